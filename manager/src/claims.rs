@@ -17,7 +17,7 @@ pub(crate) fn check(
     description: &NodeDescription,
 ) -> Result<(), Invalid> {
     let from = from.to_canonical();
-    let has = |other: &Node, address| claims(&other.description).iter().any(|(_, a)| *a == address);
+    let has = |other: &Node, address| claims(&other.description).any(|(_, a)| a == address);
     let others = state.nodes.values().filter(|other| Some(other.id) != node && !other.left && !has(other, from));
     let others: Vec<&Node> = others.collect();
     // A VXLAN link has one family, and every host sends to every other one.
@@ -33,7 +33,7 @@ pub(crate) fn check(
     if let Some(key) = description.keys.values().find(|key| taken(key)) {
         return Err(Invalid::new("keys", key, "keys that this host has drawn: another one has this key"));
     }
-    for (field, address) in claims(description) {
+    for (field, address) in claims(description).collect::<BTreeSet<_>>() {
         if !is_of_a_host(address, from) {
             let expected = "an address of this host that others reach";
             return Err(Invalid::new(field, address, expected));
@@ -47,10 +47,10 @@ pub(crate) fn check(
     Ok(())
 }
 
-fn claims(description: &NodeDescription) -> BTreeSet<(&'static str, IpAddr)> {
+fn claims(description: &NodeDescription) -> impl Iterator<Item = (&'static str, IpAddr)> {
     let named = [("control_addr", description.control_addr.ip()), ("vtep", description.vtep)];
     let others = description.addresses.iter().map(|address| ("addresses", *address));
-    named.into_iter().chain(others).map(|(field, address)| (field, address.to_canonical())).collect()
+    named.into_iter().chain(others).map(|(field, address)| (field, address.to_canonical()))
 }
 
 /// A cluster on one machine may use loopback addresses.

@@ -7,7 +7,7 @@ use std::{
 
 use imbl::ordmap::DiffItem;
 use shoal_common::{NodeId, Timestamp, node};
-use shoal_state::{Node, State, Table};
+use shoal_state::{Node, State, rows::Rows};
 
 /// A node that is silent for this long is down. Agents send five heartbeats within it. Both times grow with the cluster:
 /// see [`slowness`].
@@ -49,7 +49,7 @@ pub struct Liveness {
     /// Nodes whose liveness may differ from that in the state.
     open: BTreeSet<NodeId>,
     /// The nodes in the last state.
-    nodes: Table<NodeId, Node>,
+    nodes: Rows<Node>,
     /// That of a small cluster.
     least: Duration,
     timeout: Duration,
@@ -73,7 +73,7 @@ impl Liveness {
             contacts: BTreeMap::new(),
             deadlines: BTreeSet::new(),
             open: BTreeSet::new(),
-            nodes: Table::default(),
+            nodes: Rows::default(),
             least: timeout,
             timeout,
             attentive_at: now,
@@ -142,7 +142,7 @@ impl Liveness {
     }
 
     /// Takes over nodes that are new, removed or changed.
-    fn follow(&mut self, nodes: &Table<NodeId, Node>, now: Timestamp) {
+    fn follow(&mut self, nodes: &Rows<Node>, now: Timestamp) {
         self.use_timeout(self.least * slowness(nodes.len()));
         let before = std::mem::replace(&mut self.nodes, nodes.clone());
         for row in before.diff(nodes) {

@@ -34,7 +34,7 @@ pub(super) async fn create(
             None if asker.role == Role::Manager => {}
             None => return Err(Refusal::ManagersOnly(format!("a network of driver {}", spec.driver))),
         }
-        let own = state.networks.values().filter(|n| n.spec.driver.node() == Some(asker.node)).count();
+        let own = state.networks.local_to(asker.node).count();
         if asker.role == Role::Worker && own >= NETWORKS {
             let node = asker.node;
             let told = format!("{node} already has {NETWORKS} networks, and cannot create more itself");

@@ -131,7 +131,7 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
     let containers = sources.containers.iter().map(container).chain(beside.map(sidecar));
     let containers: BTreeMap<TaskId, Arc<ContainerAssignment>> = containers.collect();
     // A host's own bridge exists even while nothing is connected to it.
-    let local = visible.networks_of(node);
+    let local = state.networks.local_to(node).map(|network| network.id);
     let by_tasks = tasks.values().flat_map(|t| t.endpoints.iter().map(|e| e.network));
     let by_containers = containers.values().flat_map(|c| c.endpoints.iter().map(|e| e.network));
     let guests: BTreeMap<TaskId, Arc<GuestAssignment>> =

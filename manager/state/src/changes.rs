@@ -126,7 +126,7 @@ impl State {
             if old.map(shown) != new.map(shown) {
                 for network in both([old, new]) {
                     let on = network.spec.driver.node();
-                    visible.look_at_network(self, network.id, on);
+                    visible.look_at_network(self, network.id);
                     touched.networks.insert(network.id);
                     touched.nodes.extend(on);
                 }
@@ -239,8 +239,8 @@ fn service(sides: [Option<&Service>; 2], touched: &mut Touched, stale: &mut Stal
 
 /// The part of a network that assignments contain: without the addresses in use.
 fn shown(network: &Network) -> impl PartialEq {
-    let subnets: Vec<Subnet> = network.subnets().cloned().collect();
-    (network.spec.clone(), network.vni, subnets)
+    let subnets: Vec<&Subnet> = network.subnets().collect();
+    (&network.spec, network.vni, subnets)
 }
 
 /// The sides that exist.

@@ -9,7 +9,7 @@ use std::{
 
 use crate::{
     apply::{guest, lease},
-    ipam::subnets::overlap,
+    ipam::overlap,
     state::{Network, State, Task},
     visible::Visible,
 };
@@ -238,6 +238,9 @@ fn ports(state: &State, found: &mut Vec<String>) {
 }
 
 fn indexes(state: &State, found: &mut Vec<String>) {
+    if !(state.nodes.is_indexed() && state.networks.is_indexed() && state.services.is_indexed()) {
+        found.push("a node, network or service has changed what it is found by".to_owned());
+    }
     let tasks = || state.tasks.values();
     let by_node: BTreeSet<(NodeId, TaskId)> = tasks().filter_map(|t| Some((t.node?, t.id))).collect();
     agree("tasks by node", &by_node, state.tasks_by_node.iter(), found);

@@ -28,7 +28,7 @@ fn without_wording(state: &State) -> State {
     }
     let refused: Vec<_> = state.answers.iter().filter(|(_, outcome)| outcome.is_err()).map(|(id, _)| *id).collect();
     for id in refused {
-        state.answers.insert(id, Outcome::Err(Rejection::NotInitialised));
+        state.answers.insert(id, Arc::new(Outcome::Err(Rejection::NotInitialised)));
     }
     state
 }

@@ -9,13 +9,14 @@
 
 mod event;
 
+use imbl::ordmap::DiffItem;
 use shoal_common::{LogIndex, Timestamp};
 use std::sync::Arc;
 
 use crate::{
     apply::Entry,
     state::{Container, State, Task},
-    table::{Table, sides},
+    table::sides,
 };
 pub use event::{Event, Subject, Workload};
 
@@ -87,16 +88,16 @@ impl State {
     pub(crate) fn note_events(&mut self, before: &State, entry: Entry) {
         let mut changes = Vec::new();
         let mut other = |event: Option<Event>| changes.extend(event.map(Change::Other));
-        rows(&before.nodes, &self.nodes, |_, row| other(event::node(row)));
-        rows(&before.networks, &self.networks, |_, row| other(event::network(row)));
-        rows(&before.services, &self.services, |_, row| other(event::service(row)));
-        rows(&before.files, &self.files, |key, row| other(event::file(key, row.map(|f| f.map(Arc::as_ref)))));
-        rows(&before.tasks, &self.tasks, |_, row| {
+        rows(before.nodes.diff(&self.nodes), |_, row| other(event::node(row)));
+        rows(before.networks.diff(&self.networks), |_, row| other(event::network(row)));
+        rows(before.services.diff(&self.services), |_, row| other(event::service(row)));
+        rows(before.files.diff(&self.files), |key, row| other(event::file(key, row.map(|f| f.map(Arc::as_ref)))));
+        rows(before.tasks.diff(&self.tasks), |_, row| {
             if event::tells_of_task(row.map(|t| t.map(Arc::as_ref))) {
                 changes.push(Change::Task(row.map(Option::<&_>::cloned)));
             }
         });
-        rows(&before.containers, &self.containers, |_, row| {
+        rows(before.containers.diff(&self.containers), |_, row| {
             changes.push(Change::Container(row.map(Option::<&_>::cloned)))
         });
         self.history.begins.get_or_insert(before.applied);
@@ -107,13 +108,12 @@ impl State {
 }
 
 /// Calls `note` with each row that differs.
-fn rows<K: Ord + Clone, V: PartialEq + Clone>(
-    before: &Table<K, V>,
-    now: &Table<K, V>,
+fn rows<'a, K: Ord + 'a, V: 'a>(
+    changed: impl Iterator<Item = DiffItem<'a, 'a, K, V>>,
     mut note: impl FnMut(&K, [Option<&V>; 2]),
 ) {
-    use imbl::ordmap::DiffItem::{Add, Remove, Update};
-    for row in before.diff(now) {
+    use DiffItem::{Add, Remove, Update};
+    for row in changed {
         let (Add(key, _) | Remove(key, _) | Update { new: (key, _), .. }) = &row;
         note(key, sides(&row));
     }

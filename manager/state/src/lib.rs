@@ -17,6 +17,7 @@ mod history;
 pub mod ipam;
 mod level;
 pub mod reply;
+pub mod rows;
 mod specs;
 pub mod state;
 pub mod table;

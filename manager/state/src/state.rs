@@ -1,5 +1,6 @@
 //! The state itself, and functions to search it.
 
+mod network;
 mod service;
 
 use serde::{Deserialize, Serialize};
@@ -10,14 +11,13 @@ use std::{
     sync::Arc,
 };
 
-use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use ipnet::{Ipv4Net, Ipv6Net};
 use shoal_common::{
-    Level, LogIndex, Name, NetworkId, NodeId, ServiceId, Subnet, TaskId, Timestamp, UnlockKey, Vni,
+    Level, LogIndex, Name, NetworkId, NodeId, ServiceId, TaskId, Timestamp, UnlockKey, Vni,
     assignment::GuestAssignment,
     container::{Phase, PublishedPort, RunSpec, RunStatus, Wanted},
     file::{Content, FileKind, FileName},
     name::Labels,
-    network::NetworkSpec,
     node::{Availability, Liveness, NodeDescription, Role},
     service::{
         HostVolumes, NetworkAttachment, Sidecar,
@@ -33,14 +33,15 @@ use crate::{
     checkpoint::{Boundary, Checkpoint},
     command::{ClusterSettings, RequestId},
     history::History,
-    ipam::subnets::overlap,
     reply::Outcome,
+    rows::{Row, Rows},
     specs::TaskSpec,
     table::{Index, Table},
     visible::Made,
 };
 
-pub use service::{Earlier, Run, Service, UpdateStatus};
+pub use network::{Network, NetworkKey};
+pub use service::{Earlier, Run, Service, UpdateStatus, Vip};
 
 /// Everything that the managers agree on. Cloning it is cheap.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -51,9 +52,9 @@ pub struct State {
     /// Behaviour of `apply` branches on this logged level, never on the version of the binary.
     pub level: Level,
     pub cluster: Option<Cluster>,
-    pub nodes: Table<NodeId, Node>,
-    pub networks: Table<NetworkId, Network>,
-    pub services: Table<ServiceId, Service>,
+    pub nodes: Rows<Node>,
+    pub networks: Rows<Network>,
+    pub services: Rows<Service>,
     /// Behind an `Arc`, so that changing one of thousands does not copy its neighbours in the tree.
     #[serde(with = "crate::specs")]
     pub tasks: Table<TaskId, Arc<Task>>,
@@ -122,7 +123,7 @@ pub struct State {
     #[serde(skip)]
     pub(crate) boundary: Boundary,
     /// Answers to recent requests, and the order in which to forget them.
-    pub(crate) answers: Table<RequestId, Outcome>,
+    pub(crate) answers: Table<RequestId, Arc<Outcome>>,
     pub(crate) answer_order: imbl::Vector<RequestId>,
 }
 
@@ -178,39 +179,20 @@ impl Node {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Network {
-    pub id: NetworkId,
-    pub spec: NetworkSpec,
-    /// Only an overlay has one.
-    pub vni: Option<Vni>,
-    /// Settled subnets, IPv4 first, with the addresses that are in use.
-    pub pools: Vec<crate::ipam::Pool>,
-    pub created: Timestamp,
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NodeKey {
+    Manager,
+    PublicKey(Arc<str>),
 }
 
-impl Network {
-    pub fn name(&self) -> &Name {
-        &self.spec.name
-    }
+impl Row for Node {
+    type Id = NodeId;
+    type Key = NodeKey;
 
-    pub fn subnets(&self) -> impl Iterator<Item = &Subnet> {
-        self.pools.iter().map(|p| p.subnet())
+    fn keys(&self) -> Vec<NodeKey> {
+        let manager = (self.role == Role::Manager).then_some(NodeKey::Manager);
+        manager.into_iter().chain([NodeKey::PublicKey(self.public_key_sha256.as_str().into())]).collect()
     }
-
-    /// The first subnets of the two networks that overlap.
-    pub(crate) fn overlap(&self, other: &Network) -> Option<(IpNet, IpNet)> {
-        let pairs = self.subnets().flat_map(|a| other.subnets().map(move |b| (a.net, b.net)));
-        pairs.into_iter().find(|(a, b)| overlap(*a, *b))
-    }
-}
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Vip {
-    pub v4: Option<Ipv4Addr>,
-    pub v6: Option<Ipv6Addr>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -430,14 +412,13 @@ impl State {
     }
 
     pub fn find_service(&self, name: &str) -> Option<&Service> {
-        let named = || self.services.values().find(|s| s.spec.name.as_str() == name);
+        let named = || self.services.named(name);
         called(name, named, |id: ServiceId| self.services.get(&id))
     }
 
     /// Finds a network of the cluster or of that node by name, or any network by id.
     pub fn find_network(&self, name: &str, on: Option<NodeId>) -> Option<&Network> {
-        let is_seen = |n: &Network| n.spec.driver.node().is_none_or(|node| Some(node) == on);
-        let named = || self.networks.values().find(|n| n.name().as_str() == name && is_seen(n));
+        let named = || self.networks.named(name, on);
         called(name, named, |id: NetworkId| self.networks.get(&id))
     }
 
@@ -460,6 +441,6 @@ impl State {
     }
 
     pub fn managers(&self) -> impl Iterator<Item = &Node> {
-        self.nodes.values().filter(|n| n.role == Role::Manager)
+        self.nodes.with(NodeKey::Manager)
     }
 }

@@ -44,8 +44,6 @@ pub(crate) struct Visible {
     tunnels: Tunnels,
     /// Networks that hosts encrypt.
     encrypted: Index<NetworkId>,
-    /// Networks that are local to one host, whether in use or not.
-    local: Index<(NodeId, NetworkId)>,
 }
 
 /// Empty in a state that was read from a snapshot, until the first use. All clones share it.
@@ -86,7 +84,7 @@ impl Visible {
             visible.look_at_tunnel(state, *node);
         }
         for network in state.networks.values() {
-            visible.look_at_network(state, network.id, network.spec.driver.node());
+            visible.look_at_network(state, network.id);
         }
         visible
     }
@@ -117,21 +115,18 @@ impl Visible {
         self.ingress.iter()
     }
 
-    pub(crate) fn networks_of(&self, node: NodeId) -> impl Iterator<Item = NetworkId> {
-        self.local.range((node, NetworkId(0))..=(node, NetworkId(u64::MAX))).map(|(_, network)| *network)
-    }
-
     /// Updates an endpoint. Returns whether hosts see a difference.
     pub(crate) fn look_at_endpoint(&mut self, state: &State, network: NetworkId, id: TaskId) -> bool {
         let now = assign::endpoint(state, network, id).map(Arc::new);
-        let mut on = self.networks.get(&network).cloned().unwrap_or_default();
+        if self.networks.get(&network).and_then(|on| on.endpoints.get(&id)) == now.as_ref() {
+            return false;
+        }
+        // Taken out, so that the next changes of this entry need not copy its trees again.
+        let mut on = self.networks.get_mut(&network).map(std::mem::take).unwrap_or_default();
         let before = match &now {
             Some(row) => on.endpoints.insert(id, Arc::clone(row)),
             None => on.endpoints.remove(&id),
         };
-        if before == now {
-            return false;
-        }
         let [before, now] = [before, now].map(|row| row.map(|row| row.node));
         if before != now {
             before.into_iter().for_each(|node| on.leave(node));
@@ -201,15 +196,10 @@ impl Visible {
         state.cluster.as_ref().map(|cluster| cluster.keys.turn).filter(|_| !self.encrypted.is_empty())
     }
 
-    pub(crate) fn look_at_network(&mut self, state: &State, network: NetworkId, on: Option<NodeId>) {
+    pub(crate) fn look_at_network(&mut self, state: &State, network: NetworkId) {
         match state.networks.get(&network).is_some_and(|network| network.spec.is_encrypted()) {
             true => drop(self.encrypted.insert(network)),
             false => drop(self.encrypted.remove(&network)),
-        }
-        let Some(node) = on else { return };
-        match state.networks.contains_key(&network) {
-            true => drop(self.local.insert((node, network))),
-            false => drop(self.local.remove(&(node, network))),
         }
     }
 }

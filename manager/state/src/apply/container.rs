@@ -310,7 +310,7 @@ impl State {
 
     pub(crate) fn default_bridge(&self, node: NodeId) -> Option<NetworkId> {
         let is = |driver: &Driver| matches!(driver, Driver::Bridge(b) if b.is_default);
-        self.networks_of(node).find(|n| is(&n.spec.driver)).map(|n| n.id)
+        self.networks.local_to(node).find(|n| is(&n.spec.driver)).map(|n| n.id)
     }
 
     fn refuse_container_name(&self, node: NodeId, name: &Name) -> Result<(), Rejection> {

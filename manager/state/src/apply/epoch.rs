@@ -75,8 +75,9 @@ impl State {
     }
 
     fn change_node(&mut self, id: NodeId, change: impl FnOnce(&mut Node)) {
-        if let Some(node) = self.nodes.get_mut(&id) {
-            change(node);
+        if let Some(mut node) = self.nodes.get(&id).cloned() {
+            change(&mut node);
+            self.nodes.insert(id, node);
         }
     }
 

@@ -42,7 +42,7 @@ impl State {
         self.keep_boundary(index);
         if let Some(first) = proposal.request.and_then(|id| self.answers.get(&id)).cloned() {
             self.applied = index;
-            return first;
+            return Outcome::clone(&first);
         }
         let before = self.clone();
         // `self` shares this lazily computed value with `before`, so it has to be computed before `self` changes.
@@ -55,6 +55,8 @@ impl State {
             self.remove_leaving(entry);
             self.note_changes(&before, index);
             self.note_events(&before, entry);
+            // While it exists, each change copies a path of a tree.
+            drop(before);
         }
         self.applied = index;
         if let Some(id) = proposal.request {
@@ -136,7 +138,7 @@ impl State {
     }
 
     fn remember(&mut self, id: RequestId, outcome: Outcome) {
-        self.answers.insert(id, outcome);
+        self.answers.insert(id, outcome.into());
         self.answer_order.push_back(id);
         if self.answer_order.len() > RequestId::REMEMBERED
             && let Some(oldest) = self.answer_order.pop_front()

@@ -37,9 +37,11 @@ impl State {
             return Err(Invalid::new("name", &spec.name, expected).into());
         }
         // Two networks may have the same name only if they are local to different hosts.
-        let meets = |other: Option<NodeId>| other.is_none() || node.is_none() || other == node;
-        let taken = |n: &&Network| *n.name() == spec.name && meets(n.spec.driver.node());
-        if let Some(holder) = self.networks.values().find(taken) {
+        let holder = match node {
+            Some(_) => self.networks.named(spec.name.as_str(), node),
+            None => self.networks.first_named(spec.name.as_str()),
+        };
+        if let Some(holder) = holder {
             return Err(Rejection::NameTaken {
                 kind: "network".to_owned(),
                 name: spec.name.clone(),
@@ -132,7 +134,7 @@ impl State {
             Driver::Bridge(other) => new.link.is_some() && other.link == new.link,
             Driver::Overlay | Driver::Macvlan(_) => false,
         };
-        match (self.networks_of(new.node).find(clash), &new.link) {
+        match (self.networks.local_to(new.node).find(clash), &new.link) {
             (Some(holder), Some(link)) => {
                 let expected = format!("another link: that is the bridge of network {}", holder.name());
                 Err(Invalid::new("com.docker.network.bridge.name", link, expected).into())
@@ -159,17 +161,12 @@ impl State {
 
     /// Removes the networks that are local to this host.
     pub(super) fn forget_networks_of(&mut self, node: NodeId) {
-        let gone: Vec<NetworkId> = self.networks_of(node).map(|n| n.id).collect();
+        let gone: Vec<NetworkId> = self.networks.local_to(node).map(|n| n.id).collect();
         for id in gone {
             let leases: Vec<String> = self.leases_of(id).map(|(key, _)| key.to_owned()).collect();
             leases.iter().for_each(|key| self.end_lease(id, key));
             self.networks.remove(&id);
         }
-    }
-
-    /// The networks that are local to this host, without those that the current entry creates.
-    pub(crate) fn networks_of(&self, node: NodeId) -> impl Iterator<Item = &Network> {
-        self.visible().networks_of(node).filter_map(|id| self.networks.get(&id))
     }
 
     pub(crate) fn services_of_network(&self, id: NetworkId) -> impl Iterator<Item = &crate::state::Service> {

@@ -10,7 +10,7 @@ use shoal_common::{
 use super::{Entry, not_found};
 use crate::{
     reply::{Outcome, Rejection, Reply},
-    state::{Node, State},
+    state::{Node, NodeKey, State},
 };
 
 impl State {
@@ -24,8 +24,8 @@ impl State {
         if public_key_sha256.is_empty() {
             return Err(Invalid::new("public key", public_key_sha256, "the SHA-256 of the node's public key").into());
         }
-        let same_key = |n: &&Node| n.public_key_sha256 == public_key_sha256;
-        if let Some(id) = self.nodes.values().find(same_key).map(|n| n.id) {
+        let known = self.nodes.with(NodeKey::PublicKey(public_key_sha256.into())).next();
+        if let Some(id) = known.map(|n| n.id) {
             self.describe_node(entry, id, description)?;
             return Ok(Reply::Node(id));
         }
@@ -94,7 +94,7 @@ impl State {
             let description = node.description.clone();
             self.admits(&description)?;
         }
-        let node = self.nodes.get_mut(&id).ok_or_else(|| not_found("node", id))?;
+        let mut node = node.clone();
         node.role = role.unwrap_or(node.role);
         node.availability = availability.unwrap_or(node.availability);
         for label in labels_remove {
@@ -104,6 +104,7 @@ impl State {
         if node.is_schedulable() {
             self.spread_again();
         }
+        self.nodes.insert(id, node);
         Ok(Reply::Done)
     }
 

@@ -17,7 +17,7 @@ impl State {
         let spec = self.with_versions(spec)?;
         let spec = &*spec;
         self.check_service(spec)?;
-        if let Some(holder) = self.services.values().find(|s| s.spec.name == spec.name) {
+        if let Some(holder) = self.services.named(spec.name.as_str()) {
             return Err(Rejection::NameTaken {
                 kind: "service".to_owned(),
                 name: spec.name.clone(),

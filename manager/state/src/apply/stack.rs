@@ -107,7 +107,7 @@ impl State {
 
     /// A network that has changed is created again. That needs a network without users.
     fn deploy_network(&mut self, entry: Entry, spec: &NetworkSpec) -> Result<(NetworkId, Did), Rejection> {
-        let there = self.networks.values().find(|n| *n.name() == spec.name && n.spec.driver.node().is_none());
+        let there = self.networks.named(spec.name.as_str(), None);
         let mut did = Did::Created;
         if let Some((id, old)) = there.map(|network| (network.id, network.spec.clone())) {
             if old == (NetworkSpec { encrypted: self.encrypts(spec)?, ..spec.clone() }) {
@@ -134,7 +134,7 @@ impl State {
             };
             spec.networks.push(NetworkAttachment { network, aliases: aliases.clone() });
         }
-        let there = self.services.values().find(|service| service.spec.name == spec.name);
+        let there = self.services.named(spec.name.as_str());
         let (done, did) = match there.map(|service| (service.id, service.version, service.spec.clone())) {
             None => (self.create_service(entry, &spec)?, Did::Created),
             Some((id, version, old)) => {
@@ -153,7 +153,7 @@ impl State {
 
     /// If the service needs new tasks, they wait for the services that it depends on.
     fn order(&mut self, entry: Entry, wanted: &StackService) {
-        let called = |name: &Name| self.services.values().find(|service| service.spec.name == *name).map(|s| s.id);
+        let called = |name: &Name| self.services.named(name.as_str()).map(|s| s.id);
         let awaits = wanted.after.iter().filter_map(|(name, until)| Some((called(name)?, *until))).collect();
         let service = called(&wanted.spec.name).and_then(|id| self.services.get_mut(&id));
         if let Some(service) = service.filter(|s| s.spec_version == entry.index || !s.awaits.is_empty()) {

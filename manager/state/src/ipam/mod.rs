@@ -7,3 +7,4 @@ pub(crate) mod subnets;
 pub(crate) mod vni;
 
 pub use pool::Pool;
+pub(crate) use pool::overlap;

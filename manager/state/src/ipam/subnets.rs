@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, net::Ipv6Addr};
 
 use crate::{
     command::ClusterSettings,
-    ipam::Pool,
+    ipam::{Pool, overlap},
     reply::Rejection,
     state::{Cluster, State},
 };
@@ -62,7 +62,6 @@ impl State {
     /// macvlan they are neighbours.) A local network can only clash with that host's and with the cluster's networks.
     fn refuse_overlap(&self, net: IpNet, driver: &Driver, allowed: bool) -> Result<(), Rejection> {
         let here = driver.node();
-        let is_met = |node: NodeId| here.is_none_or(|here| here == node);
         let on_the_underlay = matches!(driver, Driver::Macvlan(_));
         let links = if on_the_underlay { Vec::new() } else { self.links_met(here) };
         if let Some((node, other)) = links.into_iter().find(|(_, other)| overlap(net, *other)) {
@@ -76,16 +75,14 @@ impl State {
         if allowed {
             return Ok(());
         }
-        for network in self.networks.values().filter(|n| n.spec.driver.node().is_none_or(is_met)) {
-            if let Some(other) = network.subnets().find(|other| overlap(net, other.net)) {
-                return Err(Rejection::SubnetOverlap {
-                    subnet: net.to_string(),
-                    other: other.net.to_string(),
-                    holder: format!("network {}", network.name()),
-                });
-            }
+        match self.networks.overlapping(net, here) {
+            Some((network, other)) => Err(Rejection::SubnetOverlap {
+                subnet: net.to_string(),
+                other: other.to_string(),
+                holder: format!("network {}", network.name()),
+            }),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     /// The links that a network must not overlap. For a network local to one host: all of that host's links.
@@ -100,7 +97,7 @@ impl State {
     }
 
     fn next_v4(&mut self, settings: &ClusterSettings) -> Result<Subnet, Rejection> {
-        let taken = self.taken_v4(None);
+        let taken = self.obstacles(None);
         // Start behind the last subnet in its pool, go on with the other pools, and end with the first pool again.
         let start = self.last_subnet_v4.and_then(|last| settings.address_pools.iter().position(|p| p.contains(&last)));
         let (before, from) = settings.address_pools.split_at(start.unwrap_or(0));
@@ -108,6 +105,7 @@ impl State {
         let first = from.iter().take(1).map(|pool| (pool, if start.is_some() { after } else { 0 }));
         let rest = from.iter().skip(1).chain(before).chain(from.iter().take(1)).map(|pool| (pool, 0));
         let found = first.chain(rest).find_map(|(pool, at)| first_gap(pool, settings.subnet_prefix_len, at, &taken));
+        drop(taken);
         let Some(net) = found else {
             let pools: Vec<String> = settings.address_pools.iter().map(Ipv4Net::to_string).collect();
             let used = self.networks.values().flat_map(|n| n.subnets()).filter(|s| s.net.addr().is_ipv4()).count();
@@ -120,7 +118,7 @@ impl State {
     /// The first subnet that is free on this host. Local networks of two hosts may have the same, because they never
     /// meet.
     fn next_local_v4(&self, node: NodeId) -> Result<Subnet, Rejection> {
-        let taken = self.taken_v4(Some(node));
+        let taken = self.obstacles(Some(node));
         let found = LOCAL_POOLS.iter().find_map(|(pool, length)| {
             let pool: Ipv4Net = pool.parse().expect("a constant that is a subnet");
             first_gap(&pool, *length, 0, &taken)
@@ -129,33 +127,18 @@ impl State {
             Some(net) => settled(IpNet::V4(net)),
             None => {
                 let pools: Vec<&str> = LOCAL_POOLS.iter().map(|(pool, _)| *pool).collect();
-                Err(Rejection::PoolExhausted { pool: pools.join(", "), used: taken.len() })
+                Err(Rejection::PoolExhausted { pool: pools.join(", "), used: self.networks.local_to(node).count() })
             }
         }
     }
 
-    /// What a new IPv4 subnet (local to `on`, if given) must not overlap: first → last address, disjoint.
-    fn taken_v4(&self, on: Option<NodeId>) -> BTreeMap<u64, u64> {
-        let is_met = |node: NodeId| on.is_none_or(|on| on == node);
-        let networks = self.networks.values().filter(|n| n.spec.driver.node().is_none_or(is_met));
-        let networks = networks.flat_map(|n| n.subnets().map(|s| s.net));
-        let underlay = self.links_met(on).into_iter().map(|(_, net)| net);
-        let mut taken: BTreeMap<u64, u64> = BTreeMap::new();
-        for net in networks.chain(underlay) {
-            if let IpNet::V4(net) = net {
-                // Two subnets are disjoint or nested, so only the largest one at each base matters.
-                let (first, last) = (u32::from(net.network()).into(), u32::from(net.broadcast()).into());
-                let longest = taken.entry(first).or_insert(last);
-                *longest = (*longest).max(last);
-            }
+    /// Finds a link or a subnet that a new subnet (local to `on`, if given) would overlap.
+    fn obstacles(&self, on: Option<NodeId>) -> impl Fn(IpNet) -> Option<IpNet> {
+        let links = self.links_met(on);
+        move |net| {
+            let link = links.iter().map(|(_, link)| *link).find(|link| overlap(net, *link));
+            link.or_else(|| Some(self.networks.overlapping(net, on)?.1))
         }
-        let mut reach = None;
-        taken.retain(|_, last| {
-            let nested = reach.is_some_and(|r| *last <= r);
-            reach = reach.max(Some(*last));
-            !nested
-        });
-        taken
     }
 
     fn next_v6(&mut self, settings: &ClusterSettings) -> Result<Subnet, Rejection> {
@@ -186,23 +169,17 @@ impl State {
     }
 }
 
-/// The first subnet of that length in `pool`, at or after the address `at`, that overlaps nothing in `taken`.
-fn first_gap(pool: &Ipv4Net, prefix_len: u8, at: u64, taken: &BTreeMap<u64, u64>) -> Option<Ipv4Net> {
+/// The first subnet of that length in `pool`, at or after the address `at`, for which `taken` finds nothing.
+fn first_gap(pool: &Ipv4Net, prefix_len: u8, at: u64, taken: &impl Fn(IpNet) -> Option<IpNet>) -> Option<Ipv4Net> {
     let size = 1u64 << (32 - prefix_len);
     let (first, last) = (u64::from(u32::from(pool.network())), u64::from(u32::from(pool.broadcast())));
     let mut candidate = at.max(first).next_multiple_of(size);
     while candidate + size - 1 <= last {
-        // `taken` is disjoint, so only the last range that starts before the candidate's end can overlap it.
-        match taken.range(..candidate + size).next_back().filter(|(_, end)| **end >= candidate) {
-            Some((_, end)) => candidate = (end + 1).next_multiple_of(size),
-            None => return Ipv4Net::new(u32::try_from(candidate).ok()?.into(), prefix_len).ok(),
-        }
+        let net = Ipv4Net::new(u32::try_from(candidate).ok()?.into(), prefix_len).ok()?;
+        let Some(IpNet::V4(other)) = taken(net.into()) else { return Some(net) };
+        candidate = (u64::from(u32::from(other.broadcast())) + 1).next_multiple_of(size);
     }
     None
-}
-
-pub(crate) fn overlap(a: IpNet, b: IpNet) -> bool {
-    a.contains(&b.network()) || b.contains(&a.network())
 }
 
 fn settled(net: IpNet) -> Result<Subnet, Rejection> {

@@ -3,11 +3,13 @@
 
 use shoal_common::Vni;
 
-use crate::{reply::Rejection, state::State};
+use crate::{
+    reply::Rejection,
+    state::{NetworkKey, State},
+};
 
 impl State {
     pub(crate) fn take_vni(&mut self) -> Result<Vni, Rejection> {
-        let in_use: std::collections::BTreeSet<Vni> = self.networks.values().filter_map(|n| n.vni).collect();
         let start = match self.last_vni {
             Some(last) if last < Vni::LAST => last.get() + 1,
             Some(_) | None => Vni::FIRST.get(),
@@ -15,7 +17,7 @@ impl State {
         let vni = (start..=Vni::LAST.get())
             .chain(Vni::FIRST.get()..start)
             .filter_map(|n| Vni::try_from(n).ok())
-            .find(|vni| !in_use.contains(vni))
+            .find(|vni| self.networks.with(NetworkKey::Vni(*vni)).next().is_none())
             .ok_or(Rejection::VniExhausted)?;
         self.last_vni = Some(vni);
         Ok(vni)

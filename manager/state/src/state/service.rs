@@ -1,14 +1,18 @@
 //! A service, its earlier versions and its last update.
 
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    net::{Ipv4Addr, Ipv6Addr},
+    sync::Arc,
+};
 
 use shoal_common::{
     LogIndex, NetworkId, ServiceId, TaskId, Timestamp,
     service::{IngressPort, Milestone, ServiceSpec, UpdateState},
 };
 
-use super::Vip;
+use crate::rows::{Row, Rows};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -44,6 +48,29 @@ pub struct Service {
     /// Of a job with a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_run: Option<Run>,
+}
+
+impl Row for Service {
+    type Id = ServiceId;
+    /// Its name.
+    type Key = Arc<str>;
+
+    fn keys(&self) -> Vec<Arc<str>> {
+        vec![self.spec.name.as_str().into()]
+    }
+}
+
+impl Rows<Service> {
+    pub(crate) fn named(&self, name: &str) -> Option<&Service> {
+        self.with(name.into()).next()
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Vip {
+    pub v4: Option<Ipv4Addr>,
+    pub v6: Option<Ipv6Addr>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
