@@ -24,7 +24,7 @@ pub struct Head {
     pub index: LogIndex,
     pub taken: Timestamp,
     /// Of everything after this line, in hex.
-    sha256: String,
+    pub sha256: String,
 }
 
 /// A backup that was read and checked.

@@ -9,10 +9,7 @@
 mod lab;
 
 use lab::Lab;
-use shoal_common::{
-    NodeId, ServiceId,
-    assignment::{AssignmentDelta, MapDelta},
-};
+use shoal_common::{NodeId, ServiceId, assignment::MapDelta};
 use shoal_state::{Command, State, View, view, view_after};
 use std::{
     collections::BTreeMap,
@@ -105,7 +102,7 @@ fn serve(state: &State, streams: &mut Streams, cost: &mut Cost) {
     for node in touched.unwrap_or_else(|| state.nodes.keys().copied().collect()) {
         let now = view_after(state, node, &streams.sent[&node]).unwrap();
         let before = streams.sent.insert(node, now.clone()).unwrap();
-        let delta = AssignmentDelta::between(before.rest(), now.rest());
+        let delta = now.rest_changed(before);
         cost.rebuilt += 1;
         cost.sent += delta.tasks.upsert.len();
         for (_, old, new) in now.networks_changed(&before) {

@@ -3,7 +3,7 @@
 use prost::bytes::Bytes;
 use shoal_common::{
     Generation, LogIndex, NodeId,
-    assignment::{Assignment, AssignmentDelta, Endpoints},
+    assignment::{Assignment, Endpoints},
 };
 use shoal_proto::{convert::digest, pb};
 use shoal_state::{State, View, view};
@@ -115,11 +115,11 @@ impl Feed {
     pub(super) fn whole(&self, view: &View) -> pb::Assignment {
         let none = Endpoints::default();
         let endpoints = view.endpoints().iter().map(|(network, rows)| self.encoded.between(*network, &none, rows));
-        pb::Assignment { endpoints: some(endpoints), ..view.rest().clone().into() }
+        pb::Assignment { generation: view.generation().0, endpoints: some(endpoints), ..view.rest().clone().into() }
     }
 
     pub(super) fn change(&self, before: &View, now: &View) -> Change {
-        let rest = AssignmentDelta::between(before.rest(), now.rest());
+        let rest = now.rest_changed(before);
         let networks = now.networks_changed(before);
         let rows = networks.iter().map(|(network, old, new)| self.encoded.between(*network, old, new));
         let rows: Vec<Rows> = rows.collect();

@@ -1,12 +1,10 @@
-//! The assignment of one node, as a projection of the state. Rows that many nodes share are computed once, in
-//! `visible`.
+//! The rows of assignments, as projections of the state. `view` puts them together for one node.
 
 use shoal_common::{
-    Generation, Level, LogIndex, Mtu, Name, NetworkId, NodeId, ServiceId, TaskId,
+    Level, Mtu, Name, NetworkId, NodeId, ServiceId, TaskId,
     assignment::{
-        Assignment, ContainerAssignment, EndpointAssignment, Endpoints, GuestAssignment, IngressAssignment,
-        IngressHost, LinkAssignment, NetworkAssignment, NetworkKind, NodeAssignment, ServiceAssignment, TaskAssignment,
-        TunnelAssignment, Tunnels,
+        ContainerAssignment, EndpointAssignment, GuestAssignment, IngressAssignment, IngressHost, LinkAssignment,
+        NetworkAssignment, NetworkKind, ServiceAssignment, TaskAssignment, TunnelAssignment,
     },
     container::{ContainerLink, ExposedPort, Kind, Networking, Phase, RestartMode, RunSpec, RunStatus, Wanted},
     name::Labels,
@@ -18,179 +16,13 @@ use shoal_common::{
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
-    sync::Arc,
 };
 
 use crate::state::{Container, Guest, Network, Node, Service, State, Task};
 
-/// The assignment of one node. It shares its rows of endpoints with every other node on the same network.
-#[derive(Debug, Clone)]
-pub struct View {
-    /// All but the endpoints.
-    rest: Assignment,
-    endpoints: BTreeMap<NetworkId, Endpoints>,
-    sources: Sources,
-}
-
-/// The rows of the state from which the rows of a [`View`] were computed. The next view reuses those that did not change:
-/// a host may have hundreds of containers, and mostly one of them changes.
-#[derive(Debug, Clone, Default)]
-struct Sources {
-    tasks: BTreeMap<TaskId, Arc<Task>>,
-    containers: BTreeMap<TaskId, Arc<Container>>,
-    /// Of the host's default bridge. Every container has them.
-    gateways: Vec<IpAddr>,
-}
-
-impl View {
-    /// All but the endpoints.
-    pub fn rest(&self) -> &Assignment {
-        &self.rest
-    }
-
-    pub fn endpoints(&self) -> &BTreeMap<NetworkId, Endpoints> {
-        &self.endpoints
-    }
-
-    pub fn networks(&self) -> impl Iterator<Item = NetworkId> {
-        self.endpoints.keys().copied()
-    }
-
-    /// The same assignment with another generation.
-    #[must_use]
-    pub fn at(self, generation: Generation) -> Self {
-        Self { rest: Assignment { generation, ..self.rest }, ..self }
-    }
-
-    /// The row that was computed from this task.
-    fn task_of(&self, source: &Arc<Task>) -> Option<&Arc<TaskAssignment>> {
-        let same = self.sources.tasks.get(&source.id).is_some_and(|old| Arc::ptr_eq(old, source));
-        self.rest.tasks.get(&source.id).filter(|_| same)
-    }
-
-    /// The row that was computed from this container. A row with links also depends on the linked containers.
-    fn container_of(&self, source: &Arc<Container>) -> Option<&Arc<ContainerAssignment>> {
-        let same = self.sources.containers.get(&source.id).is_some_and(|old| Arc::ptr_eq(old, source));
-        self.rest.containers.get(&source.id).filter(|_| same && source.spec.links.is_empty())
-    }
-
-    pub fn whole(&self) -> Assignment {
-        let endpoints = self.endpoints.iter().filter(|(_, rows)| !rows.is_empty());
-        let endpoints = endpoints.map(|(network, rows)| (*network, rows.clone())).collect();
-        Assignment { endpoints, ..self.rest.clone() }
-    }
-
-    /// The networks whose endpoints have changed since `before`, each with its old and new endpoints.
-    pub fn networks_changed(&self, before: &View) -> Vec<(NetworkId, Endpoints, Endpoints)> {
-        let all: BTreeSet<NetworkId> = before.networks().chain(self.networks()).collect();
-        let of = |view: &View, network| view.endpoints.get(&network).cloned().unwrap_or_default();
-        let rows = all.into_iter().map(|network| (network, of(before, network), of(self, network)));
-        rows.filter(|(_, old, new)| !old.ptr_eq(new)).collect()
-    }
-}
-
-/// `None` if the node is not in the cluster.
-pub fn assignment(state: &State, node: NodeId) -> Option<Assignment> {
-    Some(view(state, node)?.whole())
-}
-
-/// Like [`assignment`], but shares the endpoints. `None` if the node is not in the cluster.
-pub fn view(state: &State, node: NodeId) -> Option<View> {
-    project(state, node, None)
-}
-
-fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
-    let cluster = state.cluster.as_ref()?;
-    let of = state.nodes.get(&node)?;
-    let visible = state.visible();
-    let sources = Sources {
-        tasks: state
-            .task_rows_of_node(node)
-            .filter(|t| !t.status.state.is_terminal())
-            .map(|t| (t.id, Arc::clone(t)))
-            .collect(),
-        containers: state.container_rows_of_node(node).map(|c| (c.id, Arc::clone(c))).collect(),
-        gateways: gateways(state, node),
-    };
-    let task = |(id, source): (&TaskId, &Arc<Task>)| {
-        let kept = before.and_then(|view| view.task_of(source)).cloned();
-        (*id, kept.unwrap_or_else(|| Arc::new(task_assignment(source))))
-    };
-    let container = |(id, source): (&TaskId, &Arc<Container>)| {
-        let before = before.filter(|view| view.sources.gateways == sources.gateways);
-        let kept = before.and_then(|view| view.container_of(source)).cloned();
-        (*id, kept.unwrap_or_else(|| Arc::new(container_assignment(state, source))))
-    };
-    let tasks: BTreeMap<TaskId, Arc<TaskAssignment>> = sources.tasks.iter().map(task).collect();
-    let beside = sources.tasks.values().flat_map(|task| task.sidecars().map(move |(id, sidecar)| (id, task, sidecar)));
-    // For as long as a task exists, its sidecars do not change.
-    let sidecar = |(id, task, sidecar): (TaskId, &Arc<Task>, &Sidecar)| {
-        let kept = before.and_then(|view| view.rest.containers.get(&id)).cloned();
-        (id, kept.unwrap_or_else(|| Arc::new(sidecar_assignment(task, sidecar))))
-    };
-    let containers = sources.containers.iter().map(container).chain(beside.map(sidecar));
-    let containers: BTreeMap<TaskId, Arc<ContainerAssignment>> = containers.collect();
-    // A host's own bridge exists even while nothing is connected to it.
-    let local = state.networks.local_to(node).map(|network| network.id);
-    let by_tasks = tasks.values().flat_map(|t| t.endpoints.iter().map(|e| e.network));
-    let by_containers = containers.values().flat_map(|c| c.endpoints.iter().map(|e| e.network));
-    let guests: BTreeMap<TaskId, Arc<GuestAssignment>> =
-        state.guests_of_node(node).map(|guest| (guest.id, Arc::clone(&guest.assigned))).collect();
-    let by_guests = guests.values().map(|guest| guest.endpoint.network);
-    let on: BTreeSet<NetworkId> = by_tasks.chain(by_containers).chain(by_guests).chain(local).collect();
-    let networks = || on.iter().filter_map(|id| state.networks.get(id));
-    let endpoints = networks().map(|n| (n.id, visible.endpoints(n.id))).collect();
-    let knows_templates = state.level >= Level::HAS_GUESTS;
-    let rest = Assignment {
-        generation: state.applied.into(),
-        node: Some(NodeAssignment {
-            id: of.id,
-            role: of.role,
-            data_path_port: cluster.settings.data_path_port,
-            managers: visible.managers().clone(),
-            #[cfg(feature = "next-level")]
-            next_level: of.labels.get("next-level").cloned().unwrap_or_default(),
-            key_turn: visible.key_turn(state),
-            views: cluster.views.clone(),
-            hostname: if knows_templates { of.description.hostname.clone() } else { String::new() },
-            labels: if knows_templates { of.labels.clone() } else { Labels::new() },
-        }),
-        networks: networks().filter_map(|n| Some((n.id, network_assignment(state, n, node)?))).collect(),
-        endpoints: BTreeMap::new(),
-        services: networks().flat_map(|n| services(state, n.id)).collect(),
-        tasks,
-        containers,
-        guests,
-        ingress: visible.ingress().map(|(id, row)| (*id, Arc::clone(row))).collect(),
-        tunnels: tunnels(state, networks()),
-    };
-    Some(View { rest, endpoints, sources })
-}
-
-/// The same result as [`view`], but reuses what has not changed since `before`.
-pub fn view_after(state: &State, node: NodeId, before: &View) -> Option<View> {
-    let cut = LogIndex(before.rest.generation.0);
-    if state.own_changed_at(node) > cut || !state.nodes.contains_key(&node) {
-        return project(state, node, Some(before));
-    }
-    let mut now = before.clone().at(state.applied.into());
-    for (id, endpoints) in now.endpoints.iter_mut().filter(|(id, _)| state.network_changed_at(**id) > cut) {
-        let network = state.networks.get(id)?;
-        *endpoints = state.visible().endpoints(*id);
-        now.rest.networks.remove(id);
-        now.rest.networks.extend(network_assignment(state, network, node).map(|row| (*id, row)));
-        now.rest.services.retain(|(on, _), _| on != id);
-        now.rest.services.extend(services(state, *id));
-        if network.spec.is_encrypted() {
-            now.rest.tunnels.clone_from(state.visible().tunnels());
-        }
-    }
-    Some(now)
-}
-
-/// The tunnels that a node on these networks needs.
-fn tunnels<'a>(state: &State, mut on: impl Iterator<Item = &'a Network>) -> Tunnels {
-    if on.any(|network| network.spec.is_encrypted()) { state.visible().tunnels().clone() } else { Tunnels::default() }
+/// The hostname and the labels that a host gets for templates. Hosts of an earlier level could not store them.
+pub(crate) fn for_templates<'n>(state: &State, node: &'n Node) -> Option<(&'n String, &'n Labels)> {
+    (state.level >= Level::HAS_GUESTS).then_some((&node.description.hostname, &node.labels))
 }
 
 /// `None` if the host has no keys.
@@ -216,7 +48,7 @@ pub fn network_mtu(state: &State, network: &Network) -> Option<Mtu> {
     network.spec.mtu.or_else(of_driver)
 }
 
-fn network_assignment(state: &State, network: &Network, node: NodeId) -> Option<NetworkAssignment> {
+pub(crate) fn network_assignment(state: &State, network: &Network, node: NodeId) -> Option<NetworkAssignment> {
     let kind = match &network.spec.driver {
         Driver::Overlay => NetworkKind::Overlay { vni: network.vni?, encrypted: network.spec.is_encrypted() },
         Driver::Bridge(bridge) => NetworkKind::Bridge(bridge.clone()),
@@ -236,7 +68,7 @@ fn network_assignment(state: &State, network: &Network, node: NodeId) -> Option<
 }
 
 /// The addresses of a host's default bridge.
-fn gateways(state: &State, node: NodeId) -> Vec<IpAddr> {
+pub(crate) fn gateways(state: &State, node: NodeId) -> Vec<IpAddr> {
     let default_bridge = state.default_bridge(node).and_then(|id| state.networks.get(&id));
     default_bridge.into_iter().flat_map(Network::subnets).map(|subnet| subnet.gateway).collect()
 }
@@ -262,7 +94,7 @@ pub(crate) fn container_assignment(state: &State, container: &Container) -> Cont
 
 /// A sidecar is a container that shares the network of its task. Its host decides when it runs, and reports nothing about
 /// it.
-fn sidecar_assignment(task: &Task, sidecar: &Sidecar) -> ContainerAssignment {
+pub(crate) fn sidecar_assignment(task: &Task, sidecar: &Sidecar) -> ContainerAssignment {
     let Sidecar { name, container, resources } = sidecar.clone();
     ContainerAssignment {
         created: task.created,
@@ -379,7 +211,10 @@ fn hostname_alias(container: &ContainerSpec) -> Option<String> {
     hostname.split('.').all(|label| label.parse::<Name>().is_ok()).then_some(hostname)
 }
 
-fn services(state: &State, network: NetworkId) -> impl Iterator<Item = ((NetworkId, ServiceId), ServiceAssignment)> {
+pub(crate) fn services(
+    state: &State,
+    network: NetworkId,
+) -> impl Iterator<Item = ((NetworkId, ServiceId), ServiceAssignment)> {
     state.services_of_network(network).map(move |service| ((network, service.id), on_network(service, network)))
 }
 

@@ -3,11 +3,11 @@
 //! After each entry, every changed row is projected from the old and from the new state. A node is touched only if the
 //! two projections differ. So no kind of change can be forgotten, and the streams of other nodes do nothing.
 
-use shoal_common::{LogIndex, NetworkId, NodeId, ServiceId, Subnet, TaskId, node::Role};
+use shoal_common::{Level, LogIndex, NetworkId, NodeId, ServiceId, Subnet, TaskId, node::Role};
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
-    assign::{container_assignment, ingress_host, on_network, task_assignment, tunnel},
+    assign::{container_assignment, for_templates, ingress_host, on_network, task_assignment, tunnel},
     state::{Container, Network, Node, Service, State, Task},
     table::{Table, key, sides},
     visible::Visible,
@@ -20,7 +20,15 @@ pub(crate) struct Changes {
     /// snapshot: earlier changes are not known.
     all: Option<LogIndex>,
     nodes: Table<NodeId, LogIndex>,
-    networks: Table<NetworkId, LogIndex>,
+    networks: Table<NetworkId, NetworkChanges>,
+}
+
+/// The last changes of the rows that the hosts of a network share.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(crate) struct NetworkChanges {
+    any: LogIndex,
+    /// Of something else than its endpoints.
+    pub(crate) rest: LogIndex,
 }
 
 /// Always equal: managers that started from different snapshots know different changes of the same state.
@@ -36,6 +44,8 @@ struct Touched {
     all: bool,
     nodes: BTreeSet<NodeId>,
     networks: BTreeSet<NetworkId>,
+    /// Networks whose endpoints have changed.
+    endpoints: BTreeSet<NetworkId>,
 }
 
 /// Rows of [`Visible`] to compute again. Whether they differ then decides which nodes are touched.
@@ -52,7 +62,7 @@ impl State {
     /// The entry that last changed the node's assignment, if it contains these networks. If that is unknown, the last
     /// entry.
     pub fn changed_at(&self, node: NodeId, networks: impl Iterator<Item = NetworkId>) -> LogIndex {
-        networks.map(|id| self.network_changed_at(id)).fold(self.own_changed_at(node), LogIndex::max)
+        networks.map(|id| self.network_changed_at(id).any).fold(self.own_changed_at(node), LogIndex::max)
     }
 
     /// The same without the rows that the hosts of a network share.
@@ -61,7 +71,7 @@ impl State {
         self.changes.nodes.get(&node).copied().map_or(all, |own| own.max(all))
     }
 
-    pub(crate) fn network_changed_at(&self, network: NetworkId) -> LogIndex {
+    pub(crate) fn network_changed_at(&self, network: NetworkId) -> NetworkChanges {
         self.changes.networks.get(&network).copied().unwrap_or_default()
     }
 
@@ -91,9 +101,10 @@ impl State {
                 false => drop(self.changes.nodes.remove(&node)),
             }
         }
-        for network in touched.networks {
+        for &network in touched.networks.union(&touched.endpoints) {
+            let rest = if touched.networks.contains(&network) { at } else { self.network_changed_at(network).rest };
             match self.networks.contains_key(&network) {
-                true => drop(self.changes.networks.insert(network, at)),
+                true => drop(self.changes.networks.insert(network, NetworkChanges { any: at, rest })),
                 false => drop(self.changes.networks.remove(&network)),
             }
         }
@@ -137,9 +148,11 @@ impl State {
         }
         for (network, id) in stale.endpoints {
             if visible.look_at_endpoint(self, network, id) {
-                touched.networks.insert(network);
+                touched.endpoints.insert(network);
             }
         }
+        let has_other_mtu = |network: &&NetworkId| before.visible().underlay(**network) != visible.underlay(**network);
+        touched.networks.extend(touched.endpoints.iter().filter(has_other_mtu));
         for (network, node) in stale.underlays {
             if visible.look_at_underlay(self, network, node) {
                 touched.networks.insert(network);
@@ -162,16 +175,22 @@ impl State {
         touched.all |= views(before) != views(self);
         let port = |state: &State| state.cluster.as_ref().map(|cluster| cluster.settings.data_path_port);
         touched.all |= port(before) != port(self);
+        touched.all |= (before.level >= Level::HAS_GUESTS) != (self.level >= Level::HAS_GUESTS);
         touched
     }
 
     fn task(&self, before: &State, sides: [Option<&Arc<Task>>; 2], touched: &mut Touched, stale: &mut Stale) {
-        let shown = |task: Option<&Arc<Task>>| {
-            task.filter(|t| t.node.is_some() && !t.status.state.is_terminal())
-                .map(|task| (task.node, task_assignment(task)))
-        };
         let [old, new] = sides;
-        if shown(old) != shown(new) {
+        let is_shown = |task: &&Arc<Task>| task.node.is_some() && !task.status.state.is_terminal();
+        let differs = match sides.map(|task| task.filter(is_shown)) {
+            // A projection copies the container's spec, so the usual differences come first.
+            [Some(old), Some(new)] => {
+                let usual = |task: &Task| (task.node, task.desired, task.status.state);
+                usual(old) != usual(new) || task_assignment(old) != task_assignment(new)
+            }
+            [old, new] => old.is_some() != new.is_some(),
+        };
+        if differs {
             touched.nodes.extend(both(sides).filter_map(|task| task.node));
         }
         stale.endpoints.extend(both(sides).flat_map(|task| task.endpoints.iter().map(|e| (e.network, task.id))));
@@ -188,7 +207,7 @@ impl State {
         let manager =
             |node: Option<&Node>| node.filter(|n| n.role == Role::Manager).map(|n| n.description.control_addr);
         stale.managers |= manager(old) != manager(new);
-        if old.map(|n| n.role) != new.map(|n| n.role) {
+        if old.map(|n| (n.role, for_templates(before, n))) != new.map(|n| (n.role, for_templates(self, n))) {
             touched.nodes.insert(id);
         }
         #[cfg(feature = "next-level")]

@@ -2,7 +2,7 @@
 //!
 //! [`State::apply`] is the only way to change it. It reads no clock, no randomness, no environment, and iterates
 //! in order only, so every manager that applied the same entries holds the same bytes. Addresses, VNIs, VIPs and
-//! ids are taken here and nowhere else. [`assign::assignment`] projects what one node must know.
+//! ids are taken here and nowhere else. [`assignment`] projects what one node must know.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -21,10 +21,11 @@ pub mod rows;
 mod specs;
 pub mod state;
 pub mod table;
+mod view;
 mod visible;
 
 pub use apply::{epoch::Founder, lease::LeaseSpec};
-pub use assign::{View, assignment, network_mtu, view, view_after};
+pub use assign::network_mtu;
 pub use check::violations;
 pub use checkpoint::{Checkpoint, Verdict};
 pub use command::{
@@ -39,3 +40,4 @@ pub use state::{
     Cluster, Container, File, FileVersion, Guest, Network, Node, Service, Stack, State, Task, UpdateStatus, called,
 };
 pub use table::Table;
+pub use view::{View, assignment, view, view_after};

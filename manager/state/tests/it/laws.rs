@@ -79,7 +79,7 @@ fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
             node: node(a),
             availability: flag.then_some(if n < 4 { Availability::Active } else { Availability::Drain }),
             role: (n == 0).then_some(if flag { Role::Worker } else { Role::Manager }),
-            labels_add: Default::default(),
+            labels_add: (n > 4).then(|| ("zone".to_owned(), b.to_string())).into_iter().collect(),
             labels_remove: vec![],
         },
         3 => Command::RemoveNode { node: node(a), force: flag },
@@ -254,6 +254,13 @@ fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
             Command::ReserveAddress { network: net(b), lease }
         }
         45 => Command::ReleaseAddress { network: net(b), key: format!("k{}", a % 4) },
+        46..=48 => match state.managers().find(|manager| manager.description.level < Level::KNOWN) {
+            Some(old) => {
+                let description = NodeDescription { level: Level::KNOWN, ..old.description.clone() };
+                Command::DescribeNode { node: old.id, description }
+            }
+            None => Command::RaiseLevel { level: Level::KNOWN },
+        },
         36 if flag => Command::LeaveCluster { node: node(a) },
         _ => {
             let of = task(a);
@@ -281,7 +288,7 @@ proptest! {
 
     #[test]
     fn no_sequence_of_commands_breaks_an_invariant(
-        dice in proptest::collection::vec((0u8..46, 0u64..12, 0u64..12, 0u32..9, any::<bool>()), 1..120)
+        dice in proptest::collection::vec((0u8..49, 0u64..12, 0u64..12, 0u32..9, any::<bool>()), 1..120)
     ) {
         let mut state = State::default();
         let mut log: Vec<Proposal> = Vec::new();

@@ -1,0 +1,201 @@
+//! The assignment of one node, and the next one at the cost of what has changed. Rows that many nodes share are
+//! computed once, in `visible`.
+
+use shoal_common::{
+    Generation, LogIndex, NetworkId, NodeId, TaskId,
+    assignment::{
+        Assignment, AssignmentDelta, ContainerAssignment, Endpoints, GuestAssignment, NodeAssignment, TaskAssignment,
+        Tunnels,
+    },
+    service::Sidecar,
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use crate::{
+    assign::{
+        container_assignment, for_templates, gateways, network_assignment, services, sidecar_assignment,
+        task_assignment,
+    },
+    state::{Container, Network, State, Task},
+};
+
+/// The assignment of one node. It shares its rows of endpoints with every other node on the same network.
+#[derive(Debug, Clone)]
+pub struct View {
+    generation: Generation,
+    /// Mostly only endpoints change. Then the next view shares the rest.
+    rest: Arc<Assignment>,
+    endpoints: BTreeMap<NetworkId, Endpoints>,
+    sources: Arc<Sources>,
+}
+
+/// The rows of the state from which the rows of a [`View`] were computed. The next view reuses those that did not change:
+/// a host may have hundreds of containers, and mostly one of them changes.
+#[derive(Debug, Clone, Default)]
+struct Sources {
+    tasks: BTreeMap<TaskId, Arc<Task>>,
+    containers: BTreeMap<TaskId, Arc<Container>>,
+    /// Of the host's default bridge. Every container has them.
+    gateways: Vec<IpAddr>,
+}
+
+impl View {
+    pub fn generation(&self) -> Generation {
+        self.generation
+    }
+
+    /// What has changed since `before`, apart from the endpoints.
+    pub fn rest_changed(&self, before: &View) -> AssignmentDelta {
+        let rows = match Arc::ptr_eq(&before.rest, &self.rest) {
+            true => AssignmentDelta { node: self.rest.node.clone(), ..Default::default() },
+            false => AssignmentDelta::between(&before.rest, &self.rest),
+        };
+        AssignmentDelta { from: before.generation, to: self.generation, ..rows }
+    }
+
+    /// All but the generation and the endpoints.
+    pub fn rest(&self) -> &Assignment {
+        &self.rest
+    }
+
+    pub fn endpoints(&self) -> &BTreeMap<NetworkId, Endpoints> {
+        &self.endpoints
+    }
+
+    pub fn networks(&self) -> impl Iterator<Item = NetworkId> {
+        self.endpoints.keys().copied()
+    }
+
+    /// The same assignment with another generation.
+    #[must_use]
+    pub fn at(self, generation: Generation) -> Self {
+        Self { generation, ..self }
+    }
+
+    /// The row that was computed from this task.
+    fn task_of(&self, source: &Arc<Task>) -> Option<&Arc<TaskAssignment>> {
+        let same = self.sources.tasks.get(&source.id).is_some_and(|old| Arc::ptr_eq(old, source));
+        self.rest.tasks.get(&source.id).filter(|_| same)
+    }
+
+    /// The row that was computed from this container. A row with links also depends on the linked containers.
+    fn container_of(&self, source: &Arc<Container>) -> Option<&Arc<ContainerAssignment>> {
+        let same = self.sources.containers.get(&source.id).is_some_and(|old| Arc::ptr_eq(old, source));
+        self.rest.containers.get(&source.id).filter(|_| same && source.spec.links.is_empty())
+    }
+
+    pub fn whole(&self) -> Assignment {
+        let endpoints = self.endpoints.iter().filter(|(_, rows)| !rows.is_empty());
+        let endpoints = endpoints.map(|(network, rows)| (*network, rows.clone())).collect();
+        Assignment { generation: self.generation, endpoints, ..self.rest().clone() }
+    }
+
+    /// The networks whose endpoints have changed since `before`, each with its old and new endpoints.
+    pub fn networks_changed(&self, before: &View) -> Vec<(NetworkId, Endpoints, Endpoints)> {
+        let all: BTreeSet<NetworkId> = before.networks().chain(self.networks()).collect();
+        let of = |view: &View, network| view.endpoints.get(&network).cloned().unwrap_or_default();
+        let rows = all.into_iter().map(|network| (network, of(before, network), of(self, network)));
+        rows.filter(|(_, old, new)| !old.ptr_eq(new)).collect()
+    }
+}
+
+/// `None` if the node is not in the cluster.
+pub fn assignment(state: &State, node: NodeId) -> Option<Assignment> {
+    Some(view(state, node)?.whole())
+}
+
+/// Like [`assignment`], but shares the endpoints. `None` if the node is not in the cluster.
+pub fn view(state: &State, node: NodeId) -> Option<View> {
+    project(state, node, None)
+}
+
+fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
+    let cluster = state.cluster.as_ref()?;
+    let of = state.nodes.get(&node)?;
+    let visible = state.visible();
+    let sources = Sources {
+        tasks: state
+            .task_rows_of_node(node)
+            .filter(|t| !t.status.state.is_terminal())
+            .map(|t| (t.id, Arc::clone(t)))
+            .collect(),
+        containers: state.container_rows_of_node(node).map(|c| (c.id, Arc::clone(c))).collect(),
+        gateways: gateways(state, node),
+    };
+    let task = |(id, source): (&TaskId, &Arc<Task>)| {
+        let kept = before.and_then(|view| view.task_of(source)).cloned();
+        (*id, kept.unwrap_or_else(|| Arc::new(task_assignment(source))))
+    };
+    let container = |(id, source): (&TaskId, &Arc<Container>)| {
+        let before = before.filter(|view| view.sources.gateways == sources.gateways);
+        let kept = before.and_then(|view| view.container_of(source)).cloned();
+        (*id, kept.unwrap_or_else(|| Arc::new(container_assignment(state, source))))
+    };
+    let tasks: BTreeMap<TaskId, Arc<TaskAssignment>> = sources.tasks.iter().map(task).collect();
+    let beside = sources.tasks.values().flat_map(|task| task.sidecars().map(move |(id, sidecar)| (id, task, sidecar)));
+    // For as long as a task exists, its sidecars do not change.
+    let sidecar = |(id, task, sidecar): (TaskId, &Arc<Task>, &Sidecar)| {
+        let kept = before.and_then(|view| view.rest.containers.get(&id)).cloned();
+        (id, kept.unwrap_or_else(|| Arc::new(sidecar_assignment(task, sidecar))))
+    };
+    let containers = sources.containers.iter().map(container).chain(beside.map(sidecar));
+    let containers: BTreeMap<TaskId, Arc<ContainerAssignment>> = containers.collect();
+    // A host's own bridge exists even while nothing is connected to it.
+    let local = state.networks.local_to(node).map(|network| network.id);
+    let by_tasks = tasks.values().flat_map(|t| t.endpoints.iter().map(|e| e.network));
+    let by_containers = containers.values().flat_map(|c| c.endpoints.iter().map(|e| e.network));
+    let guests: BTreeMap<TaskId, Arc<GuestAssignment>> =
+        state.guests_of_node(node).map(|guest| (guest.id, Arc::clone(&guest.assigned))).collect();
+    let by_guests = guests.values().map(|guest| guest.endpoint.network);
+    let on: BTreeSet<NetworkId> = by_tasks.chain(by_containers).chain(by_guests).chain(local).collect();
+    let networks = || on.iter().filter_map(|id| state.networks.get(id));
+    let endpoints = networks().map(|n| (n.id, visible.endpoints(n.id))).collect();
+    let (hostname, labels) = for_templates(state, of).unzip();
+    let rest = Assignment {
+        generation: Generation::default(),
+        node: Some(NodeAssignment {
+            id: of.id,
+            role: of.role,
+            data_path_port: cluster.settings.data_path_port,
+            managers: visible.managers().clone(),
+            #[cfg(feature = "next-level")]
+            next_level: of.labels.get("next-level").cloned().unwrap_or_default(),
+            key_turn: visible.key_turn(state),
+            views: cluster.views.clone(),
+            hostname: hostname.cloned().unwrap_or_default(),
+            labels: labels.cloned().unwrap_or_default(),
+        }),
+        networks: networks().filter_map(|n| Some((n.id, network_assignment(state, n, node)?))).collect(),
+        endpoints: BTreeMap::new(),
+        services: networks().flat_map(|n| services(state, n.id)).collect(),
+        tasks,
+        containers,
+        guests,
+        ingress: visible.ingress().map(|(id, row)| (*id, Arc::clone(row))).collect(),
+        tunnels: tunnels(state, networks()),
+    };
+    Some(View { generation: state.applied.into(), rest: rest.into(), endpoints, sources: sources.into() })
+}
+
+/// The same result as [`view()`], but reuses what has not changed since `before`.
+pub fn view_after(state: &State, node: NodeId, before: &View) -> Option<View> {
+    let cut = LogIndex(before.generation.0);
+    let is_other = |network| state.network_changed_at(network).rest > cut;
+    if state.own_changed_at(node) > cut || before.networks().any(is_other) || !state.nodes.contains_key(&node) {
+        return project(state, node, Some(before));
+    }
+    let mut now = before.clone().at(state.applied.into());
+    for (network, endpoints) in &mut now.endpoints {
+        *endpoints = state.visible().endpoints(*network);
+    }
+    Some(now)
+}
+
+/// The tunnels that a node on these networks needs.
+fn tunnels<'a>(state: &State, mut on: impl Iterator<Item = &'a Network>) -> Tunnels {
+    if on.any(|network| network.spec.is_encrypted()) { state.visible().tunnels().clone() } else { Tunnels::default() }
+}
