@@ -3,6 +3,7 @@
 #
 #   deploy/bench.sh                                    the figures of README.md and deploy/guides/tests.md, then every row below
 #   deploy/bench.sh ROW[=SIZE,…]… [--peer etcd|swarm]  rows of tests/bench: how the managers scale, with simulated hosts
+#   deploy/bench.sh encrypted                          an encrypted overlay beside WireGuard, in a virtual machine
 #   deploy/bench.sh list                               which rows there are
 #
 # For example: deploy/bench.sh overlay=100,200,400,800 writes --peer etcd
@@ -19,6 +20,10 @@ if [ "${1:-}" = list ]; then
     target/release/shoal-bench || true
     exit
 fi
+if [ "${1:-}" = encrypted ]; then
+    have iperf3 || install_packages iperf3
+    VM_PACKAGES=wireguard-tools VM_MINUTES=15 exec deploy/vm.sh tests/bench/encrypted.sh target/release/shoal "$(command -v iperf3)"
+fi
 rows=("$@")
 [ $# -gt 0 ] || rows=(replicas stack traffic names guests agents tasks overlay scale together failover burn writes)
 # Installs a program if a row or peer of this name was asked for: needs NAME PROGRAM PACKAGE…
@@ -26,7 +31,6 @@ needs() { [[ " ${rows[*]}" != *" $1"* ]] || have "$2" || install_packages "${@:3
 needs etcd etcd etcd-server
 needs swarm dockerd docker.io iptables
 needs traffic iperf3 iperf3
-needs names dnsperf dnsperf
 needs guests /usr/lib/cni/bridge containernetworking-plugins
 [ $# -eq 0 ] || exec target/release/shoal-bench "${rows[@]}"
 cargo build --locked --release --quiet -p shoal-runtime --example supervisor

@@ -1,8 +1,12 @@
 //! Containers on two hosts of a lab, of Shoal and of others, to measure what is between them.
 
+use std::net::UdpSocket;
+
 use anyhow::Context as _;
 use serde::Deserialize;
 use shoal_tests::Lab;
+
+use crate::machine;
 
 /// An overlay without Shoal: a bridge with a VXLAN link to the other host, and a namespace behind it. `$0` is the address in
 /// there, `$1` that of the other host.
@@ -30,6 +34,17 @@ pub(crate) const HOSTS: [&str; 2] = ["w1", "w2"];
 pub(crate) const NAMES: [&str; 2] = ["client", "server"];
 
 impl End {
+    /// A socket in this namespace.
+    pub(crate) fn bind(&self, lab: &Lab, address: &str) -> anyhow::Result<UdpSocket> {
+        let host = lab.init(self.host)?;
+        let path = match self.netns.strip_prefix("/proc/self") {
+            Some(own) => format!("/proc/{host}{own}"),
+            // Docker names /var/run. That link would lead out of the host's root.
+            None => format!("/proc/{host}/root{}", self.netns.trim_start_matches("/var")),
+        };
+        machine::in_netns(&path, || UdpSocket::bind(address))
+    }
+
     pub(crate) fn run(&self, lab: &Lab, command: &[&str]) -> anyhow::Result<String> {
         let enter = format!("--net={}", self.netns);
         lab.exec(self.host, [&["nsenter", &enter], command].concat())?.success()

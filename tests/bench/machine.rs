@@ -1,9 +1,12 @@
 //! Reads this machine's load and its processes' use of CPU and memory (proc(5)).
 
-use std::{fs, time::Duration};
+use std::{fs, io, os::fd::AsFd as _, panic::resume_unwind, thread, time::Duration};
 
 use anyhow::Context as _;
-use rustix::process::{Resource, getrlimit, setrlimit};
+use rustix::{
+    process::{Resource, getrlimit, setrlimit},
+    thread::{LinkNameSpaceType, move_into_link_name_space},
+};
 
 /// `USER_HZ`, the unit of times in `/proc/PID/stat`, is 100 on every architecture that Shoal runs on.
 const TICK: Duration = Duration::from_millis(10);
@@ -47,6 +50,16 @@ pub(crate) fn allow_many_files() -> anyhow::Result<()> {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     setrlimit(Resource::Nofile, limit).context("raise the limit of open files")
+}
+
+/// Runs `work` on a thread in this network namespace.
+pub(crate) fn in_netns<T: Send>(path: &str, work: impl FnOnce() -> io::Result<T> + Send) -> anyhow::Result<T> {
+    let enter = || {
+        move_into_link_name_space(fs::File::open(path)?.as_fd(), Some(LinkNameSpaceType::Network))?;
+        work()
+    };
+    let done = thread::scope(|scope| scope.spawn(enter).join()).unwrap_or_else(|panicked| resume_unwind(panicked));
+    done.with_context(|| format!("work in {path}"))
 }
 
 /// The load of the last minute.

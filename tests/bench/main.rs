@@ -13,6 +13,7 @@ mod etcd;
 mod hosts;
 mod machine;
 mod meter;
+mod questions;
 mod rows;
 mod stage;
 mod stats;

@@ -10,6 +10,9 @@ use crate::{
     stage::{Manager, Stage},
 };
 
+/// The managers are still busy for a moment after a large change. That must not count as their use at rest.
+const SETTLES: Duration = Duration::from_secs(1);
+
 /// CPU seconds of each manager since the meter was started, in the order of [`Stage::managers`].
 pub(crate) struct Meter<'a> {
     stage: &'a Stage,
@@ -43,6 +46,7 @@ pub(crate) struct Rest(Vec<f64>);
 
 impl Rest {
     pub(crate) fn measure(stage: &Stage, during: Duration) -> anyhow::Result<Self> {
+        thread::sleep(SETTLES);
         let meter = Meter::start(stage)?;
         thread::sleep(during);
         let took = meter.begun.elapsed().as_secs_f64();

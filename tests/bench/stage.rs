@@ -1,27 +1,20 @@
 //! Three real managers in a lab, and a network namespace from which the simulated hosts reach them.
 
 use std::{
-    fs::{self, File},
-    io,
+    fs, io,
     net::{Ipv4Addr, SocketAddr},
-    os::fd::AsFd as _,
-    panic,
     path::PathBuf,
-    thread,
     time::Duration,
 };
 
 use anyhow::Context as _;
-use rustix::{
-    process::setpriority_process,
-    thread::{LinkNameSpaceType, move_into_link_name_space},
-};
+use rustix::process::setpriority_process;
 use shoal_common::{NodeId, node::Role};
 use shoal_proto::pb;
 use shoal_tests::{Lab, Shape, control, eventually};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::cluster::Cluster;
+use crate::{cluster::Cluster, machine};
 
 /// A range for benchmarks (RFC 2544). Every simulated host has its own address, because managers limit the number of
 /// concurrent handshakes and joins per address.
@@ -151,13 +144,6 @@ fn prefer_session(nice: i32) -> io::Result<()> {
 
 /// Creates a runtime whose threads run in the network namespace of a process.
 fn runtime_of(pid: u32) -> anyhow::Result<Runtime> {
-    let path = format!("/proc/{pid}/ns/net");
-    let namespace = File::open(&path).with_context(|| format!("open {path}"))?;
     // A new thread inherits the namespace of the thread that starts it.
-    let starter = thread::spawn(move || {
-        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
-        Builder::new_multi_thread().enable_all().build()
-    });
-    let runtime = starter.join().unwrap_or_else(|panicked| panic::resume_unwind(panicked));
-    runtime.with_context(|| format!("start threads in {path}"))
+    machine::in_netns(&format!("/proc/{pid}/ns/net"), || Builder::new_multi_thread().enable_all().build())
 }

@@ -95,8 +95,8 @@ pub(crate) const ROWS: &[Row] = &[
     },
     Row {
         name: "names",
-        what: "CONTAINERS of one host that ask for the tasks of a service; with --peer swarm beside Docker's resolver",
-        sizes: "1,8",
+        what: "CONTAINERS of one host that ask for own and forwarded names; with --peer swarm beside Docker's resolver",
+        sizes: "1,16",
         run: names::run,
     },
     Row {

@@ -1,70 +1,87 @@
-//! Measures how fast a host answers its containers' questions for names of a service, beside Docker's resolver.
+//! Measures how fast a host answers its containers' questions, beside Docker's resolver and a server that does nothing.
 
-use std::{panic::resume_unwind, thread};
+use std::{panic::resume_unwind, thread, time::Duration};
 
 use anyhow::Context as _;
-use shoal_tests::{Lab, Shape};
+use shoal_tests::{Lab, Shape, eventually};
 
 use crate::{
     args::{Peer, Size},
-    ends::{self, End, NAMES},
-    stats::median,
+    ends::{self, End, HOSTS, NAMES},
+    questions::{Client, Server},
+    stats::{median, percentile},
     swarm::Swarm,
     table::Table,
 };
 
 const ROUNDS: usize = 3;
-const SECONDS: &str = "3";
+const ROUND: Duration = Duration::from_secs(1);
+/// Single questions in each round.
+const TIMED: usize = 500;
+const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
 
 pub(super) fn run(sizes: &[Size], peer: Option<Peer>) -> anyhow::Result<()> {
     let lab = Lab::up(Shape { managers: 1, workers: 2 }, None)?;
     lab.import("page")?;
     lab.shoal("m1", ["network", "create", "-d", "overlay", "blue"])?.success()?;
+    let _upstream = upstream(&lab)?;
     let most = sizes.iter().map(|size| size.count).max().unwrap_or(1);
     let own = ends::of_shoal(&lab, "blue", most)?;
     let swarm = (peer == Some(Peer::Swarm)).then(|| Swarm::form(&lab)).transpose()?;
-    let other = swarm.map(|swarm| swarm.ends("green", most)).transpose()?;
-    let files = tempfile::tempdir()?;
-    let questions = files.path().join("questions");
-    std::fs::write(&questions, format!("tasks.{} A\n", NAMES[1]))?;
-    let questions = questions.to_str().context("a path")?;
-    let table = Table::begin(
-        "names: answers per second to so many containers of one host together, medians of 3 rounds",
-        &["containers", "Shoal/s", "mean ms", "Swarm/s", "mean ms", "ratio"],
-    );
-    for size in sizes {
-        let (mut shoal, mut swarm) = ((Vec::new(), Vec::new()), (Vec::new(), Vec::new()));
-        for _ in 0..ROUNDS {
-            for (ends, figures) in [(Some(&own), &mut shoal), (other.as_ref(), &mut swarm)] {
-                let Some(ends) = ends else { continue };
-                let (rate, latency) = ask(&lab, &ends[..size.count], questions)?;
-                figures.0.push(rate);
-                figures.1.push(latency * 1e3);
+    let other = swarm.map(|swarm| swarm.ends("green", most)).transpose()?.unwrap_or_default();
+    let floor = own.iter().map(|end| Server::start(end.bind(&lab, "127.0.0.12:53")?));
+    let _floor: Vec<Server> = floor.collect::<anyhow::Result<_>>()?;
+    for (kind, name) in [("of a service", &*format!("tasks.{}", NAMES[1])), ("forwarded", "www.example.test")] {
+        let table = Table::begin(
+            &format!("names, {kind}: answers per second to so many containers of a host; the time of single answers"),
+            &["containers", "floor/s", "p99 ms", "Shoal/s", "p99 ms", "Swarm/s", "p99 ms", "ratio"],
+        );
+        for size in sizes {
+            let servers = [(&own, "127.0.0.12:53"), (&own, "127.0.0.11:53"), (&other, "127.0.0.11:53")];
+            let mut figures = servers.map(|_| Figures::default());
+            for _ in 0..ROUNDS {
+                for ((ends, server), figures) in servers.iter().zip(&mut figures) {
+                    let client = |end: &End| Client::new(end.bind(&lab, "127.0.0.1:0")?, server.parse()?, name);
+                    figures.round(ends.iter().take(size.count).map(client).collect::<anyhow::Result<_>>()?)?;
+                }
             }
+            let [floor, shoal, swarm] = figures.map(|of| [median(&of.rates), percentile(&of.times, 0.99)]);
+            table.row(&[&[size.count as f64], &floor[..], &shoal, &swarm, &[shoal[0] / swarm[0]]].concat());
         }
-        let [shoal, swarm] = [shoal, swarm].map(|(rates, latencies)| [median(&rates), median(&latencies)]);
-        table.row(&[&[size.count as f64], &shoal[..], &swarm, &[shoal[0] / swarm[0]]].concat());
     }
     lab.down()
 }
 
-/// Answers per second to all of them, and the mean latency in seconds.
-fn ask(lab: &Lab, clients: &[End], questions: &str) -> anyhow::Result<(f64, f64)> {
-    let ask = ["dnsperf", "-s", "127.0.0.11", "-d", questions, "-l", SECONDS];
-    let told: Vec<anyhow::Result<String>> = thread::scope(|scope| {
-        let asking: Vec<_> = clients.iter().map(|client| scope.spawn(|| client.run(lab, &ask))).collect();
-        asking.into_iter().map(|asking| asking.join().unwrap_or_else(|panicked| resume_unwind(panicked))).collect()
-    });
-    let (mut rate, mut latency) = (0.0, 0.0);
-    for told in told {
-        let told = told?;
-        let figure = |name: &str| {
-            let line = told.lines().find_map(|line| line.trim().strip_prefix(name));
-            let word = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
-            word.with_context(|| format!("dnsperf tells {name:?}:\n{told}"))
-        };
-        rate += figure("Queries per second:")?;
-        latency += figure("Average Latency (s):")? / clients.len() as f64;
+/// Starts a server on the second host, and makes it the name server of the first.
+fn upstream(lab: &Lab) -> anyhow::Result<Server> {
+    let host = &ends::of_hosts(lab)?[1];
+    let server = Server::start(host.bind(lab, &format!("{}:53", host.address))?)?;
+    let file = lab.dir(HOSTS[0])?.join("resolv.conf");
+    std::fs::write(&file, format!("nameserver {}\n", server.address()?.ip()))?;
+    // Each host of a lab has its own mounts.
+    lab.exec(HOSTS[0], ["mount", "--bind", file.to_str().context("a path")?, "/etc/resolv.conf"])?.success()?;
+    Ok(server)
+}
+
+#[derive(Default)]
+struct Figures {
+    rates: Vec<f64>,
+    /// In ms.
+    times: Vec<f64>,
+}
+
+impl Figures {
+    fn round(&mut self, mut clients: Vec<Client>) -> anyhow::Result<()> {
+        let Some(first) = clients.first_mut() else { return Ok(()) };
+        eventually("the name has an address", ANSWERS_WITHIN, || first.time())?;
+        for _ in 0..TIMED {
+            self.times.push(first.time()?);
+        }
+        let rate: anyhow::Result<f64> = thread::scope(|scope| {
+            let asking: Vec<_> = clients.iter_mut().map(|client| scope.spawn(|| client.rate(ROUND))).collect();
+            asking.into_iter().map(|asking| asking.join().unwrap_or_else(|panicked| resume_unwind(panicked))).sum()
+        });
+        self.rates.push(rate?);
+        Ok(())
     }
-    Ok((rate, latency))
 }

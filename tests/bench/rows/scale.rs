@@ -7,10 +7,11 @@ use std::{
 
 use anyhow::Context as _;
 
+use super::REST;
 use crate::{
     args::Size,
     hosts::{Hosts, Whole},
-    meter::Meter,
+    meter::{Meter, Rest},
     stage::Stage,
     stats::percentile,
     table::Table,
@@ -23,8 +24,8 @@ pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
     let stage = Stage::new()?;
     let mut hosts = Hosts::new(&stage)?;
     let table = Table::begin(
-        "scale: calls of `service scale` on a small service, ten a second; cores of the leader meanwhile",
-        &["hosts", "tasks", "p50 ms", "p99 ms", "max ms", "leader", "lost"],
+        "scale: calls of `service scale` on a small service, ten a second; CPU of the leader for each, beyond its use at rest",
+        &["hosts", "tasks", "p50 ms", "p99 ms", "max ms", "CPU ms", "lost"],
     );
     for size in sizes {
         hosts.grow_to(size.count)?;
@@ -35,6 +36,7 @@ pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
         let all = Whole { running: size.load() + 1, endpoints: 0 };
         hosts.whole(all, Instant::now())?;
         hosts.counts();
+        let (at_rest, _) = Rest::measure(&stage, REST)?.leader_and_follower(&stage)?;
         let (begun, meter, mut calls) = (Instant::now(), Meter::start(&stage)?, Vec::new());
         for replicas in [2, 1].into_iter().cycle().take(SCALES) {
             let call = Instant::now();
@@ -50,7 +52,7 @@ pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
             percentile(&calls, 0.5),
             percentile(&calls, 0.99),
             percentile(&calls, 1.0),
-            cpu.context("the leader is a manager")?.1 / took,
+            (cpu.context("the leader is a manager")?.1 - at_rest * took) * 1e3 / SCALES as f64,
             hosts.counts().lost() as f64,
         ]);
         cluster.remove_service("many")?;

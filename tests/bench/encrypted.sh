@@ -1,0 +1,55 @@
+# TCP between two lab hosts: over a plain overlay, an encrypted one, and a WireGuard link as `wg` sets it up.
+# `deploy/bench.sh encrypted` runs this in a virtual machine, whose kernel has WireGuard.
+set -eu
+export PATH=/files:$PATH
+rounds=21
+on() { host=$1; shift; shoal lab exec "$host" -- "$@"; }
+
+for module in bridge veth vxlan br_netfilter wireguard; do modprobe $module; done
+shoal lab up --managers 1 --workers 1 >/dev/null
+tar -cf /tmp/image.tar -C / bin/busybox
+on m1 shoal network create -d overlay --attachable --subnet 10.1.0.0/24 plain >/dev/null
+on m1 shoal network create -d overlay --attachable --subnet 10.2.0.0/24 --opt encrypted encrypted >/dev/null
+(umask 077; wg genkey >/tmp/m1.key; wg genkey >/tmp/w1.key)
+
+# furnish HOST NUMBER OTHER ADDRESS: its container and its WireGuard link have the addresses 10.*.0.NUMBER.
+furnish() {
+    on "$1" shoal image import /tmp/image.tar idle
+    on "$1" shoal run -d --name "end-$1" --network plain --ip "10.1.0.$2" idle /bin/busybox sleep 86400
+    on "$1" shoal network connect --ip "10.2.0.$2" encrypted "end-$1"
+    on "$1" sh -ec "ip link add wg0 type wireguard
+        wg set wg0 listen-port 51820 private-key /tmp/$1.key \
+            peer $(wg pubkey <"/tmp/$3.key") endpoint $4:51820 allowed-ips 10.3.0.0/24
+        ip address add 10.3.0.$2/24 dev wg0
+        ip link set wg0 up"
+}
+furnish m1 11 w1 172.31.0.101 >/dev/null
+furnish w1 12 m1 172.31.0.11 >/dev/null
+inside() { echo "nsenter --net=$(on "$1" shoal inspect --format '{{.NetworkSettings.SandboxKey}}' "end-$1")"; }
+client=$(inside m1)
+on w1 iperf3 --server --daemon
+on w1 $(inside w1) iperf3 --server --daemon
+
+# rate ADDRESS [COMMAND…], in Mbit/s
+rate() {
+    to=$1
+    shift
+    on m1 "$@" iperf3 --client "$to" --time 2 --format m | awk '/receiver/ { print $7 }' | grep .
+}
+until rate 10.2.0.12 $client >/dev/null; do sleep 1; done
+for round in $(seq $rounds); do
+    plain=$(rate 10.1.0.12 $client)
+    encrypted=$(rate 10.2.0.12 $client)
+    wireguard=$(rate 10.3.0.12)
+    echo "$plain $encrypted $wireguard"
+done >/tmp/rates
+
+row() {
+    awk "{ print $2 }" /tmp/rates | sort -n | awk -v name="$1" '{ all[NR] = $1 }
+        END { printf "%-28s %8.3g %8.3g %8.3g\n", name, all[(NR + 3) / 4], all[(NR + 1) / 2], all[(3 * NR + 1) / 4] }'
+}
+printf '%-28s %8s %8s %8s\n' "$rounds rounds in turn" p25 median p75
+row "plain overlay, Mbit/s" '$1'
+row "encrypted overlay, Mbit/s" '$2'
+row "WireGuard, Mbit/s" '$3'
+row "encrypted / WireGuard" '$2 / $3'
