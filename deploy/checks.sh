@@ -17,9 +17,9 @@ check() {
     fi
 }
 
-# within SECONDS COMMAND…: retries until the command succeeds or the time is over.
+# within SECONDS COMMAND…: retries until the command succeeds or the time is over. `patience` multiplies the time.
 within() {
-    local end=$((SECONDS + $1)) said
+    local end=$((SECONDS + $1 * ${patience:-1})) said
     shift
     until said=$("$@" 2>&1); do
         [ $SECONDS -lt "$end" ] || { echo "$said"; return 1; }

@@ -2,6 +2,7 @@
 # Repeats tests of the lab, and counts their failures: repeat.sh TRIES NAME…
 # For example, managers that were replaced and return: repeat.sh 20 survive::recovery
 # NAME is a part of the tests' names. The outputs of failed tries stay in target/repeat.
+# FILE=upgrade takes the tests of tests/tests/upgrade.rs instead, after `upgrade.sh --build`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 tries=${1:-}
@@ -12,9 +13,9 @@ fi
 shift
 . deploy/deps.sh
 deps
-cargo build --locked --quiet -p shoal
-program=$(cargo test --locked --quiet -p shoal-tests --test lab --no-run --message-format json |
-    jq -r 'select(.target.name == "lab").executable // empty')
+# The same build as in test.sh.
+program=$(cargo build --locked --quiet --workspace --bins --tests --examples --message-format json-render-diagnostics |
+    jq -r --arg file "${FILE:-lab}" 'select(.target.name == $file).executable // empty')
 kept=$PWD/target/repeat
 mkdir -p "$kept"
 cd tests

@@ -1,15 +1,21 @@
 #!/usr/bin/env bash
 # Runs a cluster of three virtual machines, each with a kernel of its own, and shows that it works:
-#     cluster.sh [--short] [PROGRAM]      (default: target/release/shoal)
+#     cluster.sh [--short | --systemd] [PROGRAM]      (default: target/release/shoal)
 # --short leaves out the second half, for which an emulated debug build is often too slow. CI runs the first.
+# --systemd runs it all on Debian with systemd, where install.sh installs the package. SUITE=trixie takes Debian 13.
 # Each check prints a line, and the last line counts them. The machines, their network and their disks live in
 # namespaces of this script, so nothing is left when it ends, however it ends.
 set -uo pipefail
 repo=$(cd "$(dirname "$0")/../.." && pwd)
-short=
-[ "${1:-}" != --short ] || { short=$1; shift; }
+short= systemd=
+case ${1:-} in
+    --short) short=$1; shift ;;
+    # An emulated Debian takes a minute to boot.
+    --systemd) systemd=$1 patience=2; shift ;;
+    -*) echo "usage: cluster.sh [--short | --systemd] [PROGRAM]" >&2; exit 2 ;;
+esac
 shoal=${1:-$repo/target/release/shoal}
-. "$repo/deploy/vm/lan.sh" $short "$shoal"
+. "$repo/deploy/vm/lan.sh" $short $systemd "$shoal"
 
 # Prints the result. After a failure, also the end of what each daemon and each kernel wrote.
 finish() {
@@ -127,5 +133,16 @@ check "it becomes a worker" ask node demote w1
 check "it leaves the cluster" on w1 shoal leave
 hosts="m1 m2"
 check "all replicas answer on the others" answers web
+hosts="m1 m2 w1"
+check "the managers forget it" ask node rm w1
+check "it joins again" on w1 sh -c "${joins[0]}"
+check "and gets a container" on w1 shoal run -d --name client-w1 --restart always --network blue demo:1 serve
+
+echo "== all machines are off for 100 days, and their certificates expire"
+for host in $hosts; do power_off "$host"; done
+for host in $hosts; do days=100 start "$host"; done
+check "the managers accept a change" within 120 ask service update --detach --force web
+check "the worker gets a new container" within 120 on w1 shoal run --rm --network blue demo:1 date +%F
+check "all replicas answer, from each machine" within 120 answers web
 
 finish

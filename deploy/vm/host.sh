@@ -1,4 +1,4 @@
-# What each machine of the cluster runs, as the only child of process 1. The kernel's command line names the host and
+# What each machine of the cluster runs when it has booted. The kernel's command line names the host and
 # its number. The state is on a disk, so it survives a reboot.
 set -eu
 export PATH=/files:$PATH
@@ -9,15 +9,26 @@ for word in $(cat /proc/cmdline); do
     esac
 done
 modprobe virtio_net
-mkdir -p /var/lib/shoal
-mount /dev/vdb /var/lib/shoal
 ip link set eth0 up
 ip addr add "192.0.2.$number/24" dev eth0
 ip addr add "192.0.2.1$number/24" dev eth0
 ip route add default via 192.0.2.1
 # Runs what others send, as root. The address does not depend on what the tests do to the others.
 ip addr add "fe80::$number/64" dev eth0 nodad
-nc -ll -p 23 -e /bin/sh &
+busybox nc -ll -p 23 -e /bin/sh &
+if [ -d /run/systemd/system ]; then
+    if [ ! -e /usr/bin/shoal ]; then
+        # network-online.target does not wait for this script.
+        mkdir -p /etc/systemd/system/shoal.service.d
+        printf '[Service]\nExecStartPre=/bin/sh -c "until ip route | grep -q default; do sleep 1; done"\n' \
+            >/etc/systemd/system/shoal.service.d/lan.conf
+        sh /files/package/install.sh
+        sync
+    fi
+    exec journalctl --boot --follow --lines all --output cat --unit shoal
+fi
+mkdir -p /var/lib/shoal
+mount /dev/vdb /var/lib/shoal
 # As systemd would, start the daemon again if it ends.
 while :; do
     shoal daemon || true

@@ -1,6 +1,7 @@
 # A network of virtual machines that run Shoal: `. deploy/vm/lan.sh ARGUMENT…`. This restarts the calling script with
 # the ARGUMENTs in namespaces of its own. The machines, their network and their disks live there, so nothing is left when
-# the script ends, however it ends. The caller sets `repo`, and `shoal`, the path of the program.
+# the script ends, however it ends. The caller sets `repo`, and `shoal`, the path of the program. If it sets `systemd`,
+# the machines have a whole Debian, on which install.sh installs the package.
 
 script=$(basename "$0" .sh)
 shoal=$(realpath "$shoal")
@@ -11,10 +12,20 @@ fi
 work=$repo/target/vm/work
 . "$repo/deploy/vm/machine.sh"
 . "$repo/deploy/checks.sh"
+systemd=${systemd:-}
+files_drive=()
+if [ -n "$systemd" ]; then
+    . "$repo/deploy/vm/systemd.sh"
+    # host.sh sets up the network card.
+    append="$append net.ifnames=0 systemd.mask=systemd-networkd-wait-online.service"
+fi
 
 if [ -z "${INSIDE_LAN:-}" ]; then
     [ "$(id -u)" -eq 0 ] || { echo "$script: run as root: it creates network links and mounts" >&2; exit 1; }
-    kernel && mkdir -p "$work" || exit 1
+    mkdir -p "$work"
+    (set -e; if [ -n "$systemd" ]; then install_debian; else kernel; fi)
+    # shellcheck disable=SC2181 # `||` would switch off `set -e`
+    [ $? -eq 0 ] || exit 1
     INSIDE_LAN=1 exec unshare --mount --net --pid --fork --kill-child --mount-proc bash "$0" "$@"
 fi
 # This is process 1 here, which ignores signals without a handler. When it ends, the kernel ends all others.
@@ -30,12 +41,12 @@ ip link set lan up
 declare -A number=([m1]=11 [m2]=12 [w1]=13) process
 hosts="m1 m2 w1"
 
-# Switches a machine on.
+# Switches a machine on. Its clock is `days` ahead.
 start() {
     local n=${number[$1]}
     "${machine[@]}" -append "$append name=$1 number=$n" -smp 1 -m 1024 -serial "file:$work/$1.kernel" \
         -chardev "file,id=out,path=$work/$1.log,append=on" -device virtconsole,chardev=out \
-        -drive "file=$work/$1.disk,format=raw,if=virtio" \
+        -drive "file=$work/$1.disk,format=raw,if=virtio" "${files_drive[@]}" -rtc "base=$(date -u -d "+${days:-0} days" +%FT%T)" \
         -netdev "tap,id=lan,ifname=$1,script=no,downscript=no" -device "virtio-net-pci,netdev=lan,mac=52:54:00:00:00:$n" \
         </dev/null &
     process[$1]=$!
@@ -43,7 +54,7 @@ start() {
 
 # Asks all processes to end, as an init system does. Process 1 then switches the machine off.
 shut_down() {
-    on "$1" sh -c 'kill -TERM -1' >/dev/null
+    on "$1" sh -c 'systemctl poweroff || kill -TERM -1' >/dev/null
     wait "${process[$1]}"
 }
 
@@ -97,9 +108,10 @@ ready() { local found; found=$(nodes); echo "$found"; [ "$(wc -w <<<"$found")" =
 voters() { nodes | grep -oE '[a-z0-9]+:(leader|voter)' | xargs; }
 vote() { [ "$(voters | wc -w)" = 3 ] && voters; }
 
-# Gives a machine that is off an empty disk.
+# Gives a machine that is off a new disk.
 new_disk() {
     rm -f "$work/$1.disk"
+    [ -z "$systemd" ] || { cp --sparse=always "$debian/disk" "$work/$1.disk"; return; }
     truncate -s 2G "$work/$1.disk"
     mkfs.ext4 -q "$work/$1.disk"
 }
@@ -110,4 +122,9 @@ for host in $hosts; do
     ip link set "$host" master lan up
 done
 demo_image "$work/demo.tar"
-system "$repo/deploy/vm/host.sh" "$shoal" "$work/demo.tar"
+if [ -n "$systemd" ]; then
+    COMPRESSION=none PACKAGE_DIR=$work/package "$repo/deploy/package.sh" "$shoal" >/dev/null || exit 1
+    files_disk "$repo/deploy/vm/host.sh" "$work/package" "$work/demo.tar"
+else
+    system "$repo/deploy/vm/host.sh" "$shoal" "$work/demo.tar"
+fi

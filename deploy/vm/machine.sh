@@ -9,8 +9,8 @@ have qemu-system-x86_64 || install_packages qemu-system-x86
 cache=${VM_CACHE:-$repo/target/vm}
 
 # The emulator with the options that all machines have, and the kernel's command line.
-machine=(qemu-system-x86_64 -accel "tcg,thread=multi" -cpu max -nodefaults -no-reboot -display none
-    -kernel "$cache/vmlinuz" -initrd "$work/initrd" -device virtio-serial-pci
+emulator=(qemu-system-x86_64 -accel "tcg,thread=multi" -cpu max -nodefaults -no-reboot -display none -device virtio-serial-pci)
+machine=("${emulator[@]}" -kernel "$cache/vmlinuz" -initrd "$work/initrd"
     -drive "file=$work/system,format=raw,if=virtio,snapshot=on")
 append="console=ttyS0 panic=-1 quiet mitigations=off cryptomgr.notests"
 

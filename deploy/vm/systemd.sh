@@ -1,0 +1,52 @@
+# Virtual machines with a whole Debian and systemd: `. deploy/vm/systemd.sh`, after machine.sh. When one has booted, it
+# runs /files/script from its second disk.
+
+suite=${SUITE:-bookworm}
+have mmdebstrap || install_packages mmdebstrap
+debian=${DEBIAN_CACHE:-$repo/target/debian}/$suite
+
+packages=linux-image-cloud-amd64,initramfs-tools,systemd-sysv,systemd-timesyncd,udev,dbus,kmod
+packages=$packages,iproute2,nftables,procps,curl,busybox-static,rpm
+
+# Creates the disk, and takes the kernel and its initrd out of it.
+install_debian() {
+    [ -e "$debian/disk" ] && return
+    local root=$work/root
+    echo "debian: installing Debian $suite into $debian" >&2
+    mmdebstrap --quiet --variant=minbase --include=$packages "$suite" "$root"
+    printf '/dev/vda / ext4 defaults 0 1\n/dev/vdb /files ext4 defaults 0 0\n' >"$root/etc/fstab"
+    mkdir "$root/files"
+    echo debian >"$root/etc/hostname"
+    printf '[Match]\nName=en*\n[Network]\nDHCP=yes\n' >"$root/etc/systemd/network/uplink.network"
+    cat >"$root/etc/systemd/system/script.service" <<'UNIT'
+[Unit]
+After=network-online.target
+Wants=network-online.target
+[Service]
+StandardOutput=file:/dev/hvc0
+StandardError=inherit
+ExecStart=/bin/sh -c 'sh /files/script; echo "vm: exit status $?"; sync; poweroff -f'
+[Install]
+WantedBy=multi-user.target
+UNIT
+    systemctl --quiet --root="$root" enable script systemd-networkd
+    mkdir -p "$debian"
+    cp -L "$root/vmlinuz" "$root/initrd.img" "$debian"
+    mke2fs -q -t ext4 -d "$root" "$work/disk" 3G
+    mv "$work/disk" "$debian/disk"
+    rm -rf "$root"
+}
+
+# files_disk SCRIPT FILE…: writes the second disk, $work/files.disk.
+files_disk() {
+    mkdir "$work/files"
+    cp -L "$1" "$work/files/script"
+    shift
+    [ $# -eq 0 ] || cp -rL "$@" "$work/files"
+    mke2fs -q -t ext4 -d "$work/files" "$work/files.disk" 1G >/dev/null
+}
+
+machine=("${emulator[@]}" -kernel "$debian/vmlinuz" -initrd "$debian/initrd.img")
+files_drive=(-drive "file=$work/files.disk,format=raw,if=virtio,snapshot=on")
+# A login prompt on the console would cut off the script's output.
+append="$append root=/dev/vda rw systemd.getty_auto=no"
