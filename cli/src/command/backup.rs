@@ -58,10 +58,11 @@ fn summary(backup: &Backup) -> String {
     let (nodes, networks, services) = backup.counts();
     let head = &backup.head;
     format!(
-        "Cluster: {}\nTaken: {}\nIndex: {}\nNodes: {nodes}\nNetworks: {networks}\nServices: {services}",
+        "Cluster: {}\nTaken: {}\nIndex: {}\nDigest: sha256:{}\nNodes: {nodes}\nNetworks: {networks}\nServices: {services}",
         head.cluster,
         units::rfc3339(head.taken.0),
-        head.index
+        head.index,
+        head.sha256
     )
 }
 

@@ -104,7 +104,13 @@ fn outlives_the_daemon_and_its_rules(lab: &Lab) -> anyhow::Result<()> {
     reaches()?;
     // Whoever removes the tunnels cuts the containers off, until they are there again.
     let tunnel = "--net=/run/shoal/netns/tunnel";
-    lab.exec("m2", ["nsenter", tunnel, "sh", "-c", "for l in /sys/class/net/wg*; do ip link del ${l##*/}; done"])?;
+    let links = lab.exec("m2", ["nsenter", tunnel, "ip", "-brief", "link"])?.success()?;
+    let mut deleted = 0;
+    for link in links.split_whitespace().filter(|word| word.starts_with("wg")) {
+        // The daemon may just have deleted that of an earlier turn.
+        deleted += usize::from(lab.exec("m2", ["nsenter", tunnel, "ip", "link", "del", link])?.status.success());
+    }
+    ensure!(deleted > 0, "{links}");
     eventually("the tunnels are there again", SETTLES_WITHIN, reaches)?;
     Ok(())
 }

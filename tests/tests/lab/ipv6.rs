@@ -12,6 +12,7 @@ fn hosts_without_ipv4_are_a_cluster_with_overlays_and_published_ports() -> anyho
     story_with_ipv6_only(Shape { managers: 1, workers: 2 }, |lab| {
         super::first::tell(lab)?;
         publishes(lab)?;
+        encrypts(lab)?;
         joins(lab)
     })
 }
@@ -32,6 +33,18 @@ fn publishes(lab: &Lab) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn encrypts(lab: &Lab) -> anyhow::Result<()> {
+    lab.shoal("m1", ["network", "create", "-d", "overlay", "--attachable", "--opt", "encrypted", "safe"])?.success()?;
+    lab.shoal("w2", ["run", "-d", "--name", "far", "--network", "safe", "page", "idle"])?.success()?;
+    // WireGuard takes 80 bytes more. The ping fills the rest.
+    let ask = "cat /sys/class/net/eth0/mtu && ping -c 1 -W 2 -s 1322 far";
+    let said = eventually("the other host answers", Duration::from_secs(30), || {
+        lab.shoal("m1", ["run", "--rm", "--network", "safe", "page", "sh", "-c", ask])?.success()
+    })?;
+    ensure!(said.starts_with("1350\n"), "{said}");
+    Ok(())
+}
+
 fn joins(lab: &Lab) -> anyhow::Result<()> {
     let token = lab.shoal("m1", ["join-token", "--quiet", "worker"])?.success()?;
     let join = |more: &[&str]| lab.shoal("w1", [&["join", "--token", token.trim()], more].concat());
@@ -45,5 +58,9 @@ fn joins(lab: &Lab) -> anyhow::Result<()> {
     let node = joined.split(['(', ')']).nth(1).context("the answer names the node")?;
     let node = lab.shoal("m1", ["node", "inspect", node])?.success()?;
     ensure!(node.contains(&format!("\"{W1}\"")), "{node}");
-    Ok(())
+
+    lab.shoal("w1", ["leave"])?.success()?;
+    let name = format!("echo {M1} manager.test >/run/hosts && mount --bind /run/hosts /etc/hosts");
+    lab.exec("w1", ["sh", "-c", &name])?.success()?;
+    join(&["manager.test"])?.success().map(drop)
 }

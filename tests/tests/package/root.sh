@@ -14,6 +14,9 @@ before=$(files)
 in_root dpkg --install "$2"
 in_root systemctl is-enabled shoal
 in_root shoal config check
+for file in man1/shoal.1.gz man1/shoal-service-create.1.gz completions/shoal _shoal shoal.fish; do
+    in_root dpkg --listfiles shoal | grep "/$file\$"
+done
 echo 'mtu = 1400' >>"$dir/root/etc/shoal/daemon.toml"
 
 in_root dpkg --install "$3"

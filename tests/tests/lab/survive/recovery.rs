@@ -1,7 +1,11 @@
 //! Clusters that have lost most or all of their managers.
 
 use super::*;
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::Value;
+use shoal_proto::pb::{HeartbeatRequest, dispatcher_client::DispatcherClient};
+use shoal_rt::{Credentials, Expect, Identity, Removed};
+use std::{fs::File, os::fd::AsFd as _};
 
 /// From the command until a write is acknowledged.
 const WRITES_WITHIN: Duration = Duration::from_secs(5);
@@ -23,6 +27,27 @@ fn joined_again(lab: &Lab, host: &str, manager: &str, addr: &str) -> anyhow::Res
         ensure!(nodes.get(host).is_some_and(|n| n.status == "Ready"), "{nodes:?}");
         Ok(())
     })
+}
+
+fn credentials(lab: &Lab, host: &str) -> anyhow::Result<Credentials> {
+    Ok(Credentials::new(Identity::load(&lab.data(host)?.join("identity"))?.context("it is in a cluster")?))
+}
+
+/// Sends a heartbeat from m1 to the manager on w1. Returns whether that manager says that the sender was removed.
+fn is_refused(lab: &Lab, sender: &Credentials) -> anyhow::Result<bool> {
+    let netns = File::open(format!("/proc/{}/ns/net", lab.init("m1")?))?;
+    let call = async {
+        let channel = shoal_rt::connect("172.31.0.101:2377".parse()?, Expect::AnyManager, sender).await?;
+        match DispatcherClient::new(channel).heartbeat(HeartbeatRequest::default()).await {
+            Ok(_) => Ok(false),
+            Err(status) => Removed::in_status(&status).map(|_| true).context(status),
+        }
+    };
+    let inside = || {
+        move_into_link_name_space(netns.as_fd(), Some(LinkNameSpaceType::Network))?;
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(call)
+    };
+    thread::scope(|scope| scope.spawn(inside).join().expect("it does not panic"))
 }
 
 #[test]
@@ -108,6 +133,7 @@ fn a_lost_cluster_is_restored_from_a_backup_on_another_host() -> anyhow::Result<
         let file = dir.path().join("backup").display().to_string();
         let said = lab.shoal("m1", ["backup", "-o", &file])?.success()?;
         ensure!(said.contains("Nodes: 2\nNetworks: 1\nServices: 2") && said.contains("secret"), "{said}");
+        ensure!(said.contains("Digest: sha256:"), "{said}");
         let again = lab.shoal("m1", ["backup", "-o", &file])?.failure(2)?;
         ensure!(again.contains("exists"), "{again}");
         let private = lab.exec("m1", ["stat", "-c", "%a", &file])?.success()?;
@@ -122,6 +148,7 @@ fn a_lost_cluster_is_restored_from_a_backup_on_another_host() -> anyhow::Result<
             Ok(serde_json::json!([blue["Id"], blue["VNI"], blue["IPAM"]["Config"][0]["Subnet"]]))
         };
         let blue = network("m1")?;
+        let old = [credentials(lab, "m1")?, credentials(lab, "w1")?];
         lab.shoal("w1", ["leave", "--force"])?.success()?;
         let refused = lab.shoal("w1", ["restore", &file])?.failure(4)?;
         ensure!(refused.contains("1 of the 1 managers in the backup answer"), "{refused}");
@@ -137,6 +164,11 @@ fn a_lost_cluster_is_restored_from_a_backup_on_another_host() -> anyhow::Result<
         ensure!(requests(lab, &client, &format!("http://{address}/"), 1)? > 0, "web answers");
 
         lab.lab(["start", "m1"])?.success()?;
+        for (sender, is_old) in [(&old[0], true), (&old[1], true), (&credentials(lab, "w1")?, false)] {
+            // The manager may close the connection before it has answered.
+            let refused = eventually("the manager answers", SETTLES_WITHIN, || is_refused(lab, sender))?;
+            ensure!(refused == is_old, "{sender:?}");
+        }
         joined_again(lab, "m1", "w1", "172.31.0.101:2377")
     })
 }
