@@ -1,8 +1,11 @@
 //! Reads the host's name servers from its resolv.conf(5).
 
-use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 
 pub(crate) const DNS_PORT: u16 = 53;
+
+/// The address of the resolver in every container. An upstream server with this address would be ourselves.
+pub const RESOLVER_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
 
 /// The name servers in a resolv.conf, in order and without duplicates. Skips lines that it cannot parse, as libc does.
 /// Also skips a link-local server whose zone is a link name (`fe80::1%eth0`): this crate cannot look up links.

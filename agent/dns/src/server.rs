@@ -1,28 +1,22 @@
 //! Serves the DNS sockets of one container.
 
 use futures::FutureExt as _;
-use std::{
-    io,
-    net::SocketAddr,
-    panic::{self, AssertUnwindSafe},
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{io, net::SocketAddr, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 use tokio::{
     net::UdpSocket,
     sync::watch,
     task::{JoinHandle, JoinSet},
-    time::sleep_until,
+    time::sleep,
 };
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    answer::{Outcome, answer},
+    answer::Outcome,
     query::Transport,
-    scope::Scope,
+    responder::{Asker, Responder},
     share::{Pool, Share},
+    spare::{self, Spare},
     tcp,
-    upstream::{self, Servers},
     zone::Zone,
 };
 
@@ -54,48 +48,6 @@ pub struct Resolver {
     pool: Pool,
 }
 
-/// A container, and the servers that answer its queries for external names.
-#[derive(Debug, Clone)]
-pub struct Asker {
-    pub scope: Scope,
-    pub servers: Servers,
-}
-
-/// What answers are computed from.
-pub(crate) struct Views {
-    asker: watch::Receiver<Arc<Asker>>,
-    zone: watch::Receiver<Arc<Zone>>,
-    share: Share,
-}
-
-impl Views {
-    /// Reads the zone again for each query, so that an answer is never older than the host's assignment.
-    pub(crate) fn answer(&self, query: &[u8], transport: Transport) -> Outcome {
-        let (asker, zone) = (self.asker.borrow().clone(), self.zone.borrow().clone());
-        // A bug that one query triggers must cost only that query, not DNS for the whole host.
-        let answered =
-            panic::catch_unwind(AssertUnwindSafe(|| answer(query, transport, &asker.scope, &zone, rand::random())));
-        answered.unwrap_or_else(|_| {
-            tracing::error!("answering a DNS query panicked; it gets no reply");
-            Outcome::Drop
-        })
-    }
-
-    pub(crate) async fn forward(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
-        let asker = self.asker.borrow().clone();
-        let servers = asker.servers.addresses.borrow().clone();
-        upstream::forward(query, transport, &servers, &*asker.servers.way, &self.share).await
-    }
-
-    /// Waits if the container exceeds its rate of answers.
-    pub(crate) async fn pace(&self, answers: usize) {
-        let answers = u32::try_from(answers).unwrap_or(u32::MAX);
-        if let Some(until) = self.share.answered(answers, Instant::now()) {
-            sleep_until(until.into()).await;
-        }
-    }
-}
-
 impl Resolver {
     pub fn new() -> Self {
         Self::default()
@@ -115,13 +67,13 @@ impl Resolver {
         let udp = UdpSocket::from_std(udp).map_err(ServeError::Udp)?;
         listener.set_nonblocking(true).map_err(ServeError::Tcp)?;
         let listener = tokio::net::TcpListener::from_std(listener).map_err(ServeError::Tcp)?;
-        let views = Arc::new(Views { asker, zone, share: Share::of(&self.pool) });
+        let responder = Arc::new(Responder { asker, zone, share: Share::of(&self.pool), spare: Spare::default() });
         let udp = Arc::new(udp);
         let serving = async move {
             served_on(|| async {
                 tokio::select! {
-                    () = serve_udp(&udp, &views) => {}
-                    () = tcp::serve(&listener, &views) => {}
+                    () = serve_udp(&udp, &responder) => {}
+                    () = tcp::serve(&listener, &responder) => {}
                 }
             })
             .await;
@@ -135,11 +87,11 @@ async fn served_on<F: Future<Output = ()>>(serve: impl Fn() -> F) {
     // The panic hook has already logged the location.
     while AssertUnwindSafe(serve()).catch_unwind().await.is_err() {
         tracing::error!("a defect of shoal: answering a container's DNS queries panicked; restarting");
-        tokio::time::sleep(BEGIN_AGAIN).await;
+        sleep(BEGIN_AGAIN).await;
     }
 }
 
-async fn serve_udp(socket: &Arc<UdpSocket>, views: &Arc<Views>) {
+async fn serve_udp(socket: &Arc<UdpSocket>, responder: &Arc<Responder>) {
     let mut forwards = JoinSet::new();
     loop {
         tokio::select! {
@@ -149,12 +101,13 @@ async fn serve_udp(socket: &Arc<UdpSocket>, views: &Arc<Views>) {
                     tracing::debug!(%error, "a container's DNS socket failed");
                     return;
                 }
-                let answered = answer_batch(socket, views, &mut forwards);
+                let answered = answer_batch(socket, responder, &mut forwards);
                 if answered == BATCH {
                     tokio::task::yield_now().await;
                 }
-                views.pace(answered).await;
+                responder.pace(answered).await;
             }
+            () = sleep(spare::IDLE), if forwards.is_empty() && !responder.spare.is_empty() => responder.spare.close(),
             Some(ended) = forwards.join_next() => {
                 if let Err(error) = ended {
                     tracing::error!(%error, "forwarding a DNS query failed");
@@ -166,7 +119,7 @@ async fn serve_udp(socket: &Arc<UdpSocket>, views: &Arc<Views>) {
 
 /// Answers the datagrams that are waiting and returns their number. Cluster names are answered right here: that takes
 /// less time than spawning a task. The buffer is on the stack, so an idle container needs no memory for it.
-fn answer_batch(socket: &Arc<UdpSocket>, views: &Arc<Views>, forwards: &mut JoinSet<()>) -> usize {
+fn answer_batch(socket: &Arc<UdpSocket>, responder: &Arc<Responder>, forwards: &mut JoinSet<()>) -> usize {
     let mut buffer = [0; QUERY_BYTES];
     for done in 0..BATCH {
         let (length, client) = match socket.try_recv_from(&mut buffer) {
@@ -179,12 +132,12 @@ fn answer_batch(socket: &Arc<UdpSocket>, views: &Arc<Views>, forwards: &mut Join
             }
         };
         let query = &buffer[..length];
-        match views.answer(query, Transport::Udp) {
+        match responder.answer(query, Transport::Udp) {
             Outcome::Reply(reply) => send(socket, &reply, client),
             Outcome::Forward if forwards.len() < FORWARDS_PER_CONTAINER => {
-                let (socket, views, query) = (Arc::clone(socket), Arc::clone(views), query.to_vec());
+                let (socket, responder, query) = (Arc::clone(socket), Arc::clone(responder), query.to_vec());
                 forwards.spawn(async move {
-                    if let Some(reply) = views.forward(&query, Transport::Udp).await {
+                    if let Some(reply) = responder.forward(&query, Transport::Udp).await {
                         send(&socket, &reply, client);
                     }
                 });

@@ -21,11 +21,12 @@ use tokio::{
 };
 
 use crate::{
+    frame::{read_frame, write_frame},
     query::Transport,
     query::{Parsed, parse},
     reply::server_failure,
+    resolv_conf::RESOLVER_ADDRESS,
     share::Share,
-    tcp::{read_frame, write_frame},
 };
 
 /// How long to wait for one server. [`ATTEMPTS`] of these take less than libc's own timeout of 5 s (resolv.conf(5)), so
@@ -35,9 +36,6 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How many attempts to make, over all servers; with fewer servers, they are tried again. libc also uses three servers.
 const ATTEMPTS: usize = 3;
 
-/// The address of the resolver in every container. An upstream server with this address would be ourselves.
-pub const RESOLVER_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
-
 /// The largest possible UDP payload, in bytes.
 const DATAGRAM_BYTES: usize = 65_535;
 
@@ -46,6 +44,8 @@ pub trait Way: fmt::Debug + Send + Sync {
     /// A socket bound to `local` in that namespace.
     fn udp(&self, local: SocketAddr) -> BoxFuture<'_, io::Result<UdpSocket>>;
     fn tcp(&self, server: SocketAddr) -> BoxFuture<'_, io::Result<TcpStream>>;
+    /// Takes back a socket that was bound to `local`, after its reply has come.
+    fn done(&self, _local: SocketAddr, _socket: UdpSocket) {}
 }
 
 /// Uses the network namespace of this process.
@@ -144,7 +144,8 @@ impl<'a> Exchange<'a> {
         };
         // Port 0: the kernel chooses a random port. On a connected socket the kernel delivers only what this server
         // sends, and reports at once if its port is closed.
-        let socket = way.udp(SocketAddr::new(any, 0)).await?;
+        let local = SocketAddr::new(any, 0);
+        let socket = way.udp(local).await?;
         socket.connect(server).await?;
         socket.send(&self.query).await?;
         // Not zeroed, so that only the pages that the reply needs are touched.
@@ -154,6 +155,7 @@ impl<'a> Exchange<'a> {
             socket.recv_buf(&mut reply).await?;
             // Any other message may be a forgery while the real reply is still on its way.
             if let Some(code) = self.answered_by(&reply) {
+                way.done(local, socket);
                 return Ok((code, reply));
             }
         }

@@ -1,8 +1,8 @@
 use super::*;
 use crate::{
-    OwnWay,
+    OwnWay, Scope, Servers,
     fixture::{BLUE, assignment},
-    tcp::{read_frame, write_frame},
+    frame::{read_frame, write_frame},
 };
 use hickory_proto::{
     op::{Message, MessageType, OpCode, Query, ResponseCode},

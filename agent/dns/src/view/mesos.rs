@@ -20,8 +20,8 @@ use crate::{
     instance::{Instance, ports_of},
     labels::Labels,
     network::Task,
+    resolv_conf::RESOLVER_ADDRESS,
     scope::Scope,
-    upstream::RESOLVER_ADDRESS,
     zone::Zone,
 };
 

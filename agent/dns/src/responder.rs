@@ -1,0 +1,61 @@
+//! Answers or forwards the queries of one container, whether they came over UDP or TCP.
+
+use std::{
+    panic::{self, AssertUnwindSafe},
+    sync::Arc,
+    time::Instant,
+};
+use tokio::{sync::watch, time::sleep_until};
+
+use crate::{
+    answer::{Outcome, answer},
+    query::Transport,
+    scope::Scope,
+    share::Share,
+    spare::Spare,
+    upstream::{self, Servers},
+    zone::Zone,
+};
+
+/// A container, and the servers that answer its queries for external names.
+#[derive(Debug, Clone)]
+pub struct Asker {
+    pub scope: Scope,
+    pub servers: Servers,
+}
+
+/// What answers are computed from.
+pub(crate) struct Responder {
+    pub(crate) asker: watch::Receiver<Arc<Asker>>,
+    pub(crate) zone: watch::Receiver<Arc<Zone>>,
+    pub(crate) share: Share,
+    pub(crate) spare: Spare,
+}
+
+impl Responder {
+    /// Reads the zone again for each query, so that an answer is never older than the host's assignment.
+    pub(crate) fn answer(&self, query: &[u8], transport: Transport) -> Outcome {
+        let (asker, zone) = (self.asker.borrow().clone(), self.zone.borrow().clone());
+        // A bug that one query triggers must cost only that query, not DNS for the whole host.
+        let answered =
+            panic::catch_unwind(AssertUnwindSafe(|| answer(query, transport, &asker.scope, &zone, rand::random())));
+        answered.unwrap_or_else(|_| {
+            tracing::error!("answering a DNS query panicked; it gets no reply");
+            Outcome::Drop
+        })
+    }
+
+    pub(crate) async fn forward(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+        let asker = self.asker.borrow().clone();
+        let servers = asker.servers.addresses.borrow().clone();
+        upstream::forward(query, transport, &servers, &*self.spare.on(&asker.servers.way), &self.share).await
+    }
+
+    /// Waits if the container exceeds its rate of answers.
+    pub(crate) async fn pace(&self, answers: usize) {
+        let answers = u32::try_from(answers).unwrap_or(u32::MAX);
+        if let Some(until) = self.share.answered(answers, Instant::now()) {
+            sleep_until(until.into()).await;
+        }
+    }
+}
