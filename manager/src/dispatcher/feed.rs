@@ -13,7 +13,7 @@ use std::{
 };
 use tokio::{
     sync::{Semaphore, SemaphorePermit, watch},
-    time::sleep,
+    time::{Instant, sleep},
 };
 
 use super::{
@@ -68,6 +68,7 @@ impl Feed {
     pub(super) async fn run(self: Arc<Self>, streams: Arc<Streams>) {
         let mut source = self.source.clone();
         let mut factor = 1;
+        let mut ready = Instant::now();
         while source.changed().await.is_ok() {
             let state = source.borrow_and_update().clone();
             self.keep(Arc::clone(&state));
@@ -76,7 +77,10 @@ impl Feed {
             streams.expect(touched.as_ref(), state.applied);
             self.shown.send_replace(state);
             let messages = streams.wake(touched.as_ref());
-            sleep(self.pace.pause(messages, factor)).await;
+            if Pace::pauses(messages, ready.elapsed()) {
+                sleep(self.pace.pause(messages, factor)).await;
+            }
+            ready = Instant::now();
             factor = Pace::factor(factor, messages, streams.lagging(touched.as_ref()));
         }
     }

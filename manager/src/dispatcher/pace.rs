@@ -31,6 +31,12 @@ impl Pace {
         Self { cores: u32::try_from(cores).unwrap_or(u32::MAX).max(1), large: Semaphore::new(1) }
     }
 
+    /// Whether a pause follows a state that came after this quiet time. A user's command mostly leads to no message, and
+    /// the decision that follows it should not wait.
+    pub(super) fn pauses(messages: usize, quiet: Duration) -> bool {
+        messages > 0 || quiet < LEAST
+    }
+
     /// The pause after a state that led to so many messages. `factor`: see [`Self::factor`].
     pub(super) fn pause(&self, messages: usize, factor: u32) -> Duration {
         let messages = u32::try_from(messages).unwrap_or(u32::MAX);
