@@ -31,6 +31,8 @@ pub(crate) struct Stage {
     /// Its threads run in the network namespace of [`GATE`], so their sockets are there. `block_on` runs on the
     /// caller's thread, which does not.
     pub(crate) runtime: Runtime,
+    /// For the calls of a user, whose program would not wait for the tasks of thousands of simulated hosts.
+    user: Runtime,
     pub(crate) managers: Vec<Manager>,
     pub(crate) lab: Lab,
     _first: First,
@@ -49,7 +51,8 @@ impl Stage {
         let lab = Lab::up(Shape { managers: 3, workers: 1 }, None)?;
         let first = come_first()?;
         let runtime = runtime_of(lab.init(GATE)?)?;
-        let mut stage = Self { runtime, managers: Vec::new(), lab, _first: first };
+        let user = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        let mut stage = Self { runtime, user, managers: Vec::new(), lab, _first: first };
         let nodes = stage.cluster_by(&stage.socket("m1")?).nodes()?;
         let described = nodes.into_iter().filter_map(|node| Some((node.id, node.role, node.description?)));
         for (id, role, host) in described {
@@ -87,8 +90,8 @@ impl Stage {
 
     /// A client for the API at this socket.
     fn cluster_by(&self, socket: &std::path::Path) -> Cluster<'_> {
-        let _inside = self.runtime.enter();
-        Cluster::new(control(socket), &self.runtime)
+        let _inside = self.user.enter();
+        Cluster::new(control(socket), &self.user)
     }
 
     pub(crate) fn cluster(&self, manager: &Manager) -> Cluster<'_> {
