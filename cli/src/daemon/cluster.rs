@@ -13,7 +13,11 @@ use shoal_common::{
 };
 use shoal_manager::{Encryption, Fault, Heard, Level, Manager, NO_CLUSTER, Seat, bootstrap};
 use shoal_proto::pb::{self};
-use shoal_rt::{Credentials, Fatal, Identity, JoinToken, apart, durable, incoming};
+use shoal_rt::{
+    Credentials, Fatal, Identity, JoinToken,
+    apart::{self, Threads},
+    durable, incoming,
+};
 use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
@@ -21,7 +25,6 @@ use std::{
 };
 use tokio::{
     net::TcpListener,
-    runtime::Handle,
     sync::{Mutex, watch},
 };
 use tonic::{Status, transport::Channel};
@@ -57,7 +60,7 @@ pub(crate) struct Cluster {
     seats: Seat,
     heard: Heard,
     fatal: Fatal,
-    raft_threads: Handle,
+    threads: Threads,
     active: Mutex<Option<Active>>,
 }
 
@@ -88,10 +91,10 @@ pub(crate) struct Standing {
 }
 
 impl Cluster {
-    pub(crate) fn new(config: Config, host: Host, fatal: Fatal, raft_threads: Handle) -> Self {
+    pub(crate) fn new(config: Config, host: Host, fatal: Fatal, threads: Threads) -> Self {
         let (seat, seats) = shoal_manager::seat();
         let (heard, active) = (Heard::default(), Mutex::new(None));
-        Self { config, host, seat, seats, heard, fatal, raft_threads, active }
+        Self { config, host, seat, seats, heard, fatal, threads, active }
     }
 
     pub(crate) fn seats(&self) -> Seat {
@@ -216,7 +219,7 @@ impl Cluster {
             stage: Stage::Entering,
         };
         joined.store(&self.config.joined()).map_err(failed)?;
-        let founded = apart::on(&self.raft_threads, founded).await.map_err(|error| {
+        let founded = apart::on(&self.threads.raft, founded).await.map_err(|error| {
             // Remove what the failed attempt has written.
             let _ = remove_dir(&self.config.raft_dir());
             let _ = durable::remove(&self.config.joined());

@@ -23,7 +23,11 @@ use nix::{
 };
 use shoal_agent::{Host, HostConfig};
 use shoal_proto::pb::{guests_server::GuestsServer, local_node_server::LocalNodeServer};
-use shoal_rt::{Fatal, Tasks, apart, durable};
+use shoal_rt::{
+    Fatal, Tasks,
+    apart::{self, Threads},
+    durable,
+};
 use std::{
     fs::{self, File, Permissions},
     io,
@@ -34,7 +38,6 @@ use std::{
 };
 use tokio::{
     net::UnixListener,
-    runtime::Handle,
     signal::unix::{SignalKind, signal},
 };
 use tokio_stream::wrappers::UnixListenerStream;
@@ -62,12 +65,15 @@ pub(crate) fn run(args: &Daemon, socket: &Path) -> Result<(), Failure> {
     raise_open_files();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let for_raft = apart::runtime("raft")?;
+    let for_hosts = tokio::runtime::Builder::new_multi_thread().thread_name("hosts").enable_all().build()?;
+    let threads = Threads { raft: for_raft.handle().clone(), hosts: for_hosts.handle().clone() };
     let done = runtime.block_on(async {
         let config = Config::read(args, socket)?;
-        if args.clear { clear(&config).await } else { serve(config, for_raft.handle()).await }
+        if args.clear { clear(&config).await } else { serve(config, threads).await }
     });
-    runtime.shutdown_timeout(Duration::from_secs(1));
-    for_raft.shutdown_timeout(Duration::from_secs(1));
+    for runtime in [for_hosts, runtime, for_raft] {
+        runtime.shutdown_timeout(Duration::from_secs(1));
+    }
     done.map_err(|error| Failure::new(Exit::General, format!("{error:#}")))
 }
 
@@ -121,7 +127,7 @@ async fn clear(config: &Config) -> anyhow::Result<()> {
     Ok(host.clear().await?)
 }
 
-async fn serve(config: Config, raft_threads: &Handle) -> anyhow::Result<()> {
+async fn serve(config: Config, threads: Threads) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let (host, _lock) = open(&config).await?;
@@ -129,7 +135,7 @@ async fn serve(config: Config, raft_threads: &Handle) -> anyhow::Result<()> {
         host.may_have_bridge(bridge).await?;
     }
     let tasks = Tasks::new(Fatal::default());
-    let cluster = Arc::new(Cluster::new(config.clone(), host, tasks.fatal().clone(), raft_threads.clone()));
+    let cluster = Arc::new(Cluster::new(config.clone(), host, tasks.fatal().clone(), threads.clone()));
     let role = cluster.resume().await?;
 
     let listener = listen(&config.socket)?;
@@ -184,7 +190,7 @@ async fn serve(config: Config, raft_threads: &Handle) -> anyhow::Result<()> {
     // Has an effect only under systemd.
     let _ = sd_notify::notify(false, &[sd_notify::NotifyState::Ready]);
     if let Some(patience) = watchdog::patience() {
-        tasks.forever("signs of life", watchdog::run(patience, raft_threads.clone(), tasks.shutdown()));
+        tasks.forever("signs of life", watchdog::run(patience, threads.clone(), tasks.shutdown()));
     }
 
     let failure = tokio::select! {

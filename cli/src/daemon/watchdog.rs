@@ -1,9 +1,9 @@
 //! Signs of life for systemd (`WatchdogSec=` in the unit). If they stop, systemd replaces the daemon, while the
 //! containers run on.
 
-use shoal_rt::apart;
+use shoal_rt::apart::{self, Threads};
 use std::time::Duration;
-use tokio::{runtime::Handle, time::sleep};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 /// How long systemd waits for a sign of life. `None` if it does not wait for any.
@@ -12,11 +12,12 @@ pub(super) fn patience() -> Option<Duration> {
     sd_notify::watchdog_enabled(false, &mut micros).then(|| Duration::from_micros(micros))
 }
 
-/// Sends signs of life as long as both runtimes make progress: this task runs on a thread of the daemon's runtime, and
-/// before each sign, another one runs on a thread of Raft's.
-pub(super) async fn run(patience: Duration, raft_threads: Handle, end: CancellationToken) {
+/// Sends signs of life as long as all runtimes make progress: this task runs on a thread of the daemon's runtime, and
+/// before each sign, another one runs on each of the others.
+pub(super) async fn run(patience: Duration, threads: Threads, end: CancellationToken) {
     while !end.is_cancelled() {
-        apart::on(&raft_threads, async {}).await;
+        apart::on(&threads.raft, async {}).await;
+        apart::on(&threads.hosts, async {}).await;
         if let Err(error) = sd_notify::notify(false, &[sd_notify::NotifyState::Watchdog]) {
             tracing::warn!(%error, "cannot tell systemd that this daemon is alive");
         }

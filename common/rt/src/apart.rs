@@ -1,9 +1,17 @@
-//! A runtime with threads of its own. Raft runs on one, so that heartbeats and votes do not wait for the work for
-//! thousands of hosts.
+//! Runtimes with threads of their own. A runtime runs its tasks in the order in which they became ready. So on a common
+//! one, each step of a vote or of a user's command would wait for the work for thousands of hosts.
 
 use std::{future::pending, io, panic::resume_unwind, thread::available_parallelism};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::task::AbortOnDropHandle;
+
+/// The runtimes of a daemon beside its main one.
+#[derive(Debug, Clone)]
+pub struct Threads {
+    pub raft: Handle,
+    /// For the calls of other hosts, and their streams of assignments.
+    pub hosts: Handle,
+}
 
 /// `name`: what the kernel calls the threads.
 pub fn runtime(name: &str) -> io::Result<Runtime> {

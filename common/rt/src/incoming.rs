@@ -25,7 +25,9 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::{Server, server::Connected};
 
 use crate::{
-    Credentials, Peer, PeerIdentity, clock,
+    Credentials, Peer, PeerIdentity,
+    apart::Threads,
+    clock,
     connections::{Connections, Counted},
     tls::{self, Purpose},
 };
@@ -76,21 +78,18 @@ pub struct Incoming {
 #[derive(Clone)]
 struct Servers {
     calls: mpsc::Sender<io::Result<Connection>>,
-    /// With the threads that it runs on. If there is none, the other one serves Raft too.
-    raft: Option<(Handle, mpsc::Sender<io::Result<Connection>>)>,
+    /// With the threads that both run on. If there is none, the other one serves Raft too.
+    raft: Option<(Threads, mpsc::Sender<io::Result<Connection>>)>,
 }
 
 impl Servers {
     /// This fails if the server has ended. The connection is then closed.
     async fn pass(&self, connection: Connection) {
-        match &self.raft {
-            Some((threads, server)) if connection.is_for_raft() => {
-                let _ = server.send(connection.moved_to(threads)).await;
-            }
-            _ => {
-                let _ = self.calls.send(Ok(connection)).await;
-            }
-        }
+        let _ = match &self.raft {
+            Some((threads, raft)) if connection.is_for_raft() => raft.send(connection.moved_to(&threads.raft)).await,
+            Some((threads, _)) => self.calls.send(connection.moved_to(&threads.hosts)).await,
+            None => self.calls.send(Ok(connection)).await,
+        };
     }
 }
 
@@ -102,12 +101,12 @@ impl Incoming {
         Self { ready, connections }
     }
 
-    /// Like [`Incoming::new`], for two servers: one for calls, and one for Raft that runs on `threads`.
+    /// Like [`Incoming::new`], for two servers on their own threads: one for calls, and one for Raft.
     pub fn divided(
         listener: TcpListener,
         credentials: Credentials,
         shutdown: CancellationToken,
-        threads: Handle,
+        threads: Threads,
     ) -> (Self, Self) {
         let (calls, for_calls) = mpsc::channel(READY);
         let (raft, for_raft) = mpsc::channel(READY);

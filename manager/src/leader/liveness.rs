@@ -14,6 +14,9 @@ use tokio::{
 use super::{PAUSE, propose, retry};
 use crate::{Heard, Manager};
 
+/// Heartbeats gather for this long. They arrive on other threads, and to wake this one costs more than a heartbeat.
+const GATHER: Duration = Duration::from_millis(20);
+
 pub(super) async fn run(manager: Manager, heard: Heard) {
     let states = manager.consensus.state();
     watch(states, &heard, |command| propose(&manager, command)).await;
@@ -35,27 +38,35 @@ async fn watch<P: Future<Output = bool>>(
     let mut wake_at = origin;
     let mut rest_until = origin;
     let mut proposing = pin!(Fuse::terminated());
+    let mut gathered = origin;
     loop {
+        let heartbeats = async move {
+            if Instant::now() < gathered {
+                sleep_until(gathered).await;
+            }
+            heard.next().await
+        };
         tokio::select! {
-            // Process heartbeats before timeouts.
-            biased;
-            nodes = heard.next() => {
-                for node in &nodes {
-                    liveness.heard(*node, now());
+                    // Process heartbeats before timeouts.
+                    biased;
+                    nodes = heartbeats => {
+        gathered = Instant::now() + GATHER;
+                        for node in &nodes {
+                            liveness.heard(*node, now());
+                        }
+                        heard.delivered(&nodes);
+                    }
+                    done = &mut proposing, if !proposing.is_terminated() => {
+                        if done {
+                            backoff.reset();
+                        } else {
+                            rest_until = Instant::now() + backoff.delay();
+                        }
+                    }
+                    // A new node gets its whole timeout from now on.
+                    changed = states.changed() => if changed.is_err() { return },
+                    () = sleep_until(wake_at) => {}
                 }
-                heard.delivered(&nodes);
-            }
-            done = &mut proposing, if !proposing.is_terminated() => {
-                if done {
-                    backoff.reset();
-                } else {
-                    rest_until = Instant::now() + backoff.delay();
-                }
-            }
-            // A new node gets its whole timeout from now on.
-            changed = states.changed() => if changed.is_err() { return },
-            () = sleep_until(wake_at) => {}
-        }
         let state = states.borrow_and_update().clone();
         let verdicts = liveness.verdicts(&state, now());
         wake_at = origin + Duration::from_millis(liveness.wake_at(now()).0);

@@ -50,7 +50,7 @@ impl Cluster {
             None => first.contains_key(&node),
         };
         let known = access::Known::new(self.seats.clone(), Arc::new(is_manager));
-        let threads = self.raft_threads.clone();
+        let threads = self.threads.clone();
         let (calls, raft) = Incoming::divided(listener, credentials.clone(), tasks.shutdown(), threads);
         let departed = access::close_departed(known.clone(), calls.connections());
         let ended = tasks.shutdown();
@@ -61,7 +61,7 @@ impl Cluster {
             .layer(access::Guard::new(known.clone()))
             .add_service(self.seats.raft_service())
             .serve_with_incoming_shutdown(raft, tasks.shutdown().cancelled_owned());
-        serve(&tasks, "server for Raft", apart::on(&self.raft_threads, server));
+        serve(&tasks, "server for Raft", apart::on(&self.threads.raft, server));
         let server = incoming::server()
             .layer(access::Guard::new(known))
             .add_service(dispatcher::service(self.seats.clone(), self.heard.clone(), &tasks))
@@ -70,7 +70,7 @@ impl Cluster {
             .add_service(shoal_agent::logs_service(self.host.clone()))
             .add_service(shoal_agent::containers_service(self.host.clone()))
             .serve_with_incoming_shutdown(calls, tasks.shutdown().cancelled_owned());
-        serve(&tasks, "server for other hosts", server);
+        serve(&tasks, "server for other hosts", apart::on(&self.threads.hosts, server));
         let keeper = Keeper {
             config: self.config.clone(),
             credentials: credentials.clone(),
@@ -78,7 +78,7 @@ impl Cluster {
             seat: self.seat.clone(),
             seats: self.seats.clone(),
             heard: self.heard.clone(),
-            raft_threads: self.raft_threads.clone(),
+            raft_threads: self.threads.raft.clone(),
             tasks: tasks.clone(),
         };
         tasks.forever("keeper of the role", keeper.run(opened));

@@ -67,7 +67,7 @@ impl Cluster {
         self.heard.clear();
         let (dir, of, answering) = (self.config.raft_dir(), credentials.clone(), survey.answering.clone());
         let alone = async move { bootstrap::continue_alone(&dir, &of, incarnation, control_addr, answering).await };
-        let alone = apart::on(&self.raft_threads, alone).await;
+        let alone = apart::on(&self.threads.raft, alone).await;
         let again = async {
             if alone.is_ok() {
                 joined.store(&path)?;
