@@ -11,12 +11,14 @@ pub mod file;
 pub mod guest;
 pub mod health;
 pub mod id;
+mod invalid;
 pub mod name;
 pub mod net;
 pub mod network;
 pub mod node;
 pub mod reference;
 pub mod service;
+mod signal;
 pub mod subnet;
 pub mod task;
 pub mod text;
@@ -27,6 +29,7 @@ pub mod version;
 pub mod views;
 
 pub use id::{NetworkId, NodeId, ServiceId, TaskId};
+pub use invalid::Invalid;
 pub use name::{Label, Name};
 pub use net::{LinkName, MacAddr, Mtu, Vni, Vtep};
 pub use reference::Reference;
@@ -35,26 +38,3 @@ pub use time::Timestamp;
 pub use unlock::UnlockKey;
 pub use version::{Epoch, Generation, Level, LogIndex, VERSION};
 pub use views::Views;
-
-/// An invalid value from outside: the field, the value, and what would be accepted.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
-#[serde(deny_unknown_fields)]
-#[error("{field}: {value:?} is not accepted: {expected}")]
-pub struct Invalid {
-    pub field: String,
-    pub value: String,
-    /// What would be right, as a phrase: `a number from 1 to 65535`.
-    pub expected: String,
-}
-
-impl Invalid {
-    pub fn new(field: impl Into<String>, value: impl ToString, expected: impl Into<String>) -> Self {
-        Self { field: field.into(), value: value.to_string(), expected: expected.into() }
-    }
-
-    /// The same error, with the caller's name for the field.
-    pub fn at(mut self, field: impl Into<String>) -> Self {
-        self.field = field.into();
-        self
-    }
-}

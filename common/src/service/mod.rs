@@ -26,7 +26,6 @@ pub use mount::{
     Backing, BindOptions, HostVolumes, Mount, MountSource, Propagation, TmpfsOptions, VolumeName, VolumeOptions,
 };
 pub use names::CAPABILITIES;
-pub(crate) use names::is_signal;
 pub use order::Milestone;
 pub use placement::{Constraint, ConstraintKey, Placement, Preference};
 pub use ports::{IngressPort, NamedPort, Protocol, Publish, PublishMode};

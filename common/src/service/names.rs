@@ -1,9 +1,9 @@
-//! Names that the kernel gives to capabilities and signals.
+//! Names that the kernel gives to capabilities, and the check of the names in a container's spec.
 
 use std::collections::BTreeSet;
 
 use super::{ContainerSpec, Mount};
-use crate::Invalid;
+use crate::{Invalid, signal::is_signal};
 
 /// capabilities(7), in the order of their numbers.
 pub const CAPABILITIES: &[&str] = &[
@@ -50,13 +50,6 @@ pub const CAPABILITIES: &[&str] = &[
     "CAP_CHECKPOINT_RESTORE",
 ];
 
-/// signal(7), without those for threads and real time.
-const SIGNALS: &[&str] = &[
-    "HUP", "INT", "QUIT", "ILL", "TRAP", "ABRT", "BUS", "FPE", "KILL", "USR1", "SEGV", "USR2", "PIPE", "ALRM", "TERM",
-    "STKFLT", "CHLD", "CONT", "STOP", "TSTP", "TTIN", "TTOU", "URG", "XCPU", "XFSZ", "VTALRM", "PROF", "WINCH", "IO",
-    "PWR", "SYS",
-];
-
 impl ContainerSpec {
     /// Checks what a user has requested: the names of capabilities and of the stop signal, the options of mounts, and the
     /// tuning.
@@ -85,11 +78,4 @@ impl ContainerSpec {
             Some(_) | None => Ok(()),
         }
     }
-}
-
-/// Whether this is a signal, such as `SIGQUIT`, `quit` or `3`.
-pub(crate) fn is_signal(text: &str) -> bool {
-    let upper = text.to_ascii_uppercase();
-    let by_number = text.parse().is_ok_and(|n: usize| (1..=SIGNALS.len()).contains(&n));
-    by_number || SIGNALS.contains(&upper.strip_prefix("SIG").unwrap_or(&upper))
 }
