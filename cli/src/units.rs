@@ -1,10 +1,7 @@
 //! Parses and formats the small values of the command line.
 
 use ipnet::IpNet;
-use shoal_common::{
-    Mtu, Timestamp,
-    service::{Protocol, Resources},
-};
+use shoal_common::{Mtu, Timestamp, port::Protocol, service::Resources};
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::PathBuf,

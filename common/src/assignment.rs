@@ -13,12 +13,13 @@ use std::{
 
 use crate::{
     Generation, LinkName, LogIndex, Mtu, Name, NetworkId, NodeId, ServiceId, Subnet, TaskId, Timestamp, Vni, Vtep,
-    container::{ExposedPort, PublishedPort, RunSpec, RunStatus, Wanted},
+    container::{RunSpec, RunStatus, Wanted},
     guest::GuestSpec,
     name::Labels,
     network::{BridgeOptions, MacvlanMode},
     node::Role,
-    service::{ContainerSpec, EndpointMode, IngressPort, NamedPort, Resources},
+    port::{ExposedPort, IngressPort, NamedPort, PublishedPort},
+    service::{ContainerSpec, EndpointMode, Resources},
     task::{DesiredState, Endpoint, Slot, TaskState},
     tunnel::{PublicKey, Turn},
     views::Views,

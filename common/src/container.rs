@@ -5,16 +5,17 @@ use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeSet,
     fmt,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    ops::RangeInclusive,
+    net::{Ipv4Addr, Ipv6Addr},
     str::FromStr,
 };
 
 use crate::{
     Invalid, MacAddr, Name, NetworkId, TaskId, Timestamp,
     health::Health,
-    service::{ContainerSpec, Protocol, Resources},
+    service::{ContainerSpec, Resources},
 };
+
+pub use crate::port::{ExposedPort, PortSpec, PublishedPort};
 
 /// `shoal create`, parsed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -139,99 +140,6 @@ impl Attachment {
 pub struct ContainerLink {
     pub container: Name,
     pub alias: Name,
-}
-
-/// `-p [IP:][HOST:]CONTAINER[/PROTOCOL]`: one port of the container. A range becomes several of these.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct PortSpec {
-    /// An address of the host; `None`: all of them.
-    pub host_ip: Option<IpAddr>,
-    /// `None`: a free port from [`PortSpec::EPHEMERAL`].
-    pub host_port: Option<u16>,
-    pub container_port: u16,
-    pub protocol: Protocol,
-    /// The last port of a range that begins at `host_port`. The first free one is used.
-    #[serde(default)]
-    pub host_port_last: Option<u16>,
-}
-
-impl PortSpec {
-    /// Whether a host that was asked for this may have published that port.
-    pub fn permits(&self, port: &PublishedPort) -> bool {
-        let is_one_of = |first: u16| (first..=self.host_port_last.unwrap_or(first)).contains(&port.host_port);
-        (self.container_port, self.protocol) == (port.container_port, port.protocol)
-            && self.host_ip.is_none_or(|ip| Some(ip) == port.host_ip)
-            && self.host_port.is_none_or(is_one_of)
-    }
-
-    /// Linux' default of `net.ipv4.ip_local_port_range`.
-    pub const EPHEMERAL: RangeInclusive<u16> = 32_768..=60_999;
-
-    /// The host ports that are acceptable.
-    pub fn host_ports(&self) -> RangeInclusive<u16> {
-        match self.host_port {
-            Some(first) => first..=self.host_port_last.unwrap_or(first),
-            None => Self::EPHEMERAL,
-        }
-    }
-}
-
-/// A port on which a container says that it listens: `80/tcp`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ExposedPort {
-    pub number: u16,
-    pub protocol: Protocol,
-}
-
-impl FromStr for ExposedPort {
-    type Err = Invalid;
-    fn from_str(s: &str) -> Result<Self, Invalid> {
-        let bad = || Invalid::new("expose", s, "PORT[/tcp|udp|sctp]");
-        let (number, protocol) = s.split_once('/').unwrap_or((s, "tcp"));
-        let number = number.parse().ok().filter(|n| *n > 0).ok_or_else(bad)?;
-        Ok(Self { number, protocol: protocol.parse().map_err(|_| bad())? })
-    }
-}
-
-impl fmt::Display for ExposedPort {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&format!("{}/{}", self.number, self.protocol))
-    }
-}
-
-/// A port of the host that leads to a port of a container.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct PublishedPort {
-    pub host_ip: Option<IpAddr>,
-    pub host_port: u16,
-    pub container_port: u16,
-    pub protocol: Protocol,
-}
-
-impl PublishedPort {
-    /// Whether a host cannot publish both at the same time.
-    pub fn clashes(&self, other: &PublishedPort) -> bool {
-        let same_family = |a: IpAddr, b: IpAddr| a.is_ipv4() == b.is_ipv4();
-        let ips = match (self.host_ip, other.host_ip) {
-            (Some(a), Some(b)) => a == b || (same_family(a, b) && (a.is_unspecified() || b.is_unspecified())),
-            (None, _) | (_, None) => true,
-        };
-        ips && self.host_port == other.host_port && self.protocol == other.protocol
-    }
-}
-
-impl fmt::Display for PublishedPort {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.host_ip {
-            Some(IpAddr::V6(ip)) => write!(f, "[{ip}]:")?,
-            Some(IpAddr::V4(ip)) => write!(f, "{ip}:")?,
-            None => {}
-        }
-        write!(f, "{}->{}/{}", self.host_port, self.container_port, self.protocol)
-    }
 }
 
 /// When the host restarts a container that has ended. No manager is involved.
@@ -375,39 +283,6 @@ pub struct RunStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn published(text: &str, host_port: u16) -> PublishedPort {
-        let host_ip = (!text.is_empty()).then(|| text.parse().expect("an address"));
-        PublishedPort { host_ip, host_port, container_port: 80, protocol: Protocol::Tcp }
-    }
-
-    #[test]
-    fn ports_clash_where_a_socket_would() {
-        for (a, b, clash) in [
-            ("", "", true),
-            ("", "192.0.2.1", true),
-            ("192.0.2.1", "192.0.2.2", false),
-            ("0.0.0.0", "192.0.2.2", true),
-            ("0.0.0.0", "::", false),
-            ("::", "fd00::1", true),
-        ] {
-            assert_eq!(published(a, 80).clashes(&published(b, 80)), clash, "{a} {b}");
-        }
-        assert!(!published("", 80).clashes(&published("", 81)));
-        let udp = PublishedPort { protocol: Protocol::Udp, ..published("", 80) };
-        assert!(!udp.clashes(&published("", 80)));
-    }
-
-    #[test]
-    fn an_exposed_port_reads_back_what_it_prints() {
-        for s in ["80/tcp", "53/udp", "9/sctp"] {
-            assert_eq!(s.parse::<ExposedPort>().map(|p| p.to_string()), Ok(s.to_owned()));
-        }
-        assert_eq!("80".parse::<ExposedPort>().map(|p| p.to_string()), Ok("80/tcp".to_owned()));
-        for s in ["", "0", "80/icmp", "70000", "80-81"] {
-            assert!(s.parse::<ExposedPort>().is_err(), "{s}");
-        }
-    }
 
     #[test]
     fn a_restart_policy_reads_back_what_it_prints() {

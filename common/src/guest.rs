@@ -4,10 +4,7 @@
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
-use crate::{
-    Invalid, LinkName, Name,
-    container::{Attachment, PortSpec},
-};
+use crate::{Invalid, LinkName, Name, container::Attachment, port::PortSpec};
 
 /// Identifies a guest on its host: one link of one container. A runtime that repeats a request uses the same key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

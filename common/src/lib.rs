@@ -16,6 +16,7 @@ pub mod name;
 pub mod net;
 pub mod network;
 pub mod node;
+pub mod port;
 pub mod reference;
 pub mod service;
 mod signal;

@@ -12,7 +12,10 @@ use std::{
 };
 
 use serde_json::{Map, Value};
-use shoal_common::{Invalid, MacAddr, Name, container::PortSpec, service::Protocol};
+use shoal_common::{
+    Invalid, MacAddr, Name,
+    port::{PortSpec, Protocol},
+};
 
 pub use answer::{Answer, failure};
 

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use shoal_common::{Invalid, container::PortSpec, service::Protocol};
+use shoal_common::{
+    Invalid,
+    port::{PortSpec, Protocol},
+};
 
 use crate::fields::Fields;
 

@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use shoal_common::{LinkName, MacAddr, Name, container::PortSpec};
+use shoal_common::{LinkName, MacAddr, Name, port::PortSpec};
 
 /// One link of one container of another runtime, on one of Shoal's networks.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
 
 use serde_json::{Value, json};
-use shoal_common::{container::PortSpec, service::Protocol};
+use shoal_common::port::{PortSpec, Protocol};
 use shoal_guest::{
     Address, Attached, Wish,
     cni::{Call, Code, Environment, Failure, Previous, Request, Version, conflist, success},

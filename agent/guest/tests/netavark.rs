@@ -3,7 +3,11 @@
 #![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
 
 use serde_json::{Value, json};
-use shoal_common::{Invalid, container::PortSpec, service::Protocol, subnet::SubnetSpec};
+use shoal_common::{
+    Invalid,
+    port::{PortSpec, Protocol},
+    subnet::SubnetSpec,
+};
 use shoal_guest::{
     Address, Attached, Wish,
     netavark::{Call, Request, failure, info, success},

@@ -13,7 +13,7 @@ use fixture::{
 use shoal_common::{
     NodeId,
     assignment::{IngressAssignment, IngressHost},
-    service::{IngressPort, Protocol},
+    port::{IngressPort, Protocol},
 };
 use shoal_plan::{Firewall, Namespace, Ns, Op, World, plan};
 use std::net::{IpAddr, Ipv4Addr};

@@ -14,7 +14,7 @@ use fixture::{
 use shoal_common::{
     NodeId,
     assignment::{IngressAssignment, IngressHost},
-    service::{IngressPort, Protocol},
+    port::{IngressPort, Protocol},
 };
 use shoal_plan::Ns;
 use std::{

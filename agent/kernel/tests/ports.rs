@@ -10,7 +10,7 @@ use fixture::{
     eventually,
     traffic::{ask, ask_at_length, ask_from, call, echo, echo_datagrams, heard_by_all},
 };
-use shoal_common::{container::Wanted, service::Protocol};
+use shoal_common::{container::Wanted, port::Protocol};
 use shoal_plan::Ns;
 use std::net::IpAddr;
 

@@ -17,7 +17,7 @@ use shoal_common::{
     assignment::{Assignment, IngressAssignment, IngressHost, NetworkKind, TunnelAssignment},
     container::Wanted,
     network::MacvlanMode,
-    service::{IngressPort, Protocol},
+    port::{IngressPort, Protocol},
     tunnel::{PublicKey, Turn},
 };
 use shoal_plan::{HostFacts, Ns, Op, World, desired, names, nft, plan};

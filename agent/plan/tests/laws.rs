@@ -16,7 +16,7 @@ use shoal_common::{
     NodeId, ServiceId,
     assignment::{IngressAssignment, IngressHost},
     container::Wanted,
-    service::{IngressPort, Protocol},
+    port::{IngressPort, Protocol},
     task::{DesiredState, TaskState},
 };
 use shoal_plan::{Desired, LinkKind, Ns, Op, World, is_same_network, names};

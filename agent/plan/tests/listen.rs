@@ -7,7 +7,7 @@ use fixture::cluster::{BLUE, BRIDGE, Cluster, LAN, QUIET, WEB, as_guest, facts, 
 use shoal_common::{
     NodeId, TaskId,
     assignment::{Assignment, IngressAssignment, IngressHost},
-    service::{IngressPort, Protocol},
+    port::{IngressPort, Protocol},
 };
 use shoal_plan::{Behind, Holder, HostFacts, Listener, Ns, desired, listeners, nft::Family};
 use std::collections::BTreeSet;

@@ -15,7 +15,7 @@ use shoal_common::{
     LinkName, NodeId,
     assignment::{IngressAssignment, IngressHost},
     container::Wanted,
-    service::{IngressPort, Protocol},
+    port::{IngressPort, Protocol},
 };
 use shoal_plan::{
     Link, LinkKind, Namespace, Ns, Op, Shared, World, names,

@@ -1,7 +1,7 @@
 //! `--link`, like Docker's legacy links: a line in `/etc/hosts`, and variables with the ports and the environment of
 //! the linked container, including those of its image (`DB_NAME`, `DB_PORT_5432_TCP_ADDR`, `DB_ENV_PGDATA`).
 
-use shoal_common::{Name, assignment::LinkAssignment, container::ExposedPort};
+use shoal_common::{Name, assignment::LinkAssignment, port::ExposedPort};
 use shoal_runtime::{Images, image::RunConfig};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -8,7 +8,10 @@ mod objects;
 
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
-use shoal_common::service::{HostAddress, Protocol, PublishMode};
+use shoal_common::{
+    port::{Protocol, PublishMode},
+    service::HostAddress,
+};
 
 use crate::{
     Spanned,

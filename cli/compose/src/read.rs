@@ -2,9 +2,8 @@
 
 use shoal_common::{
     Invalid,
-    service::{
-        EndpointMode, FailureAction, FailureRatio, HostAddress, Protocol, PublishMode, RestartCondition, UpdateOrder,
-    },
+    port::{Protocol, PublishMode},
+    service::{EndpointMode, FailureAction, FailureRatio, HostAddress, RestartCondition, UpdateOrder},
 };
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 

@@ -3,7 +3,10 @@
 #![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
 
 use proptest::prelude::*;
-use shoal_common::service::{Protocol, PublishMode, RestartCondition};
+use shoal_common::{
+    port::{Protocol, PublishMode},
+    service::RestartCondition,
+};
 use shoal_compose::{
     Billionths, Bytes, FileMode, Loaded, Mode, MountSource, Project, Source, Surroundings, load, merge,
 };

@@ -1,6 +1,6 @@
 //! Parses `--publish` and `--expose`.
 
-use shoal_common::service::{Protocol, PublishMode};
+use shoal_common::port::{Protocol, PublishMode};
 use shoal_proto::pb;
 use std::{net::IpAddr, ops::RangeInclusive};
 

@@ -3,7 +3,8 @@
 use shoal_common::{
     NetworkId,
     container::{Kind, RestartMode},
-    service::{ContainerSpec, Protocol},
+    port::Protocol,
+    service::ContainerSpec,
 };
 use shoal_proto::pb;
 use std::collections::BTreeSet;

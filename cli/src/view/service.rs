@@ -2,7 +2,10 @@
 
 use serde::Serialize;
 use serde_json::{Map, Value, json};
-use shoal_common::service::{PublishMode, UpdatePolicy, UpdateState};
+use shoal_common::{
+    port::PublishMode,
+    service::{UpdatePolicy, UpdateState},
+};
 use shoal_proto::pb::{self, service_spec::Mode};
 use std::time::Duration;
 

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, net::IpAddr, str::FromStr, time::Duration};
 
-use super::{Mount, MountSource, NamedPort, Tuning};
-use crate::{Invalid, file::FileMount, health::HealthCheck, name::Labels};
+use super::{Mount, MountSource, Tuning};
+use crate::{Invalid, file::FileMount, health::HealthCheck, name::Labels, port::NamedPort};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

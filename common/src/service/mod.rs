@@ -7,7 +7,6 @@ mod mount;
 mod names;
 mod order;
 mod placement;
-mod ports;
 mod resources;
 mod restart;
 mod sidecar;
@@ -19,6 +18,7 @@ use std::{borrow::Cow, fmt, str::FromStr};
 
 use crate::{Invalid, Name, NetworkId, file::FileMount, name::Labels};
 
+pub use crate::port::{IngressPort, NamedPort, Protocol, Publish, PublishMode};
 pub use container::{ContainerSpec, Dns, HostAddress, Privileges, Terminal};
 use generic::Need;
 pub use job::Job;
@@ -28,7 +28,6 @@ pub use mount::{
 pub use names::CAPABILITIES;
 pub use order::Milestone;
 pub use placement::{Constraint, ConstraintKey, Placement, Preference};
-pub use ports::{IngressPort, NamedPort, Protocol, Publish, PublishMode};
 pub use resources::{Amount, Resources};
 pub use restart::{RestartCondition, RestartPolicy};
 pub use sidecar::Sidecar;

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr, time::Duration};
 
-use super::{PublishMode, ServiceSpec};
-use crate::Invalid;
+use super::ServiceSpec;
+use crate::{Invalid, port::PublishMode};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]

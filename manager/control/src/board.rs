@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use shoal_common::{
     NodeId,
-    container::PublishedPort,
     node::Liveness,
+    port::PublishedPort,
     service::{
         Amount, ServiceSpec,
         generic::{Given, Need},

@@ -11,7 +11,7 @@ use std::{
 
 use shoal_common::{
     Level, NetworkId, NodeId, ServiceId, Timestamp,
-    container::PublishedPort,
+    port::PublishedPort,
     service::{Amount, Mode, generic::Given},
 };
 use shoal_state::{

@@ -5,7 +5,8 @@ use shoal_common::{
     Mtu, NetworkId, NodeId, Vni,
     assignment::GuestAssignment,
     node::{Availability, Liveness},
-    service::{Mode, PublishMode, ServiceSpec},
+    port::PublishMode,
+    service::{Mode, ServiceSpec},
     task::{DesiredState, Endpoint, Slot, TaskState},
 };
 use shoal_control::meets_constraints;

@@ -9,7 +9,7 @@ use shoal_common::{
         Assignment, AssignmentDelta, ContainerAssignment, IngressAssignment, IngressHost, LinkAssignment, MapDelta,
         NetworkAssignment, NetworkKind, NodeAssignment, ServiceAssignment, TaskAssignment,
     },
-    container::PublishedPort,
+    port::PublishedPort,
     tunnel::Turn,
 };
 use std::{

@@ -4,7 +4,8 @@ use crate::pb;
 use shoal_common::{
     Invalid, Reference,
     health::{HealthCheck, HealthTest},
-    service::{ContainerSpec, Dns, HostAddress, NamedPort, Privileges, Terminal, Tuning},
+    port::NamedPort,
+    service::{ContainerSpec, Dns, HostAddress, Privileges, Terminal, Tuning},
 };
 use std::{collections::BTreeSet, time::Duration};
 

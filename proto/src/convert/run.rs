@@ -3,10 +3,9 @@
 use crate::pb;
 use shoal_common::{
     Invalid, NetworkId, Reference, TaskId,
-    container::{
-        Attachment, ContainerLink, ExposedPort, Kind, Networking, Phase, PortSpec, PublishedPort, RunSpec, RunStatus,
-    },
+    container::{Attachment, ContainerLink, Kind, Networking, Phase, RunSpec, RunStatus},
     health::Health,
+    port::{ExposedPort, PortSpec, PublishedPort},
     service::{ContainerSpec, Dns, Resources},
 };
 use std::collections::BTreeSet;

@@ -3,9 +3,10 @@
 use crate::pb;
 use shoal_common::{
     Invalid, NetworkId, Reference,
+    port::{IngressPort, Publish, PublishMode},
     service::{
-        ContainerSpec, EndpointMode, HostAddress, IngressPort, Job, Mode, NetworkAttachment, Publish, PublishMode,
-        Resources, RestartPolicy, ServiceSpec, Sidecar, UpdatePolicy,
+        ContainerSpec, EndpointMode, HostAddress, Job, Mode, NetworkAttachment, Resources, RestartPolicy, ServiceSpec,
+        Sidecar, UpdatePolicy,
     },
 };
 

@@ -4,8 +4,8 @@ use ipnet::IpNet;
 use shoal_common::{
     LinkName, NetworkId, ServiceId, TaskId,
     assignment::{IngressAssignment, NetworkKind, TaskAssignment},
-    container::{PublishedPort, Wanted},
-    service::Protocol,
+    container::Wanted,
+    port::{Protocol, PublishedPort},
     task::{DesiredState, TaskState},
 };
 use std::{

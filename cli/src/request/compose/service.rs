@@ -1,6 +1,9 @@
 //! Services of stacks.
 
-use shoal_common::service::{PublishMode, RestartCondition, RestartPolicy, UpdateOrder, UpdatePolicy};
+use shoal_common::{
+    port::PublishMode,
+    service::{RestartCondition, RestartPolicy, UpdateOrder, UpdatePolicy},
+};
 use shoal_compose::{Diagnostic, Mode, Port, Project, Service, Severity, Spanned, UpdateConfig};
 use shoal_proto::pb::{self, service_spec};
 use std::time::Duration;

@@ -4,10 +4,10 @@ use std::borrow::Cow;
 
 use shoal_common::{
     NetworkId,
-    container::PublishedPort,
     network::Driver,
     node::{Availability, Liveness},
-    service::{Constraint, ConstraintKey, Placement, Protocol, PublishMode, ServiceSpec},
+    port::{Protocol, PublishMode, PublishedPort},
+    service::{Constraint, ConstraintKey, Placement, ServiceSpec},
 };
 use shoal_state::{Node, State};
 

@@ -2,7 +2,7 @@ use shoal_common::{
     NodeId,
     network::{Driver, MacvlanOptions},
     node::{Availability, Liveness, NodeDescription},
-    service::{Publish, PublishMode},
+    port::{Publish, PublishMode},
     task::TaskState,
 };
 use shoal_state::Command;
