@@ -3,12 +3,13 @@
 use shoal_common::{
     Generation, NetworkId, TaskId,
     assignment::{Assignment, NetworkKind},
+    chain,
 };
 use shoal_kernel::OpError;
 use shoal_plan::Ns;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{chain, containers, tunnels};
+use crate::{containers, tunnels};
 
 /// The result of the reconciler's last pass.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -5,6 +5,7 @@ use nix::net::if_::if_nametoindex;
 use shoal_common::{
     Mtu, TaskId,
     assignment::{Assignment, GuestAssignment, NetworkKind},
+    chain,
     guest::{GuestKey, Wiring},
     task::Endpoint,
 };
@@ -21,7 +22,7 @@ use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Host, chain,
+    Host,
     converged::Converged,
     resolver::Place,
     tasks::{Names, Serving},

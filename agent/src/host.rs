@@ -4,6 +4,7 @@ use futures::future::join_all;
 use shoal_common::{
     Invalid, Level, Mtu, NetworkId, TaskId,
     assignment::{Assignment, GuestAssignment},
+    chain,
     guest::{GuestKey, Wiring},
     node::{DefaultBridge, NodeDescription},
     service::Amount,
@@ -326,9 +327,9 @@ impl Host {
                 Ok(ops) if ops.is_empty() => return Vec::new(),
                 Ok(ops) => {
                     let failed = self.0.kernel.apply_all(&ops).await;
-                    failures = failed.iter().map(|(_, e)| crate::chain(e)).collect();
+                    failures = failed.iter().map(|(_, e)| chain(e)).collect();
                 }
-                Err(error) => failures = vec![crate::chain(&error)],
+                Err(error) => failures = vec![chain(&error)],
             }
         }
         failures

@@ -51,19 +51,3 @@ pub use logs::{Logs, logs_service};
 pub use sessions::{Sessions, containers_service, local_containers_service};
 pub use shoal_kernel::load_br_netfilter;
 pub use tasks::check_templates;
-
-/// An error with its causes, in one line.
-pub(crate) fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(next) = cause {
-        // Some errors of other crates already contain their cause.
-        let told = next.to_string();
-        if !text.ends_with(&told) {
-            text.push_str(": ");
-            text.push_str(&told);
-        }
-        cause = next.source();
-    }
-    text
-}

@@ -1,13 +1,13 @@
 //! Serves the output of this host's containers to managers, for `shoal service logs`.
 
 use futures::{StreamExt, stream::BoxStream};
-use shoal_common::{TaskId, node::Role};
+use shoal_common::{TaskId, chain, node::Role};
 use shoal_proto::pb::{self, node_logs_server};
 use shoal_rt::Peer;
 use shoal_runtime::{LogOptions, LogStream};
 use tonic::{Request, Response, Status};
 
-use crate::{Host, chain, containers};
+use crate::{Host, containers};
 
 /// Serves `NodeLogs`, to peers whose certificate says that they are managers.
 pub fn logs_service(host: Host) -> node_logs_server::NodeLogsServer<Logs> {

@@ -3,7 +3,7 @@
 //! The requests to the resolver run beside the reconciler. So a resolver that does not answer delays published ports,
 //! and nothing else.
 
-use shoal_common::{ServiceId, TaskId};
+use shoal_common::{ServiceId, TaskId, chain};
 use shoal_plan::{Holder, Listener, Listeners};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +12,7 @@ use std::{
 };
 use tokio::{sync::watch, time::sleep};
 
-use crate::{chain, resolver::Client};
+use crate::resolver::Client;
 
 /// How often the resolver is asked for the same ports again. A program that had one of them may have ended.
 const TRY_AGAIN: Duration = Duration::from_secs(10);

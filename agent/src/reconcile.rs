@@ -8,6 +8,7 @@ mod check;
 use shoal_common::{
     TaskId,
     assignment::{Assignment, GuestAssignment, TaskAssignment},
+    chain,
     guest::Wiring,
     tunnel::PublicKey,
 };
@@ -30,7 +31,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Host, chain,
+    Host,
     check::Check,
     containers::{self, Namespaces},
     converged::{Converged, Failure, needs},

@@ -4,6 +4,7 @@ use rand::seq::SliceRandom;
 use shoal_common::{
     Generation, Mtu, NodeId,
     assignment::{Assignment, AssignmentDelta, NodeAssignment},
+    chain,
     node::NodeDescription,
     tunnel::{PublicKey, Turn},
 };
@@ -23,8 +24,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, transport::Channel};
 
 use crate::{
-    chain, converged::Converged, departures::Departures, files::Manager, memory::Memory, removal::Removal,
-    report::Reports, volumes::VolumesTold,
+    converged::Converged, departures::Departures, files::Manager, memory::Memory, removal::Removal, report::Reports,
+    volumes::VolumesTold,
 };
 
 /// How long to wait for a connection before trying the next manager. It is short at first, because hosts of one cluster

@@ -5,6 +5,7 @@
 //! and the data plane share.
 
 pub mod assignment;
+mod chain;
 pub mod container;
 mod delta;
 pub mod file;
@@ -29,6 +30,7 @@ mod unlock;
 pub mod version;
 pub mod views;
 
+pub use chain::chain;
 pub use id::{NetworkId, NodeId, ServiceId, TaskId};
 pub use invalid::Invalid;
 pub use name::{Label, Name};

@@ -8,6 +8,7 @@ use libcontainer::{container::builder::ContainerBuilder, syscall::syscall::Sysca
 use nix::errno::Errno;
 use rustix::process::{PidfdFlags, pidfd_open};
 use serde::{Deserialize, Serialize};
+use shoal_common::chain;
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, Write},
@@ -95,21 +96,6 @@ impl Failure {
             | Failure::NoRecord(_) => Fault::Other,
         }
     }
-}
-
-/// An error with its causes. libcontainer has the real cause in the last link of the chain, and repeats it in some
-/// earlier ones.
-pub(crate) fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(cause) = next {
-        let cause_text = cause.to_string();
-        if !text.contains(&cause_text) {
-            text = format!("{text}: {cause_text}");
-        }
-        next = cause.source();
-    }
-    text
 }
 
 pub(crate) fn os(doing: &'static str) -> impl FnOnce(io::Error) -> Failure {

@@ -15,6 +15,7 @@ mod rows;
 use shoal_common::{
     Generation, NodeId,
     assignment::{Assignment, AssignmentDelta},
+    chain,
 };
 use shoal_rt::durable;
 use std::{
@@ -23,7 +24,6 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use crate::chain;
 use mark::Mark;
 use rows::Rows;
 

@@ -3,12 +3,13 @@
 use shoal_common::{
     NetworkId, TaskId,
     assignment::{NetworkAssignment, NetworkKind},
+    chain,
 };
 use shoal_plan::{HostFacts, Ns, Op, link_of, plan};
 use std::collections::BTreeSet;
 
 use super::{Due, Reconciler};
-use crate::{chain, check::Checked, containers, tunnels};
+use crate::{check::Checked, containers, tunnels};
 
 impl Reconciler {
     /// The differences between the kernel and the desired world that concern one network.

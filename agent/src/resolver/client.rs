@@ -3,7 +3,7 @@
 //! Each kind of request has its own connection. So a large assignment on its way delays neither a container that needs
 //! names nor a published port.
 
-use shoal_common::{TaskId, assignment::Assignment};
+use shoal_common::{TaskId, assignment::Assignment, chain};
 use shoal_dns::{RESOLVER_ADDRESS, Scope};
 use shoal_kernel::Kernel;
 use shoal_plan::{Listener, Ns, names::RESOLVER_PORT};
@@ -172,7 +172,7 @@ impl Client {
             while let Err(error) = self.tell_now(&names, &mut held).await {
                 held = None;
                 if !std::mem::replace(&mut warned, true) {
-                    tracing::warn!(error = crate::chain(&error), "cannot send the latest names to the resolver");
+                    tracing::warn!(error = chain(&error), "cannot send the latest names to the resolver");
                 }
                 sleep(TELL_PAUSE).await;
                 if told.has_changed().unwrap_or(true) {

@@ -1,6 +1,7 @@
 //! Keeps a resolver of this build running. Starts one if there is none. Replaces one that has another build, has ended,
 //! or does not answer.
 
+use shoal_common::chain;
 use shoal_rt::Backoff;
 use std::{
     io,
@@ -97,7 +98,7 @@ impl Keeper {
                         backoff.reset();
                     }
                 }
-                Err(error) => self.down(crate::chain(&error)),
+                Err(error) => self.down(chain(&error)),
             }
             sleep(backoff.delay()).await;
         }
@@ -128,7 +129,7 @@ impl Keeper {
                 if let Some(process) = process
                     && let Err(error) = kill(process).await
                 {
-                    self.down(crate::chain(&error));
+                    self.down(chain(&error));
                 }
             }
         }

@@ -4,6 +4,7 @@ use futures::{FutureExt as _, future::BoxFuture};
 use shoal_common::{
     TaskId,
     assignment::{Assignment, AssignmentDelta, Refused},
+    chain,
 };
 use shoal_dns::{Asker, OwnWay, Resolver, Scope, ServeError, Servers, Way, Zone};
 use shoal_kernel::NetNs;
@@ -24,7 +25,6 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::wire::{Answer, Spot};
-use crate::chain;
 
 /// How long to wait for a TCP connection to a container's own DNS server.
 const CONNECT_LIMIT: Duration = Duration::from_millis(1500);

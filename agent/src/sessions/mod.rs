@@ -5,7 +5,7 @@ mod waiting;
 
 use futures::{StreamExt, stream::BoxStream};
 use shoal_common::{
-    Invalid, NetworkId, TaskId,
+    Invalid, NetworkId, TaskId, chain,
     node::Role,
     service::{Backing, VolumeName, VolumeOptions},
 };
@@ -15,7 +15,7 @@ use shoal_runtime::{ContainerState, Error, ExecConfig, Image, Runtime};
 use std::str::FromStr as _;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::{Host, chain, containers, logs, volumes};
+use crate::{Host, containers, logs, volumes};
 
 pub(crate) use waiting::{Waiter, Waiting};
 

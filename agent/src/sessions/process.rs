@@ -1,12 +1,11 @@
 //! Passes the data of one session between a process and its client.
 
 use futures::{StreamExt, stream::BoxStream};
+use shoal_common::chain;
 use shoal_proto::pb;
 use shoal_runtime::{Error, LogStream, Session, Size, Stdin, Terminal};
 use tokio::{io::AsyncWriteExt, sync::mpsc};
 use tonic::Status;
-
-use crate::chain;
 
 /// Messages that the client has not taken yet. While the queue is full, the output of the process is not read, and the
 /// runtime decides what happens to the slow client.

@@ -5,12 +5,13 @@
 //! first success.
 
 use futures::StreamExt;
-use shoal_common::health::{Health, Probe};
+use shoal_common::{
+    chain,
+    health::{Health, Probe},
+};
 use shoal_runtime::{ExecConfig, Runtime};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;
-
-use crate::chain;
 
 /// How much of a probe's output is kept, as in Docker.
 const OUTPUT_BYTES: usize = 4096;

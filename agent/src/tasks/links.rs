@@ -1,11 +1,9 @@
 //! `--link`, like Docker's legacy links: a line in `/etc/hosts`, and variables with the ports and the environment of
 //! the linked container, including those of its image (`DB_NAME`, `DB_PORT_5432_TCP_ADDR`, `DB_ENV_PGDATA`).
 
-use shoal_common::{Name, assignment::LinkAssignment, port::ExposedPort};
+use shoal_common::{Name, assignment::LinkAssignment, chain, port::ExposedPort};
 use shoal_runtime::{Images, image::RunConfig};
 use std::collections::{BTreeMap, BTreeSet};
-
-use crate::chain;
 
 /// The linked container in `/etc/hosts`: its alias, its hostname and its name.
 pub(crate) fn hosts(link: &LinkAssignment) -> Vec<String> {

@@ -1,14 +1,11 @@
 //! Keeps the resolver up to date: which containers it serves, and what it answers.
 
-use shoal_common::{TaskId, assignment::Assignment};
+use shoal_common::{TaskId, assignment::Assignment, chain};
 use shoal_dns::Scope;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
-use crate::{
-    chain,
-    resolver::{Client, Error, Place},
-};
+use crate::resolver::{Client, Error, Place};
 
 const RETRY: Duration = Duration::from_secs(1);
 

@@ -3,6 +3,7 @@
 use shoal_common::{
     TaskId,
     assignment::{ContainerAssignment, TaskAssignment},
+    chain,
     container::Networking,
     service::{ContainerSpec, VolumeName},
 };
@@ -16,7 +17,7 @@ use super::{
     wait::Doing,
 };
 use crate::{
-    chain, containers,
+    containers,
     files::Facts,
     resolver::Place,
     sessions::{Waiter, signal_number},

@@ -15,11 +15,10 @@ use super::{
     layer::{self, Hashing, decompress},
     manifest::{Index, Manifest},
     platform,
-    registry::told,
     store::{Image, Images},
 };
 use crate::Error;
-use shoal_common::Reference;
+use shoal_common::{Reference, chain};
 
 /// Manifests and configurations are read into memory. No real one is larger.
 pub(crate) const JSON_MAX_BYTES: u64 = 8 << 20;
@@ -41,7 +40,7 @@ pub(crate) fn load(images: &Images, archive: impl Read) -> Result<Vec<(Reference
     spool(archive, root).map_err(|e| match e.kind() {
         // The archive may still be a valid image.
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::file("unpack an image in", root)(e),
-        _ => Error::NotAnImage(format!("it cannot be read: {}", told(&e))),
+        _ => Error::NotAnImage(format!("it cannot be read: {}", chain(&e))),
     })?;
     let mut loaded = Vec::new();
     if let Some(manifests) = read::<Vec<DockerManifest>>(root, "manifest.json")? {

@@ -388,7 +388,7 @@ mod tests {
         let packed = packed.finish().unwrap();
         let dir = tempfile::tempdir().unwrap();
         let refused = unpack(&packed[..], dir.path(), "bomb", &Ids::all()).unwrap_err();
-        assert!(crate::supervise::chain(&refused).contains("100 times its size"), "{refused:?}");
+        assert!(shoal_common::chain(&refused).contains("100 times its size"), "{refused:?}");
         let written = fs::metadata(dir.path().join("bomb")).unwrap().len();
         assert!(written <= 9 << 20, "{written}");
     }

@@ -74,14 +74,3 @@ fn unpack(images: &Images, path: &Path, layer: &str, diff_id: &str) -> Result<()
     images.add_layer(open()?, Some(diff_id))?;
     Ok(())
 }
-
-/// An error with all its causes, in one line. The last cause usually says most.
-pub(crate) fn told(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(cause) = next {
-        text = format!("{text}: {cause}");
-        next = cause.source();
-    }
-    text
-}

@@ -8,7 +8,7 @@ use reqwest::{
     header::{ACCEPT, HeaderMap, WWW_AUTHENTICATE},
 };
 use serde::Deserialize;
-use shoal_common::Reference;
+use shoal_common::{Reference, chain};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 
@@ -18,7 +18,6 @@ use super::{
     login::Login,
     manifest::{Descriptor, Index, Manifest},
     platform,
-    registry::told,
 };
 
 /// When to give up on a registry that does not answer. The task should then show this error soon.
@@ -84,7 +83,7 @@ impl Remote {
             .read_timeout(READ_TIMEOUT)
             .user_agent(concat!("shoal/", env!("CARGO_PKG_VERSION")))
             .build()
-            .map_err(|e| told(&e))?;
+            .map_err(|e| chain(&e))?;
         let scheme = if reference.is_loopback() { "http" } else { "https" };
         let host = if reference.host() == "docker.io" { "index.docker.io" } else { reference.host() };
         let repository = reference.repository().to_owned();
@@ -162,7 +161,7 @@ impl Remote {
             (Proof::Login, Some(login)) => request.basic_auth(&login.username, Some(&login.password)),
             (Proof::Login, None) | (Proof::None, _) => request,
         };
-        request.send().await.map_err(|e| told(&e))
+        request.send().await.map_err(|e| chain(&e))
     }
 
     async fn fetch_token(&self, challenge: &BTreeMap<String, String>) -> Result<String, String> {
@@ -176,7 +175,7 @@ impl Remote {
         if let Some(login) = &self.login {
             request = request.basic_auth(&login.username, Some(&login.password));
         }
-        let answer = request.send().await.map_err(|e| told(&e))?;
+        let answer = request.send().await.map_err(|e| chain(&e))?;
         if answer.status() != StatusCode::OK {
             return Err(refusal(answer).await);
         }
@@ -189,13 +188,13 @@ impl Remote {
 /// Reads the body of an answer. All bodies are read through this function.
 async fn take(mut answer: Response, max_bytes: u64, out: &mut (impl AsyncWrite + Unpin)) -> Result<(), String> {
     let mut left = max_bytes;
-    while let Some(piece) = answer.chunk().await.map_err(|e| told(&e))? {
+    while let Some(piece) = answer.chunk().await.map_err(|e| chain(&e))? {
         left = left
             .checked_sub(piece.len() as u64)
             .ok_or_else(|| format!("{} sends more than {max_bytes} bytes", answer.url()))?;
-        out.write_all(&piece).await.map_err(|e| told(&e))?;
+        out.write_all(&piece).await.map_err(|e| chain(&e))?;
     }
-    out.flush().await.map_err(|e| told(&e))
+    out.flush().await.map_err(|e| chain(&e))
 }
 
 /// Reads a small body into memory. Fails if that takes too long.

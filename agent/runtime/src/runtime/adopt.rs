@@ -1,5 +1,6 @@
 //! Adopts what an earlier daemon left: containers that are running, have ended, were being removed, or are unreadable.
 
+use shoal_common::chain;
 use std::{fs, io::ErrorKind, path::PathBuf, sync::Arc};
 
 use super::{Entry, Runtime, remove_all, used};
@@ -7,7 +8,6 @@ use crate::{
     Error, aside, cgroup,
     locked::lock,
     record::{Dir, RECORD, Record},
-    supervise::chain,
 };
 
 impl Runtime {
