@@ -30,6 +30,7 @@ use std::{
 use crate::{
     Size, capabilities,
     client::Client,
+    failure::{Failure, os, silence},
     filter::Filter,
     frame::Frame,
     ids::Ids,
@@ -38,9 +39,7 @@ use crate::{
     process,
     pump::{Pump, Slow},
     record::Dir,
-    rootfs, spec,
-    supervise::{Failure, os, silence},
-    user,
+    rootfs, spec, user,
 };
 
 /// The file that marks a directory as one for an exec process.

@@ -20,9 +20,9 @@ use std::{
 };
 
 use crate::{
+    failure::{Failure, os},
     record::Dir,
     rootfs,
-    supervise::{Failure, os},
 };
 
 /// The program of this process.

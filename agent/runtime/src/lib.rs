@@ -51,6 +51,7 @@ mod ends;
 mod error;
 mod exec;
 mod exits;
+mod failure;
 mod filter;
 mod frame;
 mod hosts;

@@ -15,9 +15,9 @@ use std::{
 
 use crate::{
     ContainerConfig, Error, Mount, MountSource, devices,
+    failure::{Failure, os},
     record::{Dir, Record},
     rootfs,
-    supervise::{Failure, os},
     volumes::{self, Volumes},
 };
 

@@ -29,10 +29,10 @@ use std::{
 use crate::{
     Size,
     ends::{Console, Ends},
+    failure::{Failure, os},
     filter::Filter,
     init, limits,
     program::{self, Unrunnable},
-    supervise::{Failure, os},
 };
 
 /// What the new process runs once it is in the container.

@@ -8,9 +8,8 @@ use libcontainer::{container::builder::ContainerBuilder, syscall::syscall::Sysca
 use nix::errno::Errno;
 use rustix::process::{PidfdFlags, pidfd_open};
 use serde::{Deserialize, Serialize};
-use shoal_common::chain;
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File},
     io::{self, Write},
     os::{
         fd::{AsFd, AsRawFd as _, OwnedFd},
@@ -23,12 +22,13 @@ use std::{
 };
 
 use crate::{
-    Error, capabilities, cgroup,
-    cgroup::Cgroups,
+    capabilities,
+    cgroup::{self, Cgroups},
     client::Client,
     config::{Exit, Fault},
     devices::{self, Node},
     ends, exec,
+    failure::{Failure, os, silence},
     filter::Filter,
     hosts,
     ids::Ids,
@@ -37,12 +37,11 @@ use crate::{
     mounts,
     payload::{Confined, Payload, Streams},
     process,
-    program::Unrunnable,
     pump::{Pump, Slow},
     record::{Dir, Record, Started, now_ms},
     rootfs,
     spec::{self, Host},
-    user::{self, Absent, UnknownUser},
+    user,
 };
 
 /// The exit code of a container that never ran. Docker uses the same one.
@@ -60,46 +59,6 @@ const OOM_SCORE_ADJ: &str = "/proc/self/oom_score_adj";
 pub(crate) enum Report {
     Running(Started),
     Failed { fault: Fault, reason: String },
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
-    #[error("cannot {0}: {1}")]
-    Os(&'static str, #[source] io::Error),
-    #[error("{0}")]
-    Disk(#[from] Error),
-    #[error("{0}")]
-    User(#[from] UnknownUser),
-    #[error("{0}")]
-    AbsentUser(#[from] Absent),
-    #[error("{}", chain(.0))]
-    Container(#[from] libcontainer::error::LibcontainerError),
-    /// The program cannot be run.
-    #[error("{}", .0.reason)]
-    Program(Unrunnable),
-    #[error("the container has ended")]
-    Ended,
-    #[error("there is no container in {0}")]
-    NoRecord(String),
-}
-
-impl Failure {
-    pub(crate) fn fault(&self) -> Fault {
-        match self {
-            Failure::Program(unrunnable) => unrunnable.fault,
-            Failure::Os(..)
-            | Failure::Disk(_)
-            | Failure::User(_)
-            | Failure::AbsentUser(_)
-            | Failure::Container(_)
-            | Failure::Ended
-            | Failure::NoRecord(_) => Fault::Other,
-        }
-    }
-}
-
-pub(crate) fn os(doing: &'static str) -> impl FnOnce(io::Error) -> Failure {
-    move |e| Failure::Os(doing, e)
 }
 
 /// Runs a supervisor until its process has ended: that of the container in `dir`, or that of an exec process that is
@@ -188,15 +147,6 @@ fn stand_apart() -> Result<Stdio, Failure> {
     nix::sys::prctl::set_child_subreaper(true).map_err(|e| Failure::Os("become a subreaper", e.into()))?;
     rootfs::leave_host_mounts().map_err(os("create a mount namespace"))?;
     Ok(io)
-}
-
-/// Replaces the standard streams with `/dev/null`, so that nothing reads or writes them by accident.
-pub(crate) fn silence() -> Result<(), Failure> {
-    let null = OpenOptions::new().read(true).write(true).open("/dev/null").map_err(os("open /dev/null"))?;
-    let replaced = nix::unistd::dup2_stdin(&null)
-        .and_then(|()| nix::unistd::dup2_stdout(&null))
-        .and_then(|()| nix::unistd::dup2_stderr(&null));
-    replaced.map_err(|e| Failure::Os("replace the standard streams", e.into()))
 }
 
 fn say(to: &mut File, report: &Report) -> io::Result<()> {

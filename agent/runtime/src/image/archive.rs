@@ -10,7 +10,7 @@ use std::{
 use tar::{Archive, EntryType};
 
 use super::{
-    bounds::{Bounds, Unpacked, check_disk},
+    bounds::{Bounds, JSON_MAX_BYTES, Unpacked, check_disk},
     config::ImageConfig,
     layer::{self, Hashing, decompress},
     manifest::{Index, Manifest},
@@ -20,8 +20,6 @@ use super::{
 use crate::Error;
 use shoal_common::{Reference, chain};
 
-/// Manifests and configurations are read into memory. No real one is larger.
-pub(crate) const JSON_MAX_BYTES: u64 = 8 << 20;
 /// An index may refer to other indexes, but only to this depth.
 const INDEX_DEPTH: usize = 3;
 

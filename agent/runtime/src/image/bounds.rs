@@ -8,6 +8,9 @@ use std::{
     rc::Rc,
 };
 
+/// Manifests and configurations are read into memory. No real one is larger.
+pub(crate) const JSON_MAX_BYTES: u64 = 8 << 20;
+
 /// The uncompressed size of one archive. The largest layers in use contain machine learning models of tens of GiB.
 const UNPACKED_MAX_BYTES: u64 = 128 << 30;
 

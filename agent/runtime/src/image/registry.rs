@@ -4,8 +4,7 @@ use shoal_common::Reference;
 use std::{fs::File, path::Path};
 
 use super::{
-    archive::JSON_MAX_BYTES,
-    bounds::check_disk,
+    bounds::{JSON_MAX_BYTES, check_disk},
     config::ImageConfig,
     layer::Hashing,
     manifest::Descriptor,

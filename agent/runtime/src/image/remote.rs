@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 
 use super::{
-    archive::JSON_MAX_BYTES,
+    bounds::JSON_MAX_BYTES,
     layer,
     login::Login,
     manifest::{Descriptor, Index, Manifest},
