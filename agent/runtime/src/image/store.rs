@@ -11,6 +11,7 @@ use std::{
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard},
+    time::{Duration, UNIX_EPOCH},
 };
 
 use super::{
@@ -26,7 +27,7 @@ use crate::{
     ids::Ids,
     json,
     locked::lock,
-    record::{Record, now_ms, rfc3339},
+    record::{Record, now_ms},
     rootfs,
 };
 use shoal_common::Reference;
@@ -211,7 +212,9 @@ impl Images {
             let mut config = ImageConfig {
                 architecture: platform::architecture().to_owned(),
                 os: "linux".to_owned(),
-                created: Some(rfc3339(now_ms())),
+                created: Some(
+                    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(now_ms())).to_string(),
+                ),
                 ..ImageConfig::default()
             };
             for change in &changes {
