@@ -20,9 +20,10 @@ use std::{
 };
 
 use crate::{
+    error::Error,
     firewall,
-    kernel::{Error, Inner},
     namespace::Namespace,
+    namespaces::Namespaces,
     netlink::{
         Refusal, Socket, conntrack,
         request::{self, VethEnd},
@@ -35,7 +36,7 @@ pub use refusal::{Cause, OpError};
 use refusal::{is_true_already, takes_away};
 
 /// Applies all ops in order. Returns each failure with its index in `ops`.
-pub(crate) fn all(kernel: &Inner, ops: &[Op]) -> Vec<(usize, OpError)> {
+pub(crate) fn all(kernel: &Namespaces, ops: &[Op]) -> Vec<(usize, OpError)> {
     let mut run = Run { kernel, ops, batch: None, failed: BTreeMap::new() };
     let mut next = 0;
     while next < ops.len() {
@@ -63,7 +64,7 @@ fn sysctl_of(op: &Op, of: Ns) -> Option<(&str, &str)> {
 }
 
 struct Run<'a> {
-    kernel: &'a Inner,
+    kernel: &'a Namespaces,
     ops: &'a [Op],
     batch: Option<Batch>,
     failed: BTreeMap<usize, Cause>,

@@ -45,10 +45,6 @@ fn relevant(drops: bool, rules: BTreeSet<String>) -> Option<BTreeSet<String>> {
     (drops || !rules.is_empty()).then_some(rules)
 }
 
-/// The lists of legacy tables in one namespace. An open file shows the tables of its namespace to any thread. To enter
-/// the namespace for each reading would take 2 ms.
-pub(crate) type Lists = BTreeMap<Firewall, fs::File>;
-
 /// The programs would create a table that does not exist, so they are only asked about existing ones.
 fn legacy(ns: &Namespace) -> Vec<(Firewall, BTreeSet<String>)> {
     let mut lists = ns.firewalls.lock().unwrap_or_else(PoisonError::into_inner);

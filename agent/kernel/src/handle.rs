@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{kernel::blocking, netns};
+use crate::{blocking::blocking, netns};
 
 /// One file descriptor. The namespace exists at least until the last clone is dropped.
 #[derive(Debug, Clone)]

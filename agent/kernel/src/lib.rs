@@ -14,22 +14,28 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod apply;
+mod blocking;
+mod error;
 mod firewall;
 mod handle;
 mod kernel;
 mod modules;
 mod monitor;
 mod namespace;
+mod namespaces;
 pub mod netlink;
 mod netns;
 pub mod nft;
 mod observe;
+mod ours;
 mod sysctl;
+mod tables;
 pub mod underlay;
 
 pub use apply::OpError;
+pub use error::Error;
 pub use handle::NetNs;
-pub use kernel::{Error, Kernel, KernelConfig};
+pub use kernel::{Kernel, KernelConfig};
 pub use modules::load_br_netfilter;
 pub use monitor::Changes;
 pub use netlink::Refusal;

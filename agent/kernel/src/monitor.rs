@@ -25,7 +25,7 @@ use tokio::{io::unix::AsyncFd, runtime, sync::Notify, task::AbortHandle};
 
 use crate::{
     netlink::attr::{NFGEN, attribute, messages, text},
-    observe::is_kernels,
+    ours::{is_kernels, is_our_table},
 };
 
 /// RTNLGRP_* of `linux/rtnetlink.h`: links, neighbours, addresses, routes, and the sysctls that send notifications.
@@ -224,7 +224,7 @@ fn nftables_matters(ns: Ns, kind: u16, payload: &[u8]) -> bool {
     // NFT_MSG_NEWGEN, which ends each transaction, does not match either: its first attribute is a number.
     kind >> 8 == NFTABLES
         && attribute(TABLE_NAME).is_some_and(|table| {
-            crate::nft::is_ours(&table) || (ns == Ns::Host && table == "filter" && firewall_matters(kind, attribute))
+            is_our_table(&table) || (ns == Ns::Host && table == "filter" && firewall_matters(kind, attribute))
         })
 }
 

@@ -1,10 +1,10 @@
 //! One open network namespace: a handle on it, and sockets that belong to it.
 
 use rtnetlink::sys::protocols::{NETLINK_NETFILTER, NETLINK_ROUTE};
-use shoal_plan::{Flow, Ns};
+use shoal_plan::{Firewall, Flow, Ns};
 use std::{
-    collections::BTreeSet,
-    io,
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -12,12 +12,15 @@ use std::{
 use tokio::runtime;
 
 use crate::{
-    firewall,
     monitor::{Dirty, Monitor, Subscriptions},
     netlink::Socket,
     netns::{self, Identity},
-    nft, sysctl,
+    sysctl, tables,
 };
+
+/// The lists of legacy tables in one namespace. An open file shows the tables of its namespace to any thread. To enter
+/// the namespace for each reading would take 2 ms.
+pub(crate) type Lists = BTreeMap<Firewall, fs::File>;
 
 /// The tracked connections, as read while the table had this digest.
 #[derive(Debug)]
@@ -34,10 +37,10 @@ pub(crate) struct Namespace {
     fd: OwnedFd,
     route: Mutex<Socket>,
     filter: Mutex<Socket>,
-    pub(crate) tables: Mutex<nft::Memory>,
+    pub(crate) tables: Mutex<tables::Memory>,
     pub(crate) sysctls: Mutex<sysctl::Open>,
     pub(crate) flows: Mutex<Option<SeenFlows>>,
-    pub(crate) firewalls: Mutex<firewall::Lists>,
+    pub(crate) firewalls: Mutex<Lists>,
     _monitor: Monitor,
 }
 
@@ -64,7 +67,7 @@ impl Namespace {
             fd,
             route: Mutex::new(route),
             filter: Mutex::new(filter),
-            tables: Mutex::new(nft::Memory::load(memory)),
+            tables: Mutex::new(tables::Memory::load(memory)),
             sysctls: Mutex::default(),
             flows: Mutex::new(None),
             firewalls: Mutex::default(),

@@ -9,78 +9,18 @@ use shoal_plan::{
     Backend, Set, Shared,
     nft::{Chain, Family},
 };
-use std::{
-    collections::BTreeMap,
-    fs,
-    path::PathBuf,
-    sync::PoisonError,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, sync::PoisonError, time::Duration};
 
 use crate::{
     namespace::Namespace,
     netlink::{Refusal, nftables, table},
+    ours::{FAMILIES, is_our_table},
+    tables::{Key, Made},
 };
 
 /// How long a table must be unchanged before its missing fingerprint is read. With the fingerprint we still recognise
 /// the table after somebody else has written another one.
 const AT_REST: Duration = Duration::from_secs(5);
-
-/// A table: NFPROTO_* family and name.
-pub(crate) type Key = (u8, String);
-
-/// Our tables in one namespace, as they were right after we wrote them. Also stored in the run directory, for the next
-/// daemon. A reboot empties that directory, as it empties the kernel.
-#[derive(Debug, Default)]
-pub(crate) struct Memory {
-    file: PathBuf,
-    made: BTreeMap<Key, Made>,
-    /// The generation of the rule set at which all tables in `made` were unchanged.
-    generation: Option<u32>,
-}
-
-#[derive(Debug, Clone)]
-struct Made {
-    /// The digest of what it was built from.
-    digest: String,
-    /// Its fingerprint in the kernel. Unknown right after a small change, which costs less than reading the whole
-    /// table.
-    print: Option<u64>,
-    changed: Instant,
-    /// The backends that it leads to, if this process wrote it.
-    leads: Option<Set<Backend>>,
-}
-
-impl Made {
-    fn now(digest: &str, leads: Set<Backend>) -> Self {
-        Self { digest: digest.to_owned(), print: None, changed: Instant::now(), leads: Some(leads) }
-    }
-}
-
-impl Memory {
-    /// Loads the stored records. An unreadable one is skipped, and its table is written again.
-    pub(crate) fn load(file: PathBuf) -> Self {
-        let text = fs::read_to_string(&file).unwrap_or_default();
-        let made = text.lines().filter_map(|line| {
-            let mut words = line.split(' ');
-            let (family, name, print, digest) = (words.next()?, words.next()?, words.next()?, words.next()?);
-            let print = Some(u64::from_str_radix(print, 16).ok()?);
-            let (digest, changed) = (digest.to_owned(), Instant::now());
-            Some(((family.parse().ok()?, name.to_owned()), Made { digest, print, changed, leads: None }))
-        });
-        Self { made: made.collect(), file, generation: None }
-    }
-
-    fn store(&self) {
-        let line = |((family, name), made): (&Key, &Made)| {
-            made.print.map(|print| format!("{family} {name} {print:x} {}\n", made.digest))
-        };
-        if let Err(error) = fs::write(&self.file, self.made.iter().filter_map(line).collect::<String>()) {
-            // Without the file, each table is replaced once after a restart.
-            tracing::warn!(%error, file = %self.file.display(), "cannot write the record of our nftables tables");
-        }
-    }
-}
 
 /// What we know about a table. Empty if somebody else changed it.
 #[derive(Debug, Default)]
@@ -97,7 +37,7 @@ pub(crate) fn observe(ns: &Namespace) -> Result<BTreeMap<Key, Seen>, Refusal> {
     let same = generation.is_some() && generation == memory.generation;
     let mut tables = BTreeMap::new();
     let (mut all_same, mut read) = (true, Vec::new());
-    for key in nftables::tables(&mut socket)?.into_iter().filter(|(_, name)| is_ours(name)) {
+    for key in nftables::tables(&mut socket)?.into_iter().filter(|(_, name)| is_our_table(name)) {
         let made = memory.made.get_mut(&key);
         let mut print = || match nftables::fingerprint(&mut socket, key.0, &key.1) {
             // An interrupted read does not mean that the table has changed.
@@ -182,10 +122,8 @@ fn number(family: Family) -> u8 {
     }
 }
 
-const ALL: [Family; 3] = [Family::Inet, Family::Bridge, Family::Idle];
-
 pub(crate) fn family(of: &Key) -> Option<Family> {
-    ALL.into_iter().find(|family| number(*family) == of.0 && family.table() == of.1)
+    FAMILIES.into_iter().find(|family| number(*family) == of.0 && family.table() == of.1)
 }
 
 /// Checks that the kernel supports everything in these chains.
@@ -234,9 +172,4 @@ pub(crate) fn beside<T>(ns: &Namespace, run: impl FnOnce() -> T) -> T {
         memory.generation = Some(after);
     }
     result
-}
-
-/// Whether a table of this name is ours.
-pub(crate) fn is_ours(name: &str) -> bool {
-    ALL.iter().any(|family| family.table() == name)
 }

@@ -17,15 +17,17 @@ use std::{
 };
 
 use crate::{
+    error::Error,
     firewall,
-    kernel::{Error, Inner, is_ours},
     namespace::{Namespace, SeenFlows},
+    namespaces::Namespaces,
     netlink::{Refusal, conntrack, route, wireguard::Wireguard},
-    nft, sysctl,
+    nft,
+    ours::is_ours,
+    sysctl,
 };
 
 use message::{address_of, link_of, macvlan_mode, note, number, other_namespace, route_of};
-pub(crate) use message::{is_kernels, own_address};
 
 /// Tunnels that the kernel creates in every new namespace once their modules are loaded, unless
 /// net.core.fb_tunnels_only_for_init_net is set. They cannot be deleted.
@@ -33,7 +35,7 @@ const FALLBACK_TUNNELS: [&str; 9] =
     ["tunl0", "gre0", "gretap0", "erspan0", "ip_vti0", "ip6_vti0", "sit0", "ip6tnl0", "ip6gre0"];
 
 /// Reads these namespaces. Leaves out those that do not exist, or disappear during the read.
-pub(crate) fn world(kernel: &Inner, namespaces: &BTreeSet<Ns>) -> Result<World, Error> {
+pub(crate) fn world(kernel: &Namespaces, namespaces: &BTreeSet<Ns>) -> Result<World, Error> {
     let mut read = BTreeMap::new();
     for ns in namespaces {
         if let Some(namespace) = kernel.namespace(*ns)? {
@@ -45,7 +47,7 @@ pub(crate) fn world(kernel: &Inner, namespaces: &BTreeSet<Ns>) -> Result<World, 
 }
 
 /// The tracked connections that the table of a sandbox may have translated.
-pub(crate) fn flows(kernel: &Inner, sandbox: Ns) -> Result<BTreeSet<Flow>, Error> {
+pub(crate) fn flows(kernel: &Namespaces, sandbox: Ns) -> Result<BTreeSet<Flow>, Error> {
     let Some(namespace) = kernel.namespace(sandbox)? else { return Ok(BTreeSet::new()) };
     let flows = conntrack::flows(&mut namespace.filter(), |flow| flow.answers != flow.to);
     flows.map_err(|source| Error::Observe { ns: sandbox, what: "tracked connections", source })
@@ -78,7 +80,7 @@ struct Veth {
 }
 
 impl Reading {
-    fn take(namespace: Arc<Namespace>, kernel: &Inner) -> Result<Self, Error> {
+    fn take(namespace: Arc<Namespace>, kernel: &Namespaces) -> Result<Self, Error> {
         let ns = namespace.ns;
         let failed = |what| move |source: Refusal| Error::Observe { ns, what, source };
         let mut reading = Self {
@@ -190,7 +192,7 @@ impl Reading {
 
     /// Fills in the parents of macvlan links. If the parent is not in the host's namespace, the link keeps another
     /// kind, because we did not create it.
-    fn parents(&mut self, kernel: &Inner) -> Result<(), Refusal> {
+    fn parents(&mut self, kernel: &Namespaces) -> Result<(), Refusal> {
         for link in std::mem::take(&mut self.macvlans) {
             let host = kernel.host();
             let id = route::namespace_id(&mut self.namespace.route(), host.as_fd())?;
@@ -207,7 +209,7 @@ impl Reading {
 
     /// Finds the namespaces where the sockets of VXLAN links are. If it is none of ours, the link keeps another kind: what
     /// it sends may go anywhere.
-    fn sockets(&mut self, kernel: &Inner) -> Result<(), Error> {
+    fn sockets(&mut self, kernel: &Namespaces) -> Result<(), Error> {
         for (name, id) in std::mem::take(&mut self.vxlans) {
             let mut found = id.is_none().then_some(self.namespace.ns);
             for ns in [Ns::Host, Ns::Tunnel] {
@@ -230,7 +232,7 @@ impl Reading {
 
     /// Reads the state of WireGuard links. A TUN link whose process does not answer keeps another kind, so that it is
     /// replaced.
-    fn tunnels(&mut self, kernel: &Inner) -> Result<(), Refusal> {
+    fn tunnels(&mut self, kernel: &Namespaces) -> Result<(), Refusal> {
         if self.namespace.ns != Ns::Tunnel {
             return Ok(());
         }

@@ -10,9 +10,9 @@ use rtnetlink::packet_route::{
 use shoal_common::{LinkName, Mtu};
 use std::{collections::BTreeSet, net::IpAddr};
 
-use crate::{
-    netlink::{Refusal, Socket, route},
-    observe::own_address,
+use crate::netlink::{
+    Refusal, Socket,
+    route::{self, own_address},
 };
 
 /// What overlays need to know about the host's network.

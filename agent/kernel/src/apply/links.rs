@@ -8,9 +8,10 @@ use std::os::fd::AsFd;
 
 use super::{Run, refusal::Cause};
 use crate::{
-    kernel::{Error, is_ours},
+    error::Error,
     namespace::Namespace,
     netlink::{Refusal, Socket, request, route},
+    ours::is_ours,
 };
 
 const NO_MACVLAN: Cause = Cause::NoSuchKind { kind: "macvlan", option: "CONFIG_MACVLAN", module: "macvlan" };

@@ -5,7 +5,7 @@ use shoal_common::LinkName;
 use shoal_plan::{Op, Why};
 use std::{collections::BTreeSet, io};
 
-use crate::{kernel::Error, netlink::Refusal};
+use crate::{error::Error, netlink::Refusal};
 
 /// One thing that could not be done.
 #[derive(Debug, thiserror::Error)]

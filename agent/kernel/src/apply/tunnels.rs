@@ -8,8 +8,8 @@ use shoal_plan::{Op, Peer};
 
 use super::{Run, links, refusal::Cause};
 use crate::{
-    kernel::Inner,
     namespace::Namespace,
+    namespaces::Namespaces,
     netlink::{request, route, wireguard::Wireguard},
 };
 
@@ -48,7 +48,7 @@ impl Run<'_> {
 }
 
 pub(super) fn set(
-    kernel: &Inner,
+    kernel: &Namespaces,
     namespace: &Namespace,
     link: &LinkName,
     gone: &[PublicKey],

@@ -5,7 +5,7 @@ use rtnetlink::{
     packet_core::{NetlinkDeserializable, NetlinkHeader, NetlinkSerializable},
     packet_route::{
         AddressFamily, RouteNetlinkMessage,
-        address::AddressMessage,
+        address::{AddressAttribute, AddressMessage},
         link::{InfoKind, LinkAttribute, LinkExtentMask, LinkInfo, LinkMessage},
         neighbour::NeighbourMessage,
         nsid::{NsidAttribute, NsidMessage},
@@ -14,7 +14,10 @@ use rtnetlink::{
 };
 
 use shoal_common::MacAddr;
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::{
+    net::IpAddr,
+    os::fd::{AsRawFd, BorrowedFd},
+};
 
 use super::{
     Refusal, Socket,
@@ -207,4 +210,18 @@ pub(crate) fn namespace_id(socket: &mut Socket, other: BorrowedFd<'_>) -> Result
         }
     })?;
     Ok(id.filter(|id| *id >= 0))
+}
+
+/// The address of a link's own end. On a point-to-point link, ADDRESS is that of the other end and LOCAL is ours. IPv6
+/// only has ADDRESS.
+pub(crate) fn own_address(message: &AddressMessage) -> Option<IpAddr> {
+    let (mut local, mut either) = (None, None);
+    for attribute in &message.attributes {
+        match attribute {
+            AddressAttribute::Local(ip) => local = Some(*ip),
+            AddressAttribute::Address(ip) => either = Some(*ip),
+            _ => {}
+        }
+    }
+    local.or(either)
 }

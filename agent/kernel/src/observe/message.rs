@@ -3,7 +3,7 @@
 use ipnet::IpNet;
 use rtnetlink::packet_route::{
     AddressFamily,
-    address::{AddressAttribute, AddressMessage},
+    address::AddressMessage,
     link::{
         InfoBridgePort, InfoData, InfoKind, InfoMacVlan, InfoPortData, InfoVlan, InfoVxlan, LinkAttribute, LinkFlags,
         LinkInfo, LinkMessage, MacVlanMode,
@@ -12,10 +12,13 @@ use rtnetlink::packet_route::{
     route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteType},
 };
 use shoal_common::{LinkName, MacAddr, Mtu, network::MacvlanMode};
-use shoal_plan::{Fdb, Link, LinkKind, Neighbour, Ns, PortFlags, Route, names};
+use shoal_plan::{Fdb, Link, LinkKind, Neighbour, Ns, PortFlags, Route};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use crate::netlink::route;
+use crate::{
+    netlink::route::{self, own_address},
+    ours::is_kernels,
+};
 
 /// The index of a link's other end or parent, and the ID of the namespace that it is in.
 pub(super) fn number(message: &LinkMessage) -> Option<(u32, Option<i32>)> {
@@ -129,30 +132,10 @@ pub(super) fn mac(bytes: &[u8]) -> Option<MacAddr> {
     bytes.try_into().ok().map(MacAddr)
 }
 
-/// The address of a link's own end. On a point-to-point link, ADDRESS is that of the other end and LOCAL is ours. IPv6
-/// only has ADDRESS.
-pub(crate) fn own_address(message: &AddressMessage) -> Option<IpAddr> {
-    let (mut local, mut either) = (None, None);
-    for attribute in &message.attributes {
-        match attribute {
-            AddressAttribute::Local(ip) => local = Some(*ip),
-            AddressAttribute::Address(ip) => either = Some(*ip),
-            _ => {}
-        }
-    }
-    local.or(either)
-}
-
 /// The address, unless the kernel assigned it itself (link-local).
 pub(super) fn address_of(ns: Ns, message: &AddressMessage) -> Option<IpNet> {
     let ip = own_address(message)?;
     IpNet::new(ip, message.header.prefix_len).ok().filter(|_| !is_kernels(ns, ip))
-}
-
-/// Whether this is a link-local address that the kernel assigned itself. We assign only one such address.
-pub(crate) fn is_kernels(ns: Ns, ip: IpAddr) -> bool {
-    let ours = ns == Ns::Host && ip == names::link_local_gateway().addr();
-    matches!(ip, IpAddr::V6(v6) if v6.is_unicast_link_local()) && !ours
 }
 
 /// Stores a forwarding entry or neighbour if it was configured, not learned.

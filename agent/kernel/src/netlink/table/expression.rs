@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use super::{
     Table, nest, number, push,
-    set::{Element, Set, TYPE_IFNAME, TYPE_INTEGER, TYPE_IPV4, TYPE_IPV6, TYPE_VERDICT, Value},
+    set::{Element, IFNAME_BYTES, Set, TYPE_IFNAME, TYPE_INTEGER, TYPE_IPV4, TYPE_IPV6, TYPE_VERDICT, Value, padded},
     string,
 };
 
@@ -18,9 +18,6 @@ pub(super) const VERDICT: u32 = 0;
 pub(super) const REG_1: u32 = 1;
 pub(super) const REG_2: u32 = 2;
 pub(super) const REG32_01: u32 = 9;
-
-/// IFNAMSIZ.
-pub(super) const IFNAME_BYTES: u32 = 16;
 
 pub(super) const NFT_META_PROTOCOL: u32 = 1;
 pub(super) const NFT_META_L4PROTO: u32 = 16;
@@ -40,12 +37,6 @@ pub(super) fn bytes_of(ip: IpAddr) -> Vec<u8> {
         IpAddr::V4(ip) => ip.octets().to_vec(),
         IpAddr::V6(ip) => ip.octets().to_vec(),
     }
-}
-
-pub(super) fn padded(name: &str) -> Vec<u8> {
-    let mut padded = name.as_bytes().to_vec();
-    padded.resize(IFNAME_BYTES as usize, 0);
-    padded
 }
 
 /// A port as part of a key or value. Each part is aligned to 4 bytes.

@@ -7,14 +7,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use super::{
     NF_ACCEPT,
     expression::{
-        ETHERTYPE_ARP, ETHERTYPE_IPV4, ETHERTYPE_IPV6, Expressions, IFNAME_BYTES, LINK_HEADER, NFPROTO_IPV4,
-        NFPROTO_IPV6, NFT_CMP_GTE, NFT_CMP_LTE, NFT_META_L4PROTO, NFT_META_PROTOCOL, REG_1, REG_2, REG32_01, VERDICT,
-        bytes_of, family, padded, port_bytes,
+        ETHERTYPE_ARP, ETHERTYPE_IPV4, ETHERTYPE_IPV6, Expressions, LINK_HEADER, NFPROTO_IPV4, NFPROTO_IPV6,
+        NFT_CMP_GTE, NFT_CMP_LTE, NFT_META_L4PROTO, NFT_META_PROTOCOL, REG_1, REG_2, REG32_01, VERDICT, bytes_of,
+        family, port_bytes,
     },
     number, push,
     set::{
-        Element, Set, TYPE_BITS, TYPE_ICMPV6, TYPE_IFNAME, TYPE_IPV4, TYPE_PORT, TYPE_PROTOCOL, TYPE_VERDICT, Value,
-        verdict,
+        Element, IFNAME_BYTES, Set, TYPE_BITS, TYPE_ICMPV6, TYPE_IFNAME, TYPE_IPV4, TYPE_PORT, TYPE_PROTOCOL,
+        TYPE_VERDICT, Value, padded, verdict,
     },
     string,
 };

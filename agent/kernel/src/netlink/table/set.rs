@@ -2,12 +2,10 @@
 
 use shoal_plan::nft::BY_LINK;
 
-use super::{
-    super::attr::NESTED,
-    NEW_ELEMENTS, NEW_SET, NLM_F_CREATE, Table,
-    expression::{IFNAME_BYTES, padded},
-    nest, number, push, string, userdata,
-};
+use super::{super::attr::NESTED, NEW_ELEMENTS, NEW_SET, NLM_F_CREATE, Table, nest, number, push, string, userdata};
+
+/// IFNAMSIZ.
+pub(super) const IFNAME_BYTES: u32 = 16;
 
 pub(super) const NFT_GOTO: i32 = -4;
 
@@ -142,4 +140,10 @@ pub(super) fn verdict(bytes: &mut Vec<u8>, code: i32, chain: Option<&str>) {
             string(b, 2, chain);
         }
     });
+}
+
+pub(super) fn padded(name: &str) -> Vec<u8> {
+    let mut padded = name.as_bytes().to_vec();
+    padded.resize(IFNAME_BYTES as usize, 0);
+    padded
 }

@@ -1,0 +1,25 @@
+//! Tells our links, tables and addresses from those of others.
+
+use rtnetlink::packet_route::link::LinkMessage;
+use shoal_plan::{Ns, names, nft::Family};
+use std::net::IpAddr;
+
+use crate::netlink::route;
+
+pub(crate) const FAMILIES: [Family; 3] = [Family::Inet, Family::Bridge, Family::Idle];
+
+/// Whether a link in the host's namespace is ours.
+pub(crate) fn is_ours(link: &LinkMessage) -> bool {
+    route::is_marked(link) || route::name(link).is_some_and(|n| n.parse().is_ok_and(|n| names::is_ours(&n)))
+}
+
+/// Whether a table of this name is ours.
+pub(crate) fn is_our_table(name: &str) -> bool {
+    FAMILIES.iter().any(|family| family.table() == name)
+}
+
+/// Whether this is a link-local address that the kernel assigned itself. We assign only one such address.
+pub(crate) fn is_kernels(ns: Ns, ip: IpAddr) -> bool {
+    let ours = ns == Ns::Host && ip == names::link_local_gateway().addr();
+    matches!(ip, IpAddr::V6(v6) if v6.is_unicast_link_local()) && !ours
+}
