@@ -28,12 +28,12 @@ pub(crate) fn observe(ns: &Namespace) -> Result<BTreeMap<Firewall, BTreeSet<Stri
     let mut found = BTreeMap::new();
     for (firewall, family) in [(Firewall::V4, nftables::IPV4), (Firewall::V6, nftables::IPV6)] {
         let mut socket = ns.filter();
-        let drops = match nftables::drops(&mut socket, family, "filter", firewall::CHAIN) {
+        let drops = match nftables::drops(&mut socket, family, "filter", Firewall::CHAIN) {
             Err(refusal) if refusal.errno == Errno::ENOENT => continue,
             drops => drops?,
         };
         let mut rules = BTreeSet::new();
-        nftables::rules(&mut socket, family, "filter", firewall::CHAIN, |rule| rules.extend(firewall::matches(rule)))?;
+        nftables::rules(&mut socket, family, "filter", Firewall::CHAIN, |rule| rules.extend(firewall::matches(rule)))?;
         found.extend(relevant(drops, rules).map(|rules| (firewall, rules)));
     }
     found.extend(legacy(ns));
@@ -75,7 +75,7 @@ fn legacy(ns: &Namespace) -> Vec<(Firewall, BTreeSet<String>)> {
 fn saved(firewall: Firewall) -> Option<BTreeSet<String>> {
     match Command::new(format!("{}-save", firewall.program())).args(["-t", "filter"]).output() {
         Ok(Output { status, stdout, .. }) if status.success() => {
-            let drops = format!(":{} DROP ", firewall::CHAIN);
+            let drops = format!(":{} DROP ", Firewall::CHAIN);
             let lines = || stdout.split(|byte| *byte == b'\n');
             let is_dropping = lines().any(|line| line.starts_with(drops.as_bytes()));
             relevant(is_dropping, lines().filter_map(firewall::matches).collect())

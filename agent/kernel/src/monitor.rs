@@ -13,7 +13,7 @@ use rtnetlink::sys::{
     self, SocketAddr,
     protocols::{NETLINK_NETFILTER, NETLINK_ROUTE},
 };
-use shoal_plan::{Ns, firewall};
+use shoal_plan::{Firewall, Ns};
 use std::{
     collections::BTreeSet,
     io,
@@ -239,7 +239,7 @@ fn firewall_matters(kind: u16, attribute: impl Fn(u16) -> Option<String>) -> boo
         NFT_MSG_DELRULE => attribute(NFTA_RULE_CHAIN),
         _ => None,
     };
-    chain.as_deref() == Some(firewall::CHAIN)
+    chain.as_deref() == Some(Firewall::CHAIN)
 }
 
 #[cfg(test)]

@@ -5,46 +5,21 @@
 //! own tables drop stays dropped. The comment of each rule repeats what the rule matches. So every version of Shoal
 //! finds and removes the rules of every other version.
 
-use serde::{Deserialize, Serialize};
 use shoal_common::LinkName;
 use std::collections::BTreeSet;
 
 use crate::{
     ns::Ns,
     op::Op,
-    world::{LinkKind, Namespace},
+    world::{Firewall, LinkKind, Namespace},
 };
-
-/// The chain for forwarded packets, in the table `filter`.
-pub const CHAIN: &str = "FORWARD";
 
 /// The beginning of our rules' comments.
 const MARK: &str = "managed by shoal: ";
 
-/// A table `filter`. A host can have several, for different versions of `iptables`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Firewall {
-    V4,
-    V6,
-    LegacyV4,
-    LegacyV6,
-}
-
-impl Firewall {
-    /// The program that reads and writes it.
-    pub fn program(self) -> &'static str {
-        match self {
-            Firewall::V4 => "iptables-nft",
-            Firewall::V6 => "ip6tables-nft",
-            Firewall::LegacyV4 => "iptables-legacy",
-            Firewall::LegacyV6 => "ip6tables-legacy",
-        }
-    }
-}
-
 /// The arguments of `iptables`, or a line for `iptables-restore`, that append (`-A`) or delete (`-D`) a rule.
 pub fn rule(verb: &str, matches: &str) -> String {
-    format!("{verb} {CHAIN} {matches} -m comment --comment \"{MARK}{matches}\" -j ACCEPT")
+    format!("{verb} {} {matches} -m comment --comment \"{MARK}{matches}\" -j ACCEPT", Firewall::CHAIN)
 }
 
 /// What a rule matches, if it is ours. `rule` is what `iptables-save` prints, or what the kernel sends.

@@ -1,11 +1,9 @@
 //! Links that this host cannot have as it is. A plan does nothing for them, leaves alone what is in their way, and does
 //! everything else.
 
-use serde::{Deserialize, Serialize};
 use shoal_common::{LinkName, network::MacvlanMode};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt,
     net::IpAddr,
 };
 
@@ -14,38 +12,9 @@ use crate::{
     ns::Ns,
     op::Op,
     shared::Shared,
+    why::Why,
     world::{Link, LinkKind, Namespace, World},
 };
-
-/// Why a link is not created.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Why {
-    /// The name is taken by another link in the host's namespace, which is not ours.
-    NameTaken(LinkName),
-    /// A link in mode passthru takes every frame that arrives at its parent, including the host's own.
-    CutsOff { parent: LinkName, addresses: BTreeSet<IpAddr> },
-}
-
-impl fmt::Display for Why {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Why::NameTaken(link) => write!(
-                f,
-                "this host has a link {link} that is not shoal's: give the network's bridge another name, or remove \
-                 or rename the link"
-            ),
-            Why::CutsOff { parent, addresses } => {
-                let addresses: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
-                write!(
-                    f,
-                    "link {parent} has addresses of this host ({}), and macvlan_mode passthru would give all \
-                     frames for them to the container: use a parent link without addresses, or macvlan_mode bridge",
-                    addresses.join(", ")
-                )
-            }
-        }
-    }
-}
 
 /// The possible part of `desired`, and an [`Op::Impossible`] for each link that is not. `None` if everything is
 /// possible.

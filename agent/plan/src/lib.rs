@@ -12,17 +12,17 @@ pub mod ns;
 pub mod op;
 pub mod plan;
 mod shared;
+mod why;
 pub mod world;
 
 pub use desired::{Desired, HostFacts, desired, is_same_network, link_of, listeners};
 pub use expected::{expected, loses_leads, recognise};
-pub use firewall::Firewall;
-pub use impossible::Why;
 pub use listen::{Behind, Holder, Listener, Listeners};
 pub use ns::Ns;
 pub use op::Op;
 pub use plan::plan;
 pub use shared::{Set, Shared};
+pub use why::Why;
 pub use world::{
-    Backend, Fdb, Flow, Flows, Link, LinkKind, Namespace, Neighbour, Peer, PortFlags, Route, Table, World,
+    Backend, Fdb, Firewall, Flow, Flows, Link, LinkKind, Namespace, Neighbour, Peer, PortFlags, Route, Table, World,
 };

@@ -197,6 +197,15 @@ fn base36(mut n: u64) -> String {
     digits.iter().rev().collect()
 }
 
+/// The bridge of a bridge network, in the host's namespace.
+pub(crate) fn bridge_of(id: NetworkId, options: &BridgeOptions) -> LinkName {
+    match &options.link {
+        Some(link) => link.clone(),
+        None if options.is_default => default_bridge(),
+        None => host_bridge(id),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

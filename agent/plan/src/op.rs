@@ -6,13 +6,12 @@ use shoal_common::{LinkName, MacAddr, Mtu, Vni, Vtep, network::MacvlanMode, tunn
 use std::{collections::BTreeSet, fmt, net::IpAddr};
 
 use crate::{
-    firewall::{self, Firewall},
-    impossible::Why,
     names,
     nft::{BY_LINK, Chain, Entry, Family},
     ns::Ns,
     shared::{Set, Shared},
-    world::{Backend, Fdb, Flow, Neighbour, Peer, PortFlags, Route, World},
+    why::Why,
+    world::{Backend, Fdb, Firewall, Flow, Neighbour, Peer, PortFlags, Route, World},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -466,7 +465,7 @@ impl fmt::Display for Op {
                 Ok(())
             }
             Op::SetFirewall { ns, firewall, gone, come } => {
-                write!(f, "ip netns exec {ns} {}-restore --noflush # {}", firewall.program(), firewall::CHAIN)?;
+                write!(f, "ip netns exec {ns} {}-restore --noflush # {}", firewall.program(), Firewall::CHAIN)?;
                 gone.iter().try_for_each(|old| write!(f, "; -D {old}"))?;
                 come.iter().try_for_each(|new| write!(f, "; -A {new}"))
             }

@@ -9,8 +9,7 @@ use std::{
 };
 
 use crate::{
-    firewall::Firewall,
-    nft::{Family, Transport},
+    nft::rule::{Chain, Family, Transport},
     ns::Ns,
     shared::{Set, Shared},
 };
@@ -226,7 +225,7 @@ pub struct Route {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Table {
     /// Observed: empty.
-    pub chains: Vec<Shared<crate::nft::Chain>>,
+    pub chains: Vec<Shared<Chain>>,
     /// The hash of the chains' text, hex. Observed: that of the table as we created it. Empty if somebody has changed
     /// the table since, or if that cannot be known; then the table is replaced.
     pub digest: String,
@@ -292,5 +291,29 @@ impl Table {
             Transport::Tcp | Transport::Sctp => !flow.opening && holds(&self.flows.alive, flow.answers),
         };
         !is_led && !may_finish
+    }
+}
+
+/// A table `filter`. A host can have several, for different versions of `iptables`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Firewall {
+    V4,
+    V6,
+    LegacyV4,
+    LegacyV6,
+}
+
+impl Firewall {
+    /// The chain for forwarded packets.
+    pub const CHAIN: &str = "FORWARD";
+
+    /// The program that reads and writes it.
+    pub fn program(self) -> &'static str {
+        match self {
+            Firewall::V4 => "iptables-nft",
+            Firewall::V6 => "ip6tables-nft",
+            Firewall::LegacyV4 => "iptables-legacy",
+            Firewall::LegacyV6 => "ip6tables-legacy",
+        }
     }
 }

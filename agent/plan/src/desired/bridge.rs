@@ -12,14 +12,6 @@ use crate::{
     world::{Backend, Link, LinkKind},
 };
 
-pub(super) fn name(id: NetworkId, options: &BridgeOptions) -> LinkName {
-    match &options.link {
-        Some(link) => link.clone(),
-        None if options.is_default => names::default_bridge(),
-        None => names::host_bridge(id),
-    }
-}
-
 /// The container's end of the veth pair.
 pub(super) fn end(id: TaskId, endpoint: &Endpoint) -> LinkKind {
     LinkKind::Veth { peer: Some((Ns::Host, names::host_port(id, endpoint.link))) }
@@ -33,7 +25,8 @@ pub(super) fn port(
     network: &NetworkAssignment,
     options: &BridgeOptions,
 ) -> (LinkName, Link) {
-    let link = Link::port(cut.to(id, endpoint), cut.mtu(network), name(endpoint.network, options), endpoint.mac);
+    let link =
+        Link::port(cut.to(id, endpoint), cut.mtu(network), names::bridge_of(endpoint.network, options), endpoint.mac);
     (names::host_port(id, endpoint.link), link)
 }
 
@@ -45,7 +38,7 @@ pub(super) fn on_host(
     options: &BridgeOptions,
     host: &mut Host<'_>,
 ) -> bool {
-    let name = name(id, options);
+    let name = names::bridge_of(id, options);
     // If the host accepted router advertisements here, a container could become its router.
     host.set(format!("net/ipv6/conf/{name}/accept_ra"), "0");
     if has_v6(network) {

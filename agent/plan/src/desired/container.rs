@@ -1,14 +1,14 @@
 //! The namespace of a task or a standalone container.
 
 use shoal_common::{
-    LinkName, TaskId,
+    TaskId,
     assignment::{NetworkAssignment, NetworkKind},
     network::MacvlanMode,
     task::Endpoint,
 };
 use std::{collections::BTreeMap, sync::LazyLock};
 
-use super::{Cut, address, bridge, default_route, macvlan, overlay, sysctls};
+use super::{Cut, address, bridge, default_route, macvlan, on_host::Wired, overlay, sysctls};
 use crate::{
     nft,
     ns::Ns,
@@ -32,14 +32,6 @@ static SYSCTLS: LazyLock<Shared<BTreeMap<String, String>>> = LazyLock::new(|| {
 /// The other settings of a guest's namespace belong to its runtime.
 static GUEST_SYSCTLS: LazyLock<Shared<BTreeMap<String, String>>> =
     LazyLock::new(|| sysctls([("net/ipv6/conf/all/disable_ipv6", "0"), ("net/ipv6/conf/default/disable_ipv6", "0")]));
-
-/// What a container adds to a world.
-#[derive(Debug, Clone)]
-pub(super) struct Wired {
-    pub(super) namespace: Shared<Namespace>,
-    /// Its ports on bridges of the host, by the number of the link.
-    pub(super) host_ports: Shared<BTreeMap<u8, (LinkName, Shared<Link>)>>,
-}
 
 pub(super) fn wired(cut: &Cut<'_>, id: TaskId, endpoints: &[Endpoint]) -> Wired {
     let host_port = |endpoint: &Endpoint| {

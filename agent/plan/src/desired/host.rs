@@ -3,7 +3,12 @@
 use shoal_common::{TaskId, assignment::NetworkKind};
 use std::collections::BTreeMap;
 
-use super::{Cut, Parts, bridge, container::Wired, has_v6, macvlan, on_host::Host, overlay, ports::Ports};
+use super::{
+    Cut, Parts, bridge, has_v6, macvlan,
+    on_host::{Host, Wired},
+    overlay,
+    ports::Ports,
+};
 use crate::{nft, ns::Ns, world::Namespace};
 
 pub(super) fn namespace(

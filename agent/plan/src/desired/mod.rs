@@ -71,7 +71,7 @@ struct Ground {
 /// The parts of the last world. A change mostly concerns one of them.
 #[derive(Debug, Default)]
 struct Parts {
-    containers: Kept<TaskId, (Vec<Endpoint>, bool), container::Wired>,
+    containers: Kept<TaskId, (Vec<Endpoint>, bool), on_host::Wired>,
     members: BTreeMap<NetworkId, Members>,
     sandboxes: Kept<NetworkId, overlay::Inputs, Shared<Namespace>>,
     tunnel: Kept<(), tunnel::Inputs, Shared<Namespace>>,
@@ -171,7 +171,7 @@ pub fn listeners(assignment: &Assignment, host: &HostFacts, tasks: &BTreeSet<Tas
 pub fn link_of(id: NetworkId, network: &NetworkAssignment) -> LinkName {
     match &network.kind {
         NetworkKind::Overlay { vni, .. } => names::host_uplink(*vni),
-        NetworkKind::Bridge(options) => bridge::name(id, options),
+        NetworkKind::Bridge(options) => names::bridge_of(id, options),
         NetworkKind::Macvlan { parent, .. } => parent.clone(),
     }
 }

@@ -3,12 +3,20 @@
 use shoal_common::{LinkName, NetworkId, TaskId, Vni, Vtep};
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{container::Wired, members::Members, ports::Ports};
+use super::{members::Members, ports::Ports};
 use crate::{
     nft,
     shared::Shared,
     world::{Link, Namespace},
 };
+
+/// What a container adds to a world.
+#[derive(Debug, Clone)]
+pub(super) struct Wired {
+    pub(super) namespace: Shared<Namespace>,
+    /// Its ports on bridges of the host, by the number of the link.
+    pub(super) host_ports: Shared<BTreeMap<u8, (LinkName, Shared<Link>)>>,
+}
 
 pub(super) struct Host<'a> {
     pub(super) ports: &'a Ports,

@@ -13,7 +13,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
-use super::{Cut, bridge, transit::Transit};
+use super::{Cut, transit::Transit};
 use crate::{
     listen::{Behind, Holder, Listener, Listeners},
     names,
@@ -114,7 +114,7 @@ impl Ports {
                 let to = self.by_sandbox(way.endpoint.network, transit, id, transport, to)?;
                 Inwards { to, link: names::host_uplink(*vni) }
             }
-            NetworkKind::Bridge(options) => Inwards { to, link: bridge::name(way.endpoint.network, options) },
+            NetworkKind::Bridge(options) => Inwards { to, link: names::bridge_of(way.endpoint.network, options) },
             // Containers on macvlan networks are reached directly, like the host's neighbours.
             NetworkKind::Macvlan { .. } => return None,
         };

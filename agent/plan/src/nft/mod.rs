@@ -2,7 +2,7 @@
 
 mod bridge;
 mod host;
-mod rule;
+pub(crate) mod rule;
 mod sandbox;
 mod text;
 mod tunnel;

@@ -1,0 +1,35 @@
+//! The reasons for which this host cannot have a link.
+
+use serde::{Deserialize, Serialize};
+use shoal_common::LinkName;
+use std::{collections::BTreeSet, fmt, net::IpAddr};
+
+/// Why a link is not created.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Why {
+    /// The name is taken by another link in the host's namespace, which is not ours.
+    NameTaken(LinkName),
+    /// A link in mode passthru takes every frame that arrives at its parent, including the host's own.
+    CutsOff { parent: LinkName, addresses: BTreeSet<IpAddr> },
+}
+
+impl fmt::Display for Why {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Why::NameTaken(link) => write!(
+                f,
+                "this host has a link {link} that is not shoal's: give the network's bridge another name, or remove \
+                 or rename the link"
+            ),
+            Why::CutsOff { parent, addresses } => {
+                let addresses: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
+                write!(
+                    f,
+                    "link {parent} has addresses of this host ({}), and macvlan_mode passthru would give all \
+                     frames for them to the container: use a parent link without addresses, or macvlan_mode bridge",
+                    addresses.join(", ")
+                )
+            }
+        }
+    }
+}
