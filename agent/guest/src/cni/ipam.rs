@@ -3,7 +3,7 @@
 
 use shoal_common::Invalid;
 
-use super::request;
+use super::network;
 use crate::fields::Fields;
 
 /// The name of the program, as another plugin calls it.
@@ -15,5 +15,5 @@ pub(super) fn is_meant(config: &Fields<'_>) -> Result<bool, Invalid> {
 
 /// Shoal's network: the key `network` of `ipam`, or else as for Shoal's own links.
 pub(super) fn network(config: &Fields<'_>) -> Result<String, Invalid> {
-    config.object("ipam")?.text("network")?.map_or_else(|| request::network(config), |network| Ok(network.to_owned()))
+    config.object("ipam")?.text("network")?.map_or_else(|| network::network(config), |network| Ok(network.to_owned()))
 }

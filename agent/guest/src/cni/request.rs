@@ -5,7 +5,9 @@ use std::{collections::BTreeSet, path::PathBuf};
 use serde_json::Value;
 use shoal_common::{Invalid, LinkName};
 
-use super::{Code, Environment, Failure, Previous, Version, check, environment::bad, ipam, wish::wish};
+use super::{
+    Code, Environment, Failure, Previous, Version, check, environment::bad, ipam, network::network, wish::wish,
+};
 use crate::{
     Wish,
     fields::{self, Fields},
@@ -136,12 +138,4 @@ fn version(config: &Fields<'_>) -> Result<Version, Invalid> {
 fn socket(config: &Fields<'_>) -> Result<Option<PathBuf>, Invalid> {
     let ipam = config.object("ipam")?;
     Ok(config.text("socket")?.or(ipam.text("socket")?).map(PathBuf::from))
-}
-
-/// Shoal's network: the key `network`, or else the name of the configuration.
-pub(super) fn network(config: &Fields<'_>) -> Result<String, Invalid> {
-    match config.text("network")? {
-        Some(network) => Ok(network.to_owned()),
-        None => Ok(config.required("name", "the name of one of Shoal's networks")?.to_owned()),
-    }
 }

@@ -6,7 +6,7 @@
 use serde_json::Value;
 use shoal_common::Invalid;
 
-use super::{Code, Environment, Failure, ipam, request::network};
+use super::{Code, Environment, Failure, ipam, network::network};
 use crate::{Wish, addresses::Addresses, fields::Fields, names::names, ports::ports};
 
 pub(super) fn wish(environment: &Environment, config: &Fields<'_>) -> Result<Wish, Failure> {
