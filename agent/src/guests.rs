@@ -25,12 +25,10 @@ use crate::{
     Host,
     converged::Converged,
     resolver::Place,
-    tasks::{Names, Serving},
+    tasks::{HOST, Names, Serving},
 };
 
 const RETRY: Duration = Duration::from_secs(1);
-/// By this ID the resolver knows the server at an address of the host. No container has it.
-pub(crate) const HOST: TaskId = TaskId(0);
 
 /// Has the resolver listen in the namespaces of guests, and at the host's address that the user has named.
 pub(crate) struct GuestNames {

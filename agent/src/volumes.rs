@@ -13,7 +13,10 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use crate::{Host, containers, tasks::ANONYMOUS};
+use crate::{Host, containers};
+
+/// The label of a volume that its user has not named.
+pub(crate) const ANONYMOUS: &str = "shoal.volume.anonymous";
 
 /// What the managers need to know, so that tasks find their data again: nobody looks for an anonymous volume.
 pub(crate) fn reported(known: &Volumes) -> HostVolumes {

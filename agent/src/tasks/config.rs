@@ -13,7 +13,7 @@ use shoal_runtime::{ContainerConfig, Options, image::RunConfig};
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, slice};
 
 use super::links;
-use crate::containers;
+use crate::{containers, volumes::ANONYMOUS};
 
 /// What all containers with the same network stack have in common.
 #[derive(Debug, Clone)]
@@ -136,9 +136,6 @@ pub(crate) struct HostFiles {
     /// The images of linked containers, as far as this host has them.
     pub(crate) images: BTreeMap<String, RunConfig>,
 }
-
-/// The label of a volume that its user has not named.
-pub(crate) const ANONYMOUS: &str = "shoal.volume.anonymous";
 
 /// `replaced`: the container is replaced instead of restarted, like those of services. Then nobody uses its anonymous
 /// volumes again, so they are deleted with it.

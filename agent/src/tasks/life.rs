@@ -9,12 +9,12 @@ use tokio::time::Instant;
 
 use super::{
     assigned::Assigned,
+    doing::Doing,
     drain::Drain,
     health::Watch,
     names::Serving,
     shared::{End, Tie},
     step::{Image, Unstarted},
-    wait::Doing,
 };
 use crate::converged::Failure;
 

@@ -5,6 +5,7 @@
 
 mod assigned;
 mod config;
+mod doing;
 mod drain;
 mod health;
 mod life;
@@ -46,14 +47,12 @@ use crate::{
     converged::Converged,
     departures::Departures,
     files::Files,
-    guests::HOST,
     report::Reports,
 };
 use assigned::Assigned;
-pub(crate) use config::ANONYMOUS;
 use health::{Probed, Watch};
 use life::{Checks, Life, Rest};
-pub(crate) use names::{Names, Serving};
+pub(crate) use names::{HOST, Names, Serving};
 use step::{Image, Unstarted};
 pub use template::check_templates;
 use work::Outcome;

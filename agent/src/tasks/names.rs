@@ -7,6 +7,9 @@ use tokio::sync::watch;
 
 use crate::resolver::{Client, Error, Place};
 
+/// By this ID the resolver knows the server at an address of the host. No container has it.
+pub(crate) const HOST: TaskId = TaskId(0);
+
 const RETRY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone)]

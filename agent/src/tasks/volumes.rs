@@ -7,7 +7,7 @@ use shoal_runtime::{ContainerConfig, MountSource, Runtime};
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::timeout};
 
-use super::{assigned::Assigned, wait::Doing};
+use super::{assigned::Assigned, doing::Doing};
 
 /// How often to look again if nothing is heard.
 const AGAIN: Duration = Duration::from_secs(1);

@@ -2,36 +2,13 @@
 
 use shoal_common::health::Health;
 use shoal_runtime::ContainerState;
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 use tokio::time::Instant;
 
 use super::life::Life;
 
 /// A task that waits longer reports what for. Most run before that, and a report for each would only cost log entries.
 pub(super) const SILENCE: Duration = Duration::from_secs(2);
-
-/// What a step is doing at the moment. Clones share it: the step writes, and the loop reads.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Doing(Arc<Mutex<String>>);
-
-impl Doing {
-    pub(super) fn new(what: impl Into<String>) -> Self {
-        let doing = Self::default();
-        doing.now(what);
-        doing
-    }
-
-    pub(super) fn now(&self, what: impl Into<String>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = what.into();
-    }
-
-    pub(super) fn what(&self) -> String {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-}
 
 /// The present state of a task that should run and does not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,6 +62,7 @@ impl Life {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tasks::doing::Doing;
 
     const NOTHING: Seen<'static> = Seen { container: None, wired: true, network: None };
 

@@ -13,8 +13,8 @@ use shoal_rt::tasks::{Panicked, caught};
 use shoal_runtime::{ContainerConfig, Error};
 
 use super::{
-    FETCHES, STARTS, Tasks, assigned::Assigned, config, links, names::Serving, step::Unstarted, template, volumes,
-    wait::Doing,
+    FETCHES, STARTS, Tasks, assigned::Assigned, config, doing::Doing, links, names::Serving, step::Unstarted, template,
+    volumes,
 };
 use crate::{
     containers,
