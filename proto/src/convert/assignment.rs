@@ -9,7 +9,6 @@ use shoal_common::{
         Assignment, AssignmentDelta, ContainerAssignment, IngressAssignment, IngressHost, LinkAssignment, MapDelta,
         NetworkAssignment, NetworkKind, NodeAssignment, ServiceAssignment, TaskAssignment,
     },
-    port::PublishedPort,
     tunnel::Turn,
 };
 use std::{
@@ -29,7 +28,7 @@ use super::{
     },
     guest::{guest, guest_entry},
     network::{bridge_options, mtu},
-    run::{exposed, recorded},
+    run::{exposed, published, recorded},
     tunnel::{tunnel, tunnel_entry},
 };
 
@@ -282,10 +281,6 @@ fn container(c: pb::ContainerAssignment) -> Result<(TaskId, Arc<ContainerAssignm
         known: message("known", c.known)?,
     };
     Ok((id("id", c.id, TaskId)?, Arc::new(value)))
-}
-
-pub(super) fn published(field: &str, ports: Vec<pb::PortSpec>) -> Result<Vec<PublishedPort>, Invalid> {
-    ports.into_iter().enumerate().map(|(i, p)| p.try_into().inside(format!("{field}[{i}]"))).collect()
 }
 
 fn link(l: pb::LinkAssignment) -> Result<LinkAssignment, Invalid> {

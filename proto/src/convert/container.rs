@@ -10,7 +10,7 @@ use shoal_common::{
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{
-    field::{AN_ADDRESS, Inside, labels, millis, not_empty, parsed, port, read, without_nul},
+    field::{AN_ADDRESS, Inside, each, labels, millis, not_empty, parsed, port, read, without_nul},
     file,
     mount::mounts,
     tuning,
@@ -71,15 +71,6 @@ fn words(field: &str, words: Vec<String>) -> Result<Vec<String>, Invalid> {
         without_nul(format!("{field}[{i}]"), w)?;
     }
     Ok(words)
-}
-
-/// Converts each item of a list, with its index in the field name.
-pub(super) fn each<M, C>(
-    field: &str,
-    items: Vec<M>,
-    read: impl Fn(String, M) -> Result<C, Invalid>,
-) -> Result<Vec<C>, Invalid> {
-    items.into_iter().enumerate().map(|(n, item)| read(format!("{field}[{n}]"), item)).collect()
 }
 
 /// Blanks separate the words in a line of resolv.conf.

@@ -179,3 +179,12 @@ const REPORT_MESSAGE_BYTES: usize = 1 << 10;
 pub(super) fn report_message(text: String) -> String {
     shoal_common::text::cut(text, REPORT_MESSAGE_BYTES)
 }
+
+/// Converts each item of a list, with its index in the field name.
+pub(super) fn each<M, C>(
+    field: &str,
+    items: Vec<M>,
+    read: impl Fn(String, M) -> Result<C, Invalid>,
+) -> Result<Vec<C>, Invalid> {
+    items.into_iter().enumerate().map(|(n, item)| read(format!("{field}[{n}]"), item)).collect()
+}

@@ -9,9 +9,8 @@ use shoal_common::{
 use std::sync::Arc;
 
 use super::{
-    assignment::published,
     field::{Inside, id, message, not_empty, parsed, required, without_nul},
-    run::attachment,
+    run::{attachment, published},
 };
 
 /// Resolves the network, like [`super::run_spec`].

@@ -7,10 +7,7 @@ use shoal_common::{
 };
 use std::collections::BTreeSet;
 
-use super::{
-    container::each,
-    field::{Inside, labels, parsed, without_nul},
-};
+use super::field::{Inside, each, labels, parsed, without_nul};
 
 pub(super) fn mounts(mounts: Vec<pb::Mount>) -> Result<Vec<Mount>, Invalid> {
     let mut targets = BTreeSet::new();

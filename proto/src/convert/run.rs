@@ -323,6 +323,10 @@ impl From<RunReport> for pb::ContainerReport {
     }
 }
 
+pub(super) fn published(field: &str, ports: Vec<pb::PortSpec>) -> Result<Vec<PublishedPort>, Invalid> {
+    ports.into_iter().enumerate().map(|(i, p)| p.try_into().inside(format!("{field}[{i}]"))).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

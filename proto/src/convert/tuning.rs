@@ -6,10 +6,7 @@ use shoal_common::{
     service::{LogPolicy, Tuning},
 };
 
-use super::{
-    container::each,
-    field::{not_empty, parsed, without_nul},
-};
+use super::field::{each, not_empty, parsed, without_nul};
 
 impl TryFrom<&pb::ContainerSpec> for Tuning {
     type Error = Invalid;
