@@ -8,31 +8,10 @@ use std::sync::LazyLock;
 
 use crate::{
     forms,
-    shape::{Rule, Shape, Shape::*},
+    shape::{Key, Rule, Shape, Shape::*, Verdict},
 };
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
-    /// Works as the specification says.
-    Done,
-    /// Has an effect, but another one. A note says which.
-    Differs(&'static str),
-    /// Has no effect. A note says why that does no harm.
-    Ignored(&'static str),
-    /// Has no effect anywhere, so nothing is said at run time.
-    Silent(&'static str),
-    /// The file cannot be deployed. The error says what to do instead.
-    Refused(&'static str),
-}
-
 use Verdict::{Differs, Done, Ignored, Refused, Silent};
-
-#[derive(Debug, Clone, Copy)]
-pub struct Key {
-    pub path: &'static str,
-    pub verdict: Verdict,
-    pub(crate) shape: Shape,
-}
 
 const fn key(path: &'static str, shape: Shape, verdict: Verdict) -> Key {
     Key { path, verdict, shape }

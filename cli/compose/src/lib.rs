@@ -42,8 +42,9 @@ mod tree;
 use std::{collections::BTreeMap, io};
 
 pub use diagnostic::{Diagnostic, Position, Severity, Spanned};
-pub use keys::{KEYS, Key, Verdict};
+pub use keys::KEYS;
 pub use model::*;
+pub use shape::{Key, Verdict};
 pub use stack::{IMAGE_LABEL, NAMESPACE_LABEL, Stack};
 
 use sources::Loader;

@@ -5,11 +5,30 @@ use std::collections::BTreeMap;
 use shoal_common::Invalid;
 
 use crate::{
-    Verdict,
     diagnostic::Report,
-    keys::Key,
     tree::{Map, Node},
 };
+
+#[derive(Debug, Clone, Copy)]
+pub struct Key {
+    pub path: &'static str,
+    pub verdict: Verdict,
+    pub(crate) shape: Shape,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    /// Works as the specification says.
+    Done,
+    /// Has an effect, but another one. A note says which.
+    Differs(&'static str),
+    /// Has no effect. A note says why that does no harm.
+    Ignored(&'static str),
+    /// Has no effect anywhere, so nothing is said at run time.
+    Silent(&'static str),
+    /// The file cannot be deployed. The error says what to do instead.
+    Refused(&'static str),
+}
 
 /// Turns a short form into its long one. One entry can stand for several: `8000-8002:80`.
 pub(crate) type Long = fn(Node, &mut Report) -> Result<Vec<Node>, Invalid>;

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use std::{ffi::OsString, path::PathBuf};
 
 use super::Format;
-use crate::lab::LabName;
+use crate::lab::name::{LabName, MAX_MANAGERS, MAX_WORKERS};
 
 /// The lab's name if `--name` is not given.
 const DEFAULT_NAME: &str = "lab";
@@ -56,10 +56,10 @@ pub(crate) enum Verb {
 #[derive(Debug, Args)]
 pub(crate) struct Up {
     /// Number of managers: m1, m2, …
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(0..=crate::lab::MAX_MANAGERS))]
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(0..=MAX_MANAGERS))]
     pub(crate) managers: u8,
     /// Number of workers: w1, w2, …
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(0..=crate::lab::MAX_WORKERS))]
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(0..=MAX_WORKERS))]
     pub(crate) workers: u8,
     /// Give the hosts IPv6 addresses only
     #[arg(long)]

@@ -13,7 +13,10 @@ use tokio::{
     sync::{mpsc, watch},
 };
 
-use super::{config::Config, joined::Joined, unlock::LOCKED};
+use super::{config::Config, joined::Joined};
+
+pub(super) const LOCKED: &str = "E-LOCKED: this manager is locked: run 'shoal unlock' here, or on another locked manager. \
+                                 Managers that are not locked show the key: shoal unlock-key";
 
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 /// How often to check the certificate's age.

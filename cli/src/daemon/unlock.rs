@@ -18,8 +18,6 @@ use super::{cluster::Cluster, role::Keeper};
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 /// How long the program may take.
 const PRINTS_WITHIN: Duration = Duration::from_secs(30);
-pub(super) const LOCKED: &str = "E-LOCKED: this manager is locked: run 'shoal unlock' here, or on another locked manager. \
-                                 Managers that are not locked show the key: shoal unlock-key";
 
 impl Cluster {
     /// Waits until this host is a manager, or cannot be one for another reason.

@@ -23,14 +23,12 @@ mod host;
 pub(crate) mod init;
 mod layout;
 mod ls;
-mod name;
+pub(crate) mod name;
 mod network;
 mod privilege;
 mod process;
 mod state;
 mod up;
-
-pub(crate) use name::{LabName, MAX_MANAGERS, MAX_WORKERS};
 
 use std::{path::Path, process::ExitCode, thread};
 

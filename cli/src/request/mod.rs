@@ -3,6 +3,7 @@
 
 pub(crate) mod compose;
 pub(crate) mod env;
+mod field;
 pub(crate) mod file;
 mod health;
 mod mounts;

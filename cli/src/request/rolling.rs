@@ -3,7 +3,7 @@
 use shoal_common::service::UpdatePolicy;
 use shoal_proto::pb;
 
-use super::service::{millis, set};
+use super::field::{millis, set};
 use crate::args::rolling::Rolling;
 
 pub(super) fn settle(spec: &mut pb::ServiceSpec, r: &Rolling) {

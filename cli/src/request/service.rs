@@ -9,9 +9,16 @@ use shoal_proto::{
     convert::service_spec,
     pb::{self, service_spec::Mode},
 };
-use std::{cell::Cell, net::IpAddr, time::Duration};
+use std::{cell::Cell, net::IpAddr};
 
-use super::{env, file, health, map, mounts, name, ports, rolling, sidecar::sidecar, stack::extra_host, tuning};
+use super::{
+    env,
+    field::{millis, set},
+    file, health, map, mounts, name, ports, rolling,
+    sidecar::sidecar,
+    stack::extra_host,
+    tuning,
+};
 use crate::{
     args::service::{Create, Rebalancing, Settings, Update},
     failure::{Exit, Failure},
@@ -321,12 +328,6 @@ fn settle(spec: &mut pb::ServiceSpec, s: &Settings) -> Result<(), Failure> {
 
 use crate::units::Words;
 
-pub(super) fn set<T>(field: &mut T, value: Option<T>) {
-    if let Some(v) = value {
-        *field = v;
-    }
-}
-
 /// An empty text restores the image's own value.
 fn text(field: &mut Option<String>, value: Option<&String>) {
     if let Some(v) = value {
@@ -340,10 +341,6 @@ fn network(a: &Attachment) -> pb::NetworkAttachment {
 
 fn port(p: &Port) -> pb::NamedPort {
     pb::NamedPort { name: p.name.clone(), port: p.port.into(), protocol: p.protocol.to_string() }
-}
-
-pub(super) fn millis(d: Duration) -> u64 {
-    u64::try_from(d.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Checks everything that does not depend on the cluster. Network names cannot be resolved here, so each counts as a

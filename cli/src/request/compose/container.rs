@@ -11,8 +11,8 @@ use shoal_compose::{
 use shoal_proto::pb;
 use std::collections::BTreeMap;
 
-use super::{refused, service::millis, texts};
-use crate::request::{file, tuning};
+use super::{refused, texts};
+use crate::request::{field::millis, file, tuning};
 
 /// Each task has its own volume of this name.
 const NAMELESS: &str = "volume";

@@ -6,10 +6,9 @@ use shoal_common::{
 };
 use shoal_compose::{Diagnostic, Mode, Port, Project, Service, Severity, Spanned, UpdateConfig};
 use shoal_proto::pb::{self, service_spec};
-use std::time::Duration;
 
 use super::{container, refused};
-use crate::request::service::check;
+use crate::request::{field::millis, service::check};
 
 pub(super) fn spec(
     name: &str,
@@ -162,8 +161,4 @@ fn resources(service: &Spanned<Service>) -> pb::Resources {
                 .unwrap_or(shoal_common::service::Resources::PIDS_UNLIMITED)
         }),
     }
-}
-
-pub(super) fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
