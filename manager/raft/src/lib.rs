@@ -19,6 +19,7 @@ macro_rules! mutant {
 mod appends;
 mod codec;
 pub mod consensus;
+mod damage;
 pub mod error;
 pub mod files;
 #[cfg(test)]

@@ -9,7 +9,7 @@ use chacha20::{
 use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce, aead::Aead as _};
 use std::{borrow::Cow, fmt, io};
 
-use crate::store::Damage;
+use crate::damage::Damage;
 
 /// The first byte of an encrypted payload. Payloads that an earlier release has written begin with their format
 /// (`codec.rs`).

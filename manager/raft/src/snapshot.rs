@@ -18,12 +18,10 @@ use std::{
 
 use crate::{
     codec,
+    damage::Damage,
     open::newer_needed,
     seal::Nonce,
-    store::{
-        Damage,
-        disk::{Disk, Handle},
-    },
+    store::disk::{Disk, Handle},
     types::{LogId, SnapshotMeta},
 };
 

@@ -13,7 +13,7 @@
 //! it is, and the member does not start ([`Refusal`]).
 
 use serde::{Deserialize, Serialize};
-use std::{fmt, io, sync::Arc};
+use std::{io, sync::Arc};
 
 pub(crate) mod disk;
 mod mark;
@@ -24,6 +24,7 @@ mod tests;
 pub(crate) mod writer;
 
 use crate::{
+    damage::Damage,
     files::Files,
     snapshot::{self, Snapshots},
 };
@@ -80,27 +81,9 @@ impl Code {
     }
 }
 
-/// The source of an [`io::Error`]: acknowledged data is unreadable.
-#[derive(Debug)]
-pub(crate) struct Damage(String);
-
-impl Damage {
-    pub(crate) fn new(why: String) -> Self {
-        Self(why)
-    }
-}
-
-impl fmt::Display for Damage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl std::error::Error for Damage {}
-
 impl From<Damage> for io::Error {
     fn from(damage: Damage) -> Self {
-        refuse(Code::Damaged, damage.0)
+        refuse(Code::Damaged, damage.to_string())
     }
 }
 

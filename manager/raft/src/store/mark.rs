@@ -8,11 +8,12 @@ use serde::{Deserialize, Serialize};
 use std::io;
 
 use super::{
-    Damage, Owner,
+    Owner,
     disk::{Disk, Handle},
 };
 use crate::{
     codec,
+    damage::Damage,
     types::{LogId, Vote},
 };
 

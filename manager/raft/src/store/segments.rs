@@ -11,10 +11,10 @@ use std::{
 };
 
 use super::{
-    Damage,
     disk::{Disk, Handle},
     record::{self, Found, HEAD_BYTES, Head, Kind, SEGMENT_HEAD_BYTES},
 };
+use crate::damage::Damage;
 
 /// The size of a segment: small enough for a disk of 16 MiB, large enough that new segments are rare. In tests they are
 /// frequent.
