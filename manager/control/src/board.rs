@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use shoal_common::{
     NodeId,
     node::Liveness,
-    port::PublishedPort,
+    port::{PublishMode, PublishedPort},
     service::{
         Amount, ServiceSpec,
         generic::{Given, Need},
@@ -13,8 +13,6 @@ use shoal_common::{
     task::{DesiredState, TaskState},
 };
 use shoal_state::{Node, State, Table, Task};
-
-use crate::scheduler::filter;
 
 /// What tasks use of one node. Sums wrap, so that removing a task always undoes adding it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -160,7 +158,7 @@ impl<'a> Board<'a> {
     pub(crate) fn place(&mut self, node: NodeId, spec: &ServiceSpec) {
         let reserved = spec.resources.reservations;
         self.loads.add(node, Load { live: 1, reserved });
-        let ports: Vec<PublishedPort> = filter::ports(spec).collect();
+        let ports: Vec<PublishedPort> = ports(spec).collect();
         let of = self.state.nodes.get(&node).filter(|_| !spec.generic.is_empty());
         if let Some(Ok(given)) = of.map(|node| self.choose(node, &spec.generic)) {
             self.room_changed = true;
@@ -183,4 +181,15 @@ impl<'a> Board<'a> {
     pub(crate) fn take_room_changed(&mut self) -> bool {
         std::mem::take(&mut self.room_changed)
     }
+}
+
+/// The host ports that each task needs on its node.
+pub(crate) fn ports(spec: &ServiceSpec) -> impl Iterator<Item = PublishedPort> {
+    let named = spec.published(PublishMode::Host).filter_map(|p| Some((p.published?, p)));
+    named.map(|(host_port, p)| PublishedPort {
+        host_ip: None,
+        host_port,
+        container_port: p.target,
+        protocol: p.protocol,
+    })
 }

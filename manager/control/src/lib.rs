@@ -22,6 +22,7 @@ pub mod keys;
 mod lab;
 pub mod liveness;
 mod orchestrator;
+mod place;
 mod reaper;
 mod scheduler;
 mod survey;

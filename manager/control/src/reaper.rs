@@ -3,11 +3,7 @@
 use shoal_common::service::RestartPolicy;
 use shoal_state::{Service, TaskChange};
 
-use crate::{
-    board::Seen,
-    draft::Draft,
-    orchestrator::{Place, counts},
-};
+use crate::{board::Seen, draft::Draft, orchestrator::restart::counts, place::Place};
 
 /// Ended tasks kept per slot, the newest ones.
 pub const HISTORY_PER_SLOT: usize = 5;

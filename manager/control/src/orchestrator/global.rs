@@ -10,8 +10,8 @@ use shoal_common::{
 };
 use shoal_state::{Service, State};
 
-use super::{Place, Slots};
-use crate::scheduler::filter;
+use super::Slots;
+use crate::{place::Place, scheduler::filter};
 
 pub(super) fn slots<'s, 'a>(
     service: &Service,

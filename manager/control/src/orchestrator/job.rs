@@ -3,8 +3,8 @@
 use shoal_common::service::Job;
 use shoal_state::Service;
 
-use super::{Batch, Place, Want};
-use crate::board::Seen;
+use super::{Batch, Want};
+use crate::{board::Seen, place::Place};
 
 /// After a change, all tasks of the former run end. Then all slots run again, also those that were complete.
 pub(super) fn all_old(service: &Service, places: &[Place<'_, '_>]) -> Batch {

@@ -8,9 +8,8 @@ mod global;
 mod job;
 mod moves;
 pub(crate) mod order;
-mod place;
 mod replicated;
-mod restart;
+pub(crate) mod restart;
 mod update;
 
 use std::collections::BTreeSet;
@@ -21,14 +20,12 @@ use shoal_state::{Service, TaskChange};
 use crate::{
     board::{Board, Seen},
     draft::Draft,
+    place::Place,
     reaper,
     scheduler::{Data, Spread},
 };
-pub(crate) use moves::is_movable;
 use order::Turn;
-pub(crate) use place::Place;
 use restart::Refill;
-pub(crate) use restart::counts;
 use update::Batch;
 
 /// A slot that should be filled now.

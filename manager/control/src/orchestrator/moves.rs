@@ -8,17 +8,13 @@ use std::{
     time::Duration,
 };
 
-use shoal_common::{
-    NodeId, TaskId, Timestamp,
-    node::Availability,
-    service::{Mount, UpdateOrder},
-};
+use shoal_common::{NodeId, TaskId, Timestamp, node::Availability, service::UpdateOrder};
 use shoal_state::{Service, TaskChange};
 
-use super::Place;
 use crate::{
     board::{Board, Seen},
     draft::Draft,
+    place::Place,
     scheduler::uneven,
 };
 
@@ -125,12 +121,4 @@ fn spread(
             None => draft.push(done),
         },
     }
-}
-
-/// Whether the tasks of the service can move at all: data stays on its host.
-pub(crate) fn is_movable(service: &Service) -> bool {
-    let containers = service.spec.sidecars.iter().map(|sidecar| &sidecar.container).chain([&service.spec.container]);
-    !containers
-        .flat_map(|container| &container.mounts)
-        .any(|mount: &Mount| mount.kept_volume().is_some() || mount.kept_template().is_some())
 }

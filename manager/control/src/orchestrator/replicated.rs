@@ -22,10 +22,13 @@ use shoal_common::{
 use shoal_state::Service;
 
 use super::{
-    Place, Slots,
+    Slots,
     restart::{self, Refill},
 };
-use crate::scheduler::branch::{self, Path};
+use crate::{
+    place::Place,
+    scheduler::branch::{self, Path},
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {

@@ -9,7 +9,7 @@ use shoal_common::{
 };
 use shoal_state::Service;
 
-use super::Place;
+use crate::place::Place;
 
 /// The longest pause between two attempts of a task whose image cannot be fetched, unless the service's own delay is
 /// longer. A registry may be back at any time.

@@ -14,7 +14,7 @@ use shoal_common::{
 };
 use shoal_state::Node;
 
-use super::{filter, spread::Choice};
+use super::{choice::Choice, filter};
 
 /// The values of a node, one for each preference. `None` if it lacks the label.
 pub(crate) type Path = Vec<Option<String>>;

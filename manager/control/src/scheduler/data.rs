@@ -22,7 +22,7 @@ use super::{
     filter::Refusal,
     sentence::{Tally, clause},
 };
-use crate::{board::Board, orchestrator::Place};
+use crate::{board::Board, place::Place};
 
 #[derive(Debug, Default)]
 pub(crate) struct Data<'v> {

@@ -6,12 +6,12 @@ use shoal_common::{
     NetworkId,
     network::Driver,
     node::{Availability, Liveness},
-    port::{Protocol, PublishMode, PublishedPort},
+    port::Protocol,
     service::{Constraint, ConstraintKey, Placement, ServiceSpec},
 };
 use shoal_state::{Node, State};
 
-use crate::board::Board;
+use crate::board::{Board, ports};
 
 /// Why a node does not fit. Rules and messages use this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,17 +81,6 @@ pub(crate) fn room(board: &Board<'_>, node: &Node, spec: &ServiceSpec) -> Result
     } else {
         Ok(())
     }
-}
-
-/// The host ports that each task needs on its node.
-pub(crate) fn ports(spec: &ServiceSpec) -> impl Iterator<Item = PublishedPort> {
-    let named = spec.published(PublishMode::Host).filter_map(|p| Some((p.published?, p)));
-    named.map(|(host_port, p)| PublishedPort {
-        host_ip: None,
-        host_port,
-        container_port: p.target,
-        protocol: p.protocol,
-    })
 }
 
 /// The first constraint that the node does not meet.

@@ -1,6 +1,7 @@
 //! Chooses the node of a task: [`filter`] says where it may run, [`spread`] where it should.
 
 pub(crate) mod branch;
+mod choice;
 pub(crate) mod data;
 pub(crate) mod filter;
 pub(crate) mod sentence;

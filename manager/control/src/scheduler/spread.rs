@@ -11,25 +11,12 @@ use shoal_state::{Service, State};
 
 use super::{
     branch::{self, Branch},
+    choice::Choice,
     data::Data,
     filter::{self, Refusal},
     sentence::Refusals,
 };
 use crate::board::{Board, Seen};
-
-/// Compared field by field: less is better.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Choice {
-    /// Tasks of this service that could not start here. The host may be the cause.
-    unstarted: u32,
-    of_service: u32,
-    of_all: u32,
-    /// Distance from this service's first node, so that the first tasks of different services go to different nodes.
-    turn: u64,
-    pub(super) node: NodeId,
-    /// Tasks of this service, including those that will soon be replaced. `max_replicas_per_node` counts them.
-    present: u32,
-}
 
 /// Places the tasks of one service in one call.
 #[derive(Debug)]

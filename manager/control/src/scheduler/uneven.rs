@@ -5,17 +5,17 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use shoal_common::{NodeId, TaskId, service::Mode};
+use shoal_common::{
+    NodeId, TaskId,
+    service::{Mode, Mount},
+};
 use shoal_state::{Service, State};
 
 use super::{
     branch::{self, Path},
     filter,
 };
-use crate::{
-    board::{Board, Load, Loads, Seen},
-    orchestrator::is_movable,
-};
+use crate::board::{Board, Load, Loads, Seen};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Step {
@@ -113,4 +113,12 @@ fn differ<'s>(spots: &[&'s Spot], level: usize) -> Option<(&'s Spot, &'s Spot)> 
         Some(emptiest) if load(fullest) >= load(emptiest) + 2 => Some((most(fullest)?, least(emptiest)?)),
         Some(_) | None => branches.values().find_map(|spots| differ(spots, level + 1)),
     }
+}
+
+/// Whether the tasks of the service can move at all: data stays on its host.
+fn is_movable(service: &Service) -> bool {
+    let containers = service.spec.sidecars.iter().map(|sidecar| &sidecar.container).chain([&service.spec.container]);
+    !containers
+        .flat_map(|container| &container.mounts)
+        .any(|mount: &Mount| mount.kept_volume().is_some() || mount.kept_template().is_some())
 }

@@ -20,11 +20,8 @@ use shoal_common::{
 };
 use shoal_state::{Service, TaskChange, UpdateStatus};
 
-use super::{
-    Place,
-    restart::{self, Refill},
-};
-use crate::draft::Draft;
+use super::restart::{self, Refill};
+use crate::{draft::Draft, place::Place};
 use slot::Progress;
 
 /// What an update does now.

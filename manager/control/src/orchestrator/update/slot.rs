@@ -10,7 +10,7 @@ use shoal_common::{
 use shoal_state::Service;
 
 use super::{Rules, restart};
-use crate::{board::Seen, orchestrator::Place};
+use crate::{board::Seen, place::Place};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Progress {
