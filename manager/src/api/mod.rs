@@ -1,6 +1,7 @@
 //! The `Control` service, for the users of managers. There is one file for each noun; `status` maps refusals to gRPC
 //! statuses.
 
+mod asker;
 mod backup;
 mod cluster;
 mod file;
@@ -26,7 +27,7 @@ use shoal_proto::pb::{self, control_server};
 use tonic::{Request, Response, Status};
 
 use crate::{Manager, Seat};
-use host::Asker;
+use asker::Asker;
 
 pub use host::{Beyond, HostControl, Own, for_hosts, local};
 

@@ -7,8 +7,8 @@ use std::{collections::BTreeSet, time::Duration};
 use tokio::time::timeout;
 
 use super::{
+    asker::Asker,
     find,
-    host::Asker,
     status::Refusal,
     view,
     write::{here, new_request, request, reused, write, write_on},

@@ -6,9 +6,9 @@ use serde_json::Value;
 use shoal_common::{LogIndex, Timestamp};
 use shoal_control::{BATCH_CHANGES, Survey};
 use shoal_proto::pb;
-use shoal_state::{Command, Proposal, State, state::Service};
+use shoal_state::{Command, Proposal, Reply, StackChange, State, state::Service};
 
-use super::{stack::changes, status::Refusal, view};
+use super::{status::Refusal, view};
 
 /// So that an answer comes, whatever the orchestrator does. These are 100,000 tasks.
 const BATCHES: usize = 100_000 / BATCH_CHANGES;
@@ -121,6 +121,13 @@ fn parts(value: &Value) -> Option<BTreeMap<&str, &Value>> {
         }
         _ => None,
     }
+}
+
+pub(super) fn changes(reply: Reply) -> Option<pb::StackReply> {
+    let Reply::Stack(changes) = reply else { return None };
+    let change =
+        |c: StackChange| pb::StackChange { kind: c.kind, name: c.name, did: c.did.to_string(), ..Default::default() };
+    Some(pb::StackReply { changes: changes.into_iter().map(change).collect() })
 }
 
 #[cfg(test)]

@@ -10,14 +10,12 @@ use shoal_proto::{
     pb,
 };
 use shoal_rt::clock;
-use shoal_state::{
-    Command, FileSpec, Rejection, Reply, Stack, StackChange, StackNetwork, StackService, StackSpec, State,
-};
+use shoal_state::{Command, FileSpec, Rejection, Stack, StackNetwork, StackService, StackSpec, State};
 use std::cell::RefCell;
 
 use super::{
     find,
-    plan::plan,
+    plan::{changes, plan},
     service,
     status::Refusal,
     write::{By, request, reused, write},
@@ -47,13 +45,6 @@ pub(super) async fn remove(manager: &Manager, asked: pb::RemoveStackRequest) -> 
     let request = request(&asked.request_id, By::Managers, Call::ControlRemoveStack, &asked)?;
     let reply = write(manager, request, Command::RemoveStack { name: asked.name.parse()? }).await?;
     changes(reply).ok_or_else(|| reused(request))
-}
-
-pub(super) fn changes(reply: Reply) -> Option<pb::StackReply> {
-    let Reply::Stack(changes) = reply else { return None };
-    let change =
-        |c: StackChange| pb::StackChange { kind: c.kind, name: c.name, did: c.did.to_string(), ..Default::default() };
-    Some(pb::StackReply { changes: changes.into_iter().map(change).collect() })
 }
 
 pub(super) async fn list(manager: &Manager, asked: pb::ListStacksRequest) -> Result<pb::ListStacksReply, Refusal> {

@@ -9,10 +9,11 @@ use shoal_proto::{
 use shoal_state::{Command, Container, Rejection, Reply, RequestId, State, Task};
 use std::time::Duration;
 
-use super::{Asker, task};
+use super::task;
 use crate::{
     Manager,
     api::{
+        asker::Asker,
         find,
         status::Refusal,
         view,

@@ -10,8 +10,12 @@ use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::sleep};
 use tonic::Status;
 
-use super::{Asker, task};
-use crate::{Manager, api::status::Refusal, refused};
+use super::task;
+use crate::{
+    Manager,
+    api::{asker::Asker, status::Refusal},
+    refused,
+};
 
 pub(super) type Events = BoxStream<'static, Result<pb::WatchEventsReply, Status>>;
 

@@ -4,10 +4,11 @@ use shoal_common::{Invalid, Mtu, NodeId, TaskId};
 use shoal_proto::{convert::guest_spec, pb};
 use shoal_state::{Command, Reply, State, network_mtu};
 
-use super::{Asker, container::CONTAINERS};
+use super::container::CONTAINERS;
 use crate::{
     Manager,
     api::{
+        asker::Asker,
         find,
         status::Refusal,
         write::{here, new_request, reused, write, write_on},

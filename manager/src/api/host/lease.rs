@@ -6,10 +6,10 @@ use shoal_proto::pb;
 use shoal_state::{Command, LeaseSpec, Network, State, state::Lease};
 use std::{net::IpAddr, time::Duration};
 
-use super::Asker;
 use crate::{
     Manager,
     api::{
+        asker::Asker,
         find,
         status::Refusal,
         write::{new_request, write},

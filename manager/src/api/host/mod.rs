@@ -13,21 +13,20 @@ mod task;
 mod wait;
 
 use futures::{StreamExt as _, TryStreamExt as _, future::BoxFuture};
-use shoal_common::{NodeId, node::Role};
+use shoal_common::node::Role;
 use shoal_proto::pb::{
     self,
     host_control_client::HostControlClient,
     host_control_server::{self, HostControlServer},
 };
 use shoal_rt::connect::root_cause;
-use shoal_state::State;
 use std::{
     error::Error as _,
     sync::{Arc, atomic::AtomicBool},
 };
 use tonic::{Request, Response, Status, transport::Channel};
 
-use super::{find, status::Refusal, write::By};
+use super::asker::Asker;
 use crate::{Manager, Seat, peer};
 
 pub use own::Own;
@@ -67,38 +66,6 @@ struct Local {
 impl std::fmt::Debug for HostControl {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("HostControl").finish_non_exhaustive()
-    }
-}
-
-/// The host on whose behalf a request is made.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Asker {
-    pub(crate) node: NodeId,
-    /// Users of a manager may ask about every host.
-    pub(crate) role: Role,
-}
-
-impl Asker {
-    /// The host that the request names, or the asker's own.
-    pub(crate) fn node(self, state: &State, named: &str) -> Result<NodeId, Refusal> {
-        if named.is_empty() {
-            return Ok(self.node);
-        }
-        let node = find::node(state, named)?.id;
-        self.may(node).map(|()| node)
-    }
-
-    /// The callers that share request ids with this one.
-    pub(in crate::api) fn by(self) -> By {
-        if self.role == Role::Manager { By::Managers } else { By::Host(self.node) }
-    }
-
-    pub(crate) fn may(self, node: NodeId) -> Result<(), Refusal> {
-        if self.role == Role::Manager || self.node == node {
-            Ok(())
-        } else {
-            Err(Refusal::NotYours { asker: self.node, node })
-        }
     }
 }
 

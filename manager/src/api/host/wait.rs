@@ -9,10 +9,10 @@ use shoal_proto::pb;
 use shoal_state::{Container, State};
 use std::time::Duration;
 
-use super::{Asker, task};
+use super::task;
 use crate::{
     Manager,
-    api::{status::Refusal, view},
+    api::{asker::Asker, status::Refusal, view},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
