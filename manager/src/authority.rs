@@ -16,7 +16,6 @@ use shoal_raft::Leadership;
 use shoal_rt::{Buckets, Peer, Rate, clock};
 use shoal_state::{Cluster, Command, Proposal, Reply, RequestId, State};
 use std::{
-    collections::BTreeMap,
     net::{IpAddr, SocketAddr},
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -121,13 +120,7 @@ impl CertificateAuthority for Authority {
             return Err(Status::internal("a registration was answered with something else than a node"));
         };
         if let Some(wanted) = availability.filter(|a| *a != Availability::Active) {
-            let command = Command::UpdateNode {
-                node,
-                availability: Some(wanted),
-                role: None,
-                labels_add: BTreeMap::new(),
-                labels_remove: Vec::new(),
-            };
+            let command = Command::set_availability(node, wanted);
             propose(&manager, command).await?;
         }
         let state = manager.consensus.read().await.map_err(refused)?;

@@ -245,13 +245,7 @@ pub async fn restore(raft_dir: &Path, restoring: Restoring, incarnation: String)
 fn first_entries(cluster: ClusterSettings, node: NodeDescription, availability: Availability) -> Vec<Proposal> {
     let mut commands = vec![Command::InitCluster { cluster: Box::new(cluster), node }];
     if availability != Availability::Active {
-        commands.push(Command::UpdateNode {
-            node: FIRST,
-            availability: Some(availability),
-            role: None,
-            labels_add: BTreeMap::new(),
-            labels_remove: Vec::new(),
-        });
+        commands.push(Command::set_availability(FIRST, availability));
     }
     let at = clock::now();
     commands.into_iter().map(|command| Proposal { at, request: Some(RequestId(rand::random())), command }).collect()

@@ -3,7 +3,6 @@
 use shoal_common::node::Role;
 use shoal_rt::clock;
 use shoal_state::{Command, Proposal, RequestId};
-use std::collections::BTreeMap;
 
 use tonic::Status;
 
@@ -20,13 +19,7 @@ impl Manager {
 
     /// Makes this manager a worker. Once it has left the Raft group, it gets a worker's certificate.
     pub async fn step_down(&self) -> Result<(), String> {
-        let command = Command::UpdateNode {
-            node: self.node,
-            availability: None,
-            role: Some(Role::Worker),
-            labels_add: BTreeMap::new(),
-            labels_remove: Vec::new(),
-        };
+        let command = Command::set_role(self.node, Role::Worker);
         let proposal = Proposal { at: clock::now(), request: Some(RequestId(rand::random())), command };
         let (_, outcome) = self.consensus.propose(proposal).await.map_err(|e| e.to_string())?;
         outcome.map(drop).map_err(|rejection| rejection.to_string())

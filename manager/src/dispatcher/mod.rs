@@ -32,7 +32,6 @@ use shoal_proto::{
 use shoal_rt::{Tasks, clock, tasks};
 use shoal_state::{Command, Proposal, RequestId, State};
 use std::{
-    collections::BTreeMap,
     net::SocketAddr,
     sync::{Arc, Mutex, PoisonError, Weak},
 };
@@ -162,17 +161,8 @@ impl Dispatcher for Dispatch {
         if gone && is_half_a_member(&manager, node) {
             return forget(&manager, node).await;
         }
-        let command = if gone {
-            Command::LeaveCluster { node }
-        } else {
-            Command::UpdateNode {
-                node,
-                availability: Some(Availability::Drain),
-                role: None,
-                labels_add: BTreeMap::new(),
-                labels_remove: Vec::new(),
-            }
-        };
+        let command =
+            if gone { Command::LeaveCluster { node } } else { Command::set_availability(node, Availability::Drain) };
         let proposal = Proposal { at: clock::now(), request: None, command };
         manager.consensus.propose(proposal).await.map_err(refused)?.1.map_err(refused)?;
         Ok(Response::new(pb::DepartureReply {}))
@@ -282,13 +272,7 @@ fn is_half_a_member(manager: &Manager, node: NodeId) -> bool {
 }
 
 async fn forget(manager: &Manager, node: NodeId) -> Result<Response<pb::DepartureReply>, Status> {
-    let demote = Command::UpdateNode {
-        node,
-        availability: None,
-        role: Some(Role::Worker),
-        labels_add: BTreeMap::new(),
-        labels_remove: Vec::new(),
-    };
+    let demote = Command::set_role(node, Role::Worker);
     for command in [demote, Command::LeaveCluster { node }, Command::RemoveNode { node, force: true }] {
         // A proposal is repeated if its answer is lost. Without a request id, the second one would not find the node.
         let proposal = Proposal { at: clock::now(), request: Some(RequestId(rand::random())), command };

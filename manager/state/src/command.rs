@@ -241,6 +241,30 @@ pub enum Command {
     },
 }
 
+impl Command {
+    /// Changes only the node's availability.
+    pub fn set_availability(node: NodeId, availability: Availability) -> Self {
+        Self::UpdateNode {
+            node,
+            availability: Some(availability),
+            role: None,
+            labels_add: Labels::new(),
+            labels_remove: Vec::new(),
+        }
+    }
+
+    /// Changes only the node's role.
+    pub fn set_role(node: NodeId, role: Role) -> Self {
+        Self::UpdateNode {
+            node,
+            availability: None,
+            role: Some(role),
+            labels_add: Labels::new(),
+            labels_remove: Vec::new(),
+        }
+    }
+}
+
 /// What there shall be of a stack. Names are complete: `shop_db`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

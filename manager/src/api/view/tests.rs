@@ -234,13 +234,7 @@ fn a_global_service_keeps_its_task_on_a_node_that_is_paused() {
     let mut state = cluster();
     let web = create(&mut state, spec(Mode::Global));
     start(&mut state, web, Slot::Node(NodeId(2)), 2);
-    let pause = |availability| Command::UpdateNode {
-        node: NodeId(2),
-        availability: Some(availability),
-        role: None,
-        labels_add: BTreeMap::new(),
-        labels_remove: vec![],
-    };
+    let pause = |availability| Command::set_availability(NodeId(2), availability);
     apply(&mut state, pause(Availability::Pause));
     assert_eq!(wanted(&state, &state.services[&web]), 2);
     apply(&mut state, pause(Availability::Drain));
