@@ -14,7 +14,7 @@ use shoal_proto::{
 };
 use shoal_raft::Leadership;
 use shoal_rt::{Buckets, Peer, Rate, clock};
-use shoal_state::{Cluster, Command, Proposal, Reply, RequestId, State};
+use shoal_state::{Cluster, Command, Reply, State};
 use std::{
     net::{IpAddr, SocketAddr},
     sync::{Mutex, MutexGuard, PoisonError},
@@ -26,7 +26,9 @@ use tonic::{Request, Response, Status};
 use crate::{
     Manager, Seat,
     ca::{self, Ca},
-    claims, peer, refused, removed,
+    claims, peer,
+    propose::propose_once,
+    refused, removed,
 };
 
 /// How many wrong secrets an address may send before it has to wait. A secret has 128 bits, so this only protects the
@@ -116,12 +118,12 @@ impl CertificateAuthority for Authority {
             reach(description.control_addr).await?;
         }
         let command = Command::RegisterNode { role, description, public_key_sha256 };
-        let Reply::Node(node) = propose(&manager, command).await? else {
+        let Reply::Node(node) = propose_once(&manager, command).await? else {
             return Err(Status::internal("a registration was answered with something else than a node"));
         };
         if let Some(wanted) = availability.filter(|a| *a != Availability::Active) {
             let command = Command::set_availability(node, wanted);
-            propose(&manager, command).await?;
+            propose_once(&manager, command).await?;
         }
         let state = manager.consensus.read().await.map_err(refused)?;
         // A host that repeats its join gets the node's present role, whatever the token says.
@@ -181,12 +183,6 @@ async fn reach(addr: SocketAddr) -> Result<(), Status> {
         Ok(Err(error)) => Err(unreached(error.to_string())),
         Err(_) => Err(unreached(format!("no answer within {} s", REACH_LIMIT.as_secs()))),
     }
-}
-
-async fn propose(manager: &Manager, command: Command) -> Result<Reply, Status> {
-    let proposal = Proposal { at: clock::now(), request: Some(RequestId(rand::random())), command };
-    let (_, outcome) = manager.consensus.propose(proposal).await.map_err(refused)?;
-    outcome.map_err(refused)
 }
 
 fn cluster(state: &State) -> Result<&Cluster, Status> {

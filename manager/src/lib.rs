@@ -16,6 +16,7 @@ pub mod leader;
 pub mod lock;
 mod others;
 mod peer;
+mod propose;
 mod quorum;
 mod schedule;
 pub mod seat;

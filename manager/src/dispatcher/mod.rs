@@ -29,8 +29,8 @@ use shoal_proto::{
         dispatcher_server::{Dispatcher, DispatcherServer},
     },
 };
-use shoal_rt::{Tasks, clock, tasks};
-use shoal_state::{Command, Proposal, RequestId, State};
+use shoal_rt::{Tasks, tasks};
+use shoal_state::{Command, State};
 use std::{
     net::SocketAddr,
     sync::{Arc, Mutex, PoisonError, Weak},
@@ -39,7 +39,13 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use crate::{Manager, Seat, claims, others::Others, peer, refused, removed};
+use crate::{
+    Manager, Seat, claims,
+    others::Others,
+    peer,
+    propose::{propose, propose_once},
+    refused, removed,
+};
 use assignments::Sent;
 use feed::{Feed, Held};
 use intake::Intake;
@@ -163,8 +169,7 @@ impl Dispatcher for Dispatch {
         }
         let command =
             if gone { Command::LeaveCluster { node } } else { Command::set_availability(node, Availability::Drain) };
-        let proposal = Proposal { at: clock::now(), request: None, command };
-        manager.consensus.propose(proposal).await.map_err(refused)?.1.map_err(refused)?;
+        propose(&manager, command).await?;
         Ok(Response::new(pb::DepartureReply {}))
     }
 
@@ -275,8 +280,7 @@ async fn forget(manager: &Manager, node: NodeId) -> Result<Response<pb::Departur
     let demote = Command::set_role(node, Role::Worker);
     for command in [demote, Command::LeaveCluster { node }, Command::RemoveNode { node, force: true }] {
         // A proposal is repeated if its answer is lost. Without a request id, the second one would not find the node.
-        let proposal = Proposal { at: clock::now(), request: Some(RequestId(rand::random())), command };
-        manager.consensus.propose(proposal).await.map_err(refused)?.1.map_err(refused)?;
+        propose_once(manager, command).await?;
     }
     Ok(Response::new(pb::DepartureReply {}))
 }
@@ -304,9 +308,7 @@ async fn describe(
             let state = manager.consensus.state().borrow().clone();
             claims::check(&state, Some(node), from.ip(), &description).map_err(refused)?;
             let command = Command::DescribeNode { node, description };
-            let proposal = Proposal { at: clock::now(), request: None, command };
-            let (_, outcome) = manager.consensus.propose(proposal).await.map_err(refused)?;
-            outcome.map(drop).map_err(refused)?;
+            propose(manager, command).await?;
             let state = manager.consensus.state().borrow().clone();
             for (_, link) in state.overlapped_links().into_iter().filter(|(of, _)| *of == node) {
                 tracing::warn!(
