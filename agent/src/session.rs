@@ -9,6 +9,7 @@ use shoal_common::{
     tunnel::{PublicKey, Turn},
 };
 use shoal_proto::{
+    MAX_ASSIGNMENT_BYTES,
     convert::volumes_report,
     parts::Joined,
     pb::{self, dispatcher_client::DispatcherClient},
@@ -51,8 +52,6 @@ const RETRY_LIMIT: Duration = Duration::from_secs(3);
 const REMOVED_RETRY: Duration = Duration::from_secs(10);
 /// A shorter session does not reset the backoff.
 const SETTLED: Duration = Duration::from_secs(2);
-/// The largest message with an assignment, in bytes. Many endpoints come in parts, before it.
-const ASSIGNMENT_BYTES: usize = 64 << 20;
 
 /// A session ends after this time, and the next one begins with a new handshake and the current certificates. The time
 /// is shortened at random, so that agents that connected together do not return together. Managers close connections
@@ -209,7 +208,7 @@ impl Session {
                 Ok(Err(error)) => return End::Lost(chain(&error)),
                 Err(_) => return End::Lost(format!("no answer within {} s", patience.as_secs())),
             };
-            let client = DispatcherClient::new(channel).max_decoding_message_size(ASSIGNMENT_BYTES);
+            let client = DispatcherClient::new(channel).max_decoding_message_size(MAX_ASSIGNMENT_BYTES);
             self.manager.send_replace(Some(client.clone()));
             let (owed, owes) = watch::channel(Generation(0));
             // Whichever ends first ends the session.

@@ -1,9 +1,12 @@
 //! The connection to the local daemon's socket.
 
 use hyper_util::rt::TokioIo;
-use shoal_proto::pb::{
-    self, control_client::ControlClient, guests_client::GuestsClient, host_control_client::HostControlClient,
-    local_node_client::LocalNodeClient, node_containers_client::NodeContainersClient,
+use shoal_proto::{
+    MAX_MESSAGE_BYTES,
+    pb::{
+        self, control_client::ControlClient, guests_client::GuestsClient, host_control_client::HostControlClient,
+        local_node_client::LocalNodeClient, node_containers_client::NodeContainersClient,
+    },
 };
 use std::{io, path::Path, sync::Once};
 use tokio::net::UnixStream;
@@ -17,9 +20,6 @@ use crate::{
     failure::{Exit, Failure},
     out,
 };
-
-/// Large enough for a list of every task of a large cluster.
-const MAX_ANSWER_BYTES: usize = 256 << 20;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
@@ -54,11 +54,11 @@ impl Client {
     }
 
     pub(crate) fn control(&self) -> ControlClient<Channel> {
-        ControlClient::new(self.channel.clone()).max_decoding_message_size(MAX_ANSWER_BYTES)
+        ControlClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn hosts(&self) -> HostControlClient<Channel> {
-        HostControlClient::new(self.channel.clone()).max_decoding_message_size(MAX_ANSWER_BYTES)
+        HostControlClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     /// The containers as the managers know them. If no manager answers, the host answers from its own records, and a
@@ -87,7 +87,7 @@ impl Client {
     }
 
     pub(crate) fn local(&self) -> LocalNodeClient<Channel> {
-        LocalNodeClient::new(self.channel.clone()).max_decoding_message_size(MAX_ANSWER_BYTES)
+        LocalNodeClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 }
 

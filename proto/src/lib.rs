@@ -3,9 +3,11 @@
 
 pub mod access;
 pub mod convert;
+mod limits;
 pub mod parts;
 
 pub use access::{Call, Who};
+pub use limits::{MAX_ASSIGNMENT_BYTES, MAX_MESSAGE_BYTES};
 
 /// Generated from `shoal/v1/*.proto`.
 #[allow(clippy::all, missing_debug_implementations, unreachable_pub)]

@@ -22,7 +22,10 @@ use nix::{
     sys::resource::{Resource, getrlimit, setrlimit},
 };
 use shoal_agent::{Host, HostConfig};
-use shoal_proto::pb::{guests_server::GuestsServer, local_node_server::LocalNodeServer};
+use shoal_proto::{
+    MAX_MESSAGE_BYTES,
+    pb::{guests_server::GuestsServer, local_node_server::LocalNodeServer},
+};
 use shoal_rt::{Fatal, Tasks, apart, durable};
 use std::{
     fs::{self, File, Permissions},
@@ -51,8 +54,6 @@ pub(crate) use config::DEFAULT_PORT;
 use elsewhere::Elsewhere;
 use guests::Desk;
 
-/// Large enough for a chunk of an image, or for a list of every task of a large cluster.
-const MAX_MESSAGE_BYTES: usize = 256 << 20;
 /// How long running calls may continue once the daemon is asked to end.
 const STREAMS_END: Duration = Duration::from_millis(300);
 

@@ -23,17 +23,16 @@ mod watch;
 mod write;
 
 use shoal_common::node::Role;
-use shoal_proto::pb::{self, control_server};
+use shoal_proto::{
+    MAX_MESSAGE_BYTES,
+    pb::{self, control_server},
+};
 use tonic::{Request, Response, Status};
 
 use crate::{Manager, Seat};
 use asker::Asker;
 
 pub use host::{Beyond, HostControl, Own, for_hosts, local};
-
-/// The largest message in either direction, as the command line accepts it. A list of all tasks is one message, with
-/// about 400 bytes for each.
-const MAX_MESSAGE_BYTES: usize = 256 << 20;
 
 /// Served on the local socket of every host. A host that is not a manager refuses all calls.
 pub fn service(seat: Seat) -> control_server::ControlServer<Control> {

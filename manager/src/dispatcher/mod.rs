@@ -23,7 +23,7 @@ use shoal_common::{
 };
 use shoal_control::liveness;
 use shoal_proto::{
-    parts,
+    MAX_ASSIGNMENT_BYTES, parts,
     pb::{
         self,
         dispatcher_server::{Dispatcher, DispatcherServer},
@@ -54,9 +54,6 @@ use streams::Streams;
 
 pub use heard::Heard;
 
-/// The largest message with an assignment. Many endpoints are sent in parts, before it.
-const MAX_MESSAGE_BYTES: usize = 64 << 20;
-
 #[derive(Debug)]
 pub struct Dispatch {
     seat: Seat,
@@ -79,7 +76,7 @@ pub fn service(seat: Seat, heard: Heard, tasks: &Tasks) -> DispatcherServer<Disp
         shutdown.run_until_cancelled(balancing).await;
     });
     DispatcherServer::new(Dispatch { seat, heard, reports, intake, streams, feed, others })
-        .max_encoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_ASSIGNMENT_BYTES)
 }
 
 #[tonic::async_trait]

@@ -14,10 +14,13 @@ mod wait;
 
 use futures::{StreamExt as _, TryStreamExt as _, future::BoxFuture};
 use shoal_common::node::Role;
-use shoal_proto::pb::{
-    self,
-    host_control_client::HostControlClient,
-    host_control_server::{self, HostControlServer},
+use shoal_proto::{
+    MAX_MESSAGE_BYTES,
+    pb::{
+        self,
+        host_control_client::HostControlClient,
+        host_control_server::{self, HostControlServer},
+    },
 };
 use shoal_rt::connect::root_cause;
 use std::{
@@ -46,8 +49,8 @@ pub fn for_hosts(seat: Seat) -> HostControlServer<HostControl> {
 
 fn sized(service: HostControl) -> HostControlServer<HostControl> {
     HostControlServer::new(service)
-        .max_decoding_message_size(super::MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(super::MAX_MESSAGE_BYTES)
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 pub struct HostControl {
@@ -97,8 +100,8 @@ impl HostControl {
             }
             (Err(_), Some(local)) => {
                 let client = HostControlClient::new((local.beyond)().await?)
-                    .max_decoding_message_size(super::MAX_MESSAGE_BYTES)
-                    .max_encoding_message_size(super::MAX_MESSAGE_BYTES);
+                    .max_decoding_message_size(MAX_MESSAGE_BYTES)
+                    .max_encoding_message_size(MAX_MESSAGE_BYTES);
                 Ok(Place::Beyond(client))
             }
             (Err(status), None) => Err(status),
