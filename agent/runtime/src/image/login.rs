@@ -1,12 +1,10 @@
-//! Registries that want a login, and what they have under a name now.
+//! Registries that want a login.
 
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use shoal_common::Reference;
-use std::{fmt, fs, process::Stdio, sync::Arc, time::Duration};
+use std::{fmt, process::Stdio, sync::Arc, time::Duration};
 use tokio::{io::AsyncWriteExt as _, process::Command, time::timeout};
 
-use super::{remote::Remote, store::Images};
 use crate::Error;
 
 /// Helpers ask servers of their own.
@@ -104,49 +102,10 @@ impl Logins {
     }
 }
 
-impl Images {
-    /// From now on, pulls use these logins.
-    pub fn use_logins(&self, logins: Logins) {
-        *self.logins() = Some(logins);
-    }
-
-    pub(super) async fn login(&self, reference: &Reference) -> Option<Login> {
-        let logins = self.logins().clone()?;
-        logins.find(reference.host()).await
-    }
-
-    /// Fails if the registry does not accept the login.
-    pub async fn check_login(registry: &str, login: Login) -> Result<(), Error> {
-        let any = format!("{registry}/any").parse::<Reference>()?;
-        let refused = |reason| Error::Login { registry: registry.to_owned(), reason };
-        Remote::check(&any, login).await.map_err(refused)
-    }
-
-    /// The image with the digest that its registry has now, so that all hosts run the same. An image that was loaded into
-    /// this host has none.
-    pub async fn pinned(&self, reference: &str) -> Result<String, Error> {
-        let parsed: Reference = reference.parse()?;
-        let is_loaded = self.resolve(reference)?.is_some_and(|image| !self.pulled_mark(&image.id).exists());
-        if parsed.digest().is_some() || is_loaded {
-            return Ok(reference.to_owned());
-        }
-        let failed = |reason| Error::Pull { image: reference.to_owned(), reason };
-        let mut remote = Remote::new(&parsed, self.login(&parsed).await).map_err(failed)?;
-        let digest = remote.digest(parsed.tag_or_digest()).await.map_err(failed)?;
-        Ok(format!("{reference}@{digest}"))
-    }
-
-    /// Notes that a registry has this image.
-    pub(super) fn note_pulled(&self, id: &str) -> Result<(), Error> {
-        let path = self.pulled_mark(id);
-        fs::write(&path, "").map_err(Error::file("write", path))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::PermissionsExt as _;
+    use std::{fs, os::unix::fs::PermissionsExt as _};
 
     #[tokio::test]
     async fn t28_a_helper_is_asked_for_the_login_and_its_reason_is_kept() {

@@ -1,12 +1,16 @@
 //! Pulls images from registries.
 
 use shoal_common::Reference;
-use std::{fs::File, path::Path};
+use std::{
+    fs::{self, File},
+    path::Path,
+};
 
 use super::{
     bounds::{JSON_MAX_BYTES, check_disk},
     config::ImageConfig,
     layer::Hashing,
+    login::{Login, Logins},
     manifest::Descriptor,
     remote::Remote,
     store::{Image, Images},
@@ -72,4 +76,43 @@ fn unpack(images: &Images, path: &Path, layer: &str, diff_id: &str) -> Result<()
     }
     images.add_layer(open()?, Some(diff_id))?;
     Ok(())
+}
+
+impl Images {
+    /// From now on, pulls use these logins.
+    pub fn use_logins(&self, logins: Logins) {
+        *self.logins() = Some(logins);
+    }
+
+    pub(super) async fn login(&self, reference: &Reference) -> Option<Login> {
+        let logins = self.logins().clone()?;
+        logins.find(reference.host()).await
+    }
+
+    /// Fails if the registry does not accept the login.
+    pub async fn check_login(registry: &str, login: Login) -> Result<(), Error> {
+        let any = format!("{registry}/any").parse::<Reference>()?;
+        let refused = |reason| Error::Login { registry: registry.to_owned(), reason };
+        Remote::check(&any, login).await.map_err(refused)
+    }
+
+    /// The image with the digest that its registry has now, so that all hosts run the same. An image that was loaded into
+    /// this host has none.
+    pub async fn pinned(&self, reference: &str) -> Result<String, Error> {
+        let parsed: Reference = reference.parse()?;
+        let is_loaded = self.resolve(reference)?.is_some_and(|image| !self.pulled_mark(&image.id).exists());
+        if parsed.digest().is_some() || is_loaded {
+            return Ok(reference.to_owned());
+        }
+        let failed = |reason| Error::Pull { image: reference.to_owned(), reason };
+        let mut remote = Remote::new(&parsed, self.login(&parsed).await).map_err(failed)?;
+        let digest = remote.digest(parsed.tag_or_digest()).await.map_err(failed)?;
+        Ok(format!("{reference}@{digest}"))
+    }
+
+    /// Notes that a registry has this image.
+    pub(super) fn note_pulled(&self, id: &str) -> Result<(), Error> {
+        let path = self.pulled_mark(id);
+        fs::write(&path, "").map_err(Error::file("write", path))
+    }
 }
