@@ -8,10 +8,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::network;
 use crate::{
-    args::{DEFAULT_SOCKET, container::On, network::Export},
-    client::Client,
+    args::{DEFAULT_SOCKET, network::Export},
     failure::Failure,
     out,
 };
@@ -27,9 +25,7 @@ const PLUGIN: &str = "shoal";
 /// The same program under this name gives addresses to the links of other CNI plugins.
 const IPAM_PLUGIN: &str = "shoal-ipam";
 
-pub(super) async fn run(client: &Client, socket: &Path, a: &Export) -> Result<(), Failure> {
-    let found = network::list(client, std::slice::from_ref(&a.network), &On { node: String::new() }).await?;
-    let network = found.into_iter().next().unwrap_or_default();
+pub(super) fn run(network: pb::Network, socket: &Path, a: &Export) -> Result<(), Failure> {
     let spec = network.spec.clone().unwrap_or_default();
     refuse_closed(&spec)?;
     let socket = socket.to_str().filter(|socket| *socket != DEFAULT_SOCKET);

@@ -42,7 +42,10 @@ pub(super) async fn run(host: &Path, verb: &Network) -> Result<(), Failure> {
             let id = client.hosts().create_host_network(request).await?.into_inner().id;
             out::line(format!("net-{id}"))
         }
-        Network::Export(e) => export::run(client, host, e).await,
+        Network::Export(e) => {
+            let found = list(client, std::slice::from_ref(&e.network), &On::default()).await?;
+            export::run(found.into_iter().next().unwrap_or_default(), host, e)
+        }
         Network::Ls(a) => ls(client, a).await,
         Network::Inspect(i) => {
             inspect_each(
