@@ -5,6 +5,7 @@ use nix::net::if_::if_nametoindex;
 use shoal_common::{
     Mtu, TaskId,
     assignment::{Assignment, GuestAssignment, NetworkKind},
+    chain,
     guest::{GuestKey, Wiring},
     task::Endpoint,
 };
@@ -21,15 +22,13 @@ use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Host, chain,
+    Host,
     converged::Converged,
     resolver::Place,
-    tasks::{Names, Serving},
+    tasks::{HOST, Names, Serving},
 };
 
 const RETRY: Duration = Duration::from_secs(1);
-/// By this ID the resolver knows the server at an address of the host. No container has it.
-pub(crate) const HOST: TaskId = TaskId(0);
 
 /// Has the resolver listen in the namespaces of guests, and at the host's address that the user has named.
 pub(crate) struct GuestNames {

@@ -4,10 +4,12 @@ use rand::seq::SliceRandom;
 use shoal_common::{
     Generation, Mtu, NodeId,
     assignment::{Assignment, AssignmentDelta, NodeAssignment},
+    chain,
     node::NodeDescription,
     tunnel::{PublicKey, Turn},
 };
 use shoal_proto::{
+    MAX_ASSIGNMENT_BYTES,
     convert::volumes_report,
     parts::Joined,
     pb::{self, dispatcher_client::DispatcherClient},
@@ -23,8 +25,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, transport::Channel};
 
 use crate::{
-    chain, converged::Converged, departures::Departures, files::Manager, memory::Memory, removal::Removal,
-    report::Reports, volumes::VolumesTold,
+    converged::Converged, departures::Departures, files::Manager, memory::Memory, removal::Removal, report::Reports,
+    volumes::VolumesTold,
 };
 
 /// How long to wait for a connection before trying the next manager. It is short at first, because hosts of one cluster
@@ -50,8 +52,6 @@ const RETRY_LIMIT: Duration = Duration::from_secs(3);
 const REMOVED_RETRY: Duration = Duration::from_secs(10);
 /// A shorter session does not reset the backoff.
 const SETTLED: Duration = Duration::from_secs(2);
-/// The largest message with an assignment, in bytes. Many endpoints come in parts, before it.
-const ASSIGNMENT_BYTES: usize = 64 << 20;
 
 /// A session ends after this time, and the next one begins with a new handshake and the current certificates. The time
 /// is shortened at random, so that agents that connected together do not return together. Managers close connections
@@ -208,7 +208,7 @@ impl Session {
                 Ok(Err(error)) => return End::Lost(chain(&error)),
                 Err(_) => return End::Lost(format!("no answer within {} s", patience.as_secs())),
             };
-            let client = DispatcherClient::new(channel).max_decoding_message_size(ASSIGNMENT_BYTES);
+            let client = DispatcherClient::new(channel).max_decoding_message_size(MAX_ASSIGNMENT_BYTES);
             self.manager.send_replace(Some(client.clone()));
             let (owed, owes) = watch::channel(Generation(0));
             // Whichever ends first ends the session.

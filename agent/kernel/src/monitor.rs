@@ -13,7 +13,7 @@ use rtnetlink::sys::{
     self, SocketAddr,
     protocols::{NETLINK_NETFILTER, NETLINK_ROUTE},
 };
-use shoal_plan::{Ns, firewall};
+use shoal_plan::{Firewall, Ns};
 use std::{
     collections::BTreeSet,
     io,
@@ -25,7 +25,7 @@ use tokio::{io::unix::AsyncFd, runtime, sync::Notify, task::AbortHandle};
 
 use crate::{
     netlink::attr::{NFGEN, attribute, messages, text},
-    observe::is_kernels,
+    ours::{is_kernels, is_our_table},
 };
 
 /// RTNLGRP_* of `linux/rtnetlink.h`: links, neighbours, addresses, routes, and the sysctls that send notifications.
@@ -224,7 +224,7 @@ fn nftables_matters(ns: Ns, kind: u16, payload: &[u8]) -> bool {
     // NFT_MSG_NEWGEN, which ends each transaction, does not match either: its first attribute is a number.
     kind >> 8 == NFTABLES
         && attribute(TABLE_NAME).is_some_and(|table| {
-            crate::nft::is_ours(&table) || (ns == Ns::Host && table == "filter" && firewall_matters(kind, attribute))
+            is_our_table(&table) || (ns == Ns::Host && table == "filter" && firewall_matters(kind, attribute))
         })
 }
 
@@ -239,7 +239,7 @@ fn firewall_matters(kind: u16, attribute: impl Fn(u16) -> Option<String>) -> boo
         NFT_MSG_DELRULE => attribute(NFTA_RULE_CHAIN),
         _ => None,
     };
-    chain.as_deref() == Some(firewall::CHAIN)
+    chain.as_deref() == Some(Firewall::CHAIN)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use shoal_common::{
     TaskId,
     assignment::{ContainerAssignment, TaskAssignment},
+    chain,
     container::Networking,
     service::{ContainerSpec, VolumeName},
 };
@@ -12,11 +13,11 @@ use shoal_rt::tasks::{Panicked, caught};
 use shoal_runtime::{ContainerConfig, Error};
 
 use super::{
-    FETCHES, STARTS, Tasks, assigned::Assigned, config, links, names::Serving, step::Unstarted, template, volumes,
-    wait::Doing,
+    FETCHES, STARTS, Tasks, assigned::Assigned, config, doing::Doing, links, names::Serving, step::Unstarted, template,
+    volumes,
 };
 use crate::{
-    chain, containers,
+    containers,
     files::Facts,
     resolver::Place,
     sessions::{Waiter, signal_number},

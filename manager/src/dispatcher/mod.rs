@@ -23,16 +23,15 @@ use shoal_common::{
 };
 use shoal_control::liveness;
 use shoal_proto::{
-    parts,
+    MAX_ASSIGNMENT_BYTES, parts,
     pb::{
         self,
         dispatcher_server::{Dispatcher, DispatcherServer},
     },
 };
-use shoal_rt::{Tasks, clock, tasks};
-use shoal_state::{Command, Proposal, RequestId, State};
+use shoal_rt::{Tasks, tasks};
+use shoal_state::{Command, State};
 use std::{
-    collections::BTreeMap,
     net::SocketAddr,
     sync::{Arc, Mutex, PoisonError, Weak},
 };
@@ -40,7 +39,13 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use crate::{Manager, Seat, claims, others::Others, peer, refused, removed};
+use crate::{
+    Manager, Seat, claims,
+    others::Others,
+    peer,
+    propose::{propose, propose_once},
+    refused, removed,
+};
 use assignments::Sent;
 use feed::{Feed, Held};
 use intake::Intake;
@@ -48,9 +53,6 @@ use reports::Reports;
 use streams::Streams;
 
 pub use heard::Heard;
-
-/// The largest message with an assignment. Many endpoints are sent in parts, before it.
-const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
 #[derive(Debug)]
 pub struct Dispatch {
@@ -74,7 +76,7 @@ pub fn service(seat: Seat, heard: Heard, tasks: &Tasks) -> DispatcherServer<Disp
         shutdown.run_until_cancelled(balancing).await;
     });
     DispatcherServer::new(Dispatch { seat, heard, reports, intake, streams, feed, others })
-        .max_encoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_ASSIGNMENT_BYTES)
 }
 
 #[tonic::async_trait]
@@ -162,19 +164,9 @@ impl Dispatcher for Dispatch {
         if gone && is_half_a_member(&manager, node) {
             return forget(&manager, node).await;
         }
-        let command = if gone {
-            Command::LeaveCluster { node }
-        } else {
-            Command::UpdateNode {
-                node,
-                availability: Some(Availability::Drain),
-                role: None,
-                labels_add: BTreeMap::new(),
-                labels_remove: Vec::new(),
-            }
-        };
-        let proposal = Proposal { at: clock::now(), request: None, command };
-        manager.consensus.propose(proposal).await.map_err(refused)?.1.map_err(refused)?;
+        let command =
+            if gone { Command::LeaveCluster { node } } else { Command::set_availability(node, Availability::Drain) };
+        propose(&manager, command).await?;
         Ok(Response::new(pb::DepartureReply {}))
     }
 
@@ -282,17 +274,10 @@ fn is_half_a_member(manager: &Manager, node: NodeId) -> bool {
 }
 
 async fn forget(manager: &Manager, node: NodeId) -> Result<Response<pb::DepartureReply>, Status> {
-    let demote = Command::UpdateNode {
-        node,
-        availability: None,
-        role: Some(Role::Worker),
-        labels_add: BTreeMap::new(),
-        labels_remove: Vec::new(),
-    };
+    let demote = Command::set_role(node, Role::Worker);
     for command in [demote, Command::LeaveCluster { node }, Command::RemoveNode { node, force: true }] {
         // A proposal is repeated if its answer is lost. Without a request id, the second one would not find the node.
-        let proposal = Proposal { at: clock::now(), request: Some(RequestId(rand::random())), command };
-        manager.consensus.propose(proposal).await.map_err(refused)?.1.map_err(refused)?;
+        propose_once(manager, command).await?;
     }
     Ok(Response::new(pb::DepartureReply {}))
 }
@@ -320,9 +305,7 @@ async fn describe(
             let state = manager.consensus.state().borrow().clone();
             claims::check(&state, Some(node), from.ip(), &description).map_err(refused)?;
             let command = Command::DescribeNode { node, description };
-            let proposal = Proposal { at: clock::now(), request: None, command };
-            let (_, outcome) = manager.consensus.propose(proposal).await.map_err(refused)?;
-            outcome.map(drop).map_err(refused)?;
+            propose(manager, command).await?;
             let state = manager.consensus.state().borrow().clone();
             for (_, link) in state.overlapped_links().into_iter().filter(|(of, _)| *of == node) {
                 tracing::warn!(

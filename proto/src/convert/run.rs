@@ -3,10 +3,9 @@
 use crate::pb;
 use shoal_common::{
     Invalid, NetworkId, Reference, TaskId,
-    container::{
-        Attachment, ContainerLink, ExposedPort, Kind, Networking, Phase, PortSpec, PublishedPort, RunSpec, RunStatus,
-    },
+    container::{Attachment, ContainerLink, Kind, Networking, Phase, RunSpec, RunStatus},
     health::Health,
+    port::{ExposedPort, PortSpec, PublishedPort},
     service::{ContainerSpec, Dns, Resources},
 };
 use std::collections::BTreeSet;
@@ -322,6 +321,10 @@ impl From<RunReport> for pb::ContainerReport {
             unstarted: r.unstarted,
         }
     }
+}
+
+pub(super) fn published(field: &str, ports: Vec<pb::PortSpec>) -> Result<Vec<PublishedPort>, Invalid> {
+    ports.into_iter().enumerate().map(|(i, p)| p.try_into().inside(format!("{field}[{i}]"))).collect()
 }
 
 #[cfg(test)]

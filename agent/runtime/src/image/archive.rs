@@ -10,19 +10,16 @@ use std::{
 use tar::{Archive, EntryType};
 
 use super::{
-    bounds::{Bounds, Unpacked, check_disk},
+    bounds::{Bounds, JSON_MAX_BYTES, Unpacked, check_disk},
     config::ImageConfig,
     layer::{self, Hashing, decompress},
     manifest::{Index, Manifest},
     platform,
-    registry::told,
     store::{Image, Images},
 };
 use crate::Error;
-use shoal_common::Reference;
+use shoal_common::{Reference, chain};
 
-/// Manifests and configurations are read into memory. No real one is larger.
-pub(crate) const JSON_MAX_BYTES: u64 = 8 << 20;
 /// An index may refer to other indexes, but only to this depth.
 const INDEX_DEPTH: usize = 3;
 
@@ -41,7 +38,7 @@ pub(crate) fn load(images: &Images, archive: impl Read) -> Result<Vec<(Reference
     spool(archive, root).map_err(|e| match e.kind() {
         // The archive may still be a valid image.
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::file("unpack an image in", root)(e),
-        _ => Error::NotAnImage(format!("it cannot be read: {}", told(&e))),
+        _ => Error::NotAnImage(format!("it cannot be read: {}", chain(&e))),
     })?;
     let mut loaded = Vec::new();
     if let Some(manifests) = read::<Vec<DockerManifest>>(root, "manifest.json")? {
