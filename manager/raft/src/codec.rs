@@ -2,6 +2,7 @@
 //! field that has a default.
 
 use serde::{Serialize, de::DeserializeOwned};
+use shoal_common::Level;
 use std::io;
 
 /// The format of log entries, votes, snapshots and messages between managers. `testdata` has examples of each released
@@ -33,6 +34,18 @@ pub(crate) fn decode_from<T: DeserializeOwned>(from: &mut impl io::Read) -> io::
         return Err(unknown(format[0]));
     }
     rmp_serde::from_read(from).map_err(|e| invalid(e.to_string()))
+}
+
+pub(crate) const NEWER: &str = "E-LEVEL: ";
+
+/// The log needs a newer version of Shoal than this one. `OpenError` recognises the error by its text, because openraft
+/// keeps only that.
+pub(crate) fn newer_needed(found: &str) -> io::Error {
+    let (version, known) = (shoal_common::VERSION, Level::KNOWN);
+    let why = format!(
+        "{NEWER}{found}, and this is Shoal {version}, which knows feature level {known}: install the newer version again"
+    );
+    io::Error::new(io::ErrorKind::Unsupported, why)
 }
 
 fn invalid(why: String) -> io::Error {

@@ -14,7 +14,6 @@ use std::{
 
 use crate::{
     codec,
-    open::newer_needed,
     store::{
         disk::Disk,
         segments::{Pending, Places},
@@ -98,7 +97,8 @@ impl Inner {
 /// The bytes are as they were written: each record has a checksum. So only a newer version can have written an entry that
 /// this one cannot decode.
 pub(crate) fn decode(index: u64, bytes: &[u8]) -> io::Result<Entry> {
-    codec::decode(bytes).map_err(|e| newer_needed(&format!("this version cannot read entry {index} of the log ({e})")))
+    codec::decode(bytes)
+        .map_err(|e| codec::newer_needed(&format!("this version cannot read entry {index} of the log ({e})")))
 }
 
 impl LogStore {

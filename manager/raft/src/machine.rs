@@ -10,7 +10,7 @@ use shoal_state::{Outcome, Proposal, State};
 use std::{io, sync::Arc, time::Duration};
 
 use crate::{
-    open::newer_needed,
+    codec::newer_needed,
     rt::{self, watch},
     snapshot::{Data, Snapshots},
     store::disk::Disk,

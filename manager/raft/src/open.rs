@@ -1,12 +1,12 @@
 //! Creates a store once, and opens it many times.
 
-use shoal_common::Level;
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use crate::{
+    codec::NEWER,
     files::{self, Files, Os},
     lock,
     store::{self, Owner, Refusal},
@@ -63,18 +63,6 @@ pub enum OpenError {
     /// A newer version has written the log, and this one does not know its feature level.
     #[error("{0}")]
     Newer(String),
-}
-
-const NEWER: &str = "E-LEVEL: ";
-
-/// The log needs a newer version of Shoal than this one. `OpenError` recognises the error by its text, because openraft
-/// keeps only that.
-pub(crate) fn newer_needed(found: &str) -> std::io::Error {
-    let (version, known) = (shoal_common::VERSION, Level::KNOWN);
-    let why = format!(
-        "{NEWER}{found}, and this is Shoal {version}, which knows feature level {known}: install the newer version again"
-    );
-    std::io::Error::new(std::io::ErrorKind::Unsupported, why)
 }
 
 impl OpenError {

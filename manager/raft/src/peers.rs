@@ -29,10 +29,9 @@ use crate::{
     health::Health,
     lines::{Kind, Lines, Pieces, SendError},
     rt,
-    server::Announced,
     snapshot::Data,
     store::disk::Disk,
-    types::{LogId, Snapshot, TypeConfig, Vote},
+    types::{Announced, LogId, Snapshot, TypeConfig, Vote},
 };
 
 /// How long a snapshot transfer may make no progress. There is no limit for the whole transfer, because a large

@@ -4,7 +4,7 @@
 
 use futures::{Stream, StreamExt as _, stream::BoxStream};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Serialize, de::DeserializeOwned};
 use shoal_common::{NodeId, node::Role};
 use shoal_proto::pb::{
     RaftMessage, ReadIndexReply, ReadIndexRequest,
@@ -21,7 +21,7 @@ use crate::{
     lines::{Kind, MAX_MESSAGE_BYTES},
     rt,
     sender::Sender,
-    types::{Logged, Snapshot, SnapshotMeta, TypeConfig, Vote},
+    types::{Announced, Logged, Snapshot, TypeConfig},
 };
 
 /// How long to wait for the next piece of a snapshot. Meanwhile, no other manager can send one.
@@ -137,16 +137,6 @@ pub(crate) async fn read_index(member: &Consensus, from: NodeId) -> Result<ReadI
     let faults = member.faults().into_iter().map(|(node, why)| (node.0, why)).collect();
     let held = member.held().into_iter().map(|(node, held)| (node.0, held.0)).collect();
     Ok(ReadIndexReply { index, faults, held })
-}
-
-/// The first piece of a snapshot's transfer.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Announced {
-    pub(crate) vote: Vote,
-    pub(crate) meta: SnapshotMeta,
-    pub(crate) sha256: [u8; 32],
-    /// The pieces begin after so many bytes. `None`: there are none; the answer is how many bytes the receiver has.
-    pub(crate) after: Option<u64>,
 }
 
 /// Installs a snapshot that arrives in pieces. The first piece announces it; the others go to the disk as they arrive.

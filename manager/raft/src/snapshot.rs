@@ -19,7 +19,6 @@ use std::{
 use crate::{
     codec,
     damage::Damage,
-    open::newer_needed,
     seal::Nonce,
     store::disk::{Disk, Handle},
     types::{LogId, SnapshotMeta},
@@ -297,7 +296,7 @@ pub fn read_state(from: &mut impl Read) -> io::Result<State> {
 
 fn of_known_level(state: State) -> io::Result<State> {
     if state.level > Level::KNOWN {
-        return Err(newer_needed(&format!("the snapshot is at feature level {}", state.level)));
+        return Err(codec::newer_needed(&format!("the snapshot is at feature level {}", state.level)));
     }
     Ok(state)
 }

@@ -20,6 +20,16 @@ impl fmt::Display for Logged {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Answer(pub(crate) Option<Outcome>);
 
+/// The first piece of a snapshot's transfer.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Announced {
+    pub(crate) vote: Vote,
+    pub(crate) meta: SnapshotMeta,
+    pub(crate) sha256: [u8; 32],
+    /// The pieces begin after so many bytes. `None`: there are none; the answer is how many bytes the receiver has.
+    pub(crate) after: Option<u64>,
+}
+
 openraft::declare_raft_types!(
     /// Node ids are those of [`shoal_common::NodeId`]; a member's `addr` is where its daemon listens.
     pub(crate) TypeConfig:

@@ -1,13 +1,13 @@
 //! Combines the status reports of many agents into few log entries.
 
-use shoal_rt::{Tasks, clock};
-use shoal_state::{Command, Proposal};
+use shoal_rt::Tasks;
+use shoal_state::Command;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
 use super::intake::Rows;
-use crate::{Manager, Seat, refused};
+use crate::{Seat, propose::propose};
 
 /// Reports that arrive within this time share a log entry.
 const WINDOW: Duration = Duration::from_millis(10);
@@ -83,10 +83,4 @@ async fn write(seat: &Seat, rows: Rows) -> Result<(), Status> {
         propose(&manager, Command::ReportStatus { reports: rows.tasks }).await?;
     }
     Ok(())
-}
-
-async fn propose(manager: &Manager, command: Command) -> Result<(), Status> {
-    let proposal = Proposal { at: clock::now(), request: None, command };
-    let (_, outcome) = manager.consensus.propose(proposal).await.map_err(refused)?;
-    outcome.map(drop).map_err(refused)
 }

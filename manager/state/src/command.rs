@@ -1,7 +1,10 @@
 //! The entries of the log. A command carries everything that `apply` needs, time and random values included.
 
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
+use std::{
+    net::{Ipv4Addr, Ipv6Addr},
+    time::Duration,
+};
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use shoal_common::{
@@ -19,7 +22,7 @@ use shoal_common::{
     views::Views,
 };
 
-use crate::{apply::lease::LeaseSpec, checkpoint::Checkpoint};
+use crate::checkpoint::Checkpoint;
 
 /// One entry of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -447,4 +450,18 @@ pub struct ContainerReport {
     pub health: Option<Health>,
     #[serde(default)]
     pub unstarted: bool,
+}
+
+/// What a program asks for when it reserves addresses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LeaseSpec {
+    /// Chosen by the program, and unique on the network. A repeated request with the same key renews the lease.
+    pub key: String,
+    /// `None`: the next free address, if the network has this family.
+    pub v4: Option<Ipv4Addr>,
+    pub v6: Option<Ipv6Addr>,
+    pub life: Duration,
+    /// Refuse to create a new lease: the old one has ended, and somebody else may have its addresses.
+    pub renew_only: bool,
 }

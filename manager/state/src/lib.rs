@@ -24,13 +24,13 @@ pub mod table;
 mod view;
 mod visible;
 
-pub use apply::{epoch::Founder, lease::LeaseSpec};
+pub use apply::epoch::Founder;
 pub use assign::network_mtu;
 pub use check::violations;
 pub use checkpoint::{Checkpoint, Verdict};
 pub use command::{
-    ClusterSettings, Command, ContainerReport, Encryption, FileSpec, Proposal, RequestId, StackNetwork, StackService,
-    StackSpec, TaskChange, TaskReport, VolumesReport,
+    ClusterSettings, Command, ContainerReport, Encryption, FileSpec, LeaseSpec, Proposal, RequestId, StackNetwork,
+    StackService, StackSpec, TaskChange, TaskReport, VolumesReport,
 };
 pub use digest::digest;
 pub use history::{Event, Happened, Subject, Workload};

@@ -42,7 +42,6 @@ const COMPARE_AGAIN: Duration = Duration::from_secs(10);
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 const RETRY_LIMIT: Duration = Duration::from_secs(3);
 const SETTLED: Duration = Duration::from_secs(2);
-const ASSIGNMENT_BYTES: usize = 64 << 20;
 
 pub(super) struct Host {
     identity: Identity,
@@ -140,7 +139,7 @@ impl Host {
         let received = Arc::clone(&self.common.tally.bytes);
         let connecting = wire::connect(self.address, addr, peer::node_name(manager), config, received);
         let Ok(Ok(channel)) = timeout(patience, connecting).await else { return "no connection".to_owned() };
-        let client = DispatcherClient::new(channel).max_decoding_message_size(ASSIGNMENT_BYTES);
+        let client = DispatcherClient::new(channel).max_decoding_message_size(shoal_proto::MAX_ASSIGNMENT_BYTES);
         let (call, ended) = tokio::select! {
             ended = self.assignments(client.clone()) => ("assignments", ended),
             ended = self.heartbeats(client.clone()) => ("heartbeat", ended),

@@ -4,30 +4,14 @@
 //! so before anything else could get its addresses.
 
 use shoal_common::{Invalid, NetworkId, Timestamp};
-use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    time::Duration,
-};
+use std::net::IpAddr;
 
 use super::{Entry, not_found};
 use crate::{
+    command::LeaseSpec,
     reply::{Outcome, Reply},
     state::{Lease, State},
 };
-
-/// What a program asks for.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct LeaseSpec {
-    /// Chosen by the program, and unique on the network. A repeated request with the same key renews the lease.
-    pub key: String,
-    /// `None`: the next free address, if the network has this family.
-    pub v4: Option<Ipv4Addr>,
-    pub v6: Option<Ipv6Addr>,
-    pub life: Duration,
-    /// Refuse to create a new lease: the old one has ended, and somebody else may have its addresses.
-    pub renew_only: bool,
-}
 
 impl State {
     pub(super) fn reserve(&mut self, entry: Entry, network: NetworkId, spec: &LeaseSpec) -> Outcome {
