@@ -40,6 +40,8 @@ pub struct Seat {
     known: Arc<watch::Sender<bool>>,
     /// Whether the host is in a cluster.
     is_member: Arc<AtomicBool>,
+    /// Whether it is reading its log, to become a manager.
+    is_opening: Arc<AtomicBool>,
     /// The key with which a user has unlocked this host, and when.
     unlocked: Arc<watch::Sender<Option<(UnlockKey, Instant)>>>,
 }
@@ -61,6 +63,7 @@ pub fn seat() -> (watch::Sender<Option<Manager>>, Seat) {
         fault: Arc::new(watch::Sender::new(None)),
         known: Arc::new(watch::Sender::new(false)),
         is_member: Arc::default(),
+        is_opening: Arc::default(),
         unlocked: Arc::new(watch::Sender::new(None)),
     };
     (tx, seat)
@@ -115,6 +118,11 @@ impl Seat {
         self.is_member.store(is_member, Ordering::Relaxed);
     }
 
+    /// Sets whether this host is reading its log. With a long log or a slow disk, that takes longer than users wait.
+    pub fn set_opening(&self, is_opening: bool) {
+        self.is_opening.store(is_opening, Ordering::Relaxed);
+    }
+
     /// From now on, it is known whether this host is a manager.
     pub fn set_known(&self) {
         self.known.send_replace(true);
@@ -150,10 +158,28 @@ impl Seat {
         self.manager.borrow().clone().ok_or_else(|| match self.fault() {
             Some(fault) => Status::failed_precondition(format!("this host is not a manager at the moment: {}", fault.why)),
             None if !self.is_member.load(Ordering::Relaxed) => Status::failed_precondition(NO_CLUSTER),
+            None if self.is_opening.load(Ordering::Relaxed) => Status::failed_precondition(
+                "this host is not a manager yet, because it is still reading its log: try again in a moment",
+            ),
             None => Status::failed_precondition(
                 "this host is not a manager (see shoal info), and only managers answer this: run the command on one, or have \
                  this host promoted there (shoal node promote)",
             ),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_manager_that_reads_its_log_does_not_ask_to_be_promoted() {
+        let (_empty, seat) = seat();
+        seat.set_member(true);
+        for (is_opening, advice) in [(true, "try again"), (false, "shoal node promote")] {
+            seat.set_opening(is_opening);
+            assert!(seat.manager().is_err_and(|refusal| refusal.message().contains(advice)), "{advice}");
+        }
     }
 }

@@ -90,6 +90,7 @@ impl Keeper {
             let seated = leading.is_some() || left;
             let removed = self.agent.status().removed;
             let step = next(wanted, identity.role, seated, faulty, is_old(&identity, clock::now()), removed);
+            self.seats.set_opening(matches!(step, Step::Seat));
             let done = match step {
                 Step::Rest => Ok(()),
                 Step::Seat => match self.open_unlocked().await {
