@@ -28,6 +28,10 @@ const FEW: usize = 5;
 /// likelier cause. They get a second timeout, once.
 const SHARE: usize = 5;
 
+/// A leader that does not hear its own host is overloaded, and calls no node down: to replace tasks would add to the load.
+/// After this long, a fault of that host's agent is the likelier cause.
+pub const DEAF: Duration = Duration::from_secs(60);
+
 /// The factor for [`PERIOD`] and [`TIMEOUT`] in a cluster with so many nodes.
 pub fn slowness(nodes: usize) -> u32 {
     u32::try_from(nodes.div_ceil(HEARTBEATS)).unwrap_or(u32::MAX).max(1)
@@ -55,6 +59,8 @@ pub struct Liveness {
     timeout: Duration,
     /// The time of the last call.
     attentive_at: Timestamp,
+    /// The leader's own node, and its last heartbeat.
+    own: Option<(NodeId, Timestamp)>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -77,12 +83,22 @@ impl Liveness {
             least: timeout,
             timeout,
             attentive_at: now,
+            own: None,
         }
+    }
+
+    /// For the leader on this node. See [`DEAF`].
+    #[must_use]
+    pub fn on(self, node: NodeId) -> Self {
+        Self { own: Some((node, self.attentive_at)), ..self }
     }
 
     /// The node's agent sent a heartbeat.
     pub fn heard(&mut self, node: NodeId, now: Timestamp) {
         self.attend(now);
+        if self.own.is_some_and(|(own, _)| own == node) {
+            self.own = Some((node, now));
+        }
         self.set(node, Contact { at: now, heard: true, doubted: false });
     }
 
@@ -130,13 +146,16 @@ impl Liveness {
     /// them can already be counted.
     fn doubt(&mut self, state: &State, now: Timestamp) {
         let is_ready = |node: &Node| node.liveness == node::Liveness::Ready;
+        // Longer than an agent needs to find another manager.
+        let is_deaf = self.own.is_some_and(|(_, at)| (self.timeout * 3 / 4..DEAF).contains(&now.since(at)));
         let soon = (now + self.timeout / 2, NodeId(u64::MAX));
         let silent = self.deadlines.range(..=soon).map(|(_, node)| *node);
         let silent: Vec<NodeId> = silent
             .filter(|id| state.nodes.get(id).is_some_and(is_ready))
-            .filter(|id| self.contacts.get(id).is_some_and(|contact| !contact.doubted))
+            .filter(|id| is_deaf || self.contacts.get(id).is_some_and(|contact| !contact.doubted))
             .collect();
-        if silent.len() > FEW && silent.len() * SHARE > state.nodes.values().filter(|node| is_ready(node)).count() {
+        let ready = || state.nodes.values().filter(|node| is_ready(node)).count();
+        if is_deaf || (silent.len() > FEW && silent.len() * SHARE > ready()) {
             silent.into_iter().for_each(|id| self.set(id, Contact { at: now, heard: false, doubted: true }));
         }
     }

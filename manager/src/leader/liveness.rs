@@ -1,7 +1,7 @@
 //! Tracks which nodes are alive.
 
 use futures::future::{Fuse, FusedFuture as _, FutureExt as _};
-use shoal_common::Timestamp;
+use shoal_common::{NodeId, Timestamp};
 use shoal_control::{Liveness, liveness::TIMEOUT};
 use shoal_rt::Paced;
 use shoal_state::{Command, State};
@@ -19,12 +19,13 @@ const GATHER: Duration = Duration::from_millis(20);
 
 pub(super) async fn run(manager: Manager, heard: Heard) {
     let states = manager.consensus.state();
-    watch(states, &heard, |command| propose(&manager, command)).await;
+    watch(manager.node, states, &heard, |command| propose(&manager, command)).await;
 }
 
 /// Heartbeats are also taken while a proposal waits. Otherwise a leader with a slow disk would refuse them, and its
 /// agents would leave it.
 async fn watch<P: Future<Output = bool>>(
+    own: NodeId,
     states: watch::Receiver<Arc<State>>,
     heard: &Heard,
     propose: impl Fn(Command) -> P,
@@ -33,7 +34,7 @@ async fn watch<P: Future<Output = bool>>(
     // A clock that never jumps.
     let origin = Instant::now();
     let now = || Timestamp(u64::try_from(origin.elapsed().as_millis()).unwrap_or(u64::MAX));
-    let mut liveness = Liveness::new(now(), TIMEOUT);
+    let mut liveness = Liveness::new(now(), TIMEOUT).on(own);
     let mut backoff = retry();
     let mut wake_at = origin;
     let mut rest_until = origin;
@@ -87,7 +88,7 @@ async fn watch<P: Future<Output = bool>>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_common::{LogIndex, Mtu, NodeId, node::NodeDescription, service::Amount};
+    use shoal_common::{LogIndex, Mtu, node::NodeDescription, service::Amount};
     use shoal_state::{ClusterSettings, Proposal};
     use std::sync::Mutex;
 
@@ -142,7 +143,7 @@ mod tests {
             }
         };
         tokio::select! {
-            () = watch(seen, &heard, proposals) => panic!("it ended"),
+            () = watch(node, seen, &heard, proposals) => panic!("it ended"),
             () = agent => {}
         }
         // It has proposed that the node is ready, and waits for the result.
@@ -159,7 +160,7 @@ mod tests {
             std::future::ready(false)
         };
         assert!(heard.tell(node));
-        let watching = tokio::time::timeout(Duration::from_secs(2), watch(seen, &heard, proposals));
+        let watching = tokio::time::timeout(Duration::from_secs(2), watch(node, seen, &heard, proposals));
         assert!(watching.await.is_err());
         assert!(*proposed.lock().unwrap() > 3);
     }

@@ -10,7 +10,7 @@ use shoal_common::{
 };
 use shoal_control::{
     Liveness,
-    liveness::{FIRST_CONTACT, TIMEOUT, slowness},
+    liveness::{DEAF, FIRST_CONTACT, TIMEOUT, slowness},
 };
 use shoal_state::{Command, Node, State};
 
@@ -37,10 +37,22 @@ fn of(lab: &Lab, node: u64) -> shoal_common::node::Liveness {
 }
 
 #[test]
+fn a_leader_that_does_not_hear_its_own_host_calls_nobody_down_for_a_while() {
+    for (speaking, then) in [([1], [Ready, Down, Down]), ([2], [Down, Ready, Down])] {
+        let (mut lab, begin) = (Lab::new(3), Timestamp(7_000));
+        let mut liveness = Liveness::new(begin, TIMEOUT).on(NodeId(1));
+        let now = run(&mut liveness, &mut lab, begin, begin + (DEAF - TIMEOUT), &[]);
+        assert_eq!([1, 2, 3].map(|node| of(&lab, node)), [Ready; 3]);
+        run(&mut liveness, &mut lab, now, now + TIMEOUT * 2, &speaking);
+        assert_eq!([1, 2, 3].map(|node| of(&lab, node)), then);
+    }
+}
+
+#[test]
 fn a_new_leader_gives_every_node_a_whole_timeout() {
     let mut lab = Lab::new(3);
     let begin = Timestamp(7_000);
-    let mut liveness = Liveness::new(begin, TIMEOUT);
+    let mut liveness = Liveness::new(begin, TIMEOUT).on(NodeId(1));
     let now = run(&mut liveness, &mut lab, begin, begin + TIMEOUT, &[1, 2]);
     assert_eq!([of(&lab, 1), of(&lab, 2), of(&lab, 3)], [Ready, Ready, Ready]);
     assert_eq!(liveness.verdicts(&lab.state, now), [(NodeId(3), Down)]);
