@@ -10,8 +10,8 @@ repo=$(cd "$(dirname "$0")/../.." && pwd)
 short= systemd=
 case ${1:-} in
     --short) short=$1; shift ;;
-    # An emulated Debian takes a minute to boot.
-    --systemd) systemd=$1 patience=2; shift ;;
+    # An emulated Debian takes minutes to boot.
+    --systemd) systemd=$1 patience=4; shift ;;
     -*) echo "usage: cluster.sh [--short | --systemd] [PROGRAM]" >&2; exit 2 ;;
 esac
 shoal=${1:-$repo/target/release/shoal}

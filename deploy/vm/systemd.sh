@@ -48,5 +48,5 @@ files_disk() {
 
 machine=("${emulator[@]}" -kernel "$debian/vmlinuz" -initrd "$debian/initrd.img")
 files_drive=(-drive "file=$work/files.disk,format=raw,if=virtio,snapshot=on")
-# A login prompt on the console would cut off the script's output.
-append="$append root=/dev/vda rw systemd.getty_auto=no"
+# A login prompt on the console would cut off the script's output. udev may load the console's module too late.
+append="$append root=/dev/vda rw systemd.getty_auto=no modules_load=virtio_console"
