@@ -42,7 +42,6 @@ mod reverse;
 mod scope;
 mod server;
 mod share;
-mod spare;
 mod tcp;
 mod upstream;
 mod view;

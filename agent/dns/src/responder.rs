@@ -12,7 +12,6 @@ use crate::{
     query::Transport,
     scope::Scope,
     share::Share,
-    spare::Spare,
     upstream::{self, Servers},
     zone::Zone,
 };
@@ -29,7 +28,6 @@ pub(crate) struct Responder {
     pub(crate) asker: watch::Receiver<Arc<Asker>>,
     pub(crate) zone: watch::Receiver<Arc<Zone>>,
     pub(crate) share: Share,
-    pub(crate) spare: Spare,
 }
 
 impl Responder {
@@ -48,7 +46,7 @@ impl Responder {
     pub(crate) async fn forward(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let asker = self.asker.borrow().clone();
         let servers = asker.servers.addresses.borrow().clone();
-        upstream::forward(query, transport, &servers, &*self.spare.on(&asker.servers.way), &self.share).await
+        upstream::forward(query, transport, &servers, &*asker.servers.way, &self.share).await
     }
 
     /// Waits if the container exceeds its rate of answers.

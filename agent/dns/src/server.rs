@@ -15,7 +15,6 @@ use crate::{
     query::Transport,
     responder::{Asker, Responder},
     share::{Pool, Share},
-    spare::{self, Spare},
     tcp,
     zone::Zone,
 };
@@ -67,7 +66,7 @@ impl Resolver {
         let udp = UdpSocket::from_std(udp).map_err(ServeError::Udp)?;
         listener.set_nonblocking(true).map_err(ServeError::Tcp)?;
         let listener = tokio::net::TcpListener::from_std(listener).map_err(ServeError::Tcp)?;
-        let responder = Arc::new(Responder { asker, zone, share: Share::of(&self.pool), spare: Spare::default() });
+        let responder = Arc::new(Responder { asker, zone, share: Share::of(&self.pool) });
         let udp = Arc::new(udp);
         let serving = async move {
             served_on(|| async {
@@ -107,7 +106,6 @@ async fn serve_udp(socket: &Arc<UdpSocket>, responder: &Arc<Responder>) {
                 }
                 responder.pace(answered).await;
             }
-            () = sleep(spare::IDLE), if forwards.is_empty() && !responder.spare.is_empty() => responder.spare.close(),
             Some(ended) = forwards.join_next() => {
                 if let Err(error) = ended {
                     tracing::error!(%error, "forwarding a DNS query failed");

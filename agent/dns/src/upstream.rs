@@ -44,8 +44,6 @@ pub trait Way: fmt::Debug + Send + Sync {
     /// A socket bound to `local` in that namespace.
     fn udp(&self, local: SocketAddr) -> BoxFuture<'_, io::Result<UdpSocket>>;
     fn tcp(&self, server: SocketAddr) -> BoxFuture<'_, io::Result<TcpStream>>;
-    /// Takes back a socket that was bound to `local`, after its reply has come.
-    fn done(&self, _local: SocketAddr, _socket: UdpSocket) {}
 }
 
 /// Uses the network namespace of this process.
@@ -144,8 +142,7 @@ impl<'a> Exchange<'a> {
         };
         // Port 0: the kernel chooses a random port. On a connected socket the kernel delivers only what this server
         // sends, and reports at once if its port is closed.
-        let local = SocketAddr::new(any, 0);
-        let socket = way.udp(local).await?;
+        let socket = way.udp(SocketAddr::new(any, 0)).await?;
         socket.connect(server).await?;
         socket.send(&self.query).await?;
         // Not zeroed, so that only the pages that the reply needs are touched.
@@ -155,7 +152,6 @@ impl<'a> Exchange<'a> {
             socket.recv_buf(&mut reply).await?;
             // Any other message may be a forgery while the real reply is still on its way.
             if let Some(code) = self.answered_by(&reply) {
-                way.done(local, socket);
                 return Ok((code, reply));
             }
         }
