@@ -102,7 +102,7 @@ fn serve(state: &State, streams: &mut Streams, cost: &mut Cost) {
     for node in touched.unwrap_or_else(|| state.nodes.keys().copied().collect()) {
         let now = view_after(state, node, &streams.sent[&node]).unwrap();
         let before = streams.sent.insert(node, now.clone()).unwrap();
-        let delta = now.rest_changed(before);
+        let delta = now.rest_changed(&before);
         cost.rebuilt += 1;
         cost.sent += delta.tasks.upsert.len();
         for (_, old, new) in now.networks_changed(&before) {
