@@ -227,7 +227,12 @@ async fn a_node_that_falls_silent_is_called_down_and_is_ready_again_when_it_spea
     dispatcher.heartbeat(pb::HeartbeatRequest::default()).await.unwrap();
     stage.until("it is ready", is(Liveness::Ready)).await;
     let begin = tokio::time::Instant::now();
-    stage.until("it is down", is(Liveness::Down)).await;
+    // The stage has no agent, and a leader that does not hear its own host calls nobody down.
+    let mut own = stage.dispatcher(&stage.manager.credentials).await;
+    while tokio::time::timeout(Duration::from_secs(1), stage.until("it is down", is(Liveness::Down))).await.is_err() {
+        assert!(begin.elapsed() < Duration::from_secs(20), "it is not called down");
+        own.heartbeat(pb::HeartbeatRequest::default()).await.unwrap();
+    }
     assert!(begin.elapsed() > Duration::from_secs(4), "called down after {:?}", begin.elapsed());
     dispatcher.heartbeat(pb::HeartbeatRequest::default()).await.unwrap();
     stage.until("it is ready again", is(Liveness::Ready)).await;
