@@ -3,6 +3,9 @@
 //! An assignment consists of ordered maps. So a change is a difference of maps: if one task moves, one task and one
 //! endpoint cross the wire, not a network of thousands.
 
+mod tables;
+
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,42 +28,35 @@ use crate::{
     views::Views,
 };
 
-pub use crate::delta::MapDelta;
+pub use crate::delta::{MapDelta, Row, Table};
+pub use tables::Store;
 
 /// The endpoints of one network. Copies share what they have in common, so copying and comparing them costs what differs.
-pub type Endpoints = imbl::OrdMap<TaskId, Arc<EndpointAssignment>>;
+pub type Endpoints = OrdMap<TaskId, Arc<EndpointAssignment>>;
 
 /// The tunnels of other hosts. Shared like [`Endpoints`].
-pub type Tunnels = imbl::OrdMap<NodeId, Arc<TunnelAssignment>>;
+pub type Tunnels = OrdMap<NodeId, Arc<TunnelAssignment>>;
 
-/// The desired state of one node. Rows that can be numerous are shared, so that creating and comparing assignments only
-/// costs work for rows that differ.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Assignment {
-    pub generation: Generation,
-    /// The node itself; `None` only in the empty assignment of a host that has not received one yet.
-    pub node: Option<NodeAssignment>,
+type ByNetwork<K, V> = BTreeMap<NetworkId, OrdMap<K, V>>;
+
+// A new kind of row is one more line here, and its message in `proto`. The letter begins its keys on the disks of hosts.
+tables::assignment! {
     /// The networks of this node's tasks and containers, and its own bridges.
-    pub networks: BTreeMap<NetworkId, NetworkAssignment>,
+    b'n' networks: BTreeMap<NetworkId, NetworkAssignment>,
     /// Every endpoint of those networks, on this node and elsewhere. No network has an empty map.
-    pub endpoints: BTreeMap<NetworkId, Endpoints>,
+    b'e' endpoints: ByNetwork<TaskId, Arc<EndpointAssignment>>,
     /// Every service of those networks.
-    pub services: BTreeMap<(NetworkId, ServiceId), ServiceAssignment>,
+    b's' services: BTreeMap<(NetworkId, ServiceId), ServiceAssignment>,
     /// The tasks of this node that have not ended.
-    pub tasks: BTreeMap<TaskId, Arc<TaskAssignment>>,
-    /// The standalone containers of this node. They and tasks share one sequence of ids.
-    #[serde(default)]
-    pub containers: BTreeMap<TaskId, Arc<ContainerAssignment>>,
-    /// The containers of other runtimes on this node. They share the same sequence of ids.
-    #[serde(default)]
-    pub guests: BTreeMap<TaskId, Arc<GuestAssignment>>,
+    b't' tasks: BTreeMap<TaskId, Arc<TaskAssignment>>,
+    /// The standalone containers of this node.
+    b'c' containers: BTreeMap<TaskId, Arc<ContainerAssignment>>,
+    /// The containers of other runtimes on this node.
+    b'g' guests: BTreeMap<TaskId, Arc<GuestAssignment>>,
     /// The services that have ports on every host of the cluster.
-    #[serde(default)]
-    pub ingress: BTreeMap<ServiceId, Arc<IngressAssignment>>,
+    b'i' ingress: BTreeMap<ServiceId, Arc<IngressAssignment>>,
     /// The hosts with WireGuard links, this one included. Empty if no network of this node is encrypted.
-    #[serde(default)]
-    pub tunnels: Tunnels,
+    b'w' tunnels: OrdMap<NodeId, Arc<TunnelAssignment>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -255,59 +251,6 @@ pub struct GuestAssignment {
     pub ports: Vec<PublishedPort>,
 }
 
-/// The difference between the assignments at `from` and at `to`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct AssignmentDelta {
-    pub from: Generation,
-    pub to: Generation,
-    pub node: Option<NodeAssignment>,
-    pub networks: MapDelta<NetworkId, NetworkAssignment>,
-    /// Only networks whose endpoints differ.
-    pub endpoints: BTreeMap<NetworkId, MapDelta<TaskId, Arc<EndpointAssignment>>>,
-    pub services: MapDelta<(NetworkId, ServiceId), ServiceAssignment>,
-    pub tasks: MapDelta<TaskId, Arc<TaskAssignment>>,
-    #[serde(default)]
-    pub containers: MapDelta<TaskId, Arc<ContainerAssignment>>,
-    #[serde(default)]
-    pub guests: MapDelta<TaskId, Arc<GuestAssignment>>,
-    #[serde(default)]
-    pub ingress: MapDelta<ServiceId, Arc<IngressAssignment>>,
-    #[serde(default)]
-    pub tunnels: MapDelta<NodeId, Arc<TunnelAssignment>>,
-}
-
-impl AssignmentDelta {
-    pub fn between(old: &Assignment, new: &Assignment) -> Self {
-        Self {
-            from: old.generation,
-            to: new.generation,
-            node: new.node.clone(),
-            networks: MapDelta::between(&old.networks, &new.networks),
-            endpoints: endpoints_between(&old.endpoints, &new.endpoints),
-            services: MapDelta::between(&old.services, &new.services),
-            tasks: MapDelta::between(&old.tasks, &new.tasks),
-            containers: MapDelta::between(&old.containers, &new.containers),
-            guests: MapDelta::between(&old.guests, &new.guests),
-            ingress: MapDelta::between(&old.ingress, &new.ingress),
-            tunnels: MapDelta::between_shared(&old.tunnels, &new.tunnels),
-        }
-    }
-
-    /// Whether only the generation differs.
-    pub fn changes_nothing(&self, old: &Assignment) -> bool {
-        self.node == old.node
-            && self.networks.is_empty()
-            && self.endpoints.is_empty()
-            && self.services.is_empty()
-            && self.tasks.is_empty()
-            && self.containers.is_empty()
-            && self.guests.is_empty()
-            && self.ingress.is_empty()
-            && self.tunnels.is_empty()
-    }
-}
-
 /// An assignment or a change that the host cannot accept.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
@@ -319,20 +262,6 @@ pub enum Refused {
     Other { have: Generation },
     #[error("received a change from generation {from}, but this host has {have}: some changes were missed")]
     Gap { have: Generation, from: Generation },
-}
-
-fn endpoints_between(
-    old: &BTreeMap<NetworkId, Endpoints>,
-    new: &BTreeMap<NetworkId, Endpoints>,
-) -> BTreeMap<NetworkId, MapDelta<TaskId, Arc<EndpointAssignment>>> {
-    let none = Endpoints::new();
-    let networks: BTreeSet<NetworkId> = old.keys().chain(new.keys()).copied().collect();
-    let of = |network| [old, new].map(|rows| rows.get(&network).unwrap_or(&none));
-    let delta = |network| {
-        let [old, new] = of(network);
-        (network, MapDelta::between_shared(old, new))
-    };
-    networks.into_iter().map(delta).filter(|(_, delta)| !delta.is_empty()).collect()
 }
 
 impl Assignment {
@@ -392,22 +321,8 @@ impl Assignment {
         if delta.from != self.generation {
             return Err(Refused::Gap { have: self.generation, from: delta.from });
         }
-        self.generation = delta.to;
-        self.node = delta.node;
-        delta.networks.apply_to(&mut self.networks);
-        for (network, delta) in delta.endpoints {
-            let mut rows = self.endpoints.remove(&network).unwrap_or_default();
-            delta.apply_to_shared(&mut rows);
-            if !rows.is_empty() {
-                self.endpoints.insert(network, rows);
-            }
-        }
-        delta.services.apply_to(&mut self.services);
-        delta.tasks.apply_to(&mut self.tasks);
-        delta.containers.apply_to(&mut self.containers);
-        delta.guests.apply_to(&mut self.guests);
-        delta.ingress.apply_to(&mut self.ingress);
-        delta.tunnels.apply_to_shared(&mut self.tunnels);
+        self.fold_rows(&delta);
+        (self.generation, self.node) = (delta.to, delta.node);
         Ok(())
     }
 }

@@ -4,14 +4,13 @@
 //! here. `flush` does not fsync on Linux (0.34), so sled's file is synced through a separate handle. sled panics on
 //! some damaged files, so panics are caught. It silently skips rows of others, so rows are counted.
 
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 use shoal_common::{
-    Generation, NetworkId, NodeId, ServiceId, TaskId,
-    assignment::{Assignment, AssignmentDelta, MapDelta, NodeAssignment},
+    Generation,
+    assignment::{Assignment, AssignmentDelta, NodeAssignment, Store},
 };
 use shoal_rt::durable;
 use std::{
-    collections::BTreeMap,
     fs::File,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
@@ -27,63 +26,11 @@ const CACHE_BYTES: u64 = 4 << 20;
 const LOCK_PATIENCE: Duration = Duration::from_secs(2);
 const LOCK_PAUSE: Duration = Duration::from_millis(10);
 
-/// The kind of a row, which is the first byte of its key. The IDs follow.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    Head,
-    Network,
-    Endpoint,
-    Service,
-    Task,
-    Container,
-    Guest,
-    Ingress,
-    Tunnel,
-}
-
-impl Kind {
-    const ALL: [Self; 9] = [
-        Self::Head,
-        Self::Network,
-        Self::Endpoint,
-        Self::Service,
-        Self::Task,
-        Self::Container,
-        Self::Guest,
-        Self::Ingress,
-        Self::Tunnel,
-    ];
-
-    fn byte(self) -> u8 {
-        match self {
-            Self::Head => b'h',
-            Self::Network => b'n',
-            Self::Endpoint => b'e',
-            Self::Service => b's',
-            Self::Task => b't',
-            Self::Container => b'c',
-            Self::Guest => b'g',
-            Self::Ingress => b'i',
-            Self::Tunnel => b'w',
-        }
-    }
-
-    /// The first byte of each value. Raise it when a row of this kind changes its meaning, or gets a mandatory field
-    /// that older rows lack. `agent/testdata` has the bytes of each format.
-    fn format(self) -> u8 {
-        match self {
-            Self::Head => 1,
-            Self::Network
-            | Self::Endpoint
-            | Self::Service
-            | Self::Task
-            | Self::Container
-            | Self::Guest
-            | Self::Ingress
-            | Self::Tunnel => 1,
-        }
-    }
-}
+/// The key of the [`Head`]. The keys of other rows are longer.
+const HEAD: &[u8] = b"h";
+/// The first byte of each value. Raise it when a row changes its meaning, or gets a mandatory field that older rows lack.
+/// `agent/testdata` has the bytes of each format.
+const FORMAT: u8 = 1;
 
 /// Written with each change, in the same atomic batch.
 #[derive(Debug, Serialize, Deserialize)]
@@ -92,7 +39,7 @@ struct Head {
     generation: Generation,
     node: Option<NodeAssignment>,
     /// How many other rows there are.
-    rows: u64,
+    rows: usize,
 }
 
 #[derive(Debug)]
@@ -128,13 +75,7 @@ impl Rows {
 
     /// Writes only the rows that changed. The stored rows must be the assignment that `delta` starts from.
     pub(super) fn change(&self, delta: &AssignmentDelta, now: &Assignment) -> Result<(), Error> {
-        let mut batch = sled::Batch::default();
-        let mut put = |key: Vec<u8>, value: Option<Vec<u8>>| match value {
-            Some(value) => batch.insert(key, value),
-            None => batch.remove(key),
-        };
-        rows_of(delta, now, &mut put).map_err(|e| Error::Encode(e.to_string()))?;
-        self.commit(batch)
+        self.commit(sled::Batch::default(), delta, now)
     }
 
     /// Replaces all rows.
@@ -143,16 +84,16 @@ impl Rows {
         for key in guarded(&self.path, || self.db.iter().keys().collect::<sled::Result<Vec<_>>>())? {
             batch.remove(key);
         }
-        let mut put = |key: Vec<u8>, value: Option<Vec<u8>>| match value {
-            Some(value) => batch.insert(key, value),
-            None => batch.remove(key),
-        };
-        let everything = AssignmentDelta::between(&Assignment::default(), whole);
-        rows_of(&everything, whole, &mut put).map_err(|e| Error::Encode(e.to_string()))?;
-        self.commit(batch)
+        self.commit(batch, &AssignmentDelta::between(&Assignment::default(), whole), whole)
     }
 
-    fn commit(&self, batch: sled::Batch) -> Result<(), Error> {
+    fn commit(&self, mut batch: sled::Batch, delta: &AssignmentDelta, now: &Assignment) -> Result<(), Error> {
+        for (key, value) in encode(delta, now).map_err(|e| Error::Encode(e.to_string()))?.0 {
+            match value {
+                Some(value) => batch.insert(key, value),
+                None => batch.remove(key),
+            }
+        }
         guarded(&self.path, || self.db.apply_batch(batch).and_then(|()| self.db.flush()))?;
         durable::sync(&self.file, &self.path).map_err(Error::File)
     }
@@ -174,147 +115,46 @@ fn guarded<T>(path: &Path, work: impl FnOnce() -> sled::Result<T>) -> Result<T, 
     }
 }
 
-fn key(kind: Kind, ids: &[u64]) -> Vec<u8> {
-    std::iter::once(kind.byte()).chain(ids.iter().flat_map(|id| id.to_be_bytes())).collect()
-}
+/// Keys and their new values. A row without a value is gone.
+struct Encoded(Vec<(Vec<u8>, Option<Vec<u8>>)>);
 
-fn value<V: Serialize>(kind: Kind, value: &V) -> Result<Vec<u8>, rmp_serde::encode::Error> {
-    let mut bytes = vec![kind.format()];
-    rmp_serde::encode::write_named(&mut bytes, value)?;
-    Ok(bytes)
-}
+impl Store for Encoded {
+    type Error = rmp_serde::encode::Error;
 
-/// Calls `put` for each row that the change writes, and without a value for each row that it removes.
-fn rows_of(
-    delta: &AssignmentDelta,
-    now: &Assignment,
-    put: &mut impl FnMut(Vec<u8>, Option<Vec<u8>>),
-) -> Result<(), rmp_serde::encode::Error> {
-    fn map<K: Ord, V: Serialize>(
-        kind: Kind,
-        delta: &MapDelta<K, V>,
-        ids: impl Fn(&K) -> Vec<u64>,
-        put: &mut impl FnMut(Vec<u8>, Option<Vec<u8>>),
-    ) -> Result<(), rmp_serde::encode::Error> {
-        delta.remove.iter().for_each(|id| put(key(kind, &ids(id)), None));
-        for (id, row) in &delta.upsert {
-            put(key(kind, &ids(id)), Some(value(kind, row)?));
-        }
+    fn put(&mut self, key: Vec<u8>, row: Option<&impl Serialize>) -> Result<(), Self::Error> {
+        let mut bytes = vec![FORMAT];
+        let value = row.map(|row| rmp_serde::encode::write_named(&mut bytes, row).map(|()| bytes));
+        self.0.push((key, value.transpose()?));
         Ok(())
     }
-    // Destructured, so that no map is forgotten.
-    let AssignmentDelta {
-        from: _,
-        to: _,
-        node: _,
-        networks,
-        endpoints,
-        services,
-        tasks,
-        containers,
-        guests,
-        ingress,
-        tunnels,
-    } = delta;
-    map(Kind::Network, networks, |id| vec![id.0], put)?;
-    for (network, delta) in endpoints {
-        map(Kind::Endpoint, delta, |task| vec![network.0, task.0], put)?;
-    }
-    map(Kind::Service, services, |(network, service)| vec![network.0, service.0], put)?;
-    map(Kind::Task, tasks, |id| vec![id.0], put)?;
-    map(Kind::Container, containers, |id| vec![id.0], put)?;
-    map(Kind::Guest, guests, |id| vec![id.0], put)?;
-    map(Kind::Ingress, ingress, |id| vec![id.0], put)?;
-    map(Kind::Tunnel, tunnels, |id| vec![id.0], put)?;
-    let head = Head { generation: now.generation, node: now.node.clone(), rows: count(now) };
-    put(key(Kind::Head, &[]), Some(value(Kind::Head, &head)?));
-    Ok(())
 }
 
-fn count(assignment: &Assignment) -> u64 {
-    let Assignment {
-        generation: _,
-        node: _,
-        networks,
-        endpoints,
-        services,
-        tasks,
-        containers,
-        guests,
-        ingress,
-        tunnels,
-    } = assignment;
-    let endpoints = endpoints.values().map(|rows| rows.len()).sum::<usize>();
-    let rows = networks.len()
-        + endpoints
-        + services.len()
-        + tasks.len()
-        + containers.len()
-        + guests.len()
-        + ingress.len()
-        + tunnels.len();
-    rows as u64
+fn encode(delta: &AssignmentDelta, now: &Assignment) -> Result<Encoded, rmp_serde::encode::Error> {
+    let mut rows = Encoded(Vec::new());
+    delta.store(&mut rows)?;
+    rows.put(HEAD.to_vec(), Some(&Head { generation: now.generation, node: now.node.clone(), rows: now.rows() }))?;
+    Ok(rows)
 }
 
 fn assignment<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Result<Option<Assignment>, String> {
-    fn row<V: DeserializeOwned>(bytes: &[u8]) -> Result<V, String> {
-        rmp_serde::from_slice(bytes).map_err(|e| format!("a row cannot be read: {e}"))
-    }
-    fn add<K: Ord, V: DeserializeOwned>(to: &mut BTreeMap<K, V>, id: K, bytes: &[u8]) -> Result<(), String> {
-        to.insert(id, row(bytes)?);
-        Ok(())
-    }
     let mut found = Assignment::default();
-    let mut head: Option<Head> = None;
+    let mut head = None;
     for (key, value) in rows {
-        let odd = || format!("the key {key:02x?} is unknown");
-        let (byte, ids) = key.split_first().ok_or_else(odd)?;
-        let kind = Kind::ALL.into_iter().find(|kind| kind.byte() == *byte).ok_or_else(odd)?;
         let (format, bytes) = value.split_first().ok_or("a row is empty")?;
-        if *format != kind.format() {
-            return Err(format!(
-                "a row ({kind:?}) has format {format}, and this version reads format {}",
-                kind.format()
-            ));
+        if *format != FORMAT {
+            return Err(format!("a row has format {format}, and this version reads format {FORMAT}"));
         }
-        let (ids, rest) = ids.as_chunks::<8>();
-        let ids: Vec<u64> = ids.iter().map(|id| u64::from_be_bytes(*id)).collect();
-        match (kind, ids.as_slice(), rest) {
-            (Kind::Head, [], []) => {
-                head = Some(rmp_serde::from_slice(bytes).map_err(|e| format!("its head cannot be read: {e}"))?);
-            }
-            (Kind::Network, [id], []) => add(&mut found.networks, NetworkId(*id), bytes)?,
-            (Kind::Endpoint, [network, task], []) => {
-                found.endpoints.entry(NetworkId(*network)).or_default().insert(TaskId(*task), row(bytes)?);
-            }
-            (Kind::Service, [network, service], []) => {
-                add(&mut found.services, (NetworkId(*network), ServiceId(*service)), bytes)?;
-            }
-            (Kind::Task, [id], []) => add(&mut found.tasks, TaskId(*id), bytes)?,
-            (Kind::Container, [id], []) => add(&mut found.containers, TaskId(*id), bytes)?,
-            (Kind::Guest, [id], []) => add(&mut found.guests, TaskId(*id), bytes)?,
-            (Kind::Ingress, [id], []) => add(&mut found.ingress, ServiceId(*id), bytes)?,
-            (Kind::Tunnel, [id], []) => drop(found.tunnels.insert(NodeId(*id), row(bytes)?)),
-            (
-                Kind::Head
-                | Kind::Network
-                | Kind::Endpoint
-                | Kind::Service
-                | Kind::Task
-                | Kind::Container
-                | Kind::Guest
-                | Kind::Ingress
-                | Kind::Tunnel,
-                _,
-                _,
-            ) => return Err(odd()),
+        let row = &mut rmp_serde::Deserializer::from_read_ref(bytes);
+        match key {
+            HEAD => head = Some(Head::deserialize(row).map_err(|e| format!("its head cannot be read: {e}"))?),
+            _ => found.load(key, row).map_err(|e| format!("a row cannot be read: {e}"))?,
         }
     }
     let Some(head) = head else {
-        return if count(&found) == 0 { Ok(None) } else { Err("its head is missing".to_owned()) };
+        return if found.rows() == 0 { Ok(None) } else { Err("its head is missing".to_owned()) };
     };
-    if head.rows != count(&found) {
-        return Err(format!("it has {} of {} rows", count(&found), head.rows));
+    if head.rows != found.rows() {
+        return Err(format!("it has {} of {} rows", found.rows(), head.rows));
     }
     Ok(Some(Assignment { generation: head.generation, node: head.node, ..found }))
 }
@@ -328,10 +168,8 @@ mod tests {
     type Row = (Vec<u8>, Vec<u8>);
 
     fn rows(of: &Assignment) -> Vec<Row> {
-        let mut rows = Vec::new();
         let everything = AssignmentDelta::between(&Assignment::default(), of);
-        rows_of(&everything, of, &mut |key, value| rows.push((key, value.unwrap()))).unwrap();
-        rows
+        encode(&everything, of).unwrap().0.into_iter().map(|(key, value)| (key, value.unwrap())).collect()
     }
 
     fn read(rows: &[Row]) -> Result<Option<Assignment>, String> {
@@ -362,7 +200,7 @@ mod tests {
     }
 
     /// `agent/testdata/memory-1.txt` has the rows that this release writes on the disks of hosts. A later release must
-    /// read them, or raise the format of the kind that it cannot read.
+    /// read them, or raise the format.
     #[test]
     fn the_rows_of_this_release_are_read() {
         let whole = fixture::assignment(7, &[1, 2]);

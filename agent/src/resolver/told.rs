@@ -2,7 +2,7 @@
 //! of it, later ones only changes. So one more container does not cost a message about hundreds of others.
 
 use shoal_common::assignment::{Assignment, AssignmentDelta};
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use super::wire::Ask;
 
@@ -11,16 +11,13 @@ pub(super) fn names(assignment: &Assignment) -> Assignment {
     let has_links = |spec: &shoal_common::container::RunSpec| spec.attachments().iter().any(|a| !a.links.is_empty());
     let linked = assignment.containers.iter().filter(|(_, container)| has_links(&container.spec));
     Assignment {
-        tunnels: Default::default(),
         generation: assignment.generation,
         node: assignment.node.clone(),
         networks: assignment.networks.clone(),
         endpoints: assignment.endpoints.clone(),
         services: assignment.services.clone(),
         containers: linked.map(|(id, container)| (*id, Arc::clone(container))).collect(),
-        guests: BTreeMap::new(),
-        tasks: BTreeMap::new(),
-        ingress: BTreeMap::new(),
+        ..Assignment::default()
     }
 }
 

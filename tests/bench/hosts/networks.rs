@@ -9,7 +9,7 @@ use std::{
 use prost::{Message as _, bytes::Bytes};
 use shoal_common::{
     NetworkId, TaskId,
-    assignment::{AssignmentDelta, EndpointAssignment, MapDelta},
+    assignment::{AssignmentDelta, EndpointAssignment, MapDelta, Table as _},
 };
 use shoal_proto::{convert::network_endpoints, pb};
 
@@ -83,7 +83,7 @@ impl Changes {
         let message = pb::AssignmentDelta { endpoints: vec![bytes.clone()], ..Default::default() };
         let delta = AssignmentDelta::try_from(message)?.endpoints;
         let mut rows = old.map(|old| old.rows.clone()).unwrap_or_default();
-        delta.into_values().for_each(|delta| delta.apply_to(&mut rows));
+        delta.into_values().for_each(|delta| rows.fold(&delta));
         let serving = rows.values().filter(|row| row.serving).count();
         let new = Network { rows, serving, encoded: OnceLock::new() };
         // Another host may have reached the same endpoints through other changes. Share its network, so that the next
