@@ -40,7 +40,13 @@ async fn keep(manager: &Manager, raft_dir: &Path, done: &mut Option<Option<Unloc
         return Ok(());
     }
     // A manager that has just started reads old entries of its log first.
-    let state = manager.consensus.read().await.map_err(|error| error.to_string())?;
+    let state = loop {
+        match manager.consensus.read().await {
+            Ok(state) => break state,
+            // There is no quorum, and perhaps no key either. Others warn of the first.
+            Err(_) => sleep(RETRY).await,
+        }
+    };
     let Some(wanted) = key(&state) else { return Ok(()) };
     let (dir, with) = (raft_dir.to_owned(), wanted.clone());
     let kept = tokio::task::spawn_blocking(move || shoal_raft::lock::keep(&dir, with.as_ref())).await;
