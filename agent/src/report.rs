@@ -1,11 +1,11 @@
-//! The reports about this host's tasks. The latest one of each task is kept until the managers have it.
+//! The reports about this host's workloads. The latest one of each is kept until the managers have it.
 
 use shoal_common::{
     TaskId,
     assignment::Assignment,
     task::{Actor, TaskState},
 };
-use shoal_proto::convert::{Report, RunReport};
+use shoal_proto::convert::{Report, RunReport, TaskReport};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -29,7 +29,7 @@ struct Shared {
 }
 
 impl Reports {
-    /// Records the state of a task. Earlier reports of it are dropped.
+    /// Records the state of a workload. Earlier reports of it are dropped.
     pub(crate) fn tell(&self, report: Report) {
         if self.merged().tell(report) {
             self.0.news.notify_one();
@@ -52,15 +52,8 @@ impl Reports {
         }
     }
 
-    /// Records the state of a standalone container.
-    pub(crate) fn tell_run(&self, report: RunReport) {
-        if self.merged().tell_run(report) {
-            self.0.news.notify_one();
-        }
-    }
-
     /// Waits until there is something to send, and returns it.
-    pub(crate) async fn batch(&self) -> Batch {
+    pub(crate) async fn batch(&self) -> Vec<Report> {
         loop {
             let batch = self.merged().batch();
             if !batch.is_empty() {
@@ -71,12 +64,12 @@ impl Reports {
     }
 
     /// What there is to send now, perhaps nothing.
-    pub(crate) fn pending(&self) -> Batch {
+    pub(crate) fn pending(&self) -> Vec<Report> {
         self.merged().batch()
     }
 
     /// The managers have received these.
-    pub(crate) fn acknowledged(&self, batch: &Batch) {
+    pub(crate) fn acknowledged(&self, batch: &[Report]) {
         self.merged().acknowledged(batch);
     }
 
@@ -89,7 +82,11 @@ impl Reports {
 
     /// The latest report of each standalone container.
     pub(crate) fn runs(&self) -> BTreeMap<TaskId, RunReport> {
-        self.merged().runs.clone()
+        let run = |report: &Report| match report {
+            Report::Container(run) => Some((run.container, run.clone())),
+            Report::Task(_) => None,
+        };
+        self.merged().latest.values().filter_map(run).collect()
     }
 
     fn merged(&self) -> MutexGuard<'_, Merged> {
@@ -97,43 +94,30 @@ impl Reports {
     }
 }
 
-/// Reports for one message.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Batch {
-    pub(crate) tasks: Vec<Report>,
-    pub(crate) containers: Vec<RunReport>,
-}
-
-impl Batch {
-    fn is_empty(&self) -> bool {
-        self.tasks.is_empty() && self.containers.is_empty()
-    }
-}
-
 #[derive(Debug, Default)]
 struct Merged {
     latest: BTreeMap<TaskId, Report>,
     unsent: BTreeSet<TaskId>,
-    runs: BTreeMap<TaskId, RunReport>,
-    unsent_runs: BTreeSet<TaskId>,
 }
 
 impl Merged {
     /// Whether that was new. A task never goes back, so a late report of an earlier state is dropped.
     fn tell(&mut self, report: Report) -> bool {
-        let before = self.latest.get(&report.task).map(|r| r.state);
-        if before.is_some_and(|before| !moves_on(before, report.state)) {
-            return false;
+        let is_new = match (self.latest.get(&report.id()), &report) {
+            (Some(Report::Task(before)), Report::Task(now)) => moves_on(before.state, now.state),
+            (before, now) => before != Some(now),
+        };
+        if is_new {
+            self.unsent.insert(report.id());
+            self.latest.insert(report.id(), report);
         }
-        self.unsent.insert(report.task);
-        self.latest.insert(report.task, report);
-        true
+        is_new
     }
 
     /// Whether that was new.
     fn explain(&mut self, task: TaskId, why: &str, during: &[TaskState]) -> bool {
-        match self.latest.get_mut(&task).filter(|report| during.contains(&report.state)) {
-            Some(report) if report.message != why => {
+        match self.latest.get_mut(&task) {
+            Some(Report::Task(report)) if during.contains(&report.state) && report.message != why => {
                 why.clone_into(&mut report.message);
                 self.unsent.insert(task);
                 true
@@ -142,58 +126,35 @@ impl Merged {
         }
     }
 
-    /// Whether that was new.
-    fn tell_run(&mut self, report: RunReport) -> bool {
-        if self.runs.get(&report.container) == Some(&report) {
-            return false;
-        }
-        self.unsent_runs.insert(report.container);
-        self.runs.insert(report.container, report);
-        true
+    fn batch(&self) -> Vec<Report> {
+        self.unsent.iter().filter_map(|id| self.latest.get(id)).take(BATCH).cloned().collect()
     }
 
-    fn batch(&self) -> Batch {
-        let tasks = self.unsent.iter().filter_map(|task| self.latest.get(task)).take(BATCH).cloned();
-        let containers = self.unsent_runs.iter().filter_map(|id| self.runs.get(id)).take(BATCH).cloned();
-        Batch { tasks: tasks.collect(), containers: containers.collect() }
-    }
-
-    fn acknowledged(&mut self, batch: &Batch) {
-        for report in &batch.tasks {
-            if self.latest.get(&report.task) == Some(report) {
-                self.unsent.remove(&report.task);
-            }
-        }
-        for report in &batch.containers {
-            if self.runs.get(&report.container) == Some(report) {
-                self.unsent_runs.remove(&report.container);
-            }
+    fn acknowledged(&mut self, batch: &[Report]) {
+        for report in batch.iter().filter(|report| self.latest.get(&report.id()) == Some(report)) {
+            self.unsent.remove(&report.id());
         }
     }
 
     fn compare(&mut self, assignment: &Assignment) -> bool {
-        self.latest.retain(|task, _| assignment.tasks.contains_key(task));
-        // An unsent message about a state that the managers already have on record must not be lost.
-        let unsent = std::mem::take(&mut self.unsent);
-        let lacking = |report: &&Report| {
-            let known = assignment.tasks.get(&report.task).map(|task| task.known);
-            known.is_some_and(|known| {
-                moves_on(known, report.state) || (known == report.state && unsent.contains(&report.task))
-            })
-        };
-        self.unsent = self.latest.values().filter(lacking).map(|r| r.task).collect();
-        self.runs.retain(|id, _| assignment.containers.contains_key(id));
-        let unsent = std::mem::take(&mut self.unsent_runs);
-        let lacking = |report: &&RunReport| {
-            let known = assignment.containers.get(&report.container).map(|c| &c.known);
-            known.is_some_and(|known| {
-                let same = (known.start, known.phase, known.exit_code, known.restarts, known.health);
-                same != (report.start, report.phase, report.exit_code, report.restarts, report.health)
-                    || unsent.contains(&report.container)
-            })
-        };
-        self.unsent_runs = self.runs.values().filter(lacking).map(|r| r.container).collect();
-        !self.batch().is_empty()
+        self.latest.retain(|id, _| assignment.tasks.contains_key(id) || assignment.containers.contains_key(id));
+        self.unsent.retain(|id| self.latest.contains_key(id));
+        self.unsent.extend(self.latest.values().filter(|report| is_lacking(report, assignment)).map(Report::id));
+        !self.unsent.is_empty()
+    }
+}
+
+/// Whether the assignment shows that the managers do not have this report.
+fn is_lacking(report: &Report, assignment: &Assignment) -> bool {
+    match report {
+        Report::Task(TaskReport { task, state, .. }) => {
+            assignment.tasks.get(task).is_some_and(|task| moves_on(task.known, state.for_host()))
+        }
+        Report::Container(run) => assignment.containers.get(&run.container).is_some_and(|container| {
+            let known = &container.known;
+            (known.start, known.phase, known.exit_code, known.restarts, known.health)
+                != (run.start, run.phase, run.exit_code, run.restarts, run.health)
+        }),
     }
 }
 
@@ -207,7 +168,11 @@ mod tests {
     use crate::fixture;
 
     fn report(task: u64, state: TaskState) -> Report {
-        Report { task: TaskId(task), state, message: String::new(), exit_code: None }
+        saying(task, state, "")
+    }
+
+    fn saying(task: u64, state: TaskState, message: &str) -> Report {
+        Report::Task(TaskReport { task: TaskId(task), state, message: message.to_owned(), exit_code: None })
     }
 
     #[test]
@@ -217,7 +182,7 @@ mod tests {
             assert!(merged.tell(report(task, state)));
         }
         assert!(!merged.tell(report(1, TaskState::Running)) && !merged.tell(report(1, TaskState::Starting)));
-        assert_eq!(merged.batch().tasks, [report(1, TaskState::Running), report(2, TaskState::Preparing)]);
+        assert_eq!(merged.batch(), [report(1, TaskState::Running), report(2, TaskState::Preparing)]);
     }
 
     #[test]
@@ -227,18 +192,16 @@ mod tests {
         merged.tell(report(1, TaskState::Preparing));
         merged.acknowledged(&merged.batch());
         assert!(merged.explain(TaskId(1), "pulling", &WAITS) && !merged.explain(TaskId(1), "pulling", &WAITS));
-        let mut assignment = fixture::assignment(1, &[1, 2]);
-        Arc::make_mut(assignment.tasks.get_mut(&TaskId(1)).unwrap()).known = TaskState::Preparing;
+        let assignment = fixture::assignment(1, &[1, 2]);
         merged.compare(&assignment);
-        let said = Report { message: "pulling".to_owned(), ..report(1, TaskState::Preparing) };
-        assert_eq!(merged.batch().tasks, [said]);
+        assert_eq!(merged.batch(), [saying(1, TaskState::Preparing, "pulling")]);
         merged.acknowledged(&merged.batch());
         merged.compare(&assignment);
         assert!(merged.batch().is_empty());
         // A running task waits for nothing.
         merged.tell(report(1, TaskState::Running));
         assert!(!merged.explain(TaskId(1), "pulling", &WAITS));
-        assert_eq!(merged.batch().tasks, [report(1, TaskState::Running)]);
+        assert_eq!(merged.batch(), [report(1, TaskState::Running)]);
     }
 
     #[test]
@@ -246,7 +209,7 @@ mod tests {
         let mut merged = Merged::default();
         assert!(merged.tell(report(1, TaskState::Failed)));
         assert!(!merged.tell(report(1, TaskState::Shutdown)) && !merged.tell(report(1, TaskState::Running)));
-        assert_eq!(merged.batch().tasks, [report(1, TaskState::Failed)]);
+        assert_eq!(merged.batch(), [report(1, TaskState::Failed)]);
     }
 
     #[test]
@@ -258,8 +221,8 @@ mod tests {
         assert_eq!(merged.batch(), sent);
         merged.tell(report(1, TaskState::Running));
         merged.acknowledged(&sent);
-        assert_eq!(merged.batch().tasks, [report(1, TaskState::Running)]);
-        merged.acknowledged(&Batch { tasks: vec![report(1, TaskState::Running)], containers: vec![] });
+        assert_eq!(merged.batch(), [report(1, TaskState::Running)]);
+        merged.acknowledged(&[report(1, TaskState::Running)]);
         assert!(merged.batch().is_empty());
     }
 
@@ -274,7 +237,7 @@ mod tests {
         let mut assignment = fixture::assignment(1, &[1, 2]);
         Arc::make_mut(assignment.tasks.get_mut(&TaskId(1)).unwrap()).known = TaskState::Running;
         assert!(merged.compare(&assignment));
-        assert_eq!(merged.batch().tasks, [report(2, TaskState::Running)]);
+        assert_eq!(merged.batch(), [report(2, TaskState::Running)]);
         assert!(!merged.latest.contains_key(&TaskId(3)));
     }
 }

@@ -418,8 +418,7 @@ impl Session {
             let new_volumes = volumes.to_tell();
             let request = pb::ReportStatusRequest {
                 volumes: new_volumes.as_ref().map(volumes_report),
-                reports: batch.tasks.iter().cloned().map(Into::into).collect(),
-                containers: batch.containers.iter().cloned().map(Into::into).collect(),
+                ..batch.iter().cloned().collect()
             };
             match deadline(REPORT_PATIENCE, client.report_status(request)).await {
                 Ok(_) => {

@@ -170,7 +170,7 @@ pub struct TaskAssignment {
     /// In the order in which the user named the networks: eth0, eth1, …
     pub endpoints: Vec<Endpoint>,
     pub desired: DesiredState,
-    /// The state that the managers know. The agent's reports continue from here.
+    /// The state that the managers know ([`TaskState::for_host`]). The agent's reports continue from here.
     pub known: TaskState,
     /// The log index of the service's last change of spec.
     pub spec_version: LogIndex,

@@ -70,6 +70,13 @@ impl TaskState {
         }
     }
 
+    /// The state as the task's host gets it back. A host acts on the record that a task has run, or was unhealthy, also
+    /// after a reboot. It has no use for the steps of a start, and each would cost a message and a write to its disk.
+    #[must_use]
+    pub fn for_host(self) -> Self {
+        if matches!(self, Self::Preparing | Self::Starting) { Self::Assigned } else { self }
+    }
+
     /// The table of allowed transitions. All others are refused.
     pub fn may_become(self, next: TaskState, actor: Actor) -> bool {
         use TaskState::*;

@@ -7,7 +7,7 @@ use shoal_common::{
     health::Health,
 };
 use shoal_plan::Ns;
-use shoal_proto::convert::{Report, RunReport};
+use shoal_proto::convert::{Report, RunReport, TaskReport};
 use shoal_runtime::{ContainerState, Runtime};
 use tokio::time::Instant;
 
@@ -101,7 +101,7 @@ impl Tasks {
                 if let Some(told) = told.and_then(|told| if tie.is_in_use { told.before_the_end() } else { Some(told) })
                 {
                     let (state, message, exit_code) = (told.state, told.message, told.exit_code);
-                    self.reports.tell(Report { task: id, state, message, exit_code });
+                    self.reports.tell(Report::Task(TaskReport { task: id, state, message, exit_code }));
                 }
             }
             // The managers know its task.
@@ -119,7 +119,7 @@ impl Tasks {
                 };
                 if let Some(told) = told {
                     let watch = life.watch().filter(|_| told.state == Phase::Running);
-                    self.reports.tell_run(RunReport {
+                    self.reports.tell(Report::Container(RunReport {
                         container: id,
                         start,
                         phase: told.state,
@@ -128,7 +128,7 @@ impl Tasks {
                         restarts: restart.count,
                         health: watch.map(Watch::health),
                         unstarted: told.unstarted,
-                    });
+                    }));
                 }
             }
             None => {}

@@ -3,7 +3,7 @@
 
 use shoal_common::{Level, NodeId};
 use shoal_proto::{
-    convert::{Report, RunReport, host_volumes},
+    convert::{self, RunReport, host_volumes},
     pb,
 };
 use shoal_rt::{Buckets, Rate};
@@ -130,7 +130,7 @@ pub(super) fn rows(state: &State, node: NodeId, asked: pb::ReportStatusRequest) 
         }
     }
     for (n, on_wire) in asked.reports.into_iter().enumerate() {
-        let report = match Report::try_from(on_wire) {
+        let report = match convert::TaskReport::try_from(on_wire) {
             Ok(report) => report,
             Err(invalid) => {
                 left_out("tasks", n, &invalid);

@@ -11,7 +11,7 @@ use shoal_common::{
     network::Driver,
     node::NodeDescription,
     service::{ContainerSpec, Device, EndpointMode, Sidecar},
-    task::Endpoint,
+    task::{Endpoint, TaskState},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -269,7 +269,12 @@ fn with_things(task: &Task) -> ContainerSpec {
     container
 }
 
-pub(crate) fn task_assignment(task: &Task) -> TaskAssignment {
+/// The state of a task in the assignment of its host.
+pub(crate) fn known(level: Level, task: &Task) -> TaskState {
+    if level >= Level::STARTS_QUIETLY { task.status.state.for_host() } else { task.status.state }
+}
+
+pub(crate) fn task_assignment(level: Level, task: &Task) -> TaskAssignment {
     TaskAssignment {
         service: task.service,
         service_name: task.service_name.clone(),
@@ -279,7 +284,7 @@ pub(crate) fn task_assignment(task: &Task) -> TaskAssignment {
         resources: task.spec.resources,
         endpoints: task.endpoints.clone(),
         desired: task.desired,
-        known: task.status.state,
+        known: known(level, task),
         spec_version: task.spec_version,
         ports: task.ports.clone(),
         service_labels: task.spec.labels.clone(),

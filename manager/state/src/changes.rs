@@ -7,7 +7,7 @@ use shoal_common::{Level, LogIndex, NetworkId, NodeId, ServiceId, Subnet, TaskId
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
-    assign::{container_assignment, for_templates, ingress_host, on_network, task_assignment, tunnel},
+    assign::{container_assignment, for_templates, ingress_host, known, on_network, task_assignment, tunnel},
     state::{Container, Network, Node, Service, State, Task},
     table::{Table, key, sides},
     visible::Visible,
@@ -176,6 +176,10 @@ impl State {
         let port = |state: &State| state.cluster.as_ref().map(|cluster| cluster.settings.data_path_port);
         touched.all |= port(before) != port(self);
         touched.all |= (before.level >= Level::HAS_GUESTS) != (self.level >= Level::HAS_GUESTS);
+        if before.level != self.level {
+            let shown_otherwise = |task: &&Arc<Task>| known(before.level, task) != known(self.level, task);
+            touched.nodes.extend(self.tasks.values().filter(shown_otherwise).filter_map(|task| task.node));
+        }
         touched
     }
 
@@ -185,8 +189,8 @@ impl State {
         let differs = match sides.map(|task| task.filter(is_shown)) {
             // A projection copies the container's spec, so the usual differences come first.
             [Some(old), Some(new)] => {
-                let usual = |task: &Task| (task.node, task.desired, task.status.state);
-                usual(old) != usual(new) || task_assignment(old) != task_assignment(new)
+                let usual = |task: &Task| (task.node, task.desired, known(self.level, task));
+                usual(old) != usual(new) || task_assignment(self.level, old) != task_assignment(self.level, new)
             }
             [old, new] => old.is_some() != new.is_some(),
         };

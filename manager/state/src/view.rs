@@ -2,7 +2,7 @@
 //! computed once, in `visible`.
 
 use shoal_common::{
-    Generation, LogIndex, NetworkId, NodeId, TaskId,
+    Generation, Level, LogIndex, NetworkId, NodeId, TaskId,
     assignment::{
         Assignment, AssignmentDelta, ContainerAssignment, Endpoints, GuestAssignment, NodeAssignment, TaskAssignment,
         Tunnels,
@@ -37,6 +37,7 @@ pub struct View {
 /// a host may have hundreds of containers, and mostly one of them changes.
 #[derive(Debug, Clone, Default)]
 struct Sources {
+    level: Level,
     tasks: BTreeMap<TaskId, Arc<Task>>,
     containers: BTreeMap<TaskId, Arc<Container>>,
     /// Of the host's default bridge. Every container has them.
@@ -117,7 +118,9 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
     let cluster = state.cluster.as_ref()?;
     let of = state.nodes.get(&node)?;
     let visible = state.visible();
+    let before = before.filter(|view| view.sources.level == state.level);
     let sources = Sources {
+        level: state.level,
         tasks: state
             .task_rows_of_node(node)
             .filter(|t| !t.status.state.is_terminal())
@@ -128,7 +131,7 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
     };
     let task = |(id, source): (&TaskId, &Arc<Task>)| {
         let kept = before.and_then(|view| view.task_of(source)).cloned();
-        (*id, kept.unwrap_or_else(|| Arc::new(task_assignment(source))))
+        (*id, kept.unwrap_or_else(|| Arc::new(task_assignment(state.level, source))))
     };
     let container = |(id, source): (&TaskId, &Arc<Container>)| {
         let before = before.filter(|view| view.sources.gateways == sources.gateways);

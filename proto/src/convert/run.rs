@@ -3,7 +3,7 @@
 use crate::pb;
 use shoal_common::{
     Invalid, NetworkId, Reference, TaskId,
-    container::{Attachment, ContainerLink, Kind, Networking, Phase, RunSpec, RunStatus},
+    container::{Attachment, ContainerLink, Kind, Networking, RunSpec, RunStatus},
     health::Health,
     port::{ExposedPort, PortSpec, PublishedPort},
     service::{ContainerSpec, Dns, Resources},
@@ -11,8 +11,7 @@ use shoal_common::{
 use std::collections::BTreeSet;
 
 use super::field::{
-    AN_ADDRESS, AN_IPV4_ADDRESS, AN_IPV6_ADDRESS, Inside, id, message, parsed, port, read_unless_empty, report_message,
-    text,
+    AN_ADDRESS, AN_IPV4_ADDRESS, AN_IPV6_ADDRESS, Inside, message, parsed, port, read_unless_empty, text,
 };
 
 /// Converts the spec of a requested container. Its networks, and the container whose network it shares, are names or ids,
@@ -273,54 +272,8 @@ impl From<RunStatus> for pb::RunStatus {
     }
 }
 
-fn health(text: &str) -> Result<Option<Health>, Invalid> {
+pub(super) fn health(text: &str) -> Result<Option<Health>, Invalid> {
     if text.is_empty() { Ok(None) } else { parsed("health", text).map(Some) }
-}
-
-/// A host's report on one of its containers. The certificate identifies the host.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RunReport {
-    pub container: TaskId,
-    pub start: u64,
-    pub phase: Phase,
-    pub message: String,
-    pub exit_code: Option<i32>,
-    pub restarts: u32,
-    pub health: Option<Health>,
-    /// It could not be started: `message` says why.
-    pub unstarted: bool,
-}
-
-impl TryFrom<pb::ContainerReport> for RunReport {
-    type Error = Invalid;
-
-    fn try_from(r: pb::ContainerReport) -> Result<Self, Invalid> {
-        Ok(Self {
-            container: id("container", r.container, TaskId)?,
-            start: r.start,
-            phase: parsed("phase", &r.phase)?,
-            message: report_message(r.message),
-            exit_code: r.exit_code,
-            restarts: r.restarts,
-            health: health(&r.health)?,
-            unstarted: r.unstarted,
-        })
-    }
-}
-
-impl From<RunReport> for pb::ContainerReport {
-    fn from(r: RunReport) -> Self {
-        Self {
-            container: r.container.0,
-            start: r.start,
-            phase: r.phase.to_string(),
-            message: report_message(r.message),
-            exit_code: r.exit_code,
-            restarts: r.restarts,
-            health: text(r.health),
-            unstarted: r.unstarted,
-        }
-    }
 }
 
 pub(super) fn published(field: &str, ports: Vec<pb::PortSpec>) -> Result<Vec<PublishedPort>, Invalid> {

@@ -1,14 +1,13 @@
-//! Tasks: their states, slots, endpoints, and the reports of hosts.
+//! Tasks: their states, slots and endpoints.
 
 use crate::pb;
 use shoal_common::{
-    Invalid, MacAddr, NetworkId, NodeId, TaskId, Timestamp,
+    Invalid, MacAddr, NetworkId, NodeId, Timestamp,
     task::{DesiredState, Endpoint, Slot, TaskState, TaskStatus},
 };
 
 use super::field::{
-    AN_IPV4_ADDRESS, AN_IPV6_ADDRESS, enumerated, enumeration, id, parsed, read_unless_empty, report_message, required,
-    text,
+    AN_IPV4_ADDRESS, AN_IPV6_ADDRESS, enumerated, enumeration, id, parsed, read_unless_empty, required, text,
 };
 
 enumeration!(
@@ -82,39 +81,6 @@ impl From<TaskStatus> for pb::TaskStatus {
             since_ms: s.since.0,
             message: s.message,
             exit_code: s.exit_code,
-        }
-    }
-}
-
-/// A host's report on one of its tasks. It contains no time, because hosts' clocks differ: the manager adds it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Report {
-    pub task: TaskId,
-    pub state: TaskState,
-    pub message: String,
-    pub exit_code: Option<i32>,
-}
-
-impl TryFrom<pb::TaskReport> for Report {
-    type Error = Invalid;
-
-    fn try_from(r: pb::TaskReport) -> Result<Self, Invalid> {
-        Ok(Self {
-            task: id("task", r.task, TaskId)?,
-            state: enumerated::<pb::TaskState, _>("state", r.state)?,
-            message: report_message(r.message),
-            exit_code: r.exit_code,
-        })
-    }
-}
-
-impl From<Report> for pb::TaskReport {
-    fn from(r: Report) -> Self {
-        Self {
-            task: r.task.0,
-            state: pb::TaskState::from(r.state).into(),
-            message: report_message(r.message),
-            exit_code: r.exit_code,
         }
     }
 }

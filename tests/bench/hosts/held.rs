@@ -10,7 +10,7 @@ use shoal_common::{
     task::{DesiredState, TaskState},
 };
 use shoal_proto::{
-    convert::{Report, digest},
+    convert::{TaskReport, digest},
     pb::{self, assignments_reply::Kind},
 };
 
@@ -91,16 +91,16 @@ impl Held {
     }
 
     /// Reports that no manager has acknowledged yet.
-    pub(super) fn unsent(&self) -> Vec<Report> {
+    pub(super) fn unsent(&self) -> Vec<TaskReport> {
         let tasks = self.assignment.tasks.iter().map(|(id, task)| (*id, due(task)));
         let unsent = tasks.filter(|(id, state)| self.acknowledged.get(id) != Some(state));
         unsent
             .take(BATCH)
-            .map(|(task, state)| Report { task, state, message: String::new(), exit_code: None })
+            .map(|(task, state)| TaskReport { task, state, message: String::new(), exit_code: None })
             .collect()
     }
 
-    pub(super) fn acknowledge(&mut self, sent: &[Report]) {
+    pub(super) fn acknowledge(&mut self, sent: &[TaskReport]) {
         self.acknowledged.extend(sent.iter().map(|report| (report.task, report.state)));
     }
 

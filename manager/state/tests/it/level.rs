@@ -4,12 +4,13 @@ use shoal_common::{
     Level, LogIndex, NodeId, ServiceId, Timestamp,
     node::Role,
     service::{Job, ServiceSpec, UpdateOrder, UpdateState},
+    task::TaskState,
 };
 use shoal_state::{
     Checkpoint, Command, Proposal, Rejection, Reply, State, TaskChange, Verdict, checkpoint::EVERY, digest,
 };
 
-use crate::world::{World, description, init, register};
+use crate::world::{World, description, init, register, service};
 
 fn of(name: &str, level: u32) -> shoal_common::node::NodeDescription {
     shoal_common::node::NodeDescription { level: Level(level), ..description(name) }
@@ -27,6 +28,29 @@ fn promote(node: u64) -> Command {
         labels_add: Default::default(),
         labels_remove: vec![],
     }
+}
+
+#[test]
+fn a_host_gets_the_steps_of_a_start_back_only_at_the_levels_that_expect_them() {
+    let mut w = World::with_files();
+    let web = w.service(service("web", 1, &[]));
+    w.orchestrate(vec![w.create(web, 1, Some(2))]);
+    w.apply(describe(1, "m1", Level::KNOWN.0)).unwrap();
+    let (task, node) = (w.task(web, 1), NodeId(2));
+    let mut view = shoal_state::view(&w.state, node).unwrap();
+    // What the host is shown, and whether the last entry woke its stream.
+    let mut shown = |state: &State| {
+        view = shoal_state::view_after(state, node, &view).unwrap();
+        (view.rest().tasks[&task].known, state.changed_at(node, view.networks()) == state.applied)
+    };
+    w.report(2, task, TaskState::Preparing);
+    assert_eq!(shown(&w.state), (TaskState::Preparing, true));
+    w.apply(Command::RaiseLevel { level: Level::STARTS_QUIETLY }).unwrap();
+    assert_eq!(shown(&w.state), (TaskState::Assigned, true));
+    assert_eq!(w.report(2, task, TaskState::Starting), 1);
+    assert_eq!(shown(&w.state), (TaskState::Assigned, false));
+    w.report(2, task, TaskState::Running);
+    assert_eq!(shown(&w.state), (TaskState::Running, true));
 }
 
 #[test]
