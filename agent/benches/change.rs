@@ -13,7 +13,7 @@ use fixture::{
     told::{self, ELSEWHERE, NETWORK},
 };
 use shoal_common::{
-    TaskId,
+    WorkloadId,
     assignment::{Assignment, ServiceAssignment},
     service::EndpointMode,
     task::TaskState,
@@ -47,7 +47,7 @@ async fn main() {
         let machine = Machine::new(&ca);
         let mut first = told::many(&[HERE]);
         first.node.as_mut().unwrap().managers.clear();
-        Arc::make_mut(first.tasks.get_mut(&TaskId(HERE)).unwrap()).container.args =
+        Arc::make_mut(first.tasks.get_mut(&WorkloadId(HERE)).unwrap()).container.args =
             ["sh", "-c", "exec sleep 100000"].map(String::from).to_vec();
         let web = ServiceAssignment {
             name: "web".parse().unwrap(),
@@ -96,8 +96,8 @@ async fn main() {
 }
 
 /// The task of an endpoint on another host.
-fn elsewhere(nth: u64) -> TaskId {
-    TaskId(HERE + 1 + nth)
+fn elsewhere(nth: u64) -> WorkloadId {
+    WorkloadId(HERE + 1 + nth)
 }
 
 fn put(to: &mut Assignment, nth: u64, serving: bool) {

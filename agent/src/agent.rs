@@ -1,7 +1,7 @@
 //! The running agent of a host that is in a cluster: starts the agent's loops, and shows the daemon their state.
 
 use shoal_common::{
-    Generation, NodeId, TaskId,
+    Generation, NodeId, WorkloadId,
     assignment::{Assignment, NodeAssignment},
     node::NodeDescription,
 };
@@ -48,7 +48,7 @@ pub struct Agent {
     first_managers: BTreeMap<NodeId, SocketAddr>,
     reports: Reports,
     /// Guests whose DNS queries are answered.
-    served: watch::Receiver<BTreeSet<TaskId>>,
+    served: watch::Receiver<BTreeSet<WorkloadId>>,
     host: Host,
     hostname: String,
 }

@@ -2,7 +2,7 @@
 
 use shoal_common::name::Labels;
 use shoal_common::{
-    TaskId,
+    WorkloadId,
     assignment::{Assignment, ContainerAssignment},
     container::{Kind, Networking, Wanted},
     guest::Wiring,
@@ -15,10 +15,10 @@ use std::{
     sync::Arc,
 };
 
-pub(crate) type Containers = BTreeMap<TaskId, ContainerState>;
+pub(crate) type Containers = BTreeMap<WorkloadId, ContainerState>;
 
 /// The runtime's ID of a container is that of its task, such as `task-7`.
-pub(crate) fn id(task: TaskId) -> String {
+pub(crate) fn id(task: WorkloadId) -> String {
     task.to_string()
 }
 
@@ -35,7 +35,7 @@ pub(crate) const NAME_LABEL: &str = "shoal.container.name";
 pub(crate) const START_LABEL: &str = "shoal.start";
 
 /// The number of that start; 0 if the container has no such label.
-pub(crate) fn start(runtime: &Runtime, task: TaskId) -> u64 {
+pub(crate) fn start(runtime: &Runtime, task: WorkloadId) -> u64 {
     let start = |labels: &Labels| labels.get(START_LABEL)?.parse().ok();
     runtime.labels(&id(task), start).flatten().unwrap_or(0)
 }
@@ -48,7 +48,7 @@ pub(crate) fn is_alive(state: &ContainerState) -> bool {
 }
 
 /// The network namespace of a task, container or guest. That of the host, if the runtime moves the guest's link.
-pub(crate) fn ns(assignment: &Assignment, id: TaskId) -> Ns {
+pub(crate) fn ns(assignment: &Assignment, id: WorkloadId) -> Ns {
     match assignment.guests.get(&id).map(|guest| guest.spec.wiring) {
         None => Ns::Task(assignment.stack(id)),
         Some(Wiring::Moved) => Ns::Host,
@@ -60,22 +60,22 @@ pub(crate) fn ns(assignment: &Assignment, id: TaskId) -> Ns {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Namespaces {
     /// Connected to their networks: those that run or shall run, and guests that exist.
-    pub(crate) wanted: BTreeSet<TaskId>,
+    pub(crate) wanted: BTreeSet<WorkloadId>,
     /// Left unchanged: the container still runs, but the managers have removed its task and given its addresses away.
-    pub(crate) held: BTreeSet<TaskId>,
+    pub(crate) held: BTreeSet<WorkloadId>,
 }
 
 impl Namespaces {
     /// `guests`: those that exist.
-    pub(crate) fn of(assignment: &Assignment, containers: &Containers, guests: &BTreeSet<TaskId>) -> Self {
-        let runs = |id: &TaskId| containers.get(id).is_some_and(is_alive);
+    pub(crate) fn of(assignment: &Assignment, containers: &Containers, guests: &BTreeSet<WorkloadId>) -> Self {
+        let runs = |id: &WorkloadId| containers.get(id).is_some_and(is_alive);
         // For as long as a container uses the network of another one, that network exists, whether the other one runs or
         // not.
-        let uses = |(id, c): &(&TaskId, &Arc<ContainerAssignment>)| {
+        let uses = |(id, c): &(&WorkloadId, &Arc<ContainerAssignment>)| {
             runs(id) || (c.wanted == Wanted::Running && c.spec.kind != Kind::Sidecar)
         };
         let sharing = assignment.containers.iter().filter(uses);
-        let shared: BTreeSet<TaskId> = sharing.filter_map(|(_, c)| c.spec.networking.shared()).collect();
+        let shared: BTreeSet<WorkloadId> = sharing.filter_map(|(_, c)| c.spec.networking.shared()).collect();
         let wanted = assignment.tasks.iter().filter(|(id, task)| match containers.get(id) {
             Some(container) => is_alive(container) || shared.contains(id),
             None => task.desired == DesiredState::Running || shared.contains(id),
@@ -84,7 +84,7 @@ impl Namespaces {
         let by_hand = assignment.containers.iter().filter(|(id, c)| {
             c.spec.networking != Networking::Host && (c.wanted == Wanted::Running || runs(id) || shared.contains(id))
         });
-        let known = |id: &TaskId| assignment.tasks.contains_key(id) || assignment.containers.contains_key(id);
+        let known = |id: &WorkloadId| assignment.tasks.contains_key(id) || assignment.containers.contains_key(id);
         let held = containers.iter().filter(|(id, c)| is_alive(c) && !known(id));
         let wanted = wanted.map(|(id, _)| *id).chain(by_hand.map(|(id, _)| *id)).chain(guests.iter().copied());
         Self { wanted: wanted.collect(), held: held.map(|(id, _)| *id).collect() }
@@ -101,17 +101,17 @@ mod tests {
     fn a_shared_namespace_lives_until_all_its_containers_have_ended() {
         let owner = ContainerAssignment { wanted: Wanted::Stopped, ..fixture::container(1) };
         let mut other = ContainerAssignment { wanted: Wanted::Running, endpoints: vec![], ..fixture::container(2) };
-        other.spec.networking = Networking::Of(TaskId(1));
+        other.spec.networking = Networking::Of(WorkloadId(1));
         let with = |other: ContainerAssignment| Assignment {
-            containers: [(TaskId(1), Arc::new(owner.clone())), (TaskId(2), Arc::new(other))].into(),
+            containers: [(WorkloadId(1), Arc::new(owner.clone())), (WorkloadId(2), Arc::new(other))].into(),
             ..fixture::assignment(1, &[])
         };
         let running = ContainerState::Running { pid: 1, started_at_ms: 1 };
         let wanted =
             |other, there: &[_]| Namespaces::of(&with(other), &there.iter().cloned().collect(), &[].into()).wanted;
-        assert_eq!(wanted(other.clone(), &[]), [1, 2].map(TaskId).into());
+        assert_eq!(wanted(other.clone(), &[]), [1, 2].map(WorkloadId).into());
         other.wanted = Wanted::Stopped;
-        assert_eq!(wanted(other.clone(), &[(TaskId(2), running)]), [1, 2].map(TaskId).into());
+        assert_eq!(wanted(other.clone(), &[(WorkloadId(2), running)]), [1, 2].map(WorkloadId).into());
         assert!(wanted(other, &[]).is_empty());
     }
 
@@ -119,21 +119,21 @@ mod tests {
     fn a_namespace_lives_until_its_container_has_ended() {
         let mut assignment = fixture::assignment(1, &[1, 2, 3, 4, 5]);
         for ending in [4, 5] {
-            Arc::make_mut(assignment.tasks.get_mut(&TaskId(ending)).unwrap()).desired = DesiredState::Shutdown;
+            Arc::make_mut(assignment.tasks.get_mut(&WorkloadId(ending)).unwrap()).desired = DesiredState::Shutdown;
         }
         let running = ContainerState::Running { pid: 1, started_at_ms: 1 };
         let exited = ContainerState::Exited(Exit { code: 0, oom: false, finished_at_ms: 1, reason: None });
         let containers = [
-            (TaskId(2), running.clone()),
-            (TaskId(3), exited.clone()),
-            (TaskId(4), running.clone()),
-            (TaskId(8), ContainerState::Created),
-            (TaskId(10), exited),
+            (WorkloadId(2), running.clone()),
+            (WorkloadId(3), exited.clone()),
+            (WorkloadId(4), running.clone()),
+            (WorkloadId(8), ContainerState::Created),
+            (WorkloadId(10), exited),
         ];
-        let got = Namespaces::of(&assignment, &containers.into(), &[TaskId(9)].into());
+        let got = Namespaces::of(&assignment, &containers.into(), &[WorkloadId(9)].into());
         // 1 shall start, 2 runs, 3 has ended, 4 is ending, 5 never started. 8 and 10 are no longer assigned. 9 is a
         // guest.
-        assert_eq!(got.wanted, [1, 2, 4, 9].map(TaskId).into());
-        assert_eq!(got.held, [TaskId(8)].into());
+        assert_eq!(got.wanted, [1, 2, 4, 9].map(WorkloadId).into());
+        assert_eq!(got.held, [WorkloadId(8)].into());
     }
 }

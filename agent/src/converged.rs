@@ -1,7 +1,7 @@
 //! How far the reconciler has brought the kernel's networking, for the loops that wait for it.
 
 use shoal_common::{
-    Generation, NetworkId, TaskId,
+    Generation, NetworkId, WorkloadId,
     assignment::{Assignment, NetworkKind},
     chain,
 };
@@ -18,18 +18,18 @@ pub(crate) struct Converged {
     pub(crate) generation: Generation,
     /// Tasks and containers whose network is ready. For a standalone container, with the number of the user's start
     /// that it is ready for: the namespace of an earlier start may be about to go.
-    pub(crate) wired: BTreeMap<TaskId, u64>,
+    pub(crate) wired: BTreeMap<WorkloadId, u64>,
     /// The last failure in each namespace.
     pub(crate) failures: BTreeMap<Ns, Failure>,
     /// The generation of the assignment that the last pass worked on.
     pub(crate) seen: Generation,
     pub(crate) failed_operations: u32,
     /// Containers that cannot have one of their published ports, and why: mostly, another program of the host has it.
-    pub(crate) closed: BTreeMap<TaskId, String>,
+    pub(crate) closed: BTreeMap<WorkloadId, String>,
     /// The guests that exist. The others are assigned, and their runtime has deleted them.
-    pub(crate) guests: BTreeSet<TaskId>,
+    pub(crate) guests: BTreeSet<WorkloadId>,
     /// Not in `wired`, because the resolver does not listen at one of their published ports yet.
-    pub(crate) unlistened: BTreeSet<TaskId>,
+    pub(crate) unlistened: BTreeSet<WorkloadId>,
 }
 
 /// Why a namespace is not as it should be.
@@ -55,14 +55,14 @@ impl Converged {
     }
 
     /// The assigned guests, without those that are known to be gone.
-    pub(crate) fn present<'a>(&'a self, assignment: &'a Assignment) -> impl Iterator<Item = TaskId> + 'a {
+    pub(crate) fn present<'a>(&'a self, assignment: &'a Assignment) -> impl Iterator<Item = WorkloadId> + 'a {
         // An older pass did not know the newest guests.
         let is_seen = self.seen >= assignment.generation;
         assignment.guests.keys().copied().filter(move |guest| !is_seen || self.guests.contains(guest))
     }
 
     /// Why this task's network is not ready, if something failed.
-    pub(crate) fn failure(&self, assignment: &Assignment, task: TaskId) -> Option<Failure> {
+    pub(crate) fn failure(&self, assignment: &Assignment, task: WorkloadId) -> Option<Failure> {
         if self.failures.is_empty() && self.unlistened.is_empty() {
             return None;
         }
@@ -78,7 +78,7 @@ impl Converged {
 }
 
 /// The namespaces that must be complete before a task can be reached.
-pub(crate) fn needs(assignment: &Assignment, task: TaskId) -> Vec<Ns> {
+pub(crate) fn needs(assignment: &Assignment, task: WorkloadId) -> Vec<Ns> {
     let is_overlay =
         |id: &NetworkId| assignment.networks.get(id).is_some_and(|n| matches!(n.kind, NetworkKind::Overlay { .. }));
     // Bridges are in the host's namespace.
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn a_failure_is_permanent_only_if_the_newest_assignment_was_tried() {
-        let task = TaskId(1);
+        let task = WorkloadId(1);
         let failure = Failure { why: "no link nosuch0".to_owned(), stays: true };
         let converged = Converged {
             failures: [(Ns::Task(task), failure.clone())].into(),
@@ -105,6 +105,6 @@ mod tests {
             let said = converged.failure(&fixture::assignment(generation, &[1, 2]), task);
             assert_eq!(said, Some(Failure { stays, ..failure.clone() }), "{generation}");
         }
-        assert_eq!(converged.failure(&fixture::assignment(7, &[1, 2]), TaskId(2)), None);
+        assert_eq!(converged.failure(&fixture::assignment(7, &[1, 2]), WorkloadId(2)), None);
     }
 }

@@ -10,7 +10,7 @@ use rustix::{
     mount::{MountFlags, UnmountFlags, mount, unmount},
 };
 use shoal_common::{
-    TaskId,
+    WorkloadId,
     file::{FileMount, OnChange},
     service::ContainerSpec,
 };
@@ -53,7 +53,7 @@ pub(crate) struct Files {
     dir: PathBuf,
     manager: watch::Receiver<Manager>,
     /// The containers that have files here, and the versions of these.
-    held: Arc<Mutex<BTreeMap<TaskId, Versions>>>,
+    held: Arc<Mutex<BTreeMap<WorkloadId, Versions>>>,
 }
 
 /// In the order of the container's spec.
@@ -72,7 +72,7 @@ impl Files {
         Self { dir, manager, held: Arc::new(Mutex::new(held.collect())) }
     }
 
-    fn held(&self) -> MutexGuard<'_, BTreeMap<TaskId, Versions>> {
+    fn held(&self) -> MutexGuard<'_, BTreeMap<WorkloadId, Versions>> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -80,7 +80,7 @@ impl Files {
     /// container is wanted, unless it ran before.
     pub(crate) async fn provide(
         &self,
-        id: TaskId,
+        id: WorkloadId,
         of: &ContainerSpec,
         facts: &Facts,
         wanted: impl Fn() -> bool,
@@ -109,7 +109,7 @@ impl Files {
     }
 
     /// Whether a running container lacks the wanted version of a file that changes while it runs.
-    pub(crate) fn is_stale(&self, id: TaskId, files: &[FileMount]) -> bool {
+    pub(crate) fn is_stale(&self, id: WorkloadId, files: &[FileMount]) -> bool {
         let lacks =
             |held: &Versions| files.iter().zip(held).any(|(file, held)| file.is_live() && file.version != *held);
         files.iter().any(FileMount::is_live) && self.held().get(&id).is_some_and(lacks)
@@ -117,7 +117,7 @@ impl Files {
 
     /// Gives a running container the new versions, and returns the signals that it is to get for them. They count as
     /// received after [`Self::has_renewed`], so after a crash it gets its signals again.
-    pub(crate) async fn renew(&self, id: TaskId, of: &ContainerSpec, facts: &Facts) -> Result<Renewed, String> {
+    pub(crate) async fn renew(&self, id: WorkloadId, of: &ContainerSpec, facts: &Facts) -> Result<Renewed, String> {
         let (versions, contents) = self.fetch(id, of, facts).await?.ok_or("no manager has answered")?;
         let held = self.held().get(&id).cloned().unwrap_or_default();
         if held == versions {
@@ -138,7 +138,7 @@ impl Files {
         Ok(Renewed { signals, versions })
     }
 
-    pub(crate) fn has_renewed(&self, id: TaskId, renewed: Renewed) -> Result<(), String> {
+    pub(crate) fn has_renewed(&self, id: WorkloadId, renewed: Renewed) -> Result<(), String> {
         let dir = self.dir.join(containers::id(id));
         note(&dir, &renewed.versions).map_err(|error| format!("cannot write in {}: {error}", dir.display()))?;
         self.held().insert(id, renewed.versions);
@@ -148,7 +148,7 @@ impl Files {
     /// `None` if no manager has answered.
     async fn fetch(
         &self,
-        id: TaskId,
+        id: WorkloadId,
         of: &ContainerSpec,
         facts: &Facts,
     ) -> Result<Option<(Versions, Vec<Vec<u8>>)>, String> {
@@ -168,7 +168,7 @@ impl Files {
     }
 
     /// Deletes the files of all other containers.
-    pub(crate) fn retain(&self, needed: impl Fn(TaskId) -> bool) {
+    pub(crate) fn retain(&self, needed: impl Fn(WorkloadId) -> bool) {
         self.held().retain(|id, _| {
             needed(*id) || {
                 let removed = fs::remove_dir_all(self.dir.join(containers::id(*id)));
@@ -267,20 +267,20 @@ mod tests {
             mode: 0o400,
             on_change: OnChange::Nothing,
         };
-        for id in [TaskId(1), TaskId(2)] {
+        for id in [WorkloadId(1), WorkloadId(2)] {
             let dir = files.dir.join(containers::id(id));
             store(&files.dir, &dir, std::slice::from_ref(&file), &vec![1], &[b"content".to_vec()]).unwrap();
         }
         assert!(is_in_memory(&files.dir).unwrap());
         let files = Files::new(run.path(), none);
-        assert!(!files.is_stale(TaskId(1), std::slice::from_ref(&file)));
-        assert!(files.is_stale(TaskId(1), &[FileMount { version: 2, ..file.clone() }]));
+        assert!(!files.is_stale(WorkloadId(1), std::slice::from_ref(&file)));
+        assert!(files.is_stale(WorkloadId(1), &[FileMount { version: 2, ..file.clone() }]));
         let spec = ContainerSpec { files: vec![file], ..Default::default() };
-        let mounts = files.provide(TaskId(1), &spec, &None, || true).await.unwrap();
+        let mounts = files.provide(WorkloadId(1), &spec, &None, || true).await.unwrap();
         let MountSource::Bind(path) = &mounts[0].source else { panic!("{mounts:?}") };
         assert_eq!(fs::read(path).unwrap(), b"content");
         assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o7777, 0o400);
-        files.retain(|id| id == TaskId(1));
+        files.retain(|id| id == WorkloadId(1));
         assert_eq!(fs::read_dir(&files.dir).unwrap().count(), 1);
         clear(run.path()).unwrap();
         assert!(!files.dir.exists());

@@ -1,7 +1,7 @@
 //! A small host for tests: node 1, on network 7, with some tasks there and one elsewhere.
 
 use shoal_common::{
-    Generation, LogIndex, MacAddr, NetworkId, NodeId, ServiceId, Subnet, TaskId, Timestamp,
+    Generation, LogIndex, MacAddr, NetworkId, NodeId, ServiceId, Subnet, Timestamp, WorkloadId,
     assignment::{
         Assignment, ContainerAssignment, EndpointAssignment, NetworkAssignment, NetworkKind, NodeAssignment,
         TaskAssignment,
@@ -95,7 +95,7 @@ pub(crate) fn row(id: u64, node: NodeId, serving: bool) -> Arc<EndpointAssignmen
 pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
     let net = "10.0.1.0/24".parse().unwrap();
     let subnet = Subnet { net, gateway: "10.0.1.1".parse().unwrap(), ip_range: None, aux: [].into() };
-    let entry = |id: u64, node: NodeId| (TaskId(id), row(id, node, true));
+    let entry = |id: u64, node: NodeId| (WorkloadId(id), row(id, node, true));
     Assignment {
         tunnels: Default::default(),
         generation: Generation(generation),
@@ -123,7 +123,7 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
         .into(),
         endpoints: [(NETWORK, tasks.iter().map(|id| entry(*id, HERE)).chain([entry(99, ELSEWHERE)]).collect())].into(),
         services: [].into(),
-        tasks: tasks.iter().map(|id| (TaskId(*id), Arc::new(task(*id)))).collect(),
+        tasks: tasks.iter().map(|id| (WorkloadId(*id), Arc::new(task(*id)))).collect(),
         guests: [].into(),
         containers: [].into(),
         ingress: [].into(),
@@ -141,7 +141,7 @@ pub(crate) fn add(to: &mut Assignment, more: Assignment) {
 
 /// Removes the endpoints of these tasks.
 #[allow(dead_code, reason = "only the integration tests use it")]
-pub(crate) fn remove_endpoints(of: &mut Assignment, which: impl Fn(TaskId) -> bool) {
+pub(crate) fn remove_endpoints(of: &mut Assignment, which: impl Fn(WorkloadId) -> bool) {
     for rows in of.endpoints.values_mut() {
         *rows = rows.iter().filter(|(id, _)| !which(**id)).map(|(id, row)| (*id, Arc::clone(row))).collect();
     }

@@ -3,7 +3,7 @@
 
 use nix::net::if_::if_nametoindex;
 use shoal_common::{
-    Mtu, TaskId,
+    Mtu, WorkloadId,
     assignment::{Assignment, GuestAssignment, NetworkKind},
     chain,
     guest::{GuestKey, Wiring},
@@ -36,8 +36,8 @@ pub(crate) struct GuestNames {
     host: Host,
     assignment: watch::Receiver<Arc<Assignment>>,
     converged: watch::Receiver<Converged>,
-    serving: BTreeMap<TaskId, Serving>,
-    served: watch::Sender<BTreeSet<TaskId>>,
+    serving: BTreeMap<WorkloadId, Serving>,
+    served: watch::Sender<BTreeSet<WorkloadId>>,
 }
 
 impl GuestNames {
@@ -46,7 +46,7 @@ impl GuestNames {
         host: Host,
         assignment: watch::Receiver<Arc<Assignment>>,
         converged: watch::Receiver<Converged>,
-        served: watch::Sender<BTreeSet<TaskId>>,
+        served: watch::Sender<BTreeSet<WorkloadId>>,
     ) -> Self {
         Self { names, host, assignment, converged, serving: BTreeMap::new(), served }
     }
@@ -76,15 +76,15 @@ impl GuestNames {
         let assignment = self.assignment.borrow_and_update().clone();
         self.converged.mark_unchanged();
         // Not those that are connected: the resolver is ready while the reconciler connects them.
-        let exists = |(id, guest): &(&TaskId, &Arc<GuestAssignment>)| self.host.has_guest(**id, guest);
+        let exists = |(id, guest): &(&WorkloadId, &Arc<GuestAssignment>)| self.host.has_guest(**id, guest);
         let exist = assignment.guests.iter().filter(exists).map(|(id, _)| *id).collect();
         let guests = scopes(&assignment, &exist).into_iter();
-        let mut wanted: BTreeMap<TaskId, (Place, Scope)> =
+        let mut wanted: BTreeMap<WorkloadId, (Place, Scope)> =
             guests.map(|(guest, scope)| (guest, (Place::inside(Ns::Guest(guest)), scope))).collect();
         if let Some(at) = self.host.dns_listen().filter(|_| assignment.node.is_some()) {
             wanted.insert(HOST, (Place { ns: Ns::Host, at }, Scope::of_host(assignment.networks.keys().copied())));
         }
-        let ended: Vec<TaskId> = self.serving.keys().filter(|guest| !wanted.contains_key(guest)).copied().collect();
+        let ended: Vec<WorkloadId> = self.serving.keys().filter(|guest| !wanted.contains_key(guest)).copied().collect();
         for guest in ended {
             self.serving.remove(&guest);
             // Another guest may be in the same namespace, and need the address now.
@@ -112,8 +112,8 @@ impl GuestNames {
 
 /// What each container may resolve, by the first of its guests. All its links are in one namespace, where the resolver
 /// listens once.
-fn scopes(assignment: &Assignment, exist: &BTreeSet<TaskId>) -> BTreeMap<TaskId, Scope> {
-    let mut containers: BTreeMap<&str, (TaskId, Vec<Endpoint>)> = BTreeMap::new();
+fn scopes(assignment: &Assignment, exist: &BTreeSet<WorkloadId>) -> BTreeMap<WorkloadId, Scope> {
+    let mut containers: BTreeMap<&str, (WorkloadId, Vec<Endpoint>)> = BTreeMap::new();
     let served = assignment.guests.iter().filter(|(id, guest)| exist.contains(id) && guest.spec.wiring == Wiring::Ours);
     for (id, guest) in served {
         let (_, endpoints) = containers.entry(guest.spec.key.container.as_str()).or_insert((*id, Vec::new()));
@@ -127,12 +127,12 @@ fn scopes(assignment: &Assignment, exist: &BTreeSet<TaskId>) -> BTreeMap<TaskId,
 pub struct Guests {
     pub(crate) assignment: watch::Receiver<Arc<Assignment>>,
     pub(crate) converged: watch::Receiver<Converged>,
-    pub(crate) served: watch::Receiver<BTreeSet<TaskId>>,
+    pub(crate) served: watch::Receiver<BTreeSet<WorkloadId>>,
 }
 
 impl Guests {
     /// Waits until packets pass, and names are answered. Waits for the addresses alone if another program connects it.
-    pub async fn connected(&mut self, guest: TaskId) -> Option<()> {
+    pub async fn connected(&mut self, guest: WorkloadId) -> Option<()> {
         drop(self.assignment.wait_for(|assignment| assignment.guests.contains_key(&guest)).await.ok()?);
         let wiring = self.assignment.borrow().guests.get(&guest)?.spec.wiring;
         if wiring == Wiring::Theirs {
@@ -144,40 +144,40 @@ impl Guests {
         }
         let assignment = self.assignment.borrow().clone();
         let found = assignment.guests.get(&guest)?.clone();
-        let is_same = |id: &TaskId| {
+        let is_same = |id: &WorkloadId| {
             assignment.guests.get(id).is_some_and(|other| other.spec.key.container == found.spec.key.container)
         };
         self.served.wait_for(|served| served.iter().any(is_same)).await.ok().map(drop)
     }
 
     /// Waits until the host has removed its links.
-    pub async fn disconnected(&mut self, guest: TaskId) {
+    pub async fn disconnected(&mut self, guest: WorkloadId) {
         // This fails only if the agent has ended.
         let _ = self.assignment.wait_for(|assignment| !assignment.guests.contains_key(&guest)).await;
         let _ = self.converged.wait_for(|converged| !converged.wired.contains_key(&guest)).await;
     }
 
     /// Why a guest is not connected yet.
-    pub fn trouble(&self, guest: TaskId) -> Option<String> {
+    pub fn trouble(&self, guest: WorkloadId) -> Option<String> {
         let converged = self.converged.borrow();
         let closed = converged.closed.get(&guest).cloned();
         closed.or_else(|| converged.failure(&self.assignment.borrow(), guest).map(|failure| failure.why))
     }
 
-    pub fn find(&self, key: &GuestKey) -> Option<TaskId> {
+    pub fn find(&self, key: &GuestKey) -> Option<WorkloadId> {
         let assignment = self.assignment.borrow();
         assignment.guests.iter().find(|(_, guest)| guest.spec.key == *key).map(|(id, _)| *id)
     }
 
     /// The guests that their runtimes have deleted.
-    pub fn gone(&self) -> BTreeSet<TaskId> {
+    pub fn gone(&self) -> BTreeSet<WorkloadId> {
         let (assignment, converged) = (self.assignment.borrow(), self.converged.borrow());
-        let present: BTreeSet<TaskId> = converged.present(&assignment).collect();
+        let present: BTreeSet<WorkloadId> = converged.present(&assignment).collect();
         assignment.guests.keys().filter(|guest| !present.contains(guest)).copied().collect()
     }
 
     /// The guests whose links are still on the host, or again. Their runtimes move the links into the containers.
-    pub fn unclaimed(&self) -> BTreeSet<TaskId> {
+    pub fn unclaimed(&self) -> BTreeSet<WorkloadId> {
         let assignment = self.assignment.borrow();
         let moved = assignment.guests.iter().filter(|(_, guest)| guest.spec.wiring == Wiring::Moved);
         moved.map(|(id, _)| *id).filter(|id| if_nametoindex(names::moved(*id).as_str()).is_ok()).collect()
@@ -191,7 +191,7 @@ impl Guests {
     }
 
     /// How a guest is connected. `None` if it is not assigned.
-    pub fn describe(&self, id: TaskId) -> Option<pb::AttachGuestReply> {
+    pub fn describe(&self, id: WorkloadId) -> Option<pb::AttachGuestReply> {
         let assignment = self.assignment.borrow();
         let GuestAssignment { spec, endpoint, .. } = &**assignment.guests.get(&id)?;
         let network = assignment.networks.get(&endpoint.network)?;
@@ -230,7 +230,7 @@ mod tests {
         let mut assignment = fixture::assignment(1, &[1]);
         for (id, container, link, network) in [(5, "a", "eth0", 1), (6, "a", "eth1", 2), (7, "b", "eth0", 1)] {
             let endpoint =
-                Endpoint { network: NetworkId(network), ..assignment.tasks[&TaskId(1)].endpoints[0].clone() };
+                Endpoint { network: NetworkId(network), ..assignment.tasks[&WorkloadId(1)].endpoints[0].clone() };
             let spec = GuestSpec {
                 key: GuestKey { container: container.parse().unwrap(), link: link.parse().unwrap() },
                 netns: "/run/netns/a".to_owned(),
@@ -241,10 +241,10 @@ mod tests {
                 wiring: Wiring::Ours,
                 leases: vec![],
             };
-            assignment.guests.insert(TaskId(id), Arc::new(GuestAssignment { spec, endpoint, ports: vec![] }));
+            assignment.guests.insert(WorkloadId(id), Arc::new(GuestAssignment { spec, endpoint, ports: vec![] }));
         }
         let seen = |exist: &[u64]| -> Vec<(u64, Vec<u64>)> {
-            let exist = exist.iter().copied().map(TaskId).collect();
+            let exist = exist.iter().copied().map(WorkloadId).collect();
             let scopes = scopes(&assignment, &exist).into_iter();
             scopes.map(|(id, scope)| (id.0, scope.networks.iter().map(|network| network.0).collect())).collect()
         };

@@ -2,7 +2,7 @@
 
 use futures::future::join_all;
 use shoal_common::{
-    Invalid, Level, Mtu, NetworkId, TaskId,
+    Invalid, Level, Mtu, NetworkId, WorkloadId,
     assignment::{Assignment, GuestAssignment},
     chain,
     guest::{GuestKey, Wiring},
@@ -185,7 +185,7 @@ impl Host {
     }
 
     /// Whether a guest exists, and its runtime has not released it.
-    pub(crate) fn has_guest(&self, id: TaskId, guest: &GuestAssignment) -> bool {
+    pub(crate) fn has_guest(&self, id: WorkloadId, guest: &GuestAssignment) -> bool {
         let is_released = self.0.released.borrow().contains(&guest.spec.key);
         let exists = || match guest.spec.wiring {
             Wiring::Ours => self.0.kernel.adopt(id, guest),

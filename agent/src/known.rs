@@ -1,7 +1,7 @@
 //! The host's own list of its containers, for its users while no manager answers.
 
 use shoal_common::{
-    TaskId, Timestamp,
+    Timestamp, WorkloadId,
     assignment::{Assignment, ContainerAssignment, TaskAssignment},
     container::{Kind, Phase, RunStatus},
     task::{DesiredState, Endpoint},
@@ -17,11 +17,11 @@ use crate::containers::Containers;
 pub(crate) fn containers(
     host: &str,
     assignment: &Assignment,
-    told: &BTreeMap<TaskId, RunReport>,
+    told: &BTreeMap<WorkloadId, RunReport>,
     there: &Containers,
 ) -> Option<pb::ListContainersReply> {
     let node = assignment.node.as_ref()?.id;
-    let container = |(id, assigned): (&TaskId, &Arc<ContainerAssignment>)| {
+    let container = |(id, assigned): (&WorkloadId, &Arc<ContainerAssignment>)| {
         let status = status(&assigned.known, told.get(id), there.get(id));
         // A container that has ended has returned its ports.
         let has_ended = status.phase == Phase::Exited && status.start == assigned.start;
@@ -46,7 +46,7 @@ pub(crate) fn containers(
         }
     };
     // A sidecar belongs to its task.
-    let is_own = |(_, container): &(&TaskId, &Arc<ContainerAssignment>)| container.spec.kind != Kind::Sidecar;
+    let is_own = |(_, container): &(&WorkloadId, &Arc<ContainerAssignment>)| container.spec.kind != Kind::Sidecar;
     let tasks = assignment.tasks.iter().map(|(id, task)| of_service(host, assignment, *id, task, there.get(id)));
     let containers = assignment
         .containers
@@ -62,7 +62,7 @@ pub(crate) fn containers(
 fn of_service(
     host: &str,
     assignment: &Assignment,
-    id: TaskId,
+    id: WorkloadId,
     task: &TaskAssignment,
     there: Option<&ContainerState>,
 ) -> pb::Container {
@@ -133,14 +133,14 @@ mod tests {
     };
     use shoal_runtime::Exit;
 
-    const DB: TaskId = TaskId(5);
+    const DB: WorkloadId = WorkloadId(5);
 
     /// An assignment with only this container.
     fn assignment(container: ContainerAssignment) -> Assignment {
         Assignment { containers: [(DB, Arc::new(container))].into(), ..fixture::assignment(3, &[]) }
     }
 
-    fn only(assignment: &Assignment, told: &[RunReport], there: &[(TaskId, ContainerState)]) -> pb::Container {
+    fn only(assignment: &Assignment, told: &[RunReport], there: &[(WorkloadId, ContainerState)]) -> pb::Container {
         let told = told.iter().map(|r| (r.container, r.clone())).collect();
         let known = containers("w1", assignment, &told, &there.iter().cloned().collect()).unwrap();
         assert_eq!((known.known_by.as_str(), known.containers.len()), ("w1", 1));

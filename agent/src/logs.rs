@@ -1,7 +1,7 @@
 //! Serves the output of this host's containers to managers, for `shoal service logs`.
 
 use futures::{StreamExt, stream::BoxStream};
-use shoal_common::{TaskId, chain, node::Role};
+use shoal_common::{WorkloadId, chain, node::Role};
 use shoal_proto::pb::{self, node_logs_server};
 use shoal_rt::Peer;
 use shoal_runtime::{LogOptions, LogStream};
@@ -35,7 +35,7 @@ pub(crate) fn read(
     asked: pb::TaskLogsRequest,
 ) -> Result<BoxStream<'static, Result<pb::TaskLogsReply, Status>>, Status> {
     {
-        let task = TaskId(asked.task);
+        let task = WorkloadId(asked.task);
         let options = LogOptions {
             tail: asked.tail.map(|n| usize::try_from(n).unwrap_or(usize::MAX)),
             follow: asked.follow,

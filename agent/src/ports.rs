@@ -3,7 +3,7 @@
 //! The requests to the resolver run beside the reconciler. So a resolver that does not answer delays published ports,
 //! and nothing else.
 
-use shoal_common::{ServiceId, TaskId, chain};
+use shoal_common::{ServiceId, WorkloadId, chain};
 use shoal_plan::{Holder, Listener, Listeners};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -96,7 +96,7 @@ impl Ports {
     }
 
     /// Containers that cannot have one of their ports, and why.
-    pub(crate) fn closed(&self) -> BTreeMap<TaskId, String> {
+    pub(crate) fn closed(&self) -> BTreeMap<WorkloadId, String> {
         let held = self.held.borrow();
         let closed = held.closed.iter().filter_map(|(listener, why)| match self.holders.get(listener)? {
             Holder::Container(id) => Some((*id, why.clone())),
@@ -122,7 +122,7 @@ impl Ports {
 /// Containers and services that wait for one of their ports.
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
-    pub(crate) containers: BTreeSet<TaskId>,
+    pub(crate) containers: BTreeSet<WorkloadId>,
     pub(crate) services: BTreeSet<ServiceId>,
 }
 
@@ -180,12 +180,12 @@ impl Asker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_plan::nft::Transport;
+    use shoal_plan::nft::Protocol;
 
     #[test]
     fn no_rule_leads_to_a_port_before_it_has_a_listener_except_those_of_an_earlier_daemon() {
         let [open, closed, new] = [80, 81, 82]
-            .map(|port| Listener { transport: Transport::Tcp, at: SocketAddr::new([0, 0, 0, 0].into(), port) });
+            .map(|port| Listener { transport: Protocol::Tcp, at: SocketAddr::new([0, 0, 0, 0].into(), port) });
         let held =
             Held { unasked: false, open: [open].into(), closed: [(closed, "nginx (pid 7) has it".to_owned())].into() };
         assert_eq!([open, closed, new].map(|l| held.is_shut(&l)), [false, true, true]);

@@ -6,7 +6,7 @@
 mod check;
 
 use shoal_common::{
-    TaskId,
+    WorkloadId,
     assignment::{Assignment, GuestAssignment, TaskAssignment},
     chain,
     guest::Wiring,
@@ -216,7 +216,7 @@ impl Reconciler {
         }
         let guests = self.guests(&assignment);
         let is_ours =
-            |id: &&TaskId| !assignment.guests.get(*id).is_some_and(|guest| guest.spec.wiring == Wiring::Theirs);
+            |id: &&WorkloadId| !assignment.guests.get(*id).is_some_and(|guest| guest.spec.wiring == Wiring::Theirs);
         let connected = guests.iter().filter(is_ours).copied().collect();
         let namespaces = Namespaces::of(&assignment, &containers::of(&self.runtime), &connected);
         let mut changed = BTreeSet::new();
@@ -276,8 +276,8 @@ impl Reconciler {
     }
 
     /// The guests that exist.
-    fn guests(&self, assignment: &Assignment) -> BTreeSet<TaskId> {
-        let exists = |(id, guest): &(&TaskId, &Arc<GuestAssignment>)| self.host.has_guest(**id, guest);
+    fn guests(&self, assignment: &Assignment) -> BTreeSet<WorkloadId> {
+        let exists = |(id, guest): &(&WorkloadId, &Arc<GuestAssignment>)| self.host.has_guest(**id, guest);
         assignment.guests.iter().filter(exists).map(|(id, _)| *id).collect()
     }
 
@@ -441,24 +441,25 @@ impl Reconciler {
         false
     }
 
-    fn publish(&self, assignment: &Assignment, guests: BTreeSet<TaskId>) {
+    fn publish(&self, assignment: &Assignment, guests: BTreeSet<WorkloadId>) {
         let right = |ns: &Ns| self.done.contains(ns);
         let pending = self.ports.pending();
-        let waits = |task: &TaskId| {
+        let waits = |task: &WorkloadId| {
             let of_service = |task: &TaskAssignment| pending.services.contains(&task.service);
             pending.containers.contains(task) || assignment.tasks.get(task).is_some_and(|task| of_service(task))
         };
-        let unlistened: BTreeSet<TaskId> = self.namespaces.wanted.iter().filter(|task| waits(task)).copied().collect();
+        let unlistened: BTreeSet<WorkloadId> =
+            self.namespaces.wanted.iter().filter(|task| waits(task)).copied().collect();
         let converged = self.failures.is_empty() && self.desired.namespaces.keys().all(right);
         let is_known = tunnels::is_known(assignment, &self.found.borrow().keys);
-        let has_all = |task: &TaskId| {
+        let has_all = |task: &WorkloadId| {
             (converged || needs(assignment, *task).iter().all(right))
                 && (is_known || !tunnels::are_needed_by(*task, assignment))
         };
-        let is_wired = |task: &TaskId| has_all(task) && !unlistened.contains(task);
+        let is_wired = |task: &WorkloadId| has_all(task) && !unlistened.contains(task);
         let wired = self.namespaces.wanted.iter().filter(|task| is_wired(task));
-        let start = |task: &TaskId| assignment.containers.get(task).map_or(0, |container| container.start);
-        let wired: BTreeMap<TaskId, u64> = wired.map(|task| (*task, start(task))).collect();
+        let start = |task: &WorkloadId| assignment.containers.get(task).map_or(0, |container| container.start);
+        let wired: BTreeMap<WorkloadId, u64> = wired.map(|task| (*task, start(task))).collect();
         self.converged.send_if_modified(|before| {
             let next = Converged {
                 generation: if converged { assignment.generation } else { before.generation },

@@ -1,7 +1,7 @@
 //! The reports about this host's workloads. The latest one of each is kept until the managers have it.
 
 use shoal_common::{
-    TaskId,
+    WorkloadId,
     assignment::Assignment,
     task::{Actor, TaskState},
 };
@@ -37,16 +37,16 @@ impl Reports {
     }
 
     /// Says why a task is still being prepared or started. Does nothing for a task that is further.
-    pub(crate) fn explain(&self, task: TaskId, why: &str) {
+    pub(crate) fn explain(&self, task: WorkloadId, why: &str) {
         self.comment(task, why, &WAITS);
     }
 
     /// Says what is wrong with a task that runs.
-    pub(crate) fn warn(&self, task: TaskId, why: &str) {
+    pub(crate) fn warn(&self, task: WorkloadId, why: &str) {
         self.comment(task, why, &[TaskState::Running]);
     }
 
-    fn comment(&self, task: TaskId, why: &str, during: &[TaskState]) {
+    fn comment(&self, task: WorkloadId, why: &str, during: &[TaskState]) {
         if self.merged().explain(task, why, during) {
             self.0.news.notify_one();
         }
@@ -81,7 +81,7 @@ impl Reports {
     }
 
     /// The latest report of each standalone container.
-    pub(crate) fn runs(&self) -> BTreeMap<TaskId, RunReport> {
+    pub(crate) fn runs(&self) -> BTreeMap<WorkloadId, RunReport> {
         let run = |report: &Report| match report {
             Report::Container(run) => Some((run.container, run.clone())),
             Report::Task(_) => None,
@@ -96,8 +96,8 @@ impl Reports {
 
 #[derive(Debug, Default)]
 struct Merged {
-    latest: BTreeMap<TaskId, Report>,
-    unsent: BTreeSet<TaskId>,
+    latest: BTreeMap<WorkloadId, Report>,
+    unsent: BTreeSet<WorkloadId>,
 }
 
 impl Merged {
@@ -115,7 +115,7 @@ impl Merged {
     }
 
     /// Whether that was new.
-    fn explain(&mut self, task: TaskId, why: &str, during: &[TaskState]) -> bool {
+    fn explain(&mut self, task: WorkloadId, why: &str, during: &[TaskState]) -> bool {
         match self.latest.get_mut(&task) {
             Some(Report::Task(report)) if during.contains(&report.state) && report.message != why => {
                 why.clone_into(&mut report.message);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     fn saying(task: u64, state: TaskState, message: &str) -> Report {
-        Report::Task(TaskReport { task: TaskId(task), state, message: message.to_owned(), exit_code: None })
+        Report::Task(TaskReport { task: WorkloadId(task), state, message: message.to_owned(), exit_code: None })
     }
 
     #[test]
@@ -188,10 +188,10 @@ mod tests {
     #[test]
     fn why_a_task_waits_is_sent_until_the_managers_have_it() {
         let mut merged = Merged::default();
-        assert!(!merged.explain(TaskId(1), "nothing is known of it", &WAITS));
+        assert!(!merged.explain(WorkloadId(1), "nothing is known of it", &WAITS));
         merged.tell(report(1, TaskState::Preparing));
         merged.acknowledged(&merged.batch());
-        assert!(merged.explain(TaskId(1), "pulling", &WAITS) && !merged.explain(TaskId(1), "pulling", &WAITS));
+        assert!(merged.explain(WorkloadId(1), "pulling", &WAITS) && !merged.explain(WorkloadId(1), "pulling", &WAITS));
         let assignment = fixture::assignment(1, &[1, 2]);
         merged.compare(&assignment);
         assert_eq!(merged.batch(), [saying(1, TaskState::Preparing, "pulling")]);
@@ -200,7 +200,7 @@ mod tests {
         assert!(merged.batch().is_empty());
         // A running task waits for nothing.
         merged.tell(report(1, TaskState::Running));
-        assert!(!merged.explain(TaskId(1), "pulling", &WAITS));
+        assert!(!merged.explain(WorkloadId(1), "pulling", &WAITS));
         assert_eq!(merged.batch(), [report(1, TaskState::Running)]);
     }
 
@@ -235,9 +235,9 @@ mod tests {
         let sent = merged.batch();
         merged.acknowledged(&sent);
         let mut assignment = fixture::assignment(1, &[1, 2]);
-        Arc::make_mut(assignment.tasks.get_mut(&TaskId(1)).unwrap()).known = TaskState::Running;
+        Arc::make_mut(assignment.tasks.get_mut(&WorkloadId(1)).unwrap()).known = TaskState::Running;
         assert!(merged.compare(&assignment));
         assert_eq!(merged.batch(), [report(2, TaskState::Running)]);
-        assert!(!merged.latest.contains_key(&TaskId(3)));
+        assert!(!merged.latest.contains_key(&WorkloadId(3)));
     }
 }

@@ -59,7 +59,7 @@ pub(crate) fn is_too_narrow(ops: &[Op], scope: &BTreeSet<Ns>, done: &BTreeSet<Ns
 mod tests {
     use super::*;
     use crate::fixture;
-    use shoal_common::{Mtu, TaskId};
+    use shoal_common::{Mtu, WorkloadId};
     use shoal_plan::{HostFacts, desired, plan};
 
     fn world(tasks: &[u64]) -> World {
@@ -70,7 +70,7 @@ mod tests {
             keeps_idle: true,
             closed: BTreeSet::new(),
         };
-        desired(&fixture::assignment(1, &[1, 2, 3]), &facts, &tasks.iter().map(|t| TaskId(*t)).collect())
+        desired(&fixture::assignment(1, &[1, 2, 3]), &facts, &tasks.iter().map(|t| WorkloadId(*t)).collect())
     }
 
     const SANDBOX: Ns = Ns::Sandbox(fixture::NETWORK);
@@ -79,7 +79,7 @@ mod tests {
     fn a_new_task_changes_its_own_namespace_and_its_networks() {
         let (before, after) = (world(&[1, 2]), world(&[1, 2, 3]));
         let scope = changed(&before, &after);
-        assert_eq!(scope, [SANDBOX, Ns::Task(TaskId(3))].into());
+        assert_eq!(scope, [SANDBOX, Ns::Task(WorkloadId(3))].into());
         let ops = plan(&after, &before.restrict(&scope), &scope);
         assert!(!ops.is_empty() && !is_too_narrow(&ops, &scope, &[SANDBOX].into()));
         assert!(changed(&after, &after).is_empty());
@@ -89,17 +89,17 @@ mod tests {
     fn a_deleted_port_widens_the_scope_to_its_other_end() {
         let wanted = world(&[1]);
         let mut actual = wanted.clone();
-        actual.namespaces.get_mut(&SANDBOX).unwrap().links.remove(&shoal_plan::names::port(TaskId(1)));
+        actual.namespaces.get_mut(&SANDBOX).unwrap().links.remove(&shoal_plan::names::port(WorkloadId(1)));
         let scope = [SANDBOX].into();
         assert!(is_too_narrow(&plan(&wanted, &actual.restrict(&scope), &scope), &scope, &scope));
-        let scope = [SANDBOX, Ns::Task(TaskId(1))].into();
+        let scope = [SANDBOX, Ns::Task(WorkloadId(1))].into();
         assert!(!is_too_narrow(&plan(&wanted, &actual.restrict(&scope), &scope), &scope, &scope));
     }
 
     #[test]
     fn a_deleted_namespace_widens_the_scope() {
         let wanted = world(&[1]);
-        let scope: BTreeSet<Ns> = [Ns::Task(TaskId(1))].into();
+        let scope: BTreeSet<Ns> = [Ns::Task(WorkloadId(1))].into();
         let ops = plan(&wanted, &World::default(), &scope);
         assert!(is_too_narrow(&ops, &scope, &scope) && !is_too_narrow(&ops, &scope, &BTreeSet::new()));
     }

@@ -1,7 +1,7 @@
 //! What the kernel says about this host's WireGuard links.
 
 use shoal_common::{
-    NetworkId, TaskId, Vtep,
+    NetworkId, Vtep, WorkloadId,
     assignment::{Assignment, NetworkKind},
     tunnel::{PublicKey, Turn},
 };
@@ -43,7 +43,7 @@ pub(crate) fn is_known(assignment: &Assignment, keys: &BTreeMap<Turn, PublicKey>
 }
 
 /// Whether a task is on an encrypted network.
-pub(crate) fn are_needed_by(task: TaskId, assignment: &Assignment) -> bool {
+pub(crate) fn are_needed_by(task: WorkloadId, assignment: &Assignment) -> bool {
     let kind = |id: &NetworkId| assignment.networks.get(id).map(|network| &network.kind);
     let networks = assignment.local_endpoints(task).iter().map(|endpoint| &endpoint.network);
     networks.filter_map(kind).any(|kind| matches!(kind, NetworkKind::Overlay { encrypted: true, .. }))

@@ -106,7 +106,7 @@ async fn batch(daemon: &Daemon, record: &Record, first: u64) {
         a.tasks.retain(|id, _| id.0 == STAYS);
         told::remove_endpoints(a, |id| id.0 != STAYS);
     });
-    let is_left = |id: u64| daemon.has(Ns::Task(shoal_common::TaskId(id)));
+    let is_left = |id: u64| daemon.has(Ns::Task(shoal_common::WorkloadId(id)));
     eventually("their namespaces are gone", || !ids.iter().any(|id| is_left(*id))).await;
 }
 

@@ -11,7 +11,7 @@ use fixture::{
     told::{self, ELSEWHERE, NETWORK},
 };
 use shoal_common::{
-    TaskId,
+    WorkloadId,
     assignment::{Assignment, TaskAssignment},
     task::{DesiredState, TaskState},
 };
@@ -21,7 +21,7 @@ use std::{sync::Arc, time::Duration};
 const SANDBOX: Ns = Ns::Sandbox(NETWORK);
 
 fn task(assignment: &mut Assignment, id: u64) -> &mut TaskAssignment {
-    Arc::make_mut(assignment.tasks.get_mut(&TaskId(id)).unwrap())
+    Arc::make_mut(assignment.tasks.get_mut(&WorkloadId(id)).unwrap())
 }
 
 fn running(generation: u64, tasks: &[u64], script: &str) -> Assignment {
@@ -61,35 +61,39 @@ async fn a_task_is_wired_and_named_before_it_starts_repaired_while_it_runs_and_g
         assert!(tokio::time::Instant::now() < deadline, "{missing:?} in {said}");
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
-    assert!(daemon.inside(Ns::Task(TaskId(1)), "ping -c1 -W1 10.0.1.12").status.success());
+    assert!(daemon.inside(Ns::Task(WorkloadId(1)), "ping -c1 -W1 10.0.1.12").status.success());
     eventually("converged", || daemon.agent.status().converged_generation == record.generation()).await;
 
     // Something else deletes the link.
-    let before = fixture::inode(&daemon.host.kernel().netns_path(Ns::Task(TaskId(1))));
+    let before = fixture::inode(&daemon.host.kernel().netns_path(Ns::Task(WorkloadId(1))));
     assert!(daemon.inside(SANDBOX, "ip link del t1").status.success());
     let took = eventually("the link is repaired", || {
         daemon
-            .inside(Ns::Task(TaskId(1)), "ip -4 addr show eth0 | grep -q 10.0.1.11/24 && ip route | grep -q default")
+            .inside(
+                Ns::Task(WorkloadId(1)),
+                "ip -4 addr show eth0 | grep -q 10.0.1.11/24 && ip route | grep -q default",
+            )
             .status
             .success()
     });
     let took = took.await;
     eprintln!("repaired after {took:?}");
-    assert!(daemon.inside(Ns::Task(TaskId(1)), "ping -c1 -W1 10.0.1.12").status.success());
-    assert_eq!(before, fixture::inode(&daemon.host.kernel().netns_path(Ns::Task(TaskId(1)))));
+    assert!(daemon.inside(Ns::Task(WorkloadId(1)), "ping -c1 -W1 10.0.1.12").status.success());
+    assert_eq!(before, fixture::inode(&daemon.host.kernel().netns_path(Ns::Task(WorkloadId(1)))));
 
     // One task is stopped. That must not affect the other.
     record.change(|a| task(a, 1).desired = DesiredState::Shutdown);
     eventually("the end is reported", || record.last(1) == Some(TaskState::Shutdown)).await;
     eventually("nothing is left of it", || {
-        !daemon.has(Ns::Task(TaskId(1))) && daemon.host.runtime().status("task-1").is_err()
+        !daemon.has(Ns::Task(WorkloadId(1))) && daemon.host.runtime().status("task-1").is_err()
     })
     .await;
     assert!(daemon.runs(2) && daemon.has(SANDBOX));
     assert_eq!(daemon.names(2, "web.1"), "");
 
     record.change(|a| task(a, 2).desired = DesiredState::Shutdown);
-    eventually("the network is gone from the host", || !daemon.has(SANDBOX) && !daemon.has(Ns::Task(TaskId(2)))).await;
+    eventually("the network is gone from the host", || !daemon.has(SANDBOX) && !daemon.has(Ns::Task(WorkloadId(2))))
+        .await;
     let links = String::from_utf8(daemon.inside(Ns::Host, "ip -o link; nft list tables").stdout).unwrap();
     assert!(!links.contains("shx") && !links.contains("shoal"), "{links}");
     daemon.stop().await;
@@ -104,7 +108,7 @@ async fn links_follow_the_underlays_mtu_and_the_managers_learn_of_it() {
     let daemon = machine.daemon(manager.addr).await;
     eventually("it runs", || record.last(1) == Some(TaskState::Running)).await;
     let carries = |mtu: u32| {
-        daemon.inside(Ns::Task(TaskId(1)), &format!("ip link show eth0 | grep -q 'mtu {mtu} '")).status.success()
+        daemon.inside(Ns::Task(WorkloadId(1)), &format!("ip link show eth0 | grep -q 'mtu {mtu} '")).status.success()
     };
     assert!(carries(1450) && record.underlay_mtu() == 1500);
     for (underlay, inside) in [(1400, 1350), (1500, 1450)] {
@@ -172,7 +176,7 @@ async fn a_restarted_daemon_works_without_managers_and_later_reports_what_ended_
     assert!(daemon.runs(1));
     let _manager = record.serve_at(ca.credentials(ELSEWHERE), addr).await;
     // The container of the other task may stay for its log, because it ended by itself.
-    let is_left = || daemon.host.runtime().status("task-1").is_ok() || daemon.has(Ns::Task(TaskId(1)));
+    let is_left = || daemon.host.runtime().status("task-1").is_ok() || daemon.has(Ns::Task(WorkloadId(1)));
     eventually("it is gone", || !is_left()).await;
     daemon.stop().await;
 }
@@ -192,7 +196,7 @@ async fn a_host_with_damaged_files_leaves_containers_alone_and_goes_on_once_a_ma
     let kernel = |daemon: &fixture::Daemon| {
         // The output has the links' numbers. A link that was created again would have another one.
         let said = |ns| daemon.inside(ns, "ip -o -4 addr; ip route; nft -s list ruleset").stdout;
-        [Ns::Host, SANDBOX, Ns::Task(TaskId(1))].map(|ns| String::from_utf8(said(ns)).unwrap())
+        [Ns::Host, SANDBOX, Ns::Task(WorkloadId(1))].map(|ns| String::from_utf8(said(ns)).unwrap())
     };
     let before = kernel(&daemon);
     manager.kill();
@@ -256,7 +260,8 @@ async fn names_are_answered_while_no_daemon_runs_and_after_the_resolver_was_kill
         a.tasks.clear();
         a.endpoints.clear();
     });
-    eventually("both are gone", || daemon.host.runtime().list().is_empty() && !daemon.has(Ns::Task(TaskId(1)))).await;
+    eventually("both are gone", || daemon.host.runtime().list().is_empty() && !daemon.has(Ns::Task(WorkloadId(1))))
+        .await;
     daemon.stop().await;
 }
 
@@ -272,7 +277,7 @@ async fn a_stopped_resolver_is_replaced_and_delays_no_wiring() {
     nix::sys::signal::kill(resolver, nix::sys::signal::Signal::SIGSTOP).unwrap();
     record.change(|a| told::add(a, running(0, &[2], "exec sleep 1000")));
     let is_wired = || {
-        let ns = Ns::Task(TaskId(2));
+        let ns = Ns::Task(WorkloadId(2));
         daemon.has(ns) && daemon.inside(ns, "ip -4 addr show eth0 | grep -q 10.0.1.12/24").status.success()
     };
     eventually("the second one is wired", is_wired).await;
@@ -473,7 +478,7 @@ async fn the_log_of_a_failed_container_outlives_its_task() {
     let manager = record.serve(ca.credentials(ELSEWHERE)).await;
     let daemon = machine.daemon(manager.addr).await;
     eventually("it has failed", || record.last(1) == Some(TaskState::Failed)).await;
-    eventually("its namespace is gone", || !daemon.has(Ns::Task(TaskId(1)))).await;
+    eventually("its namespace is gone", || !daemon.has(Ns::Task(WorkloadId(1)))).await;
     let options = shoal_runtime::LogOptions::default();
     let mut lines = daemon.host.runtime().logs("task-1", options).unwrap();
     assert_eq!(futures::StreamExt::next(&mut lines).await.unwrap().unwrap().text, "last words");

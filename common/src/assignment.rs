@@ -15,7 +15,7 @@ use std::{
 };
 
 use crate::{
-    Generation, LinkName, LogIndex, Mtu, Name, NetworkId, NodeId, ServiceId, Subnet, TaskId, Timestamp, Vni, Vtep,
+    Generation, LinkName, LogIndex, Mtu, Name, NetworkId, NodeId, ServiceId, Subnet, Timestamp, Vni, Vtep, WorkloadId,
     container::{RunSpec, RunStatus, Wanted},
     guest::GuestSpec,
     name::Labels,
@@ -32,7 +32,7 @@ pub use crate::delta::{MapDelta, Row, Table};
 pub use tables::Store;
 
 /// The endpoints of one network. Copies share what they have in common, so copying and comparing them costs what differs.
-pub type Endpoints = OrdMap<TaskId, Arc<EndpointAssignment>>;
+pub type Endpoints = OrdMap<WorkloadId, Arc<EndpointAssignment>>;
 
 /// The tunnels of other hosts. Shared like [`Endpoints`].
 pub type Tunnels = OrdMap<NodeId, Arc<TunnelAssignment>>;
@@ -44,15 +44,15 @@ tables::assignment! {
     /// The networks of this node's tasks and containers, and its own bridges.
     b'n' networks: BTreeMap<NetworkId, NetworkAssignment>,
     /// Every endpoint of those networks, on this node and elsewhere. No network has an empty map.
-    b'e' endpoints: ByNetwork<TaskId, Arc<EndpointAssignment>>,
+    b'e' endpoints: ByNetwork<WorkloadId, Arc<EndpointAssignment>>,
     /// Every service of those networks.
     b's' services: BTreeMap<(NetworkId, ServiceId), ServiceAssignment>,
     /// The tasks of this node that have not ended.
-    b't' tasks: BTreeMap<TaskId, Arc<TaskAssignment>>,
+    b't' tasks: BTreeMap<WorkloadId, Arc<TaskAssignment>>,
     /// The standalone containers of this node.
-    b'c' containers: BTreeMap<TaskId, Arc<ContainerAssignment>>,
+    b'c' containers: BTreeMap<WorkloadId, Arc<ContainerAssignment>>,
     /// The containers of other runtimes on this node.
-    b'g' guests: BTreeMap<TaskId, Arc<GuestAssignment>>,
+    b'g' guests: BTreeMap<WorkloadId, Arc<GuestAssignment>>,
     /// The services that have ports on every host of the cluster.
     b'i' ingress: BTreeMap<ServiceId, Arc<IngressAssignment>>,
     /// The hosts with WireGuard links, this one included. Empty if no network of this node is encrypted.
@@ -271,17 +271,17 @@ impl Assignment {
     }
 
     /// The container whose network stack this one has: mostly its own.
-    pub fn stack(&self, id: TaskId) -> TaskId {
+    pub fn stack(&self, id: WorkloadId) -> WorkloadId {
         self.containers.get(&id).and_then(|container| container.spec.networking.shared()).unwrap_or(id)
     }
 
     /// The containers that share the network stack of others, each after the owner of that stack.
-    pub fn sharing(&self) -> impl Iterator<Item = (TaskId, TaskId)> {
+    pub fn sharing(&self) -> impl Iterator<Item = (WorkloadId, WorkloadId)> {
         self.containers.iter().filter_map(|(id, container)| Some((container.spec.networking.shared()?, *id)))
     }
 
     /// The endpoints of a task, container or guest of this node.
-    pub fn local_endpoints(&self, id: TaskId) -> &[Endpoint] {
+    pub fn local_endpoints(&self, id: WorkloadId) -> &[Endpoint] {
         let id = self.stack(id);
         let task = self.tasks.get(&id).map(|task| &task.endpoints[..]);
         let container = || self.containers.get(&id).map(|container| &container.endpoints[..]);
@@ -291,7 +291,7 @@ impl Assignment {
 
     /// Whether a guest gets default routes through its network. All links of a container are in one namespace, and the
     /// first that can has them.
-    pub fn routes_guest(&self, id: TaskId) -> bool {
+    pub fn routes_guest(&self, id: WorkloadId) -> bool {
         let Some(container) = self.guests.get(&id).map(|guest| &guest.spec.key.container) else { return false };
         let has_way_out = |guest: &GuestAssignment| {
             let network = self.networks.get(&guest.endpoint.network);

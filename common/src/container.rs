@@ -10,7 +10,7 @@ use std::{
 };
 
 use crate::{
-    Invalid, MacAddr, Name, NetworkId, TaskId, Timestamp,
+    Invalid, MacAddr, Name, NetworkId, Timestamp, WorkloadId,
     health::Health,
     service::{ContainerSpec, Resources},
 };
@@ -96,7 +96,7 @@ pub enum Networking {
     /// Its own, on these networks. They can change later.
     Own(Vec<Attachment>),
     /// That of another container or pod of the same host, which has its own.
-    Of(TaskId),
+    Of(WorkloadId),
 }
 
 impl Networking {
@@ -106,7 +106,7 @@ impl Networking {
     }
 
     /// The container or pod whose network it shares.
-    pub fn shared(&self) -> Option<TaskId> {
+    pub fn shared(&self) -> Option<WorkloadId> {
         if let Self::Of(other) = self { Some(*other) } else { None }
     }
 }

@@ -42,8 +42,11 @@ id!(/// A network.
     NetworkId, "net");
 id!(/// A service.
     ServiceId, "svc");
-id!(/// A task: one scheduled instance of a service. A replacement is another task.
-    TaskId, "task");
+id!(/// What runs on a host: a task, a sidecar, a standalone container, a pod or a guest. Hosts treat them alike.
+    WorkloadId, "task");
+
+/// A workload that is one scheduled instance of a service. A replacement is another task.
+pub use WorkloadId as TaskId;
 
 #[cfg(test)]
 mod tests {

@@ -31,7 +31,7 @@ pub mod version;
 pub mod views;
 
 pub use chain::chain;
-pub use id::{NetworkId, NodeId, ServiceId, TaskId};
+pub use id::{NetworkId, NodeId, ServiceId, TaskId, WorkloadId};
 pub use invalid::Invalid;
 pub use name::{Label, Name};
 pub use net::{LinkName, MacAddr, Mtu, Vni, Vtep};

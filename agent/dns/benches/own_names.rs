@@ -12,7 +12,7 @@ use hickory_proto::{
     rr::{Name, RecordType},
 };
 use shoal_common::{
-    NetworkId, NodeId, ServiceId, TaskId,
+    NetworkId, NodeId, ServiceId, WorkloadId,
     assignment::{Assignment, EndpointAssignment, NetworkAssignment, NetworkKind, ServiceAssignment},
     net::MacAddr,
     service::EndpointMode,
@@ -67,7 +67,7 @@ fn host(services: u32, tasks: u32) -> Assignment {
                 aliases: vec![],
                 serving: true,
             };
-            a.endpoints.entry(BLUE).or_default().insert(TaskId(n.into()), Arc::new(endpoint));
+            a.endpoints.entry(BLUE).or_default().insert(WorkloadId(n.into()), Arc::new(endpoint));
         }
     }
     a

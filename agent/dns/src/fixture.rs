@@ -1,7 +1,7 @@
 //! A small host to query, for the tests.
 
 use shoal_common::{
-    Generation, NetworkId, NodeId, ServiceId, TaskId, Timestamp,
+    Generation, NetworkId, NodeId, ServiceId, Timestamp, WorkloadId,
     assignment::{
         Assignment, ContainerAssignment, EndpointAssignment, NetworkAssignment, NetworkKind, ServiceAssignment,
     },
@@ -18,7 +18,7 @@ pub(crate) const GREEN: NetworkId = NetworkId(2);
 pub(crate) const VAULT: NetworkId = NetworkId(3);
 
 /// A task that is starting: `web.3`.
-pub(crate) const STARTING: TaskId = TaskId(13);
+pub(crate) const STARTING: WorkloadId = WorkloadId(13);
 
 fn network(name: &str, vni: u32, nets: &[&str], internal: bool) -> NetworkAssignment {
     let subnet = |net: &&str| Subnet {
@@ -62,7 +62,7 @@ pub(crate) fn endpoint(network: NetworkId, service: u64, name: &str, v4: &str, s
 }
 
 pub(crate) fn put(to: &mut Assignment, task: u64, endpoint: EndpointAssignment) {
-    to.endpoints.entry(endpoint.endpoint.network).or_default().insert(TaskId(task), endpoint.into());
+    to.endpoints.entry(endpoint.endpoint.network).or_default().insert(WorkloadId(task), endpoint.into());
 }
 
 /// A container of this host that has links.

@@ -7,7 +7,7 @@ use hickory_proto::rr::Name;
 use imbl::OrdMap;
 use ipnet::IpNet;
 use shoal_common::{
-    ServiceId, TaskId,
+    ServiceId, WorkloadId,
     assignment::{EndpointAssignment, Endpoints, MapDelta, NetworkAssignment, ServiceAssignment},
     service::EndpointMode,
 };
@@ -40,7 +40,7 @@ pub(crate) struct Network {
     /// Who has a name. Keyed by [`Labels::key`], without the network's name.
     names: OrdMap<Arc<[u8]>, Arc<[Claim]>>,
     /// The serving endpoints of each service.
-    instances: OrdMap<(ServiceId, TaskId), Arc<Instance>>,
+    instances: OrdMap<(ServiceId, WorkloadId), Arc<Instance>>,
     pointers: OrdMap<IpAddr, Name>,
     /// The hosts of the endpoints. Collected when somebody asks for them.
     hosts: OnceLock<BTreeSet<IpAddr>>,
@@ -62,7 +62,7 @@ enum Standing {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Claimant {
-    Endpoint(TaskId),
+    Endpoint(WorkloadId),
     Service(ServiceId),
     /// All serving endpoints of a service, in either mode: `tasks.web`.
     Tasks(ServiceId),
@@ -204,7 +204,9 @@ impl Network {
     }
 
     fn instances<'z>(&'z self, service: ServiceId) -> impl Iterator<Item = &'z Instance> + use<'z> {
-        self.instances.range((service, TaskId(0))..=(service, TaskId(u64::MAX))).map(|(_, instance)| &**instance)
+        self.instances
+            .range((service, WorkloadId(0))..=(service, WorkloadId(u64::MAX)))
+            .map(|(_, instance)| &**instance)
     }
 
     /// The claims to a name that take precedence. `None` if nobody has the name.
@@ -215,7 +217,7 @@ impl Network {
     }
 
     /// What this name stands for, if somebody has it. A container's own endpoint counts before it serves.
-    pub(crate) fn entry(&self, name: &[u8], asks: Option<TaskId>) -> Option<Entry<'_>> {
+    pub(crate) fn entry(&self, name: &[u8], asks: Option<WorkloadId>) -> Option<Entry<'_>> {
         let mut entry = Entry::default();
         for claim in self.claims(name)? {
             match claim.of {

@@ -1,14 +1,14 @@
 //! What one container may resolve.
 
 use serde::{Deserialize, Serialize};
-use shoal_common::{NetworkId, TaskId, task::Endpoint};
+use shoal_common::{NetworkId, WorkloadId, task::Endpoint};
 use std::net::IpAddr;
 
 /// What a container may resolve, and which servers it uses for external names.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scope {
     /// The container's task. The container can resolve its own name even before it serves.
-    pub task: Option<TaskId>,
+    pub task: Option<WorkloadId>,
     /// In the order that the user gave. If two networks have a name, the first one answers.
     pub networks: Vec<NetworkId>,
     /// The container's own name servers, queried from its network namespace. If empty, the host's servers are used,
@@ -25,7 +25,7 @@ impl Scope {
         Self { networks: networks.collect(), only_ours: true, ..Self::default() }
     }
 
-    pub fn of(task: TaskId, endpoints: &[Endpoint], servers: &[IpAddr]) -> Self {
+    pub fn of(task: WorkloadId, endpoints: &[Endpoint], servers: &[IpAddr]) -> Self {
         let networks = endpoints.iter().map(|e| e.network).collect();
         Self { task: Some(task), networks, servers: servers.to_vec(), only_ours: false }
     }

@@ -5,7 +5,7 @@
 
 use hickory_proto::rr::Name;
 use shoal_common::{
-    Generation, NetworkId, ServiceId, TaskId, Views,
+    Generation, NetworkId, ServiceId, Views, WorkloadId,
     assignment::{Assignment, Endpoints},
     container::ContainerLink,
 };
@@ -27,7 +27,7 @@ pub struct Zone {
     generation: Generation,
     networks: BTreeMap<NetworkId, Network>,
     /// Aliases that only one container can resolve.
-    links: BTreeMap<TaskId, Vec<Link>>,
+    links: BTreeMap<WorkloadId, Vec<Link>>,
     pub(crate) views: Views,
     /// In the order of their node ids.
     pub(crate) managers: Vec<SocketAddr>,

@@ -1,6 +1,6 @@
 //! The agent's interface to the kernel of this host.
 
-use shoal_common::{Mtu, TaskId, assignment::GuestAssignment, guest::GuestSpec};
+use shoal_common::{Mtu, WorkloadId, assignment::GuestAssignment, guest::GuestSpec};
 use shoal_plan::{Flow, Ns, Op, World, nft::Family};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -95,7 +95,7 @@ impl Kernel {
     }
 
     /// Uses a namespace that another runtime has created. Returns whether it exists.
-    pub fn adopt(&self, id: TaskId, guest: &GuestAssignment) -> bool {
+    pub fn adopt(&self, id: WorkloadId, guest: &GuestAssignment) -> bool {
         let GuestSpec { netns, inode, key, .. } = &guest.spec;
         let exists = self.has_guest(&guest.spec);
         if exists {

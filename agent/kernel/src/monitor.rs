@@ -246,7 +246,7 @@ fn firewall_matters(kind: u16, attribute: impl Fn(u16) -> Option<String>) -> boo
 mod tests {
     use super::*;
     use crate::netlink::attr::push;
-    use shoal_common::TaskId;
+    use shoal_common::WorkloadId;
     use std::net::Ipv6Addr;
 
     #[test]
@@ -259,7 +259,7 @@ mod tests {
         let v6 = |text: &str| text.parse::<Ipv6Addr>().unwrap().octets();
         let IpAddr::V6(gateway) = shoal_plan::names::link_local_gateway().addr() else { panic!("it is of IPv6") };
         assert!(!told(Ns::Host, &v6("fe80::9ce2:9aff:fe30:ec40")));
-        assert!(told(Ns::Host, &gateway.octets()) && !told(Ns::Task(TaskId(1)), &gateway.octets()));
+        assert!(told(Ns::Host, &gateway.octets()) && !told(Ns::Task(WorkloadId(1)), &gateway.octets()));
         assert!(told(Ns::Host, &v6("fd00::1")) && told(Ns::Host, &[169, 254, 1, 1]));
         assert!(route_matters(Ns::Host, RTM_NEWADDR, &[]));
     }

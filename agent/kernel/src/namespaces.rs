@@ -1,6 +1,6 @@
 //! The network namespaces of this host: where their files are, and which ones are open.
 
-use shoal_common::{LinkName, MacAddr, TaskId};
+use shoal_common::{LinkName, MacAddr, WorkloadId};
 use shoal_plan::Ns;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +27,7 @@ pub(crate) struct Namespaces {
     host: Arc<Namespace>,
     /// Namespaces that were observed and still exist.
     open: Mutex<BTreeMap<Ns, Arc<Namespace>>>,
-    adopted: Mutex<BTreeMap<TaskId, Adopted>>,
+    adopted: Mutex<BTreeMap<WorkloadId, Adopted>>,
 }
 
 impl Namespaces {
@@ -109,7 +109,7 @@ impl Namespaces {
         Ok(Some(namespace))
     }
 
-    pub(crate) fn adopted(&self) -> MutexGuard<'_, BTreeMap<TaskId, Adopted>> {
+    pub(crate) fn adopted(&self) -> MutexGuard<'_, BTreeMap<WorkloadId, Adopted>> {
         self.adopted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

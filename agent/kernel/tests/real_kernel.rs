@@ -6,7 +6,7 @@ mod fixture;
 
 use fixture::{Host, eventually};
 use ipnet::IpNet;
-use shoal_common::{LinkName, MacAddr, Mtu, NetworkId, TaskId, Vni};
+use shoal_common::{LinkName, MacAddr, Mtu, NetworkId, Vni, WorkloadId};
 use shoal_plan::{Fdb, Flow, Link, LinkKind, Neighbour, Ns, Op, PortFlags, Route, Shared, Table, names, nft};
 use std::{
     collections::BTreeSet,
@@ -42,7 +42,7 @@ fn mac(last: u8) -> MacAddr {
 }
 
 fn task(last: u8) -> Ns {
-    Ns::Task(TaskId(last.into()))
+    Ns::Task(WorkloadId(last.into()))
 }
 
 fn sandbox_ops(local: [u8; 4]) -> Vec<Op> {
@@ -78,7 +78,7 @@ fn sandbox_ops(local: [u8; 4]) -> Vec<Op> {
 }
 
 fn task_ops(last: u8) -> Vec<Op> {
-    let (ns, port, eth0) = (task(last), names::port(TaskId(last.into())), names::eth(0));
+    let (ns, port, eth0) = (task(last), names::port(WorkloadId(last.into())), names::eth(0));
     vec![
         Op::AddNetns { ns },
         Op::LoopbackUp { ns },
@@ -329,9 +329,9 @@ async fn a_vip_leads_to_backends_on_the_other_host_and_its_flows_can_be_forgotte
         let (to, answers) = (SocketAddr::new(v4(200), port), SocketAddr::new(v4(last), port));
         Flow { transport, to, answers, opening: false }
     };
-    let all = [12, 13].map(|last| [to(nft::Transport::Tcp, 80, last), to(nft::Transport::Udp, 53, last)]);
+    let all = [12, 13].map(|last| [to(nft::Protocol::Tcp, 80, last), to(nft::Protocol::Udp, 53, last)]);
     assert_eq!(told, all.concat().into_iter().collect());
-    done(&a, vec![Op::ForgetFlows { ns: SANDBOX, flows: [to(nft::Transport::Udp, 53, 13)].into() }]).await;
+    done(&a, vec![Op::ForgetFlows { ns: SANDBOX, flows: [to(nft::Protocol::Udp, 53, 13)].into() }]).await;
     let seen = a.run(SANDBOX, flows);
     assert!(seen.contains("src=10.0.9.12") && !seen.contains("src=10.0.9.13"), "{seen}");
 }

@@ -8,7 +8,7 @@ use fixture::Host;
 use shoal_common::{MacAddr, Vni};
 use shoal_plan::{
     Backend, Namespace, Ns, Op, Set, Table, World,
-    nft::{self, Family, Transport, Vip},
+    nft::{self, Family, Protocol, Vip},
     plan,
 };
 use std::{
@@ -126,14 +126,14 @@ async fn nft_lists_our_tables_like_its_own() {
         to: to.parse().unwrap(),
     };
     let ports = vec![
-        publication("", Transport::Tcp, 8080, "10.0.9.11:80"),
-        publication("", Transport::Udp, 53, "10.0.9.11:5353"),
-        publication("", Transport::Sctp, 99, "10.0.9.12:99"),
-        publication("192.0.2.1", Transport::Tcp, 8081, "10.0.9.12:80"),
-        publication("127.0.0.1", Transport::Tcp, 8082, "10.0.9.12:80"),
-        publication("", Transport::Tcp, 8080, "[fd00:9::b]:80"),
-        publication("", Transport::Udp, 53, "[fd00:9::b]:5353"),
-        publication("2001:db8::1", Transport::Tcp, 8081, "[fd00:9::c]:80"),
+        publication("", Protocol::Tcp, 8080, "10.0.9.11:80"),
+        publication("", Protocol::Udp, 53, "10.0.9.11:5353"),
+        publication("", Protocol::Sctp, 99, "10.0.9.12:99"),
+        publication("192.0.2.1", Protocol::Tcp, 8081, "10.0.9.12:80"),
+        publication("127.0.0.1", Protocol::Tcp, 8082, "10.0.9.12:80"),
+        publication("", Protocol::Tcp, 8080, "[fd00:9::b]:80"),
+        publication("", Protocol::Udp, 53, "[fd00:9::b]:5353"),
+        publication("2001:db8::1", Protocol::Tcp, 8081, "[fd00:9::c]:80"),
     ];
     let loopback = |these: &[&str]| these.iter().map(|name| (*name).to_owned()).collect();
     let balanced = |transport, port, to: &[&str], elsewhere| {
@@ -141,11 +141,11 @@ async fn nft_lists_our_tables_like_its_own() {
         nft::Balanced { transport, port, to, elsewhere }
     };
     let ingress = vec![
-        balanced(Transport::Tcp, 80, &["10.0.9.11:80"], false),
-        balanced(Transport::Tcp, 81, &["10.0.9.11:80", "10.0.9.12:81"], false),
-        balanced(Transport::Udp, 53, &["[fd00:9::b]:53", "[fd00:9::c]:53", "[fd00:9::b]:54"], false),
-        balanced(Transport::Tcp, 82, &["192.0.2.2:82", "192.0.2.2:82", "192.0.2.3:82"], true),
-        balanced(Transport::Tcp, 82, &["[2001:db8::2]:82"], true),
+        balanced(Protocol::Tcp, 80, &["10.0.9.11:80"], false),
+        balanced(Protocol::Tcp, 81, &["10.0.9.11:80", "10.0.9.12:81"], false),
+        balanced(Protocol::Udp, 53, &["[fd00:9::b]:53", "[fd00:9::c]:53", "[fd00:9::b]:54"], false),
+        balanced(Protocol::Tcp, 82, &["192.0.2.2:82", "192.0.2.2:82", "192.0.2.3:82"], true),
+        balanced(Protocol::Tcp, 82, &["[2001:db8::2]:82"], true),
     ];
     let tables = [
         nft::host(&nft::Host { ingress: ingress.clone(), ..Default::default() }),
@@ -153,8 +153,8 @@ async fn nft_lists_our_tables_like_its_own() {
             ports: ports.clone(),
             ingress,
             detours: [
-                ("172.20.9.0/24".parse().unwrap(), Transport::Tcp, "10.0.9.11:80".parse().unwrap()),
-                ("fd00:72::/64".parse().unwrap(), Transport::Udp, "[fd00:9::b]:5353".parse().unwrap()),
+                ("172.20.9.0/24".parse().unwrap(), Protocol::Tcp, "10.0.9.11:80".parse().unwrap()),
+                ("fd00:72::/64".parse().unwrap(), Protocol::Udp, "[fd00:9::b]:5353".parse().unwrap()),
             ]
             .into(),
             vxlan: Some(vxlan(&["192.0.2.1"], 4789)),
@@ -208,13 +208,13 @@ async fn nft_lists_our_tables_like_its_own() {
         published: BTreeSet::new(),
     };
     let published =
-        |port: nft::Port, these: &[(Transport, u16)]| nft::Port { published: these.iter().copied().collect(), ..port };
+        |port: nft::Port, these: &[(Protocol, u16)]| nft::Port { published: these.iter().copied().collect(), ..port };
     let ports = [
         vec![port("t11", 11, true, false)],
         vec![
-            published(port("shpv-0", 11, true, false), &[(Transport::Tcp, 80), (Transport::Sctp, 99)]),
-            published(port("shpw-0", 12, true, false), &[(Transport::Tcp, 80)]),
-            published(port("shpx-0", 14, true, false), &[(Transport::Udp, 53)]),
+            published(port("shpv-0", 11, true, false), &[(Protocol::Tcp, 80), (Protocol::Sctp, 99)]),
+            published(port("shpw-0", 12, true, false), &[(Protocol::Tcp, 80)]),
+            published(port("shpx-0", 14, true, false), &[(Protocol::Udp, 53)]),
         ],
         vec![port("shpv-0", 11, true, false), port("shpw-0", 12, false, true), port("shpx-1", 13, true, true)],
     ];
@@ -303,7 +303,7 @@ async fn a_changed_table_equals_one_that_was_written_whole() {
         v6: None,
         alone: false,
         bridge: Some(MacAddr([2, 0x42, 10, 0, 9, 1])),
-        published: published.iter().map(|port| (Transport::Tcp, *port)).collect(),
+        published: published.iter().map(|port| (Protocol::Tcp, *port)).collect(),
     };
     let before = guard(&[port(11, &[]), port(12, &[]), port(13, &[])]).unwrap();
     let after = guard(&[port(12, &[80]), port(13, &[]), port(14, &[])]).unwrap();

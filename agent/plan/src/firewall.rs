@@ -69,7 +69,7 @@ pub(crate) fn changes(ns: Ns, want: &Namespace, have: &Namespace) -> Vec<Op> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{nft::Transport, world::Link};
+    use crate::{nft::Protocol, world::Link};
     use shoal_common::Mtu;
 
     fn host(links: &[(&str, LinkKind)]) -> Namespace {
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn a_rule_is_found_by_its_comment() {
         let mut of = host(&[("shoal0", LinkKind::Bridge)]);
-        of.relayed.insert((Transport::Udp, 53));
+        of.relayed.insert((Protocol::Udp, 53));
         for expected in wanted(&of) {
             let rule = rule("-A", &expected);
             assert_eq!(matches(rule.as_bytes()), Some(expected.clone()));

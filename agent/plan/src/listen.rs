@@ -10,15 +10,15 @@
 //! fail with EADDRINUSE.
 
 use serde::{Deserialize, Serialize};
-use shoal_common::{ServiceId, TaskId};
+use shoal_common::{ServiceId, WorkloadId};
 use std::{collections::BTreeMap, fmt, net::SocketAddr};
 
-use crate::nft::Transport;
+use crate::nft::Protocol;
 
 /// An address and port in the host's namespace. An unspecified address means all addresses of its family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Listener {
-    pub transport: Transport,
+    pub transport: Protocol,
     pub at: SocketAddr,
 }
 
@@ -34,7 +34,7 @@ pub struct Behind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Holder {
     /// A port of this host only.
-    Container(TaskId),
+    Container(WorkloadId),
     /// A port of a service, on every host.
     Service(ServiceId),
 }

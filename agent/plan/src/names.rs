@@ -1,7 +1,7 @@
 //! The names of links, tables and sysctls on the host. By them we know what is ours.
 
 use ipnet::IpNet;
-use shoal_common::{LinkName, NetworkId, TaskId, Vni, network::BridgeOptions, tunnel::Turn};
+use shoal_common::{LinkName, NetworkId, Vni, WorkloadId, network::BridgeOptions, tunnel::Turn};
 
 use crate::ns::Ns;
 
@@ -107,7 +107,7 @@ pub fn is_host_port(link: &LinkName) -> bool {
         let (id, nth) = rest.split_once('-')?;
         Some((u64::from_str_radix(id, 36).ok()?, u8::from_str_radix(nth, 36).ok()?))
     });
-    port.is_some_and(|(id, nth)| host_port(TaskId(id), nth) == *link)
+    port.is_some_and(|(id, nth)| host_port(WorkloadId(id), nth) == *link)
 }
 
 fn link(name: String) -> LinkName {
@@ -167,19 +167,19 @@ pub fn link_local_gateway() -> IpNet {
 const HOST_NUMBERS: u64 = 36u64.pow(9);
 
 /// A container's port on a bridge of the host: `shp`, its number in base 36, and the number of its link.
-pub fn host_port(id: TaskId, nth: u8) -> LinkName {
+pub fn host_port(id: WorkloadId, nth: u8) -> LinkName {
     link(format!("{HOST_PORT_PREFIX}{}-{}", base36(id.0 % HOST_NUMBERS), base36(nth.into())))
 }
 
 /// A task's port on the bridge of a sandbox: `t` and the task's number, base 36 when decimal would not fit.
-pub fn port(task: TaskId) -> LinkName {
+pub fn port(task: WorkloadId) -> LinkName {
     let decimal = format!("t{}", task.0);
     link(if decimal.len() <= LinkName::MAX_BYTES { decimal } else { format!("t{}", base36(task.0)) })
 }
 
 /// The end of a guest's link that its runtime moves into the container. Shoal leaves it alone, so this is none of its
 /// names ([`is_ours`]).
-pub fn moved(id: TaskId) -> LinkName {
+pub fn moved(id: WorkloadId) -> LinkName {
     link(format!("shg{}", base36(id.0 % HOST_NUMBERS)))
 }
 
@@ -212,11 +212,11 @@ mod tests {
 
     #[test]
     fn every_name_fits_a_link() {
-        assert_eq!(port(TaskId(7)).as_str(), "t7");
-        assert!(port(TaskId(u64::MAX)).as_str().len() <= LinkName::MAX_BYTES);
+        assert_eq!(port(WorkloadId(7)).as_str(), "t7");
+        assert!(port(WorkloadId(u64::MAX)).as_str().len() <= LinkName::MAX_BYTES);
         assert_eq!(host_uplink(Vni::LAST).as_str(), "shxffffff");
-        assert_eq!(host_port(TaskId(36), 0).as_str(), "shp10-0");
-        assert!(host_port(TaskId(u64::MAX), u8::MAX).as_str().len() <= LinkName::MAX_BYTES);
+        assert_eq!(host_port(WorkloadId(36), 0).as_str(), "shp10-0");
+        assert!(host_port(WorkloadId(u64::MAX), u8::MAX).as_str().len() <= LinkName::MAX_BYTES);
         assert_eq!(host_bridge(NetworkId(7)).as_str(), "shb7");
         assert!(host_bridge(NetworkId(u64::MAX)).as_str().len() <= LinkName::MAX_BYTES);
     }

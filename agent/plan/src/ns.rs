@@ -1,7 +1,7 @@
 //! Identifies a network namespace.
 
 use serde::{Deserialize, Serialize};
-use shoal_common::{Invalid, NetworkId, TaskId};
+use shoal_common::{Invalid, NetworkId, WorkloadId};
 use std::{fmt, str::FromStr};
 
 const GUEST: &str = "guest-";
@@ -18,10 +18,10 @@ pub enum Ns {
     /// One per network that a task of this host is on: its bridge, its VXLAN link, its VIPs.
     Sandbox(NetworkId),
     /// One per task or standalone container.
-    Task(TaskId),
+    Task(WorkloadId),
     /// One per guest: the namespace that another runtime has created for a container. Only the guest's link is ours, and
     /// what it needs.
-    Guest(TaskId),
+    Guest(WorkloadId),
 }
 
 impl fmt::Display for Ns {
@@ -47,7 +47,7 @@ impl FromStr for Ns {
                 .map(Ns::Sandbox)
                 .or_else(|_| s.parse().map(Ns::Task))
                 .ok()
-                .or_else(|| s.strip_prefix(GUEST)?.parse().ok().map(TaskId).map(Ns::Guest))
+                .or_else(|| s.strip_prefix(GUEST)?.parse().ok().map(WorkloadId).map(Ns::Guest))
                 .ok_or_else(|| Invalid::new("namespace", s, "host, tunnel, net-N, task-N or guest-N")),
         }
     }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use crate::{
-    nft::rule::{Chain, Family, Transport},
+    nft::rule::{Chain, Family, Protocol},
     ns::Ns,
     shared::{Set, Shared},
 };
@@ -64,7 +64,7 @@ pub struct Namespace {
     /// Observed in the host's namespace and in sandboxes: where tracked connections go. Equal ones are listed once.
     pub flows: BTreeSet<Flow>,
     /// Desired in the host's namespace: published ports that lead to other hosts.
-    pub relayed: BTreeSet<(Transport, u16)>,
+    pub relayed: BTreeSet<(Protocol, u16)>,
     /// Observed in the host's namespace: the firewalls that drop forwarded packets by default or have rules of ours,
     /// and what these rules match ([`crate::firewall`]).
     pub firewalls: BTreeMap<Firewall, BTreeSet<String>>,
@@ -246,7 +246,7 @@ pub struct Flows {
     /// came to a port in `open`.
     pub pools: BTreeSet<IpNet>,
     /// Ports that the table translates. A UDP flow to one of them that is not translated is older than the table.
-    pub open: BTreeSet<(Transport, u16)>,
+    pub open: BTreeSet<(Protocol, u16)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -259,7 +259,7 @@ pub struct Backend {
 /// Tracked connections with the same destination that are answered from the same address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Flow {
-    pub transport: Transport,
+    pub transport: Protocol,
     pub to: SocketAddr,
     /// Where the answers come from. Differs from `to` if the destination was translated.
     pub answers: SocketAddr,
@@ -279,7 +279,7 @@ impl Table {
     pub fn is_stray(&self, flow: &Flow) -> bool {
         let came_to = (flow.transport, flow.to.port());
         if flow.answers == flow.to {
-            return flow.transport == Transport::Udp && self.flows.open.contains(&came_to);
+            return flow.transport == Protocol::Udp && self.flows.open.contains(&came_to);
         }
         let is_ours = self.flows.pools.iter().any(|pool| pool.contains(&flow.answers.ip()));
         if !is_ours && !self.flows.open.contains(&came_to) {
@@ -287,8 +287,8 @@ impl Table {
         }
         let is_led = self.leads.as_ref().is_some_and(|leads| holds(leads, flow.answers));
         let may_finish = match flow.transport {
-            Transport::Udp => false,
-            Transport::Tcp | Transport::Sctp => !flow.opening && holds(&self.flows.alive, flow.answers),
+            Protocol::Udp => false,
+            Protocol::Tcp | Protocol::Sctp => !flow.opening && holds(&self.flows.alive, flow.answers),
         };
         !is_led && !may_finish
     }

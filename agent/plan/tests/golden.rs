@@ -13,7 +13,7 @@ use fixture::{
     model::Model,
 };
 use shoal_common::{
-    NodeId, TaskId,
+    NodeId, WorkloadId,
     assignment::{Assignment, IngressAssignment, IngressHost, NetworkKind, TunnelAssignment},
     container::Wanted,
     network::MacvlanMode,
@@ -109,7 +109,7 @@ fn hosts_change_their_keys_and_packets_take_the_old_link_until_the_new_one_answe
         assignment.tunnels = tunnels(turn);
         assignment.node.as_mut().unwrap().key_turn = Some(turn);
         let facts = HostFacts { answering: answering.iter().copied().collect(), ..facts(1) };
-        desired(&assignment, &facts, &[TaskId(11)].into())
+        desired(&assignment, &facts, &[WorkloadId(11)].into())
     };
     let (old, new) = (key(2, TURN), key(2, Turn(4)));
     let (before, turned, done) = (world(TURN, &[old]), world(Turn(4), &[old]), world(Turn(4), &[old, new]));

@@ -9,7 +9,7 @@ use fixture::{
     model::Model,
 };
 use shoal_common::{
-    LinkName, Mtu, NetworkId, TaskId,
+    LinkName, Mtu, NetworkId, WorkloadId,
     assignment::{Assignment, GuestAssignment},
     container::Attachment,
     guest::{GuestKey, GuestSpec},
@@ -58,7 +58,7 @@ fn created(route: bool) -> Namespace {
 }
 
 fn routes_of(world: &World, guest: u64) -> Vec<String> {
-    world.namespaces[&Ns::Guest(TaskId(guest))].routes.iter().map(|r| format!("{} dev {}", r.to, r.link)).collect()
+    world.namespaces[&Ns::Guest(WorkloadId(guest))].routes.iter().map(|r| format!("{} dev {}", r.to, r.link)).collect()
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn a_guest_is_connected_to_every_kind_of_network() {
 #[test]
 fn a_guest_gets_its_link_and_what_is_there_stays() {
     let wanted = world(&container(&[BLUE]));
-    let guest = Ns::Guest(TaskId(11));
+    let guest = Ns::Guest(WorkloadId(11));
     for has_route in [false, true] {
         let mut kernel = Model::default();
         kernel.world.namespaces.insert(guest, created(has_route).into());
@@ -105,14 +105,14 @@ fn the_first_network_with_a_way_out_has_the_default_routes_of_a_container() {
     assert_eq!(routes_of(&wanted, 12), ["0.0.0.0/0 dev net1", "::/0 dev net1"]);
     assert_eq!(routes_of(&wanted, 13), Vec::<String>::new());
     let mut without = assignment;
-    without.guests.remove(&TaskId(12));
+    without.guests.remove(&WorkloadId(12));
     assert_eq!(routes_of(&world(&without), 13), ["0.0.0.0/0 dev net2", "::/0 dev net2"]);
 }
 
 #[test]
 fn a_link_of_the_runtime_with_the_same_name_is_not_deleted() {
     let wanted = world(&container(&[BLUE]));
-    let guest = Ns::Guest(TaskId(11));
+    let guest = Ns::Guest(WorkloadId(11));
     let mut taken = created(false);
     let other = Link::new(LinkKind::Veth { peer: None }, Mtu::ETHERNET);
     taken.links.insert("net0".parse().unwrap(), other.into());
@@ -121,6 +121,6 @@ fn a_link_of_the_runtime_with_the_same_name_is_not_deleted() {
     let all: BTreeSet<Ns> = kernel.everything(&wanted);
     let ops = shoal_plan::plan(&wanted, &kernel.observe(&all), &all);
     assert!(!ops.iter().any(|op| matches!(op, Op::DelLink { ns, .. } if *ns == guest)), "{ops:?}");
-    let port = names::port(TaskId(11));
+    let port = names::port(WorkloadId(11));
     assert!(ops.iter().any(|op| matches!(op, Op::AddVeth { link, .. } if *link == port)), "and adding ours says why");
 }

@@ -5,14 +5,14 @@ mod fixture;
 
 use fixture::cluster::{BLUE, BRIDGE, Cluster, LAN, QUIET, WEB, as_guest, facts, published};
 use shoal_common::{
-    NodeId, TaskId,
+    NodeId, WorkloadId,
     assignment::{Assignment, IngressAssignment, IngressHost},
     port::{IngressPort, Protocol},
 };
 use shoal_plan::{Behind, Holder, HostFacts, Listener, Ns, desired, listeners, nft::Family};
 use std::collections::BTreeSet;
 
-fn local(assignment: &Assignment) -> BTreeSet<TaskId> {
+fn local(assignment: &Assignment) -> BTreeSet<WorkloadId> {
     let containers = assignment.containers.keys().chain(assignment.guests.keys());
     assignment.tasks.keys().chain(containers).copied().collect()
 }
@@ -94,7 +94,7 @@ fn a_port_of_a_service_has_a_listener_on_every_host() {
 fn a_port_of_another_program_gets_no_rules() {
     let tcp = |at| published("", at, 80, Protocol::Tcp);
     let assignment = Cluster::default().run_at(31, &[BRIDGE], &[tcp(8080), tcp(8081)]).assignment(1);
-    let closed = [Listener { transport: shoal_plan::nft::Transport::Tcp, at: "0.0.0.0:8080".parse().unwrap() }];
+    let closed = [Listener { transport: shoal_plan::nft::Protocol::Tcp, at: "0.0.0.0:8080".parse().unwrap() }];
     let facts = HostFacts { closed: closed.into(), ..facts(1) };
     let text = table_of(&assignment, &facts);
     assert!(!text.contains("8080 : 172.20.7.31"), "{text}");

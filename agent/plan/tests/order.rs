@@ -197,7 +197,7 @@ fn the_law_notices_a_missing_namespace() {
         model.world.namespaces.iter().filter(|(ns, _)| !matches!(ns, Ns::Task(_))).map(|(_, n)| leads(n).len()).sum();
     assert!(count >= 6, "{count}");
     assert_eq!(astray(&model.world), Vec::<String>::new());
-    for ns in [Ns::Sandbox(BLUE), Ns::Task(shoal_common::TaskId(12))] {
+    for ns in [Ns::Sandbox(BLUE), Ns::Task(shoal_common::WorkloadId(12))] {
         let mut broken = model.clone();
         broken.apply(&Op::DelNetns { ns }).unwrap();
         assert!(!astray(&broken.world).is_empty(), "{ns} is gone");

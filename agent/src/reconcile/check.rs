@@ -1,7 +1,7 @@
 //! What the reconciler would change for one network, and what it cannot.
 
 use shoal_common::{
-    NetworkId, TaskId,
+    NetworkId, WorkloadId,
     assignment::{NetworkAssignment, NetworkKind},
     chain,
 };
@@ -18,7 +18,7 @@ impl Reconciler {
         let told = self.told.clone();
         let nothing = Checked { generation: told.generation, differences: Vec::new() };
         let Some(assigned) = told.networks.get(&network) else { return Ok(nothing) };
-        let is_on_it = |task: &&TaskId| told.local_endpoints(**task).iter().any(|e| e.network == network);
+        let is_on_it = |task: &&WorkloadId| told.local_endpoints(**task).iter().any(|e| e.network == network);
         let tasks: BTreeSet<Ns> =
             self.namespaces.wanted.iter().filter(is_on_it).map(|task| containers::ns(&told, *task)).collect();
         let is_encrypted = matches!(assigned.kind, NetworkKind::Overlay { encrypted: true, .. });

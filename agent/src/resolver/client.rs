@@ -3,7 +3,7 @@
 //! Each kind of request has its own connection. So a large assignment on its way delays neither a container that needs
 //! names nor a published port.
 
-use shoal_common::{TaskId, assignment::Assignment, chain};
+use shoal_common::{WorkloadId, assignment::Assignment, chain};
 use shoal_dns::{RESOLVER_ADDRESS, Scope};
 use shoal_kernel::Kernel;
 use shoal_plan::{Listener, Ns, names::RESOLVER_PORT};
@@ -43,13 +43,13 @@ pub(crate) enum Error {
     Talk(#[source] io::Error),
     #[error("cannot open the network namespace of {task} for its resolver")]
     Namespace {
-        task: TaskId,
+        task: WorkloadId,
         #[source]
         source: shoal_kernel::Error,
     },
     #[error("cannot open the sockets of {task}'s resolver")]
     Sockets {
-        task: TaskId,
+        task: WorkloadId,
         #[source]
         source: io::Error,
     },
@@ -199,7 +199,7 @@ impl Client {
     }
 
     /// When this returns, DNS queries are answered there.
-    pub(crate) async fn serve(&self, place: Place, task: TaskId, scope: Scope) -> Result<(), Error> {
+    pub(crate) async fn serve(&self, place: Place, task: WorkloadId, scope: Scope) -> Result<(), Error> {
         let Place { ns, at } = place;
         let netns = self.0.kernel.netns(ns).map_err(|source| Error::Namespace { task, source })?;
         let sockets = |source| Error::Sockets { task, source };
@@ -228,7 +228,7 @@ impl Client {
         Ok(())
     }
 
-    pub(crate) async fn stop(&self, task: TaskId) -> Result<(), Error> {
+    pub(crate) async fn stop(&self, task: WorkloadId) -> Result<(), Error> {
         done(self.ask(&self.0.serving, &Ask::Stop { task }, &[]).await?)
     }
 
@@ -248,7 +248,7 @@ impl Client {
     }
 
     /// The containers that it serves, also those from the time of an earlier daemon.
-    pub(crate) async fn serving(&self) -> Result<BTreeSet<TaskId>, Error> {
+    pub(crate) async fn serving(&self) -> Result<BTreeSet<WorkloadId>, Error> {
         match self.ask(&self.0.serving, &Ask::Hello, &[]).await? {
             Answer::Hello { serving, .. } => Ok(serving),
             other => Err(unexpected(&other)),

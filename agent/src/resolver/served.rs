@@ -2,7 +2,7 @@
 
 use futures::{FutureExt as _, future::BoxFuture};
 use shoal_common::{
-    TaskId,
+    WorkloadId,
     assignment::{Assignment, AssignmentDelta, Refused},
     chain,
 };
@@ -44,7 +44,7 @@ pub(super) struct Served {
     told: watch::Sender<bool>,
     /// The host's upstream servers.
     pub(super) servers: watch::Sender<Vec<SocketAddr>>,
-    tasks: Mutex<BTreeMap<TaskId, Serving>>,
+    tasks: Mutex<BTreeMap<WorkloadId, Serving>>,
 }
 
 /// Everything that this process has of one container.
@@ -95,10 +95,10 @@ enum Refusal {
     #[error("the resolver does not have the names of this host yet")]
     Untold,
     #[error("the sockets of {task}'s resolver did not arrive: the resolver has too many open files")]
-    Lost { task: TaskId },
+    Lost { task: WorkloadId },
     #[error("cannot answer DNS queries of {task}")]
     Serve {
-        task: TaskId,
+        task: WorkloadId,
         #[source]
         source: ServeError,
     },
@@ -135,13 +135,13 @@ impl Served {
         Ok(())
     }
 
-    pub(super) async fn tasks(&self) -> BTreeSet<TaskId> {
+    pub(super) async fn tasks(&self) -> BTreeSet<WorkloadId> {
         self.tasks.lock().await.keys().copied().collect()
     }
 
     pub(super) async fn serve(
         &self,
-        task: TaskId,
+        task: WorkloadId,
         scope: Scope,
         spot: Spot,
         fds: Vec<OwnedFd>,
@@ -155,7 +155,7 @@ impl Served {
 
     async fn try_serve(
         &self,
-        task: TaskId,
+        task: WorkloadId,
         scope: Scope,
         spot: Spot,
         fds: Vec<OwnedFd>,
@@ -192,7 +192,7 @@ impl Served {
     }
 
     /// Returns when everything of the task is closed.
-    pub(super) async fn stop(&self, task: TaskId) {
+    pub(super) async fn stop(&self, task: WorkloadId) {
         let serving = self.tasks.lock().await.remove(&task);
         if let Some(serving) = serving {
             serving.release().await;
@@ -238,7 +238,8 @@ mod tests {
     use crate::fixture;
     use std::os::fd::AsRawFd;
 
-    const SCOPE: Scope = Scope { task: Some(TaskId(1)), networks: Vec::new(), servers: Vec::new(), only_ours: false };
+    const SCOPE: Scope =
+        Scope { task: Some(WorkloadId(1)), networks: Vec::new(), servers: Vec::new(), only_ours: false };
 
     fn spot(netns: u64) -> Spot {
         Spot { netns: (0, netns), at: (shoal_dns::RESOLVER_ADDRESS, DNS_PORT).into() }
@@ -261,15 +262,15 @@ mod tests {
     async fn a_task_that_ends_leaves_no_descriptor() {
         let served = Served::default();
         served.tell(fixture::assignment(1, &[1]));
-        assert_eq!(served.serve(TaskId(1), SCOPE, spot(1), vec![], false).await, Answer::Unsocketed);
+        assert_eq!(served.serve(WorkloadId(1), SCOPE, spot(1), vec![], false).await, Answer::Unsocketed);
         let fds = sockets();
         let raw: Vec<i32> = fds.iter().map(AsRawFd::as_raw_fd).collect();
-        assert_eq!(served.serve(TaskId(1), SCOPE, spot(1), fds, false).await, Answer::Done);
+        assert_eq!(served.serve(WorkloadId(1), SCOPE, spot(1), fds, false).await, Answer::Done);
         assert!(raw.iter().all(|fd| is_open(*fd)));
         // A repeated request needs no sockets, even if the scope has changed.
         let other = Scope { networks: vec![fixture::NETWORK], ..SCOPE };
-        assert_eq!(served.serve(TaskId(1), other, spot(1), vec![], false).await, Answer::Done);
-        served.stop(TaskId(1)).await;
+        assert_eq!(served.serve(WorkloadId(1), other, spot(1), vec![], false).await, Answer::Done);
+        served.stop(WorkloadId(1)).await;
         assert!(!raw.iter().any(|fd| is_open(*fd)) && served.tasks().await.is_empty());
     }
 
@@ -277,34 +278,34 @@ mod tests {
     async fn a_container_is_served_in_its_new_namespace() {
         let served = Served::default();
         served.tell(fixture::assignment(1, &[1]));
-        assert_eq!(served.serve(TaskId(1), SCOPE, spot(1), sockets(), false).await, Answer::Done);
-        assert_eq!(served.serve(TaskId(1), SCOPE, spot(2), vec![], false).await, Answer::Unsocketed);
-        assert_eq!(served.serve(TaskId(1), SCOPE, spot(2), sockets(), false).await, Answer::Done);
+        assert_eq!(served.serve(WorkloadId(1), SCOPE, spot(1), sockets(), false).await, Answer::Done);
+        assert_eq!(served.serve(WorkloadId(1), SCOPE, spot(2), vec![], false).await, Answer::Unsocketed);
+        assert_eq!(served.serve(WorkloadId(1), SCOPE, spot(2), sockets(), false).await, Answer::Done);
         // Its own DNS servers are reached from its namespace, so that must be sent too.
         let own = Scope { servers: vec![[192, 0, 2, 53].into()], ..SCOPE };
-        assert_eq!(served.serve(TaskId(1), own, spot(2), vec![], false).await, Answer::Unsocketed);
+        assert_eq!(served.serve(WorkloadId(1), own, spot(2), vec![], false).await, Answer::Unsocketed);
     }
 
     #[tokio::test]
     async fn an_address_that_was_changed_needs_other_sockets() {
         let served = Served::default();
         served.tell(fixture::assignment(1, &[1]));
-        assert_eq!(served.serve(TaskId(1), SCOPE, spot(1), sockets(), false).await, Answer::Done);
+        assert_eq!(served.serve(WorkloadId(1), SCOPE, spot(1), sockets(), false).await, Answer::Done);
         let other = Spot { at: ([192, 0, 2, 1], DNS_PORT).into(), ..spot(1) };
-        assert_eq!(served.serve(TaskId(1), SCOPE, other, vec![], false).await, Answer::Unsocketed);
+        assert_eq!(served.serve(WorkloadId(1), SCOPE, other, vec![], false).await, Answer::Unsocketed);
     }
 
     #[tokio::test]
     async fn lost_descriptors_are_reported() {
         let served = Served::default();
         served.tell(fixture::assignment(1, &[1]));
-        let Answer::Failed(why) = served.serve(TaskId(1), SCOPE, spot(1), vec![], true).await else { panic!() };
+        let Answer::Failed(why) = served.serve(WorkloadId(1), SCOPE, spot(1), vec![], true).await else { panic!() };
         assert!(why.contains("too many open files"), "{why}");
     }
 
     #[tokio::test]
     async fn without_an_assignment_no_container_is_served() {
-        let Answer::Failed(why) = Served::default().serve(TaskId(1), SCOPE, spot(1), sockets(), false).await else {
+        let Answer::Failed(why) = Served::default().serve(WorkloadId(1), SCOPE, spot(1), sockets(), false).await else {
             panic!()
         };
         assert!(why.contains("does not have the names"), "{why}");

@@ -32,7 +32,7 @@ pub(super) fn ask(held: Option<&Assignment>, names: &Arc<Assignment>) -> Option<
 mod tests {
     use super::*;
     use crate::fixture;
-    use shoal_common::{TaskId, task::TaskState};
+    use shoal_common::{WorkloadId, task::TaskState};
 
     #[test]
     fn a_process_is_sent_only_what_it_lacks_and_what_has_a_name() {
@@ -44,7 +44,7 @@ mod tests {
         assert_eq!((endpoints.upsert.len(), endpoints.remove.len()), (1, 0));
         // The managers send the host's own report back to it.
         let mut starting = fixture::assignment(3, &[1, 2]);
-        Arc::make_mut(starting.tasks.get_mut(&TaskId(1)).unwrap()).known = TaskState::Starting;
+        Arc::make_mut(starting.tasks.get_mut(&WorkloadId(1)).unwrap()).known = TaskState::Starting;
         assert!(ask(Some(&first), &Arc::new(names(&starting))).is_none());
     }
 }

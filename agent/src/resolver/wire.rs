@@ -7,7 +7,7 @@ use rustix::net::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use shoal_common::{
-    TaskId,
+    WorkloadId,
     assignment::{Assignment, AssignmentDelta},
 };
 use shoal_dns::Scope;
@@ -45,13 +45,13 @@ pub(super) enum Ask {
     /// a TCP listener that were opened there, and the namespace itself if the container has its own DNS servers. Without
     /// them the answer is [`Answer::Unsocketed`], unless the resolver has them already.
     Serve {
-        task: TaskId,
+        task: WorkloadId,
         scope: Scope,
         spot: Spot,
     },
     /// When this is answered, everything of the task is closed.
     Stop {
-        task: TaskId,
+        task: WorkloadId,
     },
     /// When this is answered, the resolver listens at these ports of the host, and at no others. Each has its servers.
     Hold(Vec<(Listener, Vec<SocketAddr>)>),
@@ -69,7 +69,7 @@ pub(super) struct Spot {
 pub(super) enum Answer {
     Hello {
         version: String,
-        serving: BTreeSet<TaskId>,
+        serving: BTreeSet<WorkloadId>,
     },
     Done,
     /// Send [`Ask::Serve`] again, with its descriptors.

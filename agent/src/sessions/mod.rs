@@ -5,7 +5,7 @@ mod waiting;
 
 use futures::{StreamExt, stream::BoxStream};
 use shoal_common::{
-    Invalid, NetworkId, TaskId, chain,
+    Invalid, NetworkId, WorkloadId, chain,
     node::Role,
     service::{Backing, VolumeName, VolumeOptions},
 };
@@ -73,7 +73,7 @@ fn process_of(pid: i32) -> pb::Process {
 
 fn describe(runtime: &Runtime, asked: pb::Asked) -> pb::Description {
     let pb::Asked { container, image: reference } = asked;
-    let id = containers::id(TaskId(container));
+    let id = containers::id(WorkloadId(container));
     let image = match runtime.image_of(&id) {
         Err(Error::NoSuchContainer(_)) => runtime.images().inspect(&reference),
         found => found,
@@ -126,7 +126,7 @@ impl node_containers_server::NodeContainers for Sessions {
         let mut inputs = request.into_inner();
         let first = inputs.message().await?.unwrap_or_default();
         let start = first.start.ok_or_else(|| Status::invalid_argument("the first message must say what to start"))?;
-        let id = containers::id(TaskId(start.container));
+        let id = containers::id(WorkloadId(start.container));
         let config = ExecConfig {
             args: start.args,
             env: start.env,
@@ -159,7 +159,7 @@ impl node_containers_server::NodeContainers for Sessions {
         self.check(&request)?;
         let mut inputs = request.into_inner();
         let first = inputs.message().await?.unwrap_or_default();
-        let (container, size) = (TaskId(first.container), first.resize.map(process::as_size));
+        let (container, size) = (WorkloadId(first.container), first.resize.map(process::as_size));
         let inputs = inputs.map(|input| input.map(Into::into)).boxed();
         match self.host.runtime().attach(&containers::id(container)).await {
             Ok(session) => Ok(Response::new(process::serve(async { Ok(session) }, inputs))),
@@ -188,7 +188,7 @@ impl node_containers_server::NodeContainers for Sessions {
         let asked = request.into_inner();
         let bad = || Invalid::new("signal", &asked.signal, "a number or a name such as SIGHUP");
         let signal = signal_number(&asked.signal).ok_or_else(|| Status::invalid_argument(bad().to_string()))?;
-        self.host.runtime().kill(&containers::id(TaskId(asked.container)), signal).await.map_err(refused)?;
+        self.host.runtime().kill(&containers::id(WorkloadId(asked.container)), signal).await.map_err(refused)?;
         Ok(Response::new(pb::SignalReply {}))
     }
 
@@ -196,7 +196,7 @@ impl node_containers_server::NodeContainers for Sessions {
         self.check(&request)?;
         let mut all = Vec::new();
         for container in request.into_inner().containers {
-            let id = containers::id(TaskId(container));
+            let id = containers::id(WorkloadId(container));
             let stats = match self.host.runtime().stats(&id).await {
                 Ok(stats) => stats,
                 // It has ended since the client listed it.

@@ -1,6 +1,6 @@
 //! Clients that attach to a container before it runs, so that they miss none of its output.
 
-use shoal_common::TaskId;
+use shoal_common::WorkloadId;
 use shoal_runtime::{Session, Size};
 use std::{
     collections::BTreeMap,
@@ -8,7 +8,7 @@ use std::{
 };
 use tokio::sync::oneshot;
 
-type Waiters = BTreeMap<TaskId, Vec<Waiter>>;
+type Waiters = BTreeMap<WorkloadId, Vec<Waiter>>;
 
 #[derive(Debug)]
 pub(crate) struct Waiter {
@@ -24,14 +24,14 @@ pub(crate) struct Waiting(Arc<Mutex<Waiters>>);
 impl Waiting {
     /// Resolves at the next start of the container. Fails if another client was attached, or if the container did not
     /// start.
-    pub(crate) fn wait(&self, container: TaskId, size: Option<Size>) -> oneshot::Receiver<Session> {
+    pub(crate) fn wait(&self, container: WorkloadId, size: Option<Size>) -> oneshot::Receiver<Session> {
         let (tx, rx) = oneshot::channel();
         self.waiters().entry(container).or_default().push(Waiter { session: tx, size });
         rx
     }
 
     /// The first client that waits for this start and is still connected. All others get an error.
-    pub(crate) fn take(&self, container: TaskId) -> Option<Waiter> {
+    pub(crate) fn take(&self, container: WorkloadId) -> Option<Waiter> {
         self.waiters().remove(&container).into_iter().flatten().find(|waiter| !waiter.session.is_closed())
     }
 
@@ -49,13 +49,13 @@ mod tests {
     #[test]
     fn a_client_that_has_gone_is_skipped() {
         let waiting = Waiting::default();
-        let gone = waiting.wait(TaskId(1), None);
-        let there = waiting.wait(TaskId(1), Some(Size { rows: 2, columns: 3 }));
+        let gone = waiting.wait(WorkloadId(1), None);
+        let there = waiting.wait(WorkloadId(1), Some(Size { rows: 2, columns: 3 }));
         drop(gone);
-        assert!(waiting.take(TaskId(1)).is_some_and(|waiter| !waiter.session.is_closed() && waiter.size.is_some()));
-        assert!(waiting.take(TaskId(1)).is_none());
+        assert!(waiting.take(WorkloadId(1)).is_some_and(|waiter| !waiter.session.is_closed() && waiter.size.is_some()));
+        assert!(waiting.take(WorkloadId(1)).is_none());
         drop(there);
-        drop(waiting.wait(TaskId(2), None));
-        assert!(waiting.take(TaskId(2)).is_none());
+        drop(waiting.wait(WorkloadId(2), None));
+        assert!(waiting.take(WorkloadId(2)).is_none());
     }
 }

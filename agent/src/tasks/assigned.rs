@@ -1,7 +1,7 @@
 //! What is assigned to this host under one ID: a task of a service, or a standalone container.
 
 use shoal_common::{
-    TaskId,
+    WorkloadId,
     assignment::{Assignment, ContainerAssignment, TaskAssignment},
     container::{Kind, Phase, RestartMode, RunStatus, Wanted},
     health::Health,
@@ -24,7 +24,7 @@ pub(super) enum Assigned<'a> {
 }
 
 impl<'a> Assigned<'a> {
-    pub(super) fn find(assignment: &'a Assignment, id: TaskId) -> Option<Self> {
+    pub(super) fn find(assignment: &'a Assignment, id: WorkloadId) -> Option<Self> {
         let task = assignment.tasks.get(&id).map(|task| Self::Task(task));
         task.or_else(|| assignment.containers.get(&id).map(|container| Self::Container(container)))
     }
@@ -96,7 +96,7 @@ impl<'a> Assigned<'a> {
         }
     }
 
-    pub(super) fn scope(self, id: TaskId) -> Scope {
+    pub(super) fn scope(self, id: WorkloadId) -> Scope {
         let endpoints = match self {
             Self::Task(task) => &task.endpoints,
             Self::Container(container) => &container.endpoints,

@@ -1,7 +1,7 @@
 //! The configuration that the runtime starts a container with, from the container's assignment.
 
 use shoal_common::{
-    Name, TaskId,
+    Name, WorkloadId,
     assignment::{ContainerAssignment, TaskAssignment},
     container::{Kind, Networking, RunSpec},
     name::Labels,
@@ -59,7 +59,7 @@ impl Identity {
 }
 
 /// For a task of a service.
-pub(crate) fn task(id: TaskId, task: &TaskAssignment, netns: PathBuf, host_resolv_conf: &str) -> ContainerConfig {
+pub(crate) fn task(id: WorkloadId, task: &TaskAssignment, netns: PathBuf, host_resolv_conf: &str) -> ContainerConfig {
     let Identity { hostname, hosts, resolv_conf } = Identity::of_task(task, host_resolv_conf);
     ContainerConfig {
         id: containers::id(id),
@@ -87,7 +87,7 @@ fn default_hostname(task_name: &str) -> String {
 
 /// For a standalone container.
 pub(crate) fn by_hand(
-    id: TaskId,
+    id: WorkloadId,
     container: &ContainerAssignment,
     netns: PathBuf,
     host: &HostFiles,
@@ -179,7 +179,7 @@ fn options(spec: &ContainerSpec, replaced: bool) -> Options {
 }
 
 /// These labels tell which task and service a container belongs to.
-fn labels(id: TaskId, task: &TaskAssignment) -> Labels {
+fn labels(id: WorkloadId, task: &TaskAssignment) -> Labels {
     let mut labels = task.container.labels.clone();
     labels.extend([
         ("shoal.task".to_owned(), id.to_string()),
@@ -259,13 +259,13 @@ mod tests {
     #[test]
     fn a_container_has_its_tasks_name_or_the_given_hostname() {
         let mut task = fixture::task(1);
-        let config = super::task(TaskId(1), &task, "/ns".into(), "");
+        let config = super::task(WorkloadId(1), &task, "/ns".into(), "");
         assert_eq!((config.id.as_str(), config.hostname.as_str()), ("task-1", "web-1"));
         assert_eq!(config.hosts, ["10.0.1.11\tweb-1"]);
         assert_eq!(config.labels.get("shoal.service.name").map(String::as_str), Some("web"));
 
         task.container.hostname = Some("db.example.com".to_owned());
-        let config = super::task(TaskId(1), &task, "/ns".into(), "");
+        let config = super::task(WorkloadId(1), &task, "/ns".into(), "");
         assert_eq!(config.hostname, "db.example.com");
         assert_eq!(config.hosts, ["10.0.1.11\tdb.example.com db"]);
     }
@@ -292,7 +292,7 @@ mod tests {
     #[test]
     fn a_container_on_no_network_has_no_resolver() {
         let task = shoal_common::assignment::TaskAssignment { endpoints: vec![], ..fixture::task(1) };
-        let config = super::task(TaskId(1), &task, "/ns".into(), "search a.example\n");
+        let config = super::task(WorkloadId(1), &task, "/ns".into(), "search a.example\n");
         assert_eq!((config.resolv_conf.as_str(), config.hosts.len()), ("", 0));
     }
 }

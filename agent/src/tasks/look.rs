@@ -1,7 +1,7 @@
 //! Takes the next step of one container, and reports its state to the managers.
 
 use shoal_common::{
-    Generation, TaskId,
+    Generation, WorkloadId,
     assignment::Assignment,
     container::{Networking, Phase, Wanted},
     health::Health,
@@ -26,7 +26,7 @@ use crate::containers::{self, Containers, is_alive};
 impl Tasks {
     pub(super) fn look_at(
         &mut self,
-        id: TaskId,
+        id: WorkloadId,
         assignment: &Assignment,
         containers: &Containers,
         sharing: &Sharing,
@@ -189,7 +189,7 @@ impl Tasks {
     /// that cannot be set up, or a port that another program uses.
     fn is_wired(
         &mut self,
-        id: TaskId,
+        id: WorkloadId,
         assigned: Assigned<'_>,
         assignment: &Assignment,
         container: Option<&ContainerState>,
@@ -220,7 +220,7 @@ impl Tasks {
 fn hosts_to_write(
     life: &mut Life,
     runtime: &Runtime,
-    id: TaskId,
+    id: WorkloadId,
     stack: Option<Assigned<'_>>,
     container: Option<&ContainerState>,
     generation: Generation,

@@ -21,7 +21,7 @@ mod wait;
 mod work;
 
 use shoal_common::{
-    TaskId,
+    WorkloadId,
     assignment::{Assignment, ContainerAssignment, TaskAssignment},
     health::Health,
     task::DesiredState,
@@ -74,10 +74,10 @@ pub(crate) struct Tasks {
     reports: Reports,
     departures: Departures,
     files: Files,
-    lives: BTreeMap<TaskId, Life>,
-    work: JoinSet<(TaskId, Outcome)>,
+    lives: BTreeMap<WorkloadId, Life>,
+    work: JoinSet<(WorkloadId, Outcome)>,
     /// Health checks under way, each with the start of the container that it is about.
-    probes: JoinSet<(TaskId, u64, Probed)>,
+    probes: JoinSet<(WorkloadId, u64, Probed)>,
     fetches: Arc<Semaphore>,
     starts: Arc<Semaphore>,
 }
@@ -165,7 +165,7 @@ impl Tasks {
         due.chain(explains).chain(forgotten).min()
     }
 
-    fn note(&mut self, done: Result<(TaskId, Outcome), JoinError>) {
+    fn note(&mut self, done: Result<(WorkloadId, Outcome), JoinError>) {
         // Steps catch their own panics, so this fails only when the runtime shuts down.
         let Ok((task, outcome)) = done else { return };
         let runs = matches!(
@@ -215,7 +215,7 @@ impl Tasks {
         }
     }
 
-    fn note_probe(&mut self, done: Result<(TaskId, u64, Probed), JoinError>) {
+    fn note_probe(&mut self, done: Result<(WorkloadId, u64, Probed), JoinError>) {
         let Ok((task, started_at_ms, probed)) = done else { return };
         let Some(life) = self.lives.get_mut(&task) else { return };
         life.rest = None;
@@ -229,7 +229,7 @@ impl Tasks {
 
     /// Starts the container's next health check, if it is due. `wanted`: the health on record, or `None` if the
     /// container shall not go on running.
-    fn check(&mut self, id: TaskId, container: Option<&ContainerState>, wanted: Option<Health>) {
+    fn check(&mut self, id: WorkloadId, container: Option<&ContainerState>, wanted: Option<Health>) {
         let Some(life) = self.lives.get_mut(&id) else { return };
         let (Some(&ContainerState::Running { started_at_ms, .. }), Some(known)) = (container, wanted) else {
             if let Some(checks) = &mut life.health {
@@ -264,7 +264,7 @@ impl Tasks {
         }
         let containers = containers::of(self.host.runtime());
         let assigned = assignment.tasks.keys().chain(assignment.containers.keys());
-        let all: BTreeSet<TaskId> = assigned.chain(containers.keys()).chain(self.lives.keys()).copied().collect();
+        let all: BTreeSet<WorkloadId> = assigned.chain(containers.keys()).chain(self.lives.keys()).copied().collect();
         let kept = self.kept();
         let sharing = shared::sharing(&assignment);
         let (now, is_quiet) = (Instant::now(), self.converged.borrow().is_quiet());
@@ -289,15 +289,15 @@ impl Tasks {
         let shall_run = |id| Assigned::find(&assignment, id).is_some_and(Assigned::shall_run);
         self.files.retain(|id| shall_run(id) || containers.get(&id).is_some_and(containers::is_alive));
         let outside = self.host.dns_listen().map(|_| HOST);
-        let guests: Vec<TaskId> = self.converged.borrow().present(&assignment).chain(outside).collect();
+        let guests: Vec<WorkloadId> = self.converged.borrow().present(&assignment).chain(outside).collect();
         let served = alive.map(|(id, _)| *id).chain(prepared.map(|(id, _)| *id)).map(|id| assignment.stack(id));
         self.names.retain(served.chain(guests).collect());
     }
 
     /// The state in which a container can be skipped. `None` unless it runs and is assigned.
-    fn rest(&self, id: TaskId, assignment: &Assignment, containers: &Containers) -> Option<Rest> {
+    fn rest(&self, id: WorkloadId, assignment: &Assignment, containers: &Containers) -> Option<Rest> {
         let Some(&ContainerState::Running { started_at_ms, .. }) = containers.get(&id) else { return None };
-        let row = |id: TaskId| -> Option<Arc<dyn Any + Send + Sync>> {
+        let row = |id: WorkloadId| -> Option<Arc<dyn Any + Send + Sync>> {
             match (assignment.tasks.get(&id), assignment.containers.get(&id)) {
                 (Some(task), _) => Some(Arc::<TaskAssignment>::clone(task)),
                 (None, Some(container)) => Some(Arc::<ContainerAssignment>::clone(container)),
@@ -318,7 +318,7 @@ impl Tasks {
         })
     }
 
-    fn kept(&self) -> BTreeSet<TaskId> {
+    fn kept(&self) -> BTreeSet<WorkloadId> {
         let mut ended: Vec<_> = self.lives.iter().filter_map(|(id, l)| Some((l.ended_at?, *id))).collect();
         ended.sort_unstable();
         let newest = ended.into_iter().rev().take(KEPT);
@@ -326,7 +326,7 @@ impl Tasks {
     }
 
     /// Reports what a task that should run waits for.
-    fn explain(&mut self, id: TaskId, assignment: &Assignment, container: Option<&ContainerState>) {
+    fn explain(&mut self, id: WorkloadId, assignment: &Assignment, container: Option<&ContainerState>) {
         let Some(life) = self.lives.get_mut(&id) else { return };
         let wanted = assignment.tasks.get(&id).is_some_and(|t| t.desired == DesiredState::Running);
         let unready = match container {
@@ -352,7 +352,7 @@ impl Tasks {
 
     /// Whether the record of a container cannot be read at the moment. It says what the container was started for, and
     /// its health check. Without it, a container that shall run is left as it is.
-    fn is_unread(&self, id: TaskId) -> bool {
+    fn is_unread(&self, id: WorkloadId) -> bool {
         self.host.runtime().unread(&containers::id(id)).is_some()
     }
 }

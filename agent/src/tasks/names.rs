@@ -1,6 +1,6 @@
 //! Keeps the resolver up to date: which containers it serves, and what it answers.
 
-use shoal_common::{TaskId, assignment::Assignment, chain};
+use shoal_common::{WorkloadId, assignment::Assignment, chain};
 use shoal_dns::Scope;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::watch;
@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use crate::resolver::{Client, Error, Place};
 
 /// By this ID the resolver knows the server at an address of the host. No container has it.
-pub(crate) const HOST: TaskId = TaskId(0);
+pub(crate) const HOST: WorkloadId = WorkloadId(0);
 
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -18,7 +18,7 @@ pub(crate) struct Names {
     /// Counts the resolver processes that have ended.
     pub(crate) ended: watch::Receiver<u64>,
     /// The containers that the resolver may serve. It stops serving all others. `None`: this is not known yet.
-    kept: watch::Sender<Option<BTreeSet<TaskId>>>,
+    kept: watch::Sender<Option<BTreeSet<WorkloadId>>>,
 }
 
 /// Shows that the resolver listens for a container. Valid until the resolver's process ends.
@@ -63,7 +63,7 @@ impl Names {
     }
 
     /// When this returns, the resolver listens.
-    pub(crate) async fn serve(&self, place: Place, task: TaskId, scope: Scope) -> Result<Serving, Error> {
+    pub(crate) async fn serve(&self, place: Place, task: WorkloadId, scope: Scope) -> Result<Serving, Error> {
         let ended = self.resolver.ended();
         let at = *ended.borrow();
         self.resolver.serve(place, task, scope.clone()).await?;
@@ -71,12 +71,12 @@ impl Names {
     }
 
     /// When this returns, the addresses at which the resolver listened for a container are free.
-    pub(crate) async fn stop(&self, task: TaskId) -> Result<(), Error> {
+    pub(crate) async fn stop(&self, task: WorkloadId) -> Result<(), Error> {
         self.resolver.stop(task).await
     }
 
     /// Has the resolver stop serving all others.
-    pub(super) fn retain(&self, kept: BTreeSet<TaskId>) {
+    pub(super) fn retain(&self, kept: BTreeSet<WorkloadId>) {
         self.kept.send_if_modified(|before| before.replace(kept.clone()) != Some(kept));
     }
 

@@ -1,6 +1,6 @@
 //! Containers that share one network stack: what their starts and ends mean for each other.
 
-use shoal_common::{Name, TaskId, assignment::Assignment, container::Kind, health::Health};
+use shoal_common::{Name, WorkloadId, assignment::Assignment, container::Kind, health::Health};
 use shoal_runtime::ContainerState;
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::{
 use crate::containers::{Containers, is_alive};
 
 /// The containers that share the stack of another one, by its owner.
-pub(super) type Sharing = BTreeMap<TaskId, Vec<TaskId>>;
+pub(super) type Sharing = BTreeMap<WorkloadId, Vec<WorkloadId>>;
 
 pub(super) fn sharing(assignment: &Assignment) -> Sharing {
     let mut all = Sharing::new();
@@ -49,12 +49,12 @@ pub(super) enum End {
 pub(super) struct Group<'a> {
     pub(super) assignment: &'a Assignment,
     pub(super) containers: &'a Containers,
-    pub(super) lives: &'a BTreeMap<TaskId, Life>,
+    pub(super) lives: &'a BTreeMap<WorkloadId, Life>,
     pub(super) sharing: &'a Sharing,
 }
 
 impl Group<'_> {
-    pub(super) fn tie(&self, id: TaskId) -> Tie {
+    pub(super) fn tie(&self, id: WorkloadId) -> Tie {
         let Some(others) = self.sharing.get(&id) else { return Tie { end: self.end(id), ..Tie::default() } };
         let sidecars = || others.iter().filter_map(|id| Some((*id, self.sidecar(*id)?)));
         Tie {
@@ -70,8 +70,8 @@ impl Group<'_> {
     }
 
     /// Why a sidecar of this task cannot start.
-    fn failure(&self, id: TaskId) -> Option<String> {
-        let why = |id: &TaskId| {
+    fn failure(&self, id: WorkloadId) -> Option<String> {
+        let why = |id: &WorkloadId| {
             let (name, life) = (self.sidecar(*id)?, self.lives.get(id)?);
             let why = match (&life.failure, &life.image) {
                 (Some(failure), _) => &failure.why,
@@ -84,7 +84,7 @@ impl Group<'_> {
     }
 
     /// Why a sidecar does not stay up.
-    fn trouble(&self, id: TaskId) -> Option<String> {
+    fn trouble(&self, id: WorkloadId) -> Option<String> {
         let life = self.lives.get(&id)?;
         if life.watch().is_some_and(|watch| watch.health() == Health::Unhealthy) {
             return Some("is not healthy".to_owned());
@@ -93,24 +93,24 @@ impl Group<'_> {
     }
 
     /// Whether a sidecar runs, and is healthy if it has a health check.
-    fn is_ready(&self, id: TaskId) -> bool {
+    fn is_ready(&self, id: WorkloadId) -> bool {
         let Some(ContainerState::Running { started_at_ms, .. }) = self.containers.get(&id) else { return false };
         let checks = self.lives.get(&id).and_then(|life| life.health.as_ref());
         let checks = checks.filter(|checks| checks.started_at_ms == *started_at_ms);
         checks.is_some_and(|checks| checks.watch.as_ref().is_none_or(|watch| watch.health() == Health::Healthy))
     }
 
-    fn sidecar(&self, id: TaskId) -> Option<&Name> {
+    fn sidecar(&self, id: WorkloadId) -> Option<&Name> {
         let spec = &self.assignment.containers.get(&id)?.spec;
         (spec.kind == Kind::Sidecar).then_some(&spec.name)
     }
 
-    fn is_alive(&self, id: TaskId) -> bool {
+    fn is_alive(&self, id: WorkloadId) -> bool {
         self.containers.get(&id).is_some_and(is_alive)
     }
 
     /// Whether a container that shares the stack of another one has to end.
-    fn end(&self, id: TaskId) -> Option<End> {
+    fn end(&self, id: WorkloadId) -> Option<End> {
         let owner = self.assignment.stack(id);
         if owner == id {
             return None;
@@ -128,7 +128,7 @@ impl Group<'_> {
     }
 
     /// Whether a task will not run any more.
-    fn is_over(&self, id: TaskId, task: Assigned<'_>) -> bool {
+    fn is_over(&self, id: WorkloadId, task: Assigned<'_>) -> bool {
         let container = self.containers.get(&id);
         let has_ended = matches!(container, Some(ContainerState::Exited(_)));
         let cannot_start = |life: &Life| life.failure.is_some() || matches!(life.image, Image::Missing(_));
@@ -153,8 +153,8 @@ mod tests {
     use shoal_runtime::Exit;
     use std::sync::Arc;
 
-    const TASK: TaskId = TaskId(1);
-    const BESIDE: TaskId = TaskId(2);
+    const TASK: WorkloadId = WorkloadId(1);
+    const BESIDE: WorkloadId = WorkloadId(2);
     const RUNNING: ContainerState = ContainerState::Running { pid: 1, started_at_ms: 1 };
 
     fn exited() -> ContainerState {
@@ -168,7 +168,7 @@ mod tests {
         Assignment { containers: [(BESIDE, Arc::new(beside))].into(), ..fixture::assignment(1, &[TASK.0]) }
     }
 
-    fn tie(assignment: &Assignment, there: &[(TaskId, ContainerState)], beside: Life, id: TaskId) -> Tie {
+    fn tie(assignment: &Assignment, there: &[(WorkloadId, ContainerState)], beside: Life, id: WorkloadId) -> Tie {
         let containers = there.iter().cloned().collect();
         let (lives, sharing) = ([(BESIDE, beside)].into(), sharing(assignment));
         Group { assignment, containers: &containers, lives: &lives, sharing: &sharing }.tie(id)

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use shoal_common::{
-    Invalid, TaskId,
+    Invalid, WorkloadId,
     assignment::{NodeAssignment, TaskAssignment},
     name::Labels,
     service::{ContainerSpec, MountSource},
@@ -11,7 +11,7 @@ use shoal_common::{
 use shoal_template::Template;
 
 /// The task with the values of its templates. An error names the template.
-pub(super) fn filled(id: TaskId, task: &TaskAssignment, node: &NodeAssignment) -> Result<TaskAssignment, String> {
+pub(super) fn filled(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignment) -> Result<TaskAssignment, String> {
     let mut filled = task.clone();
     if !task.container.texts().any(|text| ContainerSpec::is_template(text)) {
         return Ok(filled);
@@ -29,7 +29,7 @@ pub(super) fn filled(id: TaskId, task: &TaskAssignment, node: &NodeAssignment) -
 }
 
 /// What the templates of a task may refer to.
-pub(super) fn facts_of(id: TaskId, task: &TaskAssignment, node: &NodeAssignment) -> Value {
+pub(super) fn facts_of(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignment) -> Value {
     let slot = match task.slot {
         Slot::Replica(replica) => replica.to_string(),
         Slot::Node(node) => node.to_string(),
@@ -86,10 +86,10 @@ mod tests {
             ("no template", "no template"),
         ] {
             task.container.env = [("A".to_owned(), template.to_owned())].into();
-            assert_eq!(filled(TaskId(3), &task, &node).unwrap().container.env["A"], value, "{template}");
+            assert_eq!(filled(WorkloadId(3), &task, &node).unwrap().container.env["A"], value, "{template}");
         }
         task.container.hostname = Some("{{.Node.Name}}".to_owned());
-        let why = filled(TaskId(3), &task, &node).unwrap_err();
+        let why = filled(WorkloadId(3), &task, &node).unwrap_err();
         assert!(why.contains("{{.Node.Name}}") && why.contains("Hostname"), "{why}");
         assert_eq!(check_templates(&task.container), Err(why));
     }

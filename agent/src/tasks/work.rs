@@ -1,7 +1,7 @@
 //! The steps of tasks. They take time, so they run beside the loop. A panic in a step fails only that task.
 
 use shoal_common::{
-    TaskId,
+    WorkloadId,
     assignment::{ContainerAssignment, TaskAssignment},
     chain,
     container::Networking,
@@ -38,7 +38,7 @@ pub(super) enum Outcome {
 }
 
 impl Tasks {
-    fn begin(&mut self, task: TaskId, doing: Doing, step: impl Future<Output = Outcome> + Send + 'static) {
+    fn begin(&mut self, task: WorkloadId, doing: Doing, step: impl Future<Output = Outcome> + Send + 'static) {
         if let Some(life) = self.lives.get_mut(&task) {
             life.busy = true;
             life.doing = doing;
@@ -46,7 +46,7 @@ impl Tasks {
         self.work.spawn(async move { (task, caught(step).await.unwrap_or_else(Outcome::Panicked)) });
     }
 
-    pub(super) fn fetch(&mut self, id: TaskId, image: String) {
+    pub(super) fn fetch(&mut self, id: WorkloadId, image: String) {
         let runtime = self.host.runtime().clone();
         let (turn, wanted) = (self.fetches.clone(), self.still_wanted(id));
         let doing = Doing::new(format!("waiting to fetch the image {image}: {FETCHES} others are being fetched"));
@@ -61,7 +61,7 @@ impl Tasks {
     }
 
     /// `stack`: the container whose network this one has.
-    pub(super) fn serve_names(&mut self, id: TaskId, stack: TaskId, scope: Scope) {
+    pub(super) fn serve_names(&mut self, id: WorkloadId, stack: WorkloadId, scope: Scope) {
         let names = self.names.clone();
         let doing = Doing::new("waiting for this host's resolver to listen for it");
         self.begin(id, doing, async move {
@@ -69,7 +69,7 @@ impl Tasks {
         });
     }
 
-    pub(super) fn write_hosts(&mut self, id: TaskId, started_at_ms: u64, lines: Vec<String>) {
+    pub(super) fn write_hosts(&mut self, id: WorkloadId, started_at_ms: u64, lines: Vec<String>) {
         let runtime = self.host.runtime().clone();
         self.begin(id, Doing::new("writing its /etc/hosts"), async move {
             let written = runtime.set_hosts(&containers::id(id), lines.clone()).await;
@@ -78,14 +78,14 @@ impl Tasks {
     }
 
     /// `stack`: the container whose network this one has, mostly itself.
-    pub(super) fn start(&mut self, id: TaskId, assigned: Assigned<'_>, stack: (TaskId, Assigned<'_>)) {
+    pub(super) fn start(&mut self, id: WorkloadId, assigned: Assigned<'_>, stack: (WorkloadId, Assigned<'_>)) {
         match assigned {
             Assigned::Task(task) => self.start_task(id, task),
             Assigned::Container(container) => self.start_by_hand(id, container, stack),
         }
     }
 
-    fn start_task(&mut self, id: TaskId, task: &TaskAssignment) {
+    fn start_task(&mut self, id: WorkloadId, task: &TaskAssignment) {
         let netns = self.host.kernel().netns_path(Ns::Task(id));
         let (facts, task) = self.filled(id, task);
         let names = self.names.clone();
@@ -96,7 +96,7 @@ impl Tasks {
     }
 
     /// The task with the values of its templates, and these values.
-    fn filled(&self, id: TaskId, task: &TaskAssignment) -> (Facts, Result<TaskAssignment, String>) {
+    fn filled(&self, id: WorkloadId, task: &TaskAssignment) -> (Facts, Result<TaskAssignment, String>) {
         match &self.assignment.borrow().node {
             Some(node) => (Some(template::facts_of(id, task, node)), template::filled(id, task, node)),
             None => (None, Err("this host has no assignment".to_owned())),
@@ -104,7 +104,7 @@ impl Tasks {
     }
 
     /// Gives a running container the new versions of its secrets and configs.
-    pub(super) fn renew_files(&mut self, id: TaskId, of: Assigned<'_>) {
+    pub(super) fn renew_files(&mut self, id: WorkloadId, of: Assigned<'_>) {
         let (facts, spec) = match of {
             Assigned::Task(task) => {
                 let (facts, filled) = self.filled(id, task);
@@ -125,7 +125,7 @@ impl Tasks {
         self.begin(id, doing, async move { Outcome::Done(renewed.await) });
     }
 
-    fn start_by_hand(&mut self, id: TaskId, container: &ContainerAssignment, stack: (TaskId, Assigned<'_>)) {
+    fn start_by_hand(&mut self, id: WorkloadId, container: &ContainerAssignment, stack: (WorkloadId, Assigned<'_>)) {
         let is_hosts = container.spec.networking == Networking::Host;
         let netns = self.host.kernel().netns_path(if is_hosts { Ns::Host } else { Ns::Task(stack.0) });
         let identity = stack.1.identity();
@@ -143,7 +143,7 @@ impl Tasks {
 
     fn start_container(
         &mut self,
-        id: TaskId,
+        id: WorkloadId,
         facts: Facts,
         config: impl Future<Output = Result<ContainerConfig, String>> + Send + 'static,
     ) {
@@ -180,7 +180,7 @@ impl Tasks {
         });
     }
 
-    pub(super) fn stop(&mut self, id: TaskId) {
+    pub(super) fn stop(&mut self, id: WorkloadId) {
         let runtime = self.host.runtime().clone();
         let grace = self.lives.get(&id).map_or(ContainerSpec::DEFAULT_STOP_GRACE, |l| l.grace);
         self.begin(id, Doing::new("stopping its container"), async move {
@@ -190,7 +190,7 @@ impl Tasks {
 
     /// Removes a container and its anonymous volumes. If a volume cannot be removed, that is only logged, so that the
     /// step is not repeated for ever.
-    pub(super) fn remove(&mut self, id: TaskId, volumes: Vec<VolumeName>) {
+    pub(super) fn remove(&mut self, id: WorkloadId, volumes: Vec<VolumeName>) {
         let runtime = self.host.runtime().clone();
         self.begin(id, Doing::new("removing its container"), async move {
             let removed = runtime.remove(&containers::id(id)).await.map_err(|e| chain(&e));
@@ -205,7 +205,7 @@ impl Tasks {
     }
 
     /// Whether the task shall still run. Checked when a step's turn comes, which may be long after it was due.
-    fn still_wanted(&self, id: TaskId) -> impl Fn() -> bool + Send + 'static {
+    fn still_wanted(&self, id: WorkloadId) -> impl Fn() -> bool + Send + 'static {
         let assignment = self.assignment.clone();
         move || Assigned::find(&assignment.borrow(), id).is_some_and(Assigned::shall_run)
     }
@@ -263,16 +263,16 @@ mod tests {
         let mut tasks = tasks(&dir).await;
         assert_eq!(tasks.wake_at(), None);
         let ended = Instant::now();
-        tasks.lives.entry(TaskId(1)).or_default().ended_at = Some(ended);
+        tasks.lives.entry(WorkloadId(1)).or_default().ended_at = Some(ended);
         assert_eq!(tasks.wake_at(), Some(ended + KEPT_FOR));
-        assert_eq!(tasks.kept(), [TaskId(1)].into());
+        assert_eq!(tasks.kept(), [WorkloadId(1)].into());
     }
 
     #[tokio::test]
     async fn a_step_that_panics_fails_its_task_and_nothing_else() {
         let dir = Dir::new();
         let mut tasks = tasks(&dir).await;
-        let (broken, fine) = (TaskId(1), TaskId(2));
+        let (broken, fine) = (WorkloadId(1), WorkloadId(2));
         for id in [broken, fine] {
             tasks.lives.entry(id).or_default();
         }

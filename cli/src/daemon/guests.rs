@@ -3,7 +3,7 @@
 
 use shoal_agent::Guests;
 use shoal_common::{
-    Invalid, NetworkId, TaskId,
+    Invalid, NetworkId, WorkloadId,
     guest::{GuestKey, Wiring},
 };
 use shoal_manager::api::HostControl;
@@ -157,7 +157,7 @@ impl Desk {
         let request = pb::TakeGuestRequest { spec: Some(spec) };
         let taken = timeout(ATTACH_LIMIT, self.managers.clone().take_guest(request)).await;
         let taken = taken.map_err(|_| Status::unavailable("no manager answers"))??.into_inner();
-        let id = TaskId(taken.id);
+        let id = WorkloadId(taken.id);
         if timeout(ATTACH_LIMIT, guests.connected(id)).await.ok().flatten().is_some()
             && let Some(guest) = guests.describe(id)
         {
@@ -173,11 +173,11 @@ impl Desk {
 
 /// Since when something is true of a guest, without a break.
 #[derive(Debug, Default)]
-struct Lasting(BTreeMap<TaskId, Instant>);
+struct Lasting(BTreeMap<WorkloadId, Instant>);
 
 impl Lasting {
     /// Returns those of which it has been true for this long.
-    fn see(&mut self, guests: &BTreeSet<TaskId>, now: Instant, lasts: Duration) -> BTreeSet<TaskId> {
+    fn see(&mut self, guests: &BTreeSet<WorkloadId>, now: Instant, lasts: Duration) -> BTreeSet<WorkloadId> {
         self.0.retain(|id, _| guests.contains(id));
         guests.iter().filter(|id| now - *self.0.entry(**id).or_insert(now) >= lasts).copied().collect()
     }
@@ -245,12 +245,12 @@ mod tests {
         let (start, limit) = (Instant::now(), Duration::from_secs(60));
         let mut unclaimed = Lasting::default();
         let mut see = |seconds, ids: &[u64]| {
-            let ids = ids.iter().copied().map(TaskId).collect();
+            let ids = ids.iter().copied().map(WorkloadId).collect();
             unclaimed.see(&ids, start + Duration::from_secs(seconds), limit)
         };
         assert!(see(0, &[1, 2]).is_empty());
         assert!(see(30, &[2]).is_empty());
-        assert_eq!(see(60, &[1, 2]), [TaskId(2)].into(), "1 was claimed meanwhile");
-        assert_eq!(see(120, &[1]), [TaskId(1)].into());
+        assert_eq!(see(60, &[1, 2]), [WorkloadId(2)].into(), "1 was claimed meanwhile");
+        assert_eq!(see(120, &[1]), [WorkloadId(1)].into());
     }
 }

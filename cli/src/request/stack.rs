@@ -1,7 +1,7 @@
 //! The network of a container or pod: where it is, at which ports, and which names it knows.
 
 use shoal_common::{
-    Invalid, NetworkId, TaskId,
+    Invalid, NetworkId, WorkloadId,
     container::{Kind, RestartMode},
     service::HostAddress,
 };
@@ -103,7 +103,7 @@ pub(crate) fn pod(c: &pod::Create, random: u64) -> Result<pb::RunSpec, Failure> 
 
 /// Checks a spec as the managers will. Ids are not known here, so any network and any container passes.
 pub(super) fn check(spec: &pb::RunSpec) -> Result<(), Invalid> {
-    run_spec(spec.clone(), |_| Ok::<_, Invalid>(NetworkId(1)), |_| Ok(TaskId(1))).map(drop)
+    run_spec(spec.clone(), |_| Ok::<_, Invalid>(NetworkId(1)), |_| Ok(WorkloadId(1))).map(drop)
 }
 
 pub(super) fn published(s: &Stack) -> Result<Vec<pb::PortSpec>, Failure> {

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::{NetworkId, NodeId, ServiceId, TaskId};
+use crate::{NetworkId, NodeId, ServiceId, WorkloadId};
 
 /// Keeps rows by their keys. A key is the letter of a table, and then ids as big-endian numbers of 64 bits.
 pub trait Store {
@@ -34,7 +34,7 @@ macro_rules! ids {
     )*};
 }
 
-ids!(NetworkId, NodeId, ServiceId, TaskId);
+ids!(NetworkId, NodeId, ServiceId, WorkloadId);
 
 impl<A: Ids, B: Ids> Ids for (A, B) {
     fn append(self, key: Vec<u8>) -> Vec<u8> {

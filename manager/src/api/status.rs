@@ -1,6 +1,6 @@
 //! Why a call is refused, and the only map from refusals to gRPC statuses.
 
-use shoal_common::{Invalid, Name, NodeId, TaskId};
+use shoal_common::{Invalid, Name, NodeId, WorkloadId};
 use shoal_raft::ProposeError;
 use shoal_state::Rejection;
 use std::time::Duration;
@@ -26,9 +26,9 @@ pub(crate) enum Refusal {
     #[error("network {0} cannot be left: it is fixed when a container is created")]
     StackLeft(String),
     #[error("{0} is running: stop it first, or remove it with --force; its service then creates a replacement")]
-    TaskRuns(TaskId),
+    TaskRuns(WorkloadId),
     #[error("{task} is a task of service {service}, so it cannot be {what}: change the service instead")]
-    TaskOfService { task: TaskId, service: Name, what: &'static str },
+    TaskOfService { task: WorkloadId, service: Name, what: &'static str },
     #[error(
         "{leaving} has to stay a manager, or the managers lose their quorum, because {} does not answer: start it \
          again, or demote it first (shoal node demote {})",
@@ -136,7 +136,7 @@ fn of_propose(error: &ProposeError) -> Code {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_common::{LogIndex, Name, TaskId};
+    use shoal_common::{LogIndex, Name, WorkloadId};
 
     fn name(text: &str) -> Name {
         text.parse().unwrap()
@@ -191,7 +191,7 @@ mod tests {
             (Rejection::NodeDown { node: text("w1") }, Code::Unavailable),
             (Rejection::NodeIsManager { node: text("node-2") }, Code::FailedPrecondition),
             (Rejection::LastManager { node: text("node-1") }, Code::FailedPrecondition),
-            (Rejection::NotYourTask { task: TaskId(1), node: NodeId(2) }, Code::PermissionDenied),
+            (Rejection::NotYourTask { task: WorkloadId(1), node: NodeId(2) }, Code::PermissionDenied),
             (Rejection::ContainerRuns { container: name("a") }, Code::FailedPrecondition),
             (Rejection::StackInUse { container: name("a"), user: name("b") }, Code::FailedPrecondition),
             (Rejection::StackGone { container: name("a") }, Code::FailedPrecondition),

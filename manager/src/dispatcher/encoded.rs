@@ -2,7 +2,7 @@
 
 use prost::bytes::Bytes;
 use shoal_common::{
-    NetworkId, TaskId,
+    NetworkId, WorkloadId,
     assignment::{Endpoints, MapDelta},
 };
 use shoal_proto::convert::network_endpoints;
@@ -42,7 +42,7 @@ impl Encoded {
             if rows.is_empty() {
                 return Rows::default();
             }
-            let served = |id: &TaskId| old.get(id).is_some_and(|row| row.serving);
+            let served = |id: &WorkloadId| old.get(id).is_some_and(|row| row.serving);
             let ended = rows.upsert.iter().filter(|(_, row)| !row.serving).map(|(id, _)| id);
             let departs = ended.chain(&rows.remove).any(served);
             Rows { bytes: network_endpoints(network, rows), departs }
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn hosts_confirm_that_an_endpoint_has_left_and_nothing_else() {
         let encoded = Encoded::default();
-        let with = |row| Endpoints::from([(TaskId(7), row)].as_slice());
+        let with = |row| Endpoints::from([(WorkloadId(7), row)].as_slice());
         let (none, starting, serving) = (Endpoints::default(), with(row(false)), with(row(true)));
         for (old, new, departs) in [
             (&none, &starting, false),

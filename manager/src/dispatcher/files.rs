@@ -1,12 +1,12 @@
 //! The secrets and configs of a container that is about to start, and the logins for registries.
 
-use shoal_common::{NodeId, TaskId, file::FileKind, service::ContainerSpec, task::DesiredState};
+use shoal_common::{NodeId, WorkloadId, file::FileKind, service::ContainerSpec, task::DesiredState};
 use shoal_proto::pb;
 use shoal_state::State;
 use tonic::Status;
 
 /// In the order of the container's spec. Only the host of the container gets them, and only while it shall run.
-pub(super) fn of(state: &State, id: TaskId, host: NodeId) -> Result<Vec<pb::SentFile>, Status> {
+pub(super) fn of(state: &State, id: WorkloadId, host: NodeId) -> Result<Vec<pb::SentFile>, Status> {
     let container =
         container(state, id, host).ok_or_else(|| Status::not_found(format!("{id} does not run on {host}")))?;
     let contents = container.files.iter().map(|mount| {
@@ -21,7 +21,7 @@ pub(super) fn of(state: &State, id: TaskId, host: NodeId) -> Result<Vec<pb::Sent
 }
 
 /// The container of a task, or one of its sidecars.
-fn container(state: &State, id: TaskId, host: NodeId) -> Option<&ContainerSpec> {
+fn container(state: &State, id: WorkloadId, host: NodeId) -> Option<&ContainerSpec> {
     let mut tasks = state.tasks_of_node(host).filter(|task| task.desired == DesiredState::Running);
     tasks.find_map(|task| match task.id == id {
         true => Some(&task.spec.container),

@@ -1,7 +1,7 @@
 //! The rows of assignments, as projections of the state. `view` puts them together for one node.
 
 use shoal_common::{
-    Level, Mtu, Name, NetworkId, NodeId, ServiceId, TaskId,
+    Level, Mtu, Name, NetworkId, NodeId, ServiceId, WorkloadId,
     assignment::{
         ContainerAssignment, EndpointAssignment, GuestAssignment, IngressAssignment, IngressHost, LinkAssignment,
         NetworkAssignment, NetworkKind, ServiceAssignment, TaskAssignment, TunnelAssignment,
@@ -149,7 +149,7 @@ fn link_assignment(state: &State, of: &Container, link: &ContainerLink) -> Optio
 }
 
 /// One task, container or guest, as every node on the network sees it.
-pub(crate) fn endpoint(state: &State, network: NetworkId, id: TaskId) -> Option<EndpointAssignment> {
+pub(crate) fn endpoint(state: &State, network: NetworkId, id: WorkloadId) -> Option<EndpointAssignment> {
     if let Some(task) = state.tasks.get(&id) {
         return task_endpoint(state, network, task);
     }

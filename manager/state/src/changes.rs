@@ -3,7 +3,7 @@
 //! After each entry, every changed row is projected from the old and from the new state. A node is touched only if the
 //! two projections differ. So no kind of change can be forgotten, and the streams of other nodes do nothing.
 
-use shoal_common::{Level, LogIndex, NetworkId, NodeId, ServiceId, Subnet, TaskId, node::Role};
+use shoal_common::{Level, LogIndex, NetworkId, NodeId, ServiceId, Subnet, WorkloadId, node::Role};
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
@@ -51,7 +51,7 @@ struct Touched {
 /// Rows of [`Visible`] to compute again. Whether they differ then decides which nodes are touched.
 #[derive(Debug, Default)]
 struct Stale {
-    endpoints: BTreeSet<(NetworkId, TaskId)>,
+    endpoints: BTreeSet<(NetworkId, WorkloadId)>,
     underlays: BTreeSet<(NetworkId, NodeId)>,
     ingress: BTreeSet<ServiceId>,
     tunnels: BTreeSet<NodeId>,

@@ -1,6 +1,6 @@
 //! The state's invariants as a function: redundant data agrees, and nothing has two holders.
 
-use shoal_common::{Name, NetworkId, NodeId, ServiceId, TaskId, network::Driver, task::Slot};
+use shoal_common::{Name, NetworkId, NodeId, ServiceId, WorkloadId, network::Driver, task::Slot};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Debug,
@@ -242,12 +242,12 @@ fn indexes(state: &State, found: &mut Vec<String>) {
         found.push("a node, network or service has changed what it is found by".to_owned());
     }
     let tasks = || state.tasks.values();
-    let by_node: BTreeSet<(NodeId, TaskId)> = tasks().filter_map(|t| Some((t.node?, t.id))).collect();
+    let by_node: BTreeSet<(NodeId, WorkloadId)> = tasks().filter_map(|t| Some((t.node?, t.id))).collect();
     agree("tasks by node", &by_node, state.tasks_by_node.iter(), found);
-    let by_service: BTreeSet<(ServiceId, TaskId)> = tasks().map(|t| (t.service, t.id)).collect();
+    let by_service: BTreeSet<(ServiceId, WorkloadId)> = tasks().map(|t| (t.service, t.id)).collect();
     agree("tasks by service", &by_service, state.tasks_by_service.iter(), found);
     let containers = || state.containers.values();
-    let by_hand: BTreeSet<(NodeId, TaskId)> = containers().map(|c| (c.node, c.id)).collect();
+    let by_hand: BTreeSet<(NodeId, WorkloadId)> = containers().map(|c| (c.node, c.id)).collect();
     agree("containers by node", &by_hand, state.containers_by_node.iter(), found);
     let by_network = tasks().flat_map(|t| t.endpoints.iter().map(|e| (e.network, t.id)));
     let guests = || state.guests.values();
@@ -261,7 +261,7 @@ fn indexes(state: &State, found: &mut Vec<String>) {
     let publishing: BTreeSet<ServiceId> =
         state.services.values().filter(|s| !s.ingress.is_empty()).map(|s| s.id).collect();
     agree("services that publish", &publishing, state.publishing.iter(), found);
-    let slots: BTreeSet<((ServiceId, Slot), TaskId)> =
+    let slots: BTreeSet<((ServiceId, Slot), WorkloadId)> =
         tasks().filter(live).map(|t| ((t.service, t.slot), t.id)).collect();
     let held: Vec<_> = state.slots.iter().chain(&state.successors).map(|(slot, task)| (*slot, *task)).collect();
     agree("slots", &slots, held.iter(), found);

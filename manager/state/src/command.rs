@@ -8,7 +8,7 @@ use std::{
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use shoal_common::{
-    Level, LogIndex, Name, NetworkId, NodeId, ServiceId, TaskId, Timestamp, UnlockKey,
+    Level, LogIndex, Name, NetworkId, NodeId, ServiceId, TaskId, Timestamp, UnlockKey, WorkloadId,
     container::{Attachment, Phase, RunSpec},
     file::{Content, FileKind, FileName},
     guest::GuestSpec,
@@ -141,31 +141,31 @@ pub enum Command {
     },
     /// `again`: also restarts a container that already runs (`shoal restart`).
     StartContainer {
-        container: TaskId,
+        container: WorkloadId,
         again: bool,
     },
     StopContainer {
-        container: TaskId,
+        container: WorkloadId,
         /// Replaces the container's own grace period.
         grace: Option<Duration>,
     },
     RemoveContainer {
-        container: TaskId,
+        container: WorkloadId,
         force: bool,
         /// Also removes its anonymous volumes. Otherwise they become ordinary volumes.
         #[serde(default)]
         volumes: bool,
     },
     RenameContainer {
-        container: TaskId,
+        container: WorkloadId,
         name: Name,
     },
     ConnectContainer {
-        container: TaskId,
+        container: WorkloadId,
         attachment: Attachment,
     },
     DisconnectContainer {
-        container: TaskId,
+        container: WorkloadId,
         network: NetworkId,
     },
     /// A program outside of Shoal reserves addresses, or renews its lease.
@@ -215,7 +215,7 @@ pub enum Command {
     },
     ReleaseGuests {
         node: NodeId,
-        guests: Vec<TaskId>,
+        guests: Vec<WorkloadId>,
     },
     /// The leader saw that every manager knows this level. Refused if one does not.
     RaiseLevel {
@@ -439,7 +439,7 @@ pub struct VolumesReport {
 #[serde(deny_unknown_fields)]
 pub struct ContainerReport {
     pub node: NodeId,
-    pub container: TaskId,
+    pub container: WorkloadId,
     /// The number of the user's start that this report is about.
     pub start: u64,
     pub phase: Phase,

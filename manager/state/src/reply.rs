@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    Invalid, Level, LogIndex, Name, NetworkId, NodeId, ServiceId, TaskId,
+    Invalid, Level, LogIndex, Name, NetworkId, NodeId, ServiceId, TaskId, WorkloadId,
     file::{FileKind, FileName},
 };
 
@@ -17,8 +17,8 @@ pub enum Reply {
     /// The service and its version after the change.
     Service(ServiceId, LogIndex),
     /// The container, and the number of the last start by its user.
-    Container(TaskId, u64),
-    Guest(TaskId),
+    Container(WorkloadId, u64),
+    Guest(WorkloadId),
     Stack(Vec<StackChange>),
     /// The newest version of a secret or config, and the services that got it.
     File {

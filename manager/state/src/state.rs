@@ -13,7 +13,7 @@ use std::{
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use shoal_common::{
-    Level, LogIndex, Name, NetworkId, NodeId, ServiceId, TaskId, Timestamp, UnlockKey, Vni,
+    Level, LogIndex, Name, NetworkId, NodeId, ServiceId, TaskId, Timestamp, UnlockKey, Vni, WorkloadId,
     assignment::GuestAssignment,
     container::{Phase, PublishedPort, RunSpec, RunStatus, Wanted},
     file::{Content, FileKind, FileName},
@@ -60,10 +60,10 @@ pub struct State {
     pub tasks: Table<TaskId, Arc<Task>>,
     /// Standalone containers. They and tasks share one sequence of ids.
     #[serde(default)]
-    pub containers: Table<TaskId, Arc<Container>>,
+    pub containers: Table<WorkloadId, Arc<Container>>,
     /// Containers of other runtimes. They share the same sequence of ids.
     #[serde(default, skip_serializing_if = "Table::is_empty")]
-    pub guests: Table<TaskId, Guest>,
+    pub guests: Table<WorkloadId, Guest>,
     /// The volumes of each node, as its host reports them.
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub volumes: Table<NodeId, Arc<HostVolumes>>,
@@ -76,7 +76,7 @@ pub struct State {
     pub(crate) tasks_by_node: Index<(NodeId, TaskId)>,
     pub(crate) tasks_by_service: Index<(ServiceId, TaskId)>,
     #[serde(default)]
-    pub(crate) containers_by_node: Index<(NodeId, TaskId)>,
+    pub(crate) containers_by_node: Index<(NodeId, WorkloadId)>,
     /// Addresses that programs outside of Shoal have reserved, by network and key.
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub leases: Table<(NetworkId, String), Lease>,
@@ -95,9 +95,9 @@ pub struct State {
     #[serde(default, skip_serializing_if = "Index::is_empty")]
     pub(crate) lease_ends: Index<(Timestamp, (NetworkId, String))>,
     #[serde(default, skip_serializing_if = "Index::is_empty")]
-    pub(crate) guests_by_node: Index<(NodeId, TaskId)>,
+    pub(crate) guests_by_node: Index<(NodeId, WorkloadId)>,
     /// Tasks, containers and guests that hold an address of the network.
-    pub(crate) tasks_by_network: Index<(NetworkId, TaskId)>,
+    pub(crate) tasks_by_network: Index<(NetworkId, WorkloadId)>,
     /// Services whose spec names the network.
     pub(crate) services_by_network: Index<(NetworkId, ServiceId)>,
     /// Services that have ports on every host.
@@ -209,7 +209,7 @@ pub struct Task {
     pub spec: Arc<TaskSpec>,
     /// The containers beside its own, in the order of the spec.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub sidecars: Vec<TaskId>,
+    pub sidecars: Vec<WorkloadId>,
     /// The networks of the service. If it has none: the default bridge of the task's host.
     pub networks: Vec<NetworkAttachment>,
     pub spec_version: LogIndex,
@@ -235,7 +235,7 @@ impl Task {
     }
 
     /// Its sidecars, each with its id.
-    pub fn sidecars(&self) -> impl Iterator<Item = (TaskId, &Sidecar)> {
+    pub fn sidecars(&self) -> impl Iterator<Item = (WorkloadId, &Sidecar)> {
         self.sidecars.iter().copied().zip(&self.spec.sidecars)
     }
 
@@ -261,7 +261,7 @@ impl Task {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Container {
-    pub id: TaskId,
+    pub id: WorkloadId,
     pub node: NodeId,
     /// Contains the networks that it is on now.
     pub spec: RunSpec,
@@ -294,7 +294,7 @@ impl Container {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Guest {
-    pub id: TaskId,
+    pub id: WorkloadId,
     pub node: NodeId,
     pub created: Timestamp,
     /// Its row in the assignment of its host. Only its ports ever change.
@@ -386,14 +386,14 @@ impl State {
     }
 
     pub(crate) fn container_rows_of_node(&self, node: NodeId) -> impl Iterator<Item = &Arc<Container>> {
-        let ids = self.containers_by_node.range((node, TaskId(0))..=(node, TaskId(u64::MAX)));
+        let ids = self.containers_by_node.range((node, WorkloadId(0))..=(node, WorkloadId(u64::MAX)));
         ids.filter_map(|(_, id)| self.containers.get(id))
     }
 
     /// Finds a container of that node by name, or any container by id.
     pub fn find_container(&self, name: &str, on: NodeId) -> Option<&Container> {
         let named = || self.containers_of_node(on).find(|c| c.spec.name.as_str() == name);
-        called(name, named, |id: TaskId| self.containers.get(&id).map(Arc::as_ref))
+        called(name, named, |id: WorkloadId| self.containers.get(&id).map(Arc::as_ref))
     }
 
     pub fn tasks_of_node(&self, node: NodeId) -> impl Iterator<Item = &Task> {

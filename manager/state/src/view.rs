@@ -2,7 +2,7 @@
 //! computed once, in `visible`.
 
 use shoal_common::{
-    Generation, Level, LogIndex, NetworkId, NodeId, TaskId,
+    Generation, Level, LogIndex, NetworkId, NodeId, WorkloadId,
     assignment::{
         Assignment, AssignmentDelta, ContainerAssignment, Endpoints, GuestAssignment, NodeAssignment, TaskAssignment,
         Tunnels,
@@ -38,8 +38,8 @@ pub struct View {
 #[derive(Debug, Clone, Default)]
 struct Sources {
     level: Level,
-    tasks: BTreeMap<TaskId, Arc<Task>>,
-    containers: BTreeMap<TaskId, Arc<Container>>,
+    tasks: BTreeMap<WorkloadId, Arc<Task>>,
+    containers: BTreeMap<WorkloadId, Arc<Container>>,
     /// Of the host's default bridge. Every container has them.
     gateways: Vec<IpAddr>,
 }
@@ -129,29 +129,29 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
         containers: state.container_rows_of_node(node).map(|c| (c.id, Arc::clone(c))).collect(),
         gateways: gateways(state, node),
     };
-    let task = |(id, source): (&TaskId, &Arc<Task>)| {
+    let task = |(id, source): (&WorkloadId, &Arc<Task>)| {
         let kept = before.and_then(|view| view.task_of(source)).cloned();
         (*id, kept.unwrap_or_else(|| Arc::new(task_assignment(state.level, source))))
     };
-    let container = |(id, source): (&TaskId, &Arc<Container>)| {
+    let container = |(id, source): (&WorkloadId, &Arc<Container>)| {
         let before = before.filter(|view| view.sources.gateways == sources.gateways);
         let kept = before.and_then(|view| view.container_of(source)).cloned();
         (*id, kept.unwrap_or_else(|| Arc::new(container_assignment(state, source))))
     };
-    let tasks: BTreeMap<TaskId, Arc<TaskAssignment>> = sources.tasks.iter().map(task).collect();
+    let tasks: BTreeMap<WorkloadId, Arc<TaskAssignment>> = sources.tasks.iter().map(task).collect();
     let beside = sources.tasks.values().flat_map(|task| task.sidecars().map(move |(id, sidecar)| (id, task, sidecar)));
     // For as long as a task exists, its sidecars do not change.
-    let sidecar = |(id, task, sidecar): (TaskId, &Arc<Task>, &Sidecar)| {
+    let sidecar = |(id, task, sidecar): (WorkloadId, &Arc<Task>, &Sidecar)| {
         let kept = before.and_then(|view| view.rest.containers.get(&id)).cloned();
         (id, kept.unwrap_or_else(|| Arc::new(sidecar_assignment(task, sidecar))))
     };
     let containers = sources.containers.iter().map(container).chain(beside.map(sidecar));
-    let containers: BTreeMap<TaskId, Arc<ContainerAssignment>> = containers.collect();
+    let containers: BTreeMap<WorkloadId, Arc<ContainerAssignment>> = containers.collect();
     // A host's own bridge exists even while nothing is connected to it.
     let local = state.networks.local_to(node).map(|network| network.id);
     let by_tasks = tasks.values().flat_map(|t| t.endpoints.iter().map(|e| e.network));
     let by_containers = containers.values().flat_map(|c| c.endpoints.iter().map(|e| e.network));
-    let guests: BTreeMap<TaskId, Arc<GuestAssignment>> =
+    let guests: BTreeMap<WorkloadId, Arc<GuestAssignment>> =
         state.guests_of_node(node).map(|guest| (guest.id, Arc::clone(&guest.assigned))).collect();
     let by_guests = guests.values().map(|guest| guest.endpoint.network);
     let on: BTreeSet<NetworkId> = by_tasks.chain(by_containers).chain(by_guests).chain(local).collect();

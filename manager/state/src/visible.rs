@@ -4,7 +4,7 @@
 //! contain these rows: a state that was read from one computes them when they are first needed.
 
 use shoal_common::{
-    Mtu, NetworkId, NodeId, ServiceId, TaskId,
+    Mtu, NetworkId, NodeId, ServiceId, WorkloadId,
     assignment::{Endpoints, IngressAssignment, Tunnels},
     tunnel::Turn,
 };
@@ -116,7 +116,7 @@ impl Visible {
     }
 
     /// Updates an endpoint. Returns whether hosts see a difference.
-    pub(crate) fn look_at_endpoint(&mut self, state: &State, network: NetworkId, id: TaskId) -> bool {
+    pub(crate) fn look_at_endpoint(&mut self, state: &State, network: NetworkId, id: WorkloadId) -> bool {
         let now = assign::endpoint(state, network, id).map(Arc::new);
         if self.networks.get(&network).and_then(|on| on.endpoints.get(&id)) == now.as_ref() {
             return false;

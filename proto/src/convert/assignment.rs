@@ -4,7 +4,7 @@
 use crate::pb;
 use prost::Message as _;
 use shoal_common::{
-    Generation, Invalid, LogIndex, Mtu, NetworkId, NodeId, ServiceId, TaskId, Timestamp,
+    Generation, Invalid, LogIndex, Mtu, NetworkId, NodeId, ServiceId, Timestamp, WorkloadId,
     assignment::{
         Assignment, AssignmentDelta, ContainerAssignment, IngressAssignment, IngressHost, LinkAssignment, MapDelta,
         NetworkAssignment, NetworkKind, NodeAssignment, ServiceAssignment, TaskAssignment,
@@ -180,7 +180,7 @@ fn service_entry(((network, service), s): ((NetworkId, ServiceId), ServiceAssign
     }
 }
 
-fn task(t: pb::TaskAssignment) -> Result<(TaskId, Arc<TaskAssignment>), Invalid> {
+fn task(t: pb::TaskAssignment) -> Result<(WorkloadId, Arc<TaskAssignment>), Invalid> {
     let value = TaskAssignment {
         service: id("service", t.service, ServiceId)?,
         service_name: parsed("service_name", &t.service_name)?,
@@ -200,10 +200,10 @@ fn task(t: pb::TaskAssignment) -> Result<(TaskId, Arc<TaskAssignment>), Invalid>
         service_labels: t.service_labels,
         ports: published("ports", t.ports)?,
     };
-    Ok((id("id", t.id, TaskId)?, Arc::new(value)))
+    Ok((id("id", t.id, WorkloadId)?, Arc::new(value)))
 }
 
-fn task_entry((key, t): (TaskId, Arc<TaskAssignment>)) -> pb::TaskAssignment {
+fn task_entry((key, t): (WorkloadId, Arc<TaskAssignment>)) -> pb::TaskAssignment {
     let t = Arc::unwrap_or_clone(t);
     pb::TaskAssignment {
         id: key.0,
@@ -253,7 +253,7 @@ fn ingress_entry((key, a): (ServiceId, Arc<IngressAssignment>)) -> pb::IngressAs
     }
 }
 
-fn container(c: pb::ContainerAssignment) -> Result<(TaskId, Arc<ContainerAssignment>), Invalid> {
+fn container(c: pb::ContainerAssignment) -> Result<(WorkloadId, Arc<ContainerAssignment>), Invalid> {
     let endpoints = c.endpoints.into_iter().enumerate();
     let gateways = c.gateways.iter().enumerate();
     let value = ContainerAssignment {
@@ -280,7 +280,7 @@ fn container(c: pb::ContainerAssignment) -> Result<(TaskId, Arc<ContainerAssignm
         start: c.start,
         known: message("known", c.known)?,
     };
-    Ok((id("id", c.id, TaskId)?, Arc::new(value)))
+    Ok((id("id", c.id, WorkloadId)?, Arc::new(value)))
 }
 
 fn link(l: pb::LinkAssignment) -> Result<LinkAssignment, Invalid> {
@@ -296,7 +296,7 @@ fn link(l: pb::LinkAssignment) -> Result<LinkAssignment, Invalid> {
     })
 }
 
-fn container_entry((key, c): (TaskId, Arc<ContainerAssignment>)) -> pb::ContainerAssignment {
+fn container_entry((key, c): (WorkloadId, Arc<ContainerAssignment>)) -> pb::ContainerAssignment {
     let c = Arc::unwrap_or_clone(c);
     let link = |l: LinkAssignment| pb::LinkAssignment {
         alias: l.alias.into(),
@@ -397,15 +397,15 @@ impl TryFrom<pb::AssignmentDelta> for AssignmentDelta {
             },
             tasks: MapDelta {
                 upsert: map("tasks", d.tasks, task)?,
-                remove: gone("tasks_gone", d.tasks_gone, |t| id("id", t, TaskId))?,
+                remove: gone("tasks_gone", d.tasks_gone, |t| id("id", t, WorkloadId))?,
             },
             containers: MapDelta {
                 upsert: map("containers", d.containers, container)?,
-                remove: gone("containers_gone", d.containers_gone, |t| id("id", t, TaskId))?,
+                remove: gone("containers_gone", d.containers_gone, |t| id("id", t, WorkloadId))?,
             },
             guests: MapDelta {
                 upsert: map("guests", d.guests, guest)?,
-                remove: gone("guests_gone", d.guests_gone, |g| id("id", g, TaskId))?,
+                remove: gone("guests_gone", d.guests_gone, |g| id("id", g, WorkloadId))?,
             },
             ingress: MapDelta {
                 upsert: map("ingress", d.ingress, ingress)?,

@@ -4,7 +4,7 @@
 use crate::pb;
 use prost::{Message as _, bytes::Bytes};
 use shoal_common::{
-    Invalid, MacAddr, NetworkId, NodeId, ServiceId, TaskId, Vtep,
+    Invalid, MacAddr, NetworkId, NodeId, ServiceId, Vtep, WorkloadId,
     assignment::{EndpointAssignment, MapDelta},
     task::Endpoint,
 };
@@ -16,7 +16,7 @@ use std::{
 
 use super::field::{Inside, gone, id, map, not_empty, required};
 
-type Rows = MapDelta<TaskId, Arc<EndpointAssignment>>;
+type Rows = MapDelta<WorkloadId, Arc<EndpointAssignment>>;
 
 /// The endpoints of one network, or what has changed in them, as [`pb::Assignment`] and [`pb::AssignmentDelta`] hold them.
 pub fn network_endpoints(network: NetworkId, rows: Rows) -> Bytes {
@@ -36,7 +36,7 @@ pub(super) fn endpoints(networks: Vec<Bytes>) -> Result<BTreeMap<NetworkId, Rows
             .map_err(|error| Invalid::new(&field, error, "the endpoints of a network"))?;
         let network = id("network", rows.network, NetworkId).inside(&field)?;
         let upsert = map("endpoints", rows.endpoints, |e| endpoint(network, e)).inside(&field)?;
-        let remove = gone("gone", rows.gone, |task| id("id", task, TaskId)).inside(&field)?;
+        let remove = gone("gone", rows.gone, |task| id("id", task, WorkloadId)).inside(&field)?;
         if all.insert(network, Rows { upsert, remove }).is_some() {
             return Err(Invalid::new(field, network, "each network once"));
         }
@@ -44,7 +44,7 @@ pub(super) fn endpoints(networks: Vec<Bytes>) -> Result<BTreeMap<NetworkId, Rows
     Ok(all)
 }
 
-fn endpoint(network: NetworkId, e: pb::EndpointAssignment) -> Result<(TaskId, Arc<EndpointAssignment>), Invalid> {
+fn endpoint(network: NetworkId, e: pb::EndpointAssignment) -> Result<(WorkloadId, Arc<EndpointAssignment>), Invalid> {
     let v4 = ip::<4, Ipv4Addr>("v4", &e.v4)?;
     let v6 = ip::<16, Ipv6Addr>("v6", &e.v6)?;
     let mac = match <[u8; 6]>::try_from(&*e.mac) {
@@ -68,10 +68,10 @@ fn endpoint(network: NetworkId, e: pb::EndpointAssignment) -> Result<(TaskId, Ar
         aliases: e.aliases,
         serving: e.serving,
     };
-    Ok((id("task", e.task, TaskId)?, Arc::new(value)))
+    Ok((id("task", e.task, WorkloadId)?, Arc::new(value)))
 }
 
-fn endpoint_entry((task, e): (TaskId, Arc<EndpointAssignment>)) -> pb::EndpointAssignment {
+fn endpoint_entry((task, e): (WorkloadId, Arc<EndpointAssignment>)) -> pb::EndpointAssignment {
     let EndpointAssignment { endpoint, node, vtep, service, task_name, aliases, serving } = Arc::unwrap_or_clone(e);
     let is_derived = derived(endpoint.v4, endpoint.v6) == Some(endpoint.mac);
     pb::EndpointAssignment {
@@ -144,8 +144,8 @@ mod tests {
     #[test]
     fn endpoints_are_sent_by_network_and_arrive_unchanged() {
         let rows = |upsert: Option<Arc<EndpointAssignment>>, remove: &[u64]| Rows {
-            upsert: upsert.into_iter().map(|row| (TaskId(5), row)).collect(),
-            remove: remove.iter().copied().map(TaskId).collect(),
+            upsert: upsert.into_iter().map(|row| (WorkloadId(5), row)).collect(),
+            remove: remove.iter().copied().map(WorkloadId).collect(),
         };
         let delta = AssignmentDelta {
             endpoints: [
@@ -175,7 +175,7 @@ mod tests {
             let mut assigned = EndpointAssignment::clone(&row(1, [10, 0, 1, 2]));
             assigned.vtep = vtep.parse().unwrap();
             assigned.endpoint = Endpoint { v4, v6, mac, ..assigned.endpoint };
-            let (task, assigned) = (TaskId(5), Arc::new(assigned));
+            let (task, assigned) = (WorkloadId(5), Arc::new(assigned));
             let on_wire = endpoint_entry((task, Arc::clone(&assigned)));
             assert_eq!(on_wire.mac.is_empty(), mac != chosen);
             assert_eq!(endpoint(NetworkId(1), on_wire), Ok((task, assigned)));
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn an_endpoint_that_makes_no_sense_is_refused() {
-        let right = endpoint_entry((TaskId(5), row(1, [10, 0, 1, 2])));
+        let right = endpoint_entry((WorkloadId(5), row(1, [10, 0, 1, 2])));
         let refused = |wrong: pb::EndpointAssignment| endpoint(NetworkId(1), wrong).unwrap_err().field;
         assert_eq!(refused(pb::EndpointAssignment { v4: vec![10], ..right.clone() }), "v4");
         assert_eq!(refused(pb::EndpointAssignment { v4: vec![], ..right.clone() }), "mac");
@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn duplicate_rows_are_refused() {
         let row = row(1, [10, 0, 1, 2]);
-        let one = network_endpoints(NetworkId(1), MapDelta { upsert: [(TaskId(5), row)].into(), remove: vec![] });
+        let one = network_endpoints(NetworkId(1), MapDelta { upsert: [(WorkloadId(5), row)].into(), remove: vec![] });
         assert!(endpoints(vec![one.clone()]).is_ok());
         assert_eq!(endpoints(vec![one.clone(), one]).unwrap_err().field, "endpoints[1]");
     }

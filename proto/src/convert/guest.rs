@@ -2,7 +2,7 @@
 
 use crate::pb;
 use shoal_common::{
-    Invalid, NetworkId, TaskId,
+    Invalid, NetworkId, WorkloadId,
     assignment::GuestAssignment,
     guest::{GuestKey, GuestSpec, Wiring},
 };
@@ -53,16 +53,16 @@ impl From<GuestSpec> for pb::GuestSpec {
     }
 }
 
-pub(super) fn guest(g: pb::GuestAssignment) -> Result<(TaskId, Arc<GuestAssignment>), Invalid> {
+pub(super) fn guest(g: pb::GuestAssignment) -> Result<(WorkloadId, Arc<GuestAssignment>), Invalid> {
     let value = GuestAssignment {
         spec: guest_spec(required("spec", g.spec)?, |network| parsed("network", network)).inside("spec")?,
         endpoint: message("endpoint", g.endpoint)?,
         ports: published("ports", g.ports)?,
     };
-    Ok((id("id", g.id, TaskId)?, Arc::new(value)))
+    Ok((id("id", g.id, WorkloadId)?, Arc::new(value)))
 }
 
-pub(super) fn guest_entry((key, g): (TaskId, Arc<GuestAssignment>)) -> pb::GuestAssignment {
+pub(super) fn guest_entry((key, g): (WorkloadId, Arc<GuestAssignment>)) -> pb::GuestAssignment {
     let g = Arc::unwrap_or_clone(g);
     pb::GuestAssignment {
         id: key.0,

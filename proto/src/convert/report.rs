@@ -2,7 +2,7 @@
 //! clocks differ: the manager adds it.
 
 use crate::pb;
-use shoal_common::{Invalid, TaskId, container::Phase, health::Health, task::TaskState};
+use shoal_common::{Invalid, TaskId, WorkloadId, container::Phase, health::Health, task::TaskState};
 
 use super::{
     field::{enumerated, id, parsed, report_message, text},
@@ -17,7 +17,7 @@ pub enum Report {
 }
 
 impl Report {
-    pub fn id(&self) -> TaskId {
+    pub fn id(&self) -> WorkloadId {
         match self {
             Self::Task(report) => report.task,
             Self::Container(report) => report.container,
@@ -74,7 +74,7 @@ impl From<TaskReport> for pb::TaskReport {
 /// A host's report on one of its containers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunReport {
-    pub container: TaskId,
+    pub container: WorkloadId,
     pub start: u64,
     pub phase: Phase,
     pub message: String,
@@ -90,7 +90,7 @@ impl TryFrom<pb::ContainerReport> for RunReport {
 
     fn try_from(r: pb::ContainerReport) -> Result<Self, Invalid> {
         Ok(Self {
-            container: id("container", r.container, TaskId)?,
+            container: id("container", r.container, WorkloadId)?,
             start: r.start,
             phase: parsed("phase", &r.phase)?,
             message: report_message(r.message),

@@ -2,7 +2,7 @@
 
 use crate::pb;
 use shoal_common::{
-    Invalid, NetworkId, Reference, TaskId,
+    Invalid, NetworkId, Reference, WorkloadId,
     container::{Attachment, ContainerLink, Kind, Networking, RunSpec, RunStatus},
     health::Health,
     port::{ExposedPort, PortSpec, PublishedPort},
@@ -19,7 +19,7 @@ use super::field::{
 pub fn run_spec<E: From<Invalid>>(
     r: pb::RunSpec,
     resolve: impl Fn(&str) -> Result<NetworkId, E>,
-    container: impl Fn(&str) -> Result<TaskId, E>,
+    container: impl Fn(&str) -> Result<WorkloadId, E>,
 ) -> Result<RunSpec, E> {
     let spec = recorded(r, resolve, container)?;
     spec.container.check_names()?;
@@ -34,7 +34,7 @@ pub fn run_spec<E: From<Invalid>>(
 pub(super) fn recorded<E: From<Invalid>>(
     r: pb::RunSpec,
     resolve: impl Fn(&str) -> Result<NetworkId, E>,
-    container: impl Fn(&str) -> Result<TaskId, E>,
+    container: impl Fn(&str) -> Result<WorkloadId, E>,
 ) -> Result<RunSpec, E> {
     let mut attachments = Vec::new();
     for a in r.networks {
@@ -300,7 +300,7 @@ mod tests {
             ..Default::default()
         };
         let network = |_: &str| Ok(NetworkId(1));
-        let other = |_: &str| Ok(TaskId(1));
+        let other = |_: &str| Ok(WorkloadId(1));
         let read = |spec| recorded::<Invalid>(spec, network, other).map(drop);
         let asked = |spec| run_spec::<Invalid>(spec, network, other).map_err(|e| e.to_string());
         for (cap, signal, field) in [("FLY", "SIGTERM", "cap-add"), ("ALL", "SIGSLEEP", "stop-signal")] {

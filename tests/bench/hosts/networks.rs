@@ -8,7 +8,7 @@ use std::{
 
 use prost::{Message as _, bytes::Bytes};
 use shoal_common::{
-    NetworkId, TaskId,
+    NetworkId, WorkloadId,
     assignment::{AssignmentDelta, EndpointAssignment, MapDelta, Table as _},
 };
 use shoal_proto::{convert::network_endpoints, pb};
@@ -19,7 +19,7 @@ const KEPT: usize = 256;
 /// The endpoints of one network at one time. Hosts that have received the same changes share it.
 #[derive(Debug, Default)]
 pub(super) struct Network {
-    rows: BTreeMap<TaskId, Arc<EndpointAssignment>>,
+    rows: BTreeMap<WorkloadId, Arc<EndpointAssignment>>,
     /// The number of endpoints that serve.
     pub(super) serving: usize,
     encoded: OnceLock<Bytes>,

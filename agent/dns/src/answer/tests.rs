@@ -6,7 +6,7 @@ use hickory_proto::{
     rr::{DNSClass, RData},
 };
 use proptest::prelude::*;
-use shoal_common::{NetworkId, ServiceId, TaskId, Views, container::ContainerLink, service::EndpointMode};
+use shoal_common::{NetworkId, ServiceId, Views, WorkloadId, container::ContainerLink, service::EndpointMode};
 use std::collections::BTreeSet;
 
 fn scope(networks: &[NetworkId]) -> Scope {
@@ -73,10 +73,10 @@ fn a_links_alias_works_only_in_its_container_and_takes_precedence() {
     let mut mydb = endpoint(BLUE, 0, "mydb", "10.0.1.77", true);
     mydb.service = None;
     put(&mut known, 77, mydb);
-    known.containers.insert(TaskId(78), linked(BLUE, vec![link("mydb", "db"), link("nobody", "web")]).into());
+    known.containers.insert(WorkloadId(78), linked(BLUE, vec![link("mydb", "db"), link("nobody", "web")]).into());
     let zone = Zone::of(&known);
     let told = |task: u64, networks: &[NetworkId], name: &str| {
-        let scope = Scope { task: Some(TaskId(task)), ..scope(networks) };
+        let scope = Scope { task: Some(WorkloadId(task)), ..scope(networks) };
         let asked = query(name, RecordType::A).to_vec().unwrap();
         let Outcome::Reply(bytes) = answer(&asked, Transport::Udp, &scope, &zone, 7) else { panic!("{name}") };
         let reply = Message::from_vec(&bytes).unwrap();
@@ -220,7 +220,7 @@ fn a_container_finds_itself_before_it_serves_and_others_do_not_find_it() {
     let itself = Scope { task: Some(STARTING), networks: vec![BLUE], servers: vec![], only_ours: false };
     assert_eq!(brief(&itself, "web.3.", RecordType::A), "10.0.1.13");
     assert_eq!(brief(&itself, "tasks.web.", RecordType::A), "10.0.1.11 10.0.1.12");
-    let other = Scope { task: Some(TaskId(11)), networks: vec![BLUE], servers: vec![], only_ours: false };
+    let other = Scope { task: Some(WorkloadId(11)), networks: vec![BLUE], servers: vec![], only_ours: false };
     assert_eq!(brief(&other, "web.3.", RecordType::A), "NODATA");
 }
 
@@ -451,7 +451,7 @@ proptest! {
         for (kind, nth, flag) in changes {
             let web = now.services.get_mut(&(BLUE, ServiceId(1)));
             match (kind, web) {
-                (0, _) => drop(now.endpoints.get_mut(&BLUE).map(|rows| rows.remove(&TaskId(10 + nth)))),
+                (0, _) => drop(now.endpoints.get_mut(&BLUE).map(|rows| rows.remove(&WorkloadId(10 + nth)))),
                 (1, Some(web)) => web.mode = if flag { EndpointMode::Vip } else { EndpointMode::DnsRr },
                 (2, Some(web)) => web.aliases = if flag { vec!["db".parse().unwrap()] } else { vec![] },
                 (3, _) if flag => drop(now.services.remove(&(BLUE, ServiceId(2)))),

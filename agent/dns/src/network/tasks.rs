@@ -1,7 +1,7 @@
 //! The tasks and containers behind the names of a network, for the views.
 
 use shoal_common::{
-    ServiceId, TaskId,
+    ServiceId, WorkloadId,
     assignment::{EndpointAssignment, ServiceAssignment},
 };
 use std::{collections::BTreeSet, net::IpAddr};
@@ -11,7 +11,7 @@ use super::{Claimant, Network, Offer};
 /// A task of a service, or a standalone container.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Task<'z> {
-    pub(crate) id: TaskId,
+    pub(crate) id: WorkloadId,
     pub(crate) endpoint: &'z EndpointAssignment,
     /// `None` for a standalone container.
     pub(crate) service: Option<&'z ServiceAssignment>,
@@ -36,7 +36,7 @@ impl<'z> Offer<'z> {
 }
 
 impl Network {
-    pub(crate) fn task(&self, id: TaskId) -> Option<Task<'_>> {
+    pub(crate) fn task(&self, id: WorkloadId) -> Option<Task<'_>> {
         let endpoint = self.endpoints.get(&id)?;
         let service = endpoint.service.and_then(|service| self.services.get(&service)).map(|service| &**service);
         Some(Task { id, endpoint, service })
@@ -81,7 +81,7 @@ impl Network {
     }
 
     fn tasks_of(&self, service: ServiceId) -> impl Iterator<Item = Task<'_>> + use<'_> {
-        let instances = self.instances.range((service, TaskId(0))..=(service, TaskId(u64::MAX)));
+        let instances = self.instances.range((service, WorkloadId(0))..=(service, WorkloadId(u64::MAX)));
         instances.filter_map(|((_, id), _)| self.task(*id))
     }
 }

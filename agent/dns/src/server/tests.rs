@@ -110,7 +110,7 @@ async fn cluster_names_are_answered_from_the_newest_zone() {
     let served = Served::begin();
     assert_eq!(data(&served.ask("db.", RecordType::A).await), ["10.0.1.21", "10.0.1.22", "10.0.1.23"]);
     let mut fewer = assignment();
-    fewer.endpoints.get_mut(&BLUE).unwrap().remove(&shoal_common::TaskId(22));
+    fewer.endpoints.get_mut(&BLUE).unwrap().remove(&shoal_common::WorkloadId(22));
     served.zone.send_replace(Arc::new(Zone::of(&assignment()).after(&fewer)));
     assert_eq!(data(&served.ask("db.", RecordType::A).await), ["10.0.1.21", "10.0.1.23"]);
     assert_eq!(served.ask("db.2.", RecordType::A).await.response_code, ResponseCode::NXDomain);

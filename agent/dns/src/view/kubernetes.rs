@@ -13,7 +13,7 @@
 
 use hickory_proto::rr::{Name, RecordType};
 use shoal_common::{
-    TaskId,
+    WorkloadId,
     service::{EndpointMode, NamedPort},
     views::Domain,
 };
@@ -87,7 +87,7 @@ fn networks<'z>(zone: &'z Zone, scope: &'z Scope, namespace: &'z [u8]) -> impl I
 }
 
 /// The records of `below.NAMESPACE.svc.Z`. `parent` is the part from the namespace on.
-fn find_service(network: &Network, below: &[&[u8]], parent: &[&[u8]], asks: Option<TaskId>) -> Option<Records> {
+fn find_service(network: &Network, below: &[&[u8]], parent: &[&[u8]], asks: Option<WorkloadId>) -> Option<Records> {
     let service = *below.last()?;
     let entry = network.entry(&Labels::join([service])?.key(), asks)?;
     let records = match *below {
@@ -170,7 +170,12 @@ fn host(task: &Task<'_>) -> Option<String> {
 }
 
 /// The tasks of a service that have this label below it: those that serve, and the one that asks.
-fn tasks<'z>(network: &'z Network, host: &[u8], service: &[u8], asks: Option<TaskId>) -> BTreeMap<TaskId, Task<'z>> {
+fn tasks<'z>(
+    network: &'z Network,
+    host: &[u8],
+    service: &[u8],
+    asks: Option<WorkloadId>,
+) -> BTreeMap<WorkloadId, Task<'z>> {
     let slot = host.strip_prefix(service).and_then(|rest| rest.strip_prefix(b"-"));
     let names = [Labels::join([host]), Labels::join([service, host]), slot.and_then(|s| Labels::join([service, s]))];
     let named = names.into_iter().flatten().flat_map(|name| network.tasks_called(&name.key()).collect::<Vec<_>>());

@@ -12,7 +12,7 @@
 //! - There are no SRV records for ports of hosts (`_web._tcp.shoal.slave`, `_slave._tcp`): the resolver does not know
 //!   published ports.
 
-use shoal_common::{TaskId, service::NamedPort};
+use shoal_common::{WorkloadId, service::NamedPort};
 use std::net::IpAddr;
 
 use super::records::Records;
@@ -87,7 +87,7 @@ pub(super) fn name<'z>(task: &Task<'z>) -> &'z str {
 fn tasks<'z>(zone: &'z Zone, scope: &'z Scope, label: &[u8]) -> Vec<Task<'z>> {
     let Some(key) = Labels::join([label]).map(|label| label.key()) else { return Vec::new() };
     // The id in a canonical name.
-    let id = std::str::from_utf8(label).ok().and_then(|label| label.rsplit('-').nth(1)?.parse().ok()).map(TaskId);
+    let id = std::str::from_utf8(label).ok().and_then(|label| label.rsplit('-').nth(1)?.parse().ok()).map(WorkloadId);
     let found = zone.visible(scope).flat_map(|network| {
         let named = id.and_then(|id| network.task(id));
         let named = named.filter(|task| task.endpoint.serving && canonical(task).as_bytes() == label);

@@ -1,7 +1,7 @@
 //! Lists and deletes tracked connections (`linux/netfilter/nfnetlink_conntrack.h`). A translated connection stays with
 //! its backend even after that backend is gone.
 
-use shoal_plan::{Flow, nft::Transport};
+use shoal_plan::{Flow, nft::Protocol};
 use std::{
     collections::BTreeSet,
     net::{IpAddr, SocketAddr},
@@ -48,11 +48,11 @@ fn address(tuple: &[u8], v4: u16, v6: u16) -> Option<IpAddr> {
     four.or_else(|| attribute(ip, v6).and_then(|v| <[u8; 16]>::try_from(v).ok()).map(IpAddr::from))
 }
 
-fn transport(protocol: u8) -> Option<Transport> {
+fn transport(protocol: u8) -> Option<Protocol> {
     match protocol {
-        6 => Some(Transport::Tcp),
-        17 => Some(Transport::Udp),
-        132 => Some(Transport::Sctp),
+        6 => Some(Protocol::Tcp),
+        17 => Some(Protocol::Udp),
+        132 => Some(Protocol::Sctp),
         _ => None,
     }
 }

@@ -1,7 +1,7 @@
 //! Bridge networks: each has a bridge in the host's namespace, with a port for each container.
 
 use shoal_common::{
-    LinkName, NetworkId, TaskId, assignment::NetworkAssignment, network::BridgeOptions, task::Endpoint,
+    LinkName, NetworkId, WorkloadId, assignment::NetworkAssignment, network::BridgeOptions, task::Endpoint,
 };
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -13,14 +13,14 @@ use crate::{
 };
 
 /// The container's end of the veth pair.
-pub(super) fn end(id: TaskId, endpoint: &Endpoint) -> LinkKind {
+pub(super) fn end(id: WorkloadId, endpoint: &Endpoint) -> LinkKind {
     LinkKind::Veth { peer: Some((Ns::Host, names::host_port(id, endpoint.link))) }
 }
 
 /// The host's end of the veth pair, which is a port of the bridge.
 pub(super) fn port(
     cut: &Cut<'_>,
-    id: TaskId,
+    id: WorkloadId,
     endpoint: &Endpoint,
     network: &NetworkAssignment,
     options: &BridgeOptions,
@@ -74,7 +74,7 @@ pub(super) fn on_host(
 }
 
 /// The ports of a container that are published on this host.
-fn published(table: &nft::Host, endpoint: &Endpoint) -> BTreeSet<(nft::Transport, u16)> {
+fn published(table: &nft::Host, endpoint: &Endpoint) -> BTreeSet<(nft::Protocol, u16)> {
     let own = [endpoint.v4.map(IpAddr::V4), endpoint.v6.map(IpAddr::V6)];
     let to_it = table.here().filter(|(_, to)| own.contains(&Some(to.ip())));
     to_it.map(|(transport, to)| (transport, to.port())).collect()

@@ -1,7 +1,7 @@
 //! The namespace of a task or a standalone container.
 
 use shoal_common::{
-    TaskId,
+    WorkloadId,
     assignment::{NetworkAssignment, NetworkKind},
     network::MacvlanMode,
     task::Endpoint,
@@ -33,7 +33,7 @@ static SYSCTLS: LazyLock<Shared<BTreeMap<String, String>>> = LazyLock::new(|| {
 static GUEST_SYSCTLS: LazyLock<Shared<BTreeMap<String, String>>> =
     LazyLock::new(|| sysctls([("net/ipv6/conf/all/disable_ipv6", "0"), ("net/ipv6/conf/default/disable_ipv6", "0")]));
 
-pub(super) fn wired(cut: &Cut<'_>, id: TaskId, endpoints: &[Endpoint]) -> Wired {
+pub(super) fn wired(cut: &Cut<'_>, id: WorkloadId, endpoints: &[Endpoint]) -> Wired {
     let host_port = |endpoint: &Endpoint| {
         let network = cut.network(endpoint.network)?;
         let NetworkKind::Bridge(options) = &network.kind else { return None };
@@ -44,7 +44,7 @@ pub(super) fn wired(cut: &Cut<'_>, id: TaskId, endpoints: &[Endpoint]) -> Wired 
     Wired { namespace: namespace(cut, id, endpoints).into(), host_ports: host_ports.into() }
 }
 
-fn namespace(cut: &Cut<'_>, id: TaskId, endpoints: &[Endpoint]) -> Namespace {
+fn namespace(cut: &Cut<'_>, id: WorkloadId, endpoints: &[Endpoint]) -> Namespace {
     let mut ns = Namespace { loopback_up: true, ..Namespace::default() };
     let is_guest = matches!(cut.ns(id), Ns::Guest(_));
     if !is_guest {
@@ -66,7 +66,7 @@ fn namespace(cut: &Cut<'_>, id: TaskId, endpoints: &[Endpoint]) -> Namespace {
     ns
 }
 
-fn link(cut: &Cut<'_>, id: TaskId, endpoint: &Endpoint, network: &NetworkAssignment) -> Link {
+fn link(cut: &Cut<'_>, id: WorkloadId, endpoint: &Endpoint, network: &NetworkAssignment) -> Link {
     let kind = match &network.kind {
         NetworkKind::Overlay { .. } => overlay::end(id, endpoint),
         NetworkKind::Bridge(_) => bridge::end(id, endpoint),

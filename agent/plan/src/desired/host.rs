@@ -1,6 +1,6 @@
 //! The host's own namespace: what each network adds to it, and its tables.
 
-use shoal_common::{TaskId, assignment::NetworkKind};
+use shoal_common::{WorkloadId, assignment::NetworkKind};
 use std::collections::BTreeMap;
 
 use super::{
@@ -14,7 +14,7 @@ use crate::{nft, ns::Ns, world::Namespace};
 pub(super) fn namespace(
     cut: &Cut<'_>,
     ports: &Ports,
-    containers: &BTreeMap<TaskId, Wired>,
+    containers: &BTreeMap<WorkloadId, Wired>,
     parts: &mut Parts,
 ) -> Namespace {
     let table = nft::Host {

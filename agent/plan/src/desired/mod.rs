@@ -15,7 +15,7 @@ mod tunnel;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use shoal_common::{
-    LinkName, MacAddr, Mtu, NetworkId, NodeId, Subnet, TaskId, Vtep,
+    LinkName, MacAddr, Mtu, NetworkId, NodeId, Subnet, Vtep, WorkloadId,
     assignment::{Assignment, Endpoints, NetworkAssignment, NetworkKind, NodeAssignment},
     guest::Wiring,
     task::Endpoint,
@@ -71,7 +71,7 @@ struct Ground {
 /// The parts of the last world. A change mostly concerns one of them.
 #[derive(Debug, Default)]
 struct Parts {
-    containers: Kept<TaskId, (Vec<Endpoint>, bool), on_host::Wired>,
+    containers: Kept<WorkloadId, (Vec<Endpoint>, bool), on_host::Wired>,
     members: BTreeMap<NetworkId, Members>,
     sandboxes: Kept<NetworkId, overlay::Inputs, Shared<Namespace>>,
     tunnel: Kept<(), tunnel::Inputs, Shared<Namespace>>,
@@ -84,7 +84,7 @@ struct Parts {
 struct Guards(BTreeMap<Ns, Kept<String, nft::Port, Shared<nft::Chain>>>);
 
 /// Computes a single world: see [`Desired::world`].
-pub fn desired(assignment: &Assignment, host: &HostFacts, tasks: &BTreeSet<TaskId>) -> World {
+pub fn desired(assignment: &Assignment, host: &HostFacts, tasks: &BTreeSet<WorkloadId>) -> World {
     Desired::default().world(assignment, host, tasks)
 }
 
@@ -92,7 +92,7 @@ impl Desired {
     /// The world in which every task and container of `tasks` (those that shall have a namespace now) is connected to
     /// its networks. An overlay exists on this host for as long as one of them is on it; a bridge for as long as it is
     /// assigned.
-    pub fn world(&mut self, assignment: &Assignment, host: &HostFacts, tasks: &BTreeSet<TaskId>) -> World {
+    pub fn world(&mut self, assignment: &Assignment, host: &HostFacts, tasks: &BTreeSet<WorkloadId>) -> World {
         let Some(cut) = Cut::of(assignment, host, tasks) else {
             return World { namespaces: [(Ns::Host, Namespace::untold().into())].into() };
         };
@@ -163,7 +163,7 @@ fn world(cut: &Cut<'_>, parts: &mut Parts) -> World {
 }
 
 /// Where the host must listen in that world, including the ports in [`HostFacts::closed`].
-pub fn listeners(assignment: &Assignment, host: &HostFacts, tasks: &BTreeSet<TaskId>) -> Listeners {
+pub fn listeners(assignment: &Assignment, host: &HostFacts, tasks: &BTreeSet<WorkloadId>) -> Listeners {
     Cut::of(assignment, host, tasks).map(|cut| ports::of(&cut).listeners).unwrap_or_default()
 }
 
@@ -177,7 +177,7 @@ pub fn link_of(id: NetworkId, network: &NetworkAssignment) -> LinkName {
 }
 
 /// The tasks, containers and guests with a namespace of their own on this host, and their endpoints.
-fn local<'a>(assignment: &'a Assignment, wanted: &BTreeSet<TaskId>) -> BTreeMap<TaskId, &'a [Endpoint]> {
+fn local<'a>(assignment: &'a Assignment, wanted: &BTreeSet<WorkloadId>) -> BTreeMap<WorkloadId, &'a [Endpoint]> {
     let tasks = assignment.tasks.iter().map(|(id, task)| (*id, task.endpoints.as_slice()));
     let containers = assignment.containers.iter().filter(|(_, c)| c.spec.networking.is_own());
     let containers = containers.map(|(id, container)| (*id, container.endpoints.as_slice()));
@@ -190,40 +190,40 @@ struct Cut<'a> {
     assignment: &'a Assignment,
     node: &'a NodeAssignment,
     host: &'a HostFacts,
-    local: BTreeMap<TaskId, &'a [Endpoint]>,
+    local: BTreeMap<WorkloadId, &'a [Endpoint]>,
 }
 
 impl<'a> Cut<'a> {
     /// `None` if this host has no assignment.
-    fn of(assignment: &'a Assignment, host: &'a HostFacts, tasks: &BTreeSet<TaskId>) -> Option<Self> {
+    fn of(assignment: &'a Assignment, host: &'a HostFacts, tasks: &BTreeSet<WorkloadId>) -> Option<Self> {
         let node = assignment.node.as_ref()?;
         Some(Self { assignment, node, host, local: local(assignment, tasks) })
     }
 
-    fn ns(&self, id: TaskId) -> Ns {
+    fn ns(&self, id: WorkloadId) -> Ns {
         if self.assignment.guests.contains_key(&id) { Ns::Guest(id) } else { Ns::Task(id) }
     }
 
     /// The name of an endpoint's link in the container.
-    fn link(&self, id: TaskId, endpoint: &Endpoint) -> LinkName {
+    fn link(&self, id: WorkloadId, endpoint: &Endpoint) -> LinkName {
         let guest = self.assignment.guests.get(&id);
         guest.map_or_else(|| names::eth(endpoint.link), |guest| guest.spec.key.link.clone())
     }
 
     /// The kind of the link that leads to an endpoint.
-    fn to(&self, id: TaskId, endpoint: &Endpoint) -> LinkKind {
+    fn to(&self, id: WorkloadId, endpoint: &Endpoint) -> LinkKind {
         match self.is_moved(id) {
             true => LinkKind::Loose { end: names::moved(id) },
             false => LinkKind::Veth { peer: Some((self.ns(id), self.link(id, endpoint))) },
         }
     }
 
-    fn is_moved(&self, id: TaskId) -> bool {
+    fn is_moved(&self, id: WorkloadId) -> bool {
         self.assignment.guests.get(&id).is_some_and(|guest| guest.spec.wiring == Wiring::Moved)
     }
 
     /// Whether a container gets default routes through its networks.
-    fn may_route(&self, id: TaskId) -> bool {
+    fn may_route(&self, id: WorkloadId) -> bool {
         !self.assignment.guests.contains_key(&id) || self.assignment.routes_guest(id)
     }
 
@@ -232,7 +232,7 @@ impl<'a> Cut<'a> {
     }
 
     /// The endpoints of a network on this host.
-    fn on(&self, network: NetworkId) -> impl Iterator<Item = (TaskId, &'a Endpoint)> {
+    fn on(&self, network: NetworkId) -> impl Iterator<Item = (WorkloadId, &'a Endpoint)> {
         let all = self.local.iter().flat_map(|(id, endpoints)| endpoints.iter().map(|e| (*id, e)));
         all.filter(move |(_, e)| e.network == network)
     }
@@ -268,7 +268,7 @@ impl<'a> Cut<'a> {
 
 impl Cut<'_> {
     /// The subnets of one address family on a container's other networks, which do not have its default route.
-    fn beside_way_out(&self, id: TaskId, is_v4: bool) -> impl Iterator<Item = IpNet> {
+    fn beside_way_out(&self, id: WorkloadId, is_v4: bool) -> impl Iterator<Item = IpNet> {
         let endpoints = self.local.get(&id).copied().unwrap_or_default();
         let way = self.way_out(endpoints, is_v4).map(|way| way.endpoint.network);
         let others = endpoints.iter().map(|e| e.network).filter(move |network| Some(*network) != way);

@@ -1,6 +1,6 @@
 //! The host's own namespace while it is computed: each network adds its part.
 
-use shoal_common::{LinkName, NetworkId, TaskId, Vni, Vtep};
+use shoal_common::{LinkName, NetworkId, Vni, Vtep, WorkloadId};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{members::Members, ports::Ports};
@@ -20,7 +20,7 @@ pub(super) struct Wired {
 
 pub(super) struct Host<'a> {
     pub(super) ports: &'a Ports,
-    pub(super) containers: &'a BTreeMap<TaskId, Wired>,
+    pub(super) containers: &'a BTreeMap<WorkloadId, Wired>,
     /// The endpoints of each overlay.
     pub(super) members: &'a BTreeMap<NetworkId, Members>,
     pub(super) table: nft::Host,

@@ -3,7 +3,7 @@
 
 use ipnet::IpNet;
 use shoal_common::{
-    NetworkId, NodeId, ServiceId, TaskId, Vni,
+    NetworkId, NodeId, ServiceId, Vni, WorkloadId,
     assignment::{Endpoints, NetworkAssignment, NetworkKind},
     service::EndpointMode,
     task::Endpoint,
@@ -28,7 +28,7 @@ pub(super) struct Inputs {
     /// On all hosts.
     endpoints: Endpoints,
     /// On this host.
-    here: Vec<(TaskId, Endpoint)>,
+    here: Vec<(WorkloadId, Endpoint)>,
     vips: Vec<(ServiceId, Option<Ipv4Addr>, Option<Ipv6Addr>)>,
     ports: Vec<nft::Publication>,
 }
@@ -66,7 +66,7 @@ impl Inputs {
 }
 
 /// The container's end of the veth pair.
-pub(super) fn end(id: TaskId, endpoint: &Endpoint) -> LinkKind {
+pub(super) fn end(id: WorkloadId, endpoint: &Endpoint) -> LinkKind {
     LinkKind::Veth { peer: Some((Ns::Sandbox(endpoint.network), names::port(id))) }
 }
 

@@ -2,7 +2,7 @@
 
 use ipnet::IpNet;
 use shoal_common::{
-    LinkName, NetworkId, ServiceId, TaskId,
+    LinkName, NetworkId, ServiceId, WorkloadId,
     assignment::{IngressAssignment, NetworkKind, TaskAssignment},
     container::Wanted,
     port::{Protocol, PublishedPort},
@@ -17,7 +17,7 @@ use super::{Cut, transit::Transit};
 use crate::{
     listen::{Behind, Holder, Listener, Listeners},
     names,
-    nft::{Balanced, Publication, Transport, backend},
+    nft::{Balanced, Publication, backend},
     shared::Set,
     world::Backend,
 };
@@ -26,7 +26,7 @@ use crate::{
 pub(super) struct Ports {
     pub(super) host: Vec<Publication>,
     /// Connections whose answers would bypass the host, because the client and the container share another network.
-    pub(super) detours: BTreeSet<(IpNet, Transport, SocketAddr)>,
+    pub(super) detours: BTreeSet<(IpNet, Protocol, SocketAddr)>,
     /// Published ports of services.
     pub(super) ingress: Vec<Balanced>,
     /// For containers on overlays: the translation from the sandbox's end of the uplink to the container. It exists for
@@ -51,7 +51,7 @@ pub(super) fn of(cut: &Cut<'_>) -> Ports {
                 if is_wanted {
                     ports.publish(cut, id, port, is_v4);
                 } else {
-                    ports.inwards(cut, id, port.container_port, is_v4, transport(port.protocol));
+                    ports.inwards(cut, id, port.container_port, is_v4, port.protocol);
                 }
             }
         }
@@ -69,7 +69,7 @@ const HOP_STRIDE: u16 = 40_503;
 /// A port of the host.
 #[derive(Clone, Copy)]
 struct Entry {
-    transport: Transport,
+    transport: Protocol,
     port: u16,
 }
 
@@ -80,9 +80,9 @@ struct Inwards {
 }
 
 impl Ports {
-    fn publish(&mut self, cut: &Cut<'_>, id: TaskId, port: &PublishedPort, is_v4: bool) {
+    fn publish(&mut self, cut: &Cut<'_>, id: WorkloadId, port: &PublishedPort, is_v4: bool) {
         let Some(host_ip) = host_ip(port, is_v4) else { return };
-        let entry = Entry { transport: transport(port.protocol), port: port.host_port };
+        let entry = Entry { transport: port.protocol, port: port.host_port };
         let inwards = self.inwards(cut, id, port.container_port, is_v4, entry.transport);
         let behind = match &inwards {
             Some(inwards) => Some(inwards.to),
@@ -103,7 +103,14 @@ impl Ports {
         }
     }
 
-    fn inwards(&mut self, cut: &Cut<'_>, id: TaskId, port: u16, is_v4: bool, transport: Transport) -> Option<Inwards> {
+    fn inwards(
+        &mut self,
+        cut: &Cut<'_>,
+        id: WorkloadId,
+        port: u16,
+        is_v4: bool,
+        transport: Protocol,
+    ) -> Option<Inwards> {
         // Only over the network of the default route: the answer must return the way that the request came.
         let way = cut.way_out(cut.local.get(&id)?, is_v4)?;
         let to = SocketAddr::new(way.own, port);
@@ -134,8 +141,8 @@ impl Ports {
         &mut self,
         network: NetworkId,
         transit: IpAddr,
-        id: TaskId,
-        transport: Transport,
+        id: WorkloadId,
+        transport: Protocol,
         to: SocketAddr,
     ) -> Option<SocketAddr> {
         let inside = self.sandboxes.entry(network).or_default();
@@ -158,7 +165,7 @@ impl Ports {
     fn ingress(&mut self, cut: &Cut<'_>, service: ServiceId, ingress: &IngressAssignment) {
         let own = || cut.assignment.tasks.iter().filter(|(_, t)| t.service == service);
         for port in &ingress.ports {
-            let entry = Entry { transport: transport(port.protocol), port: port.port };
+            let entry = Entry { transport: port.protocol, port: port.port };
             let others = ingress.hosts.iter().filter(|(node, _)| **node != cut.node.id);
             let addresses = others.flat_map(|(_, h)| [h.v4.map(IpAddr::V4), h.v6.map(IpAddr::V6)]).flatten();
             self.alive.extend(addresses.map(|ip| backend(SocketAddr::new(ip, port.port))));
@@ -217,13 +224,5 @@ fn host_ip(port: &PublishedPort, is_v4: bool) -> Option<Option<IpAddr>> {
         Some(ip) if ip.is_ipv4() != is_v4 => None,
         Some(ip) if ip.is_unspecified() => Some(None),
         Some(ip) => Some(Some(ip)),
-    }
-}
-
-fn transport(protocol: Protocol) -> Transport {
-    match protocol {
-        Protocol::Tcp => Transport::Tcp,
-        Protocol::Udp => Transport::Udp,
-        Protocol::Sctp => Transport::Sctp,
     }
 }

@@ -7,7 +7,7 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr},
 };
 
-use super::{Action, Chain, Entry, Hook, Interface, Ip, Match, Receiver, Rule, Transport, at, guard, rule};
+use super::{Action, Chain, Entry, Hook, Interface, Ip, Match, Protocol, Receiver, Rule, at, guard, rule};
 use crate::{shared::Shared, world::Table};
 
 /// A container's port on a bridge of this namespace.
@@ -23,7 +23,7 @@ pub struct Port {
     pub bridge: Option<MacAddr>,
     /// Ports of the container that its neighbours can also reach through an address of their host. Empty if they may
     /// not reach it.
-    pub published: BTreeSet<(Transport, u16)>,
+    pub published: BTreeSet<(Protocol, u16)>,
 }
 
 /// The table of family `bridge`; `None` without ports. `chain` returns a port's own chain: a stored one, or a new one

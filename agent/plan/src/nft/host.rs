@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    Action, Addresses, Balanced, Hook, Interface, Match, Publication, Rule, Transport, at, backend, balance, publish,
+    Action, Addresses, Balanced, Hook, Interface, Match, Protocol, Publication, Rule, at, backend, balance, publish,
     rule, table,
 };
 use crate::{
@@ -27,7 +27,7 @@ pub struct Host {
     pub ports: Vec<Publication>,
     /// Connections to published ports whose answers would bypass this host, because the client and the container share
     /// another network: the client's subnet, and the container's address and port.
-    pub detours: BTreeSet<(IpNet, Transport, SocketAddr)>,
+    pub detours: BTreeSet<(IpNet, Protocol, SocketAddr)>,
     /// Published ports of services.
     pub ingress: Vec<Balanced>,
     /// Links over which connections from the host to 127.0.0.1 reach a container.
@@ -101,7 +101,7 @@ fn uplinks() -> Interface {
 
 impl Vxlan {
     fn port(&self) -> Match {
-        Match::Port(Transport::Udp, self.port)
+        Match::Port(Protocol::Udp, self.port)
     }
 }
 
@@ -115,7 +115,7 @@ impl Host {
     }
 
     /// The targets of published ports that are on this host.
-    pub fn here(&self) -> impl Iterator<Item = (Transport, SocketAddr)> {
+    pub fn here(&self) -> impl Iterator<Item = (Protocol, SocketAddr)> {
         let balanced = self.ingress.iter().filter(|port| !port.elsewhere);
         let balanced = balanced.flat_map(|port| port.to.iter().map(|to| (port.transport, *to)));
         self.ports.iter().map(|port| (port.transport, port.to)).chain(balanced)

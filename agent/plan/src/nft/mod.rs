@@ -19,8 +19,8 @@ use std::{
 pub use bridge::{Port, port, ports};
 pub use host::{Bridge, Host, Vxlan, host};
 pub use rule::{
-    Action, Addresses, BY_LINK, Chain, Entry, Family, Hook, IDLE, IDLE_POLICY, Interface, Ip, Match, RETURN_PORTS,
-    Receiver, Rule, TAG, Transport,
+    Action, Addresses, BY_LINK, Chain, Entry, Family, Hook, IDLE, IDLE_POLICY, Interface, Ip, Match, Protocol,
+    RETURN_PORTS, Receiver, Rule, TAG,
 };
 pub(crate) use sandbox::whole;
 pub use sandbox::{Backends, Sandbox, Vip, one_of, sandbox};
@@ -232,7 +232,7 @@ fn at(hook: Hook, name: &str, rules: Vec<Rule>) -> Chain {
 pub struct Publication {
     /// `None`: all addresses of this namespace that have the family of `to`.
     pub host_ip: Option<IpAddr>,
-    pub transport: Transport,
+    pub transport: Protocol,
     pub port: u16,
     pub to: SocketAddr,
 }
@@ -240,7 +240,7 @@ pub struct Publication {
 /// A published port of a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Balanced {
-    pub transport: Transport,
+    pub transport: Protocol,
     pub port: u16,
     /// Of one family, and at least one.
     pub to: Vec<SocketAddr>,
@@ -275,7 +275,7 @@ fn balance(ports: &[Balanced], local: bool) -> Vec<Rule> {
 fn publish(ports: &[Publication], local: bool) -> Vec<Rule> {
     let mut rules = Vec::new();
     for (is_v4, loopback) in [(true, "127.0.0.0/8"), (false, "::1/128")] {
-        let mut to: BTreeMap<Option<IpAddr>, BTreeMap<(Transport, u16), SocketAddr>> = BTreeMap::new();
+        let mut to: BTreeMap<Option<IpAddr>, BTreeMap<(Protocol, u16), SocketAddr>> = BTreeMap::new();
         for port in ports.iter().filter(|p| p.to.is_ipv4() == is_v4) {
             to.entry(port.host_ip).or_default().insert((port.transport, port.port), port.to);
         }
@@ -312,6 +312,6 @@ fn to_resolver() -> Table {
         let matches = [Match::To([resolver].into()), Match::Port(transport, 53)];
         rule(matches, Action::TranslateTo(resolver, names::RESOLVER_PORT))
     };
-    let rules = [Transport::Udp, Transport::Tcp].map(redirect).into();
+    let rules = [Protocol::Udp, Protocol::Tcp].map(redirect).into();
     guard(vec![at(Hook::NatOutput, "out", rules).into()])
 }

@@ -13,6 +13,7 @@ use std::{
 };
 
 use crate::names;
+pub use shoal_common::port::Protocol;
 
 /// Source ports for containers that connect to a neighbour through an address of their host. The answer to such a port
 /// must go through the host, which alone can undo the translation. Linux gives these ports to no client by itself,
@@ -158,7 +159,7 @@ pub enum Match {
     /// In through one of these links, and out through the same one.
     Within(BTreeSet<String>),
     Tcp,
-    Port(Transport, u16),
+    Port(Protocol, u16),
     /// Of a protocol that has ports.
     HasPorts,
     /// On a bridge: from another MAC address than this.
@@ -186,7 +187,7 @@ pub enum Match {
     /// Sent by a process. What the kernel encapsulates by itself has no owner in this namespace.
     FromProcess,
     /// From one of these ports, to one of [`RETURN_PORTS`].
-    Answers(BTreeSet<(Transport, u16)>),
+    Answers(BTreeSet<(Protocol, u16)>),
     /// On a bridge: in a frame that is not for this receiver.
     NotTo(Receiver),
     /// An ICMP or ICMPv6 error: destination unreachable.
@@ -216,13 +217,6 @@ pub enum Interface {
     OneOf(BTreeSet<String>),
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, PartialOrd, Ord)]
-pub enum Transport {
-    Tcp,
-    Udp,
-    Sctp,
-}
-
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// Tags the first packet of a connection ([`TAG`]). The next rules apply too.
@@ -248,7 +242,7 @@ pub enum Action {
     /// To one of these, of one family and at least two, chosen at random for each connection.
     TranslateToEither(Vec<SocketAddr>),
     /// To the target of its destination port, if there is one. Of one family, and at least one.
-    TranslateByPort(BTreeMap<(Transport, u16), SocketAddr>),
+    TranslateByPort(BTreeMap<(Protocol, u16), SocketAddr>),
     /// To the chain of its destination address, if there is one. Of one family, and at least one.
     GotoByDestination(BTreeMap<IpAddr, String>),
     /// To one of these chains, chosen at random for each connection. The numbers are their shares. At least two.

@@ -9,8 +9,8 @@ use std::{
 };
 
 use super::rule::{
-    Action, Addresses, BY_LINK, Chain, Entry, Family, Hook, IDLE_POLICY, Interface, Ip, Match, RETURN_PORTS, Receiver,
-    Rule, TAG, Transport,
+    Action, Addresses, BY_LINK, Chain, Entry, Family, Hook, IDLE_POLICY, Interface, Ip, Match, Protocol, RETURN_PORTS,
+    Receiver, Rule, TAG,
 };
 
 impl fmt::Display for Chain {
@@ -169,16 +169,6 @@ impl fmt::Display for Family {
     }
 }
 
-impl fmt::Display for Transport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Transport::Tcp => "tcp",
-            Transport::Udp => "udp",
-            Transport::Sctp => "sctp",
-        })
-    }
-}
-
 impl fmt::Display for Interface {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -223,7 +213,7 @@ impl fmt::Display for Action {
             }
             Action::TranslateByPort(ports) => {
                 let ip = if ports.values().next().is_some_and(SocketAddr::is_ipv6) { "ip6" } else { "ip" };
-                let one = |((transport, port), to): (&(Transport, u16), &SocketAddr)| {
+                let one = |((transport, port), to): (&(Protocol, u16), &SocketAddr)| {
                     format!("{transport} . {port} : {} . {}", to.ip(), to.port())
                 };
                 write!(f, "dnat {ip} to meta l4proto . th dport map {{ {} }}", join(ports.iter(), one))

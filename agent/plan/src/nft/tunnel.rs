@@ -4,11 +4,11 @@
 use shoal_common::{Vni, Vtep};
 use std::collections::BTreeSet;
 
-use super::{Action, Hook, Match, Transport, at, guard, rule};
+use super::{Action, Hook, Match, Protocol, at, guard, rule};
 use crate::world::Table;
 
 pub fn tunnel(vxlan: u16, hosts: &BTreeSet<(Vtep, Vni)>) -> Table {
-    let vxlan = || Match::Port(Transport::Udp, vxlan);
+    let vxlan = || Match::Port(Protocol::Udp, vxlan);
     let (v4, v6): (BTreeSet<_>, BTreeSet<_>) = hosts.iter().copied().partition(|(ip, _)| ip.is_ipv4());
     let known = [v4, v6].into_iter().filter(|these| !these.is_empty());
     let mut received: Vec<_> = known.map(|these| rule([vxlan(), Match::VxlanFrom(these)], Action::Accept)).collect();

@@ -4,7 +4,7 @@ use procfs::{
     net::{TcpState, tcp, tcp6, udp, udp6},
     process::{FDTarget, all_processes},
 };
-use shoal_plan::{Listener, nft::Transport};
+use shoal_plan::{Listener, nft::Protocol};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -38,18 +38,18 @@ pub(super) fn of(listeners: &[Listener]) -> BTreeMap<Listener, Holder> {
 /// inode.
 fn socket_of(listener: Listener) -> Option<Option<u64>> {
     let inode = match listener.transport {
-        Transport::Tcp => {
+        Protocol::Tcp => {
             let all = tcp().into_iter().chain(tcp6()).flatten();
             let listening = all.filter(|entry| entry.state == TcpState::Listen);
             listening.map(|entry| (entry.local_address, entry.inode)).find(|(at, _)| collide(*at, listener.at))?.1
         }
-        Transport::Udp => {
+        Protocol::Udp => {
             let all = udp().into_iter().chain(udp6()).flatten();
             // A socket with a peer belongs to a client.
             let serving = all.filter(|entry| entry.remote_address.port() == 0);
             serving.map(|entry| (entry.local_address, entry.inode)).find(|(at, _)| collide(*at, listener.at))?.1
         }
-        Transport::Sctp => return Some(None),
+        Protocol::Sctp => return Some(None),
     };
     Some(Some(inode))
 }

@@ -4,8 +4,8 @@
 mod holder;
 mod relay;
 
-use shoal_plan::{Listener, nft::Transport};
-use socket2::{Domain, Protocol, Socket, Type};
+use shoal_plan::{Listener, nft::Protocol};
+use socket2::{Domain, Socket, Type};
 use std::{
     collections::BTreeMap,
     io,
@@ -80,16 +80,16 @@ fn listen(listener: Listener, to: Vec<SocketAddr>) -> io::Result<Open> {
     let socket = socket(listener)?;
     let (to, leads) = watch::channel(to);
     let listening = match listener.transport {
-        Transport::Tcp => {
+        Protocol::Tcp => {
             let socket = TcpListener::from_std(StdTcpListener::from(socket))?;
             tokio::spawn(relay::tcp(socket, leads))
         }
-        Transport::Udp => {
+        Protocol::Udp => {
             let socket = UdpSocket::from_std(StdUdpSocket::from(socket))?;
             tokio::spawn(relay::udp(socket, leads))
         }
         // SCTP ports are only reserved, not relayed.
-        Transport::Sctp => tokio::spawn(async move {
+        Protocol::Sctp => tokio::spawn(async move {
             let _held = socket;
             std::future::pending::<()>().await;
         }),
@@ -99,21 +99,21 @@ fn listen(listener: Listener, to: Vec<SocketAddr>) -> io::Result<Open> {
 
 fn socket(Listener { transport, at }: Listener) -> io::Result<Socket> {
     let (kind, protocol) = match transport {
-        Transport::Tcp => (Type::STREAM, Protocol::TCP),
-        Transport::Udp => (Type::DGRAM, Protocol::UDP),
-        Transport::Sctp => (Type::STREAM, Protocol::from(SCTP)),
+        Protocol::Tcp => (Type::STREAM, socket2::Protocol::TCP),
+        Protocol::Udp => (Type::DGRAM, socket2::Protocol::UDP),
+        Protocol::Sctp => (Type::STREAM, socket2::Protocol::from(SCTP)),
     };
     let socket = Socket::new(Domain::for_address(at), kind, Some(protocol))?;
     if at.is_ipv6() {
         // IPv4 has its own listener.
         socket.set_only_v6(true)?;
     }
-    if transport == Transport::Tcp {
+    if transport == Protocol::Tcp {
         // Connections that remain from a server that has ended (TIME_WAIT) must not block the port.
         socket.set_reuse_address(true)?;
     }
     socket.bind(&at.into())?;
-    if transport != Transport::Udp {
+    if transport != Protocol::Udp {
         socket.listen(BACKLOG)?;
     }
     socket.set_nonblocking(true)?;

@@ -24,10 +24,10 @@ async fn ask(at: SocketAddr) -> io::Result<String> {
     Ok(answer)
 }
 
-fn free(transport: Transport, ip: std::net::IpAddr) -> Listener {
+fn free(transport: Protocol, ip: std::net::IpAddr) -> Listener {
     let at = match transport {
-        Transport::Udp => StdUdpSocket::bind((ip, 0)).unwrap().local_addr(),
-        Transport::Tcp | Transport::Sctp => StdTcpListener::bind((ip, 0)).unwrap().local_addr(),
+        Protocol::Udp => StdUdpSocket::bind((ip, 0)).unwrap().local_addr(),
+        Protocol::Tcp | Protocol::Sctp => StdTcpListener::bind((ip, 0)).unwrap().local_addr(),
     };
     Listener { transport, at: at.unwrap() }
 }
@@ -39,7 +39,7 @@ fn localhost() -> std::net::IpAddr {
 #[tokio::test]
 async fn a_port_leads_to_its_latest_servers_and_is_closed_when_unwanted() {
     let ports = Ports::default();
-    let listener = free(Transport::Tcp, localhost());
+    let listener = free(Protocol::Tcp, localhost());
     let (one, two) = (server("one").await, server("two").await);
     assert!(ports.hold([(listener, vec![one])].into()).await.is_empty());
     assert_eq!(ask(listener.at).await.unwrap(), "one");
@@ -48,7 +48,7 @@ async fn a_port_leads_to_its_latest_servers_and_is_closed_when_unwanted() {
     assert!(ports.hold([(listener, vec![two])].into()).await.is_empty());
     assert_eq!(ask(listener.at).await.unwrap(), "two");
     // In turn, and without one that is gone.
-    let gone = free(Transport::Tcp, [127, 0, 0, 1].into()).at;
+    let gone = free(Protocol::Tcp, [127, 0, 0, 1].into()).at;
     assert!(ports.hold([(listener, vec![one, gone, two])].into()).await.is_empty());
     let mut met = Vec::new();
     for _ in 0..6 {
@@ -63,7 +63,7 @@ async fn a_port_leads_to_its_latest_servers_and_is_closed_when_unwanted() {
 #[tokio::test]
 async fn a_listener_that_has_ended_is_opened_again() {
     let ports = Ports::default();
-    let listener = free(Transport::Tcp, localhost());
+    let listener = free(Protocol::Tcp, localhost());
     let there = server("there").await;
     assert!(ports.hold([(listener, vec![there])].into()).await.is_empty());
     // As after a panic.
@@ -83,7 +83,7 @@ async fn a_port_of_another_program_is_refused_and_the_program_is_named() {
     let ports = Ports::default();
     let theirs = StdTcpListener::bind((localhost(), 0)).unwrap();
     let at = theirs.local_addr().unwrap();
-    let listener = Listener { transport: Transport::Tcp, at };
+    let listener = Listener { transport: Protocol::Tcp, at };
     let closed = ports.hold([(listener, vec![at])].into()).await;
     let why = &closed[&listener];
     let pid = std::process::id();
@@ -93,11 +93,11 @@ async fn a_port_of_another_program_is_refused_and_the_program_is_named() {
     assert!(ports.hold([(listener, vec![at])].into()).await.is_empty());
 
     let theirs = StdUdpSocket::bind((localhost(), 0)).unwrap();
-    let listener = Listener { transport: Transport::Udp, at: theirs.local_addr().unwrap() };
+    let listener = Listener { transport: Protocol::Udp, at: theirs.local_addr().unwrap() };
     assert!(ports.hold([(listener, vec![at])].into()).await[&listener].contains("/udp of ::1"));
 
     // TEST-NET-1 (RFC 5737).
-    let listener = Listener { transport: Transport::Tcp, at: "192.0.2.77:80".parse().unwrap() };
+    let listener = Listener { transport: Protocol::Tcp, at: "192.0.2.77:80".parse().unwrap() };
     assert!(ports.hold([(listener, vec![at])].into()).await[&listener].contains("no address 192.0.2.77"));
 }
 
@@ -105,7 +105,7 @@ async fn a_port_of_another_program_is_refused_and_the_program_is_named() {
 async fn a_client_connection_from_a_port_does_not_block_it() {
     let there = server("there").await;
     let client = TcpStream::connect(there).await.unwrap();
-    let listener = Listener { transport: Transport::Tcp, at: client.local_addr().unwrap() };
+    let listener = Listener { transport: Protocol::Tcp, at: client.local_addr().unwrap() };
     assert!(Ports::default().hold([(listener, vec![there])].into()).await.is_empty());
 }
 
@@ -127,7 +127,7 @@ async fn answering(name: &'static str) -> SocketAddr {
 async fn datagrams_are_relayed_to_the_current_server() {
     let (one, other) = (answering("one ").await, answering("other ").await);
     let ports = Ports::default();
-    let listener = free(Transport::Udp, localhost());
+    let listener = free(Protocol::Udp, localhost());
     let client = UdpSocket::bind((localhost(), 0)).await.unwrap();
     for (to, answer) in [(one, "one ?"), (one, "one ?"), (other, "other ?")] {
         assert!(ports.hold([(listener, vec![to])].into()).await.is_empty());

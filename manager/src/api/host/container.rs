@@ -1,6 +1,6 @@
 //! Standalone containers, and tasks that are addressed like containers.
 
-use shoal_common::{Invalid, Name, NodeId, TaskId, container::Attachment, node::Role};
+use shoal_common::{Invalid, Name, NodeId, WorkloadId, container::Attachment, node::Role};
 use shoal_proto::{
     Call,
     convert::{attachment, run_spec},
@@ -167,7 +167,7 @@ impl Found<'_> {
         }
     }
 
-    fn id(&self) -> TaskId {
+    fn id(&self) -> WorkloadId {
         match self {
             Found::Container(container) => container.id,
             Found::Task(task) => task.id,
@@ -199,8 +199,8 @@ fn is_anywhere(asker: Asker, node: &str) -> bool {
 
 /// A container with its host, or a task with its service.
 enum Named {
-    Container(TaskId, NodeId),
-    Task(TaskId, Name),
+    Container(WorkloadId, NodeId),
+    Task(WorkloadId, Name),
 }
 
 async fn named(manager: &Manager, asker: Asker, asked: Option<pb::ContainerRef>) -> Result<Named, Refusal> {
@@ -221,7 +221,7 @@ async fn by_hand(
     asker: Asker,
     asked: Option<pb::ContainerRef>,
     what: &'static str,
-) -> Result<(TaskId, NodeId), Refusal> {
+) -> Result<(WorkloadId, NodeId), Refusal> {
     match named(manager, asker, asked).await? {
         Named::Container(id, node) => Ok((id, node)),
         Named::Task(task, service) => Err(Refusal::TaskOfService { task, service, what }),

@@ -1,6 +1,6 @@
 //! Containers of other runtimes, for the host that they are on.
 
-use shoal_common::{Invalid, Mtu, NodeId, TaskId};
+use shoal_common::{Invalid, Mtu, NodeId, WorkloadId};
 use shoal_proto::{convert::guest_spec, pb};
 use shoal_state::{Command, Reply, State, network_mtu};
 
@@ -44,7 +44,7 @@ pub(super) async fn release(
     asked: pb::ReleaseGuestsRequest,
 ) -> Result<pb::ReleaseGuestsReply, Refusal> {
     let node = asker.node;
-    let mut guests: Vec<TaskId> = asked.ids.iter().copied().map(TaskId).collect();
+    let mut guests: Vec<WorkloadId> = asked.ids.iter().copied().map(WorkloadId).collect();
     if !asked.container.is_empty() {
         guests.extend(named(&*manager.consensus.read().await?, node, &asked));
     }
@@ -58,7 +58,7 @@ pub(super) async fn release(
     Ok(pb::ReleaseGuestsReply { released: u32::try_from(released).unwrap_or(u32::MAX) })
 }
 
-fn named(state: &State, node: NodeId, asked: &pb::ReleaseGuestsRequest) -> Vec<TaskId> {
+fn named(state: &State, node: NodeId, asked: &pb::ReleaseGuestsRequest) -> Vec<WorkloadId> {
     let is_named = |guest: &&shoal_state::Guest| {
         let key = &guest.assigned.spec.key;
         key.container.as_str() == asked.container && (asked.link.is_empty() || key.link.as_str() == asked.link)

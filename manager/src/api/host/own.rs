@@ -1,7 +1,7 @@
 //! Lists a host's own containers while no manager answers.
 
 use futures::future::BoxFuture;
-use shoal_common::TaskId;
+use shoal_common::WorkloadId;
 use shoal_proto::pb;
 use std::{
     pin::pin,
@@ -61,7 +61,7 @@ fn chosen(own: pb::ListContainersReply, asked: &pb::ListContainersRequest) -> Op
     }
     let find = |typed: &String| {
         let has_name = |c: &&pb::Container| c.spec.as_ref().is_some_and(|spec| spec.name == *typed);
-        let has_id = |id: TaskId| own.containers.iter().find(|c| c.id == id.0);
+        let has_id = |id: WorkloadId| own.containers.iter().find(|c| c.id == id.0);
         shoal_state::called(typed, || own.containers.iter().find(has_name), has_id).cloned()
     };
     let containers = asked.containers.iter().map(find).collect::<Option<_>>()?;

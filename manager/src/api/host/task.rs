@@ -2,7 +2,7 @@
 //! Everything else is done through their service.
 
 use shoal_common::{
-    NodeId, TaskId,
+    NodeId, WorkloadId,
     container::Phase,
     name::Labels,
     node::Liveness,
@@ -39,7 +39,7 @@ pub(super) fn find<'a>(state: &'a State, typed: &str, on: Option<NodeId>) -> Opt
         same.max_by_key(|task| (task.desired == DesiredState::Running, task.is_serving(), task.id))
     };
     let named = || all().find(|task| name(task) == typed).or_else(of_slot);
-    called(typed, named, |id: TaskId| state.tasks.get(&id).map(AsRef::as_ref))
+    called(typed, named, |id: WorkloadId| state.tasks.get(&id).map(AsRef::as_ref))
 }
 
 /// The labels of a task's container, with those by which Docker's clients recognize a task.
@@ -113,13 +113,13 @@ pub(super) fn shown(state: &State, task: &Task) -> pb::Container {
 }
 
 /// Ends the task; its service creates another one in its place. Does not wait for the end.
-pub(super) async fn stop(manager: &Manager, task: TaskId) -> Result<pb::ContainerReply, Refusal> {
+pub(super) async fn stop(manager: &Manager, task: WorkloadId) -> Result<pb::ContainerReply, Refusal> {
     change(manager, TaskChange::Shutdown { task, why: "stopped by hand on its host".to_owned() }).await?;
     Ok(pb::ContainerReply { id: task.0, start: 1 })
 }
 
 /// Forgets a task that has ended. `force` ends it first, and waits for the end.
-pub(super) async fn remove(manager: &Manager, task: TaskId, force: bool) -> Result<pb::ContainerReply, Refusal> {
+pub(super) async fn remove(manager: &Manager, task: WorkloadId, force: bool) -> Result<pb::ContainerReply, Refusal> {
     let mut states = manager.consensus.state();
     let has_ended = |state: &State| state.tasks.get(&task).is_none_or(|t| t.status.state.is_terminal());
     if !has_ended(&*manager.consensus.read().await?) {

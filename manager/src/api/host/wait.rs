@@ -1,7 +1,7 @@
 //! Waits until a container runs, has ended, or is gone.
 
 use shoal_common::{
-    Invalid, TaskId,
+    Invalid, WorkloadId,
     container::{Phase, Wanted},
     task::TaskState,
 };
@@ -26,7 +26,7 @@ enum Goal {
 
 impl Goal {
     /// Works for containers and tasks. If there is neither, the container is gone.
-    fn is_reached(self, state: &State, id: TaskId) -> bool {
+    fn is_reached(self, state: &State, id: WorkloadId) -> bool {
         match (state.containers.get(&id), state.tasks.get(&id)) {
             (Some(container), _) => self.is_reached_by(container),
             (None, Some(task)) => match self {
@@ -65,7 +65,7 @@ pub(super) async fn until(
         "gone" => Goal::Gone,
         other => return Err(Invalid::new("until", other, "running, ended or gone").into()),
     };
-    let id = TaskId(asked.id);
+    let id = WorkloadId(asked.id);
     // This read shows all changes that were acknowledged before.
     let state = manager.consensus.read().await?;
     let host = |state: &State| {
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn a_container_that_is_gone_has_reached_every_goal() {
         for goal in [Goal::Running(3), Goal::Ended(3), Goal::Gone] {
-            assert!(goal.is_reached(&State::default(), TaskId(7)));
+            assert!(goal.is_reached(&State::default(), WorkloadId(7)));
         }
     }
 }

@@ -2,7 +2,7 @@
 //! container, its addresses (from its creation to its removal) and its ports (while it is to run).
 
 use shoal_common::{
-    Invalid, MacAddr, Name, NetworkId, NodeId, TaskId,
+    Invalid, MacAddr, Name, NetworkId, NodeId, WorkloadId,
     container::{Attachment, ContainerLink, Kind, Networking, Phase, RunSpec, RunStatus, Wanted},
     network::Driver,
     node::Liveness,
@@ -71,7 +71,7 @@ impl State {
             unstarted: false,
         };
         let mut container = Container {
-            id: TaskId(self.next_id()),
+            id: WorkloadId(self.next_id()),
             node,
             spec,
             wanted: Wanted::Created,
@@ -92,7 +92,7 @@ impl State {
     }
 
     /// `again`: also restarts a container that already runs.
-    pub(super) fn start_one(&mut self, id: TaskId, again: bool) -> Outcome {
+    pub(super) fn start_one(&mut self, id: WorkloadId, again: bool) -> Outcome {
         let mut container = self.living_container(id)?;
         let runs = container.wanted == Wanted::Running;
         if runs && !again {
@@ -110,7 +110,7 @@ impl State {
     }
 
     /// Does nothing to a container that is not meant to run.
-    pub(super) fn stop_one(&mut self, id: TaskId, grace: Option<Duration>) -> Outcome {
+    pub(super) fn stop_one(&mut self, id: WorkloadId, grace: Option<Duration>) -> Outcome {
         let mut container = self.living_container(id)?;
         let start = container.start;
         if container.wanted == Wanted::Running {
@@ -123,7 +123,7 @@ impl State {
     }
 
     /// The host removes the container and reports it. If the host is not ready, the container is forgotten at once.
-    pub(super) fn remove_one(&mut self, id: TaskId, force: bool, volumes: bool) -> Outcome {
+    pub(super) fn remove_one(&mut self, id: WorkloadId, force: bool, volumes: bool) -> Outcome {
         let mut container = self.living_container(id)?;
         if !volumes && !container.spec.auto_remove {
             container.spec.container.mounts.iter_mut().for_each(|m| m.source.name_it());
@@ -145,7 +145,7 @@ impl State {
         Ok(Reply::Container(id, start))
     }
 
-    pub(super) fn rename_container(&mut self, id: TaskId, name: &Name) -> Outcome {
+    pub(super) fn rename_container(&mut self, id: WorkloadId, name: &Name) -> Outcome {
         let mut container = self.living_container(id)?;
         if container.spec.name != *name {
             self.refuse_container_name(container.node, name)?;
@@ -169,7 +169,7 @@ impl State {
     fn rename_links(&mut self, renamed: &Container, old: &Name) {
         let networks: BTreeSet<NetworkId> = renamed.endpoints.iter().map(|e| e.network).collect();
         let there = networks.iter().flat_map(|network| self.containers_of_network(*network));
-        let others: BTreeSet<TaskId> = self.containers_of_node(renamed.node).chain(there).map(|c| c.id).collect();
+        let others: BTreeSet<WorkloadId> = self.containers_of_node(renamed.node).chain(there).map(|c| c.id).collect();
         for other in others.into_iter().filter(|other| *other != renamed.id) {
             let Some(mut other) = self.containers.get(&other).map(|c| Container::clone(c)) else { continue };
             let mut links: Vec<&mut ContainerLink> = Vec::new();
@@ -198,7 +198,7 @@ impl State {
         }
     }
 
-    pub(super) fn connect_container(&mut self, id: TaskId, attachment: &Attachment) -> Outcome {
+    pub(super) fn connect_container(&mut self, id: WorkloadId, attachment: &Attachment) -> Outcome {
         let mut container = self.living_container(id)?;
         let stack = match &mut container.spec.networking {
             Networking::Own(attachments) => {
@@ -218,7 +218,7 @@ impl State {
         Ok(Reply::Container(id, start))
     }
 
-    pub(super) fn disconnect_container(&mut self, id: TaskId, network: NetworkId) -> Outcome {
+    pub(super) fn disconnect_container(&mut self, id: WorkloadId, network: NetworkId) -> Outcome {
         let mut container = self.living_container(id)?;
         let Some(at) = container.endpoints.iter().position(|e| e.network == network) else {
             let network = self.network(network)?.name().clone();
@@ -293,7 +293,7 @@ impl State {
         true
     }
 
-    pub(super) fn forget_container(&mut self, id: TaskId) {
+    pub(super) fn forget_container(&mut self, id: WorkloadId) {
         let Some(container) = self.containers.remove(&id) else { return };
         self.containers_by_node.remove(&(container.node, id));
         for endpoint in &container.endpoints {
@@ -303,7 +303,7 @@ impl State {
     }
 
     /// A container that is not being removed.
-    pub(super) fn living_container(&self, id: TaskId) -> Result<Container, Rejection> {
+    pub(super) fn living_container(&self, id: WorkloadId) -> Result<Container, Rejection> {
         let found = self.containers.get(&id).filter(|c| c.wanted != Wanted::Removed);
         found.map(|c| Container::clone(c)).ok_or_else(|| not_found("container", id))
     }
@@ -396,7 +396,7 @@ impl State {
 
     pub(crate) fn containers_of_network(&self, id: NetworkId) -> impl Iterator<Item = &Container> {
         self.tasks_by_network
-            .range((id, TaskId(0))..=(id, TaskId(u64::MAX)))
+            .range((id, WorkloadId(0))..=(id, WorkloadId(u64::MAX)))
             .filter_map(|(_, c)| self.containers.get(c).map(Arc::as_ref))
     }
 }

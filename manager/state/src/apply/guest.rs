@@ -1,7 +1,7 @@
 //! Guests: containers of other runtimes. Each is an endpoint, and holds nothing else than its addresses and ports.
 
 use shoal_common::{
-    NetworkId, NodeId, TaskId,
+    NetworkId, NodeId, WorkloadId,
     assignment::GuestAssignment,
     guest::{GuestKey, GuestSpec, Wiring},
     network::Driver,
@@ -29,7 +29,7 @@ impl State {
         // The host has booted since it took these, so they are gone.
         let dead =
             self.guests_of_node(node).filter(|guest| guest.assigned.spec.boot != spec.boot).map(|guest| guest.id);
-        let dead: Vec<TaskId> = dead.chain(before.as_ref().map(|before| before.id)).collect();
+        let dead: Vec<WorkloadId> = dead.chain(before.as_ref().map(|before| before.id)).collect();
         dead.into_iter().for_each(|guest| self.forget_guest(guest));
 
         for key in &spec.leases {
@@ -48,7 +48,7 @@ impl State {
             wish.v4 = wish.v4.or(before.assigned.endpoint.v4);
             wish.v6 = wish.v6.or(before.assigned.endpoint.v6);
         }
-        let id = TaskId(self.next_id());
+        let id = WorkloadId(self.next_id());
         let endpoint = self.take_endpoint(id, &holder(spec), 0, &wish)?;
         let ports = self.guest_ports(node, &ports, &endpoint, &holder(spec))?;
         let assigned = Arc::new(GuestAssignment { spec: spec.clone(), endpoint, ports });
@@ -58,14 +58,14 @@ impl State {
     }
 
     /// Ignores guests that are gone already, and those of other hosts.
-    pub(super) fn release_guests(&mut self, node: NodeId, guests: &[TaskId]) -> Outcome {
-        let is_there = |id: &&TaskId| self.guests.get(*id).is_some_and(|guest| guest.node == node);
-        let there: Vec<TaskId> = guests.iter().filter(is_there).copied().collect();
+    pub(super) fn release_guests(&mut self, node: NodeId, guests: &[WorkloadId]) -> Outcome {
+        let is_there = |id: &&WorkloadId| self.guests.get(*id).is_some_and(|guest| guest.node == node);
+        let there: Vec<WorkloadId> = guests.iter().filter(is_there).copied().collect();
         there.iter().for_each(|guest| self.forget_guest(*guest));
         Ok(Reply::Made(there.len()))
     }
 
-    pub(super) fn forget_guest(&mut self, id: TaskId) {
+    pub(super) fn forget_guest(&mut self, id: WorkloadId) {
         let Some(guest) = self.guests.remove(&id) else { return };
         self.guests_by_node.remove(&(guest.node, id));
         self.release_endpoint(id, &holder(&guest.assigned.spec), &guest.assigned.endpoint);
@@ -89,7 +89,7 @@ impl State {
     }
 
     pub fn guests_of_node(&self, node: NodeId) -> impl Iterator<Item = &Guest> {
-        let ids = self.guests_by_node.range((node, TaskId(0))..=(node, TaskId(u64::MAX)));
+        let ids = self.guests_by_node.range((node, WorkloadId(0))..=(node, WorkloadId(u64::MAX)));
         ids.filter_map(|(_, id)| self.guests.get(id))
     }
 
@@ -99,7 +99,7 @@ impl State {
 
     pub(crate) fn guests_of_network(&self, id: NetworkId) -> impl Iterator<Item = &Guest> {
         self.tasks_by_network
-            .range((id, TaskId(0))..=(id, TaskId(u64::MAX)))
+            .range((id, WorkloadId(0))..=(id, WorkloadId(u64::MAX)))
             .filter_map(|(_, guest)| self.guests.get(guest))
     }
 }

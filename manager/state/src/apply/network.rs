@@ -1,7 +1,7 @@
 //! Networks.
 
 use shoal_common::{
-    Invalid, LinkName, NetworkId, NodeId, ServiceId, TaskId,
+    Invalid, LinkName, NetworkId, NodeId, ServiceId, WorkloadId,
     container::Wanted,
     name::Labels,
     network::{BridgeOptions, Driver, NetworkSpec},
@@ -149,8 +149,9 @@ impl State {
         let wanted = wanted.map(|wanted| default_bridge_spec(node, wanted)).transpose()?;
         let there = self.default_bridge(node).and_then(|id| self.networks.get(&id));
         if let Some((id, spec)) = there.map(|n| (n.id, &n.spec)) {
-            let is_used = self.tasks_by_network.range((id, TaskId(0))..=(id, TaskId(u64::MAX))).next().is_some()
-                || self.leases_of(id).next().is_some();
+            let is_used =
+                self.tasks_by_network.range((id, WorkloadId(0))..=(id, WorkloadId(u64::MAX))).next().is_some()
+                    || self.leases_of(id).next().is_some();
             if is_used || wanted.as_ref() == Some(spec) {
                 return Ok(());
             }

@@ -1,7 +1,7 @@
 //! Nodes: joining, changing, leaving.
 
 use shoal_common::{
-    Invalid, NodeId, TaskId,
+    Invalid, NodeId, WorkloadId,
     name::Labels,
     node::{Availability, Liveness, NodeDescription, Role},
     task::TaskState,
@@ -116,7 +116,7 @@ impl State {
         if node.liveness == Liveness::Ready && !force {
             return Err(Rejection::NodeIsReady { node: id.to_string() });
         }
-        let tasks: Vec<TaskId> =
+        let tasks: Vec<WorkloadId> =
             self.tasks_of_node(id).filter(|t| !t.status.state.is_terminal()).map(|t| t.id).collect();
         for task in tasks {
             self.change_task(task, |task| {
@@ -125,11 +125,11 @@ impl State {
                 task.status.message = format!("{id} was removed from the cluster");
             });
         }
-        let containers: Vec<TaskId> = self.containers_of_node(id).map(|c| c.id).collect();
+        let containers: Vec<WorkloadId> = self.containers_of_node(id).map(|c| c.id).collect();
         for container in containers {
             self.forget_container(container);
         }
-        let guests: Vec<TaskId> = self.guests_of_node(id).map(|guest| guest.id).collect();
+        let guests: Vec<WorkloadId> = self.guests_of_node(id).map(|guest| guest.id).collect();
         guests.into_iter().for_each(|guest| self.forget_guest(guest));
         self.forget_networks_of(id);
         self.checkpoints.remove(&id);

@@ -1,7 +1,7 @@
 //! Containers that share one network stack: that of a pod, of a task, or of one of them.
 
 use shoal_common::{
-    Invalid, NodeId, TaskId,
+    Invalid, NodeId, WorkloadId,
     container::{Kind, Networking, Wanted},
 };
 use std::{sync::Arc, time::Duration};
@@ -13,7 +13,7 @@ use crate::{
 
 impl State {
     /// The network stack of a task or of another container of this host, which may itself have that of a third one.
-    pub(super) fn shared_stack(&self, node: NodeId, other: TaskId) -> Result<Networking, Rejection> {
+    pub(super) fn shared_stack(&self, node: NodeId, other: WorkloadId) -> Result<Networking, Rejection> {
         if self.tasks.get(&other).is_some_and(|task| task.is_live() && task.node == Some(node)) {
             return Ok(Networking::Of(other));
         }
@@ -35,7 +35,7 @@ impl State {
     }
 
     /// With `--rm`, a container that has ended goes with the last one that uses its network.
-    pub(super) fn remove_unused(&mut self, stack: Option<TaskId>) {
+    pub(super) fn remove_unused(&mut self, stack: Option<WorkloadId>) {
         let Some(owner) = stack.and_then(|id| self.containers.get(&id)) else { return };
         if owner.spec.auto_remove && owner.wanted == Wanted::Stopped && !self.sharing(owner).any(Container::is_up) {
             let owner = Container { wanted: Wanted::Removed, ..Container::clone(owner) };
@@ -44,13 +44,13 @@ impl State {
     }
 
     /// The containers of a pod. Any other container has none.
-    fn members(&self, pod: &Container) -> Vec<TaskId> {
+    fn members(&self, pod: &Container) -> Vec<WorkloadId> {
         let is_there = |c: &&Container| pod.spec.kind == Kind::Pod && c.wanted != Wanted::Removed;
         self.sharing(pod).filter(is_there).map(|c| c.id).collect()
     }
 
     /// Starts a pod with its containers, and a container with its pod. `again`: also restarts what already runs.
-    pub(super) fn start_container(&mut self, id: TaskId, again: bool) -> Outcome {
+    pub(super) fn start_container(&mut self, id: WorkloadId, again: bool) -> Outcome {
         let container = self.living_container(id)?;
         self.refuse_down(container.node)?;
         if let Some(stack) = container.spec.networking.shared()
@@ -69,7 +69,7 @@ impl State {
     }
 
     /// Stops a pod with its containers.
-    pub(super) fn stop_container(&mut self, id: TaskId, grace: Option<Duration>) -> Outcome {
+    pub(super) fn stop_container(&mut self, id: WorkloadId, grace: Option<Duration>) -> Outcome {
         for member in self.members(&self.living_container(id)?) {
             self.stop_one(member, grace)?;
         }
@@ -77,7 +77,7 @@ impl State {
     }
 
     /// Removes a pod with its containers. Whatever else shares the network of a removed container ends.
-    pub(super) fn remove_container(&mut self, id: TaskId, force: bool, volumes: bool) -> Outcome {
+    pub(super) fn remove_container(&mut self, id: WorkloadId, force: bool, volumes: bool) -> Outcome {
         let container = self.living_container(id)?;
         let user = self.sharing(&container).find(|user| user.is_up()).map(|user| user.spec.name.clone());
         if let Some(user) = user.filter(|_| !force) {

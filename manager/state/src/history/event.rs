@@ -1,7 +1,7 @@
 //! One event: its object, and what became of it, in Docker's words.
 
 use shoal_common::{
-    NetworkId, NodeId, ServiceId, TaskId,
+    NetworkId, NodeId, ServiceId, TaskId, WorkloadId,
     container::{Kind, Phase},
     file::{FileKind, FileName},
     health::Health,
@@ -42,8 +42,8 @@ pub enum Subject {
     Service(ServiceId),
     Task(TaskId),
     /// Standalone, or that of a task, which has the same id.
-    Container(TaskId),
-    Pod(TaskId),
+    Container(WorkloadId),
+    Pod(WorkloadId),
     File(FileKind, FileName),
 }
 

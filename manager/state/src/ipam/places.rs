@@ -1,7 +1,7 @@
 //! Places in networks: the addresses of an endpoint or a VIP, and how many places each holder has.
 
 use shoal_common::{
-    Invalid, MacAddr, Name, NetworkId, TaskId,
+    Invalid, MacAddr, Name, NetworkId, WorkloadId,
     container::Attachment,
     network::Driver,
     service::{EndpointMode, NetworkAttachment, ServiceSpec},
@@ -94,7 +94,7 @@ impl State {
     /// addresses taken, so the caller has to refuse its whole command.
     pub(crate) fn take_endpoint(
         &mut self,
-        id: TaskId,
+        id: WorkloadId,
         holder: &str,
         link: u8,
         wish: &Attachment,
@@ -105,14 +105,14 @@ impl State {
         Ok(Endpoint { network: wish.network, link, mac, v4, v6 })
     }
 
-    pub(crate) fn release_endpoint(&mut self, id: TaskId, holder: &str, endpoint: &Endpoint) {
+    pub(crate) fn release_endpoint(&mut self, id: WorkloadId, holder: &str, endpoint: &Endpoint) {
         self.tasks_by_network.remove(&(endpoint.network, id));
         self.release_place(endpoint.network, holder, endpoint.addresses());
     }
 
     pub(crate) fn tasks_of_network(&self, id: NetworkId) -> impl Iterator<Item = &Task> {
         self.tasks_by_network
-            .range((id, TaskId(0))..=(id, TaskId(u64::MAX)))
+            .range((id, WorkloadId(0))..=(id, WorkloadId(u64::MAX)))
             .filter_map(|(_, task)| self.tasks.get(task).map(std::sync::Arc::as_ref))
     }
 

@@ -1,7 +1,7 @@
 //! Standalone containers, and the networks of one host.
 
 use shoal_common::{
-    NetworkId, NodeId, TaskId,
+    NetworkId, NodeId, WorkloadId,
     container::{Attachment, ContainerLink, Networking, Phase, PortSpec, RunSpec, Wanted},
     network::{BridgeOptions, Driver, MacvlanOptions, NetworkSpec},
     node::{DefaultBridge, Liveness, NodeDescription},
@@ -23,18 +23,18 @@ pub(crate) fn world() -> World {
     w
 }
 
-pub(crate) fn create(w: &mut World, node: u64, spec: RunSpec) -> Result<TaskId, Rejection> {
+pub(crate) fn create(w: &mut World, node: u64, spec: RunSpec) -> Result<WorkloadId, Rejection> {
     match w.apply(Command::CreateContainer { node: NodeId(node), spec: Box::new(spec) })? {
         Reply::Container(id, 0) => Ok(id),
         other => panic!("{other:?}"),
     }
 }
 
-pub(crate) fn start(w: &mut World, container: TaskId) -> Outcome {
+pub(crate) fn start(w: &mut World, container: WorkloadId) -> Outcome {
     w.apply(Command::StartContainer { container, again: false })
 }
 
-fn running(w: &World, container: TaskId) -> ContainerReport {
+fn running(w: &World, container: WorkloadId) -> ContainerReport {
     let row = &w.state.containers[&container];
     ContainerReport {
         node: row.node,
@@ -49,7 +49,7 @@ fn running(w: &World, container: TaskId) -> ContainerReport {
     }
 }
 
-pub(crate) fn report(w: &mut World, container: TaskId, phase: Phase) {
+pub(crate) fn report(w: &mut World, container: WorkloadId, phase: Phase) {
     let report = ContainerReport { phase, ..running(w, container) };
     w.apply(Command::ReportContainers { reports: vec![report], volumes: vec![] }).unwrap();
 }
@@ -63,7 +63,7 @@ fn bridge(w: &mut World, node: u64, name: &str, subnets: &[&str]) -> Result<Netw
     }
 }
 
-fn address(w: &World, container: TaskId) -> String {
+fn address(w: &World, container: WorkloadId) -> String {
     let endpoints = &w.state.containers[&container].endpoints;
     endpoints.iter().flat_map(|e| e.addresses()).map(|ip| ip.to_string()).collect::<Vec<_>>().join(" ")
 }

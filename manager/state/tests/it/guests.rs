@@ -1,7 +1,7 @@
 //! Containers of other runtimes.
 
 use shoal_common::{
-    NetworkId, NodeId, TaskId,
+    NetworkId, NodeId, WorkloadId,
     container::{Attachment, PortSpec},
     guest::{GuestSpec, Wiring},
     network::NetworkSpec,
@@ -15,7 +15,7 @@ fn take(w: &mut World, node: u64, spec: GuestSpec) -> Outcome {
     w.apply(Command::TakeGuest { node: NodeId(node), spec: Box::new(spec) })
 }
 
-fn taken(w: &mut World, node: u64, spec: GuestSpec) -> TaskId {
+fn taken(w: &mut World, node: u64, spec: GuestSpec) -> WorkloadId {
     match take(w, node, spec) {
         Ok(Reply::Guest(id)) => id,
         other => panic!("{other:?}"),
@@ -26,7 +26,7 @@ fn blue(w: &mut World) -> NetworkId {
     w.network(NetworkSpec { attachable: true, ..network("blue", &["10.20.0.0/24"]) })
 }
 
-fn address(w: &World, guest: TaskId) -> String {
+fn address(w: &World, guest: WorkloadId) -> String {
     w.state.guests[&guest].assigned.endpoint.v4.unwrap().to_string()
 }
 

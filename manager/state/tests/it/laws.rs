@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use shoal_common::{
-    Level, LogIndex, NetworkId, NodeId, ServiceId, TaskId, Timestamp,
+    Level, LogIndex, NetworkId, NodeId, ServiceId, Timestamp, WorkloadId,
     assignment::{AssignmentDelta, MapDelta},
     container::{Attachment, ContainerLink, Kind, Networking, Phase, PortSpec},
     guest::GuestSpec,
@@ -54,8 +54,8 @@ fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
     let node = |n| NodeId(pick(state.nodes.keys().map(|k| k.0).collect(), n));
     let net = |n| NetworkId(pick(state.networks.keys().map(|k| k.0).collect(), n));
     let svc = |n| ServiceId(pick(state.services.keys().map(|k| k.0).collect(), n));
-    let task = |n| TaskId(pick(state.tasks.keys().map(|k| k.0).collect(), n));
-    let container = |n| TaskId(pick(state.containers.keys().map(|k| k.0).collect(), n));
+    let task = |n| WorkloadId(pick(state.tasks.keys().map(|k| k.0).collect(), n));
+    let container = |n| WorkloadId(pick(state.containers.keys().map(|k| k.0).collect(), n));
     let shape = |name: String| {
         let mut spec = service(&name, n, &[]);
         let mut networks = vec![net(a)];
@@ -240,7 +240,7 @@ fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
         42 => {
             let guest = state.guests.values().nth(a as usize % state.guests.len().max(1));
             let node = guest.map_or(NodeId(1), |guest| if n == 0 { node(b) } else { guest.node });
-            Command::ReleaseGuests { node, guests: vec![guest.map_or(TaskId(a), |guest| guest.id)] }
+            Command::ReleaseGuests { node, guests: vec![guest.map_or(WorkloadId(a), |guest| guest.id)] }
         }
         43 | 44 => {
             let lease = LeaseSpec {

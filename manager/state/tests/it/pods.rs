@@ -1,7 +1,7 @@
 //! Pods, and containers that share the network of another one.
 
 use shoal_common::{
-    NodeId, TaskId,
+    NodeId, WorkloadId,
     container::{Kind, Networking, Phase, RunSpec, Wanted},
 };
 use shoal_state::{Command, Rejection, Reply, assignment};
@@ -11,19 +11,19 @@ use crate::{
     world::{World, run},
 };
 
-fn pod(w: &mut World, name: &str) -> TaskId {
+fn pod(w: &mut World, name: &str) -> WorkloadId {
     create(w, 1, RunSpec { kind: Kind::Pod, ..run(name, vec![]) }).unwrap()
 }
 
-fn sharing(w: &mut World, node: u64, name: &str, with: TaskId) -> Result<TaskId, Rejection> {
+fn sharing(w: &mut World, node: u64, name: &str, with: WorkloadId) -> Result<WorkloadId, Rejection> {
     create(w, node, RunSpec { networking: Networking::Of(with), ..run(name, vec![]) })
 }
 
-fn wanted(w: &World, of: &[TaskId]) -> Vec<Wanted> {
+fn wanted(w: &World, of: &[WorkloadId]) -> Vec<Wanted> {
     of.iter().map(|id| w.state.containers[id].wanted).collect()
 }
 
-fn remove(w: &mut World, container: TaskId, force: bool) -> Result<Reply, Rejection> {
+fn remove(w: &mut World, container: WorkloadId, force: bool) -> Result<Reply, Rejection> {
     w.apply(Command::RemoveContainer { container, force, volumes: false })
 }
 
@@ -75,7 +75,7 @@ fn a_shared_network_is_one_of_the_same_host() {
     let same = sharing(&mut w, 1, "same", host).unwrap();
     assert_eq!(w.state.containers[&same].spec.networking, Networking::Host);
     assert!(matches!(sharing(&mut w, 2, "far", host), Err(Rejection::Invalid(why)) if why.field == "network"));
-    assert!(matches!(sharing(&mut w, 1, "none", TaskId(99)), Err(Rejection::NotFound { .. })));
+    assert!(matches!(sharing(&mut w, 1, "none", WorkloadId(99)), Err(Rejection::NotFound { .. })));
     let nested = RunSpec { kind: Kind::Pod, networking: Networking::Of(same), ..run("nested", vec![]) };
     assert!(matches!(create(&mut w, 1, nested), Err(Rejection::Invalid(why)) if why.field == "network"));
 }

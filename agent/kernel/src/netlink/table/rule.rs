@@ -1,7 +1,7 @@
 //! The expressions for each match and each action of a rule.
 
 use shoal_common::Vni;
-use shoal_plan::nft::{Action, BY_LINK, IDLE_POLICY, Ip, Match, RETURN_PORTS, Receiver, TAG, Transport};
+use shoal_plan::nft::{Action, BY_LINK, IDLE_POLICY, Ip, Match, Protocol, RETURN_PORTS, Receiver, TAG};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::{
@@ -195,7 +195,7 @@ impl Expressions<'_> {
             Match::Answers(these) => {
                 self.meta(NFT_META_L4PROTO, REG_1);
                 self.payload(2, 0, 2, REG32_01);
-                let one = |(transport, port): &(Transport, u16)| Element {
+                let one = |(transport, port): &(Protocol, u16)| Element {
                     key: [protocol_bytes(*transport), port_bytes(*port)].concat(),
                     value: None,
                 };
@@ -241,11 +241,11 @@ impl Expressions<'_> {
             }
             Match::HasPorts => {
                 self.meta(NFT_META_L4PROTO, REG_1);
-                let all = [Transport::Tcp, Transport::Udp, Transport::Sctp].map(|t| vec![protocol(t)]);
+                let all = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].map(|t| vec![protocol(t)]);
                 let elements = all.map(|key| Element { key, value: None }).into();
                 self.lookup(Set { key_type: TYPE_PROTOCOL, key_bytes: 1, value: None, elements }, true, None);
             }
-            Match::Tcp => self.of_transport(protocol(Transport::Tcp)),
+            Match::Tcp => self.of_transport(protocol(Protocol::Tcp)),
             Match::Port(transport, port) => {
                 self.of_transport(protocol(*transport));
                 self.payload(2, 2, 2, REG_1);
@@ -326,7 +326,7 @@ impl Expressions<'_> {
                 let family = family(ports.values().next().map(SocketAddr::ip));
                 self.meta(NFT_META_L4PROTO, REG_1);
                 self.payload(2, 2, 2, REG32_01);
-                let one = |((transport, port), to): (&(Transport, u16), &SocketAddr)| Element {
+                let one = |((transport, port), to): (&(Protocol, u16), &SocketAddr)| Element {
                     key: [protocol_bytes(*transport), port_bytes(*port)].concat(),
                     value: Some(Value::Bytes([bytes_of(to.ip()), port_bytes(to.port())].concat())),
                 };
@@ -369,14 +369,14 @@ impl Expressions<'_> {
 }
 
 /// A protocol as part of a key.
-fn protocol_bytes(transport: Transport) -> Vec<u8> {
+fn protocol_bytes(transport: Protocol) -> Vec<u8> {
     vec![protocol(transport), 0, 0, 0]
 }
 
-fn protocol(transport: Transport) -> u8 {
+fn protocol(transport: Protocol) -> u8 {
     match transport {
-        Transport::Tcp => 6,
-        Transport::Udp => 17,
-        Transport::Sctp => 132,
+        Protocol::Tcp => 6,
+        Protocol::Udp => 17,
+        Protocol::Sctp => 132,
     }
 }
