@@ -84,7 +84,13 @@ pub(crate) struct Seen<'a> {
     pub(crate) lost: bool,
 }
 
-impl Seen<'_> {
+impl<'a> Seen<'a> {
+    pub(crate) fn of(state: &'a State, task: &'a Task) -> Self {
+        let node = task.node.and_then(|id| state.nodes.get(&id));
+        let gone = task.node.is_some() && node.is_none_or(|node| node.liveness == Liveness::Down);
+        Self { task, node, lost: gone && !task.status.state.is_terminal() }
+    }
+
     /// Whether it holds its slot.
     pub(crate) fn is_live(&self) -> bool {
         !self.lost && self.task.is_live()
@@ -120,12 +126,6 @@ pub(crate) struct Board<'a> {
 impl<'a> Board<'a> {
     pub(crate) fn new(state: &'a State, loads: Loads) -> Self {
         Self { state, loads, ports: BTreeMap::new(), given: BTreeMap::new(), room_changed: false }
-    }
-
-    pub(crate) fn see(&self, task: &'a Task) -> Seen<'a> {
-        let node = task.node.and_then(|id| self.state.nodes.get(&id));
-        let gone = task.node.is_some() && node.is_none_or(|node| node.liveness == Liveness::Down);
-        Seen { task, node, lost: gone && !task.status.state.is_terminal() }
     }
 
     pub(crate) fn live(&self, node: NodeId) -> u32 {

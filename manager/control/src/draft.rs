@@ -32,9 +32,14 @@ impl Draft {
         }
     }
 
+    /// Whether there is room to forget one more task.
+    pub(crate) fn may_forget(&self) -> bool {
+        self.changes.len() + self.forget.len() < BATCH_CHANGES
+    }
+
     pub(crate) fn forget(&mut self, change: TaskChange) {
         self.asked += 1;
-        if self.forget.len() < BATCH_CHANGES {
+        if self.may_forget() {
             self.forget.push(change);
         }
     }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use shoal_common::{
-    Level, NetworkId, NodeId, ServiceId, Timestamp,
+    Level, NetworkId, NodeId, ServiceId, TaskId, Timestamp,
     port::PublishedPort,
     service::{Amount, Mode, generic::Given},
 };
@@ -22,7 +22,7 @@ use shoal_state::{
 use crate::{
     Decision,
     board::{Board, Load, Loads, Seen},
-    draft::Draft,
+    draft::{BATCH_CHANGES, Draft},
     orchestrator, reaper,
 };
 
@@ -30,7 +30,7 @@ use crate::{
 ///
 /// A service is examined after a change of its spec, of one of its tasks or of a node that they are on, when one of its
 /// delays ends, and again until nothing is left to change. A service with pending tasks is also examined when the room
-/// on nodes or networks has changed.
+/// on nodes or networks has changed. When a batch is full, the remaining services wait for the next decision.
 #[derive(Debug, Default)]
 pub struct Survey {
     /// The state and the time of the last decision.
@@ -38,6 +38,8 @@ pub struct Survey {
     now: Timestamp,
     known_by_all: Level,
     loads: Loads,
+    /// Tasks that had not ended when their nodes went down.
+    lost: BTreeSet<TaskId>,
     dirty: BTreeSet<ServiceId>,
     /// Services with slots that wait for a node.
     waiting: BTreeSet<ServiceId>,
@@ -80,28 +82,31 @@ impl Survey {
         }
         let mut draft = Draft::default();
         let mut board = Board::new(state, self.loads.clone());
-        let services: BTreeMap<ServiceId, Vec<Seen<'_>>> =
-            self.dirty.iter().map(|id| (*id, tasks(&board, *id))).collect();
-        let lost = services.values().flatten().filter(|seen| seen.lost).map(|seen| seen.task.id);
-        lost.collect::<BTreeSet<_>>().into_iter().for_each(|task| draft.push(TaskChange::Orphan { task }));
-
-        let (mut queue, removed): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            services.into_iter().partition(|(id, _)| state.services.contains_key(id));
-        while let Some((service, own)) = queue.pop_first() {
-            self.look(service, own, &mut board, &mut draft);
+        self.lost.iter().take(BATCH_CHANGES).for_each(|task| draft.push(TaskChange::Orphan { task: *task }));
+        let (mut queue, removed): (BTreeSet<_>, BTreeSet<_>) =
+            self.dirty.iter().copied().partition(|id| state.services.contains_key(id));
+        while !draft.is_full()
+            && let Some(service) = queue.pop_first()
+        {
+            self.look(service, &mut board, &mut draft);
             if board.take_room_changed() {
-                for id in self.waiting.range((Bound::Excluded(service), Bound::Unbounded)) {
-                    queue.entry(*id).or_insert_with(|| tasks(&board, *id));
-                }
+                queue.extend(self.waiting.range((Bound::Excluded(service), Bound::Unbounded)));
             }
         }
-        for (service, own) in removed {
-            self.look(service, own, &mut board, &mut draft);
+        self.dirty.extend(queue);
+        for service in removed {
+            if draft.may_forget() {
+                self.look(service, &mut board, &mut draft);
+            }
         }
-        Decision { commands: draft.into_commands(), wake_at: self.delays.next_end() }
+        // After a full batch, the next decision follows at once.
+        let wake_at = self.delays.next_end().filter(|_| !draft.is_full());
+        Decision { commands: draft.into_commands(), wake_at }
     }
 
-    fn look<'a>(&mut self, id: ServiceId, mut tasks: Vec<Seen<'a>>, board: &mut Board<'a>, draft: &mut Draft) {
+    fn look(&mut self, id: ServiceId, board: &mut Board<'_>, draft: &mut Draft) {
+        let state = board.state;
+        let mut tasks: Vec<Seen<'_>> = state.tasks_of_service(id).map(|task| Seen::of(state, task)).collect();
         let asked = draft.asked;
         let waits = match board.state.services.get(&id) {
             Some(service) => orchestrator::decide(service, &mut tasks, board, self.now, draft),
@@ -129,6 +134,7 @@ impl Survey {
         for row in before.tasks.diff(&state.tasks) {
             let [old, new] = sides(&row);
             moved.extend(old.into_iter().chain(new).map(|task| task.service));
+            put(&mut self.lost, key(&row), new.is_some_and(|task| Seen::of(state, task).lost));
             let [was, is] = [old, new].map(|task| Load::of(task?));
             if was != is {
                 was.into_iter().for_each(|(node, load)| self.loads.remove(node, load));
@@ -179,7 +185,10 @@ impl Survey {
             return false;
         }
         self.known_by_all = state.known_by_all();
-        self.dirty.extend(changed.into_iter().flat_map(|node| state.tasks_of_node(node)).map(|task| task.service));
+        for task in changed.into_iter().flat_map(|node| state.tasks_of_node(node)) {
+            self.dirty.insert(task.service);
+            put(&mut self.lost, task.id, Seen::of(state, task).lost);
+        }
         let global = state.services.values().filter(|service| service.spec.mode == Mode::Global);
         self.dirty.extend(global.map(|service| service.id));
         true
@@ -192,15 +201,10 @@ fn things(task: Option<&Arc<Task>>) -> Option<(&[PublishedPort], &Given)> {
     Some((&task.ports[..], &task.given)).filter(|(ports, given)| !ports.is_empty() || !given.is_empty())
 }
 
-/// Ascending by id.
-fn tasks<'a>(board: &Board<'a>, service: ServiceId) -> Vec<Seen<'a>> {
-    board.state.tasks_of_service(service).map(|task| board.see(task)).collect()
-}
-
-fn put(set: &mut BTreeSet<ServiceId>, service: ServiceId, belongs: bool) {
+fn put<T: Ord>(set: &mut BTreeSet<T>, item: T, belongs: bool) {
     match belongs {
-        true => set.insert(service),
-        false => set.remove(&service),
+        true => set.insert(item),
+        false => set.remove(&item),
     };
 }
 

@@ -48,26 +48,26 @@ async fn watch<P: Future<Output = bool>>(
             heard.next().await
         };
         tokio::select! {
-                    // Process heartbeats before timeouts.
-                    biased;
-                    nodes = heartbeats => {
-        gathered = Instant::now() + GATHER;
-                        for node in &nodes {
-                            liveness.heard(*node, now());
-                        }
-                        heard.delivered(&nodes);
-                    }
-                    done = &mut proposing, if !proposing.is_terminated() => {
-                        if done {
-                            backoff.reset();
-                        } else {
-                            rest_until = Instant::now() + backoff.delay();
-                        }
-                    }
-                    // A new node gets its whole timeout from now on.
-                    changed = states.changed() => if changed.is_err() { return },
-                    () = sleep_until(wake_at) => {}
+            // Process heartbeats before timeouts.
+            biased;
+            nodes = heartbeats => {
+                gathered = Instant::now() + GATHER;
+                for node in &nodes {
+                    liveness.heard(*node, now());
                 }
+                heard.delivered(&nodes);
+            }
+            done = &mut proposing, if !proposing.is_terminated() => {
+                if done {
+                    backoff.reset();
+                } else {
+                    rest_until = Instant::now() + backoff.delay();
+                }
+            }
+            // A new node gets its whole timeout from now on.
+            changed = states.changed() => if changed.is_err() { return },
+            () = sleep_until(wake_at) => {}
+        }
         let state = states.borrow_and_update().clone();
         let verdicts = liveness.verdicts(&state, now());
         wake_at = origin + Duration::from_millis(liveness.wake_at(now()).0);

@@ -2,7 +2,7 @@
 //!
 //! `apply` is deterministic, so equal logs give equal states. A bug or a flipped bit in memory breaks this, and then
 //! two leaders could give out the same address. So each manager logs a digest of its state at every multiple of
-//! [`EVERY`] entries. A manager that differs from the majority stops.
+//! [`EVERY`] entries, or less often if it is large. A manager that differs from the majority stops.
 //!
 //! `apply` only clones the state, which is cheap because the trees are shared. The digest is computed elsewhere.
 
@@ -15,9 +15,16 @@ use crate::{
     state::State,
 };
 
-/// Entries of the log between two digests. At 1,000 entries per second, the digest of a large state (about a second) is
-/// not finished when the next one is due. That one is then skipped.
+/// Entries of the log between two digests of a small state. If a digest is not finished when the next one is due, that
+/// one is skipped.
 pub const EVERY: u64 = 1_000;
+/// A digest reads the whole state. It should not cost an entry more than so many tasks.
+const TASKS_PER_ENTRY: u64 = 10;
+
+/// Entries between two digests. It doubles, so that managers with different numbers of tasks still meet.
+fn period(tasks: usize) -> u64 {
+    EVERY * (tasks as u64).div_ceil(EVERY * TASKS_PER_ENTRY).next_power_of_two()
+}
 
 /// A manager's digest of its state after the entries up to `index`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +35,7 @@ pub struct Checkpoint {
     pub digest: String,
 }
 
-/// The state at the last multiple of [`EVERY`], once this process has passed one.
+/// The state at the last entry at which a digest was due, once this process has passed one.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Boundary(Option<(LogIndex, Arc<State>)>);
 
@@ -52,14 +59,15 @@ pub enum Verdict {
 }
 
 impl State {
-    /// The last multiple of [`EVERY`] that was passed, and the state at it.
+    /// The last entry at which a digest was due, and the state at it.
     pub fn boundary(&self) -> Option<(LogIndex, Arc<State>)> {
         self.boundary.0.clone()
     }
 
     /// To be called before the entry `next` is applied.
     pub(crate) fn keep_boundary(&mut self, next: LogIndex) {
-        let last = (next.0 - 1) / EVERY * EVERY;
+        let period = period(self.tasks.len());
+        let last = (next.0 - 1) / period * period;
         if self.applied.0 <= last && last > 0 {
             let then = State { boundary: Boundary::default(), ..self.clone() };
             self.boundary = Boundary(Some((LogIndex(last), Arc::new(then))));
@@ -86,5 +94,13 @@ impl State {
             None if votes.values().sum::<usize>() < managers => Verdict::Open,
             None => Verdict::Split,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_large_state_gets_fewer_digests() {
+        assert_eq!([0, 10_000, 10_001, 100_000].map(super::period), [1_000, 1_000, 2_000, 16_000]);
     }
 }

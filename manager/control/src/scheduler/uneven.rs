@@ -45,7 +45,7 @@ pub fn steps(service: &Service, state: &State) -> Vec<Step> {
         loads.add(node, load);
     }
     let board = Board::new(state, loads);
-    let tasks = state.tasks_of_service(service.id).map(|task| board.see(task)).filter(Seen::is_live);
+    let tasks = state.tasks_of_service(service.id).map(|task| Seen::of(state, task)).filter(Seen::is_live);
     let mut spots = spots(service, tasks, &board);
     let mut all = Vec::new();
     while let Some(next) = step(&spots) {

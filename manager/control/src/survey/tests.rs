@@ -42,3 +42,13 @@ fn services_with_pending_tasks_are_examined_when_there_may_be_room() {
     lab.settle();
     assert_eq!(lab.running(large).len(), 1);
 }
+
+#[test]
+fn no_service_is_examined_once_the_batch_is_full() {
+    let mut lab = Lab::new(3);
+    let large = lab.create("large", BATCH_CHANGES as u32, |_| {});
+    let empty = lab.create("empty", 0, |_| {});
+    let mut survey = Survey::default();
+    survey.decide(&lab.state, lab.now);
+    assert_eq!(survey.dirty, [large, empty].into());
+}
