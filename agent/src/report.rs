@@ -144,11 +144,11 @@ impl Merged {
     }
 }
 
-/// Whether the assignment shows that the managers do not have this report.
+/// Whether the managers may lack this report. An assignment does not show the steps of a start, so these are repeated.
 fn is_lacking(report: &Report, assignment: &Assignment) -> bool {
     match report {
         Report::Task(TaskReport { task, state, .. }) => {
-            assignment.tasks.get(task).is_some_and(|task| moves_on(task.known, state.for_host()))
+            assignment.tasks.get(task).is_some_and(|task| moves_on(task.known, *state))
         }
         Report::Container(run) => assignment.containers.get(&run.container).is_some_and(|container| {
             let known = &container.known;
@@ -196,8 +196,8 @@ mod tests {
         merged.compare(&assignment);
         assert_eq!(merged.batch(), [saying(1, TaskState::Preparing, "pulling")]);
         merged.acknowledged(&merged.batch());
-        merged.compare(&assignment);
         assert!(merged.batch().is_empty());
+        assert!(merged.compare(&assignment), "a manager that was behind may have left it out");
         // A running task waits for nothing.
         merged.tell(report(1, TaskState::Running));
         assert!(!merged.explain(WorkloadId(1), "pulling", &WAITS));

@@ -195,6 +195,12 @@ async fn an_agent_gets_everything_once_and_then_only_changes() {
         .unwrap();
     let state = stage.manager.consensus.read().await.unwrap();
     assert_eq!(state.tasks.get(&shoal_common::TaskId(task)).unwrap().status.message, "now");
+    let again = pb::ReportStatusRequest { reports: vec![report(task)], ..Default::default() };
+    for _ in 0..10 {
+        dispatcher.report_status(again.clone()).await.unwrap();
+    }
+    let entries = stage.manager.consensus.read().await.unwrap().applied.0 - state.applied.0;
+    assert!(entries < 10, "a repeated step of a start is not logged");
     let other = stage.join(&stage.worker_token, "w2").await.unwrap();
     let before = stage.manager.consensus.read().await.unwrap().tasks.clone();
     let lie = pb::TaskReport { message: "a lie".to_owned(), ..report(task) };

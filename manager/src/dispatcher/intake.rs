@@ -1,7 +1,7 @@
 //! Limits the reports of one node: only on its own tasks and containers, with a limited number of rows, and one message
 //! at a time.
 
-use shoal_common::{Level, NodeId};
+use shoal_common::{Level, NodeId, task::TaskStatus};
 use shoal_proto::{
     convert::{self, RunReport, host_volumes},
     pb,
@@ -15,7 +15,7 @@ use std::{
 };
 use tonic::Status;
 
-/// Rows in one message, tasks and containers together. An agent sends at most 256 of each.
+/// Rows in one message, tasks and containers together. An agent sends at most 256; before level 4, as many of each.
 const ROWS: usize = 512;
 /// Messages of one node: a burst, as when a host starts, then ten a second. A row only contains the latest status of a
 /// task, so reports that wait on a host do not pile up.
@@ -137,7 +137,9 @@ pub(super) fn rows(state: &State, node: NodeId, asked: pb::ReportStatusRequest) 
                 continue;
             }
         };
-        match state.tasks.get(&report.task).map(|t| t.node) {
+        let task = state.tasks.get(&report.task);
+        match task.map(|t| t.node) {
+            _ if task.is_some_and(|task| repeats_a_step(&report, &task.status)) => {}
             Some(Some(owner)) if owner == node => rows.tasks.push(TaskReport {
                 node,
                 task: report.task,
@@ -150,6 +152,12 @@ pub(super) fn rows(state: &State, node: NodeId, asked: pb::ReportStatusRequest) 
         }
     }
     Ok(rows)
+}
+
+/// A host repeats how far the start of a task has come, because its assignment does not show that.
+fn repeats_a_step(report: &convert::TaskReport, known: &TaskStatus) -> bool {
+    let is_same = report.state == known.state && (report.message.is_empty() || report.message == known.message);
+    is_same && report.state.for_host() != report.state
 }
 
 #[cfg(test)]
