@@ -8,8 +8,10 @@ have qemu-system-x86_64 || install_packages qemu-system-x86
 [ "$(uname -m)" = x86_64 ] || { echo "vm: this needs an x86-64 machine" >&2; exit 2; }
 cache=${VM_CACHE:-$repo/target/vm}
 
-# The emulator with the options that all machines have, and the kernel's command line.
-emulator=(qemu-system-x86_64 -accel "tcg,thread=multi" -cpu max -nodefaults -no-reboot -display none -device virtio-serial-pci)
+# The emulator with the options that all machines have, and the kernel's command line. An old processor takes a quarter
+# less time to emulate than `max`.
+emulator=(qemu-system-x86_64 -accel "tcg,thread=multi" -cpu "Westmere,+rdrand" -nodefaults -no-reboot -display none
+    -device virtio-serial-pci)
 machine=("${emulator[@]}" -kernel "$cache/vmlinuz" -initrd "$work/initrd"
     -drive "file=$work/system,format=raw,if=virtio,snapshot=on")
 append="console=ttyS0 panic=-1 quiet mitigations=off cryptomgr.notests"
