@@ -14,7 +14,7 @@ use openraft::{EntryPayload, entry::RaftEntry as _, impls::leader_id_std::Leader
 use serde_json::Value;
 use shoal_common::{Level, LogIndex};
 use shoal_state::{Command, Proposal, State, digest, violations};
-use std::{collections::BTreeSet, fmt::Write as _, fs, path::PathBuf, sync::Arc};
+use std::{collections::BTreeSet, fmt::Write as _, fs, ops::RangeInclusive, path::PathBuf, sync::Arc};
 
 use crate::{
     codec,
@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// All levels that are released or about to be.
-const LEVELS: [u32; 3] = [1, 2, 3];
+const LEVELS: RangeInclusive<u32> = 1..=Level::KNOWN.0;
 
 fn path(level: u32, extension: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("testdata/level-{level}.{extension}"))
@@ -123,7 +123,7 @@ fn every_command_is_in_the_golden_files() {
     let refused = serde_json::from_str::<Command>("\"?\"").unwrap_err().to_string();
     let all: BTreeSet<&str> = refused.split('`').skip(3).step_by(2).collect();
     assert!(all.contains("InitCluster") && all.len() > 20, "{all:?}");
-    let proposals: Vec<Proposal> = LEVELS.into_iter().flat_map(proposals).collect();
+    let proposals: Vec<Proposal> = LEVELS.flat_map(proposals).collect();
     let present: BTreeSet<&str> = proposals.iter().map(|p| p.command.name()).collect();
     assert_eq!(present, all);
 }
@@ -132,7 +132,7 @@ fn every_command_is_in_the_golden_files() {
 #[test]
 fn an_unknown_field_anywhere_in_an_entry_is_refused() {
     let mut tried = 0;
-    for value in LEVELS.into_iter().flat_map(values) {
+    for value in LEVELS.flat_map(values) {
         let mut objects = Vec::new();
         find_objects(&value, String::new(), &mut objects);
         for at in objects {
