@@ -152,8 +152,10 @@ fn a_lost_cluster_is_restored_from_a_backup_on_another_host() -> anyhow::Result<
         lab.shoal("w1", ["leave", "--force"])?.success()?;
         let refused = lab.shoal("w1", ["restore", &file])?.failure(4)?;
         ensure!(refused.contains("1 of the 1 managers in the backup answer"), "{refused}");
-        lab.lab(["power-off", "m1"])?.success()?;
+        // The old manager lives on, and its log grows.
+        lab.lab(["partition", "m1"])?.success()?;
         lab.shoal("w1", ["restore", &file])?.success()?;
+        lab.shoal("m1", ["network", "create", "-d", "overlay", "stray"])?.success()?;
         eventually("the services run on the only host", REPLACED_WITHIN, || {
             let (web, client) = (running(lab, "w1", "web")?, running(lab, "w1", "client")?);
             ensure!(web.len() == 3 && client.len() == 1, "{web:?} {client:?}");
@@ -163,12 +165,14 @@ fn a_lost_cluster_is_restored_from_a_backup_on_another_host() -> anyhow::Result<
         let client = running(lab, "w1", "client")?.remove(0);
         ensure!(requests(lab, &client, &format!("http://{address}/"), 1)? > 0, "web answers");
 
-        lab.lab(["start", "m1"])?.success()?;
+        lab.lab(["heal"])?.success()?;
         for (sender, is_old) in [(&old[0], true), (&old[1], true), (&credentials(lab, "w1")?, false)] {
             // The manager may close the connection before it has answered.
             let refused = eventually("the manager answers", SETTLES_WITHIN, || is_refused(lab, sender))?;
             ensure!(refused == is_old, "{sender:?}");
         }
+        lab.shoal("w1", ["network", "inspect", "stray"])?.failure(3)?;
+        ensure!(vip(lab, "w1", "web")? == address, "{address}");
         joined_again(lab, "m1", "w1", "172.31.0.101:2377")
     })
 }
