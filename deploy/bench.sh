@@ -3,7 +3,7 @@
 #
 #   deploy/bench.sh                                    the figures of README.md and deploy/guides/tests.md, then every row below
 #   deploy/bench.sh ROW[=SIZE,…]… [--peer etcd|swarm]  rows of tests/bench: how the managers scale, with simulated hosts
-#   deploy/bench.sh encrypted                          an encrypted overlay beside WireGuard, in a virtual machine
+#   deploy/bench.sh encrypted [--vm]                   an encrypted overlay beside WireGuard; --vm: under Debian's kernel
 #   deploy/bench.sh list                               which rows there are
 #
 # For example: deploy/bench.sh overlay=100,200,400,800 writes --peer etcd
@@ -22,7 +22,10 @@ if [ "${1:-}" = list ]; then
 fi
 if [ "${1:-}" = encrypted ]; then
     have iperf3 || install_packages iperf3
-    VM_PACKAGES=wireguard-tools VM_MINUTES=15 exec deploy/vm.sh tests/bench/encrypted.sh target/release/shoal "$(command -v iperf3)"
+    [ "${2:-}" != --vm ] || VM_PACKAGES=wireguard-tools VM_MINUTES=15 \
+        exec deploy/vm.sh tests/bench/encrypted.sh target/release/shoal "$(command -v iperf3)" "$(command -v tc)"
+    have wg && have wireguard-go || install_packages wireguard-tools wireguard-go
+    PATH=$PWD/target/release:$PATH exec sh tests/bench/encrypted.sh
 fi
 rows=("$@")
 [ $# -gt 0 ] || rows=(replicas stack traffic names guests agents tasks overlay scale together failover burn writes)

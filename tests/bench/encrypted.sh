@@ -1,25 +1,28 @@
 # TCP between two lab hosts: over a plain overlay, an encrypted one, and a WireGuard link as `wg` sets it up.
-# `deploy/bench.sh encrypted` runs this in a virtual machine, whose kernel has WireGuard.
+# If the kernel has no WireGuard, that link is wireguard-go's. `deploy/bench.sh encrypted` runs this.
 set -eu
 export PATH=/files:$PATH
-rounds=21
+rounds=13
 on() { host=$1; shift; shoal lab exec "$host" -- "$@"; }
 
-for module in bridge veth vxlan br_netfilter wireguard; do modprobe $module; done
+for module in bridge veth vxlan br_netfilter wireguard; do modprobe $module 2>/dev/null || true; done
 shoal lab up --managers 1 --workers 1 >/dev/null
-tar -cf /tmp/image.tar -C / bin/busybox
+work=$(mktemp -d)
+trap 'shoal lab down; rm -r "$work"' EXIT
+trap 'exit 130' INT TERM
+tar -chf "$work/image.tar" -C / bin/busybox
 on m1 shoal network create -d overlay --attachable --subnet 10.1.0.0/24 plain >/dev/null
 on m1 shoal network create -d overlay --attachable --subnet 10.2.0.0/24 --opt encrypted encrypted >/dev/null
-(umask 077; wg genkey >/tmp/m1.key; wg genkey >/tmp/w1.key)
+(umask 077; wg genkey >"$work/m1.key"; wg genkey >"$work/w1.key")
 
 # furnish HOST NUMBER OTHER ADDRESS: its container and its WireGuard link have the addresses 10.*.0.NUMBER.
 furnish() {
-    on "$1" shoal image import /tmp/image.tar idle
+    on "$1" shoal image import "$work/image.tar" idle
     on "$1" shoal run -d --name "end-$1" --network plain --ip "10.1.0.$2" idle /bin/busybox sleep 86400
     on "$1" shoal network connect --ip "10.2.0.$2" encrypted "end-$1"
-    on "$1" sh -ec "ip link add wg0 type wireguard
-        wg set wg0 listen-port 51820 private-key /tmp/$1.key \
-            peer $(wg pubkey <"/tmp/$3.key") endpoint $4:51820 allowed-ips 10.3.0.0/24
+    on "$1" sh -ec "ip link add wg0 type wireguard 2>/dev/null || wireguard-go wg0 2>/dev/null
+        wg set wg0 listen-port 51820 private-key $work/$1.key \
+            peer $(wg pubkey <"$work/$3.key") endpoint $4:51820 allowed-ips 10.3.0.0/24
         ip address add 10.3.0.$2/24 dev wg0
         ip link set wg0 up"
 }
@@ -37,19 +40,30 @@ rate() {
     on m1 "$@" iperf3 --client "$to" --time 2 --format m | awk '/receiver/ { print $7 }' | grep .
 }
 until rate 10.2.0.12 $client >/dev/null; do sleep 1; done
-for round in $(seq $rounds); do
-    plain=$(rate 10.1.0.12 $client)
-    encrypted=$(rate 10.2.0.12 $client)
-    wireguard=$(rate 10.3.0.12)
-    echo "$plain $encrypted $wireguard"
-done >/tmp/rates
 
+# row NAME EXPRESSION
 row() {
-    awk "{ print $2 }" /tmp/rates | sort -n | awk -v name="$1" '{ all[NR] = $1 }
-        END { printf "%-28s %8.3g %8.3g %8.3g\n", name, all[(NR + 3) / 4], all[(NR + 1) / 2], all[(3 * NR + 1) / 4] }'
+    awk "{ print $2 }" "$work/rates" | sort -n | awk -v name="$1" '{ all[NR] = $1 }
+        END { printf "  %-28s %8.5g %8.5g %8.5g\n", name, all[(NR + 3) / 4], all[(NR + 1) / 2], all[(3 * NR + 1) / 4] }'
 }
-printf '%-28s %8s %8s %8s\n' "$rounds rounds in turn" p25 median p75
-row "plain overlay, Mbit/s" '$1'
-row "encrypted overlay, Mbit/s" '$2'
-row "WireGuard, Mbit/s" '$3'
-row "encrypted / WireGuard" '$2 / $3'
+
+# table TITLE
+table() {
+    for _ in $(seq $rounds); do
+        plain=$(rate 10.1.0.12 $client)
+        encrypted=$(rate 10.2.0.12 $client)
+        wireguard=$(rate 10.3.0.12)
+        echo "$plain $encrypted $wireguard"
+    done >"$work/rates"
+    printf '%-30s %8s %8s %8s\n' "$1" p25 median p75
+    row "plain overlay, Mbit/s" '$1'
+    row "encrypted overlay, Mbit/s" '$2'
+    row "WireGuard, Mbit/s" '$3'
+    row "encrypted / WireGuard" 'int(1000 * $2 / $3) / 1000'
+}
+
+table "the processors are the limit"
+limit=$(row WireGuard '$3' | awk '{ print int($3 / 3) }')
+if on m1 tc qdisc add dev eth0 root tbf rate "${limit}mbit" burst 32kb latency 50ms; then
+    table "a link of $limit Mbit/s"
+fi
