@@ -14,7 +14,7 @@ use shoal_proto::{
     parts::Joined,
     pb::{self, dispatcher_client::DispatcherClient},
 };
-use shoal_rt::{Backoff, Credentials, Expect, Removed};
+use shoal_rt::{Backoff, Credentials, Removed, Tempo};
 use shoal_runtime::Volumes;
 use std::{collections::BTreeMap, future::Future, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
@@ -29,14 +29,6 @@ use crate::{
     volumes::VolumesTold,
 };
 
-/// How long to wait for a connection before trying the next manager. It is short at first, because hosts of one cluster
-/// are near each other, and the node timeout runs meanwhile. After each round without a session it is twice as long:
-/// the managers may be busy with a thousand other hosts.
-const CONNECT_PATIENCE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
-/// The heartbeat period until a manager sets another one.
-const HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
-/// The shortest and the longest period that a manager may set.
-const HEARTBEAT_PERIODS: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(60));
 /// How long to wait for the answer to a report. The managers make it durable on a majority, perhaps after an election.
 const REPORT_PATIENCE: Duration = Duration::from_secs(10);
 /// After this many failures in a row, send the reports to another manager.
@@ -45,13 +37,11 @@ const REPORT_ATTEMPTS: usize = 4;
 const REPORT_WINDOW: Duration = Duration::from_millis(10);
 /// How often the managers' record is compared with our reports.
 const COMPARE_AGAIN: Duration = Duration::from_secs(10);
-/// The first and the longest pause after a full round in which no manager could be used.
+/// The first and the longest pause before a failed call is repeated.
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 const RETRY_LIMIT: Duration = Duration::from_secs(3);
 /// The pause of a host that was removed from its cluster but has not left it.
 const REMOVED_RETRY: Duration = Duration::from_secs(10);
-/// A shorter session does not reset the backoff.
-const SETTLED: Duration = Duration::from_secs(2);
 
 /// A session ends after this time, and the next one begins with a new handshake and the current certificates. The time
 /// is shortened at random, so that agents that connected together do not return together. Managers close connections
@@ -125,9 +115,7 @@ impl End {
 impl Session {
     /// Talks to managers until `shutdown`.
     pub(crate) async fn run(self, shutdown: CancellationToken) {
-        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_LIMIT);
-        let (first_patience, most_patience) = CONNECT_PATIENCE;
-        let mut patience = first_patience;
+        let mut tempo = Tempo::default();
         let mut last = None;
         let mut removal = Removal::default();
         'rounds: loop {
@@ -136,10 +124,11 @@ impl Session {
             let known = managers.len();
             for (node, addr) in managers {
                 let begun = Instant::now();
-                let end = self.with(node, addr, patience, &shutdown).await;
+                let end = self.with(node, addr, &mut tempo, &shutdown).await;
+                let mut is_settled = false;
                 if self.line.send_if_modified(|line| std::mem::take(&mut line.connected)) {
                     removal.accepted();
-                    patience = first_patience;
+                    is_settled = tempo.served(begun.elapsed());
                 }
                 last = Some(node);
                 match end {
@@ -151,20 +140,18 @@ impl Session {
                     }
                     End::Lost(told) => {
                         self.say(&format!("no session with manager {node} at {addr}"), told);
-                        if begun.elapsed() > SETTLED {
-                            backoff.reset();
+                        if is_settled {
                             continue 'rounds;
                         }
                     }
                 }
             }
-            patience = (patience * 2).min(most_patience);
             let removed = removal.is_certain(refusals, known, Instant::now());
             if removed {
                 self.let_go().await;
                 self.line.send_if_modified(|line| !std::mem::replace(&mut line.removed, true));
             }
-            let delay = if removed { REMOVED_RETRY } else { backoff.delay() };
+            let delay = if removed { REMOVED_RETRY } else { tempo.round_failed() };
             let mut renewed = self.credentials.changes();
             tokio::select! {
                 () = shutdown.cancelled() => return,
@@ -198,11 +185,12 @@ impl Session {
     }
 
     /// One session, from connecting to its end.
-    async fn with(&self, node: NodeId, addr: SocketAddr, patience: Duration, shutdown: &CancellationToken) -> End {
+    async fn with(&self, node: NodeId, addr: SocketAddr, tempo: &mut Tempo, shutdown: &CancellationToken) -> End {
         let (mut renewed, mut found) = (self.credentials.changes(), self.found.clone());
         found.mark_unchanged();
         let session = async {
-            let connecting = shoal_rt::connect(addr, Expect::Node(node), &self.credentials);
+            let patience = tempo.patience();
+            let connecting = shoal_rt::connect::connect_session(addr, node, &self.credentials);
             let channel = match timeout(patience, connecting).await {
                 Ok(Ok(channel)) => channel,
                 Ok(Err(error)) => return End::Lost(chain(&error)),
@@ -214,7 +202,7 @@ impl Session {
             // Whichever ends first ends the session.
             tokio::select! {
                 end = self.assignments(client.clone(), owed) => end,
-                end = self.heartbeats(client.clone(), owes) => end,
+                end = self.heartbeats(client.clone(), owes, tempo) => end,
                 end = self.confirm_departures(client.clone()) => end,
                 end = self.report(client) => end,
             }
@@ -345,8 +333,12 @@ impl Session {
     }
 
     /// Sends one in each period, and one as soon as the host has applied a generation that it `owes`.
-    async fn heartbeats(&self, mut client: DispatcherClient<Channel>, mut owes: watch::Receiver<Generation>) -> End {
-        let mut period = HEARTBEAT_PERIOD;
+    async fn heartbeats(
+        &self,
+        mut client: DispatcherClient<Channel>,
+        mut owes: watch::Receiver<Generation>,
+        tempo: &mut Tempo,
+    ) -> End {
         loop {
             let begun = Instant::now();
             let request = {
@@ -359,12 +351,8 @@ impl Session {
             let acknowledged = Generation(request.applied_generation);
             // A busy manager may take a while, but the agent must leave a dead one well within the node timeout (5
             // periods).
-            match deadline(period * 2, client.heartbeat(request)).await {
-                Ok(reply) => {
-                    let asked = Duration::from_millis(reply.into_inner().period_ms);
-                    let (least, most) = HEARTBEAT_PERIODS;
-                    period = if asked.is_zero() { HEARTBEAT_PERIOD } else { asked.clamp(least, most) };
-                }
+            match deadline(tempo.period() * 2, client.heartbeat(request)).await {
+                Ok(reply) => tempo.follow(Duration::from_millis(reply.into_inner().period_ms)),
                 Err(status) => return End::of(self.own(), "it did not accept a heartbeat", &status),
             }
             let applied = async {
@@ -375,7 +363,7 @@ impl Session {
                     Err(_) => std::future::pending().await,
                 }
             };
-            let _ = timeout_at(begun + period, applied).await;
+            let _ = timeout_at(begun + tempo.period(), applied).await;
         }
     }
 

@@ -15,10 +15,18 @@ use crate::{
     turns::Turns,
 };
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// An idle connection whose other end vanished is noticed after this and [`KEEPALIVE_TIMEOUT`].
-const KEEPALIVE: Duration = Duration::from_secs(2);
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// When a channel gives up.
+#[derive(Debug, Clone, Copy)]
+struct Limits {
+    connect: Duration,
+    /// An idle connection whose other end vanished is noticed after twice this time.
+    keepalive: Duration,
+}
+
+const USUAL: Limits = Limits { connect: Duration::from_secs(3), keepalive: Duration::from_secs(2) };
+/// A session notices a lost manager by its heartbeats, at the [`crate::Tempo`] of its cluster. Frequent pings of 10,000
+/// hosts would cost the managers more than all heartbeats.
+pub const SESSION_KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// The expected peer. Other certificates are refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,16 +50,23 @@ pub enum Error {
 /// Connects now. When the connection reaches its age limit, the channel opens another one with the certificate that is
 /// valid then, because the first one may have expired.
 pub async fn connect(addr: SocketAddr, expect: Expect, credentials: &Credentials) -> Result<Channel, Error> {
-    connect_for(Purpose::Calls, addr, expect, credentials).await
+    connect_for(Purpose::Calls, USUAL, addr, expect, credentials).await
+}
+
+/// The channel of an agent's session. The caller limits how long it waits.
+pub async fn connect_session(addr: SocketAddr, manager: NodeId, credentials: &Credentials) -> Result<Channel, Error> {
+    let limits = Limits { connect: SESSION_KEEPALIVE, keepalive: SESSION_KEEPALIVE };
+    connect_for(Purpose::Calls, limits, addr, Expect::Node(manager), credentials).await
 }
 
 /// A channel to another member of the Raft group.
 pub async fn connect_raft(addr: SocketAddr, manager: NodeId, credentials: &Credentials) -> Result<Channel, Error> {
-    connect_for(Purpose::Raft, addr, Expect::Node(manager), credentials).await
+    connect_for(Purpose::Raft, USUAL, addr, Expect::Node(manager), credentials).await
 }
 
 async fn connect_for(
     purpose: Purpose,
+    limits: Limits,
     addr: SocketAddr,
     expect: Expect,
     credentials: &Credentials,
@@ -59,15 +74,21 @@ async fn connect_for(
     let credentials = credentials.clone();
     // Raft has one connection to each member, and must not wait for others.
     let turns = (purpose == Purpose::Calls).then(|| credentials.turns.clone());
-    channel(addr, expect, turns, move || tls::client(&credentials.current(), purpose)).await
+    channel(addr, expect, limits, turns, move || tls::client(&credentials.current(), purpose)).await
 }
 
 /// A joiner's channel to a manager whose CA has this digest.
 pub async fn connect_joiner(addr: SocketAddr, ca: CaDigest) -> Result<Channel, Error> {
-    channel(addr, Expect::AnyManager, None, move || tls::joiner(ca)).await
+    channel(addr, Expect::AnyManager, USUAL, None, move || tls::joiner(ca)).await
 }
 
-async fn channel<C>(addr: SocketAddr, expect: Expect, turns: Option<Turns>, config: C) -> Result<Channel, Error>
+async fn channel<C>(
+    addr: SocketAddr,
+    expect: Expect,
+    limits: Limits,
+    turns: Option<Turns>,
+    config: C,
+) -> Result<Channel, Error>
 where
     C: Fn() -> Result<Arc<ClientConfig>, tls::SetupError> + Send + Sync + 'static,
 {
@@ -99,9 +120,9 @@ where
     // The scheme is tonic's business only; the connector above always speaks TLS.
     let endpoint = Endpoint::from_shared(format!("http://{addr}")).map_err(|source| Error::Connect { addr, source })?;
     endpoint
-        .connect_timeout(CONNECT_TIMEOUT)
-        .http2_keep_alive_interval(KEEPALIVE)
-        .keep_alive_timeout(KEEPALIVE_TIMEOUT)
+        .connect_timeout(limits.connect)
+        .http2_keep_alive_interval(limits.keepalive)
+        .keep_alive_timeout(limits.keepalive)
         .keep_alive_while_idle(true)
         .connect_with_connector(connector)
         .await

@@ -17,7 +17,7 @@ use shoal_proto::{
     pb::{self, dispatcher_client::DispatcherClient},
 };
 use shoal_rt::{
-    Backoff, Identity, peer,
+    Backoff, Identity, Tempo, peer,
     tls::{self, Purpose},
 };
 use tokio::{
@@ -32,16 +32,12 @@ use super::{
     wire,
 };
 
-const CONNECT_PATIENCE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
-const HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
-const HEARTBEAT_PERIODS: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(60));
 const REPORT_PATIENCE: Duration = Duration::from_secs(10);
 const REPORT_ATTEMPTS: usize = 4;
 const REPORT_WINDOW: Duration = Duration::from_millis(10);
 const COMPARE_AGAIN: Duration = Duration::from_secs(10);
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 const RETRY_LIMIT: Duration = Duration::from_secs(3);
-const SETTLED: Duration = Duration::from_secs(2);
 
 pub(super) struct Host {
     identity: Identity,
@@ -94,31 +90,26 @@ impl Host {
     }
 
     async fn run(self: Arc<Self>) {
-        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_LIMIT);
-        let (first_patience, most_patience) = CONNECT_PATIENCE;
-        let mut patience = first_patience;
+        let mut tempo = Tempo::default();
         let mut last = None;
         'rounds: loop {
             for (manager, addr) in self.managers(last) {
                 let begun = Instant::now();
                 let ended = tokio::select! {
-                    why = self.session(manager, addr, patience) => Some(why),
+                    why = self.session(manager, addr, &mut tempo) => Some(why),
                     () = self.renew.notified() => None,
                 };
                 let was_connected = self.connected.swap(false, Ordering::Relaxed);
                 last = Some(manager);
                 let Some(why) = ended else { continue 'rounds };
                 if was_connected {
-                    patience = first_patience;
                     self.common.tally.lost(manager, why);
-                }
-                if begun.elapsed() > SETTLED {
-                    backoff.reset();
-                    continue 'rounds;
+                    if tempo.served(begun.elapsed()) {
+                        continue 'rounds;
+                    }
                 }
             }
-            patience = (patience * 2).min(most_patience);
-            sleep(backoff.delay()).await;
+            sleep(tempo.round_failed()).await;
         }
     }
 
@@ -131,18 +122,18 @@ impl Host {
     }
 
     /// Returns why the session has ended.
-    async fn session(&self, manager: NodeId, addr: SocketAddr, patience: Duration) -> String {
+    async fn session(&self, manager: NodeId, addr: SocketAddr, tempo: &mut Tempo) -> String {
         let config = match tls::client(&self.identity, Purpose::Calls) {
             Ok(config) => config,
             Err(error) => return error.to_string(),
         };
         let received = Arc::clone(&self.common.tally.bytes);
         let connecting = wire::connect(self.address, addr, peer::node_name(manager), config, received);
-        let Ok(Ok(channel)) = timeout(patience, connecting).await else { return "no connection".to_owned() };
+        let Ok(Ok(channel)) = timeout(tempo.patience(), connecting).await else { return "no connection".to_owned() };
         let client = DispatcherClient::new(channel).max_decoding_message_size(shoal_proto::MAX_ASSIGNMENT_BYTES);
         let (call, ended) = tokio::select! {
             ended = self.assignments(client.clone()) => ("assignments", ended),
-            ended = self.heartbeats(client.clone()) => ("heartbeat", ended),
+            ended = self.heartbeats(client.clone(), tempo) => ("heartbeat", ended),
             ended = self.report(client) => ("report", ended),
         };
         format!("{call}: {}", ended.map_or_else(|status| status.message().to_owned(), |()| "end of stream".to_owned()))
@@ -170,17 +161,15 @@ impl Host {
         Ok(())
     }
 
-    async fn heartbeats(&self, mut client: DispatcherClient<Channel>) -> Result<(), Status> {
-        let mut period = HEARTBEAT_PERIOD;
+    async fn heartbeats(&self, mut client: DispatcherClient<Channel>, tempo: &mut Tempo) -> Result<(), Status> {
         loop {
             let begun = Instant::now();
             let applied_generation = self.held().generation().0;
             let request = pb::HeartbeatRequest { applied_generation, failed_operations: 0 };
-            let answered = deadline(period * 2, client.heartbeat(request)).await;
+            let answered = deadline(tempo.period() * 2, client.heartbeat(request)).await;
             self.common.tally.heartbeat(begun.elapsed());
-            let (least, most) = HEARTBEAT_PERIODS;
-            period = Duration::from_millis(answered?.into_inner().period_ms).clamp(least, most);
-            let _ = timeout_at(begun + period, self.owes.notified()).await;
+            tempo.follow(Duration::from_millis(answered?.into_inner().period_ms));
+            let _ = timeout_at(begun + tempo.period(), self.owes.notified()).await;
         }
     }
 

@@ -1,4 +1,4 @@
-//! Opens a channel to a manager like `shoal_rt::connect`, but from the host's own address, and counts the bytes.
+//! Opens a channel to a manager as an agent does, but from the host's own address, and counts the bytes.
 
 use std::{
     io,
@@ -7,7 +7,6 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::Duration,
 };
 
 use anyhow::Context as _;
@@ -19,9 +18,6 @@ use tokio_rustls::{
 };
 use tokio_util::io::InspectReader;
 use tonic::transport::{Channel, Endpoint};
-
-/// The same as in `shoal_rt::connect`.
-const KEEPALIVE: Duration = Duration::from_secs(2);
 
 /// `name` must match the manager's certificate. `received` counts the bytes from the manager, including TLS.
 pub(super) async fn connect(
@@ -46,8 +42,8 @@ pub(super) async fn connect(
         }
     });
     let endpoint = Endpoint::from_shared(format!("http://{to}"))?
-        .http2_keep_alive_interval(KEEPALIVE)
-        .keep_alive_timeout(KEEPALIVE)
+        .http2_keep_alive_interval(shoal_rt::connect::SESSION_KEEPALIVE)
+        .keep_alive_timeout(shoal_rt::connect::SESSION_KEEPALIVE)
         .keep_alive_while_idle(true);
     endpoint.connect_with_connector(connector).await.with_context(|| format!("connect to {to}"))
 }

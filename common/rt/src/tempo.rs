@@ -1,0 +1,94 @@
+//! How long a host waits for its managers, and how soon it tries again.
+//!
+//! The managers of a large cluster set a longer heartbeat period, and all other times grow with it. Otherwise one busy
+//! moment would end thousands of sessions, and their handshakes would keep the managers busy for good.
+
+use std::time::Duration;
+
+use crate::Backoff;
+
+/// The heartbeat period of a small cluster, which all times below are for.
+const PERIOD: Duration = Duration::from_secs(1);
+/// The shortest and the longest period that a manager may set.
+const PERIODS: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(60));
+/// How long to wait for a connection, at first and at most. It is short at first, because hosts of one cluster are near
+/// each other, and the node timeout runs meanwhile.
+const PATIENCE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
+/// The first and the longest pause after a round in which no manager could be used.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
+/// A shorter session does not reset the pauses.
+const SETTLED: Duration = Duration::from_secs(2);
+
+/// It lasts from one session to the next.
+#[derive(Debug)]
+pub struct Tempo {
+    period: Duration,
+    patience: Duration,
+    pauses: Backoff,
+}
+
+impl Default for Tempo {
+    fn default() -> Self {
+        Self { period: PERIOD, patience: PATIENCE.0, pauses: Backoff::new(PAUSES.0, PAUSES.1) }
+    }
+}
+
+impl Tempo {
+    /// The time between two heartbeats.
+    pub fn period(&self) -> Duration {
+        self.period
+    }
+
+    /// A manager has asked for this period. Zero means that of a small cluster.
+    pub fn follow(&mut self, asked: Duration) {
+        self.period = if asked.is_zero() { PERIOD } else { asked.clamp(PERIODS.0, PERIODS.1) };
+    }
+
+    /// How long to wait for a connection before trying the next manager.
+    pub fn patience(&self) -> Duration {
+        self.scaled(self.patience)
+    }
+
+    /// A manager has served a session for so long. Returns whether a new round begins at once. An attempt that only took
+    /// long is no session.
+    pub fn served(&mut self, lasted: Duration) -> bool {
+        self.patience = PATIENCE.0;
+        let is_settled = lasted > self.scaled(SETTLED);
+        if is_settled {
+            self.pauses.reset();
+        }
+        is_settled
+    }
+
+    /// All managers were tried. Returns the pause before the next round.
+    pub fn round_failed(&mut self) -> Duration {
+        self.patience = (self.patience * 2).min(PATIENCE.1);
+        let pause = self.pauses.delay();
+        self.scaled(pause)
+    }
+
+    fn scaled(&self, time: Duration) -> Duration {
+        time.mul_f64(self.period.div_duration_f64(PERIOD).max(1.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_times_grow_with_failures_and_with_the_cluster() {
+        for factor in [1, 5] {
+            let mut tempo = Tempo::default();
+            tempo.follow(PERIOD * factor);
+            assert_eq!(tempo.patience(), PATIENCE.0 * factor);
+            let pause = (0..8).map(|_| tempo.round_failed()).max().unwrap();
+            assert!(pause >= PAUSES.1 * factor / 2, "{pause:?}");
+            assert_eq!(tempo.patience(), PATIENCE.1 * factor);
+            assert!(!tempo.served(SETTLED * factor));
+            assert!(tempo.round_failed() >= PAUSES.1 * factor / 2);
+            assert!(tempo.served(SETTLED * factor * 2));
+            assert!(tempo.round_failed() <= PAUSES.0 * factor);
+        }
+    }
+}
