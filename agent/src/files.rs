@@ -192,7 +192,8 @@ pub(crate) fn logins(manager: watch::Receiver<Manager>) -> Logins {
         let client = manager.borrow().clone();
         Box::pin(async move {
             let mut client = client?;
-            let asked = client.get_login(pb::GetLoginRequest { registry: registry.clone() }).await;
+            let asked = client.get_login(pb::GetLoginRequest { registry: registry.clone() });
+            let asked = timeout(ANSWER_LIMIT, asked).await.ok()?;
             let kept: Credentials = serde_json::from_slice(&asked.ok()?.into_inner().content).ok()?;
             let login = kept.login(&registry).await;
             login.inspect_err(|error| tracing::warn!(%registry, %error, "pulls go on without a login")).ok()
