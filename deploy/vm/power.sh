@@ -15,12 +15,13 @@ machines=($hosts)
 # Where the logs of failed tries are kept.
 kept=$cache/failed
 
-# How long everything may take to be right again, from the moment when the machines are switched on.
+# How long everything may take to be right again, from the moment when the machines are switched on. A try is
+# late if it was right at the first look, but that came later: the boot, the other checks and a repeated deploy come first.
 limit=60
 replicas=6
 # Each page names the version of the service, and the task.
 page='trap "exit 0" TERM; echo "$VERSION $(hostname)" >/www/index.html; httpd -f -p 80 -h /www & wait'
-declare -A tries failures slowest
+declare -A tries failures late slowest
 rows=("M3  one manager" "M3  two managers" "M3  all managers" "A5  power cut in a deploy" "A5  reboot in a deploy")
 try=0 acknowledged=0
 
@@ -135,6 +136,7 @@ clean() {
 count() {
     tries[$1]=$((${tries[$1]:-0} + 1))
     [ "$3" -le "${slowest[$1]:-0}" ] || slowest[$1]=$3
+    [ "$3" -le $limit ] || late[$1]=$((${late[$1]:-0} + 1))
     [ -n "$2" ] || return 0
     failures[$1]=$((${failures[$1]:-0} + 1))
     echo "FAIL  $1: $2"
@@ -203,15 +205,18 @@ attempt() {
 
 finish() {
     local row failed=0
-    printf '\n%-28s %6s %9s %12s\n' "fault" tries failures "slowest, s"
+    printf '\n%-28s %6s %9s %5s %12s\n' "fault" tries failures late "slowest, s"
     for row in "${rows[@]}"; do
-        printf '%-28s %6d %9d %12d\n' "$row" "${tries[$row]:-0}" "${failures[$row]:-0}" "${slowest[$row]:-0}"
+        printf '%-28s %6d %9d %5d %12d\n' "$row" "${tries[$row]:-0}" "${failures[$row]:-0}" "${late[$row]:-0}" \
+            "${slowest[$row]:-0}"
         failed=$((failed + ${failures[$row]:-0}))
     done
     echo "power: $acknowledged writes were acknowledged, seed $SEED, after $SECONDS s"
     exit $((failed > 0))
 }
-trap finish INT TERM
+# The signal may come while the output is redirected.
+exec {table}>&1
+trap 'finish >&$table' INT TERM
 
 # After a failure, keeps the logs and begins with a new cluster.
 attempt_or_begin_again() {
