@@ -118,7 +118,7 @@ pub(crate) struct Backup {
 
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
-    /// A file from 'shoal backup'
+    /// A file from 'shoal backup', or - for the standard input
     pub(crate) file: PathBuf,
     /// Only check the file and show what is in it
     #[arg(long)]

@@ -5,7 +5,7 @@ use shoal_manager::backup::{self, Backup};
 use shoal_proto::pb;
 use std::{
     fs::{self, File},
-    io::{self, Write},
+    io::{self, Read as _, Write},
     os::unix::fs::OpenOptionsExt as _,
     path::Path,
 };
@@ -26,7 +26,7 @@ pub(super) async fn take(client: &Client, a: &cluster::Backup) -> Result<(), Fai
     let written = async {
         fetch(client, |piece| file.write_all(piece)).await?;
         file.sync_all().map_err(cannot)?;
-        read(path)
+        parse(path, &read(path)?)
     };
     match written.await {
         Ok(backup) => {
@@ -49,9 +49,15 @@ async fn fetch(client: &Client, mut write: impl FnMut(&[u8]) -> io::Result<()>) 
     Ok(())
 }
 
-fn read(path: &Path) -> Result<Backup, Failure> {
-    let file = File::open(path).map_err(|e| Failure::usage(format!("cannot read {}: {e}", path.display())))?;
-    backup::read(file).map_err(|e| Failure::usage(format!("cannot use {}: {e}", path.display())))
+/// `-` is the standard input.
+fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+    let mut bytes = Vec::new();
+    let read = if path == Path::new("-") { io::stdin().read_to_end(&mut bytes).map(|_| bytes) } else { fs::read(path) };
+    read.map_err(|e| Failure::usage(format!("cannot read {}: {e}", path.display())))
+}
+
+fn parse(path: &Path, bytes: &[u8]) -> Result<Backup, Failure> {
+    backup::read(bytes).map_err(|e| Failure::usage(format!("cannot use {}: {e}", path.display())))
 }
 
 fn summary(backup: &Backup) -> String {
@@ -67,20 +73,18 @@ fn summary(backup: &Backup) -> String {
 }
 
 pub(super) async fn restore(host: &Path, a: &cluster::Restore) -> Result<(), Failure> {
-    let backup = read(&a.file)?;
-    out::line(summary(&backup))?;
+    let bytes = read(&a.file)?;
+    out::line(summary(&parse(&a.file, &bytes)?))?;
     if a.dry_run {
         return out::line("The file is whole. Nothing was changed.");
     }
-    drop(backup);
     let client = Client::connect(host).await?;
     let first = pb::RestoreRequest {
         advertise_addr: a.advertise_addr.clone(),
         availability: a.availability.to_string(),
         data: Vec::new(),
     };
-    // If the file cannot be read to its end, the daemon refuses it.
-    let pieces = ReaderStream::with_capacity(tokio::fs::File::open(&a.file).await?, PIECE_BYTES);
+    let pieces = ReaderStream::with_capacity(io::Cursor::new(bytes), PIECE_BYTES);
     let pieces = tokio_stream::StreamExt::map_while(pieces, Result::ok);
     let pieces = pieces.map(|data| pb::RestoreRequest { data: data.into(), ..Default::default() });
     let r = client.local().restore(stream::iter([first]).chain(pieces)).await?.into_inner();

@@ -85,7 +85,7 @@ pub(super) async fn join(client: &Client, a: &Join) -> Result<(), Failure> {
 
 const TWO_MANAGERS: &str = "with two managers, neither may fail, because a majority needs both: promote a third one";
 
-/// To be called after a host became a manager.
+/// To be called after the number of managers has changed.
 pub(super) async fn warn_of_two_managers(client: &Client) {
     // An error is ignored: the command has done its work, and `info` shows the warning too.
     if let Ok(cluster) = client.control().get_cluster(pb::GetClusterRequest {}).await

@@ -93,9 +93,7 @@ async fn set_role(client: &Client, names: &[String], role: pb::Role) -> Result<(
         })
     })
     .await?;
-    if role == pb::Role::Manager {
-        warn_of_two_managers(client).await;
-    }
+    warn_of_two_managers(client).await;
     Ok(())
 }
 
@@ -127,6 +125,9 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
     let node = request.node.clone();
     client.control().update_node(request).await?;
     out::line(&u.node)?;
+    if u.role.is_some() {
+        warn_of_two_managers(client).await;
+    }
     if u.wait { is_empty(client, node).await } else { Ok(()) }
 }
 

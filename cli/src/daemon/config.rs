@@ -92,6 +92,9 @@ impl Config {
         if config.listen_addr.port() == 0 {
             bail!("listen-addr {}: other hosts must know the port, so it cannot be 0", config.listen_addr);
         }
+        if let Some(ip) = config.advertise_addr.filter(|ip| ip.is_unspecified() || ip.is_multicast()) {
+            bail!("advertise-addr {ip}: expected one address of this host, at which other hosts reach it");
+        }
         if !config.cgroup_parent.starts_with('/') || config.cgroup_parent.contains("..") {
             bail!(
                 "cgroup-parent {:?}: expected a path from the root of the hierarchy, like /shoal",
@@ -229,6 +232,14 @@ mod tests {
         ] {
             let said = format!("{:#}", file::parse(text).unwrap_err());
             assert!(said.starts_with(refusal), "{text}: {said}");
+        }
+    }
+
+    #[test]
+    fn an_advertised_address_names_one_host() {
+        for (ip, is_accepted) in [("0.0.0.0", false), ("::", false), ("224.0.0.1", false), ("192.0.2.1", true)] {
+            let file = file::parse(&format!("advertise-addr = '{ip}'")).unwrap();
+            assert_eq!(Config::merge(&Settings::default(), file, Path::new("/a")).is_ok(), is_accepted, "{ip}");
         }
     }
 

@@ -41,7 +41,7 @@ pub(super) fn ls(labs: &[Layout], format: &Format) -> Result<(), Failure> {
                 lab: layout.lab().to_string(),
                 host: name.to_string(),
                 role: name.role().to_string(),
-                address: name.v4().to_string(),
+                address: state.address(*name).to_string(),
                 state: Host { layout, name: *name }.condition()?.word().to_owned(),
                 partition: port.bridge,
                 socket: layout.socket(*name).display().to_string(),
