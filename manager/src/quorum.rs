@@ -2,15 +2,22 @@
 
 use shoal_common::{NodeId, node::Liveness};
 use shoal_state::State;
+use std::collections::BTreeMap;
 
-use crate::{Manager, api::status::Refusal};
+use crate::{Manager, api::status::Refusal, epoch};
 
 /// Refuses a change after which no majority of the managers would answer. `state` has just been read, so this manager
-/// knows which others the leader cannot reach.
-pub(crate) fn keeps_without(manager: &Manager, state: &State, leaving: NodeId) -> Result<(), Refusal> {
+/// knows which others the leader cannot reach. It also asks them, because the leader needs seconds to notice a loss.
+pub(crate) async fn keeps_without(manager: &Manager, state: &State, leaving: NodeId) -> Result<(), Refusal> {
     let faults = manager.consensus.faults();
-    let others = state.managers().filter(|other| other.id != leaving);
-    let others = others.map(|other| (other.id, other.liveness != Liveness::Down && !faults.contains_key(&other.id)));
+    let others = || state.managers().filter(|other| other.id != leaving);
+    let sound = || others().filter(|other| other.liveness != Liveness::Down && !faults.contains_key(&other.id));
+    let asked = sound().map(|other| (other.id, other.description.control_addr));
+    let mut asked: BTreeMap<_, _> = asked.collect();
+    let own = asked.remove(&manager.node).map(|_| manager.node);
+    let mut answering = epoch::survey(&manager.credentials, asked).await.answering;
+    answering.extend(own);
+    let others = others().map(|other| (other.id, answering.contains(&other.id)));
     match silent_majority(&others.collect::<Vec<_>>()) {
         None => Ok(()),
         Some(silent) => Err(Refusal::LosesQuorum { leaving, silent }),

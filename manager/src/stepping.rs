@@ -13,7 +13,7 @@ impl Manager {
     pub async fn may_step_down(&self) -> Result<bool, Status> {
         // Without a quorum now, nothing gets worse.
         let Ok(state) = self.consensus.read().await else { return Ok(false) };
-        quorum::keeps_without(self, &state, self.node).map_err(refused)?;
+        quorum::keeps_without(self, &state, self.node).await.map_err(refused)?;
         Ok(state.managers().any(|other| other.id != self.node))
     }
 

@@ -31,7 +31,7 @@ use crate::{
     lines::{Connections, Kind, Lines},
     log_store::{self, LogStore},
     machine::{Machine, Shown},
-    membership::next_change,
+    membership::next_step,
     open::{OpenError, files_in, on_disk},
     peers::Peers,
     rt::{self, watch},
@@ -226,7 +226,7 @@ impl Consensus {
                 Ok(state) => return Ok(state),
                 Err(why) => why,
             };
-            tries.again(why).await?;
+            tries.again(why).await.map_err(ProposeError::of_a_read)?;
         }
     }
 
@@ -310,9 +310,8 @@ impl Consensus {
         for (node, addr) in wanted {
             self.0.peers.locate(*node, &addr.to_string());
         }
-        let metrics = self.metrics();
-        let Some((change, last)) = next_change(&metrics, wanted, self.0.settings.election.1 * 2) else {
-            return Ok(metrics.membership_config.voter_ids().eq(wanted.keys().map(|id| id.0)));
+        let Some((change, last)) = next_step(&self.0.raft, wanted, self.0.settings.election.1 * 2).await else {
+            return Ok(self.metrics().membership_config.voter_ids().eq(wanted.keys().map(|id| id.0)));
         };
         tracing::info!(%change, "the managers' membership changes");
         let work = self.0.raft.change_membership(change, false);
@@ -449,8 +448,10 @@ impl Consensus {
         match rt::timeout(ONE_TRY, work).await {
             Ok(Ok(linearizer)) => Ok(linearizer.read_log_id().index()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => Err(LeaderError::NotLeader),
-            Ok(Err(e)) => Err(LeaderError::Unsure(e.to_string())),
-            Err(_) => Err(LeaderError::Unsure("no majority of the managers has answered".to_owned())),
+            Ok(Err(RaftError::Fatal(e))) => Err(LeaderError::Unsure(e.to_string())),
+            Ok(Err(RaftError::APIError(_))) | Err(_) => {
+                Err(LeaderError::Unsure("no majority of the managers has answered".to_owned()))
+            }
         }
     }
 

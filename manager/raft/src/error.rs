@@ -11,8 +11,8 @@ use crate::{lines::SendError, types::TypeConfig};
 /// each manager keeps it in memory.
 pub const MAX_ENTRY_BYTES: usize = 1 << 20;
 
-/// Why there is no answer. `NotInitialised`, `TooLarge` and `AboveLevel` mean that nothing was changed. After any other
-/// error the change may still have been made: retry with the same request id.
+/// Why there is no answer. `NotInitialised`, `Unread`, `TooLarge` and `AboveLevel` mean that nothing was changed. After
+/// any other error the change may still have been made: retry with the same request id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     #[error("this manager has no cluster yet")]
@@ -23,6 +23,8 @@ pub enum ProposeError {
         "the managers have not confirmed this: {why}; a change may still have been made, so check before you repeat it"
     )]
     Unconfirmed { why: String },
+    #[error("cannot read the state of the cluster: {why}")]
+    Unread { why: String },
     #[error(
         "the change needs {bytes} bytes in the managers' log, and the limit is {MAX_ENTRY_BYTES}: make it smaller or \
          split it"
@@ -47,8 +49,12 @@ pub enum LeaderError {
 }
 
 impl ProposeError {
+    pub(crate) fn of_a_read(self) -> Self {
+        if let Self::Unconfirmed { why } = self { Self::Unread { why } } else { self }
+    }
+
     pub(crate) fn late(limit: Duration) -> Self {
-        Self::Unconfirmed { why: format!("no majority of them has answered within {limit:?}") }
+        Self::Unconfirmed { why: format!("no majority of the managers has answered within {limit:?}") }
     }
 }
 

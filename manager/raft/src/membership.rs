@@ -1,6 +1,10 @@
 //! Changes the members of the group step by step until they are the wanted ones.
 
-use openraft::{ChangeMembers, async_runtime::Instant as _, impls::BasicNode};
+use openraft::{
+    ChangeMembers,
+    async_runtime::{Instant as _, WatchReceiver as _},
+    impls::BasicNode,
+};
 use shoal_common::NodeId;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,18 +12,42 @@ use std::{
     time::Duration,
 };
 
-use crate::types::Metrics;
+use crate::{
+    rt::{self, Instant},
+    types::{Metrics, Raft},
+};
 
 /// A learner becomes a voter when it lacks at most this many entries.
 const CAUGHT_UP: u64 = 100;
 
-/// The next step from the present membership, and whether it is the last. A member that has answered within `lately`
-/// counts as reachable.
-pub(crate) fn next_change(
+/// A change, and whether it is the last.
+type Step = (ChangeMembers<u64, BasicNode>, bool);
+
+/// The next step, once the members that it relies on have answered a message that was sent after this call. One that
+/// answered a moment ago may have lost its power since, and the group could not leave the joint configuration without
+/// it. `patience`: how long an answer may take.
+pub(crate) async fn next_step(raft: &Raft, wanted: &BTreeMap<NodeId, SocketAddr>, patience: Duration) -> Option<Step> {
+    let (asked, mut metrics) = (Instant::now(), raft.metrics());
+    let likely = next_change(&metrics.borrow_watched(), wanted, |at| at.elapsed() < patience)?;
+    raft.trigger().heartbeat().await.ok()?;
+    let confirmed = async {
+        loop {
+            let sure = next_change(&metrics.borrow_and_update(), wanted, |at| at >= asked);
+            if sure.as_ref() == Some(&likely) {
+                return sure;
+            }
+            metrics.changed().await.ok()?;
+        }
+    };
+    rt::timeout(patience, confirmed).await.ok()?
+}
+
+/// The next step from the present membership. A member is reachable if the last message that it answered `is_recent`.
+fn next_change(
     metrics: &Metrics,
     wanted: &BTreeMap<NodeId, SocketAddr>,
-    lately: Duration,
-) -> Option<(ChangeMembers<u64, BasicNode>, bool)> {
+    is_recent: impl Fn(Instant) -> bool,
+) -> Option<Step> {
     let membership = &metrics.membership_config;
     if wanted.is_empty() {
         return None;
@@ -53,7 +81,7 @@ pub(crate) fn next_change(
     };
     let answers = |id: &u64| {
         let heard = metrics.heartbeat.as_ref().and_then(|h| h.get(id).copied().flatten());
-        heard.is_some_and(|at| at.elapsed() < lately)
+        *id == metrics.id || heard.is_some_and(|at| is_recent(*at))
     };
     let joins = |id: &u64| !voters.contains(id) && caught_up(id) && answers(id);
     let ready: BTreeSet<u64> = wanted.keys().copied().filter(joins).collect();

@@ -133,7 +133,8 @@ async fn without_a_majority_the_answer_is_an_error_within_the_deadline() {
     assert!(matches!(error, ProposeError::Unconfirmed { .. } | ProposeError::NoLeader { .. }), "{error}");
     assert!(error.to_string().contains("majority"), "{error}");
     assert!(begun.elapsed() < members::DEADLINE * 2, "{:?}", begun.elapsed());
-    assert!(alone.read().await.is_err());
+    let unread = alone.read().await.unwrap_err().to_string();
+    assert!(unread.contains("majority") && !unread.contains("a change") && !unread.contains('{'), "{unread}");
     eventually("a leader that nobody answers steps back", async || !alone.leadership().borrow().is_self).await;
 
     // A proposal that was refused is not applied later, when there is a majority again.
@@ -189,6 +190,19 @@ async fn a_change_of_members_that_was_cut_short_is_finished() {
     group.grow(&[1, 2, 3]).await;
     group.stop(1).await;
     assert_ne!(group.leader().await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_voter_is_removed_if_another_one_has_just_died() {
+    let mut group = Group::new();
+    group.bootstrap(1).await;
+    group.grow(&[1, 2, 3]).await;
+    let leader = group.leader().await;
+    let dead = leader % 3 + 1;
+    let wanted = group.addresses(&[leader, dead]);
+    group.stop(dead).await;
+    assert_eq!(group.member(leader).align_membership(&wanted).await, Ok(false));
+    group.member(leader).propose(network("blue")).await.unwrap().1.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

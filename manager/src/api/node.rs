@@ -42,7 +42,7 @@ pub(super) async fn update(manager: &Manager, asked: pb::UpdateNodeRequest) -> R
     let state = manager.consensus.read().await?;
     let node = find::node(&state, &asked.node)?.id;
     if role == Some(Role::Worker) && state.is_manager(node) {
-        quorum::keeps_without(manager, &state, node)?;
+        quorum::keeps_without(manager, &state, node).await?;
     }
     let command = Command::UpdateNode {
         node,

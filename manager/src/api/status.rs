@@ -127,9 +127,10 @@ fn of_propose(error: &ProposeError) -> Code {
     match error {
         ProposeError::NotInitialised | ProposeError::AboveLevel { .. } => Code::FailedPrecondition,
         ProposeError::TooLarge { .. } => Code::InvalidArgument,
-        ProposeError::NoLeader { .. } | ProposeError::Unconfirmed { .. } | ProposeError::Stopped(_) => {
-            Code::Unavailable
-        }
+        ProposeError::NoLeader { .. }
+        | ProposeError::Unconfirmed { .. }
+        | ProposeError::Unread { .. }
+        | ProposeError::Stopped(_) => Code::Unavailable,
     }
 }
 

@@ -11,11 +11,17 @@ use shoal_manager::{
     epoch::{self, Survey},
 };
 use shoal_rt::{Credentials, apart, incoming};
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+use tokio::time::timeout;
 use tonic::Status;
 
 use super::{Active, Cluster, Initialised, failed};
 use crate::daemon::joined::Joined;
+
+/// How long managers that have a quorum may take for a read.
+const READ_WITHIN: Duration = Duration::from_secs(1);
+const NOTHING_TO_RECOVER: &str = "so there is nothing to recover: to remove a manager that is gone, run 'shoal node \
+                                  demote NODE' and 'shoal node rm NODE'";
 
 /// What became of the other managers.
 pub(crate) struct Continued {
@@ -50,10 +56,13 @@ impl Cluster {
         };
         let mut others = present.agent.managers();
         others.remove(&node);
-        let survey = epoch::survey(&credentials, others.clone()).await;
+        let (survey, has_quorum) = tokio::join!(epoch::survey(&credentials, others.clone()), self.has_quorum());
         let present_epoch = LogIndex(present.agent.status().generation.0).epoch();
         may_continue(&others, &survey, self.seats.manager().is_ok(), present_epoch)
             .map_err(Status::failed_precondition)?;
+        if has_quorum {
+            return refused(format!("the managers have a quorum, {NOTHING_TO_RECOVER}"));
+        }
 
         let path = self.config.joined();
         let joined = Joined { control_addr, ..Joined::load(&path).map_err(failed)? };
@@ -90,6 +99,12 @@ impl Cluster {
         tracing::warn!(%node, ?workers, ?removed, "this manager continues the cluster alone");
         let manager = Initialised { node, worker_token, manager_token, control_addr };
         Ok(Continued { manager, workers: shown(workers), removed: shown(removed) })
+    }
+
+    /// Asks Raft. A host whose demotion is not complete still votes, although it is no manager in the state.
+    async fn has_quorum(&self) -> bool {
+        let Ok(manager) = self.seats.manager() else { return false };
+        timeout(READ_WITHIN, manager.consensus.read()).await.is_ok_and(|read| read.is_ok())
     }
 
     /// Starts the parts of the membership again.
@@ -140,10 +155,7 @@ fn may_continue(
     if managing * 2 <= all {
         return Ok(());
     }
-    Err(format!(
-        "{managing} of {all} managers answer, which is a quorum, so there is nothing to recover: to remove a manager that \
-         is gone, run 'shoal node demote NODE' and 'shoal node rm NODE'"
-    ))
+    Err(format!("{managing} of {all} managers answer, which is a quorum, {NOTHING_TO_RECOVER}"))
 }
 
 #[cfg(test)]

@@ -140,6 +140,8 @@ fn a_lost_cluster_is_restored_from_a_backup_on_another_host() -> anyhow::Result<
         ensure!(private.trim() == "600", "{private}");
         let dry = lab.shoal("w1", ["restore", "--dry-run", &file])?.success()?;
         ensure!(dry.contains("Services: 2") && dry.contains("Nothing was changed"), "{dry}");
+        let piped = lab.exec("m1", ["sh", "-c", "shoal backup -o - | shoal restore --dry-run -"])?.success()?;
+        ensure!(piped.contains("Services: 2"), "{piped}");
         lab.shoal("w1", ["restore", &file])?.failure(4)?;
 
         let address = vip(lab, "m1", "web")?;
@@ -184,6 +186,8 @@ fn a_change_that_would_lose_the_quorum_is_refused_with_the_way_out() -> anyhow::
         let other = if lost == "m3" { "m2" } else { "m3" };
         let id = nodes(lab, "m1")?[lost].id.clone();
         lab.lab(["power-off", lost])?.success()?;
+        // Nobody has noticed the loss yet.
+        lab.shoal("m1", ["node", "demote", other])?.failure(4)?;
         eventually("the leader knows that it is lost", SETTLES_WITHIN, || {
             let status = lab.shoal("m1", ["node", "inspect", lost])?.json::<Value>()?.remove(0)["ManagerStatus"].take();
             ensure!(status["Reachability"] == "unreachable", "{status}");
@@ -193,7 +197,9 @@ fn a_change_that_would_lose_the_quorum_is_refused_with_the_way_out() -> anyhow::
             let refused = refused.failure(4)?;
             ensure!(refused.contains(&format!("shoal node demote {id}")), "{refused}");
         }
-        lab.shoal("m1", ["node", "demote", lost])?.success()?;
+        let demoted = lab.shoal("m1", ["node", "demote", lost])?;
+        ensure!(demoted.stderr.contains("with two managers"), "{}", demoted.stderr);
+        demoted.success()?;
         eventually("two managers are left", SETTLES_WITHIN, || {
             let said = lab.shoal("m1", ["info"])?.success()?;
             ensure!(said.contains("with two managers"), "{said}");
