@@ -29,8 +29,8 @@ use crate::{
     volumes::VolumesTold,
 };
 
-/// How long to wait for the answer to a report. The managers make it durable on a majority, perhaps after an election.
-const REPORT_PATIENCE: Duration = Duration::from_secs(10);
+/// How long a manager may take to say that no host sends to a task any more.
+const DEPARTURE_PATIENCE: Duration = Duration::from_secs(10);
 /// After this many failures in a row, send the reports to another manager.
 const REPORT_ATTEMPTS: usize = 4;
 /// How long to collect reports before they are sent together.
@@ -373,7 +373,7 @@ impl Session {
         loop {
             let generation = self.departures.question().await;
             let request = pb::AwaitDepartureRequest { index: generation.0 };
-            match deadline(REPORT_PATIENCE, client.await_departure(request)).await {
+            match deadline(DEPARTURE_PATIENCE, client.await_departure(request)).await {
                 Ok(_) => self.departures.confirm(generation),
                 Err(status) => {
                     tracing::debug!(error = status.message(), "a manager does not say whether a task may end");
@@ -408,7 +408,9 @@ impl Session {
                 volumes: new_volumes.as_ref().map(volumes_report),
                 ..batch.iter().cloned().collect()
             };
-            match deadline(REPORT_PATIENCE, client.report_status(request)).await {
+            // No time limit: the report may queue behind those of thousands of hosts, and to repeat it would lengthen
+            // that queue. The manager limits each write, and the heartbeats notice if it is lost.
+            match client.report_status(request).await {
                 Ok(_) => {
                     self.reports.acknowledged(&batch);
                     volumes.acknowledged(new_volumes);
@@ -442,7 +444,6 @@ impl Drop for Forgets<'_> {
     }
 }
 
-/// Logs a problem as a warning the first time, and for debugging when it is repeated.
 async fn deadline<T>(limit: Duration, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     match timeout(limit, call).await {
         Ok(result) => result,

@@ -2,7 +2,10 @@
 
 use shoal_common::NodeId;
 use shoal_proto::pb::dispatcher_client::DispatcherClient;
-use shoal_rt::{Channels, Expect, connect::root_cause};
+use shoal_rt::{
+    Channels, Expect,
+    connect::{connect_raft, root_cause},
+};
 use std::time::Duration;
 use tokio::time::timeout;
 use tonic::{Response, Status, transport::Channel};
@@ -11,9 +14,17 @@ use crate::Manager;
 
 /// Connections to other managers. Each is established when it is first needed.
 #[derive(Debug, Default)]
-pub(crate) struct Others(Channels);
+pub(crate) struct Others {
+    channels: Channels,
+    is_urgent: bool,
+}
 
 impl Others {
+    /// Raft's threads answer these calls, so they do not wait behind those of thousands of hosts.
+    pub(crate) fn urgent() -> Self {
+        Self { is_urgent: true, ..Self::default() }
+    }
+
     /// Calls the dispatcher of another manager. After a failure, the next call connects again.
     pub(crate) async fn call<T, F>(
         &self,
@@ -27,9 +38,13 @@ impl Others {
     {
         let addr = manager.consensus.state().borrow().nodes.get(&to).map(|node| node.description.control_addr);
         let addr = addr.ok_or_else(|| format!("{to} is not known as a node"))?;
-        let credentials = manager.credentials.clone();
-        let connecting = self.0.get(to, addr, || async move {
-            shoal_rt::connect(addr, Expect::Node(to), &credentials).await.map_err(|e| root_cause(&e))
+        let (credentials, is_urgent) = (manager.credentials.clone(), self.is_urgent);
+        let connecting = self.channels.get(to, addr, || async move {
+            let connected = match is_urgent {
+                true => connect_raft(addr, to, &credentials).await,
+                false => shoal_rt::connect(addr, Expect::Node(to), &credentials).await,
+            };
+            connected.map_err(|e| root_cause(&e))
         });
         let answer = async {
             let answer = call(DispatcherClient::new(connecting.await?)).await;
@@ -38,7 +53,7 @@ impl Others {
         let answer = timeout(limit, answer).await;
         let answer = answer.unwrap_or_else(|_| Err(format!("{to} did not answer within {} s", limit.as_secs_f32())));
         if answer.is_err() {
-            self.0.forget(to, addr);
+            self.channels.forget(to, addr);
         }
         answer
     }

@@ -1,6 +1,7 @@
 //! Collects heartbeats of nodes for the leader, on this host or another.
 
 use shoal_common::NodeId;
+use shoal_control::liveness::slowness;
 use std::{
     collections::BTreeSet,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -11,6 +12,7 @@ use tokio::{sync::Notify, time::Instant};
 /// If heartbeats have not reached a leader for this long, new ones are refused. The agent then finds another manager
 /// before the node timeout (5 s), because it sends one each second and connects within 0.1 s. This is longer than an
 /// election, which must not make all agents leave a healthy manager and request their whole assignments elsewhere.
+/// All these times grow with the cluster.
 const STUCK: Duration = Duration::from_secs(3);
 
 /// Clones share the data. Each node is in it once, however many heartbeats it sent.
@@ -30,15 +32,18 @@ struct Waiting {
 }
 
 impl Heard {
-    /// Records a heartbeat of this node. Returns false if the heartbeats do not reach a leader.
-    #[must_use]
-    pub fn tell(&self, node: NodeId) -> bool {
+    /// Records a heartbeat of this node.
+    pub fn tell(&self, node: NodeId) {
         let mut waiting = self.waiting();
         waiting.nodes.insert(node);
-        let since = *waiting.since.get_or_insert_with(Instant::now);
+        waiting.since.get_or_insert_with(Instant::now);
         drop(waiting);
         self.0.told.notify_one();
-        since.elapsed() < STUCK
+    }
+
+    /// Whether the heartbeats do not reach a leader, in a cluster with so many nodes.
+    pub fn is_stuck(&self, nodes: usize) -> bool {
+        self.waiting().since.is_some_and(|since| since.elapsed() >= STUCK * slowness(nodes))
     }
 
     /// Waits for the next heartbeats.
@@ -78,23 +83,25 @@ mod tests {
     async fn heartbeats_stay_queued_until_delivered_and_are_refused_when_stuck() {
         let heard = Heard::default();
         let (one, two) = (NodeId(1), NodeId(2));
-        assert!(heard.tell(one) && heard.tell(one));
+        heard.tell(one);
+        heard.tell(one);
+        assert!(!heard.is_stuck(2));
         assert_eq!(heard.next().await, [one].into());
         // Not delivered yet.
         assert_eq!(heard.next().await, [one].into());
-        assert!(heard.tell(two));
+        heard.tell(two);
         heard.delivered(&[one].into());
         assert_eq!(heard.next().await, [two].into());
         tokio::time::advance(STUCK).await;
-        assert!(!heard.tell(one));
+        assert!(heard.is_stuck(2) && !heard.is_stuck(10_000));
         heard.delivered(&[one, two].into());
-        assert!(heard.tell(one));
+        assert!(!heard.is_stuck(2));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_later_leader_gets_no_heartbeats_that_were_forgotten() {
         let heard = Heard::default();
-        assert!(heard.tell(NodeId(1)));
+        heard.tell(NodeId(1));
         heard.clear();
         assert!(tokio::time::timeout(STUCK, heard.next()).await.is_err());
     }

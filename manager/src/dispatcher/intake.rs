@@ -68,7 +68,7 @@ impl Intake {
     /// everything that a host reports.
     pub(super) async fn begin(&self, node: NodeId) -> Result<Turn, Status> {
         if !lock(&self.busy).insert(node) {
-            let told = format!("a report of {node} is being written already: send the next one after its answer");
+            let told = "a report of this node is being written already: send the next one after its answer";
             return Err(Status::resource_exhausted(told));
         }
         let turn = Turn { node, busy: Arc::clone(&self.busy) };
@@ -139,7 +139,7 @@ pub(super) fn rows(state: &State, node: NodeId, asked: pb::ReportStatusRequest) 
         };
         let task = state.tasks.get(&report.task);
         match task.map(|t| t.node) {
-            _ if task.is_some_and(|task| repeats_a_step(&report, &task.status)) => {}
+            _ if task.is_some_and(|task| repeats(&report, &task.status)) => {}
             Some(Some(owner)) if owner == node => rows.tasks.push(TaskReport {
                 node,
                 task: report.task,
@@ -154,10 +154,10 @@ pub(super) fn rows(state: &State, node: NodeId, asked: pb::ReportStatusRequest) 
     Ok(rows)
 }
 
-/// A host repeats how far the start of a task has come, because its assignment does not show that.
-fn repeats_a_step(report: &convert::TaskReport, known: &TaskStatus) -> bool {
-    let is_same = report.state == known.state && (report.message.is_empty() || report.message == known.message);
-    is_same && report.state.for_host() != report.state
+/// A host repeats what its assignment does not show: how far a start has come, and everything while its stream lags.
+/// To log that again would make busy managers busier.
+fn repeats(report: &convert::TaskReport, known: &TaskStatus) -> bool {
+    report.state == known.state && (report.message.is_empty() || report.message == known.message)
 }
 
 #[cfg(test)]

@@ -200,8 +200,7 @@ impl Dispatcher for Dispatch {
             return Err(Status::permission_denied(format!("{relaying} is not a manager any more")));
         }
         for node in request.into_inner().nodes {
-            // If they do not reach the leader's loop, its own agents get the error.
-            let _ = self.heard.tell(NodeId(node));
+            self.heard.tell(NodeId(node));
         }
         Ok(Response::new(pb::RelayHeartbeatsReply {}))
     }
@@ -256,11 +255,14 @@ impl Dispatch {
     }
 
     fn alive(&self, manager: &Manager, node: NodeId) -> Result<(), Status> {
-        if self.heard.tell(node) {
+        self.heard.tell(node);
+        let nodes = manager.consensus.state().borrow().nodes.len();
+        if !self.heard.is_stuck(nodes) {
             return Ok(());
         }
         let leader = manager.consensus.leadership().borrow().leader;
         Err(Status::unavailable(match leader {
+            Some(leader) if leader == manager.node => "no majority of the managers answers this one".to_owned(),
             Some(leader) => format!("this manager cannot reach the leader, {leader}"),
             None => "this manager knows no leader".to_owned(),
         }))

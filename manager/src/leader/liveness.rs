@@ -138,7 +138,8 @@ mod tests {
         };
         let agent = async {
             for second in 0..30 {
-                assert!(heard.tell(node), "refused after {second} s");
+                heard.tell(node);
+                assert!(!heard.is_stuck(1), "refused after {second} s");
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         };
@@ -159,7 +160,7 @@ mod tests {
             *proposed.lock().unwrap() += 1;
             std::future::ready(false)
         };
-        assert!(heard.tell(node));
+        heard.tell(node);
         let watching = tokio::time::timeout(Duration::from_secs(2), watch(node, seen, &heard, proposals));
         assert!(watching.await.is_err());
         assert!(*proposed.lock().unwrap() > 3);

@@ -1,31 +1,45 @@
 //! A follower relays the heartbeats that it has received to the leader.
 
 use shoal_common::NodeId;
+use shoal_control::liveness::slowness;
 use shoal_proto::pb::{RelayHeartbeatsRequest, dispatcher_client::DispatcherClient};
 use std::collections::BTreeSet;
 use tokio::time::{Duration, sleep};
+use tonic::{Code, Response};
 
 use crate::{Heard, Manager, others::Others};
 
 /// Heartbeats that arrive within this time are sent together. It is far below the node timeout.
 const WINDOW: Duration = Duration::from_millis(200);
+/// In a small cluster. It grows with the node timeout.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(manager: Manager, heard: Heard) {
-    let others = Others::default();
+    let (urgent, usual) = (Others::urgent(), Others::default());
     loop {
         let nodes = heard.next().await;
-        match relay(&manager, &others, &nodes).await {
-            Ok(()) => heard.delivered(&nodes),
+        let relayed = match relay(&manager, &urgent, &nodes).await {
+            Ok(false) => relay(&manager, &usual, &nodes).await,
+            relayed => relayed,
+        };
+        match relayed {
+            Ok(_) => heard.delivered(&nodes),
             Err(why) => tracing::debug!(why, "heartbeats do not reach the leader"),
         }
         sleep(WINDOW).await;
     }
 }
 
-async fn relay(manager: &Manager, others: &Others, nodes: &BTreeSet<NodeId>) -> Result<(), String> {
+/// Returns false if the leader is of an older version, which takes no urgent calls.
+async fn relay(manager: &Manager, others: &Others, nodes: &BTreeSet<NodeId>) -> Result<bool, String> {
     let leader = manager.consensus.leadership().borrow().leader.ok_or("there is no leader")?;
     let request = RelayHeartbeatsRequest { nodes: nodes.iter().map(|n| n.0).collect() };
-    let call = |mut leader: DispatcherClient<_>| async move { leader.relay_heartbeats(request).await };
-    others.call(manager, leader, PATIENCE, call).await.map(drop)
+    let call = |mut leader: DispatcherClient<_>| async move {
+        match leader.relay_heartbeats(request).await {
+            Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(false)),
+            answer => answer.map(|_| Response::new(true)),
+        }
+    };
+    let patience = PATIENCE * slowness(manager.consensus.state().borrow().nodes.len());
+    others.call(manager, leader, patience, call).await
 }

@@ -32,7 +32,6 @@ use super::{
     wire,
 };
 
-const REPORT_PATIENCE: Duration = Duration::from_secs(10);
 const REPORT_ATTEMPTS: usize = 4;
 const REPORT_WINDOW: Duration = Duration::from_millis(10);
 const COMPARE_AGAIN: Duration = Duration::from_secs(10);
@@ -191,7 +190,7 @@ impl Host {
             let batch = self.held().unsent();
             let reports = batch.iter().cloned().map(Into::into).collect();
             let request = pb::ReportStatusRequest { reports, containers: Vec::new(), volumes: None };
-            match deadline(REPORT_PATIENCE, client.report_status(request)).await {
+            match client.report_status(request).await {
                 Ok(_) => {
                     self.held().acknowledge(&batch);
                     self.common.tally.changed();

@@ -57,14 +57,17 @@ impl Cluster {
         tasks.forever("closing of connections", async move {
             ended.run_until_cancelled(departed).await;
         });
+        let dispatcher = dispatcher::service(self.seats.clone(), self.heard.clone(), &tasks);
         let server = incoming::server()
             .layer(access::Guard::new(known.clone()))
             .add_service(self.seats.raft_service())
+            // For the heartbeats that other managers relay.
+            .add_service(dispatcher.clone())
             .serve_with_incoming_shutdown(raft, tasks.shutdown().cancelled_owned());
         serve(&tasks, "server for Raft", apart::on(&self.threads.raft, server));
         let server = incoming::server()
             .layer(access::Guard::new(known))
-            .add_service(dispatcher::service(self.seats.clone(), self.heard.clone(), &tasks))
+            .add_service(dispatcher)
             .add_service(authority::service(self.seats.clone()))
             .add_service(shoal_manager::api::for_hosts(self.seats.clone()))
             .add_service(shoal_agent::logs_service(self.host.clone()))
