@@ -54,14 +54,17 @@ pub const CONNECTION_AGE: Duration = Duration::from_secs(3600);
 const STREAMS: u32 = 1024;
 /// Limit for the headers of one call. Ours are below 1 KiB.
 const HEADER_BYTES: u32 = 16 << 10;
-/// A connection whose other end has vanished is detected after twice this time.
-const KEEPALIVE: Duration = Duration::from_secs(5);
+/// A connection gets a ping after this silence. It is longer than the heartbeat period of 10,000 hosts, or a ping would
+/// follow each heartbeat.
+const PING_AFTER: Duration = Duration::from_secs(8);
+/// Without an answer in this time, the other end counts as vanished.
+const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The server for other hosts, with limits for each connection.
 pub fn server() -> Server {
     Server::builder()
-        .http2_keepalive_interval(Some(KEEPALIVE))
-        .http2_keepalive_timeout(Some(KEEPALIVE))
+        .http2_keepalive_interval(Some(PING_AFTER))
+        .http2_keepalive_timeout(Some(PING_TIMEOUT))
         .max_connection_age(CONNECTION_AGE)
         .max_concurrent_streams(STREAMS)
         .http2_max_header_list_size(HEADER_BYTES)
