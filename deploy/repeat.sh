@@ -15,13 +15,15 @@ shift
 deps
 # The same build as in test.sh.
 program=$(cargo build --locked --quiet --workspace --bins --tests --examples --message-format json-render-diagnostics |
-    jq -r --arg file "${FILE:-lab}" 'select(.target.name == $file).executable // empty')
+    jq -r --arg file "${FILE:-lab}" 'select(.target.name == $file and .target.kind == ["test"]).executable // empty')
 kept=$PWD/target/repeat
 mkdir -p "$kept"
 cd tests
+tests=$("$program" --list "$@" | sed -n 's/: test$//p')
+[ -n "$tests" ] || { echo "repeat: no test has such a name: $*" >&2; exit 2; }
 failures=0
 printf '%6s %9s  %s\n' tries failures test
-for test in $("$program" --list "$@" | sed -n 's/: test$//p'); do
+for test in $tests; do
     failed=0
     for ((try = 1; try <= tries; try++)); do
         if "$program" --exact "$test" >"$kept/now" 2>&1; then continue; fi
