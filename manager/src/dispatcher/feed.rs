@@ -24,9 +24,6 @@ use super::{
 
 /// Recent states, for hosts that reconnect. Unchanged parts are shared between them.
 const KEPT: usize = 64;
-/// Streams that may be ready to run at once, so that a heartbeat does not wait for thousands of them. A stream that gets
-/// a turn queues behind all waiting heartbeats: with a single turn, hosts of a busy manager got nothing for minutes.
-const TURNS: usize = 16;
 
 /// The assignment that a host says it has, from an earlier stream of any manager.
 #[derive(Debug, Clone, Copy)]
@@ -43,6 +40,8 @@ pub(super) struct Feed {
     /// The states that streams got, oldest first.
     kept: Mutex<VecDeque<Arc<State>>>,
     encoded: Encoded,
+    /// One less than there are cores: Raft, heartbeats and handshakes use the same cores, and must not wait for a
+    /// thousand streams.
     turns: Semaphore,
     pub(super) pace: Pace,
 }
@@ -56,7 +55,7 @@ impl Feed {
             kept: Mutex::new([first.clone()].into()),
             shown: watch::Sender::new(first),
             encoded: Encoded::default(),
-            turns: Semaphore::new(TURNS),
+            turns: Semaphore::new(cores.saturating_sub(1).max(1)),
             pace: Pace::new(cores),
         }
     }
