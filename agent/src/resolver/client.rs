@@ -152,6 +152,8 @@ impl Client {
 
     async fn keep_telling(&self) {
         let (mut told, mut ended) = (self.0.told.subscribe(), self.ended());
+        // It may be there already.
+        told.mark_changed();
         // The process that has the names, and which names it has.
         let mut held = None;
         loop {
@@ -322,4 +324,34 @@ fn done(answer: Answer) -> Result<(), Error> {
 
 fn unexpected(answer: &Answer) -> Error {
     Error::Talk(io::Error::other(format!("unexpected answer: {answer:?}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{fixture, resolver::socket};
+    use nix::sched::{CloneFlags, unshare};
+    use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_change, unmount};
+    use shoal_kernel::KernelConfig;
+    use tokio::net::UnixListener;
+
+    /// A daemon that reaches no manager gets no other assignment than the one from its disk.
+    #[tokio::test]
+    async fn an_assignment_from_before_the_start_reaches_the_resolver() {
+        unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET).unwrap();
+        mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let config = KernelConfig { run_dir: dir.path().into(), host_ns: None, program: PathBuf::new() };
+        let client = Client::new(PathBuf::new(), dir.path().into(), PathBuf::new(), Kernel::open(config).unwrap());
+        unmount(dir.path().join("netns"), UnmountFlags::DETACH).unwrap();
+        let resolver = UnixListener::bind(socket(dir.path())).unwrap();
+        client.0.keeper.state.send_replace(State::Up(0));
+
+        client.tell(Arc::new(fixture::assignment(1, &[1])));
+        let received = async { Line::from(resolver.accept().await.unwrap().0).receive().await.unwrap().unwrap() };
+        tokio::select! {
+            _ = timeout(CALL_LIMIT, client.keep_telling()) => panic!("the resolver got nothing"),
+            frame = received => assert!(matches!(frame.decode().unwrap(), Ask::Tell(_))),
+        }
+    }
 }
