@@ -1,5 +1,5 @@
-//! The cgroup of a container after libcontainer has created it, in v1 and v2: finds out-of-memory kills, and removes
-//! the cgroup.
+//! The cgroup of a container, which libcontainer creates, in v1 and v2: prepares its parents, finds out-of-memory kills,
+//! and removes the cgroup.
 
 mod devices;
 
@@ -75,6 +75,15 @@ pub(crate) fn limits_pids() -> bool {
         controllers.split_whitespace().any(|one| one == "pids")
     } else {
         Path::new(ROOT).join("pids/cgroup.procs").exists()
+    }
+}
+
+/// Creates the cgroups that containers share. On version 2, libcontainer 0.7 looks whether each one exists and then creates
+/// it, so it fails with EEXIST if two containers start at once. On version 1 it does not.
+pub(crate) fn create_parents(cgroup: &str, cgroups: Cgroups) {
+    if let (Cgroups::Unified, Some(parent)) = (cgroups, Path::new(cgroup.trim_start_matches('/')).parent()) {
+        // libcontainer meets the same error. It reports it, or goes on without a cgroup in a user namespace.
+        let _ = fs::create_dir_all(Path::new(ROOT).join(parent));
     }
 }
 

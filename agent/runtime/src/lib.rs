@@ -36,7 +36,6 @@
 //! - A memory limit does not limit swap.
 //! - A client that reads a log more slowly than it is rotated misses lines, and gets a notice with their number.
 //! - A supervisor stays in the daemon's own cgroup: under systemd the unit needs `KillMode=process`.
-//! - Limits have not been tested on cgroup v2, because the hosts at hand bind those controllers to v1.
 //! - Compressed layers are deleted after unpacking, so an image cannot be pushed from here.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]

@@ -181,6 +181,7 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>) -> Result<Running, 
     // libcontainer sets the container's score on this process, from which the container inherits it.
     let own_oom_score = fs::read_to_string(OOM_SCORE_ADJ).map_err(os("read our own out-of-memory score"))?;
     let cgroups = Cgroups::of_host();
+    cgroup::create_parents(&record.cgroup, cgroups);
     let devices = devices::chosen(&tuning.devices)?;
     let device_filter = device_filter(record, cgroups, &ids, &devices)?;
     let host = Host {
