@@ -26,11 +26,12 @@ use std::{
 use crate::{
     Connector, Settings, codec,
     error::{LeaderError, ProposeError, fits, reason, stopped},
-    files::{Failure, Files},
+    failure::Failure,
+    files::Files,
     leadership::{Leadership, QUORUM_PATIENCE, follow, stand},
     lines::{Connections, Kind, Lines},
     log_store::{self, LogStore},
-    machine::{Machine, Shown},
+    machine::{Machine, Raft, Shown},
     membership::next_step,
     open::{OpenError, files_in, on_disk},
     peers::Peers,
@@ -38,7 +39,7 @@ use crate::{
     snapshot::Snapshots,
     space,
     store::{self, disk::Disk},
-    types::{LogId, Logged, Metrics, Raft},
+    types::{LogId, Logged, Metrics},
 };
 use config::config;
 use tries::Tries;
@@ -122,7 +123,7 @@ impl Consensus {
             .map_err(|e| OpenError::of_raft(&e))?;
         let defect = Failure::default();
         let leadership = follow(&raft, &settings, &defect);
-        rt::owned("candidature", &defect, stand(raft.clone(), settings.stands_from));
+        defect.own("candidature", stand(raft.clone(), settings.stands_from));
         let space = space::watch(raft.clone(), opened.disk.clone(), log.short_of_space(), &defect);
         Ok(Self(Arc::new(Inner {
             settings,

@@ -12,10 +12,11 @@
 use futures::future::BoxFuture;
 use std::{fmt, io, sync::Arc};
 
-use crate::{rt::watch, seal::Key};
+use crate::seal::Key;
 
 mod os;
 
+pub use crate::failure::Failure;
 pub use os::Os;
 
 /// One directory without subdirectories. All calls block.
@@ -57,44 +58,6 @@ pub trait Files: fmt::Debug + Send + Sync + 'static {
     /// Runs a job that blocks. In production on another thread, unless the present one may block; a simulation runs it in
     /// place, possibly after a pause.
     fn work(&self, job: Job) -> BoxFuture<'static, ()>;
-}
-
-/// The first error, which is final. For a directory, it is the first failed sync. Clones share it.
-#[derive(Debug, Clone)]
-pub struct Failure(Arc<watch::Sender<Option<String>>>);
-
-impl Default for Failure {
-    fn default() -> Self {
-        Self(Arc::new(watch::Sender::new(None)))
-    }
-}
-
-impl Failure {
-    pub(crate) fn note(&self, why: String) {
-        self.0.send_if_modified(|first| {
-            let is_first = first.is_none();
-            first.get_or_insert(why);
-            is_first
-        });
-    }
-
-    pub fn get(&self) -> Option<String> {
-        self.0.borrow().clone()
-    }
-
-    /// Resolves when an error has been noted, in any thread.
-    pub(crate) async fn happened(&self) -> String {
-        let mut noted = self.0.subscribe();
-        loop {
-            let first = noted.borrow_and_update().clone();
-            if let Some(why) = first {
-                return why;
-            }
-            if noted.changed().await.is_err() {
-                std::future::pending::<()>().await;
-            }
-        }
-    }
 }
 
 pub type Job = Box<dyn FnOnce() + Send>;

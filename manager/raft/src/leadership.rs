@@ -9,9 +9,10 @@ use std::{collections::BTreeSet, time::Duration};
 
 use crate::{
     Settings,
-    files::Failure,
+    failure::Failure,
+    machine::Raft,
     rt::{self, watch},
-    types::{Metrics, Raft, Roles},
+    types::{Metrics, Roles},
 };
 
 /// How often the leader checks whether a majority still answers.
@@ -44,7 +45,7 @@ pub(crate) fn follow(raft: &Raft, settings: &Settings, defect: &Failure) -> watc
     let (mut roles, mut metrics) = (raft.server_metrics(), raft.metrics());
     let (tx, rx) = watch::channel(leadership(&roles.borrow_watched(), &metrics.borrow_watched(), settings));
     let settings = settings.clone();
-    rt::owned("leadership", defect, async move {
+    defect.own("leadership", async move {
         loop {
             let now = leadership(&roles.borrow_and_update(), &metrics.borrow_and_update(), &settings);
             // Only a new leader waits for more: the first answers of a majority. The metrics change with each write.

@@ -21,6 +21,7 @@ mod codec;
 pub mod consensus;
 mod damage;
 pub mod error;
+mod failure;
 pub mod files;
 #[cfg(test)]
 mod golden;

@@ -12,10 +12,12 @@ use std::{io, sync::Arc, time::Duration};
 use crate::{
     codec::newer_needed,
     rt::{self, watch},
-    snapshot::{Data, Snapshots},
+    snapshot::{Data, Snapshot, Snapshots},
     store::disk::Disk,
-    types::{Answer, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
+    types::{Answer, LogId, SnapshotMeta, StoredMembership, TypeConfig},
 };
+
+pub(crate) type Raft = openraft::Raft<TypeConfig, Machine>;
 
 /// The new state is published, and proposers are answered, after this many entries, and after this time.
 const SHOWN_AFTER: (usize, Duration) = (256, Duration::from_millis(5));

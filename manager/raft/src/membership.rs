@@ -13,8 +13,9 @@ use std::{
 };
 
 use crate::{
+    machine::Raft,
     rt::{self, Instant},
-    types::{Metrics, Raft},
+    types::Metrics,
 };
 
 /// A learner becomes a voter when it lacks at most this many entries.

@@ -29,9 +29,9 @@ use crate::{
     health::Health,
     lines::{Kind, Lines, Pieces, SendError},
     rt,
-    snapshot::Data,
+    snapshot::{Data, Snapshot},
     store::disk::Disk,
-    types::{Announced, LogId, Snapshot, TypeConfig, Vote},
+    types::{Announced, LogId, TypeConfig, Vote},
 };
 
 /// How long a snapshot transfer may make no progress. There is no limit for the whole transfer, because a large

@@ -21,7 +21,8 @@ use crate::{
     lines::{Kind, MAX_MESSAGE_BYTES},
     rt,
     sender::Sender,
-    types::{Announced, Logged, Snapshot, TypeConfig},
+    snapshot::Snapshot,
+    types::{Announced, Logged, TypeConfig},
 };
 
 /// How long to wait for the next piece of a snapshot. Meanwhile, no other manager can send one.

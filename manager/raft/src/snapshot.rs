@@ -21,8 +21,10 @@ use crate::{
     damage::Damage,
     seal::Nonce,
     store::disk::{Disk, Handle},
-    types::{LogId, SnapshotMeta},
+    types::{LogId, SnapshotMeta, TypeConfig},
 };
+
+pub(crate) type Snapshot = openraft::alias::SnapshotOf<TypeConfig, Data>;
 
 /// Room for the head: a membership of hundreds of members.
 const HEAD_BYTES: usize = 64 << 10;

@@ -13,10 +13,11 @@ use std::{
 };
 
 use crate::{
-    files::{Failure, Space},
+    failure::Failure,
+    files::Space,
+    machine::Raft,
     rt::{self, watch},
     store::disk::Disk,
-    types::Raft,
 };
 
 /// Warn if at least this much of the file system is used …
@@ -50,7 +51,7 @@ fn level(space: Space, short: bool) -> Level {
 /// Checks the space until the receiver is dropped.
 pub(crate) fn watch(raft: Raft, disk: Disk, short: Arc<AtomicBool>, defect: &Failure) -> watch::Receiver<Level> {
     let (tx, rx) = watch::channel(Level::Enough);
-    rt::owned("space", defect, async move {
+    defect.own("space", async move {
         let mut handed_over: Option<u32> = None;
         loop {
             let on = disk.clone();

@@ -6,11 +6,11 @@
 //!
 //! `apply` only clones the state, which is cheap because the trees are shared. The digest is computed elsewhere.
 
-use serde::{Deserialize, Serialize};
 use shoal_common::{LogIndex, NodeId};
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
+    command::Checkpoint,
     reply::{Outcome, Reply},
     state::State,
 };
@@ -24,15 +24,6 @@ const TASKS_PER_ENTRY: u64 = 10;
 /// Entries between two digests. It doubles, so that managers with different numbers of tasks still meet.
 fn period(tasks: usize) -> u64 {
     EVERY * (tasks as u64).div_ceil(EVERY * TASKS_PER_ENTRY).next_power_of_two()
-}
-
-/// A manager's digest of its state after the entries up to `index`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Checkpoint {
-    pub index: LogIndex,
-    /// SHA-256, hex.
-    pub digest: String,
 }
 
 /// The state at the last entry at which a digest was due, once this process has passed one.

@@ -22,7 +22,21 @@ use shoal_common::{
     views::Views,
 };
 
-use crate::checkpoint::Checkpoint;
+/// The entry that is being applied.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Entry {
+    pub(crate) index: LogIndex,
+    pub(crate) at: Timestamp,
+}
+
+/// A manager's digest of its state after the entries up to `index`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Checkpoint {
+    pub index: LogIndex,
+    /// SHA-256, hex.
+    pub digest: String,
+}
 
 /// One entry of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

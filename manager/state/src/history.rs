@@ -14,7 +14,7 @@ use shoal_common::{LogIndex, Timestamp};
 use std::sync::Arc;
 
 use crate::{
-    apply::Entry,
+    command::Entry,
     state::{Container, State, Task},
     table::sides,
 };

@@ -27,10 +27,10 @@ mod visible;
 pub use apply::epoch::Founder;
 pub use assign::network_mtu;
 pub use check::violations;
-pub use checkpoint::{Checkpoint, Verdict};
+pub use checkpoint::Verdict;
 pub use command::{
-    ClusterSettings, Command, ContainerReport, Encryption, FileSpec, LeaseSpec, Proposal, RequestId, StackNetwork,
-    StackService, StackSpec, TaskChange, TaskReport, VolumesReport,
+    Checkpoint, ClusterSettings, Command, ContainerReport, Encryption, FileSpec, LeaseSpec, Proposal, RequestId,
+    StackNetwork, StackService, StackSpec, TaskChange, TaskReport, VolumesReport,
 };
 pub use digest::digest;
 pub use history::{Event, Happened, Subject, Workload};

@@ -30,8 +30,8 @@ use shoal_common::{
 
 use crate::{
     changes::Changes,
-    checkpoint::{Boundary, Checkpoint},
-    command::{ClusterSettings, RequestId},
+    checkpoint::Boundary,
+    command::{Checkpoint, ClusterSettings, RequestId},
     history::History,
     reply::Outcome,
     rows::{Row, Rows},

@@ -15,7 +15,7 @@ use super::{
     layer::{self, Hashing, decompress},
     manifest::{Index, Manifest},
     platform,
-    store::{Image, Images},
+    store::{Image, Images, blocking},
 };
 use crate::Error;
 use shoal_common::{Reference, chain};
@@ -31,8 +31,20 @@ struct DockerManifest {
     layers: Vec<String>,
 }
 
+impl Images {
+    /// Loads the images of a `docker save` or OCI layout archive, compressed or not.
+    pub async fn load(&self, archive: impl Read + Send + 'static) -> Result<Vec<(Reference, Image)>, Error> {
+        let this = self.clone();
+        blocking("load an image", move || {
+            let _incoming = this.incoming();
+            load(&this, archive)
+        })
+        .await
+    }
+}
+
 /// Loads all images of the archive. Stops at a damaged one, and keeps those before it.
-pub(crate) fn load(images: &Images, archive: impl Read) -> Result<Vec<(Reference, Image)>, Error> {
+fn load(images: &Images, archive: impl Read) -> Result<Vec<(Reference, Image)>, Error> {
     let tmp = images.tmp()?;
     let root = tmp.path();
     spool(archive, root).map_err(|e| match e.kind() {

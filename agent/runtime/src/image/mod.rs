@@ -13,6 +13,7 @@ mod remote;
 mod store;
 mod summary;
 mod tags;
+mod turns;
 
 pub use config::{ImageConfig, RootFs, RunConfig};
 pub use login::{Credentials, Login, Logins};

@@ -20,7 +20,30 @@ use crate::Error;
 /// The largest layer that is downloaded, in bytes as sent, compressed or not.
 const BLOB_MAX_BYTES: u64 = 64 << 30;
 
-pub(crate) async fn pull(images: &Images, reference: &Reference) -> Result<Image, Error> {
+impl Images {
+    /// Returns the image. Pulls it only if it is not on this host.
+    pub async fn ensure(&self, reference: &str) -> Result<Image, Error> {
+        if let Some(image) = self.resolve(reference)? {
+            return Ok(image);
+        }
+        let pulled = async {
+            match self.resolve(reference)? {
+                Some(image) => Ok(image),
+                None => self.pull(reference).await,
+            }
+        };
+        self.fetching().take(reference.parse::<Reference>()?.canonical(), pulled).await
+    }
+
+    /// Pulls what the registry currently has under this name.
+    pub async fn pull(&self, reference: &str) -> Result<Image, Error> {
+        let parsed: Reference = reference.parse()?;
+        let _incoming = self.incoming();
+        pull(self, &parsed).await
+    }
+}
+
+async fn pull(images: &Images, reference: &Reference) -> Result<Image, Error> {
     let failed = |reason: String| Error::Pull { image: reference.to_string(), reason };
     let mut remote = Remote::new(reference, images.login(reference).await).map_err(failed)?;
     let manifest = remote.manifest(reference.tag_or_digest()).await.map_err(failed)?;

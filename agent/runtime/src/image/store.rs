@@ -15,12 +15,13 @@ use std::{
 };
 
 use super::{
-    archive, changes,
+    changes,
     config::{ImageConfig, Origin, RootFs},
     layer,
     login::Logins,
-    platform, registry,
+    platform,
     tags::{ImageId, Tags},
+    turns::Turns,
 };
 use crate::{
     ContainerConfig, Error, aside,
@@ -76,8 +77,7 @@ struct Inner {
     ids: Ids,
     /// The content of `tags.json`.
     tags: Mutex<Tags>,
-    /// One lock for each image that is being pulled, so that fifty tasks pull it only once.
-    fetching: Mutex<Turns>,
+    fetching: Turns,
     logins: Mutex<Option<Logins>>,
     /// Locked while files are moved into or out of their places. Counts the images that are being added.
     writing: Mutex<usize>,
@@ -93,26 +93,6 @@ pub(crate) struct Incoming(Images);
 impl Drop for Incoming {
     fn drop(&mut self) {
         *lock(&self.0.0.writing) -= 1;
-    }
-}
-
-/// By the name of the image.
-type Turns = BTreeMap<String, Arc<tokio::sync::Mutex<()>>>;
-
-/// A place in the queue for pulling one image. The last caller removes the queue, also if it is cancelled.
-struct Turn<'a> {
-    of: &'a Mutex<Turns>,
-    name: String,
-    queue: Arc<tokio::sync::Mutex<()>>,
-}
-
-impl Drop for Turn<'_> {
-    fn drop(&mut self) {
-        let mut all = lock(self.of);
-        // The map's own and this one. Others are only cloned from the map, which is locked here.
-        if Arc::strong_count(&self.queue) <= 2 {
-            all.remove(&self.name);
-        }
     }
 }
 
@@ -135,7 +115,7 @@ impl Images {
         fs::create_dir(&tmp).map_err(Error::file("create the directory", &tmp))?;
         let tags = Tags::open(&dir, aside, |id| is_whole(&dir, aside, id))?;
         let (tags, fetching, logins, writing) =
-            (Mutex::new(tags), Mutex::default(), Mutex::default(), Mutex::default());
+            (Mutex::new(tags), Turns::default(), Mutex::default(), Mutex::default());
         Ok(Self(Arc::new(Inner { dir, aside: aside.to_owned(), ids, tags, fetching, logins, writing })))
     }
 
@@ -158,27 +138,8 @@ impl Images {
         self.resolve(reference)?.ok_or_else(|| Error::NoSuchImage(reference.to_owned()))
     }
 
-    /// Returns the image. Pulls it only if it is not on this host.
-    pub async fn ensure(&self, reference: &str) -> Result<Image, Error> {
-        if let Some(image) = self.resolve(reference)? {
-            return Ok(image);
-        }
-        let parsed: Reference = reference.parse()?;
-        let name = parsed.canonical();
-        let queue = Arc::clone(lock(&self.0.fetching).entry(name.clone()).or_default());
-        let turn = Turn { of: &self.0.fetching, name, queue };
-        let _fetching = turn.queue.lock().await;
-        match self.resolve(reference)? {
-            Some(image) => Ok(image),
-            None => self.pull(reference).await,
-        }
-    }
-
-    /// Pulls what the registry currently has under this name.
-    pub async fn pull(&self, reference: &str) -> Result<Image, Error> {
-        let parsed: Reference = reference.parse()?;
-        let _incoming = self.incoming();
-        registry::pull(self, &parsed).await
+    pub(super) fn fetching(&self) -> &Turns {
+        &self.0.fetching
     }
 
     pub(super) fn logins(&self) -> MutexGuard<'_, Option<Logins>> {
@@ -188,16 +149,6 @@ impl Images {
     /// The file that says that a registry has this image.
     pub(super) fn pulled_mark(&self, id: &str) -> PathBuf {
         self.0.dir.join(PULLED).join(id)
-    }
-
-    /// Loads the images of a `docker save` or OCI layout archive, compressed or not.
-    pub async fn load(&self, archive: impl Read + Send + 'static) -> Result<Vec<(Reference, Image)>, Error> {
-        let this = self.clone();
-        blocking("load an image", move || {
-            let _incoming = this.incoming();
-            archive::load(&this, archive)
-        })
-        .await
     }
 
     /// Creates an image with one layer from the archive of a root file system.

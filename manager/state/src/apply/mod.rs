@@ -17,20 +17,13 @@ mod task;
 mod update;
 mod volume;
 
-use shoal_common::{LogIndex, Timestamp};
+use shoal_common::LogIndex;
 
 use crate::{
-    command::{Command, Proposal, RequestId},
+    command::{Command, Entry, Proposal, RequestId},
     reply::{Outcome, Rejection, Reply},
     state::State,
 };
-
-/// The entry that is being applied.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Entry {
-    pub(crate) index: LogIndex,
-    pub(crate) at: Timestamp,
-}
 
 impl State {
     /// Applies one entry of the log. A [`Rejection`] changes only `applied` and the remembered answers.
