@@ -13,6 +13,7 @@ use shoal_common::{
     Level, NetworkId, NodeId, ServiceId, TaskId, Timestamp,
     port::PublishedPort,
     service::{Amount, Mode, generic::Given},
+    task::TaskState,
 };
 use shoal_state::{
     Command, State, Task, TaskChange,
@@ -31,6 +32,9 @@ use crate::{
 /// A service is examined after a change of its spec, of one of its tasks or of a node that they are on, when one of its
 /// delays ends, and again until nothing is left to change. A service with pending tasks is also examined when the room
 /// on nodes or networks has changed. When a batch is full, the remaining services wait for the next decision.
+///
+/// Most changes of tasks are steps of their starts, and most services do not wait for these. Otherwise each report would
+/// cost a look at all tasks of its service.
 #[derive(Debug, Default)]
 pub struct Survey {
     /// The state and the time of the last decision.
@@ -43,6 +47,8 @@ pub struct Survey {
     dirty: BTreeSet<ServiceId>,
     /// Services with slots that wait for a node.
     waiting: BTreeSet<ServiceId>,
+    /// Services that need no decision when their tasks start.
+    steady: BTreeSet<ServiceId>,
     /// Services that wait for others of their stack.
     awaiting: BTreeSet<ServiceId>,
     delays: Delays,
@@ -120,6 +126,8 @@ impl Survey {
         // The state may refuse the changes, and some may not have fitted in the batch.
         let is_done = draft.asked == asked && !(waits && draft.is_full()) && !tasks.iter().any(|seen| seen.lost);
         put(&mut self.dirty, id, !is_done);
+        let is_steady = state.services.get(&id).is_some_and(|service| !orchestrator::follows_starts(service, &tasks));
+        put(&mut self.steady, id, is_steady && !waits);
     }
 
     /// Finds what has changed since the last decision.
@@ -133,7 +141,12 @@ impl Survey {
         let (mut room_changed, mut moved) = (false, BTreeSet::new());
         for row in before.tasks.diff(&state.tasks) {
             let [old, new] = sides(&row);
-            moved.extend(old.into_iter().chain(new).map(|task| task.service));
+            if let Some(service) = old.or(new).map(|task| task.service) {
+                moved.insert(service);
+                if !(is_start(old, new) && self.steady.contains(&service)) {
+                    self.dirty.insert(service);
+                }
+            }
             put(&mut self.lost, key(&row), new.is_some_and(|task| Seen::of(state, task).lost));
             let [was, is] = [old, new].map(|task| Load::of(task?));
             if was != is {
@@ -151,8 +164,9 @@ impl Survey {
         }
         for row in before.services.diff(&state.services) {
             let [old, new] = sides(&row);
-            moved.extend(old.into_iter().chain(new).map(|service| service.id));
             if let Some(service) = old.or(new) {
+                moved.insert(service.id);
+                self.dirty.insert(service.id);
                 put(&mut self.awaiting, service.id, new.is_some_and(|service| !service.awaits.is_empty()));
             }
             if let (Some(removed), None) = (old, new) {
@@ -164,7 +178,6 @@ impl Survey {
             state.services.get(*id).is_some_and(|service| service.awaits.keys().any(|other| moved.contains(other)))
         };
         self.dirty.extend(self.awaiting.iter().filter(awaits_moved));
-        self.dirty.extend(moved);
         // Tasks wait for the hosts that have their data.
         room_changed |= before.volumes.diff(&state.volumes).next().is_some();
         room_changed |= self.follow_nodes(&before, state);
@@ -193,6 +206,13 @@ impl Survey {
         self.dirty.extend(global.map(|service| service.id));
         true
     }
+}
+
+/// Whether the task has its node before and after, and has only come closer to running.
+fn is_start(old: Option<&Arc<Task>>, new: Option<&Arc<Task>>) -> bool {
+    let starts =
+        |task: &Arc<Task>| task.is_live() && (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
+    old.is_some_and(starts) && new.is_some_and(starts)
 }
 
 /// What a task has of its host alone.

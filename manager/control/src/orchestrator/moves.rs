@@ -46,6 +46,9 @@ pub(super) fn next(
     let placed: Vec<(&Place<'_, '_>, Seen<'_>)> =
         places.iter().filter_map(|place| Some((place, place.current().filter(|seen| !seen.is_pending())?))).collect();
     let (leaving, staying): (Vec<_>, Vec<_>) = placed.into_iter().partition(|(_, seen)| is_drained(seen));
+    if leaving.is_empty() && service.rebalances_after.is_none() {
+        return moves;
+    }
     let mut starting = 0;
     for seen in staying.iter().map(|(_, seen)| *seen).chain(places.iter().filter_map(Place::successor)) {
         let patience = seen.task.created + STARTS_WITHIN;
@@ -82,7 +85,7 @@ pub(super) fn next(
     moves
 }
 
-fn is_drained(seen: &Seen<'_>) -> bool {
+pub(super) fn is_drained(seen: &Seen<'_>) -> bool {
     seen.node.is_some_and(|node| node.availability == Availability::Drain)
 }
 

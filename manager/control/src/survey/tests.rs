@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::lab::{Lab, mib};
-use shoal_common::task::TaskState;
 
 /// The services that the next decision would examine.
 fn dirty(lab: &Lab) -> Vec<ServiceId> {
@@ -21,6 +20,23 @@ fn a_change_dirties_only_its_own_service() {
     let task = lab.live(web)[0].id;
     lab.report(task, TaskState::Failed);
     assert_eq!(dirty(&lab), [web]);
+}
+
+#[test]
+fn a_start_dirties_its_service_only_during_an_update() {
+    let mut lab = Lab::new(3);
+    let web = lab.create("web", 3, |_| {});
+    lab.lead_on();
+    lab.agents();
+    assert_eq!((lab.running(web).len(), dirty(&lab)), (3, vec![]));
+
+    lab.update(web, |spec| spec.container.image = "web:2".into());
+    lab.lead_on();
+    lab.agents();
+    lab.lead_on();
+    assert_eq!((lab.running(web).len(), dirty(&lab)), (2, vec![]));
+    lab.agents();
+    assert_eq!((lab.running(web).len(), dirty(&lab)), (3, vec![web]));
 }
 
 #[test]
