@@ -114,18 +114,13 @@ pub(super) async fn send(
     tokio::pin!(vacated);
     let (node, wake) = (stream.node, Arc::clone(&stream.wake));
     loop {
-        // Wait for room first and then take the state, so that the message is as new as possible.
-        let ready = async {
-            let room = agent.reserve().await.ok()?;
-            let state = feed.state(sent.looked).await?;
-            Some((room, state, feed.turn().await?))
-        };
+        let ready = async { Some((agent.reserve().await.ok()?, feed.turn(sent.looked).await?)) };
         let ready = tokio::select! {
             ready = ready => ready,
             () = &mut vacated => return,
             told = stream.ended() => return end(&agent, told),
         };
-        let Some((room, state, turn)) = ready else { return };
+        let Some((room, (state, turn))) = ready else { return };
         let next = place.check(&state, node).and_then(|()| sent.next(&feed, &state, node));
         drop(turn);
         match next {
@@ -161,6 +156,7 @@ fn end(agent: &mpsc::Sender<Result<pb::AssignmentsReply, Status>>, told: Status)
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures::FutureExt as _;
     use shoal_common::{
         Mtu, Timestamp,
         node::{Liveness, NodeDescription},
@@ -296,6 +292,25 @@ mod tests {
         };
         assert_eq!((delta.from, delta.to), (held.generation, log.1));
         assert_eq!(delta.node.unwrap().managers, [(NODE.0, "192.0.2.1:9999".to_owned())].into());
+        drop(states);
+        running.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_stream_that_waited_for_its_turn_gets_the_newest_state() {
+        let mut log = Log::begun();
+        let (states, source) = watch::channel(Arc::new(log.0.clone()));
+        let feed = Arc::new(Feed::new(source));
+        let running = tokio::spawn(Arc::clone(&feed).run(Arc::default()));
+        let others: Vec<_> = std::iter::from_fn(|| feed.turn(LogIndex(0)).now_or_never()).collect();
+        let mut waiting = Box::pin(feed.turn(LogIndex(0)));
+        assert!((&mut waiting).now_or_never().is_none());
+
+        move_manager(&mut log, "192.0.2.1:9999");
+        states.send_replace(Arc::new(log.0.clone()));
+        feed.state(LogIndex(log.1)).await.unwrap();
+        drop(others);
+        assert_eq!(waiting.await.unwrap().0.applied, LogIndex(log.1));
         drop(states);
         running.await.unwrap();
     }

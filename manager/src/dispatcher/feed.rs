@@ -93,9 +93,12 @@ impl Feed {
         }
     }
 
-    /// Waits for a turn to create a message.
-    pub(super) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
-        self.turns.acquire().await.ok()
+    /// Waits for a turn to create a message from a state that is at least this new. The state is the newest when the turn
+    /// begins: on a busy manager that takes seconds, and one message then carries all that has changed meanwhile.
+    pub(super) async fn turn(&self, at_least: LogIndex) -> Option<(Arc<State>, SemaphorePermit<'_>)> {
+        self.state(at_least).await?;
+        let turn = self.turns.acquire().await.ok()?;
+        Some((self.shown.borrow().clone(), turn))
     }
 
     /// Waits until streams have a state that is at least this new.
