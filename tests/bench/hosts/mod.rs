@@ -36,6 +36,9 @@ const JOIN_WITHIN: Duration = Duration::from_secs(300);
 /// The row gives up if nothing changes for this time.
 const WITHIN: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(2);
+/// The pause after a look is at least this multiple of its time. A look at a million tasks takes the managers' cores.
+const LOOKS_APART: u32 = 50;
+const PROGRESS_EVERY: Duration = Duration::from_secs(30);
 /// How many hosts compare their assignment with a full one.
 const AUDITED: usize = 10;
 const AUDIT_WITHIN: Duration = Duration::from_secs(10);
@@ -112,26 +115,38 @@ impl<'a> Hosts<'a> {
     /// says how far they came.
     pub(crate) fn whole(&self, whole: Whole, begun: Instant) -> anyhow::Result<Duration> {
         let last_change = || self.common.tally.last_change().max(begun);
-        while !is_whole(whole, self.hosts.iter().map(|host| host.shown())) {
-            thread::sleep(LOOK_EVERY);
-            if last_change().elapsed() < WITHIN {
-                continue;
+        let mut next_progress = PROGRESS_EVERY;
+        loop {
+            let looked = Instant::now();
+            if is_whole(whole, self.hosts.iter().map(|host| host.shown())) {
+                return Ok(last_change().duration_since(begun));
             }
-            let shown: Vec<Shown> = self.hosts.iter().map(|host| host.shown()).collect();
-            bail!(
-                "nothing has changed for {WITHIN:?}: {} of {} tasks run, {} of {} hosts have a session, and those with tasks know {} to {} of {} \
-                 endpoints; {} sessions were lost",
-                shown.iter().map(|host| host.running).sum::<usize>(),
-                whole.running,
-                self.hosts.iter().filter(|host| host.is_connected()).count(),
-                self.len(),
-                shown.iter().filter(|host| host.tasks > 0).map(|host| host.serving).min().unwrap_or_default(),
-                shown.iter().map(|host| host.serving).max().unwrap_or_default(),
-                whole.endpoints,
-                self.counts().lost()
-            );
+            thread::sleep(LOOK_EVERY.max(looked.elapsed() * LOOKS_APART));
+            if last_change().elapsed() >= WITHIN {
+                let progress = self.progress(whole);
+                bail!("nothing has changed for {WITHIN:?}: {progress}; {} sessions were lost", self.counts().lost());
+            }
+            if begun.elapsed() >= next_progress {
+                eprintln!("after {} s: {}", begun.elapsed().as_secs(), self.progress(whole));
+                next_progress += PROGRESS_EVERY;
+            }
         }
-        Ok(last_change().duration_since(begun))
+    }
+
+    fn progress(&self, whole: Whole) -> String {
+        let shown: Vec<Shown> = self.hosts.iter().map(|host| host.shown()).collect();
+        format!(
+            "{} tasks are assigned and {} of {} run, {} of {} hosts have a session, and those with tasks know {} to {} of \
+             {} endpoints",
+            shown.iter().map(|host| host.tasks).sum::<usize>(),
+            shown.iter().map(|host| host.running).sum::<usize>(),
+            whole.running,
+            self.hosts.iter().filter(|host| host.is_connected()).count(),
+            self.len(),
+            shown.iter().filter(|host| host.tasks > 0).map(|host| host.serving).min().unwrap_or_default(),
+            shown.iter().map(|host| host.serving).max().unwrap_or_default(),
+            whole.endpoints,
+        )
     }
 
     /// Waits until all hosts have a session.
