@@ -77,13 +77,11 @@ pub(crate) fn decide<'a>(
     }
 }
 
-/// Whether a decision on the service depends on how far the starts of its tasks have come. An update, a move and a job go
-/// on when new tasks run.
+/// Whether a decision on the service depends on how far the starts of its tasks have come. An update and a move go on when
+/// new tasks run.
 pub(crate) fn follows_starts(service: &Service, tasks: &[Seen<'_>]) -> bool {
     let leaves = |seen: &Seen<'_>| seen.task.spec_version != service.spec_version || moves::is_drained(seen);
-    service.spec.job.is_some()
-        || service.rebalances_after.is_some()
-        || !service.awaits.is_empty()
+    service.rebalances_after.is_some()
         || service.update.as_ref().is_some_and(|update| update.state.is_under_way())
         || tasks.iter().any(|seen| seen.is_live() && leaves(seen))
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::lab::{Lab, mib};
+use shoal_common::{node::Availability, service::UpdateOrder};
 
 /// The services that the next decision would examine.
 fn dirty(lab: &Lab) -> Vec<ServiceId> {
@@ -23,20 +24,40 @@ fn a_change_dirties_only_its_own_service() {
 }
 
 #[test]
-fn a_start_dirties_its_service_only_during_an_update() {
-    let mut lab = Lab::new(3);
-    let web = lab.create("web", 3, |_| {});
-    lab.lead_on();
-    lab.agents();
-    assert_eq!((lab.running(web).len(), dirty(&lab)), (3, vec![]));
-
-    lab.update(web, |spec| spec.container.image = "web:2".into());
-    lab.lead_on();
-    lab.agents();
-    lab.lead_on();
-    assert_eq!((lab.running(web).len(), dirty(&lab)), (2, vec![]));
-    lab.agents();
-    assert_eq!((lab.running(web).len(), dirty(&lab)), (3, vec![web]));
+fn a_start_dirties_its_service_only_if_something_waits_for_it() {
+    type Begin = fn(&mut Lab, ServiceId);
+    fn update(lab: &mut Lab, web: ServiceId) {
+        lab.update(web, |spec| spec.container.image = "web:2".into());
+    }
+    let cases: [(&str, Begin, bool); 4] = [
+        ("scale", |lab, web| lab.scale(web, 4), false),
+        ("update", update, true),
+        ("drain", |lab, _| lab.availability(2, Availability::Drain), true),
+        (
+            "paused update",
+            |lab, web| {
+                lab.update(web, |spec| spec.update.parallelism = 2);
+                update(lab, web);
+                lab.lead_on();
+                let new = lab.live(web).last().unwrap().id;
+                lab.report(new, TaskState::Failed);
+                lab.lead_on();
+                assert!(lab.update_status(web).0.is_paused());
+            },
+            true,
+        ),
+    ];
+    for (name, begin, waits) in cases {
+        let mut lab = Lab::new(3);
+        let web = lab.create("web", 3, |spec| spec.update.order = UpdateOrder::StartFirst);
+        lab.settle();
+        begin(&mut lab, web);
+        lab.lead_on();
+        assert_eq!(dirty(&lab), [], "{name}");
+        let new = lab.live(web).into_iter().find(|task| task.status.state == TaskState::Assigned).unwrap().id;
+        lab.report(new, TaskState::Running);
+        assert_eq!(dirty(&lab) == [web], waits, "{name}");
+    }
 }
 
 #[test]
