@@ -6,18 +6,25 @@ use std::collections::BTreeMap;
 
 use crate::{Manager, api::status::Refusal, epoch};
 
-/// Refuses a change after which no majority of the managers would answer. `state` has just been read, so this manager
-/// knows which others the leader cannot reach. It also asks them, because the leader needs seconds to notice a loss.
+/// What is wrong with each manager that cannot be relied on now. `state` has just been read, so this manager knows which
+/// others the leader cannot reach. It also asks the rest, because the leader needs seconds to notice a loss.
+pub(crate) async fn faults(manager: &Manager, state: &State) -> BTreeMap<NodeId, String> {
+    let mut faults = manager.consensus.faults();
+    let others = || state.managers().filter(|other| other.id != manager.node);
+    let sound = others().filter(|other| other.liveness != Liveness::Down && !faults.contains_key(&other.id));
+    let asked = sound.map(|other| (other.id, other.description.control_addr)).collect();
+    let answering = epoch::survey(&manager.credentials, asked).await.answering;
+    for silent in others().filter(|other| !answering.contains(&other.id)) {
+        faults.entry(silent.id).or_insert_with(|| "it does not answer".to_owned());
+    }
+    faults
+}
+
+/// Refuses a change after which no majority of the managers would answer.
 pub(crate) async fn keeps_without(manager: &Manager, state: &State, leaving: NodeId) -> Result<(), Refusal> {
-    let faults = manager.consensus.faults();
-    let others = || state.managers().filter(|other| other.id != leaving);
-    let sound = || others().filter(|other| other.liveness != Liveness::Down && !faults.contains_key(&other.id));
-    let asked = sound().map(|other| (other.id, other.description.control_addr));
-    let mut asked: BTreeMap<_, _> = asked.collect();
-    let own = asked.remove(&manager.node).map(|_| manager.node);
-    let mut answering = epoch::survey(&manager.credentials, asked).await.answering;
-    answering.extend(own);
-    let others = others().map(|other| (other.id, answering.contains(&other.id)));
+    let faults = faults(manager, state).await;
+    let others = state.managers().filter(|other| other.id != leaving);
+    let others = others.map(|other| (other.id, other.liveness != Liveness::Down && !faults.contains_key(&other.id)));
     match silent_majority(&others.collect::<Vec<_>>()) {
         None => Ok(()),
         Some(silent) => Err(Refusal::LosesQuorum { leaving, silent }),

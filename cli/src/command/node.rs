@@ -62,7 +62,7 @@ async fn list(client: &Client, names: &[String]) -> Result<Vec<pb::Node>, Failur
     for name in names {
         nodes.push(resolve_self(client, name).await?);
     }
-    Ok(client.control().list_nodes(pb::ListNodesRequest { nodes }).await?.into_inner().nodes)
+    Ok(client.control().list_nodes(pb::ListNodesRequest { nodes, ..Default::default() }).await?.into_inner().nodes)
 }
 
 async fn ls(client: &Client, wanted: &Rows) -> Result<(), Failure> {

@@ -19,7 +19,8 @@ pub(super) async fn run(client: &Client, a: &Upgrade) -> Result<(), Failure> {
         ));
     }
     let cluster = client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner();
-    let nodes = client.control().list_nodes(pb::ListNodesRequest::default()).await?.into_inner().nodes;
+    let request = pb::ListNodesRequest { ask_managers: true, ..Default::default() };
+    let nodes = client.control().list_nodes(request).await?.into_inner().nodes;
     let check = check(&nodes, cluster.level);
     show::one(a.format.format.as_ref(), &check, || words(&check))?;
     if check.ready {

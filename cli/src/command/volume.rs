@@ -52,7 +52,7 @@ async fn node(client: &Client, on: &On) -> Result<Option<u64>, Failure> {
     if on.node.is_empty() {
         return Ok(None);
     }
-    let request = pb::ListNodesRequest { nodes: vec![resolve_self(client, &on.node).await?] };
+    let request = pb::ListNodesRequest { nodes: vec![resolve_self(client, &on.node).await?], ..Default::default() };
     let found = client.control().list_nodes(request).await?.into_inner().nodes;
     let none = || Failure::new(Exit::NotFound, format!("there is no node {}", on.node));
     found.first().map(|node| Some(node.id)).ok_or_else(none)

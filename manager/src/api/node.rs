@@ -19,7 +19,7 @@ pub(super) async fn list(manager: &Manager, asked: pb::ListNodesRequest) -> Resu
     let state = manager.consensus.read().await?;
     let leadership = manager.consensus.leadership().borrow().clone();
     let nodes = find::each_or_all(&asked.nodes, state.nodes.values(), |name| find::node(&state, name))?;
-    let faults = manager.consensus.faults();
+    let faults = if asked.ask_managers { quorum::faults(manager, &state).await } else { manager.consensus.faults() };
     let links = state.overlapped_links();
     let shown = nodes.into_iter().map(|n| view::node(&state, n, &leadership, faults.get(&n.id), manager.node));
     let held = manager.consensus.held();

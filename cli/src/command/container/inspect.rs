@@ -70,7 +70,7 @@ async fn of_kind(client: &Client, a: &Inspect, kind: &str, name: &str) -> Result
             found.first().map(view::service::inspected).ok_or_else(none)
         }
         "node" => {
-            let request = pb::ListNodesRequest { nodes: names };
+            let request = pb::ListNodesRequest { nodes: names, ..Default::default() };
             let found = client.control().list_nodes(request).await?.into_inner().nodes;
             found.first().map(view::node::inspected).ok_or_else(none)
         }

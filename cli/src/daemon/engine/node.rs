@@ -22,7 +22,7 @@ impl Engine {
     }
 
     pub(super) async fn node(&self, name: &str) -> Answer {
-        let request = pb::ListNodesRequest { nodes: vec![name.to_owned()] };
+        let request = pb::ListNodesRequest { nodes: vec![name.to_owned()], ..Default::default() };
         let found = self.client.control().list_nodes(request).await;
         let found = found.map_err(|status| Refusal::from(status).about("node", name))?.into_inner().nodes;
         found.first().map(node::inspected).ok_or_else(|| Refusal::missing("node", name))

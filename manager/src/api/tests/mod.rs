@@ -213,7 +213,8 @@ async fn nodes_are_found_by_id_or_by_a_unique_hostname() {
     let (second, third) = (stage.worker("w", stage.addr).await, stage.worker("w", stage.addr).await);
     let listed = async |names: &[&str]| {
         let nodes = names.iter().map(|s| (*s).to_owned()).collect();
-        let reply = stage.control.list_nodes(Request::new(pb::ListNodesRequest { nodes })).await?;
+        let reply =
+            stage.control.list_nodes(Request::new(pb::ListNodesRequest { nodes, ..Default::default() })).await?;
         Ok::<_, Status>(reply.into_inner().nodes.iter().map(|n| (n.id, n.raft.clone())).collect::<Vec<_>>())
     };
     let leader = (1, "leader".to_owned());

@@ -187,7 +187,11 @@ fn a_change_that_would_lose_the_quorum_is_refused_with_the_way_out() -> anyhow::
         let id = nodes(lab, "m1")?[lost].id.clone();
         lab.lab(["power-off", lost])?.success()?;
         // Nobody has noticed the loss yet.
-        lab.shoal("m1", ["node", "demote", other])?.failure(4)?;
+        thread::scope(|scope| {
+            let upgrade = scope.spawn(|| lab.shoal("m1", ["cluster", "upgrade", "--check"])?.failure(5));
+            lab.shoal("m1", ["node", "demote", other])?.failure(4)?;
+            upgrade.join().map_err(|_| anyhow::anyhow!("the check panicked"))?
+        })?;
         eventually("the leader knows that it is lost", SETTLES_WITHIN, || {
             let status = lab.shoal("m1", ["node", "inspect", lost])?.json::<Value>()?.remove(0)["ManagerStatus"].take();
             ensure!(status["Reachability"] == "unreachable", "{status}");
