@@ -1,6 +1,7 @@
 //! The commands: each sends its requests to the daemon and prints the result.
 
 mod backup;
+mod clear_ports;
 mod cluster;
 pub(crate) mod container;
 mod events;

@@ -4,7 +4,7 @@ use shoal_proto::pb;
 use std::{cell::Cell, collections::BTreeSet, path::Path};
 
 use super::{
-    each, inspect_each, logs, network,
+    clear_ports, each, inspect_each, logs, network,
     pin::{pinned, same},
     show, tasks,
 };
@@ -85,8 +85,12 @@ async fn create(host: &Path, c: &Create) -> Result<(), Failure> {
     if let Some(container) = spec.container.as_mut().filter(|_| !c.settings.no_resolve_image) {
         container.image = pinned(client, &container.image).await.map_err(or_without_digest)?;
     }
+    let publishes = !spec.publish.is_empty();
     let request = pb::CreateServiceRequest { spec: Some(spec), request_id: request_id() };
     let r = client.control().create_service(request).await?.into_inner();
+    if publishes {
+        clear_ports::warn(client, vec![name.clone()]).await;
+    }
     out::line(format!("svc-{}", r.id))?;
     wait_for(client, &name, r.id, r.version, &c.wait).await
 }
@@ -188,6 +192,9 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
     };
     let (name, r) = change(client, &u.service, false, alter).await?;
     longer_watch.take().into_iter().for_each(out::note);
+    if !(u.publish_add.is_empty() && u.network_add.is_empty()) {
+        clear_ports::warn(client, vec![name.clone()]).await;
+    }
     out::line(&u.service)?;
     wait_for(client, &name, r.id, r.version, &u.wait).await
 }

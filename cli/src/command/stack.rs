@@ -193,15 +193,13 @@ async fn carry_out(client: &Client, request: pb::DeployStackRequest, wait: &Wait
     let dependencies = request.dependencies.clone();
     let changes = client.control().deploy_stack(request).await?.into_inner().changes;
     said(&changes)?;
-    if wait.detach {
-        return Ok(());
-    }
     let names = changes
         .into_iter()
         .filter(|change| change.kind == "service" && ["created", "changed"].contains(&change.did.as_str()))
         .map(|change| change.name);
     let names = in_order(names.collect(), &dependencies);
-    if names.is_empty() {
+    super::clear_ports::warn(client, names.clone()).await;
+    if wait.detach || names.is_empty() {
         return Ok(());
     }
     let found = client.control().list_services(pb::ListServicesRequest { services: names.clone() }).await?.into_inner();

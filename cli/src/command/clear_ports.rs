@@ -1,0 +1,37 @@
+//! Warns of published ports of services on encrypted networks. A host without a task passes connections to such a port on
+//! to another host, outside of any overlay.
+
+use shoal_proto::pb;
+
+use super::network;
+use crate::{args::container::On, client::Client, failure::Failure, out};
+
+/// For services that were just written. The write has succeeded, so a failure only costs the warning.
+pub(super) async fn warn(client: &Client, services: Vec<String>) {
+    for warning in warnings(client, services).await.unwrap_or_default() {
+        out::note(format!("warning: {warning}"));
+    }
+}
+
+async fn warnings(client: &Client, services: Vec<String>) -> Result<Vec<String>, Failure> {
+    if services.is_empty() {
+        return Ok(Vec::new());
+    }
+    let services = client.control().list_services(pb::ListServicesRequest { services }).await?.into_inner().services;
+    let mut warnings = Vec::new();
+    for spec in services.into_iter().filter_map(|service| service.spec) {
+        if spec.networks.is_empty() || spec.publish.iter().all(|port| port.mode == "host") {
+            continue;
+        }
+        let names: Vec<String> = spec.networks.into_iter().map(|attachment| attachment.network).collect();
+        let mut networks = network::list(client, &names, &On::default()).await?.into_iter().filter_map(|n| n.spec);
+        warnings.extend(networks.find(pb::NetworkSpec::encrypted).map(|network| {
+            format!(
+                "network {} is encrypted, but connections to the published ports of {} travel between hosts in clear: \
+                 use TLS for them, or publish with mode=host",
+                network.name, spec.name
+            )
+        }));
+    }
+    Ok(warnings)
+}
