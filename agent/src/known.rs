@@ -91,6 +91,8 @@ fn of_service(
         ports: task.ports.iter().copied().map(Into::into).collect(),
         networks: task.endpoints.iter().map(|e| attached(assignment, e)).collect(),
         service: task.service.0,
+        // The assignment lacks the time. A task starts only once, soon after it was created.
+        created_ms: if phase == Phase::Running { since_ms } else { 0 },
         ..Default::default()
     }
 }

@@ -52,7 +52,8 @@ pub(crate) fn row(c: &pb::Container, described: Option<&pb::Description>, now_ms
         image: container.image,
         command: words.join(" "),
         created_at: time(c.created_ms),
-        running_for: format!("{} ago", ago(c.created_ms)),
+        // 0: the host answers alone, and does not know when this task was created.
+        running_for: if c.created_ms == 0 { "N/A".to_owned() } else { format!("{} ago", ago(c.created_ms)) },
         status: status(c, ago),
         state: c.status.clone().unwrap_or_default().phase,
         health: health(&c.status.clone().unwrap_or_default()).to_owned(),
