@@ -335,7 +335,7 @@ impl Cluster {
             (None, None) => Ok(()),
             (None, Some(fault)) => Err(Status::failed_precondition(fault.why)),
             (Some(active), _) => Err(Status::failed_precondition(format!(
-                "this host is in a cluster already, as {}: run shoal leave first",
+                "this host is in a cluster already, as {}: run 'shoal leave' first, on a manager with --force",
                 active.credentials.current().node
             ))),
         }

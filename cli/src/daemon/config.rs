@@ -181,7 +181,10 @@ fn default_bridge(flags: &Settings, file: &Settings) -> anyhow::Result<Option<De
     let subnet = |net, gateway, ip_range| SubnetSpec { net, gateway, ip_range, aux: BTreeMap::new() }.settle();
     match (bridge.bip, bridge.fixed_cidr) {
         (Some(bip), _) if bip.addr().is_ipv6() => bail!("bip {bip}: expected an IPv4 address and prefix length"),
-        (Some(bip), range) => drop(subnet(bip.trunc(), Some(bip.addr()), range).map_err(|e| e.at("bip"))?),
+        (Some(bip), range) => {
+            subnet(bip.trunc(), Some(bip.addr()), None).map_err(|e| e.at("bip"))?;
+            subnet(bip.trunc(), Some(bip.addr()), range).map_err(|e| e.at("fixed-cidr"))?;
+        }
         (None, Some(range)) => bail!("fixed-cidr {range}: expected only together with bip, whose subnet it is part of"),
         (None, None) => {}
     }
@@ -228,6 +231,8 @@ mod tests {
             ("ipv6 = 'no'", "line 1: ipv6: \"no\" is not accepted: expected true or false"),
             ("bridge = 'br0'", "line 1: bridge: \"br0\" is not accepted: expected none"),
             ("bip = []", "line 1: bip: \"[]\" is not accepted: expected a subnet"),
+            ("data-dir = ''", "line 1: data-dir: it is empty; expected a value"),
+            ("socket = ''", "line 1: socket: it is empty; expected a value"),
             ("mtu 1400", "TOML parse error at line 1"),
         ] {
             let said = format!("{:#}", file::parse(text).unwrap_err());
@@ -302,7 +307,7 @@ mod tests {
         for (file, field) in [
             ("bip = '172.20.0.0/16'", "bip"),
             ("bip = 'fd00::1/64'", "bip"),
-            ("bip = '172.20.0.1/16'\nfixed-cidr = '172.21.0.0/24'", "bip"),
+            ("bip = '172.20.0.1/16'\nfixed-cidr = '172.21.0.0/24'", "fixed-cidr"),
             ("fixed-cidr = '172.21.0.0/24'", "fixed-cidr"),
             ("fixed-cidr-v6 = 'fd00::/64'", "fixed-cidr-v6"),
             ("ipv6 = true\nfixed-cidr-v6 = '10.0.0.0/24'", "fixed-cidr-v6"),

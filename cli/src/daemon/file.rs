@@ -22,6 +22,9 @@ pub(super) fn parse(text: &str) -> anyhow::Result<Settings> {
             Value::String(text) => text,
             other => other.to_string(),
         };
+        if value.is_empty() {
+            return Err(anyhow!("line {line}: {name}: it is empty; expected a value, or no such line"));
+        }
         if name == SOCKET {
             settings.socket = Some(value.into());
             continue;

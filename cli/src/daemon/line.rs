@@ -64,3 +64,8 @@ pub(super) async fn resolve(remote: &str) -> Result<SocketAddr, Status> {
     let none = || Status::unavailable(format!("cannot find {remote:?}, HOST:PORT of a manager: it has no address"));
     found.into_iter().next().ok_or_else(none)
 }
+
+/// For errors: what the user typed, and the address if that differs. `fd00::b:2377` is an address without a port.
+pub(super) fn understood(remote: &str, address: SocketAddr) -> String {
+    if address.to_string() == remote { remote.to_owned() } else { format!("{remote} (taken as {address})") }
+}

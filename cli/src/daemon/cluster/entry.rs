@@ -12,7 +12,7 @@ use super::{Cluster, JOIN_LIMIT, REACHED_LIMIT, departure::withdraw, failed};
 use crate::daemon::{
     joined::{Joined, Stage},
     joining,
-    line::resolve,
+    line::{resolve, understood},
     role::remove_dir,
 };
 
@@ -45,14 +45,19 @@ impl Cluster {
                 Status::unavailable(if why.contains(shoal_rt::tls::WRONG_CA) {
                     format!("{remote} is not a manager of the token's cluster: {}", shoal_rt::tls::WRONG_CA)
                 } else {
-                    format!("cannot reach a manager at {remote}: {why}")
+                    format!("cannot reach a manager at {}: {why}", understood(remote, manager))
                 })
             })?;
             CertificateAuthorityClient::new(channel).join(request).await.map_err(refuses)
         };
         let reply = tokio::time::timeout(JOIN_LIMIT, asked)
             .await
-            .map_err(|_| Status::deadline_exceeded(format!("{remote} did not answer within {JOIN_LIMIT:?}")))??
+            .map_err(|_| {
+                Status::deadline_exceeded(format!(
+                    "{} did not answer within {JOIN_LIMIT:?}",
+                    understood(remote, manager)
+                ))
+            })??
             .into_inner();
 
         let managers = shoal_proto::convert::managers(&reply.managers)
