@@ -27,7 +27,8 @@ pub(crate) fn encode_to<T: Serialize>(to: &mut impl io::Write, value: &T) -> io:
     })
 }
 
-pub(crate) fn decode_from<T: DeserializeOwned>(from: &mut impl io::Read) -> io::Result<T> {
+/// Not generic over the reader: each type of reader would add megabytes of code for the state.
+pub(crate) fn decode_from<T: DeserializeOwned>(from: &mut dyn io::Read) -> io::Result<T> {
     let mut format = [0];
     from.read_exact(&mut format)?;
     if format != [FORMAT] {

@@ -287,12 +287,12 @@ impl Data {
 }
 
 /// Writes a state as snapshots contain it.
-pub fn write_state(state: &State, to: &mut impl Write) -> io::Result<()> {
-    codec::encode_to(to, state)
+pub fn write_state(state: &State, mut to: &mut dyn Write) -> io::Result<()> {
+    codec::encode_to(&mut to, state)
 }
 
 /// Reads what [`write_state`] has written. The caller checks that nothing of it has changed.
-pub fn read_state(from: &mut impl Read) -> io::Result<State> {
+pub fn read_state(from: &mut dyn Read) -> io::Result<State> {
     of_known_level(codec::decode_from(from)?)
 }
 
