@@ -12,7 +12,7 @@ use anyhow::ensure;
 /// Questions that one client has under way.
 const WINDOW: u16 = 16;
 /// A question without an answer after this time counts as lost.
-const PATIENCE: Duration = Duration::from_millis(200);
+pub(crate) const PATIENCE: Duration = Duration::from_millis(200);
 /// Between two questions whose answers are timed.
 const PAUSE: Duration = Duration::from_millis(1);
 /// An A record for the name of the question (RFC 1035 §4.1.3), which nobody may cache.

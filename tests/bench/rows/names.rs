@@ -8,7 +8,7 @@ use shoal_tests::{Lab, Shape, eventually};
 use crate::{
     args::{Peer, Size},
     ends::{self, End, HOSTS, NAMES},
-    questions::{Client, Server},
+    questions::{Client, PATIENCE, Server},
     stats::{median, percentile},
     swarm::Swarm,
     table::Table,
@@ -75,7 +75,8 @@ impl Figures {
         let Some(first) = clients.first_mut() else { return Ok(()) };
         eventually("the name has an address", ANSWERS_WITHIN, || first.time())?;
         for _ in 0..TIMED {
-            self.times.push(first.time()?);
+            // A lost answer counts with the time that the client has waited.
+            self.times.push(first.time().unwrap_or(PATIENCE.as_secs_f64() * 1e3));
         }
         let rate: anyhow::Result<f64> = thread::scope(|scope| {
             let asking: Vec<_> = clients.iter_mut().map(|client| scope.spawn(|| client.rate(ROUND))).collect();
