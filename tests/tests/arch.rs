@@ -293,7 +293,8 @@ const MAY_SPAWN: &[(&str, &str)] = &[
     ("agent/src/sessions/process.rs", "one session of one client"),
     ("common/rt/src/incoming.rs", "the stream of connections ends with it, and so does the server, which has an owner"),
     ("common/rt/src/tasks.rs", "the owner"),
-    ("manager/raft/src/rt.rs", "a simulation can replace it: `owned` reports a panic"),
+    ("manager/raft/src/failure.rs", "the owner in this crate: `Failure::own` reports a panic"),
+    ("manager/raft/src/rt.rs", "a simulation can replace it"),
     ("manager/raft/src/store/writer.rs", "the queue ends with it, and so do the log and Raft"),
 ];
 
