@@ -256,7 +256,7 @@ async fn applying_ops_again_fails_only_for_links_that_exist() {
 async fn a_failed_op_is_reported_and_the_rest_are_applied() {
     let [a, _b] = network().await;
     let ns = SANDBOX;
-    let goto = nft::Action::GotoByDestination([(v4(2), "nowhere".to_owned())].into());
+    let goto = nft::Action::GotoOneOf(vec![("nowhere".to_owned(), 1), ("neither".to_owned(), 1)]);
     let goes_nowhere = nft::Chain::new("pre", nft::Entry::Named, vec![nft::Rule { matches: vec![], action: goto }]);
     let ops = [
         Op::AddAddress { ns, link: link("nope"), address: "10.0.9.9/32".parse().unwrap() },

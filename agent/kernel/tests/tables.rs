@@ -269,8 +269,8 @@ async fn a_backend_more_or_less_changes_one_block() {
     for (services, written_chains) in [
         (vec![service(2, 1000, 1001), service(3, 10, 1)], 5),
         (vec![service(2, 1000, 999), service(3, 10, 1)], 5),
-        (vec![service(2, 1000, 999), service(3, 10, 1), service(4, 20, 2)], 4),
-        (vec![service(2, 1000, 999)], 2),
+        (vec![service(2, 1000, 999), service(3, 10, 1), service(4, 20, 2)], 3),
+        (vec![service(2, 1000, 999)], 1),
         (vec![service(2, 1000, 3)], 3),
     ] {
         let after = sandbox(&services, true);
@@ -291,6 +291,31 @@ async fn a_backend_more_or_less_changes_one_block() {
     let after = sandbox(&[], true);
     let ops = plan(&world(Family::Inet, &after), &world(Family::Inet, &before), &host);
     assert_eq!(changed.kernel.apply_all(&ops).await.len(), ops.len());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_service_among_five_hundred_is_one_element_of_each_map() {
+    let table = |services: &[[Vip; 2]]| {
+        nft::sandbox(&nft::Sandbox { vips: services.concat(), ..Default::default() }, |name, these| {
+            nft::one_of(name, these).into()
+        })
+    };
+    let mut services: Vec<_> = (2..502).map(|vip| service(vip, 1000 + vip, 1)).collect();
+    let before = table(&services);
+    // Another service takes over the VIPs of the first.
+    services[0].iter_mut().for_each(|vip| vip.chain.insert_str(0, "new_"));
+    let after = table(&services);
+    let (changed, written, host) = (Host::new(), Host::new(), [Ns::Host].into());
+    write(&changed, Family::Inet, &before).await;
+    write(&written, Family::Inet, &after).await;
+    changed.kernel.observe(&host).await.unwrap();
+
+    let ops = plan(&world(Family::Inet, &after), &world(Family::Inet, &before), &host);
+    let [Op::ChangeTable { gone, come, .. }] = &ops[..] else { panic!("{ops:?}") };
+    let names: Vec<&str> = gone.iter().chain(come).map(|chain| chain.name.as_str()).collect();
+    assert_eq!(names, ["svc2_4", "svc2_6", "new_svc2_4", "new_svc2_6"]);
+    assert!(changed.kernel.apply_all(&ops).await.is_empty());
+    assert_same_rules(&changed, &written);
 }
 
 /// Containers come and go one by one, and a host may have hundreds of ports.

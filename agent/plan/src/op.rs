@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, fmt, net::IpAddr};
 
 use crate::{
     names,
-    nft::{BY_LINK, Chain, Entry, Family},
+    nft::{self, Chain, Edit, Family},
     ns::Ns,
     shared::{Set, Shared},
     why::Why,
@@ -428,27 +428,17 @@ impl fmt::Display for Op {
             Op::ChangeTable { ns, family, gone, come, digest, .. } => {
                 let of = format!("{family} {}", family.table());
                 write!(f, "ip netns exec {ns} nft -f - # table {of}, {digest}")?;
-                let has = |chains: &[Shared<Chain>], name: &str| chains.iter().any(|chain| chain.name == name);
-                for Chain { name, entry, .. } in gone.iter().map(|chain| &**chain) {
-                    match entry {
-                        Entry::Link(_) => {
-                            write!(f, "; delete element {of} {BY_LINK} {{ \"{name}\" }}; delete chain {of} {name}")?;
-                        }
-                        Entry::Hook(_) | Entry::Named if has(come, name) => write!(f, "; flush chain {of} {name}")?,
-                        Entry::Hook(_) | Entry::Named => write!(f, "; delete chain {of} {name}")?,
+                nft::edits(gone, come).into_iter().try_for_each(|edit| match edit {
+                    Edit::DelElement(key) => write!(f, "; delete element {of} {} {{ {key} }}", key.map().name()),
+                    Edit::Flush(chain) => write!(f, "; flush chain {of} {}", chain.name),
+                    Edit::AddChain(chain) => write!(f, "; add chain {of} {}", chain.name),
+                    // Too long for one line.
+                    Edit::AddRules(_) => Ok(()),
+                    Edit::AddElement(key, chain) => {
+                        write!(f, "; add element {of} {} {{ {key} : goto {} }}", key.map().name(), chain.name)
                     }
-                }
-                for Chain { name, entry, .. } in come.iter().map(|chain| &**chain) {
-                    match entry {
-                        Entry::Link(_) => {
-                            let element = format!("{{ \"{name}\" : goto {name} }}");
-                            write!(f, "; add chain {of} {name}; add element {of} {BY_LINK} {element}")?;
-                        }
-                        Entry::Hook(_) | Entry::Named if has(gone, name) => {}
-                        Entry::Hook(_) | Entry::Named => write!(f, "; add chain {of} {name}")?,
-                    }
-                }
-                Ok(())
+                    Edit::DelChain(chain) => write!(f, "; delete chain {of} {}", chain.name),
+                })
             }
             Op::ReplaceTable { ns, family, digest, .. } => {
                 write!(f, "ip netns exec {ns} nft -f - # table {family} {}, {digest}", family.table())

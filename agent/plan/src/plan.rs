@@ -427,7 +427,7 @@ fn tables(ns: Ns, want: &Namespace, have: &Namespace, steps: &mut Steps) {
 /// The operation that turns one table into the other by its chains. `None` if the chains of the first are unknown, or if
 /// the tables differ in something else.
 fn change(ns: Ns, family: Family, before: &Table, table: &Table) -> Option<Op> {
-    let others = |table: &Table| (nft::has_links(&table.chains), nft::has_policy(&table.chains));
+    let others = |table: &Table| (nft::maps(&table.chains), nft::has_policy(&table.chains));
     if before.chains.is_empty() || others(before) != others(table) {
         return None;
     }
@@ -440,7 +440,7 @@ fn change(ns: Ns, family: Family, before: &Table, table: &Table) -> Option<Op> {
         chains.iter().filter(|(name, _)| differs(name)).map(|(_, chain)| chain.clone()).collect()
     };
     let (gone, come): (Vec<Shared<nft::Chain>>, Vec<Shared<nft::Chain>>) = (differing(&old), differing(&new));
-    // A chain keeps its hook while its rules change.
+    // A chain keeps its hook or its key while its rules change.
     let keeps_entry = |chain: &Shared<nft::Chain>| old.get(&chain.name).is_none_or(|old| old.entry == chain.entry);
     let (before, digest) = (before.digest.clone(), table.digest.clone());
     let leads = table.leads.clone().unwrap_or_default();

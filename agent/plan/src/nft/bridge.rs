@@ -7,7 +7,7 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr},
 };
 
-use super::{Action, Chain, Entry, Hook, Interface, Ip, Match, Protocol, Receiver, Rule, at, guard, rule};
+use super::{Action, Chain, Entry, Hook, Interface, Ip, Key, Map, Match, Protocol, Receiver, Rule, at, guard, rule};
 use crate::{shared::Shared, world::Table};
 
 /// A container's port on a bridge of this namespace.
@@ -32,7 +32,7 @@ pub fn ports(of: &[Port], mut chain: impl FnMut(&Port) -> Shared<Chain>) -> Opti
     if of.is_empty() {
         return None;
     }
-    let mut chains = vec![at(Hook::BridgePrerouting, "port", vec![rule([], Action::GotoByLink)]).into()];
+    let mut chains = vec![at(Hook::BridgePrerouting, "port", vec![rule([], Action::GotoBy(Map::Links))]).into()];
     let alone: BTreeSet<String> = of.iter().filter(|port| port.alone).map(|port| port.link.clone()).collect();
     if !alone.is_empty() {
         let past_the_host = rule([Match::In(Interface::OneOf(alone)), Match::NotTo(Receiver::Host)], Action::Drop);
@@ -55,7 +55,7 @@ pub fn port(of: &Port) -> Chain {
         Match::Redirect,
     ];
     let rules = own.map(|matched| rule([matched], Action::Drop)).into_iter().chain(answers(of)).collect();
-    Chain::new(of.link.clone(), Entry::Link(of.link.clone()), rules)
+    Chain::new(of.link.clone(), Entry::Key(Key::Link(of.link.clone())), rules)
 }
 
 /// If a neighbour has connected through an address of the host, and kept its own address, the answers must go through

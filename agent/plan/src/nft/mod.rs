@@ -1,6 +1,7 @@
 //! Our nftables tables: what is in each, as text and as values, and the digest by which an observer recognises them.
 
 mod bridge;
+mod edit;
 mod host;
 pub(crate) mod rule;
 mod sandbox;
@@ -17,9 +18,10 @@ use std::{
 };
 
 pub use bridge::{Port, port, ports};
+pub use edit::{Edit, edits};
 pub use host::{Bridge, Host, Vxlan, host};
 pub use rule::{
-    Action, Addresses, BY_LINK, Chain, Entry, Family, Hook, IDLE, IDLE_POLICY, Interface, Ip, Match, Protocol,
+    Action, Addresses, Chain, Entry, Family, Hook, IDLE, IDLE_POLICY, Interface, Ip, Key, Map, Match, Protocol,
     RETURN_PORTS, Receiver, Rule, TAG,
 };
 pub(crate) use sandbox::whole;
@@ -36,20 +38,14 @@ use crate::{
 pub fn text(family: Family, chains: &[Shared<Chain>]) -> String {
     let policy = if has_policy(chains) { policy() } else { String::new() };
     let chained = chains.iter().map(|chain| chain.to_string()).collect::<String>();
-    format!("table {family} {} {{\n{policy}{}{chained}}}\n", family.table(), by_link(chains).unwrap_or_default())
+    let mapped = maps(chains).into_iter().map(|map| text::map(map, chains)).collect::<String>();
+    format!("table {family} {} {{\n{policy}{mapped}{chained}}}\n", family.table())
 }
 
-/// The map that [`Action::GotoByLink`] uses, if there is such a rule.
-fn by_link(chains: &[Shared<Chain>]) -> Option<String> {
-    let links = chains.iter().filter_map(|chain| Some(format!("\"{}\" : goto {}", chain.link()?, chain.name)));
-    let elements = links.collect::<Vec<_>>().join(", ");
-    has_links(chains)
-        .then(|| format!("  map {BY_LINK} {{\n    type ifname : verdict\n    elements = {{ {elements} }}\n  }}\n"))
-}
-
-/// Whether some chains are for the packets of one link.
-pub fn has_links(chains: &[Shared<Chain>]) -> bool {
-    chains.iter().any(|chain| chain.link().is_some())
+/// The maps that rules use, which the table must then contain.
+pub fn maps(chains: &[Shared<Chain>]) -> BTreeSet<Map> {
+    let used = |rule: &Rule| if let Action::GotoBy(map) = rule.action { Some(map) } else { None };
+    chains.iter().flat_map(|chain| &chain.rules).filter_map(used).collect()
 }
 
 /// Whether a rule uses [`IDLE_POLICY`], which the table must then contain.
@@ -125,8 +121,7 @@ pub(crate) fn leading_to(of: &Table, these: &Set<Backend>) -> Table {
             | Action::TakeIn(_)
             | Action::Reset
             | Action::Reject
-            | Action::GotoByLink
-            | Action::GotoByDestination(_)
+            | Action::GotoBy(_)
             | Action::GotoOneOf(_) => true,
         });
         Chain::new(chain.name.clone(), chain.entry.clone(), rules)
@@ -211,7 +206,8 @@ pub(crate) fn without(of: &Table, links: &BTreeSet<LinkName>) -> Table {
         });
         Chain::new(chain.name.clone(), chain.entry.clone(), rules)
     };
-    let chains = of.chains.iter().filter(|chain| !chain.link().is_some_and(lost)).map(of_others);
+    let is_lost = |chain: &Chain| matches!(chain.key(), Some(Key::Link(link)) if lost(link));
+    let chains = of.chains.iter().filter(|chain| !is_lost(chain)).map(of_others);
     table(chains, of.leads.clone().unwrap_or_default(), of.flows.clone())
 }
 

@@ -30,9 +30,6 @@ pub const TAG: u32 = 0x2000_0000;
 /// (nf_conntrack_tcp_timeout_close_wait), and later packets are lost.
 pub const IDLE: Duration = Duration::from_secs(432_000);
 
-/// The map from links to their chains.
-pub const BY_LINK: &str = "links";
-
 /// The name of the policy that sets [`IDLE`].
 pub const IDLE_POLICY: &str = "idle";
 
@@ -76,16 +73,53 @@ pub enum Entry {
     Hook(Hook),
     /// Through rules of other chains that name it.
     Named,
-    /// Through this link, by a rule with [`Action::GotoByLink`]. Such a chain can be added and removed without
-    /// replacing its table.
+    /// Through this key of a map, by a rule with [`Action::GotoBy`]. Such a chain comes and goes with one element of the
+    /// map, and no other chain changes.
+    Key(Key),
+}
+
+/// A named verdict map. A lookup costs the same with any number of elements.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Map {
+    /// By the link through which a packet came in.
+    Links,
+    /// By a packet's destination address.
+    Vips(Ip),
+}
+
+impl Map {
+    pub fn name(self) -> &'static str {
+        match self {
+            Map::Links => "links",
+            Map::Vips(Ip::V4) => "vips4",
+            Map::Vips(Ip::V6) => "vips6",
+        }
+    }
+}
+
+/// The key of an element of a [`Map`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Key {
     Link(String),
+    Vip(IpAddr),
+}
+
+impl Key {
+    pub fn map(&self) -> Map {
+        match self {
+            Key::Link(_) => Map::Links,
+            Key::Vip(IpAddr::V4(_)) => Map::Vips(Ip::V4),
+            Key::Vip(IpAddr::V6(_)) => Map::Vips(Ip::V6),
+        }
+    }
 }
 
 impl Chain {
     pub fn new(name: impl Into<String>, entry: Entry, rules: Vec<Rule>) -> Self {
         let made = Self { name: name.into(), entry, rules, digest: [0; 16] };
         let mut digest = [0; 16];
-        digest.copy_from_slice(&Sha256::digest(made.to_string().as_bytes())[..16]);
+        let key = made.key().map(Key::to_string).unwrap_or_default();
+        digest.copy_from_slice(&Sha256::digest(format!("{key}{made}"))[..16]);
         Self { digest, ..made }
     }
 
@@ -93,10 +127,10 @@ impl Chain {
         &self.digest
     }
 
-    /// The link whose packets come here.
-    pub fn link(&self) -> Option<&str> {
+    /// The key that leads here.
+    pub fn key(&self) -> Option<&Key> {
         match &self.entry {
-            Entry::Link(link) => Some(link),
+            Entry::Key(key) => Some(key),
             Entry::Hook(_) | Entry::Named => None,
         }
     }
@@ -203,7 +237,7 @@ pub enum Receiver {
     Other,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Ip {
     V4,
     V6,
@@ -243,12 +277,10 @@ pub enum Action {
     TranslateToEither(Vec<SocketAddr>),
     /// To the target of its destination port, if there is one. Of one family, and at least one.
     TranslateByPort(BTreeMap<(Protocol, u16), SocketAddr>),
-    /// To the chain of its destination address, if there is one. Of one family, and at least one.
-    GotoByDestination(BTreeMap<IpAddr, String>),
     /// To one of these chains, chosen at random for each connection. The numbers are their shares. At least two.
     GotoOneOf(Vec<(String, usize)>),
-    /// To the chain of the link that it came in through ([`Entry::Link`]), if there is one.
-    GotoByLink,
+    /// To the chain that has its key in this map ([`Entry::Key`]), if there is one.
+    GotoBy(Map),
 }
 
 impl Action {

@@ -6,7 +6,10 @@ use std::{
     net::IpAddr,
 };
 
-use super::{Action, Addresses, Chain, Entry, Hook, Interface, Match, Publication, at, backend, publish, rule, table};
+use super::{
+    Action, Addresses, Chain, Entry, Hook, Interface, Ip, Key, Map, Match, Publication, at, backend, publish, rule,
+    table,
+};
 use crate::{
     names,
     shared::{Set, Shared},
@@ -92,20 +95,19 @@ pub struct Sandbox {
 /// [`one_of`].
 pub fn sandbox(of: &Sandbox, mut chain: impl FnMut(String, &Shared<Addresses>) -> Shared<Chain>) -> Table {
     let (mut chains, mut pre, mut post, mut input) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    for is_v4 in [true, false] {
-        let (mut to_chain, mut dead, mut themselves) = (BTreeMap::new(), Addresses::new(), Addresses::new());
-        for vip in of.vips.iter().filter(|vip| vip.ip.is_ipv4() == is_v4) {
-            if vip.backends.0.is_empty() {
-                dead.insert(vip.ip);
-                continue;
+    for family in [Ip::V4, Ip::V6] {
+        let is_of_family = |ip: &IpAddr| ip.is_ipv4() == (family == Ip::V4);
+        let mut dead = Addresses::new();
+        for vip in of.vips.iter().filter(|vip| is_of_family(&vip.ip)) {
+            match vip.backends.0.is_empty() {
+                true => drop(dead.insert(vip.ip)),
+                false => chains.extend(chains_of(vip, &mut chain)),
             }
-            to_chain.insert(vip.ip, vip.chain.clone());
-            chains.extend(chains_of(vip, &mut chain));
-            themselves.extend(of.here.iter().filter(|ip| of.leads.contains(&whole(**ip)) && ip.is_ipv4() == is_v4));
         }
-        if !to_chain.is_empty() {
-            pre.push(rule([], Action::GotoByDestination(to_chain)));
-        }
+        // Also without VIPs, so that the first one is only an element more.
+        pre.push(rule([], Action::GotoBy(Map::Vips(family))));
+        let is_backend = |ip: &IpAddr| is_of_family(ip) && of.leads.contains(&whole(*ip));
+        let themselves: Addresses = of.here.iter().copied().filter(is_backend).collect();
         if !themselves.is_empty() {
             // A backend that reaches itself through a VIP would see its own address as the client's, and answer past
             // the translation.
@@ -135,17 +137,19 @@ pub(crate) fn whole(ip: IpAddr) -> Backend {
 
 /// One chain if the backends fit into a block. Otherwise one that chooses a block, and those of the blocks.
 fn chains_of(vip: &Vip, chain: &mut impl FnMut(String, &Shared<Addresses>) -> Shared<Chain>) -> Vec<Shared<Chain>> {
+    let first = |action| Chain::new(vip.chain.clone(), Entry::Key(Key::Vip(vip.ip)), vec![rule([], action)]).into();
     if vip.backends.len() <= 1 << BLOCK_BITS {
-        return vec![one_of(vip.chain.clone(), &vip.backends.iter().collect()).into()];
+        return vec![first(Action::TranslateToOneOf(vip.backends.iter().collect()))];
     }
     let named = |(block, these)| (format!("{}_{block:x}", vip.chain), these);
     let blocks: Vec<(String, &Shared<Addresses>)> = vip.backends.0.iter().map(named).collect();
     let shares = blocks.iter().map(|(name, these)| (name.clone(), these.len())).collect();
-    let choice = Chain::new(vip.chain.clone(), Entry::Named, vec![rule([], Action::GotoOneOf(shares))]);
-    std::iter::once(choice.into()).chain(blocks.into_iter().map(|(name, these)| chain(name, these))).collect()
+    std::iter::once(first(Action::GotoOneOf(shares)))
+        .chain(blocks.into_iter().map(|(name, these)| chain(name, these)))
+        .collect()
 }
 
-/// The chain that leads to these backends.
+/// The chain of a block, which leads to these backends.
 pub fn one_of(name: String, these: &Addresses) -> Chain {
     Chain::new(name, Entry::Named, vec![rule([], Action::TranslateToOneOf(these.clone()))])
 }

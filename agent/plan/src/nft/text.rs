@@ -9,9 +9,10 @@ use std::{
 };
 
 use super::rule::{
-    Action, Addresses, BY_LINK, Chain, Entry, Family, Hook, IDLE_POLICY, Interface, Ip, Match, Protocol, RETURN_PORTS,
+    Action, Addresses, Chain, Entry, Family, Hook, IDLE_POLICY, Interface, Ip, Key, Map, Match, Protocol, RETURN_PORTS,
     Receiver, Rule, TAG,
 };
+use crate::shared::Shared;
 
 impl fmt::Display for Chain {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -24,6 +25,30 @@ impl fmt::Display for Chain {
         }
         writeln!(f, "  }}")
     }
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Key::Link(link) => write!(f, "\"{link}\""),
+            Key::Vip(ip) => ip.fmt(f),
+        }
+    }
+}
+
+/// A map, with an element for each of these chains that has a key in it.
+pub(super) fn map(map: Map, chains: &[Shared<Chain>]) -> String {
+    let keys = match map {
+        Map::Links => "ifname",
+        Map::Vips(Ip::V4) => "ipv4_addr",
+        Map::Vips(Ip::V6) => "ipv6_addr",
+    };
+    let own = chains.iter().filter_map(|chain| Some((chain.key().filter(|key| key.map() == map)?, &chain.name)));
+    let mut elements = join(own, |(key, chain)| format!("{key} : goto {chain}"));
+    if !elements.is_empty() {
+        elements = format!("    elements = {{ {elements} }}\n");
+    }
+    format!("  map {} {{\n    type {keys} : verdict\n{elements}  }}\n", map.name())
 }
 
 impl fmt::Display for Hook {
@@ -218,7 +243,14 @@ impl fmt::Display for Action {
                 };
                 write!(f, "dnat {ip} to meta l4proto . th dport map {{ {} }}", join(ports.iter(), one))
             }
-            Action::GotoByLink => write!(f, "iifname vmap @{BY_LINK}"),
+            Action::GotoBy(map) => {
+                let key = match map {
+                    Map::Links => "iifname",
+                    Map::Vips(Ip::V4) => "ip daddr",
+                    Map::Vips(Ip::V6) => "ip6 daddr",
+                };
+                write!(f, "{key} vmap @{}", map.name())
+            }
             Action::GotoOneOf(shares) => {
                 let mut end = 0;
                 let one = |(chain, share): &(String, usize)| {
@@ -230,12 +262,6 @@ impl fmt::Display for Action {
                 let all = shares.iter().map(one).collect::<Vec<_>>().join(", ");
                 write!(f, "numgen random mod {end} vmap {{ {all} }}")
             }
-            Action::GotoByDestination(chains) => write!(
-                f,
-                "{} daddr vmap {{ {} }}",
-                family(chains.keys()),
-                join(chains.iter(), |(ip, chain)| format!("{ip} : goto {chain}"))
-            ),
         }
     }
 }

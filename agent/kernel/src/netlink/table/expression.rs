@@ -1,7 +1,7 @@
 //! The expressions of a rule: small programs for the register machine of nftables.
 
 use ipnet::IpNet;
-use shoal_plan::nft::{Addresses, Interface};
+use shoal_plan::nft::{Addresses, Interface, Ip};
 use std::net::IpAddr;
 
 use super::{
@@ -58,10 +58,24 @@ pub(super) struct Family {
 }
 
 pub(super) fn family(addresses: impl IntoIterator<Item = IpAddr>) -> Family {
-    if addresses.into_iter().next().is_some_and(|ip| ip.is_ipv6()) {
-        Family { protocol: NFPROTO_IPV6, bytes: 16, source: 8, destination: 24, type_: TYPE_IPV6, second: REG_2 }
-    } else {
-        Family { protocol: NFPROTO_IPV4, bytes: 4, source: 12, destination: 16, type_: TYPE_IPV4, second: REG32_01 }
+    if addresses.into_iter().next().is_some_and(|ip| ip.is_ipv6()) { Ip::V6 } else { Ip::V4 }.into()
+}
+
+impl From<Ip> for Family {
+    fn from(ip: Ip) -> Self {
+        match ip {
+            Ip::V4 => Self {
+                protocol: NFPROTO_IPV4,
+                bytes: 4,
+                source: 12,
+                destination: 16,
+                type_: TYPE_IPV4,
+                second: REG32_01,
+            },
+            Ip::V6 => {
+                Self { protocol: NFPROTO_IPV6, bytes: 16, source: 8, destination: 24, type_: TYPE_IPV6, second: REG_2 }
+            }
+        }
     }
 }
 

@@ -7,7 +7,7 @@ mod set;
 
 use shoal_plan::{
     Shared,
-    nft::{self, Chain, Entry, Hook, Rule},
+    nft::{self, Chain, Edit, Entry, Hook, Rule},
 };
 
 use super::{
@@ -47,38 +47,21 @@ pub(crate) fn replace(family: u8, name: &str, made: Option<&[Shared<Chain>]>) ->
         if nft::has_policy(chains) {
             messages.push(table.policy());
         }
-        // Rules refer to their chains, so all chains come first.
-        messages.extend(chains.iter().map(|chain| table.chain(chain)));
         let mut sets = 0;
-        if nft::has_links(chains) {
+        for map in nft::maps(chains) {
             sets += 1;
-            messages.push(table.links(sets));
+            messages.push(table.map(map, sets));
         }
-        table.rules(chains, sets, &mut messages);
-        messages
-            .extend(chains.iter().filter_map(|chain| Some(table.link(NEW_ELEMENTS, chain.link()?, Some(&chain.name)))));
+        table.edit(&nft::edits(&[], chains), sets, &mut messages);
     }
     messages.push(batch(BATCH_END));
     messages
 }
 
-/// Removes these chains from the table, and adds others. A link's chain is written again. Any other chain that is in
-/// both gets new rules, because rules of unchanged chains may lead to it.
+/// Removes these chains from the table, and adds others.
 pub(crate) fn change(family: u8, name: &str, gone: &[Shared<Chain>], come: &[Shared<Chain>]) -> Vec<Vec<u8>> {
-    let table = Table { family, name };
-    let (of_links, others): (Vec<_>, Vec<_>) = gone.iter().partition(|chain| chain.link().is_some());
-    let is_in = |chains: &[Shared<Chain>], name: &str| chains.iter().any(|chain| chain.name == name);
-    let stays = |chain: &&Shared<Chain>| chain.link().is_none() && is_in(gone, &chain.name);
-    let delete = |chain: &Chain| table.message(DEL_CHAIN, 0, |b| string(b, 3, &chain.name));
     let mut messages = vec![batch(BATCH_BEGIN)];
-    messages.extend(of_links.iter().filter_map(|chain| Some(table.link(DEL_ELEMENTS, chain.link()?, None))));
-    messages.extend(of_links.iter().map(|chain| delete(chain)));
-    messages.extend(others.iter().map(|chain| table.message(DEL_RULE, 0, |b| string(b, 2, &chain.name))));
-    messages.extend(come.iter().filter(|chain| !stays(chain)).map(|chain| table.chain(chain)));
-    table.rules(come, 0, &mut messages);
-    messages.extend(come.iter().filter_map(|chain| Some(table.link(NEW_ELEMENTS, chain.link()?, Some(&chain.name)))));
-    // Last, because by now no rule leads to them.
-    messages.extend(others.iter().filter(|chain| !is_in(come, &chain.name)).map(|chain| delete(chain)));
+    Table { family, name }.edit(&nft::edits(gone, come), 0, &mut messages);
     messages.push(batch(BATCH_END));
     messages
 }
@@ -181,11 +164,18 @@ impl Table<'_> {
         })
     }
 
-    /// The rules of these chains. `sets`: how many sets the transaction has created so far.
-    fn rules(&self, chains: &[Shared<Chain>], mut sets: u32, messages: &mut Vec<Vec<u8>>) {
-        for chain in chains {
-            for rule in &chain.rules {
-                self.rule(&chain.name, rule, &mut sets, messages);
+    /// `sets`: how many sets the transaction has created so far.
+    fn edit(&self, edits: &[Edit<'_>], mut sets: u32, messages: &mut Vec<Vec<u8>>) {
+        for edit in edits {
+            match *edit {
+                Edit::DelElement(key) => messages.push(self.element(DEL_ELEMENTS, key, None)),
+                Edit::Flush(chain) => messages.push(self.message(DEL_RULE, 0, |b| string(b, 2, &chain.name))),
+                Edit::AddChain(chain) => messages.push(self.chain(chain)),
+                Edit::AddRules(chain) => {
+                    chain.rules.iter().for_each(|rule| self.rule(&chain.name, rule, &mut sets, messages));
+                }
+                Edit::AddElement(key, chain) => messages.push(self.element(NEW_ELEMENTS, key, Some(&chain.name))),
+                Edit::DelChain(chain) => messages.push(self.message(DEL_CHAIN, 0, |b| string(b, 3, &chain.name))),
             }
         }
     }

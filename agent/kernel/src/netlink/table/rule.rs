@@ -1,20 +1,20 @@
 //! The expressions for each match and each action of a rule.
 
 use shoal_common::Vni;
-use shoal_plan::nft::{Action, BY_LINK, IDLE_POLICY, Ip, Match, Protocol, RETURN_PORTS, Receiver, TAG};
+use shoal_plan::nft::{Action, IDLE_POLICY, Ip, Map, Match, Protocol, RETURN_PORTS, Receiver, TAG};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::{
     NF_ACCEPT,
     expression::{
-        ETHERTYPE_ARP, ETHERTYPE_IPV4, ETHERTYPE_IPV6, Expressions, LINK_HEADER, NFPROTO_IPV4, NFPROTO_IPV6,
+        ETHERTYPE_ARP, ETHERTYPE_IPV4, ETHERTYPE_IPV6, Expressions, Family, LINK_HEADER, NFPROTO_IPV4, NFPROTO_IPV6,
         NFT_CMP_GTE, NFT_CMP_LTE, NFT_META_L4PROTO, NFT_META_PROTOCOL, REG_1, REG_2, REG32_01, VERDICT, bytes_of,
         family, port_bytes,
     },
     number, push,
     set::{
-        Element, IFNAME_BYTES, Set, TYPE_BITS, TYPE_ICMPV6, TYPE_IFNAME, TYPE_IPV4, TYPE_PORT, TYPE_PROTOCOL,
-        TYPE_VERDICT, Value, padded, verdict,
+        Element, IFNAME_BYTES, Set, TYPE_BITS, TYPE_ICMPV6, TYPE_IFNAME, TYPE_IPV4, TYPE_PORT, TYPE_PROTOCOL, Value,
+        padded, verdict,
     },
     string,
 };
@@ -339,31 +339,22 @@ impl Expressions<'_> {
                 self.lookup(set, true, Some(REG_1));
                 self.translate(family, Some(family.second));
             }
-            Action::GotoByLink => {
-                self.meta(NFT_META_IIFNAME, REG_1);
+            Action::GotoBy(map) => {
+                match *map {
+                    Map::Links => self.meta(NFT_META_IIFNAME, REG_1),
+                    Map::Vips(ip) => {
+                        let family = Family::from(ip);
+                        self.of_family(family);
+                        self.payload(1, family.destination, family.bytes, REG_1);
+                    }
+                }
                 self.push("lookup", |b| {
                     number(b, 2, REG_1);
                     number(b, 3, VERDICT);
-                    string(b, 1, BY_LINK);
+                    string(b, 1, map.name());
                 });
             }
             Action::GotoOneOf(shares) => self.goto_one_of(shares),
-            Action::GotoByDestination(chains) => {
-                let family = family(chains.keys().copied());
-                self.of_family(family);
-                self.payload(1, family.destination, family.bytes, REG_1);
-                let goto = |(ip, chain): (&IpAddr, &String)| Element {
-                    key: bytes_of(*ip),
-                    value: Some(Value::Goto(chain.clone())),
-                };
-                let set = Set {
-                    key_type: family.type_,
-                    key_bytes: family.bytes,
-                    value: Some((TYPE_VERDICT, 0)),
-                    elements: chains.iter().map(goto).collect(),
-                };
-                self.lookup(set, true, Some(VERDICT));
-            }
         }
     }
 }

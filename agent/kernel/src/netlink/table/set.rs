@@ -1,8 +1,13 @@
-//! Sets and maps: anonymous ones, filled in the transaction that creates them, and the map from links to their chains.
+//! Sets and maps: anonymous ones, filled in the transaction that creates them, and named maps that lead to chains.
 
-use shoal_plan::nft::BY_LINK;
+use shoal_plan::nft::{Key, Map};
 
-use super::{super::attr::NESTED, NEW_ELEMENTS, NEW_SET, NLM_F_CREATE, Table, nest, number, push, string, userdata};
+use super::{
+    super::attr::NESTED,
+    NEW_ELEMENTS, NEW_SET, NLM_F_CREATE, Table,
+    expression::{Family, bytes_of},
+    nest, number, push, string, userdata,
+};
 
 /// IFNAMSIZ.
 pub(super) const IFNAME_BYTES: u32 = 16;
@@ -85,26 +90,34 @@ impl Table<'_> {
         }
     }
 
-    /// The map for [`shoal_plan::nft::Action::GotoByLink`], still empty.
-    pub(super) fn links(&self, id: u32) -> Vec<u8> {
+    /// A named map, still empty.
+    pub(super) fn map(&self, map: Map, id: u32) -> Vec<u8> {
+        // The name of a link is in host byte order (1), an address and a verdict are not (2).
+        let (key_type, key_bytes, order) = match map {
+            Map::Links => (TYPE_IFNAME, IFNAME_BYTES, 1u32),
+            Map::Vips(ip) => (Family::from(ip).type_, Family::from(ip).bytes, 2),
+        };
         self.message(NEW_SET, NLM_F_CREATE, |b| {
-            string(b, 2, BY_LINK);
+            string(b, 2, map.name());
             number(b, 3, SET_MAP);
-            number(b, 4, TYPE_IFNAME);
-            number(b, 5, IFNAME_BYTES);
+            number(b, 4, key_type);
+            number(b, 5, key_bytes);
             number(b, 6, TYPE_VERDICT);
             number(b, 7, 0);
             number(b, 10, id);
-            // The link's name is in host byte order. The verdict is not a number.
-            push(b, 13, &[userdata(0, &1u32.to_ne_bytes()), userdata(1, &2u32.to_ne_bytes())].concat());
+            push(b, 13, &[userdata(0, &order.to_ne_bytes()), userdata(1, &2u32.to_ne_bytes())].concat());
         })
     }
 
-    /// Adds a link and its chain to that map, or deletes the link from it.
-    pub(super) fn link(&self, kind: u16, link: &str, chain: Option<&str>) -> Vec<u8> {
-        let element = Element { key: padded(link), value: chain.map(|chain| Value::Goto(chain.to_owned())) };
+    /// Adds a key and its chain to their map, or deletes the key.
+    pub(super) fn element(&self, kind: u16, key: &Key, chain: Option<&str>) -> Vec<u8> {
+        let bytes = match key {
+            Key::Link(link) => padded(link),
+            Key::Vip(ip) => bytes_of(*ip),
+        };
+        let element = Element { key: bytes, value: chain.map(|chain| Value::Goto(chain.to_owned())) };
         self.message(kind, if kind == NEW_ELEMENTS { NLM_F_CREATE } else { 0 }, |b| {
-            string(b, 2, BY_LINK);
+            string(b, 2, key.map().name());
             nest(b, 3, |b| nest(b, 1, |b| element.fill(b)));
         })
     }
