@@ -84,16 +84,7 @@ impl State {
         if matches!(&network.spec.driver, Driver::Bridge(bridge) if bridge.is_default) {
             return Err(Rejection::PredefinedNetwork { network: network.name().to_string() });
         }
-        let services = self.services_of_network(id).map(|s| format!("service {}", s.spec.name));
-        // Tasks of a service that still names the network are covered by the service.
-        let leaving = self
-            .tasks_of_network(id)
-            .filter(|t| !self.services_by_network.contains(&(id, t.service)))
-            .map(|t| format!("task {} (still ending)", t.name()));
-        let containers = self.containers_of_network(id).map(|c| format!("container {} of {}", c.spec.name, c.node));
-        let guests = self.guests_of_network(id).map(|g| format!("{} of {}", guest::holder(&g.assigned.spec), g.node));
-        let leases = self.leases_of(id).map(|(key, _)| lease::holder(key));
-        let users: BTreeSet<String> = services.chain(leaving).chain(containers).chain(guests).chain(leases).collect();
+        let users: BTreeSet<String> = self.users_of_network(id).collect();
         if users.is_empty() {
             self.networks.remove(&id);
             return Ok(Reply::Done);
@@ -103,6 +94,20 @@ impl State {
             named.push(format!("{} more", users.len() - USERS_NAMED));
         }
         Err(Rejection::NetworkInUse { network: network.name().clone(), users: named.join(", ") })
+    }
+
+    /// Names what keeps a network from being removed.
+    pub(super) fn users_of_network(&self, id: NetworkId) -> impl Iterator<Item = String> {
+        let services = self.services_of_network(id).map(|s| format!("service {}", s.spec.name));
+        // Tasks of a service that still names the network are covered by the service.
+        let leaving = self
+            .tasks_of_network(id)
+            .filter(move |t| !self.services_by_network.contains(&(id, t.service)))
+            .map(|t| format!("task {} (still ending)", t.name()));
+        let containers = self.containers_of_network(id).map(|c| format!("container {} of {}", c.spec.name, c.node));
+        let guests = self.guests_of_network(id).map(|g| format!("{} of {}", guest::holder(&g.assigned.spec), g.node));
+        let leases = self.leases_of(id).map(|(key, _)| lease::holder(key));
+        services.chain(leaving).chain(containers).chain(guests).chain(leases)
     }
 
     /// Whether the network is in use, but only by tasks and containers that are being removed.

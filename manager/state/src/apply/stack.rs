@@ -198,7 +198,9 @@ impl State {
             self.prune(entry, &name);
         }
         for id in self.leaving.iter().copied().collect::<Vec<_>>() {
-            if !self.networks.contains_key(&id) || self.remove_network(id).is_ok() {
+            // A refusal would list all users, after each entry.
+            let is_unused = self.users_of_network(id).next().is_none();
+            if !self.networks.contains_key(&id) || (is_unused && self.remove_network(id).is_ok()) {
                 self.leaving.remove(&id);
             }
         }
