@@ -36,7 +36,6 @@ needs swarm dockerd docker.io iptables
 needs traffic iperf3 iperf3
 needs guests /usr/lib/cni/bridge containernetworking-plugins
 [ $# -eq 0 ] || exec target/release/shoal-bench "${rows[@]}"
-cargo build --locked --release --quiet -p shoal-runtime --example supervisor
 cargo build --locked --release --quiet -p shoal-agent --example processes
 # The cost of one container compared to the bare OCI runtime, then removals on five lab hosts, then one more replica
 # for a manager of many hosts and for a host on a large overlay, then one more container on a host with many.

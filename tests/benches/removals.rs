@@ -1,15 +1,17 @@
 //! Measures how long the hosts of a lab resolve an address that was removed.
 //!
-//! `cargo build --release -p shoal && cargo bench -p shoal-tests --bench removals` as root.
+//! `cargo build --release -p shoal && cargo bench -p shoal-tests --bench removals [-- OTHER]` as root. `OTHER` is the
+//! path of another build of `shoal`. Then the two take turns.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "in a bench a panic is the report")]
 
 use serde::Deserialize;
-use shoal_tests::{Lab, Shape};
+use shoal_tests::{Lab, Shape, built};
 use std::{
     collections::BTreeMap,
     io::{BufRead, BufReader, Write},
     net::{Ipv4Addr, UdpSocket},
+    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     sync::mpsc::{self, Receiver},
     thread,
@@ -36,18 +38,42 @@ fn main() {
     {
         return probe(name);
     }
-    let lab = Lab::up(Shape { managers: 3, workers: 2 }, None).unwrap();
+    // Cargo adds `--bench`.
+    let other = args.iter().skip(1).find(|arg| !arg.starts_with('-')).map(PathBuf::from);
+    let mut builds: Vec<(PathBuf, Times)> =
+        [built().unwrap()].into_iter().chain(other).map(|shoal| (shoal, Times::default())).collect();
+    for _ in 0..ROUNDS {
+        builds.iter_mut().for_each(|(shoal, times)| round(shoal, times));
+    }
+    println!(
+        "\n{} removals, 5 hosts: until no host answers with the removed address, in ms",
+        ROUNDS * REMOVALS_A_ROUND
+    );
+    for (shoal, times) in &mut builds {
+        println!("{:<52} {:>8} {:>8} {:>8}", shoal.display(), "p50", "p99", "max");
+        row("  from calling `shoal service scale`", &mut times.from_call);
+        row("  from its end", &mut times.from_reply);
+    }
+}
+
+/// In microseconds.
+#[derive(Default)]
+struct Times {
+    from_call: Vec<u64>,
+    from_reply: Vec<u64>,
+}
+
+fn round(shoal: &Path, times: &mut Times) {
+    let lab = Lab::up_of(shoal, Shape { managers: 3, workers: 2 }).unwrap();
     lab.import("page").unwrap();
-    lab.shoal("m1", ["network", "create", "-d", "overlay", "--subnet", "10.9.0.0/16", "blue"])
-        .unwrap()
-        .success()
-        .unwrap();
-    removals(&lab);
+    let create = ["network", "create", "-d", "overlay", "--subnet", "10.9.0.0/16", "blue"];
+    lab.shoal("m1", create).unwrap().success().unwrap();
+    removals(&lab, times);
     lab.down().unwrap();
 }
 
 /// Measures the time from `service scale` until no host resolves the removed address any more.
-fn removals(lab: &Lab) {
+fn removals(lab: &Lab, times: &mut Times) {
     let create = ["service", "create", "--name", "client", "--mode", "global", "--network", "blue", "page", "idle"];
     lab.shoal("m1", create).unwrap().success().unwrap();
     let create = ["service", "create", "--name", "web", "--network", "blue", "--replicas", "1", "page", "idle"];
@@ -56,27 +82,20 @@ fn removals(lab: &Lab) {
     let probes: Vec<Probe> = clients.iter().map(|t| Probe::start(lab, t)).collect();
     assert_eq!(probes.len(), 5);
 
-    let (mut from_call, mut from_reply) = (Vec::new(), Vec::new());
-    for _ in 0..ROUNDS {
-        let mut size = REMOVALS_A_ROUND + 1;
-        lab.shoal("m1", ["service", "scale", &format!("web={size}")]).unwrap().success().unwrap();
-        for probe in &probes {
-            probe.wait_for(size);
-        }
-        while size > 1 {
-            size -= 1;
-            let call = now_us();
-            lab.shoal("m1", ["service", "scale", "--detach", &format!("web={size}")]).unwrap().success().unwrap();
-            let reply = now_us();
-            let gone = probes.iter().map(|p| p.wait_for(size)).max().unwrap();
-            from_call.push(gone.saturating_sub(call));
-            from_reply.push(gone.saturating_sub(reply));
-        }
+    let mut size = REMOVALS_A_ROUND + 1;
+    lab.shoal("m1", ["service", "scale", &format!("web={size}")]).unwrap().success().unwrap();
+    for probe in &probes {
+        probe.wait_for(size);
     }
-    println!("\n{} removals, 5 hosts: until no host answers with the removed address, in ms", from_call.len());
-    println!("{:<48} {:>8} {:>8} {:>8}", "", "p50", "p99", "max");
-    row("from calling `shoal service scale` (process and all)", &mut from_call);
-    row("from its end", &mut from_reply);
+    while size > 1 {
+        size -= 1;
+        let call = now_us();
+        lab.shoal("m1", ["service", "scale", "--detach", &format!("web={size}")]).unwrap().success().unwrap();
+        let reply = now_us();
+        let gone = probes.iter().map(|p| p.wait_for(size)).max().unwrap();
+        times.from_call.push(gone.saturating_sub(call));
+        times.from_reply.push(gone.saturating_sub(reply));
+    }
 }
 
 fn row(what: &str, times: &mut [u64]) {

@@ -105,13 +105,22 @@ impl Lab {
         Self::up_with(shape, nobody, &[])
     }
 
+    /// A lab of another build of `shoal`, for comparisons.
+    pub fn up_of(shoal: &Path, shape: Shape) -> anyhow::Result<Self> {
+        Self::start(shoal.to_owned(), shape, None, &[])
+    }
+
     pub(crate) fn up_with(shape: Shape, nobody: Option<Nobody>, flags: &[&str]) -> anyhow::Result<Self> {
-        static LABS: AtomicU32 = AtomicU32::new(1);
-        let only = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
         let shoal = match &nobody {
             Some(nobody) => nobody.shoal(),
             None => built()?,
         };
+        Self::start(shoal, shape, nobody, flags)
+    }
+
+    fn start(shoal: PathBuf, shape: Shape, nobody: Option<Nobody>, flags: &[&str]) -> anyhow::Result<Self> {
+        static LABS: AtomicU32 = AtomicU32::new(1);
+        let only = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
         if nobody.is_none() {
             sweep(&shoal);
         }

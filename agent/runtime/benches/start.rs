@@ -1,8 +1,7 @@
-//! How long it takes to start a container: with the runtime, one by one and eight at a time. The floor is libcontainer
-//! alone, with the same specification, but without a seccomp filter, an overlay, a log
-//! and a supervisor.
+//! How long it takes to start a container, beside two bare OCI runtimes with the same specification: libcontainer as a
+//! library, and `runc` if it is installed. They have no seccomp filter, overlay, log or supervisor, and sync no file.
 //!
-//! `cargo bench -p shoal-runtime` as root, after `cargo build --release -p shoal-runtime --example supervisor`.
+//! `cargo build --release -p shoal && cargo bench -p shoal-runtime` as root.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "in a bench a panic is the report")]
 
@@ -12,63 +11,61 @@ mod common;
 use common::Host;
 use libcontainer::{container::builder::ContainerBuilder, syscall::syscall::SyscallType};
 use serde_json::Value;
-use shoal_runtime::Runtime;
+use shoal_runtime::{Runtime, RuntimeConfig};
 use std::{
-    path::Path,
-    process::Command,
+    env,
+    io::{BufRead as _, BufReader},
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
     time::{Duration, Instant},
 };
 
-const ROUNDS: usize = 60;
-const PARALLEL: usize = 8;
+const ROUNDS: usize = 100;
 
 fn main() {
-    let args: Vec<String> = std::env::args().collect();
+    let args: Vec<String> = env::args().collect();
     if let [_, verb, dir] = args.as_slice()
         && verb == "floor"
     {
-        return floor(Path::new(dir));
+        return libcontainer(Path::new(dir));
     }
     let host = Host::new();
     let tokio = tokio::runtime::Runtime::new().unwrap();
-    let runtime = tokio.block_on(host.open_with_busybox());
-    println!("{:<34} {:>9} {:>9} {:>9}   ms a container", "", "median", "p95", "mean");
+    let supervisor = env::current_exe().unwrap().parent().unwrap().with_file_name("shoal");
+    let runtime = tokio.block_on(Runtime::open(RuntimeConfig { supervisor, ..host.config() })).unwrap();
+    tokio.block_on(runtime.images().import(std::io::Cursor::new(common::busybox()), "busybox", Vec::new())).unwrap();
+    let bundle = tokio.block_on(bundle(&runtime, &host));
+    let has_runc = Command::new("runc").arg("--version").output().is_ok();
+    let [mut own, mut library, mut program, mut other] = [const { Vec::new() }; 4];
+    for n in 0..ROUNDS {
+        own.push(tokio.block_on(shoal(&runtime, &host, &format!("s{n}"))));
+        let (inside, whole) = floor(&bundle);
+        library.push(inside);
+        program.push(whole);
+        other.extend(has_runc.then(|| runc(&bundle)));
+    }
+    println!("until the container runs, ms; in turns     median      p95   Shoal / this");
+    let own = row("Shoal", own, None);
+    row("libcontainer, the calls alone", library, Some(own));
+    row("libcontainer, with its own process", program, Some(own));
+    if has_runc {
+        row("runc run --detach", other, Some(own));
+    }
+}
 
-    tokio.block_on(async {
-        once(&runtime, &host, "warm").await;
-        let (mut started, mut whole) = (Vec::new(), Vec::new());
-        for n in 0..ROUNDS {
-            let (start, all) = once(&runtime, &host, &format!("s{n}")).await;
-            started.push(start);
-            whole.push(all);
-        }
-        row("runtime: start -> running", &mut started);
-        row("runtime: start -> removed", &mut whole);
+async fn shoal(runtime: &Runtime, host: &Host, id: &str) -> Duration {
+    let begin = Instant::now();
+    runtime.start(host.container(id, "true")).await.unwrap();
+    let started = begin.elapsed();
+    runtime.wait(id).await.unwrap();
+    runtime.remove(id).await.unwrap();
+    started
+}
 
-        let begin = Instant::now();
-        let tasks: Vec<_> = (0..PARALLEL)
-            .map(|k| {
-                let (runtime, name) = (runtime.clone(), host.name.clone());
-                tokio::spawn(async move {
-                    for n in 0..ROUNDS / PARALLEL {
-                        let id = format!("p{k}-{n}");
-                        runtime.start(common::container(&name, &id, "true")).await.unwrap();
-                        runtime.wait(&id).await.unwrap();
-                        runtime.remove(&id).await.unwrap();
-                    }
-                })
-            })
-            .collect();
-        for task in tasks {
-            task.await.unwrap();
-        }
-        let each = begin.elapsed() / u32::try_from(ROUNDS / PARALLEL * PARALLEL).unwrap();
-        println!("{:<34} {:>29.2}", "runtime: 8 at a time, whole", each.as_secs_f64() * 1e3);
-
-        // The floor uses the specification of one of our containers, on a plain directory.
-        runtime.start(host.container("spec", "true")).await.unwrap();
-        runtime.wait("spec").await.unwrap();
-    });
+/// The specification of one of our containers, on a plain directory.
+async fn bundle(runtime: &Runtime, host: &Host) -> PathBuf {
+    runtime.start(host.container("spec", "true")).await.unwrap();
+    runtime.wait("spec").await.unwrap();
     let bundle = host.dir.path().join("floor");
     let ours = host.config().data_dir.join("containers/spec");
     std::fs::create_dir_all(bundle.join("rootfs")).unwrap();
@@ -86,51 +83,49 @@ fn main() {
     namespaces.iter_mut().find(|one| one["type"] == "network").unwrap()["path"] = record["netns"].clone();
     std::fs::write(bundle.join("config.json"), spec.to_string()).unwrap();
     tar::Archive::new(std::io::Cursor::new(common::busybox())).unpack(bundle.join("rootfs")).unwrap();
-    let status = Command::new(std::env::current_exe().unwrap()).arg("floor").arg(&bundle).status().unwrap();
-    assert!(status.success());
+    bundle
 }
 
-async fn once(runtime: &Runtime, host: &Host, id: &str) -> (Duration, Duration) {
+/// The time of libcontainer's calls, and the time from the start of their process until they have returned.
+fn floor(bundle: &Path) -> (Duration, Duration) {
     let begin = Instant::now();
-    runtime.start(host.container(id, "true")).await.unwrap();
+    let mut child =
+        Command::new(env::current_exe().unwrap()).arg("floor").arg(bundle).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let inside = Duration::from_secs_f64(lines.next().unwrap().unwrap().parse().unwrap());
+    let whole = begin.elapsed();
+    assert!(child.wait().unwrap().success());
+    (inside, whole)
+}
+
+/// Prints how many seconds the start took. Must run in a process with one thread, because libcontainer forks.
+fn libcontainer(bundle: &Path) {
+    let begin = Instant::now();
+    let builder = ContainerBuilder::new("floor".to_owned(), SyscallType::default()).with_root_path(bundle.join("oci"));
+    let mut container = builder.unwrap().as_init(bundle).with_systemd(false).with_detach(true).build().unwrap();
+    let pid = container.pid().unwrap().as_raw();
+    container.start().unwrap();
+    println!("{}", begin.elapsed().as_secs_f64());
+    nix::sys::wait::waitpid(nix::unistd::Pid::from_raw(pid), None).unwrap();
+    container.delete(true).unwrap();
+}
+
+fn runc(bundle: &Path) -> Duration {
+    let runc = |args: &[&str]| {
+        let status = Command::new("runc").current_dir(bundle).args(["--root", "runc"]).args(args).status();
+        assert!(status.unwrap().success());
+    };
+    let begin = Instant::now();
+    runc(&["run", "--detach", "floor"]);
     let started = begin.elapsed();
-    runtime.wait(id).await.unwrap();
-    runtime.remove(id).await.unwrap();
-    (started, begin.elapsed())
+    runc(&["delete", "--force", "floor"]);
+    started
 }
 
-/// Must run in a process with one thread, because libcontainer forks.
-fn floor(bundle: &Path) {
-    let (mut started, mut whole) = (Vec::new(), Vec::new());
-    for n in 0..ROUNDS {
-        let begin = Instant::now();
-        let mut container = ContainerBuilder::new(format!("floor{n}"), SyscallType::default())
-            .with_root_path(bundle.join("oci"))
-            .unwrap()
-            .as_init(bundle)
-            .with_systemd(false)
-            .with_detach(true)
-            .build()
-            .unwrap();
-        let pid = container.pid().unwrap().as_raw();
-        container.start().unwrap();
-        started.push(begin.elapsed());
-        nix::sys::wait::waitpid(nix::unistd::Pid::from_raw(pid), None).unwrap();
-        container.delete(true).unwrap();
-        whole.push(begin.elapsed());
-    }
-    row("floor: libcontainer build + start", &mut started);
-    row("floor: libcontainer whole", &mut whole);
-}
-
-fn row(name: &str, times: &mut [Duration]) {
+/// Returns the median.
+fn row(name: &str, mut times: Vec<Duration>, own: Option<f64>) -> f64 {
     times.sort();
-    let ms = |d: Duration| d.as_secs_f64() * 1e3;
-    let mean = times.iter().sum::<Duration>() / u32::try_from(times.len()).unwrap();
-    println!(
-        "{name:<34} {:>9.2} {:>9.2} {:>9.2}",
-        ms(times[times.len() / 2]),
-        ms(times[times.len() * 95 / 100]),
-        ms(mean)
-    );
+    let [median, p95] = [50, 95].map(|percent| times[times.len() * percent / 100].as_secs_f64() * 1e3);
+    println!("{name:<40} {median:>8.2} {p95:>8.2} {:>14.2}", own.unwrap_or(median) / median);
+    median
 }
