@@ -1,7 +1,7 @@
 //! Runtimes with threads of their own. A runtime runs its tasks in the order in which they became ready. So on a common
 //! one, each step of a vote or of a user's command would wait for the work for thousands of hosts.
 
-use std::{future::pending, io, panic::resume_unwind, thread::available_parallelism};
+use std::{future::pending, io, panic::resume_unwind};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -13,12 +13,10 @@ pub struct Threads {
     pub hosts: Handle,
 }
 
-/// `name`: what the kernel calls the threads.
+/// A runtime with one thread, which the kernel calls `name`. Its tasks must leave long steps to other threads. With two,
+/// the tasks of one write wake each other across threads, which costs more than their work (`tests/bench/RESULTS.md`).
 pub fn runtime(name: &str) -> io::Result<Runtime> {
-    // Two, so that a long step on one of them delays nothing on the other. With one, a single client writes faster, but
-    // its writes take three times as long while thousands of tasks start.
-    let threads = available_parallelism().map_or(2, usize::from).clamp(2, 4);
-    Builder::new_multi_thread().thread_name(name).worker_threads(threads).enable_all().build()
+    Builder::new_multi_thread().thread_name(name).worker_threads(1).enable_all().build()
 }
 
 /// Runs `work`, and everything that it spawns, on these threads. It ends if the returned future is dropped.

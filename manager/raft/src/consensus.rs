@@ -426,7 +426,8 @@ impl Consensus {
     pub(crate) async fn propose_as_leader(&self, logged: Logged) -> Result<(LogIndex, Outcome), LeaderError> {
         // An entry logged without a majority may be committed once there is one again, long after the caller has got an
         // error.
-        if self.metrics().state == ServerState::Leader && !self.is_answered().await {
+        let leads = self.0.raft.metrics().borrow_watched().state == ServerState::Leader;
+        if leads && !self.is_answered().await {
             return Err(LeaderError::Unsure("no majority of the managers has answered lately".to_owned()));
         }
         if self.space() == space::Level::Full {

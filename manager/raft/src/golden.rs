@@ -37,7 +37,7 @@ fn proposals(level: u32) -> Vec<Proposal> {
     values(level).into_iter().map(read).collect()
 }
 
-fn entry(index: u64, proposal: &Proposal) -> Entry {
+pub(crate) fn entry(index: u64, proposal: &Proposal) -> Entry {
     let term = LeaderId { term: 3, voted_for: 2 }.to_committed();
     Entry::new(LogId::new(term, index), EntryPayload::Normal(Logged(Arc::new(proposal.clone()))))
 }

@@ -1,4 +1,8 @@
 //! The state machine: [`State::apply`], entry by entry.
+//!
+//! Raft has one thread. Brief entries are applied on it, because waking another thread costs more than they do. Others may
+//! take seconds, such as the removal of a service with a million tasks. They are applied beside it, so that heartbeats and
+//! votes go on.
 
 use futures::{Stream, StreamExt};
 use openraft::{
@@ -7,26 +11,42 @@ use openraft::{
 };
 use shoal_common::{Level, LogIndex};
 use shoal_state::{Outcome, Proposal, State};
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque,
+    io,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use crate::{
     codec::newer_needed,
     rt::{self, watch},
     snapshot::{Data, Snapshot, Snapshots},
     store::disk::Disk,
-    types::{Answer, LogId, SnapshotMeta, StoredMembership, TypeConfig},
+    types::{Answer, Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig},
 };
 
 pub(crate) type Raft = openraft::Raft<TypeConfig, Machine>;
 
 /// The new state is published, and proposers are answered, after this many entries, and after this time.
 const SHOWN_AFTER: (usize, Duration) = (256, Duration::from_millis(5));
+/// After this time on Raft's thread, brief entries are applied beside it too.
+const HERE: Duration = Duration::from_millis(5);
+
+type Queue = VecDeque<EntryResponder<TypeConfig>>;
 
 #[derive(Debug)]
 pub(crate) struct Machine {
     disk: Disk,
     snapshots: Snapshots,
-    applied: Option<LogId>,
+    /// Shared with the thread that applies entries. Nothing else runs meanwhile.
+    applied: Arc<Mutex<Applied>>,
+}
+
+/// What the entries so far have led to.
+#[derive(Debug, Default)]
+struct Applied {
+    last: Option<LogId>,
     membership: StoredMembership,
     state: Arc<State>,
     shown: Shown,
@@ -48,7 +68,43 @@ impl Default for Shown {
 
 impl Machine {
     pub(crate) fn new(disk: Disk, snapshots: Snapshots, shown: Shown) -> Self {
-        Self { disk, snapshots, applied: None, membership: StoredMembership::default(), state: Arc::default(), shown }
+        Self { disk, snapshots, applied: Arc::new(Mutex::new(Applied { shown, ..Applied::default() })) }
+    }
+}
+
+fn lock(applied: &Mutex<Applied>) -> MutexGuard<'_, Applied> {
+    applied.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Applied {
+    /// Takes entries from the queue and applies them, as long as `may` allows the next one.
+    fn advance(&mut self, queue: &mut Queue, may: impl Fn(&State, &Entry) -> bool) -> io::Result<()> {
+        let mut answers = Vec::with_capacity(queue.len());
+        let mut shown = rt::Instant::now();
+        while let Some((entry, responder)) = queue.pop_front_if(|(entry, _)| may(&self.state, entry)) {
+            self.last = Some(entry.log_id);
+            #[cfg(feature = "sim")]
+            let fingerprint = crate::sim::oracle::fingerprint(&entry);
+            let answer = match entry.payload {
+                EntryPayload::Blank => Answer(None),
+                EntryPayload::Membership(membership) => {
+                    self.membership = StoredMembership::new(Some(entry.log_id), membership);
+                    Answer(None)
+                }
+                EntryPayload::Normal(logged) => {
+                    Answer(Some(apply(Arc::make_mut(&mut self.state), entry.log_id.index, &logged.0)?))
+                }
+            };
+            #[cfg(feature = "sim")]
+            crate::sim::oracle::applied(entry.log_id, fingerprint, &answer, &self.state);
+            answers.extend(responder.map(|r| (r, answer)));
+            if rt::Instant::now() - shown > SHOWN_AFTER.1 {
+                self.answer(&mut answers);
+                shown = rt::Instant::now();
+            }
+        }
+        self.answer(&mut answers);
+        Ok(())
     }
 
     fn show(&self) {
@@ -59,7 +115,7 @@ impl Machine {
             }
             changed
         });
-        self.shown.applied.send_replace(self.applied.map(|id| id.index));
+        self.shown.applied.send_replace(self.last.map(|id| id.index));
     }
 
     /// Publishes first, so that a proposer that is answered can see its change.
@@ -76,7 +132,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
-        Ok((self.applied, self.membership.clone()))
+        let applied = lock(&self.applied);
+        Ok((applied.last, applied.membership.clone()))
     }
 
     async fn apply<S>(&mut self, entries: S) -> io::Result<()>
@@ -84,43 +141,29 @@ impl RaftStateMachine<TypeConfig> for Machine {
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         let mut entries = entries.ready_chunks(SHOWN_AFTER.0);
+        let begun = rt::Instant::now();
+        let here = |state: &State, entry: &Entry| match &entry.payload {
+            EntryPayload::Normal(logged) => rt::Instant::now() - begun < HERE && state.is_brief(&logged.0.command),
+            EntryPayload::Blank | EntryPayload::Membership(_) => true,
+        };
         while let Some(chunk) = entries.next().await {
-            let mut answers = Vec::with_capacity(chunk.len());
-            let mut shown = rt::Instant::now();
-            for item in chunk {
-                let (entry, responder) = item?;
-                self.applied = Some(entry.log_id);
-                #[cfg(feature = "sim")]
-                let fingerprint = crate::sim::oracle::fingerprint(&entry);
-                let answer = match entry.payload {
-                    EntryPayload::Blank => Answer(None),
-                    EntryPayload::Membership(membership) => {
-                        self.membership = StoredMembership::new(Some(entry.log_id), membership);
-                        Answer(None)
-                    }
-                    EntryPayload::Normal(logged) => {
-                        Answer(Some(apply(Arc::make_mut(&mut self.state), entry.log_id.index, &logged.0)?))
-                    }
-                };
-                #[cfg(feature = "sim")]
-                crate::sim::oracle::applied(entry.log_id, fingerprint, &answer, &self.state);
-                answers.extend(responder.map(|r| (r, answer)));
-                if rt::Instant::now() - shown > SHOWN_AFTER.1 {
-                    self.answer(&mut answers);
-                    shown = rt::Instant::now();
-                }
+            let mut queue = chunk.into_iter().collect::<io::Result<Queue>>()?;
+            lock(&self.applied).advance(&mut queue, here)?;
+            if !queue.is_empty() {
+                let applied = Arc::clone(&self.applied);
+                rt::compute(move || lock(&applied).advance(&mut queue, |_, _| true)).await??;
             }
-            self.answer(&mut answers);
         }
         Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
+        let applied = lock(&self.applied);
         Builder {
             disk: self.disk.clone(),
             snapshots: self.snapshots.clone(),
-            meta: SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() },
-            state: Arc::clone(&self.state),
+            meta: SnapshotMeta { last_log_id: applied.last, last_membership: applied.membership.clone() },
+            state: Arc::clone(&applied.state),
         }
     }
 
@@ -134,12 +177,13 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 Ok(state)
             })
             .await?;
-        self.state = Arc::new(state);
         #[cfg(feature = "sim")]
-        crate::sim::oracle::installed(meta.last_log_id, &self.state);
-        self.applied = meta.last_log_id;
-        self.membership = meta.last_membership.clone();
-        self.show();
+        crate::sim::oracle::installed(meta.last_log_id, &state);
+        let mut applied = lock(&self.applied);
+        applied.state = Arc::new(state);
+        applied.last = meta.last_log_id;
+        applied.membership = meta.last_membership.clone();
+        applied.show();
         Ok(())
     }
 
@@ -192,5 +236,46 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                 Ok(Snapshot { meta, snapshot })
             })
             .await
+    }
+}
+
+#[cfg(all(test, not(feature = "sim")))]
+mod tests {
+    use super::*;
+    use crate::{golden::entry, suite};
+    use futures::{FutureExt as _, stream};
+    use shoal_common::{NetworkId, ServiceId, Timestamp};
+    use shoal_state::Command;
+
+    #[test]
+    fn only_brief_entries_are_applied_on_rafts_thread() {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .max_blocking_threads(1)
+            .enable_time()
+            .start_paused(true)
+            .build()
+            .unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let (_log, mut machine) = suite::open(dir.path());
+        let brief = Command::RemoveNetwork { network: NetworkId(1) };
+        let long = Command::RemoveService { service: ServiceId(1) };
+        // The first entry after a snapshot computes what hosts are shown.
+        for (index, (command, is_here)) in (1..).zip([(&brief, false), (&brief, true), (&long, false)]) {
+            let (release, held) = std::sync::mpsc::sync_channel::<()>(0);
+            let other_thread = runtime.spawn_blocking(move || held.recv());
+            let proposal = Proposal { at: Timestamp(1), request: None, command: command.clone() };
+            runtime.block_on(async {
+                let mut applying = machine.apply(stream::iter([Ok((entry(index, &proposal), None))])).boxed();
+                let done = (&mut applying).now_or_never();
+                assert_eq!(done.is_some(), is_here, "entry {index}");
+                drop(release);
+                other_thread.await.unwrap().unwrap_err();
+                match done {
+                    Some(done) => done.unwrap(),
+                    None => applying.await.unwrap(),
+                }
+            });
+            assert_eq!(lock(&machine.applied).state.applied, LogIndex(index));
+        }
     }
 }

@@ -37,6 +37,11 @@ mod kind {
     pub(crate) fn may_block() -> bool {
         MAY_BLOCK.get()
     }
+
+    /// Runs work that may take long on another thread, so that Raft's thread goes on with heartbeats and votes.
+    pub(crate) async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+        tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
+    }
 }
 
 #[cfg(feature = "sim")]
@@ -52,9 +57,13 @@ mod kind {
     pub(crate) fn may_block() -> bool {
         false
     }
+
+    pub(crate) async fn compute<T>(work: impl FnOnce() -> T) -> std::io::Result<T> {
+        Ok(work())
+    }
 }
 
-pub(crate) use kind::{Runtime, chance, may_block, spawn_apart, watch};
+pub(crate) use kind::{Runtime, chance, compute, may_block, spawn_apart, watch};
 
 pub(crate) type Instant = <Runtime as AsyncRuntime>::Instant;
 type Elapsed = <Runtime as AsyncRuntime>::TimeoutError;

@@ -8,6 +8,7 @@
 
 mod apply;
 pub mod assign;
+mod brief;
 mod changes;
 pub mod check;
 pub mod checkpoint;

@@ -50,6 +50,12 @@ pub(crate) struct Visible {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Made(Arc<OnceLock<Visible>>);
 
+impl Made {
+    pub(crate) fn is_made(&self) -> bool {
+        self.0.get().is_some()
+    }
+}
+
 /// Always equal, because it follows from the rest of the state.
 impl PartialEq for Made {
     fn eq(&self, _: &Self) -> bool {

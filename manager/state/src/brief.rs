@@ -1,0 +1,36 @@
+//! Which commands take little time. A manager applies those on Raft's own thread, and all others beside it.
+
+use shoal_common::file::FileMount;
+
+use crate::{command::Command, state::State};
+
+/// A brief command changes at most so many tasks.
+const CHANGED: usize = 64;
+/// It may read all tasks of a service, for example to count them for a published port. So many are read well within an
+/// election timeout.
+const READ: usize = 100_000;
+
+impl State {
+    /// Whether [`State::apply`] is sure to take little time for this command. A wrong `false` only costs a change of threads.
+    pub fn is_brief(&self, command: &Command) -> bool {
+        let changes_little = match command {
+            Command::Orchestrate { changes } => changes.len() <= CHANGED,
+            Command::ReportStatus { reports } => reports.len() <= CHANGED,
+            Command::ReportContainers { reports, .. } => reports.len() <= CHANGED,
+            // New content for the files of running tasks changes all of them.
+            Command::UpdateService { spec, .. } => !spec.files().any(FileMount::is_live),
+            Command::CreateService { .. }
+            | Command::CreateNetwork { .. }
+            | Command::RemoveNetwork { .. }
+            | Command::CreateContainer { .. }
+            | Command::StartContainer { .. }
+            | Command::StopContainer { .. }
+            | Command::RemoveContainer { .. }
+            | Command::TakeGuest { .. }
+            | Command::ReleaseGuests { .. } => true,
+            _ => false,
+        };
+        // After any entry, `apply` may remove the services that a stack has pruned.
+        changes_little && self.pruned.is_empty() && self.tasks.len() <= READ && self.visible.is_made()
+    }
+}
