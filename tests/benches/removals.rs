@@ -74,10 +74,12 @@ fn round(shoal: &Path, times: &mut Times) {
 
 /// Measures the time from `service scale` until no host resolves the removed address any more.
 fn removals(lab: &Lab, times: &mut Times) {
-    let create = ["service", "create", "--name", "client", "--mode", "global", "--network", "blue", "page", "idle"];
-    lab.shoal("m1", create).unwrap().success().unwrap();
-    let create = ["service", "create", "--name", "web", "--network", "blue", "--replicas", "1", "page", "idle"];
-    lab.shoal("m1", create).unwrap().success().unwrap();
+    for (name, mode) in [("client", "global"), ("web", "replicated")] {
+        // `Lab::shoal` would add a flag that older builds refuse.
+        let create =
+            ["shoal", "service", "create", "--name", name, "--mode", mode, "--network", "blue", "page", "idle"];
+        lab.exec("m1", create).unwrap().success().unwrap();
+    }
     let clients = lab.shoal("m1", ["service", "ps", "client", "--format", "json"]).unwrap().json::<Task>().unwrap();
     let probes: Vec<Probe> = clients.iter().map(|t| Probe::start(lab, t)).collect();
     assert_eq!(probes.len(), 5);
