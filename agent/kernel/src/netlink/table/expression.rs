@@ -6,7 +6,10 @@ use std::net::IpAddr;
 
 use super::{
     Table, nest, number, push,
-    set::{Element, IFNAME_BYTES, Set, TYPE_IFNAME, TYPE_INTEGER, TYPE_IPV4, TYPE_IPV6, TYPE_VERDICT, Value, padded},
+    set::{
+        Element, IFNAME_BYTES, Set, TYPE_IFNAME, TYPE_INTEGER, TYPE_IPV4, TYPE_IPV6, TYPE_VERDICT, Value, bytes_of,
+        padded,
+    },
     string,
 };
 
@@ -31,13 +34,6 @@ pub(super) const LINK_HEADER: u32 = 0;
 pub(super) const ETHERTYPE_IPV4: [u8; 2] = [0x08, 0x00];
 pub(super) const ETHERTYPE_ARP: [u8; 2] = [0x08, 0x06];
 pub(super) const ETHERTYPE_IPV6: [u8; 2] = [0x86, 0xdd];
-
-pub(super) fn bytes_of(ip: IpAddr) -> Vec<u8> {
-    match ip {
-        IpAddr::V4(ip) => ip.octets().to_vec(),
-        IpAddr::V6(ip) => ip.octets().to_vec(),
-    }
-}
 
 /// A port as part of a key or value. Each part is aligned to 4 bytes.
 pub(super) fn port_bytes(port: u16) -> Vec<u8> {

@@ -8,13 +8,13 @@ use super::{
     NF_ACCEPT,
     expression::{
         ETHERTYPE_ARP, ETHERTYPE_IPV4, ETHERTYPE_IPV6, Expressions, Family, LINK_HEADER, NFPROTO_IPV4, NFPROTO_IPV6,
-        NFT_CMP_GTE, NFT_CMP_LTE, NFT_META_L4PROTO, NFT_META_PROTOCOL, REG_1, REG_2, REG32_01, VERDICT, bytes_of,
-        family, port_bytes,
+        NFT_CMP_GTE, NFT_CMP_LTE, NFT_META_L4PROTO, NFT_META_PROTOCOL, REG_1, REG_2, REG32_01, VERDICT, family,
+        port_bytes,
     },
     number, push,
     set::{
         Element, IFNAME_BYTES, Set, TYPE_BITS, TYPE_ICMPV6, TYPE_IFNAME, TYPE_IPV4, TYPE_PORT, TYPE_PROTOCOL, Value,
-        padded, verdict,
+        bytes_of, padded, verdict,
     },
     string,
 };

@@ -1,13 +1,9 @@
 //! Sets and maps: anonymous ones, filled in the transaction that creates them, and named maps that lead to chains.
 
-use shoal_plan::nft::{Key, Map};
+use shoal_plan::nft::{Ip, Key, Map};
+use std::net::IpAddr;
 
-use super::{
-    super::attr::NESTED,
-    NEW_ELEMENTS, NEW_SET, NLM_F_CREATE, Table,
-    expression::{Family, bytes_of},
-    nest, number, push, string, userdata,
-};
+use super::{super::attr::NESTED, NEW_ELEMENTS, NEW_SET, NLM_F_CREATE, Table, nest, number, push, string, userdata};
 
 /// IFNAMSIZ.
 pub(super) const IFNAME_BYTES: u32 = 16;
@@ -95,7 +91,8 @@ impl Table<'_> {
         // The name of a link is in host byte order (1), an address and a verdict are not (2).
         let (key_type, key_bytes, order) = match map {
             Map::Links => (TYPE_IFNAME, IFNAME_BYTES, 1u32),
-            Map::Vips(ip) => (Family::from(ip).type_, Family::from(ip).bytes, 2),
+            Map::Vips(Ip::V4) => (TYPE_IPV4, 4, 2),
+            Map::Vips(Ip::V6) => (TYPE_IPV6, 16, 2),
         };
         self.message(NEW_SET, NLM_F_CREATE, |b| {
             string(b, 2, map.name());
@@ -153,6 +150,13 @@ pub(super) fn verdict(bytes: &mut Vec<u8>, code: i32, chain: Option<&str>) {
             string(b, 2, chain);
         }
     });
+}
+
+pub(super) fn bytes_of(ip: IpAddr) -> Vec<u8> {
+    match ip {
+        IpAddr::V4(ip) => ip.octets().to_vec(),
+        IpAddr::V6(ip) => ip.octets().to_vec(),
+    }
 }
 
 pub(super) fn padded(name: &str) -> Vec<u8> {
