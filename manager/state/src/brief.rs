@@ -6,12 +6,12 @@ use crate::{command::Command, state::State};
 
 /// A brief command changes at most so many tasks.
 const CHANGED: usize = 64;
-/// It may read all tasks of a service, for example to count them for a published port. So many are read well within an
-/// election timeout.
+/// It may read all tasks of a service, for example to count them for a published port. So many should be read well within
+/// an election timeout. The limit is an estimate.
 const READ: usize = 100_000;
 
 impl State {
-    /// Whether [`State::apply`] is sure to take little time for this command. A wrong `false` only costs a change of threads.
+    /// Whether [`State::apply`] takes little time for this command. A wrong `false` only costs a change of threads.
     pub fn is_brief(&self, command: &Command) -> bool {
         let changes_little = match command {
             Command::Orchestrate { changes } => changes.len() <= CHANGED,
