@@ -4,6 +4,7 @@ use shoal_common::Reference;
 use std::{
     fs::{self, File},
     path::Path,
+    sync::Mutex,
 };
 
 use super::{
@@ -14,11 +15,25 @@ use super::{
     manifest::Descriptor,
     remote::Remote,
     store::{Image, Images},
+    turns::Turns,
 };
-use crate::Error;
+use crate::{Error, locked::lock};
 
 /// The largest layer that is downloaded, in bytes as sent, compressed or not.
 const BLOB_MAX_BYTES: u64 = 64 << 30;
+
+/// What the pulls of one store share.
+#[derive(Debug, Default)]
+pub(super) struct Pulls {
+    fetching: Turns,
+    logins: Mutex<Option<Logins>>,
+}
+
+impl Pulls {
+    pub(super) fn new(_store: &Path) -> Self {
+        Self::default()
+    }
+}
 
 impl Images {
     /// Returns the image. Pulls it only if it is not on this host.
@@ -32,7 +47,7 @@ impl Images {
                 None => self.pull(reference).await,
             }
         };
-        self.fetching().take(reference.parse::<Reference>()?.canonical(), pulled).await
+        self.pulls().fetching.take(reference.parse::<Reference>()?.canonical(), pulled).await
     }
 
     /// Pulls what the registry currently has under this name.
@@ -104,11 +119,11 @@ fn unpack(images: &Images, path: &Path, layer: &str, diff_id: &str) -> Result<()
 impl Images {
     /// From now on, pulls use these logins.
     pub fn use_logins(&self, logins: Logins) {
-        *self.logins() = Some(logins);
+        *lock(&self.pulls().logins) = Some(logins);
     }
 
     pub(super) async fn login(&self, reference: &Reference) -> Option<Login> {
-        let logins = self.logins().clone()?;
+        let logins = lock(&self.pulls().logins).clone()?;
         logins.find(reference.host()).await
     }
 

@@ -17,11 +17,9 @@ use std::{
 use super::{
     changes,
     config::{ImageConfig, Origin, RootFs},
-    layer,
-    login::Logins,
-    platform,
+    layer, platform,
+    registry::Pulls,
     tags::{ImageId, Tags},
-    turns::Turns,
 };
 use crate::{
     ContainerConfig, Error, aside,
@@ -77,8 +75,7 @@ struct Inner {
     ids: Ids,
     /// The content of `tags.json`.
     tags: Mutex<Tags>,
-    fetching: Turns,
-    logins: Mutex<Option<Logins>>,
+    pulls: Pulls,
     /// Locked while files are moved into or out of their places. Counts the images that are being added.
     writing: Mutex<usize>,
 }
@@ -114,9 +111,8 @@ impl Images {
         }
         fs::create_dir(&tmp).map_err(Error::file("create the directory", &tmp))?;
         let tags = Tags::open(&dir, aside, |id| is_whole(&dir, aside, id))?;
-        let (tags, fetching, logins, writing) =
-            (Mutex::new(tags), Turns::default(), Mutex::default(), Mutex::default());
-        Ok(Self(Arc::new(Inner { dir, aside: aside.to_owned(), ids, tags, fetching, logins, writing })))
+        let (tags, pulls, writing) = (Mutex::new(tags), Pulls::new(&dir), Mutex::default());
+        Ok(Self(Arc::new(Inner { dir, aside: aside.to_owned(), ids, tags, pulls, writing })))
     }
 
     /// The image with this name, or with an ID that starts with these digits, if there are at least 12.
@@ -138,12 +134,8 @@ impl Images {
         self.resolve(reference)?.ok_or_else(|| Error::NoSuchImage(reference.to_owned()))
     }
 
-    pub(super) fn fetching(&self) -> &Turns {
-        &self.0.fetching
-    }
-
-    pub(super) fn logins(&self) -> MutexGuard<'_, Option<Logins>> {
-        lock(&self.0.logins)
+    pub(super) fn pulls(&self) -> &Pulls {
+        &self.0.pulls
     }
 
     /// The file that says that a registry has this image.
