@@ -98,7 +98,7 @@ impl Agent {
         let (found, found_rx) = watch::channel(Found { underlay_mtu: facts.underlay_mtu, keys });
         let reconciler = Reconciler::new(&host, facts, found, assignment_rx.clone(), converged);
         let (manager, manager_rx) = watch::channel(None);
-        host.runtime().images().use_logins(files::logins(manager_rx.clone()));
+        host.runtime().images().use_registries(files::registries(manager_rx.clone()));
         let tasks = Tasks::new(
             host.clone(),
             assignment_rx.clone(),

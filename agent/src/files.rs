@@ -17,7 +17,7 @@ use shoal_common::{
 use shoal_proto::pb::{self, dispatcher_client::DispatcherClient};
 use shoal_runtime::{
     Mount, MountSource,
-    image::{Credentials, Logins},
+    image::{Access, Credentials, Registries},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -187,16 +187,25 @@ pub(crate) struct Renewed {
 }
 
 /// Asks the manager for the login to each registry.
-pub(crate) fn logins(manager: watch::Receiver<Manager>) -> Logins {
-    Logins::new(move |registry| {
-        let client = manager.borrow().clone();
+pub(crate) fn registries(manager: watch::Receiver<Manager>) -> Registries {
+    Registries::new(move |registry| {
+        let mut manager = manager.clone();
         Box::pin(async move {
-            let mut client = client?;
-            let asked = client.get_login(pb::GetLoginRequest { registry: registry.clone() });
-            let asked = timeout(ANSWER_LIMIT, asked).await.ok()?;
-            let kept: Credentials = serde_json::from_slice(&asked.ok()?.into_inner().content).ok()?;
+            // The session has ended: this host has left its cluster.
+            if manager.has_changed().is_err() {
+                return Ok(Access::default());
+            }
+            let asked = async {
+                let mut client = manager.wait_for(Option::is_some).await.ok()?.clone()?;
+                client.get_login(pb::GetLoginRequest { registry: registry.clone() }).await.ok()
+            };
+            let reply = timeout(ANSWER_LIMIT, asked).await.ok().flatten().ok_or("no manager answers")?;
+            let Ok(kept) = serde_json::from_slice::<Credentials>(&reply.into_inner().content) else {
+                return Ok(Access::default());
+            };
             let login = kept.login(&registry).await;
-            login.inspect_err(|error| tracing::warn!(%registry, %error, "pulls go on without a login")).ok()
+            let login = login.inspect_err(|error| tracing::warn!(%registry, %error, "pulls go on without a login"));
+            Ok(Access { login: login.ok(), ..Access::default() })
         })
     })
 }

@@ -44,15 +44,6 @@ impl Reference {
             (None, tag) => format!("{name}:{}", tag.as_deref().unwrap_or(DEFAULT_TAG)),
         }
     }
-
-    /// Whether the registry is on this host. Connections to it use no TLS.
-    pub fn is_loopback(&self) -> bool {
-        let name = match self.host.strip_prefix('[') {
-            Some(v6) => v6.split(']').next().unwrap_or_default(),
-            None => self.host.split(':').next().unwrap_or_default(),
-        };
-        name == "localhost" || name.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
-    }
 }
 
 impl FromStr for Reference {
@@ -160,21 +151,6 @@ mod tests {
     fn invalid_image_names_are_refused() {
         for bad in ["", "Nginx", "a//b", "../etc", "a:", "a:b c", "a@sha256:12", "a@md5:00", "/a", "a/", "http://a/b"] {
             assert!(bad.parse::<Reference>().is_err(), "{bad}");
-        }
-    }
-
-    #[test]
-    fn only_registries_on_loopback_are_used_without_tls() {
-        for (name, loopback) in [
-            ("localhost:5000/a", true),
-            ("127.0.0.2:5000/a", true),
-            ("[::1]:5000/a", true),
-            ("registry:5000/a", false),
-            ("10.0.0.1:5000/a", false),
-            ("127.example.com/a", false),
-            ("a", false),
-        ] {
-            assert_eq!(name.parse::<Reference>().unwrap().is_loopback(), loopback, "{name}");
         }
     }
 }

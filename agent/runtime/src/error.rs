@@ -31,11 +31,10 @@ pub enum Error {
     },
     #[error(transparent)]
     Reference(#[from] shoal_common::Invalid),
-    #[error(
-        "image {image} is not on this host and could not be pulled: {reason}; load it with shoal image load, or \
-         name one that shoal image ls shows"
-    )]
-    Pull { image: String, reason: String },
+    #[error("image {image} is not on this host and could not be pulled: {reason}")]
+    Pull { image: String, reason: String, is_transient: bool },
+    #[error("{0}")]
+    RegistrySettings(String),
     #[error("image {0} is not on this host")]
     NoSuchImage(String),
     #[error("image {image} is in use by container {container}; remove the container first")]
@@ -147,6 +146,11 @@ impl Error {
             Error::Start { fault, .. } | Error::Exec { fault, .. } => *fault,
             _ => Fault::Other,
         }
+    }
+
+    /// Whether this is a failed pull that may succeed later by itself: the registry was overloaded or out of reach.
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Error::Pull { is_transient: true, .. })
     }
 
     pub(crate) fn file(doing: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Error {

@@ -225,7 +225,7 @@ impl LocalNode for Local {
     }
 
     async fn pin_image(&self, request: Request<pb::PinImageRequest>) -> Result<Response<pb::PinImageReply>, Status> {
-        let reference = self.images().pinned(&request.into_inner().reference).await.map_err(refused)?;
+        let reference = self.images().pinned(&request.into_inner().reference).await.map_err(refused)?.reference;
         Ok(Response::new(pb::PinImageReply { reference }))
     }
 
@@ -239,7 +239,7 @@ impl LocalNode for Local {
             false => Credentials::Helper { helper },
         };
         let login = credentials.login(&registry).await.map_err(refused)?;
-        Images::check_login(&registry, login).await.map_err(refused)?;
+        self.images().check_login(&registry, login).await.map_err(refused)?;
         Ok(Response::new(pb::CheckLoginReply {}))
     }
 

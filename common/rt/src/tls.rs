@@ -54,13 +54,6 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// Installs rustls' provider for this process. Clients that configure rustls themselves (reqwest, which pulls images)
-/// panic without one.
-pub fn install_provider() {
-    // This fails if there already is one, which is the same.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-}
-
 fn roots(ca: &CertificateDer<'static>) -> Result<Arc<RootCertStore>, TlsError> {
     let mut store = RootCertStore::empty();
     store.add(ca.clone())?;

@@ -3,6 +3,7 @@
 use serde::Deserialize;
 use std::{
     cell::RefCell,
+    collections::BTreeMap,
     fs::{self, File},
     io::{self, Read},
     path::{Component, Path, PathBuf},
@@ -13,15 +14,12 @@ use super::{
     bounds::{Bounds, JSON_MAX_BYTES, Unpacked, check_disk},
     config::ImageConfig,
     layer::{self, Hashing, decompress},
-    manifest::{Index, Manifest},
-    platform,
+    manifest::{INDEX_DEPTH, Index, Manifest},
+    platform::{self, Processor},
     store::{Image, Images, blocking},
 };
 use crate::Error;
 use shoal_common::{Reference, chain};
-
-/// An index may refer to other indexes, but only to this depth.
-const INDEX_DEPTH: usize = 3;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -127,12 +125,17 @@ fn spool(archive: impl Read, root: &Path) -> io::Result<()> {
 /// The manifests for this host, with their names from the index.
 fn pick(root: &Path, index: Index, above: Option<&str>, depth: usize) -> Result<Vec<(Option<String>, String)>, Error> {
     let mut found = Vec::new();
-    for descriptor in index.manifests.iter().filter(|d| d.is_ours()) {
+    let mut best = BTreeMap::new();
+    for (rank, descriptor) in index.candidates(Processor::of_this_host()) {
         let name = ["io.containerd.image.name", "org.opencontainers.image.ref.name"]
             .iter()
             .find_map(|key| descriptor.annotations.get(*key))
             .map(String::as_str)
             .or(above);
+        // Of several variants under one name, only the best is loaded.
+        if descriptor.platform().is_some() && *best.entry(name).or_insert(rank) < rank {
+            continue;
+        }
         if descriptor.media_type.contains("index") || descriptor.media_type.contains("manifest.list") {
             if depth == 0 {
                 return Err(Error::NotAnImage("its indexes are nested too deep".to_owned()));

@@ -1,7 +1,8 @@
-//! Registries that want a login.
+//! The logins and settings of registries.
 
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use shoal_common::registry::RegistrySettings;
 use std::{fmt, process::Stdio, sync::Arc, time::Duration};
 use tokio::{io::AsyncWriteExt as _, process::Command, time::timeout};
 
@@ -80,25 +81,44 @@ async fn ask(program: &str, registry: &str) -> Result<Login, String> {
     }
 }
 
-/// Finds the login for a registry, by its name and port. Called for each pull, so a new password has an effect at once.
+/// What the cluster knows about one registry.
+#[derive(Debug, Clone, Default)]
+pub struct Access {
+    pub login: Option<Login>,
+    pub settings: RegistrySettings,
+}
+
+/// Finds the [`Access`] to a registry or a mirror, by its name and port. Called for each pull, so a new password has an
+/// effect at once.
+///
+/// An error means that it is unknown at the moment, and fails the pull. Going on without it would bypass the mirrors,
+/// and report a missing login that the user has given.
 #[derive(Clone)]
-pub struct Logins(Arc<Find>);
+pub struct Registries(Arc<Find>);
 
-type Find = dyn Fn(String) -> BoxFuture<'static, Option<Login>> + Send + Sync;
+type Find = dyn Fn(String) -> BoxFuture<'static, Result<Access, String>> + Send + Sync;
 
-impl fmt::Debug for Logins {
+impl fmt::Debug for Registries {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Logins")
+        f.write_str("Registries")
     }
 }
 
-impl Logins {
-    pub fn new(find: impl Fn(String) -> BoxFuture<'static, Option<Login>> + Send + Sync + 'static) -> Self {
+impl Default for Registries {
+    /// No logins and no settings, as on a host outside a cluster.
+    fn default() -> Self {
+        Self::new(|_| Box::pin(async { Ok(Access::default()) }))
+    }
+}
+
+impl Registries {
+    pub fn new(find: impl Fn(String) -> BoxFuture<'static, Result<Access, String>> + Send + Sync + 'static) -> Self {
         Self(Arc::new(find))
     }
 
-    pub(super) async fn find(&self, registry: &str) -> Option<Login> {
-        (self.0)(registry.to_owned()).await
+    pub(super) async fn find(&self, registry: &str) -> Result<Access, String> {
+        let found = (self.0)(registry.to_owned()).await;
+        found.map_err(|why| format!("cannot get the login and the settings for {registry}: {why}"))
     }
 }
 

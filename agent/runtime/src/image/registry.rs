@@ -1,151 +1,135 @@
 //! Pulls images from registries.
 
-use shoal_common::Reference;
+mod cache;
+mod catalog;
+mod layers;
+
+use shoal_common::{Platform, Reference};
 use std::{
-    fs::{self, File},
-    path::Path,
-    sync::Mutex,
+    fs,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use super::{
-    bounds::{JSON_MAX_BYTES, check_disk},
-    config::ImageConfig,
-    layer::Hashing,
-    login::{Login, Logins},
-    manifest::Descriptor,
-    remote::Remote,
-    store::{Image, Images},
-    turns::Turns,
+    flights::Flights,
+    login::{Login, Registries},
+    remote::{Failure, Holds, Remote},
+    store::{Image, Images, blocking},
 };
 use crate::{Error, locked::lock};
+use cache::Cache;
+use catalog::{Catalog, Chosen};
+pub use layers::Progress;
+use layers::{Layers, Meter};
 
-/// The largest layer that is downloaded, in bytes as sent, compressed or not.
-const BLOB_MAX_BYTES: u64 = 64 << 30;
+/// How long a deploy waits for the platforms of an image whose digest it has. It can go on without them.
+const PLATFORMS_WITHIN: Duration = Duration::from_secs(7);
+
+/// An image as all hosts will see it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Pinned {
+    pub reference: String,
+    /// What it was built for, sorted. Empty if that is unknown.
+    pub platforms: Vec<Platform>,
+}
 
 /// What the pulls of one store share.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Pulls {
-    fetching: Turns,
-    logins: Mutex<Option<Logins>>,
+    registries: Mutex<Registries>,
+    /// By the canonical name of the image.
+    flights: Flights<Meter, Result<Image, Failure>>,
+    layers: Layers,
+    holds: Arc<Holds>,
+    cache: Cache,
+    tmp: PathBuf,
 }
 
 impl Pulls {
-    pub(super) fn new(_store: &Path) -> Self {
-        Self::default()
+    pub(super) fn new(store: &Path) -> Self {
+        Self {
+            registries: Mutex::default(),
+            flights: Flights::default(),
+            layers: Layers::default(),
+            holds: Arc::default(),
+            cache: Cache(store.join("manifests")),
+            tmp: store.join("tmp"),
+        }
+    }
+
+    fn registries(&self) -> Registries {
+        lock(&self.registries).clone()
+    }
+
+    async fn remote(&self, image: &Reference) -> Result<Remote, Failure> {
+        Remote::open(image, &self.registries(), &self.holds).await
     }
 }
 
 impl Images {
+    /// From now on, pulls use these logins and settings.
+    pub fn use_registries(&self, registries: Registries) {
+        *lock(&self.pulls().registries) = registries;
+    }
+
     /// Returns the image. Pulls it only if it is not on this host.
     pub async fn ensure(&self, reference: &str) -> Result<Image, Error> {
-        if let Some(image) = self.resolve(reference)? {
-            return Ok(image);
+        match self.resolve(reference)? {
+            Some(image) => Ok(image),
+            None => self.pull(reference).await,
         }
-        let pulled = async {
-            match self.resolve(reference)? {
-                Some(image) => Ok(image),
-                None => self.pull(reference).await,
-            }
-        };
-        self.pulls().fetching.take(reference.parse::<Reference>()?.canonical(), pulled).await
     }
 
-    /// Pulls what the registry currently has under this name.
+    /// Pulls what the registry currently has under this name. Callers that overlap share one pull and its result. It is
+    /// cancelled when the last of them is.
     pub async fn pull(&self, reference: &str) -> Result<Image, Error> {
-        let parsed: Reference = reference.parse()?;
-        let _incoming = self.incoming();
-        pull(self, &parsed).await
-    }
-}
-
-async fn pull(images: &Images, reference: &Reference) -> Result<Image, Error> {
-    let failed = |reason: String| Error::Pull { image: reference.to_string(), reason };
-    let mut remote = Remote::new(reference, images.login(reference).await).map_err(failed)?;
-    let manifest = remote.manifest(reference.tag_or_digest()).await.map_err(failed)?;
-    let size = announced(&manifest.config, "configuration", JSON_MAX_BYTES).map_err(failed)?;
-    let mut config = Vec::new();
-    remote.blob(&manifest.config, size, &mut config).await.map_err(failed)?;
-    let got = super::layer::digest(&config);
-    if got != manifest.config.digest {
-        return Err(Error::Digest { layer: "configuration".into(), expected: manifest.config.digest.clone(), got });
-    }
-    let parsed: ImageConfig =
-        serde_json::from_slice(&config).map_err(|e| failed(format!("its configuration is damaged: {e}")))?;
-    if parsed.rootfs.diff_ids.len() != manifest.layers.len() {
-        return Err(failed("its configuration and its manifest differ in the number of layers".to_owned()));
-    }
-    let tmp = images.tmp()?;
-    for (layer, diff_id) in manifest.layers.iter().zip(&parsed.rootfs.diff_ids) {
-        if images.has_layer(diff_id) {
-            continue;
-        }
-        let path = tmp.path().join("blob");
-        let file = tokio::fs::File::create(&path).await.map_err(Error::file("write", &path))?;
-        let size = announced(layer, "layer", BLOB_MAX_BYTES).map_err(failed)?;
-        check_disk(tmp.path()).map_err(Error::file("write", &path))?;
-        remote.blob(layer, size, &mut tokio::io::BufWriter::new(file)).await.map_err(failed)?;
-        let (images, layer, diff_id) = (images.clone(), layer.digest.clone(), diff_id.clone());
-        let unpack = tokio::task::spawn_blocking(move || unpack(&images, &path, &layer, &diff_id));
-        unpack.await.map_err(|_| Error::Worker("unpack a layer"))??;
-    }
-    let (images, reference) = (images.clone(), reference.clone());
-    let add = tokio::task::spawn_blocking(move || {
-        let image = images.add_image(&[reference], &config)?;
-        images.note_pulled(&image.id)?;
-        Ok(image)
-    });
-    add.await.map_err(|_| Error::Worker("add an image"))?
-}
-
-/// The blob's size according to the manifest, which limits the download. Fails if it is above `max`.
-fn announced(blob: &Descriptor, what: &str, max: u64) -> Result<u64, String> {
-    if blob.size > max {
-        return Err(format!("its {what} has {} bytes, and the limit is {max}", blob.size));
-    }
-    Ok(blob.size)
-}
-
-/// Checks the digest of a blob before using its content.
-fn unpack(images: &Images, path: &Path, layer: &str, diff_id: &str) -> Result<(), Error> {
-    let open = || File::open(path).map_err(Error::file("open", path));
-    let got = Hashing::new(open()?).finish().map_err(Error::file("read", path))?;
-    if got != layer {
-        return Err(Error::Digest { layer: layer.to_owned(), expected: layer.to_owned(), got });
-    }
-    images.add_layer(open()?, Some(diff_id))?;
-    Ok(())
-}
-
-impl Images {
-    /// From now on, pulls use these logins.
-    pub fn use_logins(&self, logins: Logins) {
-        *lock(&self.pulls().logins) = Some(logins);
+        let image: Reference = reference.parse()?;
+        let start = |meter| pull(self.clone(), image.clone(), meter);
+        let (_, pulled) = self.pulls().flights.join(&image.canonical(), Meter::default(), start);
+        pulled.await.map_err(|failure| failed(image.to_string(), &failure))
     }
 
-    pub(super) async fn login(&self, reference: &Reference) -> Option<Login> {
-        let logins = lock(&self.pulls().logins).clone()?;
-        logins.find(reference.host()).await
+    /// `None` unless this image is being pulled.
+    pub fn progress(&self, reference: &str) -> Option<Progress> {
+        let name = reference.parse::<Reference>().ok()?.canonical();
+        self.pulls().flights.state(&name).map(|meter| meter.read())
     }
 
     /// Fails if the registry does not accept the login.
-    pub async fn check_login(registry: &str, login: Login) -> Result<(), Error> {
+    pub async fn check_login(&self, registry: &str, login: Login) -> Result<(), Error> {
         let any = format!("{registry}/any").parse::<Reference>()?;
-        let refused = |reason| Error::Login { registry: registry.to_owned(), reason };
-        Remote::check(&any, login).await.map_err(refused)
+        let checked = Remote::check(any.host(), login, &self.pulls().registries()).await;
+        checked.map_err(|failure| Error::Login { registry: registry.to_owned(), reason: failure.to_string() })
     }
 
     /// The image with the digest that its registry has now, so that all hosts run the same. An image that was loaded into
-    /// this host has none.
-    pub async fn pinned(&self, reference: &str) -> Result<String, Error> {
-        let parsed: Reference = reference.parse()?;
-        let is_loaded = self.resolve(reference)?.is_some_and(|image| !self.pulled_mark(&image.id).exists());
-        if parsed.digest().is_some() || is_loaded {
-            return Ok(reference.to_owned());
+    /// this host has none. A reference that has a digest stays as it is, also if the registry is away.
+    pub async fn pinned(&self, reference: &str) -> Result<Pinned, Error> {
+        let image: Reference = reference.parse()?;
+        if let Some(loaded) = self.resolve(reference)?.filter(|image| !self.pulled_mark(&image.id).exists()) {
+            let platform = Platform::new(&loaded.config.os, &loaded.config.architecture, "");
+            return Ok(Pinned { reference: reference.to_owned(), platforms: platform.into_iter().collect() });
         }
-        let failed = |reason| Error::Pull { image: reference.to_owned(), reason };
-        let mut remote = Remote::new(&parsed, self.login(&parsed).await).map_err(failed)?;
-        let digest = remote.digest(parsed.tag_or_digest()).await.map_err(failed)?;
-        Ok(format!("{reference}@{digest}"))
+        let failed = |failure| failed(reference.to_owned(), &failure);
+        let remote = match self.pulls().remote(&image).await {
+            Ok(remote) => remote,
+            Err(_) if image.digest().is_some() => {
+                return Ok(Pinned { reference: reference.to_owned(), platforms: vec![] });
+            }
+            Err(failure) => return Err(failed(failure)),
+        };
+        let catalog = Catalog { remote: &remote, cache: &self.pulls().cache };
+        let digest = catalog.digest(&image).await.map_err(failed)?;
+        let platforms = tokio::time::timeout(PLATFORMS_WITHIN, catalog.platforms(&digest)).await;
+        let platforms = platforms.unwrap_or_else(|_| Err(Failure::passing("the registry is too slow")));
+        let platforms = platforms.unwrap_or_else(|failure| {
+            tracing::warn!(%image, %failure, "the platforms of an image are unknown");
+            Vec::new()
+        });
+        let reference = if image.digest().is_some() { reference.to_owned() } else { format!("{reference}@{digest}") };
+        Ok(Pinned { reference, platforms })
     }
 
     /// Notes that a registry has this image.
@@ -153,4 +137,24 @@ impl Images {
         let path = self.pulled_mark(id);
         fs::write(&path, "").map_err(Error::file("write", path))
     }
+}
+
+async fn pull(images: Images, image: Reference, meter: Arc<Meter>) -> Result<Image, Failure> {
+    let remote = Arc::new(images.pulls().remote(&image).await?);
+    let catalog = Catalog { remote: &remote, cache: &images.pulls().cache };
+    let Chosen { config, layers } = catalog.choose(&catalog.digest(&image).await?).await?;
+    let incoming = images.incoming();
+    let repository = format!("{}/{}", image.host(), image.repository());
+    layers::fetch(&images, (&repository, &remote), layers, &meter).await?;
+    let add = blocking("add an image", move || {
+        let _incoming = incoming;
+        let image = images.add_image(&[image], &config)?;
+        images.note_pulled(&image.id)?;
+        Ok(image)
+    });
+    Ok(add.await?)
+}
+
+fn failed(image: String, failure: &Failure) -> Error {
+    Error::Pull { image, reason: failure.to_string(), is_transient: failure.is_transient() }
 }

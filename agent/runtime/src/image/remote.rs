@@ -1,258 +1,231 @@
 //! One repository of a registry, over HTTP (the OCI distribution specification).
 //!
-//! Every body is read with a limit, even that of an error. So a registry that never stops sending fills neither the
-//! daemon's memory nor the disk.
+//! Each request goes to the registry's mirrors in their order and then to the registry, until one of them serves it.
+//! If none does, it is repeated at those whose failure may pass. Content is returned only after its digest was checked.
+//!
+//! The crate `oci-client` (0.17) is not used because it repeats no request, takes no client certificate, and reads
+//! manifests, tokens and errors into memory without a limit.
+
+mod attempts;
+mod challenge;
+mod endpoint;
+mod failure;
+mod retry;
+mod spool;
+mod tls;
+mod transport;
 
 use reqwest::{
-    Client, Response, StatusCode, Url,
-    header::{ACCEPT, HeaderMap, WWW_AUTHENTICATE},
+    Method, Response, StatusCode,
+    header::{ACCEPT, CONTENT_RANGE, HeaderMap, HeaderValue, RANGE},
 };
-use serde::Deserialize;
-use shoal_common::{Reference, chain};
-use std::{collections::BTreeMap, time::Duration};
-use tokio::io::{AsyncWrite, AsyncWriteExt as _};
+use shoal_common::{Reference, registry::RegistrySettings};
+use std::sync::Arc;
 
 use super::{
     bounds::JSON_MAX_BYTES,
     layer,
-    login::Login,
-    manifest::{Descriptor, Index, Manifest},
-    platform,
+    login::{Access, Login, Registries},
+    manifest::is_sha256,
 };
-
-/// When to give up on a registry that does not answer. The task should then show this error soon.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest pause between two pieces of an answer.
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
-/// The most that is read of an error's body. The reason is a sentence.
-const REASON_MAX_BYTES: u64 = 16 << 10;
+use crate::Error;
+use attempts::{Attempts, Server};
+use endpoint::{Address, Endpoint};
+pub(super) use failure::Failure;
+use failure::Kind;
+pub(super) use retry::Holds;
+pub(super) use spool::Spool;
+use transport::{Body, whole};
 
 const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
                               application/vnd.docker.distribution.manifest.list.v2+json, \
                               application/vnd.docker.distribution.manifest.v2+json";
 
-pub(crate) struct Remote {
-    client: Client,
-    repository: String,
-    /// The start of all URLs in the repository.
-    base: String,
-    login: Option<Login>,
-    proof: Proof,
+/// Fails if hosts could not use these settings. Asks no server.
+pub fn check_settings(settings: &RegistrySettings) -> Result<(), Error> {
+    tls::Certificates::of(settings).map_err(Error::RegistrySettings)?;
+    let mut mirrors = settings.mirrors.iter();
+    mirrors.try_for_each(|mirror| Address::of_mirror(mirror).map(drop)).map_err(Error::RegistrySettings)
 }
 
-/// What requests carry to be accepted.
-enum Proof {
-    None,
-    Token(String),
-    /// The login itself.
-    Login,
-}
-
-/// What a registry returns for an image's name.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Document {
-    Index(Index),
-    Manifest(Manifest),
-}
-
-/// Registries use one of the two names. Some send both.
-#[derive(Deserialize)]
-struct Token {
-    token: Option<String>,
-    access_token: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Refusal {
-    errors: Vec<Reason>,
-}
-
-#[derive(Deserialize)]
-struct Reason {
-    code: String,
-    #[serde(default)]
-    message: String,
+pub(super) struct Remote {
+    /// The mirrors, then the registry.
+    servers: Vec<Server>,
 }
 
 impl Remote {
-    pub(crate) fn new(reference: &Reference, login: Option<Login>) -> Result<Self, String> {
-        shoal_rt::tls::install_provider();
-        let client = Client::builder()
-            .connect_timeout(CONNECT_TIMEOUT)
-            .read_timeout(READ_TIMEOUT)
-            .user_agent(concat!("shoal/", env!("CARGO_PKG_VERSION")))
-            .build()
-            .map_err(|e| chain(&e))?;
-        let scheme = if reference.is_loopback() { "http" } else { "https" };
-        let host = if reference.host() == "docker.io" { "index.docker.io" } else { reference.host() };
-        let repository = reference.repository().to_owned();
-        Ok(Self { client, base: format!("{scheme}://{host}/v2/{repository}"), repository, login, proof: Proof::None })
-    }
-
-    /// Fails if the registry does not accept the login.
-    pub(crate) async fn check(reference: &Reference, login: Login) -> Result<(), String> {
-        let mut remote = Self::new(reference, Some(login))?;
-        if let Some((registry, _)) = remote.base.split_once("/v2/") {
-            remote.base = format!("{registry}/v2");
+    pub(super) async fn open(image: &Reference, registries: &Registries, holds: &Arc<Holds>) -> Result<Self, Failure> {
+        let (host, repository) = (image.host(), Some(image.repository()));
+        let access = registries.find(host).await.map_err(Failure::passing)?;
+        let mut endpoints = Vec::new();
+        for mirror in &access.settings.mirrors {
+            let address = Address::of_mirror(mirror).map_err(Failure::lasting)?;
+            let own = registries.find(&address.name).await.map_err(Failure::passing)?;
+            endpoints.push(Endpoint::open(address, Some(host), repository, own, Arc::clone(holds)).await?);
         }
-        remote.repository.clear();
-        remote.get("", "*/*").await.map(drop)
+        let address = Address::of_registry(host, access.settings.http).map_err(Failure::lasting)?;
+        endpoints.push(Endpoint::open(address, None, repository, access, Arc::clone(holds)).await?);
+        Ok(Self::of(endpoints))
     }
 
-    /// The digest of what the registry has under this name, for all platforms.
-    pub(crate) async fn digest(&mut self, name: &str) -> Result<String, String> {
-        let answer = self.get(&format!("manifests/{name}"), MANIFEST_TYPES).await?;
-        Ok(layer::digest(&whole(answer, JSON_MAX_BYTES).await?))
+    fn of(endpoints: Vec<Endpoint>) -> Self {
+        Self { servers: endpoints.into_iter().map(Server::new).collect() }
     }
 
-    /// The manifest for this host, of the image with this tag or digest.
-    pub(crate) async fn manifest(&mut self, name: &str) -> Result<Manifest, String> {
-        let index = match self.document(name).await? {
-            Document::Manifest(manifest) => return Ok(manifest),
-            Document::Index(index) => index,
+    /// Fails if the registry itself does not accept the login.
+    pub(super) async fn check(registry: &str, login: Login, registries: &Registries) -> Result<(), Failure> {
+        let settings = registries.find(registry).await.map_err(Failure::passing)?.settings;
+        let address = Address::of_registry(registry, settings.http).map_err(Failure::lasting)?;
+        let access = Access { login: Some(login), settings };
+        let remote = Self::of(vec![Endpoint::open(address, None, None, access, Arc::default()).await?]);
+        let mut attempts = remote.attempts();
+        while let Err(failure) = attempts.endpoint().request(Method::GET, "", HeaderMap::new()).await {
+            attempts.failed(failure).await?;
+        }
+        Ok(())
+    }
+
+    /// The digest that a tag stands for, and the manifest if it had to be fetched for that.
+    ///
+    /// It asks with HEAD, which Docker Hub does not count as a pull. GET is for registries that do not answer HEAD with
+    /// a digest, and gets the reason of a refusal, because an answer to HEAD has no body.
+    pub(super) async fn resolve(&self, tag: &str) -> Result<(String, Option<Vec<u8>>), Failure> {
+        let (path, mut attempts) = (format!("manifests/{tag}"), self.attempts());
+        let head = loop {
+            match attempts.endpoint().request(Method::HEAD, &path, manifest_types()).await {
+                Ok(answer) => break Ok(header(&answer, "docker-content-digest").map(str::to_owned)),
+                Err(failure) => match attempts.failed(failure).await {
+                    Ok(()) => {}
+                    Err(failure) => break Err(failure),
+                },
+            }
         };
-        let ours = index.manifests.iter().find(|d| d.is_ours());
-        let ours = ours.ok_or_else(|| format!("there is no image for linux/{}", platform::architecture()))?;
-        match self.document(ours.sha256()?).await? {
-            Document::Manifest(manifest) => Ok(manifest),
-            Document::Index(_) => Err("its indexes are nested".to_owned()),
-        }
-    }
-
-    async fn document(&mut self, name: &str) -> Result<Document, String> {
-        let answer = self.get(&format!("manifests/{name}"), MANIFEST_TYPES).await?;
-        let bytes = whole(answer, JSON_MAX_BYTES).await?;
-        let got = layer::digest(&bytes);
-        if name.starts_with("sha256:") && got != name {
-            return Err(format!("its manifest {name} has the digest {got}"));
-        }
-        serde_json::from_slice(&bytes).map_err(|e| format!("cannot parse its manifest: {e}"))
-    }
-
-    /// Downloads a blob of at most `size` bytes. The caller must check its digest.
-    pub(crate) async fn blob(
-        &mut self,
-        blob: &Descriptor,
-        size: u64,
-        out: &mut (impl AsyncWrite + Unpin),
-    ) -> Result<(), String> {
-        take(self.get(&format!("blobs/{}", blob.sha256()?), "*/*").await?, size, out).await
-    }
-
-    async fn get(&mut self, path: &str, accept: &str) -> Result<Response, String> {
-        let url = format!("{}/{path}", self.base);
-        let mut answer = self.ask(&url, accept).await?;
-        // This also happens later: a token lasts some minutes, and the layers of a large image can take longer.
-        if answer.status() == StatusCode::UNAUTHORIZED {
-            self.proof = match bearer(answer.headers()) {
-                Some(challenge) => Proof::Token(self.fetch_token(&challenge).await?),
-                None => Proof::Login,
-            };
-            answer = self.ask(&url, accept).await?;
-        }
-        if answer.status() == StatusCode::OK { Ok(answer) } else { Err(refusal(answer).await) }
-    }
-
-    async fn ask(&self, url: &str, accept: &str) -> Result<Response, String> {
-        let request = self.client.get(url).header(ACCEPT, accept);
-        let request = match (&self.proof, &self.login) {
-            (Proof::Token(token), _) => request.bearer_auth(token),
-            (Proof::Login, Some(login)) => request.basic_auth(&login.username, Some(&login.password)),
-            (Proof::Login, None) | (Proof::None, _) => request,
+        let attempts = match head {
+            Ok(Some(digest)) if is_sha256(&digest) => return Ok((digest, None)),
+            Err(failure) if failure.status.is_none() => return Err(failure),
+            Err(failure) if failure.is_transient() => self.attempts().once(),
+            Ok(_) | Err(_) => self.attempts(),
         };
-        request.send().await.map_err(|e| chain(&e))
+        let bytes = fetch(attempts, &path, JSON_MAX_BYTES, None).await?;
+        Ok((layer::digest(&bytes), Some(bytes)))
     }
 
-    async fn fetch_token(&self, challenge: &BTreeMap<String, String>) -> Result<String, String> {
-        let realm = challenge.get("realm").ok_or("it needs a token but does not say from where")?;
-        let scope = format!("repository:{}:pull", self.repository);
-        let scope = (!self.repository.is_empty()).then_some(("scope", scope.as_str()));
-        let service = challenge.get("service").map(|service| ("service", service.as_str()));
-        let url = Url::parse_with_params(realm, service.into_iter().chain(scope))
-            .map_err(|e| format!("it needs a token from {realm}, which is not a URL: {e}"))?;
-        let mut request = self.client.get(url);
-        if let Some(login) = &self.login {
-            request = request.basic_auth(&login.username, Some(&login.password));
+    /// A manifest or an index.
+    pub(super) async fn manifest(&self, digest: &str) -> Result<Vec<u8>, Failure> {
+        fetch(self.attempts(), &format!("manifests/{digest}"), JSON_MAX_BYTES, Some(digest)).await
+    }
+
+    /// A blob that fits into memory.
+    pub(super) async fn small_blob(&self, digest: &str, size: u64) -> Result<Vec<u8>, Failure> {
+        fetch(self.attempts(), &format!("blobs/{digest}"), size, Some(digest)).await
+    }
+
+    /// Completes a blob, from where the spool ends.
+    pub(super) async fn blob(&self, digest: &str, size: u64, spool: &mut Spool) -> Result<(), Failure> {
+        let (mut attempts, mut furthest) = (self.attempts(), spool.len());
+        while let Err(failure) = download(attempts.endpoint(), digest, size, spool).await {
+            if spool.len() > furthest {
+                furthest = spool.len();
+                attempts.progressed();
+            }
+            attempts.failed(failure).await?;
         }
-        let answer = request.send().await.map_err(|e| chain(&e))?;
-        if answer.status() != StatusCode::OK {
-            return Err(refusal(answer).await);
+        Ok(())
+    }
+
+    fn attempts(&self) -> Attempts<'_> {
+        Attempts::new(&self.servers)
+    }
+}
+
+async fn fetch(mut attempts: Attempts<'_>, path: &str, max: u64, digest: Option<&str>) -> Result<Vec<u8>, Failure> {
+    let headers = if path.starts_with("manifests/") { manifest_types() } else { HeaderMap::new() };
+    loop {
+        let endpoint = attempts.endpoint();
+        let attempt = async {
+            let answer = endpoint.request(Method::GET, path, headers.clone()).await?;
+            // Without a length, a body that was cut looks complete.
+            let kind = if answer.content_length().is_some() { Kind::Lasting } else { Kind::Passing };
+            let bytes = whole(answer, max).await?;
+            match (digest, layer::digest(&bytes)) {
+                (Some(digest), got) if got != digest => Err(mismatch(kind, endpoint, digest, &got)),
+                _ => Ok(bytes),
+            }
+        };
+        match attempt.await {
+            Ok(bytes) => return Ok(bytes),
+            Err(failure) => attempts.failed(failure).await?,
         }
-        let token: Token = serde_json::from_slice(&whole(answer, JSON_MAX_BYTES).await?)
-            .map_err(|e| format!("cannot parse the token from {realm}: {e}"))?;
-        token.token.or(token.access_token).ok_or_else(|| format!("{realm} answers without a token"))
     }
 }
 
-/// Reads the body of an answer. All bodies are read through this function.
-async fn take(mut answer: Response, max_bytes: u64, out: &mut (impl AsyncWrite + Unpin)) -> Result<(), String> {
-    let mut left = max_bytes;
-    while let Some(piece) = answer.chunk().await.map_err(|e| chain(&e))? {
-        left = left
-            .checked_sub(piece.len() as u64)
-            .ok_or_else(|| format!("{} sends more than {max_bytes} bytes", answer.url()))?;
-        out.write_all(&piece).await.map_err(|e| chain(&e))?;
-    }
-    out.flush().await.map_err(|e| chain(&e))
-}
-
-/// Reads a small body into memory. Fails if that takes too long.
-async fn whole(answer: Response, max_bytes: u64) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::new();
-    let late = |_| format!("the answer is not complete after {} s", READ_TIMEOUT.as_secs());
-    tokio::time::timeout(READ_TIMEOUT, take(answer, max_bytes, &mut bytes)).await.map_err(late)??;
-    Ok(bytes)
-}
-
-async fn refusal(answer: Response) -> String {
-    let said = format!("{} answers {}", answer.url(), answer.status());
-    let body = whole(answer, REASON_MAX_BYTES).await.unwrap_or_default();
-    match serde_json::from_slice::<Refusal>(&body).ok().and_then(|refusal| refusal.errors.into_iter().next()) {
-        Some(Reason { code, message }) => format!("{said}: {code} {message}"),
-        None => said,
+/// One attempt at a blob. If the server cannot continue the spool, or that was wrong, it starts over.
+async fn download(endpoint: &Endpoint, digest: &str, size: u64, spool: &mut Spool) -> Result<(), Failure> {
+    loop {
+        let is_resumed = spool.len() > 0;
+        let got = append(endpoint, digest, size, spool).await?;
+        if got == digest {
+            return Ok(());
+        }
+        spool.clear()?;
+        if !is_resumed {
+            return Err(mismatch(Kind::Lasting, endpoint, digest, &got));
+        }
     }
 }
 
-/// The parameters of a `Bearer` challenge, if there is one: `Bearer realm="https://…",service="…"`.
-fn bearer(headers: &HeaderMap) -> Option<BTreeMap<String, String>> {
-    let challenges = headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
-    let (_, mut rest) = challenges
-        .filter_map(|challenge| challenge.trim().split_once(' '))
-        .find(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))?;
-    let mut parameters = BTreeMap::new();
-    while let Some((key, value)) = rest.split_once('=') {
-        let (value, after) = match value.strip_prefix('"') {
-            Some(quoted) => quoted.split_once('"')?,
-            None => value.split_once(',').unwrap_or((value, "")),
+/// Appends the rest of a blob, unless the server refuses the range. Returns the digest of the spool.
+async fn append(endpoint: &Endpoint, digest: &str, size: u64, spool: &mut Spool) -> Result<String, Failure> {
+    let had = spool.len();
+    if had < size {
+        let range = HeaderValue::try_from(format!("bytes={had}-")).expect("digits are valid in a header");
+        let headers = (had > 0).then_some((RANGE, range)).into_iter().collect();
+        let answer = match endpoint.request(Method::GET, &format!("blobs/{digest}"), headers).await {
+            Err(failure) if had > 0 && failure.status == Some(StatusCode::RANGE_NOT_SATISFIABLE) => None,
+            answer => Some(answer?),
         };
-        parameters.insert(key.trim_matches([' ', ',']).to_ascii_lowercase(), value.to_owned());
-        rest = after;
+        let Some((start, answer)) = answer.and_then(|answer| Some((start(&answer).filter(|at| *at <= had)?, answer)))
+        else {
+            return Ok(spool.digest().await?);
+        };
+        // A server that ignores `Range` sends again what is here.
+        let (mut body, mut known) = (Body::new(answer, size - start), had - start);
+        while let Some(piece) = body.next().await? {
+            let skipped = usize::try_from(known).unwrap_or(usize::MAX).min(piece.len());
+            known -= skipped as u64;
+            spool.append(&piece.slice(skipped..)).await?;
+        }
     }
-    Some(parameters)
+    let got = spool.digest().await?;
+    if got != digest && spool.len() < size {
+        return Err(Failure::passing(format!(
+            "{} sent {} of the {size} bytes of {digest}",
+            endpoint.name(),
+            spool.len()
+        )));
+    }
+    Ok(got)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_bearer_challenge_may_have_commas_inside_quotes() {
-        let read = |challenge: &str| {
-            let mut headers = HeaderMap::new();
-            headers.append(WWW_AUTHENTICATE, "Basic realm=\"x\"".parse().unwrap());
-            headers.append(WWW_AUTHENTICATE, challenge.parse().unwrap());
-            let found = bearer(&headers)?;
-            Some(found.into_iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" "))
-        };
-        let hub = r#"Bearer realm="https://auth.docker.io/token",service="registry.docker.io",scope="a:b:pull,push""#;
-        let found = "realm=https://auth.docker.io/token scope=a:b:pull,push service=registry.docker.io";
-        assert_eq!(read(hub).as_deref(), Some(found));
-        assert_eq!(
-            read("bearer Realm=https://x/?a=b, service=\"y\"").as_deref(),
-            Some("realm=https://x/?a=b service=y")
-        );
-        assert_eq!(read("Bearer realm=\"cut"), None);
-        assert_eq!(read("Negotiate"), None);
+/// The position in the blob at which an answer's body begins.
+fn start(answer: &Response) -> Option<u64> {
+    match header(answer, CONTENT_RANGE.as_str()) {
+        Some(range) => range.strip_prefix("bytes ")?.split_once('-')?.0.parse().ok(),
+        None => (answer.status() == StatusCode::OK).then_some(0),
     }
+}
+
+fn mismatch(kind: Kind, endpoint: &Endpoint, expected: &str, got: &str) -> Failure {
+    Failure::new(
+        kind,
+        format!("what {} sent does not match its digest: expected {expected}, got {got}", endpoint.name()),
+    )
+}
+
+fn manifest_types() -> HeaderMap {
+    HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(MANIFEST_TYPES))])
+}
+
+fn header<'a>(answer: &'a Response, name: &str) -> Option<&'a str> {
+    answer.headers().get(name)?.to_str().ok()
 }
