@@ -201,3 +201,21 @@ fn open(root: &Path, name: &str) -> Result<File, Error> {
     }
     File::open(&real).map_err(Error::file("open", real))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_several_variants_under_one_name_the_best_is_loaded() {
+        let entry = |name: &str, digest: &str, variant: &str| {
+            let platform =
+                serde_json::json!({ "os": "linux", "architecture": platform::architecture(), "variant": variant });
+            serde_json::json!({ "digest": digest, "platform": platform, "annotations": { "io.containerd.image.name": name } })
+        };
+        let entries = [entry("a", "worse", "odd"), entry("a", "best", ""), entry("b", "only", "odd")];
+        let index = serde_json::from_value(serde_json::json!({ "manifests": entries })).unwrap();
+        let picked = pick(Path::new("/nonexistent"), index, None, 0).unwrap();
+        assert_eq!(picked.iter().map(|(_, digest)| digest).collect::<Vec<_>>(), ["best", "only"]);
+    }
+}

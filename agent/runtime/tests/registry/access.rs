@@ -133,7 +133,7 @@ async fn mirrors_are_asked_in_order_with_their_own_logins_and_then_the_registry(
 async fn a_proxy_is_named_and_not_used_for_loopback_and_plain_http_needs_no_ca_bundle() {
     let content = Content::of_one_image(&[]);
     let mock = Mock::start(move |r| match &*r.method {
-        "CONNECT" => Answer::new(403, ""),
+        "CONNECT" => Answer::new(if r.nth < 2 { 503 } else { 407 }, ""),
         _ => content.serve(r),
     })
     .await;
@@ -144,6 +144,7 @@ async fn a_proxy_is_named_and_not_used_for_loopback_and_plain_http_needs_no_ca_b
         again.envs([("HTTP_PROXY", &*url), ("HTTPS_PROXY", &url), ("NO_PROXY", ""), ("SSL_CERT_FILE", "/dev/null")]);
         let ran = within(again.env("SSL_CERT_DIR", nothing.path()).kill_on_drop(true).output()).await.unwrap();
         assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stdout));
+        assert_eq!(mock.requests(&["CONNECT"]).len(), 3, "a proxy that is overloaded is asked again");
         let proxied = mock.requests(&[]);
         assert!(!proxied.is_empty() && proxied.iter().all(|r| r.path.contains(".test")), "{proxied:#?}");
         assert!(

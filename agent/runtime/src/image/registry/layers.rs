@@ -113,7 +113,12 @@ pub(super) async fn fetch(
             }
         }
     };
-    stream::iter(missing).map(Ok).try_for_each_concurrent(LAYERS_AT_ONCE, one).await
+    let fetched = stream::iter(missing.clone()).map(Ok).try_for_each_concurrent(LAYERS_AT_ONCE, one).await;
+    // After a lasting failure, such as a full disk, unfinished downloads would only take up space.
+    if fetched.as_ref().is_err_and(|failure| !failure.is_transient()) {
+        lock(&images.pulls().layers.partials).retain(|digest, _| missing.iter().all(|(_, own)| own.digest != *digest));
+    }
+    fetched
 }
 
 async fn add(
@@ -135,11 +140,7 @@ async fn add(
         None => Spool::new(&images.pulls().tmp)?,
     });
     spool.report_to(done_bytes);
-    if let Err(failure) = remote.blob(&blob.digest, blob.size, spool).await {
-        // After a lasting failure, such as a full disk, the beginning would only take up space.
-        unfinished.spool.take_if(|_| !failure.is_transient());
-        return Err(failure);
-    }
+    remote.blob(&blob.digest, blob.size, spool).await?;
     let turn = Arc::clone(unpacking).acquire_owned().await;
     let (file, images) = (unfinished.spool.take().expect("it was inserted above").into_file(), images.clone());
     let unpack = blocking("unpack a layer", move || {

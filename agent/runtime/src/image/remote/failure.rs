@@ -31,7 +31,7 @@ pub(super) enum Kind {
     Lasting,
     /// The server is overloaded, or the connection broke.
     Passing,
-    /// The name is unknown, or nothing listens.
+    /// The name is unknown, nothing listens, or nothing answers in time.
     Unreachable,
     /// The server wants a pause that is too long to wait for.
     Postponed,
@@ -89,8 +89,16 @@ impl Failure {
         }
         let cause = error.source().map_or_else(|| error.to_string(), chain);
         let cause = cause.trim_start_matches("client error (Connect): ");
+        // hyper's errors have no public types. One that is not recognised here is only repeated more often.
+        let kind = match cause {
+            _ if cause.contains("proxy authentication required") => Kind::Lasting,
+            _ if error.is_timeout() || cause.contains("dns error") || cause.contains("tcp connect error") => {
+                Kind::Unreachable
+            }
+            _ => Kind::Passing,
+        };
         if !error.is_connect() {
-            return Self::passing(format!("the connection to {server}{way} broke: {cause}"));
+            return Self::new(kind, format!("the connection to {server}{way} broke: {cause}"));
         }
         let remedy = match proxy {
             Some(_) => "check the proxy, or add the registry to NO_PROXY in the daemon's environment",
@@ -99,7 +107,7 @@ impl Failure {
                  the image with shoal image load"
             }
         };
-        Self::new(Kind::Unreachable, format!("cannot connect to {server}{way}: {cause}")).advise(remedy)
+        Self::new(kind, format!("cannot connect to {server}{way}: {cause}")).advise(remedy)
     }
 }
 
