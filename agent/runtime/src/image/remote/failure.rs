@@ -91,7 +91,7 @@ impl Failure {
         let cause = cause.trim_start_matches("client error (Connect): ");
         // hyper's errors have no public types. One that is not recognised here is only repeated more often.
         let kind = match cause {
-            _ if cause.contains("proxy authentication required") => Kind::Lasting,
+            _ if cause.contains("proxy authorization required") => Kind::Lasting,
             _ if error.is_timeout() || cause.contains("dns error") || cause.contains("tcp connect error") => {
                 Kind::Unreachable
             }
