@@ -18,7 +18,10 @@ use std::{
     net::{IpAddr, SocketAddr},
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 use tokio::sync::watch;
@@ -29,6 +32,7 @@ use crate::{
     memory::{self, Memory},
     resolver::{self, Client},
     sessions::Waiting,
+    shutdown,
 };
 
 /// How long the containers of a leaving host have between the stop signal and SIGKILL.
@@ -90,6 +94,8 @@ pub enum Error {
     Forget(#[from] memory::Error),
     #[error("not everything could be removed from this host: {}", .0.join("; "))]
     NotCleared(Vec<String>),
+    #[error("not every container could be stopped: {}", .0.join("; "))]
+    NotStopped(Vec<String>),
 }
 
 fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -111,6 +117,7 @@ struct Inner {
     memory: Memory,
     waiting: Waiting,
     checks: Checks,
+    shuts_down: AtomicBool,
     /// Guests that their runtimes have released, and that are still assigned.
     released: watch::Sender<BTreeSet<GuestKey>>,
     /// What the present agent has; empty if there is none.
@@ -155,6 +162,7 @@ impl Host {
             memory,
             waiting: Waiting::default(),
             checks: Checks::default(),
+            shuts_down: AtomicBool::new(false),
             released: watch::Sender::default(),
             assignment: Mutex::new(watch::channel(Arc::default()).1),
         })))
@@ -221,6 +229,19 @@ impl Host {
     /// the agent still runs.
     pub async fn finish(&self) {
         self.0.resolver.finish().await;
+    }
+
+    /// Stops all containers, because the host will be switched off. From now on, this process starts none.
+    pub async fn shut_down(&self) -> Result<(), Error> {
+        self.0.shuts_down.store(true, Ordering::SeqCst);
+        let present = self.assignment();
+        let assignment = if present.node.is_some() { present } else { self.0.memory.last().unwrap_or_default().into() };
+        let failures = shutdown::stop_all(&self.0.runtime, &assignment).await;
+        if failures.is_empty() { Ok(()) } else { Err(Error::NotStopped(failures)) }
+    }
+
+    pub(crate) fn shuts_down(&self) -> bool {
+        self.0.shuts_down.load(Ordering::SeqCst)
     }
 
     /// Clients that are attached to containers that have not started yet.

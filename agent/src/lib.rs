@@ -40,6 +40,7 @@ mod scope;
 mod session;
 mod sessions;
 mod settle;
+mod shutdown;
 mod tasks;
 mod tunnels;
 mod volumes;

@@ -136,6 +136,11 @@ impl Memory {
         Assignment { generation: disk.stored, ..Assignment::default() }
     }
 
+    /// The stored assignment, for a process without an agent. It may be behind, so no container may be started for it.
+    pub(crate) fn last(&self) -> Option<Assignment> {
+        self.rows_dir().exists().then(|| self.read().ok()?.1).flatten()
+    }
+
     /// Durable when it returns. Ignores an assignment that is older than the stored one. An error means that the host
     /// must not act on `now`. A full disk is no error: the mark has its blocks already, and without rows the host waits
     /// for a manager after a restart. Blocks.

@@ -88,6 +88,7 @@ impl Tasks {
             kept,
         };
         let step = if is_pod { of_pod(&view) } else { next(&view) };
+        let step = if self.host.shuts_down() { step.during_shutdown() } else { step };
         let seen = Seen {
             container: there,
             image: &life.image,

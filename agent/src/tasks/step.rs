@@ -2,7 +2,7 @@
 //! needed, because the host has stored the assignment.
 
 use shoal_common::container::RestartMode;
-use shoal_runtime::{ContainerState, Fault};
+use shoal_runtime::{ContainerState, Exit, Fault};
 
 /// The state that a container should reach. `T` is its assignment, which some steps need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,6 +86,11 @@ impl Restart {
             RestartMode::Always | RestartMode::UnlessStopped => true,
         }
     }
+
+    /// The same for a container that has run. After a shutdown of its host, it comes back with every policy.
+    pub(crate) fn follows_exit(self, exit: &Exit) -> bool {
+        if exit.is_by_shutdown() { self.mode != RestartMode::No } else { self.follows(exit.code) }
+    }
 }
 
 /// The next thing to do. A step that needs the assignment contains it, so it cannot exist without one.
@@ -108,6 +113,19 @@ pub(crate) enum Step<T, H> {
     Forget,
 }
 
+impl<T, H> Step<T, H> {
+    /// While the host shuts down, nothing starts. The shutdown stops the containers: a second stop signal makes some
+    /// programs give up their orderly end.
+    pub(crate) fn during_shutdown(self) -> Self {
+        match self {
+            Self::FetchImage(_) | Self::Start(_) | Self::Stop => Self::Wait,
+            Self::Wait | Self::ServeNames | Self::WriteHosts(_) | Self::RenewFiles(_) | Self::Remove | Self::Forget => {
+                self
+            }
+        }
+    }
+}
+
 pub(crate) fn next<T: Copy, H: Copy>(view: &View<'_, T, H>) -> Step<T, H> {
     match (view.goal, view.container) {
         (Goal::Run(of), None) => beginning(view, of),
@@ -118,7 +136,7 @@ pub(crate) fn next<T: Copy, H: Copy>(view: &View<'_, T, H>) -> Step<T, H> {
             names_or(view.unwritten.map_or(Step::Wait, Step::WriteHosts), view)
         }
         (Goal::Run(of), Some((ContainerState::Exited(exit), start))) => {
-            if start < view.start || view.restart.follows(exit.code) { beginning(view, of) } else { Step::Wait }
+            if start < view.start || view.restart.follows_exit(exit) { beginning(view, of) } else { Step::Wait }
         }
         // It cannot be stopped yet. It will run or fail in a moment.
         (Goal::Stop | Goal::Remove, Some((ContainerState::Created, _))) => Step::Wait,
@@ -160,7 +178,6 @@ fn names_or<T, H>(step: Step<T, H>, view: &View<'_, T, H>) -> Step<T, H> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_runtime::Exit;
 
     const RUNNING: ContainerState = ContainerState::Running { pid: 1, started_at_ms: 1 };
     const CREATED: ContainerState = ContainerState::Created;
@@ -240,6 +257,8 @@ mod tests {
     #[test]
     fn the_restart_policy_decides_about_a_restart() {
         let (failed, fine) = (exited(1), exited(0));
+        let reason = Some(Exit::SHUTDOWN.to_owned());
+        let shut_down = ContainerState::Exited(Exit { code: 0, oom: false, finished_at_ms: 1, reason });
         for (mode, count, exit, step) in [
             (RestartMode::No, 0, &failed, Step::Wait),
             (RestartMode::Always, 7, &fine, Step::Start(())),
@@ -248,6 +267,8 @@ mod tests {
             (RestartMode::OnFailure { most: 0 }, 0, &fine, Step::Wait),
             (RestartMode::OnFailure { most: 3 }, 2, &failed, Step::Start(())),
             (RestartMode::OnFailure { most: 3 }, 3, &failed, Step::Wait),
+            (RestartMode::OnFailure { most: 3 }, 3, &shut_down, Step::Start(())),
+            (RestartMode::No, 0, &shut_down, Step::Wait),
         ] {
             let restart = Restart { mode, count };
             assert_eq!(next(&View { restart, ..view(Goal::Run(()), Some((exit, 2))) }), step, "{restart:?} {exit:?}");

@@ -84,6 +84,10 @@ pub(super) fn of_task(desired: DesiredState, known: TaskState, seen: &Seen<'_>) 
         (DesiredState::Shutdown, Some(ContainerState::Exited(exit))) => Told::ended(TaskState::Shutdown, exit),
         (DesiredState::Shutdown, Some(ContainerState::Created | ContainerState::Running { .. })) => None,
         (DesiredState::Shutdown, None) => Told::plain(TaskState::Shutdown),
+        // It is not complete, even if its exit code is 0.
+        (DesiredState::Running, Some(ContainerState::Exited(exit))) if exit.is_by_shutdown() => {
+            Told::ended(TaskState::Shutdown, exit)
+        }
         (DesiredState::Running, Some(ContainerState::Exited(exit))) => {
             // An unhealthy task has failed, whatever its exit code is.
             let is_fine = exit.code == 0 && known != TaskState::Unhealthy;
@@ -134,7 +138,7 @@ pub(super) fn of_container(
             Told::plain(Phase::Running).filter(|_| of >= start)
         }
         (Wanted::Running, Some((ContainerState::Exited(exit), of))) if of >= start => {
-            match restart.follows(exit.code) {
+            match restart.follows_exit(exit) {
                 true => unstarted(restart, seen).or_else(|| Told::ended(Phase::Restarting, exit)),
                 false => ended(seen, exit),
             }

@@ -21,6 +21,10 @@ pub(crate) struct Daemon {
     /// Instead of running: end all containers of this host, and remove what Shoal made in its kernel, as 'apt purge' does
     #[arg(long)]
     pub(crate) clear: bool,
+    /// Instead of running: stop all containers of this host and then its daemon, as systemd does before a reboot. They
+    /// come back with the next daemon, if they are tasks or have a restart policy
+    #[arg(long, conflicts_with = "clear")]
+    pub(crate) shutdown: bool,
     #[command(flatten)]
     pub(crate) settings: Settings,
 }

@@ -13,6 +13,7 @@ mod line;
 mod local;
 mod mesos;
 mod role;
+mod shutdown;
 mod unlock;
 mod watchdog;
 
@@ -60,7 +61,10 @@ use guests::Desk;
 /// How long running calls may continue once the daemon is asked to end.
 const STREAMS_END: Duration = Duration::from_millis(300);
 
-/// Runs until SIGTERM or SIGINT.
+/// In the data directory: the file that a running daemon has locked.
+const LOCK: &str = "lock";
+
+/// Runs until SIGTERM, SIGINT or a shutdown.
 pub(crate) fn run(args: &Daemon, socket: &Path) -> Result<(), Failure> {
     shoal_rt::telemetry::init();
     raise_open_files();
@@ -70,7 +74,11 @@ pub(crate) fn run(args: &Daemon, socket: &Path) -> Result<(), Failure> {
     let threads = Threads { raft: for_raft.handle().clone(), hosts: for_hosts.handle().clone() };
     let done = runtime.block_on(async {
         let config = Config::read(args, socket)?;
-        if args.clear { clear(&config).await } else { serve(config, threads).await }
+        match args {
+            Daemon { clear: true, .. } => clear(&config).await,
+            Daemon { shutdown: true, .. } => shutdown::run(&config).await,
+            Daemon { .. } => serve(config, threads).await,
+        }
     });
     for runtime in [for_hosts, runtime, for_raft] {
         runtime.shutdown_timeout(Duration::from_secs(1));
@@ -131,6 +139,7 @@ async fn clear(config: &Config) -> anyhow::Result<()> {
 async fn serve(config: Config, threads: Threads) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut shutting_down = signal(SignalKind::from_raw(shutdown::SIGNAL as i32))?;
     let (host, _lock) = open(&config).await?;
     if let Some(bridge) = &config.default_bridge {
         host.may_have_bridge(bridge).await?;
@@ -194,7 +203,13 @@ async fn serve(config: Config, threads: Threads) -> anyhow::Result<()> {
         tasks.forever("signs of life", watchdog::run(patience, threads.clone(), tasks.shutdown()));
     }
 
+    let shut_down = async {
+        shutting_down.recv().await;
+        tracing::info!("this host shuts down; stopping its containers");
+        cluster.host().shut_down().await
+    };
     let failure = tokio::select! {
+        stopped = shut_down => stopped.err().map(|error| error.to_string()),
         _ = terminate.recv() => None,
         _ = interrupt.recv() => None,
         why = tasks.fatal().reported() => Some(why),
@@ -202,7 +217,7 @@ async fn serve(config: Config, threads: Threads) -> anyhow::Result<()> {
         // After a failed sync, only a new process can find out what the disk holds.
         why = shoal_rt::durable::failed() => Some(why),
     };
-    tracing::info!("stopping; containers and their networks keep running");
+    tracing::info!("stopping; this ends no container and no network");
     cluster.host().finish().await;
     tasks.ask_to_end();
     cluster.end().await;
@@ -220,7 +235,7 @@ async fn serve(config: Config, threads: Threads) -> anyhow::Result<()> {
 
 /// Prevents two daemons from using the same data directory.
 fn lock(data_dir: &Path) -> anyhow::Result<Flock<File>> {
-    let path = data_dir.join("lock");
+    let path = data_dir.join(LOCK);
     let file = File::options()
         .create(true)
         .truncate(false)

@@ -18,6 +18,7 @@ mod purge;
 mod random;
 mod refused;
 mod rootless;
+mod shutdown;
 mod stacks;
 mod survive;
 mod update;

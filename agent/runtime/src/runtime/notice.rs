@@ -1,5 +1,7 @@
 //! Notices what became of containers: starts, and ends of their supervisors.
 
+mod shutdown;
+
 use std::{sync::Arc, time::Duration};
 
 use super::{Busy, Entry, Inner, Runtime, SIGKILL, START_PATIENCE, blocking};
@@ -81,7 +83,7 @@ impl Runtime {
         let started = dir.started()?;
         let started_at_ms = started.as_ref().map(|s| s.started_at_ms);
         let state = match (exit, started) {
-            (Some(exit), _) => ContainerState::Exited(exit),
+            (Some(exit), started) => ContainerState::Exited(shutdown::explain(exit, started.as_ref(), &dir)),
             (None, Some(started)) if alive => {
                 ContainerState::Running { pid: started.pid, started_at_ms: started.started_at_ms }
             }

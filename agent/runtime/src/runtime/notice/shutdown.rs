@@ -1,0 +1,49 @@
+//! Containers that end because their host shuts down. Their exit code does not tell: a job that exits with 0 on its stop
+//! signal has not done its work.
+
+use shoal_common::chain;
+use std::time::Duration;
+
+use crate::{
+    Error, Runtime,
+    config::Exit,
+    json,
+    record::{Dir, Started},
+    runtime::blocking,
+};
+
+/// In the directory of a container: the time of the start that a shutdown has ended. The supervisor writes the exit
+/// status, and may be of an earlier release, so this is a file of its own.
+const MARK: &str = "shutdown.json";
+
+impl Exit {
+    /// The reason of a container that was stopped because its host shut down. It is stored, so it must not change.
+    pub const SHUTDOWN: &str = "its host was shut down";
+
+    pub fn is_by_shutdown(&self) -> bool {
+        self.reason.as_deref() == Some(Self::SHUTDOWN)
+    }
+}
+
+impl Runtime {
+    /// Like [`Self::stop`], but the reason of the exit is [`Exit::SHUTDOWN`], also for later daemons.
+    pub async fn stop_for_shutdown(&self, id: &str, grace: Duration) -> Result<Exit, Error> {
+        let dir = self.dir(&self.record(id)?.id);
+        let mark = move || dir.started()?.map_or(Ok(()), |started| json::write(&dir.at(MARK), &started.started_at_ms));
+        if let Err(error) = blocking("record a shutdown", mark).await {
+            tracing::warn!(container = id, error = chain(&error), "cannot record why a container is stopped");
+        }
+        self.stop(id, grace).await
+    }
+}
+
+/// Adds the reason to the exit status, if a shutdown has ended this start.
+pub(super) fn explain(exit: Exit, started: Option<&Started>, dir: &Dir) -> Exit {
+    let marked: Option<u64> = json::read(&dir.at(MARK), "the mark of a shutdown").ok().flatten();
+    match started {
+        Some(started) if marked == Some(started.started_at_ms) => {
+            Exit { reason: Some(Exit::SHUTDOWN.to_owned()), ..exit }
+        }
+        Some(_) | None => exit,
+    }
+}
