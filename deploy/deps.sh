@@ -1,27 +1,47 @@
-# Installs what Shoal's build and tests need on Debian 12: `. deploy/deps.sh`. If nothing is missing, it prints nothing
-# and uses no network. Without root, it prints what root has to install.
+# Installs what Shoal's build, lab and tests need on Debian 12: `. deploy/deps.sh`, then `deps`. If nothing is missing,
+# it prints nothing and uses no network. Without root, it prints what root has to install.
 
 PATH="$HOME/.cargo/bin:$PATH:/usr/sbin:/sbin"
 export PATH
 
+deps_repo=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+
 # The oldest compiler that works: the workspace's rust-version.
-rust_wanted=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$(dirname "${BASH_SOURCE[0]}")/../Cargo.toml")
+rust_wanted() { sed -n 's/^rust-version = "\(.*\)"/\1/p' "$deps_repo/Cargo.toml"; }
 
 have() { command -v "$1" >/dev/null 2>&1; }
 
-# Prints the packages that are missing. For each, it checks one of its files or commands.
-missing_packages() {
-    have gcc && have make && [ -e /usr/include/stdio.h ] || echo build-essential
+# Each of these prints the packages of one group that are missing. For each, it checks one of its files or commands.
+
+missing_for_build() {
+    have gcc || echo gcc
+    [ -e /usr/include/stdio.h ] || echo libc6-dev
     have pkg-config || echo pkg-config
     [ -e /usr/include/seccomp.h ] || echo libseccomp-dev
+    # For rustup and cargo.
+    have curl || echo curl
+    [ -e /etc/ssl/certs/ca-certificates.crt ] || echo ca-certificates
+}
+
+# What `shoal lab` runs, and the checks of the quickstart.
+missing_for_lab() {
     have ip && have bridge && have ss || echo iproute2
+    have modprobe || [ -d /proc/sys/net/bridge ] || echo kmod
+    have unshare && have nsenter || echo util-linux
+    have mount || echo mount
+    # The images of the tests and the quickstart contain only busybox, so it must be static.
+    have busybox && ! ldd "$(command -v busybox)" >/dev/null 2>&1 || echo busybox-static
+    have tar || echo tar
+    have jq || echo jq
+    have dig || echo dnsutils
+    have curl || echo curl
+}
+
+missing_for_test() {
     have nft || echo nftables
     have conntrack || echo conntrack
     have ping || echo iputils-ping
-    have dig || echo dnsutils
     have sysctl || echo procps
-    have unshare && have nsenter || echo util-linux
-    have mount || echo mount
     # For disks whose power is cut and syncs that fail: tests/src/faults.
     have mkfs.ext4 || echo e2fsprogs
     have strace || echo strace
@@ -35,22 +55,23 @@ missing_packages() {
     # A client of Docker's API: tests/tests/lab/engine.rs.
     /usr/bin/python3 -c 'import docker' 2>/dev/null || echo python3-docker
     [ -e /usr/lib/cni/tuning ] || echo containernetworking-plugins
-    # The images of the tests and the quickstart contain only busybox, so it must be static.
-    have busybox && ! ldd "$(command -v busybox)" >/dev/null 2>&1 || echo busybox-static
-    have tar || echo tar
-    have jq || echo jq
+    # Images and registries.
+    have skopeo || echo skopeo
+    have htpasswd || echo apache2-utils
+    have openssl || echo openssl
+    have getfattr || echo attr
+    have setcap || echo libcap2-bin
     have qemu-system-x86_64 || [ "$(uname -m)" != x86_64 ] || echo qemu-system-x86
+    have dpkg-shlibdeps || echo dpkg-dev
     have rpmbuild || echo rpm
     have git || echo git
-    have curl || echo curl
-    [ -e /etc/ssl/certs/ca-certificates.crt ] || echo ca-certificates
 }
 
 rust_is_new_enough() {
     have cargo && have rustc || return 1
     local found
     found=$(rustc --version 2>/dev/null | cut -d' ' -f2) && [ -n "$found" ] || return 1
-    [ "$(printf '%s\n' "$rust_wanted" "$found" | sort -V | head -n1)" = "$rust_wanted" ]
+    [ "$(printf '%s\n' "$(rust_wanted)" "$found" | sort -V | head -n1)" = "$(rust_wanted)" ]
 }
 
 install_packages() {
@@ -65,14 +86,15 @@ install_packages() {
     apt-get update -qq && apt-get install -y -qq --no-install-recommends "$@" >/dev/null
 }
 
-# Docker's package would start Docker on this machine, and change its firewall. The tests only need the programs.
-docker_files=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)/target/docker
+# The packages of Docker and of its registry would start their services on this machine, and Docker would change its
+# firewall. The tests only need the programs.
+docker_files=$deps_repo/target/docker
 PATH=$PATH:$docker_files/usr/sbin:$docker_files/usr/bin
-unpack_docker() {
-    echo "deps: unpacking Docker into $docker_files"
-    rm -rf "$docker_files" && mkdir -p "$docker_files" && cd "$docker_files" || return
-    { apt-get download -qq docker.io || { apt-get update -qq && apt-get download -qq docker.io; }; } 2>/dev/null &&
-        dpkg -x docker.io_*.deb . && rm docker.io_*.deb
+unpack() {
+    echo "deps: unpacking $1 into $docker_files"
+    mkdir -p "$docker_files" && cd "$docker_files" && rm -f "$1"_*.deb || return
+    { apt-get download -qq "$1" || { apt-get update -qq && apt-get download -qq "$1"; }; } 2>/dev/null &&
+        dpkg -x "$1"_*.deb . && rm "$1"_*.deb
 }
 
 # Downloads rustup from the server of the toolchains, so that no other server is needed, and checks its digest.
@@ -92,7 +114,7 @@ install_rustup() {
 
 install_rust() {
     if have rustup; then
-        echo "deps: the toolchain is older than $rust_wanted; installing the stable one"
+        echo "deps: the toolchain is older than $(rust_wanted); installing the stable one"
         rustup toolchain install stable --profile minimal --component rustfmt --component clippy || return
     else
         echo "deps: installing rustup and the stable toolchain for $(id -un)"
@@ -103,14 +125,19 @@ install_rust() {
     rust_is_new_enough
 }
 
-# Installs what is missing. If it cannot, prints why and fails.
+# deps [build] [lab] [test]: installs what these groups lack; by default, all three. If it cannot, prints why and fails.
 deps() {
-    local packages
-    packages=$(missing_packages)
+    [ $# -gt 0 ] || set -- build lab test
+    local group packages
+    packages=$(for group in "$@"; do "missing_for_$group"; done | sort -u | xargs)
     if [ -n "$packages" ]; then
         # shellcheck disable=SC2086  # one word a package
-        install_packages $packages || { echo "deps: cannot install: ${packages//$'\n'/ }" >&2; return 1; }
+        install_packages $packages || { echo "deps: cannot install: $packages" >&2; return 1; }
     fi
-    have dockerd && have docker || (unpack_docker) || { echo "deps: cannot unpack docker.io" >&2; return 1; }
-    rust_is_new_enough || install_rust || { echo "deps: no Rust toolchain of $rust_wanted or newer" >&2; return 1; }
+    if [[ " $* " == *" test "* ]]; then
+        have dockerd && have docker || (unpack docker.io) || { echo "deps: cannot unpack docker.io" >&2; return 1; }
+        have docker-registry || (unpack docker-registry) || { echo "deps: cannot unpack docker-registry" >&2; return 1; }
+    fi
+    [[ " $* " != *" build "* ]] || rust_is_new_enough || install_rust ||
+        { echo "deps: no Rust toolchain of $(rust_wanted) or newer" >&2; return 1; }
 }

@@ -7,6 +7,18 @@ cd "$(dirname "$0")/.."
 . deploy/deps.sh
 . deploy/checks.sh
 
+# The work of a build from nothing, and the part of it that more cores do not shorten.
+build_cpu_minutes=12
+build_least_minutes=3
+
+# On a terminal, cargo draws a progress bar. Elsewhere it prints a line for each crate.
+build() {
+    local minutes=$((build_cpu_minutes / $(nproc) + 1)) begin=$SECONDS
+    ((minutes >= build_least_minutes)) || minutes=$build_least_minutes
+    echo "== build: about $minutes minutes the first time, with $(nproc) cores; the checks then take one more"
+    cargo build --locked --release --bin shoal && echo "      built after $((SECONDS - begin)) s"
+}
+
 keep=no
 case "${1:-}" in
     '') ;;
@@ -21,9 +33,9 @@ if [ -n "${SHOAL:-}" ]; then
         exit 2
     fi
 else
-    deps || exit 1
-    echo "== build"
-    cargo build --locked --release --bin shoal --quiet || exit 1
+    echo "== compilers and tools"
+    deps build lab || exit 1
+    build || exit 1
     shoal=$(realpath "${CARGO_TARGET_DIR:-target}")/release/shoal
 fi
 lab=quickstart

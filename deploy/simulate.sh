@@ -7,7 +7,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . deploy/deps.sh
-deps
+deps build
 
 # With the whole workspace selected, all dependencies are those of the tests. Only two crates are compiled again.
 simulated=(--locked --workspace --features shoal-raft/sim --bin shoal-simulate --test simulation)
