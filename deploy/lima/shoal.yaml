@@ -1,5 +1,5 @@
 # A host for Shoal: Debian 12 on a network on which all instances reach each other. See deploy/guides/machines.md.
-#     limactl start --name m1 --mount "$PWD" deploy/lima/shoal.yaml
+#     deploy/package.sh && limactl start --name m1 --mount "$PWD" deploy/lima/shoal.yaml
 # This template was checked against Lima 2.2's source and examples, but never run.
 minimumLimaVersion: 2.0.0
 base: template:_images/debian-12
@@ -12,7 +12,35 @@ networks:
 containerd:
   system: false
   user: false
+# At the first boot: installs the package from the mounted project, and imports an image made of busybox.
+provision:
+- mode: system
+  script: |
+    #!/bin/bash
+    set -euo pipefail
+    [ ! -e /var/lib/shoal/provisioned ] || exit 0
+    # Lima mounts by sshfs while this script already runs.
+    project() {
+      findmnt --list --noheadings --output TARGET | while read -r dir; do
+        [ ! -e "$dir/deploy/lima/shoal.yaml" ] || echo "$dir"
+      done | sed -n 1p
+    }
+    for _ in {1..60}; do [ -n "$(project)" ] || sleep 2; done
+    cd "$(project)/deploy"
+    sh install.sh
+    dpkg -s busybox-static >/dev/null 2>&1 || { apt-get update -qq && apt-get install -y -qq busybox-static >/dev/null; }
+    . ./checks.sh
+    demo_image /tmp/demo.tar
+    shoal image import /tmp/demo.tar demo:1
+    touch /var/lib/shoal/provisioned
+probes:
+- description: Shoal to be installed
+  script: |
+    #!/bin/bash
+    timeout 300 bash -c 'until sudo test -e /var/lib/shoal/provisioned; do sleep 2; done'
+  hint: |
+    Start the instance with --mount of the project, which needs a package for its architecture in target/package.
+    /var/log/cloud-init-output.log in the instance says what failed.
 message: |
-  Install Shoal:              limactl shell {{.Name}} sudo sh deploy/install.sh
   On the first instance:      limactl shell {{.Name}} sudo shoal init
   On the others:              limactl shell {{.Name}} sudo COMMAND, with the command that this prints
