@@ -3,7 +3,7 @@
 # Default: the newest package next to this script or in target/package. --program packages a build of shoal first.
 # --from downloads from a copy of target/package, and checks the digest:
 #     curl -fsS URL/install.sh | sh -s -- --from URL
-# It can run again at any time. Containers keep running.
+# It can run again at any time. Containers keep running. install.sh --check only checks the host, on any Linux.
 set -eu
 
 fail() { echo "install: $*" >&2; exit 1; }
@@ -15,8 +15,9 @@ ok() { echo "ok       $*"; }
 warn() { echo "warning  $*"; }
 broken() { echo "broken   $*"; works=no; }
 
-# Loads a module. A kernel without loadable modules may have it built in.
-module() { modprobe -q "$1" 2>/dev/null || [ -d "/sys/module/$1" ] || grep -q " $1_" /proc/kallsyms; }
+# Whether the kernel has a module, perhaps built in. It is not loaded: br_netfilter would send the frames of all bridges
+# through the firewall. The daemon loads it, and switches that off.
+module() { modprobe -q --dry-run "$1" 2>/dev/null || [ -d "/sys/module/$1" ] || grep -q " $1_" /proc/kallsyms; }
 
 preflight() {
     works=yes
@@ -24,13 +25,13 @@ preflight() {
     if [ "$(printf '%s\n' 6.1 "$kernel" | sort -V | head -n1)" = 6.1 ]; then
         ok "kernel $kernel"
     else
-        warn "kernel $kernel: Shoal was tried with 6.1 and newer; upgrade to Debian 12 or later"
+        warn "kernel $kernel: Shoal was tried with 6.1 and newer, as in Debian 12"
     fi
     for module in overlay vxlan br_netfilter nf_tables; do
         if module $module; then
             ok "kernel module $module"
         else
-            broken "the kernel has no module $module: install Debian's (apt install linux-image-$architecture)"
+            broken "the kernel has no module $module: install the distribution's own kernel, with all its modules"
         fi
     done
     # In version 2 of cgroups, and in version 1.
@@ -42,10 +43,10 @@ preflight() {
     if [ "$(timedatectl show --property NTPSynchronized --value 2>/dev/null)" = yes ]; then
         ok "the clock is synchronised"
     else
-        warn "the clock is not synchronised, and certificates need the right time: apt install systemd-timesyncd"
+        warn "the clock is not synchronised, and certificates need the right time: install systemd-timesyncd or chrony"
     fi
     # In a cluster, Shoal has these ports itself.
-    if [ ! -e /var/lib/shoal/cluster.json ]; then
+    if [ ! -e /var/lib/shoal/cluster.json ] && have ss; then
         port TCP 2377 "$(ss -Hltn 'sport = :2377')" "choose another one with listen-addr in /etc/shoal/daemon.toml"
         port UDP 4789 "$(ss -Hlun 'sport = :4789')" "choose another one with shoal init --data-path-port"
     fi
@@ -54,7 +55,7 @@ preflight() {
     fi
     for firewall in firewalld ufw; do
         if systemctl -q is-active $firewall; then
-            warn "$firewall runs: let it accept TCP 2377 and UDP 4789, 14789 and 14790 of other hosts, and forward containers' packets"
+            warn "$firewall runs: let it accept TCP 2377 and UDP 4789, 14789 and 14790 of other hosts"
         fi
     done
     [ $works = yes ] || fail "this host cannot run Shoal"
@@ -104,10 +105,11 @@ apt_install() {
         -o Dpkg::Options::=--force-confold "$package" </dev/null
 }
 
-usage() { fail "usage: install.sh [--package FILE.deb | --program FILE | --from URL]"; }
+usage() { fail "usage: install.sh [--package FILE.deb | --program FILE | --from URL | --check]"; }
 
 main() {
     [ "$(id -u)" = 0 ] || fail "run it as root"
+    [ "$*" != --check ] || { preflight; return; }
     have apt-get && [ -d /run/systemd/system ] || fail "this needs Debian with systemd"
     architecture=$(dpkg --print-architecture)
     work=$(mktemp -d)

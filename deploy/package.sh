@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Builds a Debian package, or an rpm: package.sh [--rpm] [--arm64] [PROGRAM]
-# PROGRAM is a build of shoal; default: builds one. Leaves the package, its digest and install.sh in target/package (or
-# PACKAGE_DIR), so that install.sh can download from a copy of this directory. Prints the package's path.
+# PROGRAM is a build of shoal; default: builds one with the profile `dist`, which takes much longer than `release`.
+# Leaves the package, its digest and install.sh in target/package (or PACKAGE_DIR), so that install.sh can download
+# from a copy of this directory. Prints the package's path.
 # The package is for this machine's architecture. With --arm64, another machine builds it for arm64.
 # VERSION=… overrides the version, and COMPRESSION=none saves half a minute.
 set -euo pipefail
@@ -14,12 +15,12 @@ machine=$(uname -m)
 [ $# -le 1 ] && [[ ${1:-} != -* ]] || { echo "usage: package.sh [--rpm] [--arm64] [PROGRAM]" >&2; exit 2; }
 program=${1:+$(realpath "$1")}
 cd "$(dirname "$0")/.."
+. deploy/deps.sh
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 target=
 emulator=
 if [ "$machine" != "$(uname -m)" ]; then
-    . deploy/deps.sh
     target=aarch64-unknown-linux-gnu
     emulator=qemu-aarch64-static
     # The libraries that the program needs, as on the machines where it will run.
@@ -32,11 +33,10 @@ if [ "$machine" != "$(uname -m)" ]; then
     export LIBSECCOMP_LIB_PATH=$work CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
 fi
 if [ -z "$program" ]; then
-    . deploy/deps.sh
-    deps >&2
+    deps build >&2
     [ -d "$("${RUSTC:-rustc}" --print target-libdir ${target:+--target $target})" ] || rustup target add $target >&2
-    cargo build --locked --release --bin shoal ${target:+--target $target} >&2
-    program=${CARGO_TARGET_DIR:-target}${target:+/$target}/release/shoal
+    cargo build --locked --profile dist --bin shoal ${target:+--target $target} >&2
+    program=${CARGO_TARGET_DIR:-target}${target:+/$target}/dist/shoal
 fi
 program() { $emulator "$program" "$@"; }
 built=$(program --version </dev/null 2>/dev/null) || built=
@@ -54,7 +54,7 @@ put 755 "$program" /usr/bin/shoal
 # A debug build consists mostly of symbols.
 strip "$root/usr/bin/shoal" 2>/dev/null || true
 put 644 deploy/package/shoal.service /usr/lib/systemd/system/shoal.service
-put 644 deploy/package/modules.conf /usr/lib/modules-load.d/shoal.conf
+put 644 deploy/package/shoal-shutdown.service /usr/lib/systemd/system/shoal-shutdown.service
 put 644 deploy/package/daemon.toml /etc/shoal/daemon.toml
 
 program manual "$manual"
@@ -65,16 +65,18 @@ put 644 "$manual/shoal.fish" /usr/share/fish/vendor_completions.d/shoal.fish
 
 # --- The rest, which differs
 
-# Prints the packages of the libraries that the program was linked with. It runs with them, and with newer ones.
+# libraries ARCHITECTURE: prints the oldest packages that have all symbols which the program uses.
 libraries() {
-    LD_TRACE_LOADED_OBJECTS=1 program | grep -oE '=> /[^ ]+' | cut -d' ' -f2 | while read -r file; do
-        dpkg-query --search "*$file" | sed 's/: .*//'
-    done | sort -u | xargs dpkg-query --show -f '${Package} (>= ${Version}), ' | sed 's/-[^-)]*)/)/g'
+    have dpkg-shlibdeps || install_packages dpkg-dev >&2
+    # It runs only in the directory of a source package.
+    mkdir "$work/debian" && touch "$work/debian/control"
+    (cd "$work" && DEB_HOST_ARCH=$1 dpkg-shlibdeps --warnings=0 -O root/usr/bin/shoal) | sed -n 's/^shlibs:Depends=//p'
 }
 
 package_deb() {
-    local architecture
+    local architecture libraries
     architecture=$([ -n "$target" ] && echo arm64 || dpkg --print-architecture)
+    libraries=$(libraries "$architecture")
     put 644 "$manual/_shoal" /usr/share/zsh/vendor-completions/_shoal
     put 644 deploy/package/copyright /usr/share/doc/shoal/copyright
     mkdir "$root/DEBIAN"
@@ -87,7 +89,8 @@ Version: $version
 Architecture: $architecture
 Maintainer: The Shoal authors <shoal@example.invalid>
 Installed-Size: $(du -sk "$root" | cut -f1)
-Depends: $(libraries)init-system-helpers
+Depends: $libraries, ca-certificates, init-system-helpers, kmod
+Suggests: apparmor
 Section: admin
 Priority: optional
 Description: containers and networks over many hosts
@@ -100,7 +103,9 @@ CONTROL
 }
 
 package_rpm() {
-    command -v rpmbuild >/dev/null || { . deploy/deps.sh && install_packages rpm >&2; }
+    have rpmbuild || install_packages rpm >&2
+    # For its checks of the host.
+    put 755 deploy/install.sh /usr/lib/shoal/install.sh
     put 644 "$manual/_shoal" /usr/share/zsh/site-functions/_shoal
     put 644 LICENSE /usr/share/licenses/shoal/LICENSE
     package=shoal-$version-1.$machine.rpm

@@ -4,7 +4,7 @@ Version: %{shoal_version}
 Release: 1
 Summary: Containers and networks over many hosts
 License: Apache-2.0
-Requires: systemd
+Requires: ca-certificates, kmod, systemd
 
 # The files are packed as they are.
 %global __os_install_post %{nil}
@@ -24,6 +24,7 @@ find %{buildroot} -type f -printf '/%%P\n' | sed 's,^/etc/,%%config(noreplace) /
 %files -f files
 %defattr(-, root, root)
 %dir /etc/shoal
+%dir /usr/lib/shoal
 %dir /usr/share/licenses/shoal
 
 # The argument of each script says how many versions of the package are installed when it has ended.
@@ -31,6 +32,7 @@ find %{buildroot} -type f -printf '/%%P\n' | sed 's,^/etc/,%%config(noreplace) /
 %post
 [ "$1" != 1 ] || systemctl --quiet enable shoal || :
 if [ -d /run/systemd/system ]; then
+    /usr/lib/shoal/install.sh --check || :
     systemctl daemon-reload || :
     # After an upgrade, the new daemon takes over the running containers.
     ! systemctl --quiet is-enabled shoal || systemctl restart shoal || :
@@ -39,7 +41,7 @@ fi
 %preun
 [ "$1" = 0 ] || exit 0
 systemctl --quiet disable shoal || :
-[ ! -d /run/systemd/system ] || systemctl stop shoal || :
+[ ! -d /run/systemd/system ] || systemctl stop shoal shoal-shutdown || :
 echo "shoal: the containers of this host keep running. An installation takes them over again."
 
 %postun
