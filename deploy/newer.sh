@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tries Shoal with programs that Debian 12 does not have: Podman 5, Kubernetes' kubelet, CoreDNS, and Traefik. They come
-# from conda-forge, into target/newer. Needs micromamba and root.
+# from conda-forge, into target/newer. Needs micromamba and root. With --fetch, it only downloads them.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . deploy/deps.sh
@@ -10,6 +10,7 @@ dir=$PWD/target/newer
 if [ ! -e "$dir/bin/kubelet" ] || [ ! -e "$dir/bin/traefik" ]; then
     micromamba create -y -q -p "$dir" -c conda-forge podman=5 kubernetes-node=1.34 coredns traefik=3
 fi
+[ "$*" != --fetch ] || exit 0
 # The same packages as in deploy/test.sh, so that nothing is compiled twice.
 cargo build --locked --workspace --bins --tests --examples --quiet
 cargo test --locked --workspace --test lab -- --ignored --test-threads 1 guests::newer engine

@@ -9,12 +9,13 @@ if [ "$(id -u)" -ne 0 ]; then
     echo "test: run as root: the tests create network namespaces, nftables tables, mounts and cgroups" >&2
     exit 1
 fi
-deps || exit 1
+deps build || exit 1
 
 packages=("$@")
 [ $# -gt 0 ] || packages=(--workspace)
 output=$(mktemp)
-trap 'rm -f "$output"' EXIT
+fetching=$(mktemp -d)
+trap 'rm -rf "$output" "$fetching"' EXIT
 failed=()
 
 step() {
@@ -28,6 +29,24 @@ step() {
         failed+=("$name")
         return 1
     fi
+}
+
+# Installs and downloads what the later steps need. It mostly waits, so it runs beside the first ones.
+fetch() {
+    deps lab test || return
+    have vagrant || install_packages vagrant
+    [ $# -eq 0 ] || return 0
+    # If one of these fails, the step that needs it tries again.
+    [ "$(uname -m)" != x86_64 ] || (repo=$PWD work=$fetching && . deploy/vm/machine.sh && kernel)
+    ! have micromamba || deploy/newer.sh --fetch
+    return 0
+}
+
+fetched() {
+    local status=0
+    wait "$fetcher" || status=$?
+    cat "$fetching/log"
+    return $status
 }
 
 tests() {
@@ -77,6 +96,9 @@ count() {
         grep -oE "[0-9]+ $1" | awk '{ n += $1 } END { print n + 0 }'
 }
 
+fetch "$@" </dev/null >"$fetching/log" 2>&1 &
+fetcher=$!
+
 # All steps select the same packages, so that each dependency is compiled only once per set of features: for clippy,
 # whose result the docs reuse, and for `build`, whose result the tests reuse. `--tests` beside `--bins` gives both the
 # same features. The lab tests run the `shoal` binary that `--bins` leaves in the target directory.
@@ -86,7 +108,8 @@ step clippy cargo clippy --locked "${packages[@]}" --all-targets -- -D warnings
 [ $# -gt 0 ] || step simulation simulation
 # Include private items, because readers mostly look up those.
 step docs env RUSTDOCFLAGS=-Dwarnings cargo doc --locked "${packages[@]}" --no-deps --document-private-items --quiet
-if have vagrant || install_packages vagrant; then
+step deps fetched || exit 1
+if have vagrant; then
     step vagrant env -C deploy/vagrant VAGRANT_HOME="$PWD/target/vagrant" \
         VAGRANT_DOTFILE_PATH="$PWD/target/vagrant/machines" vagrant validate --ignore-provider
 else
