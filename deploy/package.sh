@@ -90,7 +90,7 @@ Architecture: $architecture
 Maintainer: The Shoal authors <shoal@example.invalid>
 Installed-Size: $(du -sk "$root" | cut -f1)
 Depends: $libraries, ca-certificates, init-system-helpers, kmod
-Suggests: apparmor
+Recommends: apparmor
 Section: admin
 Priority: optional
 Description: containers and networks over many hosts
