@@ -75,6 +75,7 @@ mod session;
 mod spec;
 mod stats;
 mod supervise;
+mod usage;
 mod user;
 mod volumes;
 
@@ -88,7 +89,7 @@ pub use image::{Image, ImageSummary, Images, Reference};
 pub use log::{LogLine, LogStream};
 pub use logs::LogOptions;
 pub use process::boot_id;
-pub use runtime::Runtime;
+pub use runtime::{ContainerUsage, Runtime};
 pub use session::{Session, Stdin, Terminal};
 pub use spec::PIDS_LIMIT_DEFAULT;
 pub use stats::Stats;

@@ -2,6 +2,7 @@
 //! started.
 
 mod adopt;
+mod disk;
 mod hosts;
 mod notice;
 mod sessions;
@@ -34,6 +35,7 @@ use crate::{
     volumes::Volumes,
 };
 
+pub use disk::ContainerUsage;
 use notice::notice;
 
 const SIGKILL: i32 = nix::libc::SIGKILL;
@@ -305,6 +307,7 @@ impl Runtime {
     fn remove_files(&self, record: &Record) -> Result<(), Error> {
         cgroup::remove(&record.cgroup)?;
         self.remove_dir(&record.id)?;
+        self.0.images.note_used(&record.image_id);
         for path in [self.attach_dir().join(&record.id), self.0.locks.path(&record.id)] {
             match fs::remove_file(&path) {
                 Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(Error::file("remove", path)(e)),

@@ -92,7 +92,7 @@ fn take(
     for (path, diff_id) in layers.iter().zip(&parsed.rootfs.diff_ids) {
         images.add_layer(open(root, path)?, Some(diff_id))?;
     }
-    let image = images.add_image(&names, config)?;
+    let image = images.add_loaded(&names, config)?;
     loaded.extend(names.into_iter().map(|name| (name, image.clone())));
     Ok(())
 }

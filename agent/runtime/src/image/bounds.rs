@@ -8,6 +8,8 @@ use std::{
     rc::Rc,
 };
 
+use super::space::Space;
+
 /// Manifests and configurations are read into memory. No real one is larger.
 pub(crate) const JSON_MAX_BYTES: u64 = 8 << 20;
 
@@ -23,11 +25,6 @@ const RATIO_MAX: u64 = 100;
 /// Up to this size any ratio is accepted: an empty file system image is harmless. Tests use a smaller value, because
 /// they have to write that much.
 const RATIO_FREE_BYTES: u64 = if cfg!(test) { 8 << 20 } else { 1 << 30 };
-
-/// Disk space that stays free for other data: the managers' log, and the records of containers. On a small disk, it is
-/// one part in [`RESERVE_PART`].
-const RESERVE_BYTES: u64 = 512 << 20;
-const RESERVE_PART: u64 = 20;
 
 /// Bytes to unpack between two checks of the free disk space.
 const LOOK_BYTES: u64 = 16 << 20;
@@ -47,7 +44,7 @@ pub(crate) enum Excess {
     Ratio,
     #[error(
         "only {free} MiB are free in {path}, and {reserve} MiB must stay free for the rest of this host: free some \
-         space (shoal image rm, shoal rm -v)"
+         space (shoal system df, shoal system prune)"
     )]
     Disk { path: PathBuf, free: u64, reserve: u64 },
 }
@@ -64,11 +61,10 @@ impl From<Excess> for io::Error {
 
 /// Fails if the disk of `path` has less free space than the reserve.
 pub(crate) fn check_disk(path: &Path) -> io::Result<()> {
-    let disk = rustix::fs::statvfs(path)?;
-    let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-    let (free, reserve) = (bytes(disk.f_bavail), RESERVE_BYTES.min(bytes(disk.f_blocks) / RESERVE_PART));
-    if free < reserve {
-        return Err(Excess::Disk { path: path.to_owned(), free: free >> 20, reserve: reserve >> 20 }.into());
+    let space = Space::of(path)?;
+    if space.is_exhausted() {
+        let (free, reserve) = (space.free_bytes >> 20, space.reserve_bytes() >> 20);
+        return Err(Excess::Disk { path: path.to_owned(), free, reserve }.into());
     }
     Ok(())
 }

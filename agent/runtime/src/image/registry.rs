@@ -6,7 +6,6 @@ mod layers;
 
 use shoal_common::{Platform, Reference};
 use std::{
-    fs,
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
     time::Duration,
@@ -131,12 +130,6 @@ impl Images {
         let reference = if image.digest().is_some() { reference.to_owned() } else { format!("{reference}@{digest}") };
         Ok(Pinned { reference, platforms })
     }
-
-    /// Notes that a registry has this image.
-    pub(super) fn note_pulled(&self, id: &str) -> Result<(), Error> {
-        let path = self.pulled_mark(id);
-        fs::write(&path, "").map_err(Error::file("write", path))
-    }
 }
 
 async fn pull(images: Images, image: Reference, meter: Arc<Meter>) -> Result<Image, Failure> {
@@ -148,9 +141,7 @@ async fn pull(images: Images, image: Reference, meter: Arc<Meter>) -> Result<Ima
     layers::fetch(&images, (&repository, &remote), layers, &meter).await?;
     let add = blocking("add an image", move || {
         let _incoming = incoming;
-        let image = images.add_image(&[image], &config)?;
-        images.note_pulled(&image.id)?;
-        Ok(image)
+        images.add_image(&[image], &config)
     });
     Ok(add.await?)
 }

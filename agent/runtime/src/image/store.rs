@@ -8,7 +8,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     io::{self, Read},
-    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard},
     time::{Duration, UNIX_EPOCH},
@@ -17,8 +16,13 @@ use std::{
 use super::{
     changes,
     config::{ImageConfig, Origin, RootFs},
+    holds::{Addition, Holds},
+    inventory::StoredImage,
     layer, platform,
+    provenance::{Provenance, Source},
     registry::Pulls,
+    room::Room,
+    space::Space,
     tags::{ImageId, Tags},
 };
 use crate::{
@@ -27,7 +31,7 @@ use crate::{
     json,
     locked::lock,
     record::{Record, now_ms},
-    rootfs,
+    rootfs, usage,
 };
 use shoal_common::Reference;
 use shoal_rt::durable;
@@ -60,9 +64,6 @@ pub(crate) struct Place {
     pub(crate) created_at_ms: u64,
 }
 
-/// Has an empty file for each image that came from a registry, named by its ID.
-const PULLED: &str = "pulled";
-
 /// The image store. Clones share the same store.
 #[derive(Debug, Clone)]
 pub struct Images(Arc<Inner>);
@@ -76,8 +77,12 @@ struct Inner {
     /// The content of `tags.json`.
     tags: Mutex<Tags>,
     pulls: Pulls,
-    /// Locked while files are moved into or out of their places. Counts the images that are being added.
-    writing: Mutex<usize>,
+    provenance: Provenance,
+    room: Room,
+    /// The sizes of layers that were measured. A layer never changes.
+    layer_bytes: Mutex<BTreeMap<String, u64>>,
+    /// Locked while files are moved into or out of their places.
+    writing: Mutex<Holds>,
 }
 
 /// Files of removed images. Dropping this deletes them from disk, which can take a while.
@@ -85,18 +90,18 @@ struct Inner {
 pub(crate) struct Swept(tempfile::TempDir);
 
 #[derive(Debug)]
-pub(crate) struct Incoming(Images);
+pub(crate) struct Incoming(Images, Addition);
 
 impl Drop for Incoming {
     fn drop(&mut self) {
-        *lock(&self.0.0.writing) -= 1;
+        lock(&self.0.0.writing).end(self.1);
     }
 }
 
 impl Images {
     /// Unreadable files are moved to `aside`.
     pub(crate) fn open(dir: PathBuf, aside: &Path, ids: Ids) -> Result<Self, Error> {
-        for part in ["configs", "layers", PULLED] {
+        for part in ["configs", "layers"] {
             let path = dir.join(part);
             fs::create_dir_all(&path).map_err(Error::file("create the directory", &path))?;
         }
@@ -111,18 +116,22 @@ impl Images {
         }
         fs::create_dir(&tmp).map_err(Error::file("create the directory", &tmp))?;
         let tags = Tags::open(&dir, aside, |id| is_whole(&dir, aside, id))?;
-        let (tags, pulls, writing) = (Mutex::new(tags), Pulls::new(&dir), Mutex::default());
-        Ok(Self(Arc::new(Inner { dir, aside: aside.to_owned(), ids, tags, pulls, writing })))
+        Ok(Self(Arc::new(Inner {
+            aside: aside.to_owned(),
+            ids,
+            provenance: Provenance::open(&dir, &tags)?,
+            tags: Mutex::new(tags),
+            pulls: Pulls::new(&dir),
+            room: Room::default(),
+            layer_bytes: Mutex::default(),
+            writing: Mutex::default(),
+            dir,
+        })))
     }
 
     /// The image with this name, or with an ID that starts with these digits, if there are at least 12.
     pub fn resolve(&self, reference: &str) -> Result<Option<Image>, Error> {
-        let id = {
-            let tags = self.tags();
-            let name = reference.parse::<Reference>().ok().map(|r| r.canonical());
-            let digits = reference.strip_prefix("sha256:").unwrap_or(reference);
-            tags.find(name.as_deref(), digits).cloned()
-        };
+        let id = self.tags().resolve(reference).cloned();
         if id.is_none() && !reference.starts_with("sha256:") {
             reference.parse::<Reference>()?;
         }
@@ -140,7 +149,12 @@ impl Images {
 
     /// The file that says that a registry has this image.
     pub(super) fn pulled_mark(&self, id: &str) -> PathBuf {
-        self.0.dir.join(PULLED).join(id)
+        self.0.provenance.pulled_mark(id)
+    }
+
+    /// How full the disk of the images is. It costs one system call.
+    pub fn space(&self) -> Result<Space, Error> {
+        Space::of(&self.0.dir).map_err(Error::file("measure the free space in", &self.0.dir))
     }
 
     /// Creates an image with one layer from the archive of a root file system.
@@ -167,7 +181,7 @@ impl Images {
             let diff_id = this.add_layer(archive, None)?;
             config.rootfs = RootFs { kind: "layers".to_owned(), diff_ids: vec![diff_id] };
             let bytes = serde_json::to_vec(&config).expect("an image configuration can be put into JSON");
-            this.add_image(&[reference], &bytes)
+            this.add_loaded(&[reference], &bytes)
         })
         .await
     }
@@ -196,9 +210,40 @@ impl Images {
         self.sweep(used)
     }
 
+    /// Removes all names of these images, except of those that are used, `needed`, or not what they were. Returns the
+    /// IDs of the others. The rest is as in [`Self::remove`].
+    pub(crate) fn remove_unused(
+        &self,
+        images: &[StoredImage],
+        used: &BTreeMap<String, String>,
+        needed: impl FnOnce() -> Vec<String>,
+    ) -> Result<(Vec<String>, Swept), Error> {
+        let mut removed = Vec::new();
+        {
+            let _writing = lock(&self.0.writing);
+            let mut tags = self.tags();
+            let needed: BTreeSet<&str> = needed().iter().filter_map(|r| Some(tags.resolve(r)?.as_str())).collect();
+            let mut next = tags.clone();
+            for StoredImage { id, references, is_loaded, used_at_ms, .. } in images {
+                let is_same = tags.names_of(id).eq(references)
+                    && self.0.provenance.is_loaded(id) == *is_loaded
+                    && self.0.provenance.used_at_ms(id) == *used_at_ms;
+                if is_same && !used.contains_key(id) && !needed.contains(id.as_str()) {
+                    next.remove_names_of(id);
+                    removed.push(id.clone());
+                }
+            }
+            if next != *tags {
+                next.write(&self.0.dir)?;
+                *tags = next;
+            }
+        }
+        Ok((removed, self.sweep(used)?))
+    }
+
     /// Moves aside all images without a name and without a user. Their names were removed, or given to other images.
     pub(crate) fn sweep(&self, used: &BTreeMap<String, String>) -> Result<Swept, Error> {
-        let incoming = lock(&self.0.writing);
+        let holds = lock(&self.0.writing);
         let swept = Swept(self.tmp()?);
         let tags = self.tags();
         let ids: BTreeSet<&str> = tags.ids().map(ImageId::as_str).chain(used.keys().map(String::as_str)).collect();
@@ -223,12 +268,13 @@ impl Images {
             }
             Ok(())
         };
-        // An image that is being added has layers, but no name yet.
-        if *incoming == 0 && !self.is_missing_a_configuration() {
+        if !self.is_missing_a_configuration() {
             // Leave files alone that do not have one of our names.
-            aside(&self.0.dir.join("configs"), &|id| ImageId::parse(id).is_some() && !ids.contains(id))?;
-            aside(&self.0.dir.join(PULLED), &|id| ImageId::parse(id).is_some() && !ids.contains(id))?;
-            aside(&self.layers_dir(), &|layer| is_layer_name(layer) && !layers.contains(layer))?;
+            for dir in [self.0.dir.join("configs")].iter().chain(&self.0.provenance.dirs()) {
+                aside(dir, &|id| ImageId::parse(id).is_some() && !ids.contains(id))?;
+            }
+            aside(&self.layers_dir(), &|layer| is_layer_name(layer) && !layers.contains(layer) && !holds.has(layer))?;
+            lock(&self.0.layer_bytes).retain(|layer, _| layers.contains(layer));
         }
         Ok(swept)
     }
@@ -248,8 +294,7 @@ impl Images {
 
     /// Must be held from before the first layer of a new image is looked up, until the image has its name.
     pub(crate) fn incoming(&self) -> Incoming {
-        *lock(&self.0.writing) += 1;
-        Incoming(self.clone())
+        Incoming(self.clone(), lock(&self.0.writing).begin())
     }
 
     pub(crate) fn has(&self, id: &str) -> bool {
@@ -266,8 +311,11 @@ impl Images {
         tempfile::tempdir_in(&dir).map_err(Error::file("create a directory in", dir))
     }
 
+    /// For an [`Incoming`] image, the layer then stays.
     pub(crate) fn has_layer(&self, diff_id: &str) -> bool {
-        layer_name(diff_id).is_some_and(|name| self.layers_dir().join(name).is_dir())
+        let Some(name) = layer_name(diff_id) else { return false };
+        lock(&self.0.writing).hold(&name);
+        self.layers_dir().join(name).is_dir()
     }
 
     /// Unpacks a layer, unless it exists. Returns its diff ID, and fails if that is not the expected one.
@@ -288,8 +336,9 @@ impl Images {
         let dir = fs::File::open(&root).map_err(Error::file("open", &root))?;
         rustix::fs::syncfs(&dir).map_err(|e| Error::file("sync", &root)(e.into()))?;
         let name = layer_name(&diff_id).ok_or_else(|| Error::NotAnImage(format!("{diff_id} is no digest")))?;
-        let place = self.layers_dir().join(name);
-        let _writing = lock(&self.0.writing);
+        let place = self.layers_dir().join(&name);
+        let mut holds = lock(&self.0.writing);
+        holds.hold(&name);
         match fs::rename(&root, &place) {
             // Another task has just added the same layer.
             Err(_) if place.is_dir() => {}
@@ -298,8 +347,17 @@ impl Images {
         Ok(diff_id)
     }
 
-    /// Gives names to an image whose layers are here.
+    /// Gives names to a pulled image whose layers are here.
     pub(crate) fn add_image(&self, names: &[Reference], config: &[u8]) -> Result<Image, Error> {
+        self.add(names, config, Source::Registry)
+    }
+
+    /// The same for an image that was loaded or imported.
+    pub(crate) fn add_loaded(&self, names: &[Reference], config: &[u8]) -> Result<Image, Error> {
+        self.add(names, config, Source::Archive)
+    }
+
+    fn add(&self, names: &[Reference], config: &[u8], source: Source) -> Result<Image, Error> {
         let id = ImageId::of(config);
         let _writing = lock(&self.0.writing);
         let parsed = serde_json::from_slice(config)
@@ -312,11 +370,13 @@ impl Images {
         durable::replace(&path, config).map_err(Error::Durable)?;
         let layers = self.layers_dir();
         fs::File::open(&layers).and_then(|d| d.sync_all()).map_err(Error::file("sync", &layers))?;
+        self.0.provenance.note(id.as_str(), source, self.has(id.as_str()))?;
         let mut tags = self.tags();
         let mut next = tags.clone();
         names.iter().for_each(|name| next.set(name.canonical(), id.clone()));
         next.write(&self.0.dir)?;
         *tags = next;
+        self.0.room.note_taken();
         Ok(image)
     }
 
@@ -326,7 +386,34 @@ impl Images {
     }
 
     pub(super) fn layer_size(&self, layer: &str) -> u64 {
-        size_of(&self.layers_dir().join(layer), &mut BTreeSet::new())
+        if let Some(bytes) = lock(&self.0.layer_bytes).get(layer) {
+            return *bytes;
+        }
+        let dir = self.layers_dir().join(layer);
+        let bytes = usage::content_bytes(&dir);
+        let mut known = lock(&self.0.layer_bytes);
+        // Otherwise it was removed meanwhile, and a part of it was measured.
+        if dir.is_dir() {
+            known.insert(layer.to_owned(), bytes);
+        }
+        bytes
+    }
+
+    /// Notes that a container of the image was there until now.
+    pub(crate) fn note_used(&self, id: &str) {
+        self.0.provenance.note_used(id);
+    }
+
+    pub(super) fn dir(&self) -> &Path {
+        &self.0.dir
+    }
+
+    pub(super) fn provenance(&self) -> &Provenance {
+        &self.0.provenance
+    }
+
+    pub(super) fn room(&self) -> &Room {
+        &self.0.room
     }
 
     pub(super) fn tags(&self) -> MutexGuard<'_, Tags> {
@@ -383,19 +470,6 @@ fn is_layer_name(name: &str) -> bool {
 
 /// 128 bits in base 32.
 const LAYER_NAME_BYTES: usize = 26;
-
-/// `linked`: files with several names that were already counted.
-fn size_of(dir: &Path, linked: &mut BTreeSet<u64>) -> u64 {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    entries
-        .map(|e| match e.metadata() {
-            Ok(m) if m.is_dir() => size_of(&e.path(), linked),
-            Ok(m) if m.nlink() > 1 && !linked.insert(m.ino()) => 0,
-            Ok(m) => m.len(),
-            Err(_) => 0,
-        })
-        .sum()
-}
 
 pub(super) async fn blocking<T: Send + 'static>(
     what: &'static str,

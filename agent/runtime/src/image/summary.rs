@@ -1,7 +1,7 @@
 //! The list of images.
 
 use shoal_common::Reference;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use super::store::{Images, blocking};
 use crate::Error;
@@ -26,7 +26,6 @@ impl Images {
 
     fn list(&self) -> Result<Vec<ImageSummary>, Error> {
         let tags = self.tags().clone();
-        let mut sizes = BTreeMap::new();
         let mut out = Vec::new();
         for (name, id) in tags.iter() {
             let image = match self.image(id.as_str()) {
@@ -38,10 +37,7 @@ impl Images {
                 }
                 Err(e) => return Err(e),
             };
-            let mut size_bytes = 0;
-            for layer in &image.layers {
-                size_bytes += *sizes.entry(layer.clone()).or_insert_with(|| self.layer_size(layer));
-            }
+            let size_bytes = image.layers.iter().collect::<BTreeSet<_>>().into_iter().map(|l| self.layer_size(l)).sum();
             let reference = name.parse::<Reference>().map_or_else(|_| name.to_owned(), |r| r.to_string());
             out.push(ImageSummary { reference, id: id.as_str().to_owned(), created: image.config.created, size_bytes });
         }

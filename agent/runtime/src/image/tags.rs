@@ -107,8 +107,18 @@ impl Tags {
         self.0.contains_key(name)
     }
 
+    pub(super) fn names_of(&self, id: &str) -> impl Iterator<Item = &String> {
+        self.0.iter().filter(move |(_, own)| own.as_str() == id).map(|(name, _)| name)
+    }
+
+    /// Finds an image by what a user has written.
+    pub(super) fn resolve(&self, reference: &str) -> Option<&ImageId> {
+        let name = reference.parse::<Reference>().ok().map(|r| r.canonical());
+        self.find(name.as_deref(), reference.strip_prefix(ImageId::PREFIX).unwrap_or(reference))
+    }
+
     /// Finds an image by its canonical name, or by the beginning of its ID.
-    pub(super) fn find(&self, name: Option<&str>, digits: &str) -> Option<&ImageId> {
+    fn find(&self, name: Option<&str>, digits: &str) -> Option<&ImageId> {
         name.and_then(|name| self.0.get(name)).or_else(|| self.0.values().find(|id| id.begins(digits)))
     }
 
@@ -148,7 +158,7 @@ fn read(text: &[u8]) -> Read {
 }
 
 /// Images that have a configuration here, but no name.
-fn nameless(dir: &Path, tags: &Tags) -> Result<Vec<ImageId>, Error> {
+pub(super) fn nameless(dir: &Path, tags: &Tags) -> Result<Vec<ImageId>, Error> {
     let configs = dir.join("configs");
     let mut out = Vec::new();
     for entry in fs::read_dir(&configs).map_err(Error::file("read", &configs))? {

@@ -96,6 +96,7 @@ pub(super) async fn fetch(
         announced(blob, "layer", BLOB_MAX_BYTES)?;
     }
     *lock(&meter.0) = missing.iter().map(|(diff_id, blob)| (diff_id.clone(), (blob.size, Arc::default()))).collect();
+    images.make_room(missing.values().map(|blob| blob.size).sum()).await;
     // The largest first, so that it is not left to run alone at the end.
     let mut missing: Vec<_> = missing.into_iter().collect();
     missing.sort_by_key(|(_, blob)| std::cmp::Reverse(blob.size));

@@ -1,0 +1,80 @@
+//! What takes the disk of this host, and the removal of images that nothing needs.
+
+use std::{collections::BTreeMap, fs};
+
+use super::{Runtime, blocking, used};
+use crate::{ContainerStatus, Error, Volume, image::StoredImage, log, usage};
+
+/// The disk space of one container, without its image and its named volumes.
+#[derive(Debug, Clone)]
+pub struct ContainerUsage {
+    pub status: ContainerStatus,
+    /// What it has written, also into the volumes that its image declares.
+    pub written_bytes: u64,
+    pub log_bytes: u64,
+}
+
+impl Runtime {
+    /// All images, sorted by ID.
+    pub async fn stored_images(&self) -> Result<Vec<StoredImage>, Error> {
+        let this = self.clone();
+        blocking("list images", move || {
+            let mut containers = BTreeMap::new();
+            for entry in this.containers().values() {
+                *containers.entry(entry.record.image_id.clone()).or_default() += 1;
+            }
+            this.0.images.inventory(&containers)
+        })
+        .await
+    }
+
+    /// Removes these images with all of their names, and all unused images without a name. Returns the IDs of those
+    /// among `images` that are gone.
+    ///
+    /// The decision may be out of date. So an image stays if it has got a container since, was pulled or loaded, or is
+    /// among the references of `needed`. That is called while no image can be looked up, and must not call this runtime.
+    pub async fn remove_unused_images(
+        &self,
+        images: Vec<StoredImage>,
+        needed: impl FnOnce() -> Vec<String> + Send + 'static,
+    ) -> Result<Vec<String>, Error> {
+        let this = self.clone();
+        blocking("remove images", move || {
+            let (removed, swept) = {
+                // While the lock is held, no container can be started.
+                let containers = this.containers();
+                // The image of a container with an unread record could be any.
+                containers.values().try_for_each(|entry| entry.whole().map(drop))?;
+                this.0.images.remove_unused(&images, &used(&containers), needed)?
+            };
+            drop(swept);
+            Ok(removed)
+        })
+        .await
+    }
+
+    /// Reads the size of every file of every container.
+    pub async fn container_usage(&self) -> Result<Vec<ContainerUsage>, Error> {
+        let this = self.clone();
+        blocking("measure containers", move || {
+            let measure = |status: ContainerStatus| {
+                let dir = this.dir(&status.id);
+                let logs = (0..).map_while(|n| fs::metadata(log::file(dir.path(), n)).ok());
+                ContainerUsage {
+                    written_bytes: usage::disk_bytes(&dir.at("upper")) + usage::disk_bytes(&dir.volumes()),
+                    log_bytes: logs.map(|file| usage::allocated(&file)).sum(),
+                    status,
+                }
+            };
+            Ok(this.list().into_iter().map(measure).collect())
+        })
+        .await
+    }
+
+    /// The disk space of each volume, by its name. A volume with a file system of its own takes none.
+    pub async fn volume_usage(&self) -> Result<BTreeMap<String, u64>, Error> {
+        let volumes = self.volumes().await?;
+        let measure = |volume: Volume| (volume.name, usage::disk_bytes(&volume.path));
+        blocking("measure volumes", move || Ok(volumes.into_iter().map(measure).collect())).await
+    }
+}
