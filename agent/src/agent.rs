@@ -47,6 +47,7 @@ pub struct Agent {
     converged: watch::Receiver<Converged>,
     first_managers: BTreeMap<NodeId, SocketAddr>,
     reports: Reports,
+    manager: watch::Receiver<files::Manager>,
     /// Guests whose DNS queries are answered.
     served: watch::Receiver<BTreeSet<WorkloadId>>,
     host: Host,
@@ -105,7 +106,7 @@ impl Agent {
             converged_rx.clone(),
             reports.clone(),
             departures.clone(),
-            Files::new(host.run_dir(), manager_rx),
+            Files::new(host.run_dir(), manager_rx.clone()),
         );
         let (served, served_rx) = watch::channel(BTreeSet::new());
         let names =
@@ -119,6 +120,7 @@ impl Agent {
             converged: converged_rx.clone(),
             first_managers: membership.managers.clone(),
             reports: reports.clone(),
+            manager: manager_rx,
             served: served_rx,
             host,
             hostname: membership.description.hostname.clone(),
@@ -168,6 +170,11 @@ impl Agent {
     pub fn containers(&self) -> Option<pb::ListContainersReply> {
         let assignment = self.assignment.borrow().clone();
         known::containers(&self.hostname, &assignment, &self.reports.runs(), &containers::of(self.host.runtime()))
+    }
+
+    /// The manager that this host has a session with.
+    pub(crate) fn manager(&self) -> watch::Receiver<files::Manager> {
+        self.manager.clone()
     }
 
     /// The containers of other runtimes on this host.

@@ -23,6 +23,7 @@ mod check;
 mod containers;
 mod converged;
 mod departures;
+mod disk;
 mod files;
 #[cfg(test)]
 mod fixture;
@@ -46,6 +47,7 @@ mod tunnels;
 mod volumes;
 
 pub use agent::{Agent, AgentStatus, Membership};
+pub use disk::{Disk, Marks, created_ms};
 pub use guests::Guests;
 pub use host::{Error, Host, HostConfig};
 pub use logs::{Logs, logs_service};

@@ -6,6 +6,7 @@ use shoal_proto::{
     pb::{
         self, control_client::ControlClient, guests_client::GuestsClient, host_control_client::HostControlClient,
         local_node_client::LocalNodeClient, node_containers_client::NodeContainersClient,
+        node_disk_client::NodeDiskClient,
     },
 };
 use std::{io, path::Path, sync::Once};
@@ -80,6 +81,12 @@ impl Client {
     /// The containers of the daemon's host, or of the given node.
     pub(crate) fn containers(&self, node: Option<u64>) -> NodeContainersClient<InterceptedService<Channel, OnNode>> {
         NodeContainersClient::with_interceptor(self.channel.clone(), OnNode(node))
+    }
+
+    /// The images and the disk of the daemon's host, or of the given node.
+    pub(crate) fn disk(&self, node: Option<u64>) -> NodeDiskClient<InterceptedService<Channel, OnNode>> {
+        NodeDiskClient::with_interceptor(self.channel.clone(), OnNode(node))
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn guests(&self) -> GuestsClient<Channel> {

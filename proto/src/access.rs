@@ -43,6 +43,7 @@ impl Call {
             Call::DispatcherGetEpoch => Who::Former,
             Call::DispatcherGetFiles => Who::Node,
             Call::DispatcherGetLogin => Who::Node,
+            Call::DispatcherFindNeededImages => Who::Node,
             Call::DispatcherOfferedUnlockKey => Who::Manager,
 
             Call::RaftAppendEntries => Who::Member,
@@ -84,6 +85,12 @@ impl Call {
             Call::NodeContainersCreateVolume => Who::Manager,
             Call::NodeContainersRemoveVolume => Who::Manager,
             Call::NodeLogsTaskLogs => Who::Manager,
+
+            Call::NodeDiskGetDiskUsage => Who::Manager,
+            Call::NodeDiskPruneImages => Who::Manager,
+            Call::NodeDiskLoadImage => Who::Manager,
+            Call::NodeDiskListImages => Who::Manager,
+            Call::NodeDiskRemoveImage => Who::Manager,
 
             Call::ControlGetCluster => Who::Local,
             Call::ControlUpdateCluster => Who::Local,

@@ -72,6 +72,12 @@ pub(crate) struct Settings {
     /// Command that prints the unlock key of locked managers, so that this one starts without its users [default: none]
     #[arg(long, value_name = "COMMAND")]
     pub(crate) unlock_command: Option<String>,
+    /// Remove unused pulled images when their disk is fuller than this; 100: never [default: 75]
+    #[arg(long, value_name = "PERCENT", value_parser = percent)]
+    pub(crate) image_gc_high: Option<u8>,
+    /// Remove them until the disk is down to this [default: 10 less]
+    #[arg(long, value_name = "PERCENT", value_parser = percent)]
+    pub(crate) image_gc_low: Option<u8>,
     /// Parent cgroup of all containers [default: /shoal]
     #[arg(long, value_name = "CGROUP")]
     pub(crate) cgroup_parent: Option<String>,
@@ -93,6 +99,11 @@ pub(crate) struct Settings {
     /// MTU of the default bridge's links [default: the underlay's]
     #[arg(long, value_name = "BYTES", value_parser = mtu)]
     pub(crate) mtu: Option<Mtu>,
+}
+
+fn percent(text: &str) -> Result<u8, String> {
+    let number = text.strip_suffix('%').unwrap_or(text).parse().ok();
+    number.filter(|number| *number <= 100).ok_or_else(|| "expected a percentage from 0 to 100".to_owned())
 }
 
 fn offer(text: &str) -> Result<Offer, String> {

@@ -3,7 +3,10 @@
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
-use super::Listing;
+use super::{
+    Listing,
+    system::{Nodes, Pruning},
+};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Image {
@@ -15,10 +18,12 @@ pub(crate) enum Image {
     Import(Import),
     /// List images
     #[command(visible_alias = "list")]
-    Ls(Listing),
+    Ls(Ls),
     /// Remove images
     #[command(visible_alias = "remove")]
     Rm(Rm),
+    /// Remove unused pulled images
+    Prune(Prune),
 }
 
 #[derive(Debug, Args)]
@@ -37,6 +42,16 @@ pub(crate) struct Load {
     /// Print only the images' ids
     #[arg(short, long)]
     pub(crate) quiet: bool,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Ls {
+    #[command(flatten)]
+    pub(crate) listing: Listing,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
 }
 
 #[derive(Debug, Args)]
@@ -58,4 +73,15 @@ pub(crate) struct Rm {
     /// References or ids
     #[arg(required = true, value_name = "IMAGE")]
     pub(crate) images: Vec<String>,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Prune {
+    #[command(flatten)]
+    pub(crate) of: Pruning,
+    /// Only show what would be removed
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }

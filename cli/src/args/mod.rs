@@ -18,6 +18,7 @@ pub(crate) mod pod;
 pub(crate) mod rolling;
 pub(crate) mod service;
 pub(crate) mod stack;
+pub(crate) mod system;
 pub(crate) mod tuning;
 pub(crate) mod unbuilt;
 pub(crate) mod volume;
@@ -148,9 +149,12 @@ pub(crate) enum Command {
     /// Manage the volumes of hosts
     #[command(subcommand)]
     Volume(volume::Volume),
-    /// Manage the images on this host
+    /// Manage the images of hosts
     #[command(subcommand)]
     Image(image::Image),
+    /// Show and free the disk space of hosts
+    #[command(subcommand)]
+    System(system::System),
     /// Run a test cluster of several hosts on this machine
     Lab(lab::Lab),
 }

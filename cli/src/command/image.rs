@@ -1,21 +1,29 @@
 //! `image …`. Archives are streamed in chunks, from a file or from stdin, and never held in memory as a whole.
 
 use shoal_proto::pb;
-use std::{io, path::Path, pin::Pin};
+use std::{
+    io,
+    os::fd::AsRawFd as _,
+    path::{Path, PathBuf},
+    pin::Pin,
+};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _},
     sync::mpsc,
 };
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{each, show};
+use super::{
+    nodes::{Target, on_each, targets},
+    prune, show, told,
+};
 use crate::{
-    args::{Listing, image::Image, image::Import, image::Load},
+    args::image::{Image, Import, Load, Ls, Rm},
     client::Client,
-    failure::Failure,
+    failure::{Exit, Failure},
     out,
     progress::follow::now,
-    view::image::rows,
+    view::image::{Row, rows},
 };
 
 /// Size of one chunk; gRPC servers refuse messages of 4 MiB.
@@ -32,33 +40,75 @@ pub(super) async fn run(client: &Client, verb: &Image) -> Result<(), Failure> {
         }
         Image::Load(l) => load(client, l).await,
         Image::Import(i) => import(client, i).await,
-        Image::Ls(listing) => ls(client, listing).await,
-        Image::Rm(rm) => {
-            each(&rm.images, |reference| async move {
-                match client.local().remove_image(pb::RemoveImageRequest { reference: reference.clone() }).await {
-                    Err(status) if !(rm.force && status.code() == tonic::Code::NotFound) => Err(status.into()),
-                    Ok(_) | Err(_) => Ok(reference),
-                }
-            })
-            .await
-        }
+        Image::Ls(a) => ls(client, a).await,
+        Image::Rm(a) => rm(client, a).await,
+        Image::Prune(a) => prune::images(client, a).await,
     }
 }
 
 async fn load(client: &Client, l: &Load) -> Result<(), Failure> {
-    let from = l.input.as_deref().unwrap_or(Path::new("-"));
-    let mut local = client.local();
-    let reply = send(from, None, |pieces| async move { local.load_image(pieces).await }).await?;
-    for image in reply.images {
-        if l.quiet {
-            out::line(image.id)?;
-        } else if image.references.is_empty() {
-            out::line(format!("Loaded image: {}", image.id))?;
-        } else {
-            image.references.iter().try_for_each(|r| out::line(format!("Loaded image: {r}")))?;
-        }
+    let targets = targets(client, &l.nodes).await?;
+    let given = l.input.as_deref().unwrap_or(Path::new("-"));
+    // Each host reads the archive at its own pace, and a pipe can be read only once.
+    let is_pipe = given == Path::new("-") || given.metadata().is_ok_and(|file| !file.is_file());
+    let copy = if targets.len() > 1 && is_pipe { Some(copied(given).await?) } else { None };
+    let from = copy.as_ref().map_or(given, |(_, path)| path);
+    if targets.len() > 1 {
+        // One error, not one for each host.
+        open(from).await?;
     }
-    Ok(())
+    let load = async |target: &Target| match target.id {
+        None => send(from, None, |pieces| async move { client.local().load_image(pieces).await }).await,
+        id => send(from, None, |pieces| async move { client.disk(id).load_image(pieces).await }).await,
+    };
+    let show = |target: &Target, reply: pb::ListImagesReply| {
+        for image in reply.images {
+            if l.quiet {
+                out::line(target.says(image.id))?;
+            } else if image.references.is_empty() {
+                out::line(target.says(format_args!("Loaded image: {}", image.id)))?;
+            } else {
+                image.references.iter().try_for_each(|r| out::line(target.says(format_args!("Loaded image: {r}"))))?;
+            }
+        }
+        Ok(())
+    };
+    on_each(&targets, load, show).await
+}
+
+/// Copies an archive into a temporary file without a name, which goes with this process. Returns a path that opens it.
+async fn copied(from: &Path) -> Result<(tokio::fs::File, PathBuf), Failure> {
+    let cannot = |e: io::Error| {
+        let dir = std::env::temp_dir();
+        Failure::new(Exit::General, format!("cannot copy the archive to {}: {e}; use --input FILE", dir.display()))
+    };
+    let mut copy = tokio::fs::File::from_std(tempfile::tempfile().map_err(cannot)?);
+    tokio::io::copy(&mut open(from).await?, &mut copy).await.map_err(cannot)?;
+    let path = format!("/proc/self/fd/{}", copy.as_raw_fd()).into();
+    Ok((copy, path))
+}
+
+async fn rm(client: &Client, a: &Rm) -> Result<(), Failure> {
+    let remove = async |target: &Target| {
+        let mut results = Vec::new();
+        for reference in &a.images {
+            let request = pb::RemoveImageRequest { reference: reference.clone() };
+            let answer = match target.id {
+                None => client.local().remove_image(request).await,
+                id => client.disk(id).remove_image(request).await,
+            };
+            results.push(match answer {
+                Err(status) if !(a.force && status.code() == tonic::Code::NotFound) => Err(Failure::from(status)),
+                Ok(_) | Err(_) => Ok(reference),
+            });
+        }
+        Ok(results)
+    };
+    let show = |target: &Target, results: Vec<Result<&String, Failure>>| {
+        results.iter().flatten().try_for_each(|reference| out::line(target.says(reference)))?;
+        told(results.into_iter().filter_map(Result::err).collect())
+    };
+    on_each(&targets(client, &a.nodes).await?, remove, show).await
 }
 
 async fn import(client: &Client, i: &Import) -> Result<(), Failure> {
@@ -77,12 +127,7 @@ async fn send<R, F>(
 where
     F: Future<Output = Result<tonic::Response<R>, tonic::Status>>,
 {
-    let cannot = |e: io::Error| Failure::usage(format!("cannot read {}: {e}", from.display()));
-    let reader: Pin<Box<dyn AsyncRead + Send>> = if from == Path::new("-") {
-        Box::pin(tokio::io::stdin())
-    } else {
-        Box::pin(tokio::fs::File::open(from).await.map_err(cannot)?)
-    };
+    let reader = open(from).await?;
     let (tx, rx) = mpsc::channel(PIECES_AHEAD);
     let call = call(ReceiverStream::new(rx));
     tokio::pin!(call);
@@ -93,8 +138,19 @@ where
     match fed {
         Ok(()) => Ok(call.await?.into_inner()),
         // Keep the sender until here: the daemon then sees a cancelled call, not an archive that ended early.
-        Err((_open, e)) => Err(cannot(e)),
+        Err((_open, e)) => Err(unreadable(from, &e)),
     }
+}
+
+async fn open(from: &Path) -> Result<Pin<Box<dyn AsyncRead + Send>>, Failure> {
+    if from == Path::new("-") {
+        return Ok(Box::pin(tokio::io::stdin()));
+    }
+    Ok(Box::pin(tokio::fs::File::open(from).await.map_err(|e| unreadable(from, &e))?))
+}
+
+fn unreadable(from: &Path, e: &io::Error) -> Failure {
+    Failure::usage(format!("cannot read {}: {e}", from.display()))
 }
 
 type Broken = (mpsc::Sender<pb::ImageChunk>, io::Error);
@@ -123,17 +179,35 @@ async fn feed(
     }
 }
 
-async fn ls(client: &Client, listing: &Listing) -> Result<(), Failure> {
-    let images = client.local().list_images(pb::ListImagesRequest {}).await?.into_inner().images;
+async fn ls(client: &Client, Ls { listing, nodes }: &Ls) -> Result<(), Failure> {
+    let targets = targets(client, nodes).await?;
+    let list = async |target: &Target| match target.id {
+        None => Ok(client.local().list_images(pb::ListImagesRequest {}).await?.into_inner().images),
+        id => Ok(client.disk(id).list_images(pb::ListImagesRequest {}).await?.into_inner().images),
+    };
+    let mut hosts = Vec::new();
+    let keep = |target: &Target, images| {
+        hosts.push((target.name.clone(), images));
+        Ok(())
+    };
+    let listed = on_each(&targets, list, keep).await;
+    if hosts.is_empty() {
+        return listed;
+    }
+    let images = hosts.iter().flat_map(|(node, images): &(_, Vec<pb::Image>)| images.iter().map(move |i| (node, i)));
     if listing.quiet {
-        return images.iter().try_for_each(|i| out::line(&i.id));
+        return images.clone().try_for_each(|(_, image)| out::line(&image.id)).and(listed);
     }
     let now = now().0;
-    let rows: Vec<_> = images.iter().flat_map(|i| rows(i, listing.no_trunc, now)).collect();
+    let named = images.flat_map(|(node, i)| rows(i, listing.no_trunc, now).into_iter().map(move |row| (node, row)));
+    let rows: Vec<Row> = named.map(|(node, row)| Row { node: node.clone(), ..row }).collect();
+    let header = ["REPOSITORY", "TAG", "IMAGE ID", "CREATED", "SIZE", "NODE"];
+    let columns = header.len() - usize::from(!nodes.all_nodes && nodes.node.is_empty());
     show::rows(listing.format.as_ref(), "IMAGE ID", &rows, || {
-        let cells = rows.iter().map(|i| [&i.repository, &i.tag, &i.id, &i.created_since, &i.size].map(String::clone));
-        out::table(&["REPOSITORY", "TAG", "IMAGE ID", "CREATED", "SIZE"], cells.map(Vec::from).collect())
+        let cells = rows.iter().map(|i| [&i.repository, &i.tag, &i.id, &i.created_since, &i.size, &i.node]);
+        out::table(&header[..columns], cells.map(|row| row.into_iter().take(columns).cloned().collect()).collect())
     })
+    .and(listed)
 }
 
 #[cfg(test)]

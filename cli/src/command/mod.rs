@@ -4,6 +4,7 @@ mod backup;
 mod clear_ports;
 mod cluster;
 pub(crate) mod container;
+mod df;
 mod events;
 mod export;
 mod file;
@@ -13,8 +14,10 @@ mod login;
 mod logs;
 pub(crate) mod network;
 mod node;
+mod nodes;
 mod pin;
 mod pod;
+mod prune;
 mod service;
 pub(crate) mod show;
 mod stack;
@@ -28,6 +31,7 @@ use crate::{
         cluster::{Cluster, Swarm},
         container::Container,
         file::Config,
+        system::System,
     },
     client::Client,
     failure::Failure,
@@ -66,7 +70,7 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Failure> {
         }
         Command::Cluster(Cluster::Upgrade(a)) => upgrade::run(&client().await?, &a).await,
         Command::Ipam(verb) => ipam::run(&client().await?, &verb).await,
-        Command::Info(f) => cluster::info(&client().await?, &f).await,
+        Command::Info(f) | Command::System(System::Info(f)) => cluster::info(&client().await?, &f).await,
         // `main` has handled these before it started the async runtime.
         Command::Version(_) | Command::Lab(_) | Command::Daemon(_) | Command::Config(Config::Check { .. }) => Ok(()),
         Command::Secret(verb) => file::run(&client().await?, FileKind::Secret, &verb).await,
@@ -75,9 +79,11 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Failure> {
         Command::Network(a) => network::run(host, &a).await,
         Command::Service(a) => service::run(host, &a).await,
         Command::Pod(verb) => pod::run(&client().await?, &verb).await,
-        Command::Events(a) => events::run(&client().await?, &a).await,
+        Command::Events(a) | Command::System(System::Events(a)) => events::run(&client().await?, &a).await,
         Command::Volume(a) => volume::run(&client().await?, &a).await,
         Command::Image(a) => image::run(&client().await?, &a).await,
+        Command::System(System::Df(a)) => df::run(&client().await?, &a).await,
+        Command::System(System::Prune(a)) => prune::system(&client().await?, &a).await,
         Command::Login(a) => login::login(&client().await?, &a).await,
         Command::Logout(a) => login::logout(&client().await?, &a).await,
         Command::Stack(verb) => return stack::run(host, &verb).await,

@@ -6,7 +6,7 @@ mod entry;
 mod recovery;
 
 use anyhow::Context;
-use shoal_agent::{Guests, Host};
+use shoal_agent::{Disk, Guests, Host};
 use shoal_common::{
     Invalid, NodeId, Timestamp,
     node::{Availability, NodeDescription, Role},
@@ -56,6 +56,7 @@ pub(crate) const REMOVED: &str = "this host was removed from its cluster: run sh
 pub(crate) struct Cluster {
     config: Config,
     host: Host,
+    disk: Disk,
     seat: watch::Sender<Option<Manager>>,
     seats: Seat,
     heard: Heard,
@@ -94,7 +95,9 @@ impl Cluster {
     pub(crate) fn new(config: Config, host: Host, fatal: Fatal, threads: Threads) -> Self {
         let (seat, seats) = shoal_manager::seat();
         let (heard, active) = (Heard::default(), Mutex::new(None));
-        Self { config, host, seat, seats, heard, fatal, threads, active }
+        let joined = config.joined();
+        let disk = Disk::new(host.clone(), config.image_marks, move || joined.try_exists().unwrap_or(true));
+        Self { config, host, disk, seat, seats, heard, fatal, threads, active }
     }
 
     pub(crate) fn seats(&self) -> Seat {
@@ -103,6 +106,10 @@ impl Cluster {
 
     pub(crate) fn host(&self) -> &Host {
         &self.host
+    }
+
+    pub(crate) fn disk(&self) -> &Disk {
+        &self.disk
     }
 
     pub(crate) fn config(&self) -> &Config {

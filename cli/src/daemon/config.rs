@@ -1,6 +1,7 @@
 //! The daemon's settings. Flags override the file, and the file overrides the defaults.
 
 use anyhow::{Context, bail};
+use shoal_agent::Marks;
 use shoal_common::{node::DefaultBridge, service::generic::Offer, subnet::SubnetSpec};
 use shoal_rt::durable;
 use std::{
@@ -28,6 +29,7 @@ pub(crate) struct Config {
     pub(crate) advertise_addr: Option<IpAddr>,
     pub(crate) data_path_port: u16,
     pub(crate) cgroup_parent: String,
+    pub(crate) image_marks: Marks,
     pub(crate) dns_listen: Option<SocketAddr>,
     pub(crate) mesos_listen: Option<SocketAddr>,
     /// The socket that Docker Engine calls.
@@ -69,6 +71,7 @@ impl Config {
 
     fn merge(flags: &Settings, file: Settings, socket: &Path) -> anyhow::Result<Self> {
         let default_bridge = default_bridge(flags, &file)?;
+        let image_marks = image_marks(flags, &file)?;
         let socket = if socket == Path::new(DEFAULT_SOCKET) { file.socket } else { Some(socket.to_owned()) };
         let config = Self {
             socket: socket.unwrap_or_else(|| DEFAULT_SOCKET.into()),
@@ -87,6 +90,7 @@ impl Config {
             dns_listen: flags.dns_listen.or(file.dns_listen),
             mesos_listen: flags.mesos_listen.or(file.mesos_listen),
             default_bridge,
+            image_marks,
             cgroup_parent: flags.cgroup_parent.clone().or(file.cgroup_parent).unwrap_or_else(|| "/shoal".to_owned()),
         };
         if config.listen_addr.port() == 0 {
@@ -152,6 +156,17 @@ impl Config {
     pub(crate) fn joined(&self) -> PathBuf {
         self.data_dir.join("cluster.json")
     }
+}
+
+fn image_marks(flags: &Settings, file: &Settings) -> anyhow::Result<Marks> {
+    let usual = Marks::default();
+    let high_percent = flags.image_gc_high.or(file.image_gc_high).unwrap_or(usual.high_percent);
+    let below = high_percent.saturating_sub(usual.high_percent - usual.low_percent);
+    let low_percent = flags.image_gc_low.or(file.image_gc_low).unwrap_or(below);
+    if low_percent > high_percent {
+        bail!("image-gc-low {low_percent}: expected at most image-gc-high, which is {high_percent}");
+    }
+    Ok(Marks { high_percent, low_percent })
 }
 
 fn default_bridge(flags: &Settings, file: &Settings) -> anyhow::Result<Option<DefaultBridge>> {
@@ -228,6 +243,7 @@ mod tests {
             ("mtu = 7", "line 1: mtu: \"7\" is not accepted: expected a number of bytes from 1280"),
             ("data-path-port = 80", "line 1: data-path-port: \"80\" is not accepted: expected a port from 1024"),
             ("docker-api = 'tcp://:2375'", "line 1: docker-api: \"tcp://:2375\" is not accepted: expected the path of"),
+            ("image-gc-high = 101", "line 1: image-gc-high: \"101\" is not accepted: expected a percentage"),
             ("ipv6 = 'no'", "line 1: ipv6: \"no\" is not accepted: expected true or false"),
             ("bridge = 'br0'", "line 1: bridge: \"br0\" is not accepted: expected none"),
             ("bip = []", "line 1: bip: \"[]\" is not accepted: expected a subnet"),
@@ -264,6 +280,8 @@ mod tests {
             advertise_addr,
             data_path_port,
             cgroup_parent,
+            image_gc_high,
+            image_gc_low,
             dns_listen,
             docker_plugin,
             docker_api,
@@ -287,6 +305,7 @@ mod tests {
                 && fixed_cidr_v6.is_some()
                 && dns_listen.is_some()
         );
+        assert!(image_gc_high.is_some() && image_gc_low.is_some());
         assert!(docker_plugin.is_some() && docker_api.is_some() && mesos_listen.is_some());
     }
 
@@ -305,6 +324,7 @@ mod tests {
         let error = Config::merge(&flags, Settings::default(), Path::new("/b")).unwrap_err();
         assert!(error.to_string().starts_with("listen-addr 0.0.0.0:0"), "{error}");
         for (file, field) in [
+            ("image-gc-low = 80", "image-gc-low"),
             ("bip = '172.20.0.0/16'", "bip"),
             ("bip = 'fd00::1/64'", "bip"),
             ("bip = '172.20.0.1/16'\nfixed-cidr = '172.21.0.0/24'", "fixed-cidr"),

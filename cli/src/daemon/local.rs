@@ -2,9 +2,10 @@
 
 use futures::{Stream, StreamExt as _};
 use ipnet::Ipv4Net;
+use shoal_agent::created_ms;
 use shoal_common::{Invalid, UnlockKey, node::Availability};
 use shoal_manager::{Encryption, backup};
-use shoal_proto::pb::{self, local_node_server::LocalNode};
+use shoal_proto::pb::{self, local_node_server::LocalNode, node_disk_server::NodeDisk as _};
 use shoal_rt::{JoinToken, tasks};
 use shoal_runtime::{
     ContainerState, Error, Image, Images,
@@ -22,6 +23,10 @@ pub(crate) struct Local(pub(crate) Arc<Cluster>);
 impl Local {
     fn images(&self) -> &Images {
         self.0.host().runtime().images()
+    }
+
+    fn disk(&self) -> super::disk::Service {
+        super::disk::Service(self.0.disk().clone())
     }
 }
 
@@ -191,10 +196,7 @@ impl LocalNode for Local {
         &self,
         request: Request<Streaming<pb::ImageChunk>>,
     ) -> Result<Response<pb::ListImagesReply>, Status> {
-        let archive = SyncIoBridge::new(StreamReader::new(pieces(request.into_inner(), None)));
-        let loaded = self.images().load(archive).await.map_err(refused)?;
-        let images = loaded.iter().map(|(name, image)| shown(image, vec![name.to_string()])).collect();
-        Ok(Response::new(pb::ListImagesReply { images }))
+        self.disk().load_image(request).await
     }
 
     async fn import_image(
@@ -210,18 +212,11 @@ impl LocalNode for Local {
         Ok(Response::new(pb::ImageReply { image: Some(shown(&image, vec![reference])) }))
     }
 
-    async fn list_images(&self, _: Request<pb::ListImagesRequest>) -> Result<Response<pb::ListImagesReply>, Status> {
-        let images = self.images().ls().await.map_err(refused)?;
-        let images = images
-            .into_iter()
-            .map(|i| pb::Image {
-                id: i.id,
-                references: vec![i.reference],
-                size_bytes: i.size_bytes,
-                created_ms: created_ms(i.created.as_deref()),
-            })
-            .collect();
-        Ok(Response::new(pb::ListImagesReply { images }))
+    async fn list_images(
+        &self,
+        request: Request<pb::ListImagesRequest>,
+    ) -> Result<Response<pb::ListImagesReply>, Status> {
+        self.disk().list_images(request).await
     }
 
     async fn pin_image(&self, request: Request<pb::PinImageRequest>) -> Result<Response<pb::PinImageReply>, Status> {
@@ -247,8 +242,7 @@ impl LocalNode for Local {
         &self,
         request: Request<pb::RemoveImageRequest>,
     ) -> Result<Response<pb::RemoveImageReply>, Status> {
-        self.0.host().runtime().remove_image(&request.into_inner().reference).await.map_err(refused)?;
-        Ok(Response::new(pb::RemoveImageReply {}))
+        self.disk().remove_image(request).await
     }
 }
 
@@ -264,7 +258,7 @@ fn initialised(done: &Initialised) -> pb::InitReply {
 type Bytes = tonic::codegen::Bytes;
 
 /// The bytes of an archive that arrives in chunks.
-fn pieces(
+pub(super) fn pieces(
     chunks: Streaming<pb::ImageChunk>,
     first: Option<Vec<u8>>,
 ) -> Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>> {
@@ -273,7 +267,7 @@ fn pieces(
     Box::pin(first.chain(rest))
 }
 
-fn shown(image: &Image, references: Vec<String>) -> pb::Image {
+pub(super) fn shown(image: &Image, references: Vec<String>) -> pb::Image {
     pb::Image {
         id: image.id.clone(),
         references,
@@ -282,14 +276,7 @@ fn shown(image: &Image, references: Vec<String>) -> pb::Image {
     }
 }
 
-/// Parses an image's creation time (RFC 3339); 0 if there is none.
-fn created_ms(created: Option<&str>) -> u64 {
-    let parsed = created.and_then(|text| humantime::parse_rfc3339(text).ok());
-    let since = parsed.and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
-    since.map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX))
-}
-
-fn refused(error: Error) -> Status {
+pub(super) fn refused(error: Error) -> Status {
     let code = match &error {
         Error::Reference(_) => Code::InvalidArgument,
         Error::NoSuchImage(_) => Code::NotFound,

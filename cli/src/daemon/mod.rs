@@ -2,6 +2,7 @@
 
 mod cluster;
 mod config;
+mod disk;
 mod docker;
 mod elsewhere;
 mod engine;
@@ -146,6 +147,9 @@ async fn serve(config: Config, threads: Threads) -> anyhow::Result<()> {
     }
     let tasks = Tasks::new(Fatal::default());
     let cluster = Arc::new(Cluster::new(config.clone(), host, tasks.fatal().clone(), threads.clone()));
+    // Before the agent, whose first pulls may need room.
+    let (shutdown, collecting) = (tasks.shutdown(), cluster.disk().clone().run());
+    tasks.forever("collector of images", async move { shutdown.run_until_cancelled(collecting).await.unwrap_or(()) });
     let role = cluster.resume().await?;
 
     let listener = listen(&config.socket)?;
@@ -173,6 +177,7 @@ async fn serve(config: Config, threads: Threads) -> anyhow::Result<()> {
             shoal_agent::local_containers_service(cluster.host().clone()),
             Arc::clone(&cluster),
         ))
+        .add_service(Elsewhere::new(disk::service(cluster.disk().clone()), Arc::clone(&cluster)))
         .add_service(
             LocalNodeServer::new(local::Local(Arc::clone(&cluster)))
                 .max_decoding_message_size(MAX_MESSAGE_BYTES)

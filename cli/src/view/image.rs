@@ -19,6 +19,8 @@ pub(crate) struct Row {
     pub(crate) created_at: String,
     pub(crate) created_since: String,
     pub(crate) size: String,
+    /// Empty unless the user has named hosts.
+    pub(crate) node: String,
 }
 
 const NONE: &str = "<none>";
@@ -42,6 +44,7 @@ pub(crate) fn rows(i: &pb::Image, is_whole: bool, now_ms: u64) -> Vec<Row> {
         created_at: created_at.clone(),
         created_since: created_since.clone(),
         size: units::size(i.size_bytes),
+        node: String::new(),
     };
     names.into_iter().map(row).collect()
 }
@@ -157,7 +160,7 @@ mod tests {
             json!({
                 "Repository": "demo", "Tag": tag, "Digest": "<none>", "ID": "0123456789ab",
                 "CreatedAt": "1970-01-01T00:00:01.000Z", "CreatedSince": ago(1_000, 61_000),
-                "Size": units::size(5_000_000),
+                "Size": units::size(5_000_000), "Node": "",
             })
         };
         assert_eq!(shown, [want("1"), want("2")]);

@@ -7,6 +7,7 @@
 
 mod cluster;
 pub(crate) mod container;
+pub(crate) mod disk;
 pub(crate) mod event;
 pub(crate) mod file;
 mod form;

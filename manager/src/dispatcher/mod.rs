@@ -8,6 +8,7 @@ mod encoded;
 mod feed;
 mod files;
 mod heard;
+mod images;
 mod intake;
 mod pace;
 mod reports;
@@ -222,6 +223,15 @@ impl Dispatcher for Dispatch {
         let state = self.seat.manager()?.consensus.state().borrow().clone();
         let content = files::login(&state, &request.into_inner().registry).unwrap_or_default();
         Ok(Response::new(pb::GetLoginReply { content }))
+    }
+
+    async fn find_needed_images(
+        &self,
+        request: Request<pb::FindNeededImagesRequest>,
+    ) -> Result<Response<pb::FindNeededImagesReply>, Status> {
+        // A member that is behind would not know the newest versions.
+        let state = self.seat.manager()?.consensus.read().await.map_err(refused)?;
+        Ok(Response::new(pb::FindNeededImagesReply { ids: images::needed(&state, request.into_inner().images) }))
     }
 
     async fn offered_unlock_key(

@@ -15,8 +15,6 @@ fn moved(command: &str) -> &str {
         "swarm unlock" => "unlock",
         "swarm unlock-key" => "unlock-key",
         "swarm update" => "cluster update",
-        "system events" => "events",
-        "system info" => "info",
         other => other,
     }
 }

@@ -8,7 +8,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::net::TcpListener;
 
 use super::Cluster;
-use crate::daemon::{STREAMS_END, joined::Joined, role::Keeper};
+use crate::daemon::{STREAMS_END, disk, joined::Joined, role::Keeper};
 
 /// How long the parts of a membership may take to end.
 const END_LIMIT: Duration = Duration::from_secs(5);
@@ -44,6 +44,7 @@ impl Cluster {
         let membership =
             Membership { credentials: credentials.clone(), description, managers: joined.managers.clone() };
         let agent = Agent::start(self.host.clone(), membership, &tasks);
+        self.disk.follow(&agent);
         let (assigned, first) = (agent.node(), joined.managers);
         let is_manager = move |node: NodeId| match &*assigned.borrow() {
             Some(told) => told.managers.contains_key(&node),
@@ -72,6 +73,7 @@ impl Cluster {
             .add_service(shoal_manager::api::for_hosts(self.seats.clone()))
             .add_service(shoal_agent::logs_service(self.host.clone()))
             .add_service(shoal_agent::containers_service(self.host.clone()))
+            .add_service(disk::service(self.disk.clone()))
             .serve_with_incoming_shutdown(calls, tasks.shutdown().cancelled_owned());
         serve(&tasks, "server for other hosts", apart::on(&self.threads.hosts, server));
         let keeper = Keeper {

@@ -1,0 +1,206 @@
+//! Keeps images from filling the disk: by itself above a mark, and when a user prunes.
+//!
+//! A host does not know the earlier versions of services, so it asks a manager before it removes an image. Without an
+//! answer, it removes none that has a name.
+
+mod plan;
+mod usage;
+
+use shoal_common::{assignment::Assignment, chain};
+use shoal_proto::pb;
+use shoal_runtime::{Error, Reference, image::StoredImage};
+use std::{
+    convert::identity,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+use tonic::{Code, Status};
+
+use crate::{Agent, Host, files::Manager};
+pub use plan::Marks;
+use plan::{Kept, Needed};
+
+/// How often to look at the disk if no image arrives. Containers fill it too.
+const LOOK_AGAIN: Duration = Duration::from_secs(60);
+/// How long a manager may take to answer. A pull may be waiting.
+const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+/// Images in one request to a manager, which takes 1 MiB at most.
+const IMAGES_PER_REQUEST: usize = 256;
+
+/// Handle on the disk of a host. Cheap to clone.
+#[derive(Clone)]
+pub struct Disk(Arc<Inner>);
+
+struct Inner {
+    host: Host,
+    marks: Marks,
+    is_member: Box<dyn Fn() -> bool + Send + Sync>,
+    manager: Mutex<watch::Receiver<Manager>>,
+}
+
+impl std::fmt::Debug for Disk {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Disk").field("marks", &self.0.marks).finish_non_exhaustive()
+    }
+}
+
+impl Disk {
+    /// `is_member`: whether the host is in a cluster, also if no agent runs at the moment.
+    pub fn new(host: Host, marks: Marks, is_member: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        let manager = Mutex::new(watch::channel(None).1);
+        Self(Arc::new(Inner { host, marks, is_member: Box::new(is_member), manager }))
+    }
+
+    pub fn host(&self) -> &Host {
+        &self.0.host
+    }
+
+    /// Must be called for each agent that starts.
+    pub fn follow(&self, agent: &Agent) {
+        *self.0.manager.lock().unwrap_or_else(PoisonError::into_inner) = agent.manager();
+    }
+
+    /// Collects images, for ever.
+    pub async fn run(self) {
+        let mut requests = self.0.host.runtime().images().room_requests();
+        let mut last_problem = None;
+        loop {
+            let mut waiting = Vec::new();
+            tokio::select! {
+                Some(request) = requests.recv() => waiting.push(request),
+                () = sleep(LOOK_AGAIN) => {}
+            }
+            waiting.extend(std::iter::from_fn(|| requests.try_recv().ok()));
+            let incoming = waiting.iter().fold(0_u64, |bytes, request| bytes.saturating_add(request.bytes));
+            let problem = self.collect(incoming).await.err().map(|status| status.message().to_owned());
+            if let Some(why) = problem.as_ref().filter(|_| problem != last_problem) {
+                tracing::warn!("cannot collect unused images: {why}");
+            }
+            last_problem = problem;
+        }
+    }
+
+    async fn collect(&self, incoming_bytes: u64) -> Result<(), Status> {
+        let runtime = self.0.host.runtime();
+        let excess = self.0.marks.excess_bytes(runtime.images().space().map_err(failed)?, incoming_bytes);
+        if excess == 0 {
+            return Ok(());
+        }
+        let images = runtime.stored_images().await.map_err(failed)?;
+        let answer = self.needed(&images).await;
+        let needed = answer.clone().unwrap_or_else(|_| all_of(&images));
+        let removed = self.remove(plan::collect(&images, &needed, excess)).await?;
+        if !removed.is_empty() {
+            let freed_bytes = plan::freed_bytes(&images, removed.iter().copied());
+            let names: Vec<&String> = removed.iter().map(|i| i.references.first().unwrap_or(&i.id)).collect();
+            tracing::info!(images = ?names, freed_bytes, "collected unused images");
+        }
+        answer.map(drop)
+    }
+
+    /// Removes the unused images that a user asks for, however full the disk is.
+    pub async fn prune(&self, asked: &pb::PruneImagesRequest) -> Result<pb::PruneImagesReply, Status> {
+        let images = self.0.host.runtime().stored_images().await.map_err(failed)?;
+        let needed = self.needed(&images).await?;
+        // The store keeps no image without a name once it removes any, so no filter applies to those.
+        let matching = images.iter().filter(|image| {
+            image.references.is_empty() || plan::is_asked_for(asked, image, created_ms(image.created.as_deref()))
+        });
+        let with = |kept: Option<Kept>| matching.clone().filter(|i| Kept::of(i, &needed) == kept).collect::<Vec<_>>();
+        let count = |kept| u32::try_from(with(Some(kept)).len()).unwrap_or(u32::MAX);
+        let removed = if asked.dry_run { with(None) } else { self.remove(with(None)).await? };
+        Ok(pb::PruneImagesReply {
+            freed_bytes: plan::freed_bytes(&images, removed.iter().copied()),
+            images: removed.into_iter().map(shown).collect(),
+            kept_loaded: count(Kept::Loaded),
+            kept_needed: count(Kept::Needed),
+        })
+    }
+
+    /// Asks a manager only about images that could go otherwise.
+    async fn needed(&self, images: &[StoredImage]) -> Result<Needed, Status> {
+        let store = self.0.host.runtime().images();
+        let assigned = assigned(&self.0.host.assignment());
+        let mut needed: Needed = assigned.iter().filter_map(|name| Some(store.resolve(name).ok()??.id)).collect();
+        if !(self.0.is_member)() {
+            return Ok(needed);
+        }
+        let open = images.iter().filter(|image| !image.references.is_empty() && Kept::of(image, &needed).is_none());
+        let held: Vec<_> = open.map(|i| pb::HeldImage { id: i.id.clone(), references: i.references.clone() }).collect();
+        for images in held.chunks(IMAGES_PER_REQUEST) {
+            let silent = || "no manager answers".to_owned();
+            let answer = timeout(ANSWER_LIMIT, self.ask(images.to_vec())).await.map_err(|_| silent());
+            needed.extend(
+                answer
+                    .and_then(identity)
+                    .map_err(|why| Status::unavailable(format!("it is not known which images services need: {why}")))?,
+            );
+        }
+        Ok(needed)
+    }
+
+    async fn ask(&self, images: Vec<pb::HeldImage>) -> Result<Vec<String>, String> {
+        let mut manager = self.0.manager.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let client = manager.wait_for(Option::is_some).await.ok().and_then(|client| client.clone());
+        let mut client = client.ok_or("this host has no session with a manager")?;
+        match client.find_needed_images(pb::FindNeededImagesRequest { images }).await {
+            Ok(reply) => Ok(reply.into_inner().ids),
+            Err(status) if status.code() == Code::Unimplemented => {
+                Err("the manager of this host is too old to say: upgrade it".to_owned())
+            }
+            Err(status) => Err(format!("no manager answers: {}", status.message())),
+        }
+    }
+
+    /// Returns those that are gone. Others have become needed since they were chosen.
+    async fn remove<'a>(&self, mut images: Vec<&'a StoredImage>) -> Result<Vec<&'a StoredImage>, Status> {
+        if images.is_empty() {
+            return Ok(images);
+        }
+        let (host, chosen) = (self.0.host.clone(), images.iter().copied().cloned().collect());
+        let removing = self.0.host.runtime().remove_unused_images(chosen, move || assigned(&host.assignment()));
+        let removed = removing.await.map_err(failed)?;
+        images.retain(|image| removed.contains(&image.id));
+        Ok(images)
+    }
+}
+
+/// The images of all tasks, sidecars and containers of a host, whether or not they exist yet.
+fn assigned(assignment: &Assignment) -> Vec<String> {
+    let tasks = assignment.tasks.values().map(|task| &task.container);
+    let containers = assignment.containers.values().map(|container| &container.spec.container);
+    let mut images: Vec<String> = tasks.chain(containers).map(|container| container.image.clone()).collect();
+    images.sort();
+    images.dedup();
+    images
+}
+
+/// What counts as needed while no manager answers.
+fn all_of(images: &[StoredImage]) -> Needed {
+    images.iter().map(|image| image.id.clone()).collect()
+}
+
+fn shown(image: &StoredImage) -> pb::Image {
+    let short = |name: &String| name.parse::<Reference>().map_or_else(|_| name.clone(), |name| name.to_string());
+    pb::Image {
+        id: image.id.clone(),
+        references: image.references.iter().map(short).collect(),
+        size_bytes: image.layer_bytes.values().sum(),
+        created_ms: created_ms(image.created.as_deref()),
+    }
+}
+
+/// Parses an image's creation time (RFC 3339); 0 if there is none.
+pub fn created_ms(created: Option<&str>) -> u64 {
+    let parsed = created.and_then(|text| humantime::parse_rfc3339(text).ok());
+    let since = parsed.and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
+    since.map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX))
+}
+
+fn failed(error: Error) -> Status {
+    Status::failed_precondition(chain(&error))
+}

@@ -1,0 +1,76 @@
+//! Commands that run on several hosts. One that fails does not stop the others.
+
+use futures::{StreamExt as _, stream};
+use shoal_proto::pb;
+
+use super::{cluster::resolve_self, told};
+use crate::{
+    args::system::Nodes,
+    client::Client,
+    failure::{Exit, Failure},
+};
+
+/// Hosts that work at the same time. An archive for them passes through one daemon.
+const AT_ONCE: usize = 8;
+
+/// A host that a command runs on.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Target {
+    /// `None`: that of the daemon, which answers without managers too.
+    pub(super) id: Option<u64>,
+    /// Empty without an id.
+    pub(super) name: String,
+    is_down: bool,
+}
+
+impl Target {
+    /// For the field `node` of a request.
+    pub(super) fn reference(&self) -> String {
+        self.id.map(|id| format!("node-{id}")).unwrap_or_default()
+    }
+
+    /// The text with the name of the host before it, if the user has named hosts.
+    pub(super) fn says(&self, text: impl std::fmt::Display) -> String {
+        if self.id.is_some() { format!("{}: {text}", self.name) } else { text.to_string() }
+    }
+}
+
+pub(super) async fn targets(client: &Client, wanted: &Nodes) -> Result<Vec<Target>, Failure> {
+    if !wanted.all_nodes && wanted.node.is_empty() {
+        return Ok(vec![Target::default()]);
+    }
+    let mut nodes = Vec::new();
+    for name in &wanted.node {
+        nodes.push(resolve_self(client, name).await?);
+    }
+    let found = client.control().list_nodes(pb::ListNodesRequest { nodes, ..Default::default() }).await?;
+    let target = |node: pb::Node| Target {
+        id: Some(node.id),
+        is_down: node.liveness() == pb::Liveness::Down,
+        name: node.description.unwrap_or_default().hostname,
+    };
+    let mut targets: Vec<Target> = found.into_inner().nodes.into_iter().map(target).collect();
+    targets.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
+    targets.dedup_by_key(|target| target.id);
+    Ok(targets)
+}
+
+/// Runs `act` on all hosts, and passes each result to `take` in their order. Prints all errors and returns the first.
+pub(super) async fn on_each<'a, T>(
+    targets: &'a [Target],
+    act: impl AsyncFn(&Target) -> Result<T, Failure>,
+    mut take: impl FnMut(&'a Target, T) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let act = &act;
+    let attempt = |target: &'a Target| async move {
+        (target, if target.is_down { Err(Failure::new(Exit::NoManager, "it is down")) } else { act(target).await })
+    };
+    let mut results = stream::iter(targets).map(attempt).buffered(AT_ONCE);
+    let mut failures = Vec::new();
+    while let Some((target, result)) = results.next().await {
+        if let Err(failure) = result.and_then(|result| take(target, result)) {
+            failures.push(Failure { message: target.says(&failure), ..failure });
+        }
+    }
+    told(failures)
+}
