@@ -53,6 +53,7 @@ pub(crate) fn read(
                 time_ms: line.time_ms,
                 stderr: line.stream == LogStream::Stderr,
                 line: line.text.into_bytes(),
+                partial: line.partial,
             }),
             Err(error) => Err(Status::internal(chain(&error))),
         });

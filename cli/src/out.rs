@@ -36,7 +36,13 @@ pub(crate) fn log_aside(raw: &[u8]) -> Result<(), Failure> {
 }
 
 fn write_log(mut to: impl io::Write + IsTerminal, raw: &[u8]) -> io::Result<()> {
-    if to.is_terminal() { to.write_all(&inert::log(raw)) } else { to.write_all(raw) }
+    if to.is_terminal() {
+        to.write_all(&inert::log(raw))?
+    } else {
+        to.write_all(raw)?
+    }
+    // It may have no newline.
+    to.flush()
 }
 
 /// Prints the output of an attached process at once, also if its line has not ended. It returns a broken pipe as an

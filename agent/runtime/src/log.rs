@@ -17,7 +17,7 @@ const FILE_MAX_BYTES: u64 = 10 << 20;
 /// Files kept, including the current one, unless the user has set another number. A container with much output needs this
 /// many times the disk space.
 pub(crate) const FILES: usize = 3;
-/// A longer line is split, so that an endless line does not need endless memory.
+/// A longer line is stored in pieces, so that an endless line does not need endless memory. Readers join them.
 pub(crate) const LINE_MAX_BYTES: usize = 16 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +34,9 @@ pub struct LogLine {
     pub stream: LogStream,
     /// Without the newline. Invalid UTF-8 is replaced.
     pub text: String,
+    /// No newline followed: the line goes on, or the output has ended. Earlier releases did not record this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partial: bool,
 }
 
 /// The size of a file, and the number of files.
@@ -142,8 +145,8 @@ impl Log {
         self.mend()?;
         let mut out = Vec::new();
         if self.lost > 0 {
-            let text = lost(self.lost, "this host could not write them, probably because its disk was full");
-            encode(&LogLine { time_ms: crate::record::now_ms(), stream: LogStream::Stderr, text }, &mut out);
+            let notice = lost(self.lost, "this host could not write them, probably because its disk was full");
+            encode(&notice, &mut out);
         }
         if self.bytes > 0 && self.bytes + (out.len() + encoded.len()) as u64 > self.max_bytes {
             self.rotate()?;
@@ -192,12 +195,13 @@ fn lines(encoded: &[u8]) -> u64 {
 }
 
 /// The notice that replaces lost lines.
-pub(crate) fn lost(lines: u64, why: &str) -> String {
-    format!(
+pub(crate) fn lost(lines: u64, why: &str) -> LogLine {
+    let text = format!(
         "[shoal: {lines} {} of output {} lost here: {why}]",
         if lines == 1 { "line" } else { "lines" },
         if lines == 1 { "is" } else { "are" }
-    )
+    );
+    LogLine { time_ms: crate::record::now_ms(), stream: LogStream::Stderr, text, partial: false }
 }
 
 fn encode(line: &impl Serialize, out: &mut Vec<u8>) {
@@ -220,15 +224,16 @@ impl Lines {
     /// Encodes the lines that `bytes` completes, and appends them to `out`.
     pub(crate) fn push(&mut self, bytes: &[u8], time_ms: u64, out: &mut Vec<u8>) {
         for part in bytes.split_inclusive(|b| *b == b'\n') {
-            self.rest.extend_from_slice(part);
+            let text = part.strip_suffix(b"\n");
+            self.rest.extend_from_slice(text.unwrap_or(part));
             while self.rest.len() > LINE_MAX_BYTES {
-                let longer = self.rest.split_off(LINE_MAX_BYTES);
+                let longer = self.rest.split_off(piece_bytes(&self.rest));
                 let line = std::mem::replace(&mut self.rest, longer);
-                self.encode(&line, time_ms, out);
+                self.encode(&line, true, time_ms, out);
             }
-            if self.rest.last() == Some(&b'\n') {
+            if text.is_some() {
                 let line = std::mem::take(&mut self.rest);
-                self.encode(&line[..line.len() - 1], time_ms, out);
+                self.encode(&line, false, time_ms, out);
             }
         }
     }
@@ -237,14 +242,21 @@ impl Lines {
     pub(crate) fn finish(&mut self, time_ms: u64, out: &mut Vec<u8>) {
         if !self.rest.is_empty() {
             let line = std::mem::take(&mut self.rest);
-            self.encode(&line, time_ms, out);
+            self.encode(&line, true, time_ms, out);
         }
     }
 
-    fn encode(&self, line: &[u8], time_ms: u64, out: &mut Vec<u8>) {
+    fn encode(&self, line: &[u8], partial: bool, time_ms: u64, out: &mut Vec<u8>) {
         let text = String::from_utf8_lossy(line).into_owned();
-        encode(&LogLine { time_ms, stream: self.stream, text }, out);
+        encode(&LogLine { time_ms, stream: self.stream, text, partial }, out);
     }
+}
+
+/// Where to cut a line that is too long: before a character, because half of one would be replaced.
+fn piece_bytes(line: &[u8]) -> usize {
+    // In UTF-8, a character has up to three bytes after its first, which all begin with the bits 10.
+    let begins_character = |at: &usize| line.get(*at).is_some_and(|byte| byte & 0xc0 != 0x80);
+    (LINE_MAX_BYTES - 3..=LINE_MAX_BYTES).rev().find(begins_character).unwrap_or(LINE_MAX_BYTES)
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Reads a container's log, even while it grows.
 
+mod join;
+
 use futures::{StreamExt, stream::BoxStream};
 use std::{
     collections::VecDeque,
@@ -13,8 +15,9 @@ use tokio::sync::{mpsc, watch};
 
 use crate::{
     Error,
-    log::{Before, FILES, LogLine, LogStream, file, lost},
+    log::{Before, FILES, LogLine, file, lost},
 };
+use join::Joiner;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogOptions {
@@ -27,10 +30,11 @@ pub struct LogOptions {
 }
 
 /// Lines read ahead of a consumer that is slower than the disk.
-const AHEAD: usize = 256;
+const AHEAD: usize = 32;
 
-/// Lines read from disk in one batch.
+/// Lines read from disk in one batch, and the size at which a batch ends earlier.
 const BATCH: usize = 1024;
+const BATCH_BYTES: usize = 4 << 20;
 
 /// Names of files that a rotation may leave free for a moment. After more of them, the log has no further file.
 const GAP: usize = 2;
@@ -58,7 +62,7 @@ async fn feed(
 ) {
     // Checked before reading, so that everything written before the end is read.
     let mut last = !options.follow || *ended.borrow() || ended.has_changed().is_err();
-    let mut opening = Some((dir, options));
+    let mut opening = Some((dir, LogOptions { follow: !last, ..options }));
     let mut reader = None;
     loop {
         let (opened, kept) = (opening.take(), reader.take());
@@ -68,6 +72,7 @@ async fn feed(
                 (None, Some(reader)) => reader,
                 (None, None) => return Ok(None),
             };
+            reader.is_last = last;
             let batch = reader.batch()?;
             Ok(Some((reader, batch)))
         });
@@ -117,6 +122,11 @@ struct Reader {
     dir: PathBuf,
     since_ms: u64,
     follow: bool,
+    /// Nothing is read after the present end, so a line that lacks its end does not wait for it.
+    is_last: bool,
+    joiner: Joiner,
+    /// A notice of lost lines, which comes after the lines that had begun before them.
+    notice: Option<LogLine>,
     /// The files to read, in order; the first one is being read. They stay open, so that a rotation cannot remove them.
     /// Empty if the container has not written anything yet.
     files: VecDeque<Open>,
@@ -147,6 +157,9 @@ impl Reader {
             dir: dir.to_owned(),
             since_ms: options.since_ms.unwrap_or(0),
             follow: options.follow,
+            is_last: !options.follow,
+            joiner: Joiner::default(),
+            notice: None,
             files: VecDeque::new(),
             most: 0,
             lines: 0,
@@ -172,11 +185,11 @@ impl Reader {
             self.open_newer()?;
         }
         let mut lines = std::mem::take(&mut self.tail);
-        while lines.len() < BATCH {
-            match self.next()? {
-                Some(line) => lines.push_back(line),
-                None => return Ok(Batch { lines, is_more: false }),
-            }
+        let mut bytes = 0;
+        while lines.len() < BATCH && bytes < BATCH_BYTES {
+            let Some(line) = self.next()? else { return Ok(Batch { lines, is_more: false }) };
+            bytes += line.text.len();
+            lines.push_back(line);
         }
         Ok(Batch { lines, is_more: true })
     }
@@ -215,21 +228,43 @@ impl Reader {
         Ok(())
     }
 
-    /// The next complete line.
+    /// The next line that is wanted, with all of its pieces.
     fn next(&mut self) -> Result<Option<LogLine>, Error> {
+        loop {
+            let line = if self.notice.is_some() {
+                self.joiner.rest().or_else(|| self.notice.take())
+            } else {
+                match self.next_piece()? {
+                    Some(piece) => self.joiner.push(piece),
+                    None if self.notice.is_some() => None,
+                    None => match self.is_last.then(|| self.joiner.rest()).flatten() {
+                        None => return Ok(None),
+                        rest => rest,
+                    },
+                }
+            };
+            if let Some(line) = line.filter(|line| line.time_ms >= self.since_ms) {
+                return Ok(Some(line));
+            }
+        }
+    }
+
+    /// The next complete line of the files. `None` at their end, or if it has set `notice`.
+    fn next_piece(&mut self) -> Result<Option<LogLine>, Error> {
         let mut line = Vec::new();
         while let Some(open) = self.files.front_mut() {
             line.clear();
             let n = open.file.read_until(b'\n', &mut line).map_err(Error::file("read the log in", &self.dir))?;
             if line.last() == Some(&b'\n') {
                 let is_first = std::mem::replace(&mut open.is_new, false);
-                if let Some(lost) = self.note(&line, is_first) {
-                    return Ok(Some(lost));
+                self.notice = self.note(&line, is_first);
+                if self.notice.is_some() {
+                    return Ok(None);
                 }
                 // Skip a line that a power cut has damaged.
                 match serde_json::from_slice::<LogLine>(&line) {
-                    Ok(line) if line.time_ms >= self.since_ms => return Ok(Some(line)),
-                    Ok(_) | Err(_) => continue,
+                    Ok(line) => return Ok(Some(line)),
+                    Err(_) => continue,
                 }
             }
             // The line may still be completed or removed, so return to its beginning.
@@ -255,11 +290,7 @@ impl Reader {
         let missed = lines_before.saturating_sub(self.lines);
         self.lines = lines_before;
         let why = "the container wrote more than its log keeps before they were read";
-        (missed > 0).then(|| LogLine {
-            time_ms: crate::record::now_ms(),
-            stream: LogStream::Stderr,
-            text: lost(missed, why),
-        })
+        (missed > 0).then(|| lost(missed, why))
     }
 }
 
@@ -275,7 +306,7 @@ fn open(path: &Path) -> Result<Option<Open>, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::{Lines, Log};
+    use crate::log::{LINE_MAX_BYTES, Lines, Log, LogStream};
 
     fn write(log: &mut Log, text: &str) {
         let mut out = Vec::new();
@@ -361,6 +392,45 @@ mod tests {
         File::options().write(true).open(&path).unwrap().set_len(whole).unwrap();
         write(&mut log, "1");
         assert_eq!(seen(&everything(&mut reader)).0, [1]);
+    }
+
+    fn read_all(dir: &Path, options: LogOptions) -> Vec<(String, bool)> {
+        let lines = everything(&mut Reader::open(dir, options).unwrap());
+        lines.into_iter().map(|line| (line.text, line.partial)).collect()
+    }
+
+    #[test]
+    fn lines_come_back_as_they_were_written() {
+        let dir = tempfile::tempdir().unwrap();
+        // The pieces of a line are in several files.
+        let mut log = Log::open(dir.path(), (50_000, 99)).unwrap();
+        let (mut stdout, mut stderr) = (Lines::new(LogStream::Stdout), Lines::new(LogStream::Stderr));
+        let (long, exact) = ("\u{20ac}".repeat(40_000), "x".repeat(LINE_MAX_BYTES));
+        let mut out = Vec::new();
+        stdout.push(long.as_bytes(), 1, &mut out);
+        stderr.push(b"between\n", 2, &mut out);
+        stdout.push(format!("\n{exact}\n\nno newline").as_bytes(), 3, &mut out);
+        stdout.finish(4, &mut out);
+        log.append(&out);
+        let all = [("between", false), (&long, false), (&exact, false), ("", false), ("no newline", true)];
+        let all = all.map(|(text, partial)| (text.to_owned(), partial));
+        assert!(read_all(dir.path(), LogOptions::default()) == all);
+        assert!(read_all(dir.path(), LogOptions { tail: Some(4), ..LogOptions::default() }) == all[1..]);
+        assert!(read_all(dir.path(), LogOptions { since_ms: Some(3), ..LogOptions::default() }) == all[1..]);
+        assert!(read_all(dir.path(), LogOptions { follow: true, ..LogOptions::default() }) == all[..4], "it may go on");
+    }
+
+    #[test]
+    fn a_line_above_the_limit_comes_in_parts_and_an_earlier_release_wrote_whole_lines() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(file(dir.path(), 0), "{\"time\":1,\"stream\":\"stdout\",\"text\":\"old\"}\n").unwrap();
+        let mut log = Log::open(dir.path(), (10 << 20, FILES)).unwrap();
+        write(&mut log, &"x".repeat(1 << 20));
+        write(&mut log, &"x".repeat(3 << 19));
+        let lines = read_all(dir.path(), LogOptions::default());
+        let first = (1 << 20) + LINE_MAX_BYTES;
+        let lengths: Vec<_> = lines.iter().map(|(text, partial)| (text.len(), *partial)).collect();
+        assert_eq!(lengths, [(3, false), (1 << 20, false), (first, true), ((3 << 19) - first, false)]);
     }
 
     #[tokio::test]

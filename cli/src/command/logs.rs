@@ -4,6 +4,7 @@
 use shoal_proto::pb;
 use std::{path::Path, time::Duration};
 
+use super::log_output::{Line, LogOutput};
 use crate::{
     args::service::{Lines, Logs},
     client::Client,
@@ -30,6 +31,7 @@ pub(super) async fn run(host: &Path, a: &Logs) -> Result<(), Failure> {
     let mut stream = client.control().service_logs(request).await?.into_inner();
     // Grows with the longest name seen, so that the `|` of most lines are aligned.
     let mut width = 0;
+    let mut output = LogOutput::default();
     let mut silent = true;
     loop {
         let reply = tokio::select! {
@@ -52,8 +54,9 @@ pub(super) async fn run(host: &Path, a: &Logs) -> Result<(), Failure> {
             out::note(format!("shoal: lines of node {} are missing: {}", reply.node, reply.gap));
             continue;
         }
-        let text = line(&reply, &a.lines, &mut width);
-        if reply.stderr { out::log_aside(&text)? } else { out::log(&text)? }
+        let prefix = &prefix(&reply, &a.lines, &mut width);
+        let pb::ServiceLogsReply { task_id: source, stderr, partial, .. } = reply;
+        output.print(Line { source, prefix, text: &reply.line, stderr, partial })?;
     }
 }
 
@@ -80,22 +83,14 @@ fn waiting(tasks: &[pb::Task]) -> Vec<String> {
         .collect()
 }
 
-fn line(reply: &pb::ServiceLogsReply, a: &Lines, width: &mut usize) -> Vec<u8> {
-    let mut text = Vec::new();
-    if a.timestamps {
-        text.extend_from_slice(rfc3339(reply.time_ms).as_bytes());
-        text.push(b' ');
+fn prefix(reply: &pb::ServiceLogsReply, a: &Lines, width: &mut usize) -> String {
+    let time = if a.timestamps { format!("{} ", rfc3339(reply.time_ms)) } else { String::new() };
+    if a.raw {
+        return time;
     }
-    if !a.raw {
-        let who = format!("{}@{}", reply.task, reply.node);
-        *width = (*width).max(who.len());
-        text.extend_from_slice(format!("{who:<width$}    | ", width = *width).as_bytes());
-    }
-    text.extend_from_slice(&reply.line);
-    if !text.ends_with(b"\n") {
-        text.push(b'\n');
-    }
-    text
+    let who = format!("{}@{}", reply.task, reply.node);
+    *width = (*width).max(who.len());
+    format!("{time}{who:<width$}    | ", width = *width)
 }
 
 #[cfg(test)]
@@ -133,16 +128,11 @@ mod tests {
 
     #[test]
     fn a_line_is_prefixed_with_its_task() {
-        let reply = pb::ServiceLogsReply {
-            task: "web.1".into(),
-            node: "n1".into(),
-            line: b"hello".to_vec(),
-            ..Default::default()
-        };
+        let reply = pb::ServiceLogsReply { task: "web.1".into(), node: "n1".into(), ..Default::default() };
         let mut width = 10;
-        assert_eq!(line(&reply, &logs("").lines, &mut width), b"web.1@n1      | hello\n");
-        assert_eq!(line(&reply, &logs("--raw").lines, &mut width), b"hello\n");
-        assert_eq!(line(&reply, &logs("--raw -t").lines, &mut width), b"1970-01-01T00:00:00.000Z hello\n");
+        assert_eq!(prefix(&reply, &logs("").lines, &mut width), "web.1@n1      | ");
+        assert_eq!(prefix(&reply, &logs("--raw").lines, &mut width), "");
+        assert_eq!(prefix(&reply, &logs("--raw -t").lines, &mut width), "1970-01-01T00:00:00.000Z ");
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod export;
 mod file;
 mod image;
 mod ipam;
+mod log_output;
 mod login;
 mod logs;
 pub(crate) mod network;

@@ -8,8 +8,8 @@ use super::{CONTAINER, of_type, part, phase};
 use crate::{
     args::container::Logs,
     client::Client,
+    command::log_output::{Line, LogOutput},
     failure::{Exit, Failure},
-    out,
     progress::follow::now,
     units::{Since, rfc3339},
 };
@@ -22,8 +22,8 @@ pub(in crate::command) struct Wanted {
     timestamps: bool,
 }
 
-/// A container's lines, each with the container's name.
-type Lines = BoxStream<'static, Result<(String, pb::TaskLogsReply), Status>>;
+/// A container's lines, each with the container's id.
+type Lines = BoxStream<'static, Result<(u64, pb::TaskLogsReply), Status>>;
 
 impl Wanted {
     pub(in crate::command) fn new(follow: bool, tail: Option<u32>, since: Option<Since>, timestamps: bool) -> Self {
@@ -39,22 +39,13 @@ impl Wanted {
         let request =
             pb::TaskLogsRequest { task: of.id, follow: self.follow, tail: self.tail, since_ms: self.since_ms };
         let lines = client.containers(Some(of.node)).container_logs(request).await?.into_inner();
-        let name = of.spec.clone().unwrap_or_default().name;
-        Ok(lines.map_ok(move |line| (name.clone(), line)).boxed())
+        let id = of.id;
+        Ok(lines.map_ok(move |line| (id, line)).boxed())
     }
 
-    fn show(&self, who: &str, line: &pb::TaskLogsReply) -> Result<(), Failure> {
-        let mut text = Vec::new();
-        if self.timestamps {
-            text.extend_from_slice(rfc3339(line.time_ms).as_bytes());
-            text.push(b' ');
-        }
-        text.extend_from_slice(who.as_bytes());
-        text.extend_from_slice(&line.line);
-        if !text.ends_with(b"\n") {
-            text.push(b'\n');
-        }
-        if line.stderr { out::log_aside(&text) } else { out::log(&text) }
+    fn show(&self, output: &mut LogOutput, source: u64, who: &str, line: &pb::TaskLogsReply) -> Result<(), Failure> {
+        let prefix = if self.timestamps { &format!("{} {who}", rfc3339(line.time_ms)) } else { who };
+        output.print(Line { source, prefix, text: &line.line, stderr: line.stderr, partial: line.partial })
     }
 }
 
@@ -65,8 +56,9 @@ pub(super) async fn run(client: &Client, a: &Logs) -> Result<(), Failure> {
     let status = found.status.clone().filter(|_| a.sidecar.is_none());
     let of = pb::Container { id: part(&found, a.sidecar.as_ref())?, status, ..found };
     let mut lines = wanted.lines(client, &of).await?;
-    while let Some((_, line)) = unless_interrupted(lines.try_next()).await? {
-        wanted.show("", &line)?;
+    let mut output = LogOutput::default();
+    while let Some((id, line)) = unless_interrupted(lines.try_next()).await? {
+        wanted.show(&mut output, id, "", &line)?;
     }
     Ok(())
 }
@@ -84,8 +76,10 @@ pub(in crate::command) async fn merged(client: &Client, of: &[pb::Container], wa
         }
     }
     let mut lines = if wanted.follow { stream::select_all(all).boxed() } else { by_time(all) };
-    while let Some((name, line)) = unless_interrupted(lines.try_next()).await? {
-        wanted.show(&format!("{name:<width$} | "), &line)?;
+    let mut output = LogOutput::default();
+    while let Some((id, line)) = unless_interrupted(lines.try_next()).await? {
+        let name = of.iter().find(|c| c.id == id).and_then(|c| c.spec.as_ref()).map_or("", |spec| &spec.name);
+        wanted.show(&mut output, id, &format!("{name:<width$} | "), &line)?;
     }
     Ok(())
 }
@@ -126,13 +120,12 @@ mod tests {
 
     #[tokio::test]
     async fn lines_of_several_containers_are_shown_in_the_order_of_their_times() {
-        let lines = |name: &'static str, times: &[u64]| {
-            let line = move |time_ms| Ok((name.to_owned(), pb::TaskLogsReply { time_ms, ..Default::default() }));
+        let lines = |id: u64, times: &[u64]| {
+            let line = move |time_ms| Ok((id, pb::TaskLogsReply { time_ms, ..Default::default() }));
             stream::iter(times.iter().copied().map(line).collect::<Vec<_>>()).boxed()
         };
-        let merged = by_time(vec![lines("a", &[1, 4, 4]), lines("b", &[]), lines("c", &[2, 3, 9])]);
-        let shown: Vec<(String, u64)> = merged.map_ok(|(name, line)| (name, line.time_ms)).try_collect().await.unwrap();
-        let names: String = shown.iter().map(|(name, _)| name.as_str()).collect();
-        assert_eq!((names.as_str(), shown[5].1), ("accaac", 9));
+        let merged = by_time(vec![lines(1, &[1, 4, 4]), lines(2, &[]), lines(3, &[2, 3, 9])]);
+        let shown: Vec<(u64, u64)> = merged.map_ok(|(id, line)| (id, line.time_ms)).try_collect().await.unwrap();
+        assert_eq!(shown, [(1, 1), (3, 2), (3, 3), (1, 4), (1, 4), (3, 9)]);
     }
 }

@@ -36,6 +36,8 @@ struct Line {
     time_ms: u64,
     stderr: bool,
     text: Vec<u8>,
+    /// No newline followed it.
+    partial: bool,
     /// `KEY=VALUE,…`
     details: String,
 }
@@ -83,7 +85,7 @@ impl Wanted {
             text.extend_from_slice(format!("{} ", line.details).as_bytes());
         }
         text.extend_from_slice(&line.text);
-        if !text.ends_with(b"\n") {
+        if !line.partial && !text.ends_with(b"\n") {
             text.push(b'\n');
         }
         if self.tty {
@@ -137,6 +139,7 @@ impl Engine {
             time_ms: reply.time_ms,
             stderr: reply.stderr,
             text: reply.line,
+            partial: reply.partial,
             details: String::new(),
         };
         Ok(wanted.reply(lines(replies, line), version))
@@ -166,6 +169,7 @@ impl Engine {
                 ),
                 time_ms: reply.time_ms,
                 stderr: reply.stderr || is_gap,
+                partial: reply.partial,
                 text: if is_gap { gap() } else { reply.line },
             }
         };
@@ -183,10 +187,12 @@ mod tests {
 
     #[test]
     fn lines_are_framed_as_dockers_clients_read_them() {
-        let line = |stderr, text: &str| Line { stderr, text: text.into(), details: "a=1".into(), time_ms: 1 };
+        let line =
+            |stderr, text: &str| Line { stderr, text: text.into(), details: "a=1".into(), time_ms: 1, partial: false };
         for (query, tty, line, frame) in [
             ("stdout=1", false, line(false, "hi\n"), Some("\x01\0\0\0\0\0\0\x03hi\n")),
             ("stdout=1&stderr=1", false, line(true, "hi"), Some("\x02\0\0\0\0\0\0\x03hi\n")),
+            ("stdout=1", false, Line { partial: true, ..line(false, "hi") }, Some("\x01\0\0\0\0\0\0\x02hi")),
             ("stdout=1", false, line(true, "hi"), None),
             ("stdout=1", true, line(true, "hi"), Some("hi\n")),
             ("stdout=1&timestamps=1&details=true", true, line(false, "hi"), Some("1970-01-01T00:00:00.001Z a=1 hi\n")),

@@ -116,6 +116,7 @@ fn reply(source: &Source, line: Result<pb::TaskLogsReply, Status>) -> pb::Servic
             time_ms: line.time_ms,
             stderr: line.stderr,
             line: line.line,
+            partial: line.partial,
             gap: String::new(),
             task_id: source.task.0,
             node_id: source.node.0,

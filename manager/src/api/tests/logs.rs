@@ -11,7 +11,7 @@ use super::stage::{BREAKS, Stage, Written, refused};
 use crate::api::logs::Lines;
 
 fn lines(times: &[u64]) -> Vec<pb::TaskLogsReply> {
-    let line = |t: &u64| pb::TaskLogsReply { time_ms: *t, stderr: false, line: format!("at {t}").into_bytes() };
+    let line = |t: &u64| pb::TaskLogsReply { time_ms: *t, line: format!("at {t}").into_bytes(), ..Default::default() };
     times.iter().map(line).collect()
 }
 

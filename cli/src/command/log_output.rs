@@ -1,0 +1,55 @@
+//! Prints the lines of containers. A line that had no newline gets one only if another container's line follows it.
+
+use crate::{failure::Failure, out};
+
+/// A line of a container, or a part of one.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Line<'a> {
+    /// Its container.
+    pub(super) source: u64,
+    /// Its time and the name of its container, if the user wants them.
+    pub(super) prefix: &'a str,
+    pub(super) text: &'a [u8],
+    pub(super) stderr: bool,
+    /// No newline followed it.
+    pub(super) partial: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct LogOutput {
+    /// Whose line is unfinished, on stdout and on stderr.
+    unfinished: [Option<u64>; 2],
+}
+
+impl LogOutput {
+    pub(super) fn print(&mut self, line: Line<'_>) -> Result<(), Failure> {
+        let bytes = self.bytes(line);
+        if line.stderr { out::log_aside(&bytes) } else { out::log(&bytes) }
+    }
+
+    fn bytes(&mut self, line: Line<'_>) -> Vec<u8> {
+        let unfinished = &mut self.unfinished[usize::from(line.stderr)];
+        let (before, prefix) = match std::mem::replace(unfinished, line.partial.then_some(line.source)) {
+            None => ("", line.prefix),
+            Some(source) if source == line.source => ("", ""),
+            Some(_) => ("\n", line.prefix),
+        };
+        let end = if line.partial { "" } else { "\n" };
+        [before.as_bytes(), prefix.as_bytes(), line.text, end.as_bytes()].concat()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_line_of_another_container_ends_an_unfinished_one() {
+        let mut output = LogOutput::default();
+        let lines = [(1, "a", true), (1, "b", false), (1, "c", true), (2, "d", false), (1, "e", true)];
+        let printed = lines.map(|(source, text, partial)| {
+            output.bytes(Line { source, prefix: &format!("{source}|"), text: text.as_bytes(), stderr: false, partial })
+        });
+        assert_eq!(printed.concat(), b"1|ab\n1|c\n2|d\n1|e");
+    }
+}
