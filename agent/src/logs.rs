@@ -1,13 +1,25 @@
 //! Serves the output of this host's containers to managers, for `shoal service logs`.
 
-use futures::{StreamExt, stream::BoxStream};
-use shoal_common::{WorkloadId, chain, node::Role};
+use futures::{StreamExt, stream, stream::BoxStream};
+use shoal_common::{
+    WorkloadId,
+    assignment::TaskAssignment,
+    chain,
+    node::Role,
+    task::{DesiredState, TaskState},
+};
 use shoal_proto::pb::{self, node_logs_server};
 use shoal_rt::Peer;
 use shoal_runtime::{LogOptions, LogStream};
-use tonic::{Request, Response, Status};
+use std::{sync::Arc, time::Duration};
+use tonic::{Code, Request, Response, Status};
 
 use crate::{Host, containers};
+
+/// How often to check whether a followed task has got its container.
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
+
+type Lines = BoxStream<'static, Result<pb::TaskLogsReply, Status>>;
 
 /// Serves `NodeLogs`, to peers whose certificate says that they are managers.
 pub fn logs_service(host: Host) -> node_logs_server::NodeLogsServer<Logs> {
@@ -21,7 +33,7 @@ pub struct Logs {
 
 #[tonic::async_trait]
 impl node_logs_server::NodeLogs for Logs {
-    type TaskLogsStream = BoxStream<'static, Result<pb::TaskLogsReply, Status>>;
+    type TaskLogsStream = Lines;
 
     async fn task_logs(&self, request: Request<pb::TaskLogsRequest>) -> Result<Response<Self::TaskLogsStream>, Status> {
         managers_only(&request)?;
@@ -30,35 +42,57 @@ impl node_logs_server::NodeLogs for Logs {
 }
 
 /// A container's output so far, and if `follow` is set, also what comes later.
-pub(crate) fn read(
-    host: &Host,
-    asked: pb::TaskLogsRequest,
-) -> Result<BoxStream<'static, Result<pb::TaskLogsReply, Status>>, Status> {
-    {
-        let task = WorkloadId(asked.task);
-        let options = LogOptions {
-            tail: asked.tail.map(|n| usize::try_from(n).unwrap_or(usize::MAX)),
-            follow: asked.follow,
-            since_ms: (asked.since_ms > 0).then_some(asked.since_ms),
-        };
-        let lines = match host.runtime().logs(&containers::id(task), options) {
-            Ok(lines) => lines,
-            Err(shoal_runtime::Error::NoSuchContainer(_)) => {
-                return Err(Status::not_found(format!("{task} has no container on this host")));
-            }
-            Err(error) => return Err(Status::internal(chain(&error))),
-        };
-        let replies = lines.map(|line| match line {
-            Ok(line) => Ok(pb::TaskLogsReply {
-                time_ms: line.time_ms,
-                stderr: line.stream == LogStream::Stderr,
-                line: line.text.into_bytes(),
-                partial: line.partial,
-            }),
-            Err(error) => Err(Status::internal(chain(&error))),
-        });
-        Ok(replies.boxed())
+pub(crate) fn read(host: &Host, asked: pb::TaskLogsRequest) -> Result<Lines, Status> {
+    let task = WorkloadId(asked.task);
+    if !asked.follow || !is_starting(host, task) {
+        return read_now(host, asked);
     }
+    let host = host.clone();
+    let later = async move {
+        while is_starting(&host, task) {
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+        match read_now(&host, asked) {
+            Ok(lines) => lines,
+            // It has ended without a container.
+            Err(status) if status.code() == Code::NotFound => stream::empty().boxed(),
+            Err(status) => stream::iter([Err(status)]).boxed(),
+        }
+    };
+    Ok(stream::once(later).flatten().boxed())
+}
+
+/// Whether it is a task that has no container yet, and shall get one.
+fn is_starting(host: &Host, task: WorkloadId) -> bool {
+    let shall_start =
+        |task: &Arc<TaskAssignment>| task.desired == DesiredState::Running && task.known < TaskState::Running;
+    host.assignment().tasks.get(&task).is_some_and(shall_start) && host.runtime().status(&containers::id(task)).is_err()
+}
+
+fn read_now(host: &Host, asked: pb::TaskLogsRequest) -> Result<Lines, Status> {
+    let task = WorkloadId(asked.task);
+    let options = LogOptions {
+        tail: asked.tail.map(|n| usize::try_from(n).unwrap_or(usize::MAX)),
+        follow: asked.follow,
+        since_ms: (asked.since_ms > 0).then_some(asked.since_ms),
+    };
+    let lines = match host.runtime().logs(&containers::id(task), options) {
+        Ok(lines) => lines,
+        Err(shoal_runtime::Error::NoSuchContainer(_)) => {
+            return Err(Status::not_found(format!("{task} has no container on this host")));
+        }
+        Err(error) => return Err(Status::internal(chain(&error))),
+    };
+    let replies = lines.map(|line| match line {
+        Ok(line) => Ok(pb::TaskLogsReply {
+            time_ms: line.time_ms,
+            stderr: line.stream == LogStream::Stderr,
+            line: line.text.into_bytes(),
+            partial: line.partial,
+        }),
+        Err(error) => Err(Status::internal(chain(&error))),
+    });
+    Ok(replies.boxed())
 }
 
 fn managers_only<T>(request: &Request<T>) -> Result<(), Status> {
@@ -74,7 +108,6 @@ mod tests {
     use super::*;
     use shoal_common::NodeId;
     use shoal_rt::PeerIdentity;
-    use tonic::Code;
 
     #[test]
     fn only_managers_read_logs() {

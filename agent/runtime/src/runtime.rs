@@ -207,6 +207,11 @@ impl Runtime {
         self.containers().get(id).map(Entry::status).ok_or_else(|| Error::NoSuchContainer(id.to_owned()))
     }
 
+    /// The arguments and the environment that a container's first process was started with.
+    pub fn command(&self, id: &str) -> Result<(Vec<String>, Vec<String>), Error> {
+        self.record(id).map(|record| (record.args.clone(), record.env.clone()))
+    }
+
     /// The image that a container was created from, even if its name now belongs to another image.
     pub fn image_of(&self, id: &str) -> Result<crate::Image, Error> {
         self.0.images.image(&self.record(id)?.image_id)

@@ -1,5 +1,6 @@
 //! The `NodeContainers` service of a host: exec, attach, logs, signals and statistics of its containers.
 
+mod describe;
 mod process;
 mod waiting;
 
@@ -11,7 +12,7 @@ use shoal_common::{
 };
 use shoal_proto::pb::{self, node_containers_server};
 use shoal_rt::Peer;
-use shoal_runtime::{ContainerState, Error, ExecConfig, Image, Runtime};
+use shoal_runtime::{ContainerState, Error, ExecConfig};
 use std::str::FromStr as _;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -69,38 +70,6 @@ fn process_of(pid: i32) -> pb::Process {
     let command = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let command = String::from_utf8_lossy(&command).replace('\0', " ").trim().to_owned();
     pb::Process { pid, command }
-}
-
-fn describe(runtime: &Runtime, asked: pb::Asked) -> pb::Description {
-    let pb::Asked { container, image: reference } = asked;
-    let id = containers::id(WorkloadId(container));
-    let image = match runtime.image_of(&id) {
-        Err(Error::NoSuchContainer(_)) => runtime.images().inspect(&reference),
-        found => found,
-    };
-    let state = runtime.status(&id).map(|status| status.state);
-    pb::Description {
-        container,
-        image: image.ok().map(|image| image_says(image, reference)),
-        oom_killed: matches!(state, Ok(ContainerState::Exited(exit)) if exit.oom),
-    }
-}
-
-fn image_says(image: Image, reference: String) -> pb::InspectImageReply {
-    let run = image.config.config;
-    pb::InspectImageReply {
-        image: Some(pb::Image { id: image.id, references: vec![reference], size_bytes: 0, created_ms: 0 }),
-        exposed_ports: run.exposed_ports.unwrap_or_default().into_keys().collect(),
-        entrypoint: run.entrypoint.unwrap_or_default(),
-        cmd: run.cmd.unwrap_or_default(),
-        env: run.env.unwrap_or_default(),
-        user: run.user.unwrap_or_default(),
-        workdir: run.working_dir.unwrap_or_default(),
-        volumes: run.volumes.unwrap_or_default().into_keys().collect(),
-        labels: run.labels.unwrap_or_default().into_iter().collect(),
-        stop_signal: run.stop_signal.unwrap_or_default(),
-        health: run.healthcheck.map(|check| check.read().into()),
-    }
 }
 
 /// `HUP`, `SIGHUP` or `1`.
@@ -284,7 +253,7 @@ impl node_containers_server::NodeContainers for Sessions {
         self.check(&request)?;
         let reference = request.into_inner().reference;
         let image = self.host.runtime().images().inspect(&reference).map_err(refused)?;
-        Ok(Response::new(image_says(image, reference)))
+        Ok(Response::new(describe::image(image, reference)))
     }
 
     async fn describe_containers(
@@ -293,9 +262,11 @@ impl node_containers_server::NodeContainers for Sessions {
     ) -> Result<Response<pb::DescribeContainersReply>, Status> {
         self.check(&request)?;
         let (runtime, asked) = (self.host.runtime().clone(), request.into_inner().containers);
+        let assignment = self.host.assignment();
         // This reads and parses a file for each container.
-        let described =
-            tokio::task::spawn_blocking(move || asked.into_iter().map(|asked| describe(&runtime, asked)).collect());
+        let described = tokio::task::spawn_blocking(move || {
+            asked.into_iter().map(|asked| describe::container(&runtime, &assignment, asked)).collect()
+        });
         let containers = described.await.map_err(|e| Status::internal(format!("cannot describe containers: {e}")))?;
         Ok(Response::new(pb::DescribeContainersReply { containers }))
     }

@@ -226,8 +226,7 @@ pub(crate) fn inspected(
         },
     });
     tuning::put_all(&mut all["HostConfig"], &container);
-    // Omit what is unknown: a host that is down cannot report the image's settings, and the start time of an ended
-    // container is not stored.
+    // Omit what is unknown: a host that is down cannot report the image's settings, or when an ended container started.
     let words: Vec<&String> = made.command().collect();
     if let Some((path, args)) = words.split_first().filter(|_| made.is_whole) {
         (all["Path"], all["Args"]) = (json!(path), json!(args));
@@ -253,13 +252,18 @@ pub(crate) fn inspected(
     match status.phase.as_str() {
         "running" => {
             all["State"]["StartedAt"] = json!(time(status.since_ms));
-            // After a restart, the end of the previous run is no longer known.
-            if c.start <= 1 && status.restarts == 0 {
-                all["State"]["FinishedAt"] = json!(NEVER);
-            }
+            // Also after a restart: the end of the previous run is no longer known.
+            all["State"]["FinishedAt"] = json!(NEVER);
         }
         "created" => (all["State"]["StartedAt"], all["State"]["FinishedAt"]) = (json!(NEVER), json!(NEVER)),
-        _ => all["State"]["FinishedAt"] = json!(time(status.since_ms)),
+        _ => {
+            all["State"]["FinishedAt"] = json!(time(status.since_ms));
+            match described.map(|described| described.started_at_ms) {
+                Some(0) => all["State"]["StartedAt"] = json!(NEVER),
+                Some(ms) => all["State"]["StartedAt"] = json!(time(ms)),
+                None => {}
+            }
+        }
     }
     all
 }
@@ -374,12 +378,20 @@ mod tests {
             exposed_ports: vec!["80/tcp".into()],
             ..Default::default()
         };
-        let described = pb::Description { container: 9, image: Some(image), oom_killed: true };
+        let described = pb::Description {
+            container: 9,
+            image: Some(image),
+            oom_killed: true,
+            started_at_ms: 2_000,
+            ..Default::default()
+        };
         let shown = inspected(&other, Some(&described), None);
         assert_eq!((&shown["Path"], &shown["Args"]), (&json!("/entry"), &json!(["serve"])));
         assert_eq!(shown["Config"]["ExposedPorts"], json!({ "80/tcp": {} }));
         assert_eq!(shown["State"]["OOMKilled"], json!(true));
         assert_eq!(row(&other, Some(&described), 0).command, "/entry serve");
+        other.status = Some(pb::RunStatus { phase: "exited".into(), ..Default::default() });
+        assert_eq!(inspected(&other, Some(&described), None)["State"]["StartedAt"], json!("1970-01-01T00:00:02.000Z"));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use shoal_common::TaskId;
 use shoal_proto::pb;
 use std::{collections::BTreeMap, process::ExitCode};
 
-use super::{CONTAINER, of_type, part, phase, session, terminal};
+use super::{CONTAINER, of_type, one, part, phase, session, terminal};
 use crate::{
     args::container::Exec,
     client::Client,
@@ -60,15 +60,22 @@ fn start(a: &Exec, of: &pb::Container, env: BTreeMap<String, String>) -> Result<
     })
 }
 
-/// The tasks of the service that can be reached.
+/// The tasks of the service whose containers run. Those that wait for their first health check come last.
 async fn tasks(client: &Client, service: &str) -> Result<Vec<pb::Task>, Failure> {
     let request = pb::ListTasksRequest { service: service.to_owned(), ..Default::default() };
     let mut tasks = client.control().list_tasks(request).await?.into_inner().tasks;
+    let state = |task: &pb::Task| task.status.as_ref().map(pb::TaskStatus::state);
     tasks.retain(|task| {
-        let state = task.status.as_ref().map(|status| status.state);
-        task.desired == i32::from(pb::DesiredState::Running) && state == Some(pb::TaskState::Running.into())
+        let may_run = matches!(state(task), Some(pb::TaskState::Running | pb::TaskState::Starting));
+        task.desired() == pb::DesiredState::Running && may_run
     });
-    Ok(tasks)
+    tasks.sort_by_key(|task| state(task) != Some(pb::TaskState::Running));
+    let runs = async |task: &pb::Task| {
+        state(task) == Some(pb::TaskState::Running)
+            || one(client, &TaskId(task.id).to_string(), "").await.is_ok_and(|found| phase(&found) == "running")
+    };
+    let running = join_all(tasks.iter().map(runs)).await;
+    Ok(tasks.into_iter().zip(running).filter_map(|(task, runs)| runs.then_some(task)).collect())
 }
 
 fn none_runs(a: &Exec) -> Failure {

@@ -44,8 +44,19 @@ async fn find(client: &Client, a: &Inspect, name: &str) -> Result<Value, Failure
     })
 }
 
+/// What only its host knows of a container, and its present process.
+pub(crate) async fn details(
+    client: &Client,
+    found: &mut pb::Container,
+) -> (Option<pb::Description>, Option<pb::ContainerStats>) {
+    let listed = found.clone();
+    let (mut described, running) =
+        tokio::join!(super::descriptions(client, std::slice::from_mut(found)), running(client, &listed));
+    (described.remove(&listed.id), running)
+}
+
 /// Asks the host for the processes and memory of a running container.
-pub(crate) async fn running(client: &Client, found: &pb::Container) -> Option<pb::ContainerStats> {
+async fn running(client: &Client, found: &pb::Container) -> Option<pb::ContainerStats> {
     if super::phase(found) != "running" || found.host_down {
         return None;
     }
@@ -59,8 +70,8 @@ async fn of_kind(client: &Client, a: &Inspect, kind: &str, name: &str) -> Result
     let names = vec![name.to_owned()];
     match kind {
         "container" => {
-            let found = super::one(client, name, &a.on.node).await?;
-            let (described, running) = tokio::join!(super::described(client, &found), running(client, &found));
+            let mut found = super::one(client, name, &a.on.node).await?;
+            let (described, running) = details(client, &mut found).await;
             Ok(view::container::inspected(&found, described.as_ref(), running.as_ref()))
         }
         "network" => inspected(client, name, &a.on).await?.into_iter().next().ok_or_else(none),

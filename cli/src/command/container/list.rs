@@ -1,11 +1,9 @@
 //! `ps` and `stats`.
 
-use futures::future::join_all;
 use serde_json::{Value, json};
 use shoal_proto::pb;
-use std::{collections::BTreeMap, time::Duration};
-use tokio::time::timeout;
 
+use super::{correct_phases, descriptions};
 use crate::{
     args::container::Ps,
     client::Client,
@@ -25,7 +23,7 @@ pub(super) async fn ps(client: &Client, a: &Ps) -> Result<(), Failure> {
     let request = pb::ListContainersRequest { containers: Vec::new(), node: a.on.node.clone(), all_nodes: a.all_nodes };
     let mut found = client.list_containers(request).await?;
     found.retain(|c| c.spec.as_ref().is_none_or(|spec| spec.kind != "pod"));
-    let described = descriptions(client, &found).await;
+    let described = descriptions(client, &mut found).await;
     // Newest first, as in Docker.
     found.sort_by_key(|c| std::cmp::Reverse(c.id));
     let now = now().0;
@@ -77,25 +75,6 @@ fn shortened(text: &str, most: usize) -> String {
     }
 }
 
-/// How long to wait for one host's details. Its containers are then listed without them.
-const HOST_PATIENCE: Duration = Duration::from_secs(2);
-
-/// Asks all reachable hosts at once for details that the managers do not have.
-pub(crate) async fn descriptions(client: &Client, of: &[pb::Container]) -> BTreeMap<u64, pb::Description> {
-    let mut by_node: BTreeMap<u64, Vec<pb::Asked>> = BTreeMap::new();
-    for container in of.iter().filter(|c| !c.host_down) {
-        let image = container.spec.clone().and_then(|s| s.container).unwrap_or_default().image;
-        by_node.entry(container.node).or_default().push(pb::Asked { container: container.id, image });
-    }
-    let asked = by_node.into_iter().map(|(node, containers)| async move {
-        let request = pb::DescribeContainersRequest { containers };
-        timeout(HOST_PATIENCE, client.containers(Some(node)).describe_containers(request)).await
-    });
-    // For a host that does not answer, the list shows what the managers know.
-    let answers = join_all(asked).await.into_iter().flatten().flatten();
-    answers.flat_map(|a| a.into_inner().containers).map(|d| (d.container, d)).collect()
-}
-
 /// Docker's values. Shoal never reports `paused` or `dead`.
 const STATUSES: [&str; 7] = ["created", "restarting", "running", "removing", "paused", "exited", "dead"];
 const HEALTHS: [&str; 4] = ["starting", "healthy", "unhealthy", "none"];
@@ -135,7 +114,8 @@ pub(super) async fn of_host(
     node: &str,
 ) -> Result<Vec<(pb::Container, bool)>, Failure> {
     let request = pb::ListContainersRequest { containers: names.to_vec(), node: node.to_owned(), all_nodes: false };
-    let found = client.list_containers(request).await?;
+    let mut found = client.list_containers(request).await?;
+    correct_phases(client, &mut found).await;
     let runs = |c: &pb::Container| c.status.as_ref().is_some_and(|s| s.phase == "running");
     Ok(found.into_iter().map(|c| (c.clone(), runs(&c))).filter(|(_, runs)| *runs || !names.is_empty()).collect())
 }

@@ -1,5 +1,6 @@
 //! Commands for standalone containers.
 
+mod describe;
 mod exec;
 mod inspect;
 mod list;
@@ -20,9 +21,9 @@ use crate::{
     out, request, view,
 };
 
+pub(crate) use describe::{correct_phases, descriptions};
+pub(crate) use inspect::details;
 pub(super) use inspect::run as inspect_any;
-pub(crate) use inspect::running;
-pub(crate) use list::descriptions;
 
 /// How long to wait for a `--rm` container to disappear, so that its name and ports are free when the command returns.
 const SETTLED_WITHIN_MS: u64 = 10_000;
@@ -84,7 +85,8 @@ pub(super) fn reference(container: &str, node: &str) -> Option<pb::ContainerRef>
 pub(super) async fn one(client: &Client, name: &str, node: &str) -> Result<pb::Container, Failure> {
     let request =
         pb::ListContainersRequest { containers: vec![name.to_owned()], node: node.to_owned(), all_nodes: false };
-    let found = client.list_containers(request).await?;
+    let mut found = client.list_containers(request).await?;
+    correct_phases(client, &mut found).await;
     found.into_iter().next().ok_or_else(|| Failure::new(Exit::NotFound, format!("there is no container {name}")))
 }
 
@@ -117,11 +119,6 @@ fn part(of: &pb::Container, sidecar: Option<&String>) -> Result<u64, Failure> {
         let of = of.spec.as_ref().map_or("", |spec| spec.name.as_str());
         Failure::new(Exit::NotFound, format!("{of} has no sidecar {name}: {has}"))
     })
-}
-
-/// Returns what only the container's own host knows of it.
-async fn described(client: &Client, container: &pb::Container) -> Option<pb::Description> {
-    list::descriptions(client, std::slice::from_ref(container)).await.remove(&container.id)
 }
 
 fn phase(container: &pb::Container) -> &str {

@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 
 use super::{Answer, Engine, refusal::Refusal, route::Query};
 use crate::{
-    command::container::{descriptions, running},
+    command::container::{correct_phases, descriptions, details},
     filters::Filters,
     progress::follow::now,
     view::container::{self, Row, inspected, summary},
@@ -24,7 +24,7 @@ impl Engine {
         let mut found = found.into_inner().containers;
         found.retain(|container| !is_pod(container));
         found.sort_by_key(|container| Reverse(container.id));
-        let described = descriptions(&self.client, &found).await;
+        let described = descriptions(&self.client, &mut found).await;
         let limit = query.text("limit").parse().ok().filter(|limit| *limit > 0);
         let all = query.is_set("all") || limit.is_some() || filters.has("status");
         let now = now().0;
@@ -41,10 +41,8 @@ impl Engine {
     }
 
     pub(super) async fn container(&self, name: &str) -> Answer {
-        let found = self.one_container(name).await?;
-        let of = std::slice::from_ref(&found);
-        let (mut described, running) = tokio::join!(descriptions(&self.client, of), running(&self.client, &found));
-        let described = described.remove(&found.id);
+        let mut found = self.one_container(name).await?;
+        let (described, running) = details(&self.client, &mut found).await;
         let mut shown = inspected(&found, described.as_ref(), running.as_ref());
         // Docker has the reference in `Config`, and the id here.
         if let Some(image) = described.and_then(|described| described.image?.image) {
@@ -57,7 +55,8 @@ impl Engine {
     pub(super) async fn one_container(&self, name: &str) -> Answer<pb::Container> {
         let request = pb::ListContainersRequest { containers: vec![name.to_owned()], ..Default::default() };
         let found = self.client.hosts().list_containers(request).await;
-        let found = found.map_err(|status| Refusal::from(status).about("container", name))?.into_inner().containers;
+        let mut found = found.map_err(|status| Refusal::from(status).about("container", name))?.into_inner().containers;
+        correct_phases(&self.client, &mut found).await;
         found.into_iter().find(|found| !is_pod(found)).ok_or_else(|| Refusal::missing("container", name))
     }
 }

@@ -1,0 +1,63 @@
+//! What only this host knows about its containers.
+
+use shoal_common::{WorkloadId, assignment::Assignment, health::Health, task::TaskState};
+use shoal_proto::pb;
+use shoal_runtime::{ContainerState, Error, Image, Runtime};
+
+use crate::containers;
+
+pub(super) fn container(runtime: &Runtime, assignment: &Assignment, asked: pb::Asked) -> pb::Description {
+    let pb::Asked { container, image: reference, with_settings } = asked;
+    let id = containers::id(WorkloadId(container));
+    let made_from = match runtime.image_of(&id) {
+        Err(Error::NoSuchContainer(_)) => runtime.images().inspect(&reference),
+        found => found,
+    };
+    let image = made_from.ok().map(|made_from| image(made_from, reference));
+    let Ok(status) = runtime.status(&id) else { return pb::Description { container, image, ..Default::default() } };
+    let running = matches!(status.state, ContainerState::Running { .. });
+    let task = assignment.tasks.get(&WorkloadId(container)).filter(|_| running && status.probe.is_some());
+    let settings = runtime.command(&id).ok().filter(|_| with_settings).map(|(args, env)| pb::StartedWith {
+        labels: status.labels,
+        hostname: status.hostname,
+        args,
+        env,
+    });
+    pb::Description {
+        container,
+        image,
+        oom_killed: matches!(status.state, ContainerState::Exited(exit) if exit.oom),
+        running,
+        started_at_ms: status.started_at_ms.unwrap_or(0),
+        task_health: task.map(|task| health(task.known).to_string()).unwrap_or_default(),
+        settings,
+    }
+}
+
+/// A task with a health check counts as running from its first success on.
+fn health(known: TaskState) -> Health {
+    if known < TaskState::Running {
+        Health::Starting
+    } else if known == TaskState::Unhealthy {
+        Health::Unhealthy
+    } else {
+        Health::Healthy
+    }
+}
+
+pub(super) fn image(image: Image, reference: String) -> pb::InspectImageReply {
+    let run = image.config.config;
+    pb::InspectImageReply {
+        image: Some(pb::Image { id: image.id, references: vec![reference], size_bytes: 0, created_ms: 0 }),
+        exposed_ports: run.exposed_ports.unwrap_or_default().into_keys().collect(),
+        entrypoint: run.entrypoint.unwrap_or_default(),
+        cmd: run.cmd.unwrap_or_default(),
+        env: run.env.unwrap_or_default(),
+        user: run.user.unwrap_or_default(),
+        workdir: run.working_dir.unwrap_or_default(),
+        volumes: run.volumes.unwrap_or_default().into_keys().collect(),
+        labels: run.labels.unwrap_or_default().into_iter().collect(),
+        stop_signal: run.stop_signal.unwrap_or_default(),
+        health: run.healthcheck.map(|check| check.read().into()),
+    }
+}
