@@ -11,6 +11,7 @@ mod rows;
 mod stage;
 mod tampering;
 
+pub use disk::Disk;
 pub use history::Harm;
 pub use load::Load;
 pub use rows::{ROWS, Row};

@@ -52,6 +52,39 @@ fn all(list: &Value) -> anyhow::Result<&Vec<Value>> {
     list.as_array().with_context(|| format!("a list: {list}"))
 }
 
+/// Its first health check passes only after somebody has run a command in it.
+fn a_task_that_waits_for_its_health_check_is_a_running_container(lab: &Lab) -> anyhow::Result<()> {
+    let shoal = |line: &str| lab.shoal("m1", line.split(' '))?.success();
+    let create = "service create -d --name sick --constraint node.role==worker --container-label on={{.Node.Hostname}} \
+                  --health-interval 200ms --health-retries 100000 --health-cmd";
+    let program = ["test -e /tmp/ok", "page", "sh", "-c", "printf '%40000s\\n' x; exec idle"];
+    lab.shoal("m1", create.split(' ').chain(program))?.success()?;
+    let shown = "{{.State.Status}},{{.State.Health.Status}},{{.Config.Labels.on}}";
+    let task = eventually("its container runs", SETTLES_WITHIN, || {
+        let task = shoal("ps -q --node w1 --filter label=on=w1 --filter health=starting")?.trim().to_owned();
+        ensure!(!task.is_empty() && shoal(&format!("logs {task}"))?.len() == 40_001);
+        Ok(task)
+    })?;
+    ensure!(shoal(&format!("inspect --format {shown} {task}"))? == "running,starting,w1\n");
+    ensure!(docker(lab, "w1", &format!("inspect --format {shown} {task}"))?.success()? == "running,starting,w1\n");
+    ensure!(docker(lab, "w1", "ps --filter label=on=w1")?.success()?.contains("(health: starting)"));
+    ensure!(docker(lab, "w1", &format!("logs {task}"))?.success()?.len() == 40_001);
+    ensure!(shoal("service logs --raw sick")?.len() == 40_001);
+    ensure!(shoal(&format!("stats --no-stream --format {{{{.PIDs}}}} {task}"))? != "0\n");
+    shoal(&format!("kill --signal CONT {task}"))?;
+    shoal("exec sick touch /tmp/ok")?;
+    eventually("it is healthy", SETTLES_WITHIN, || {
+        ensure!(shoal(&format!("inspect --format {shown} {task}"))? == "running,healthy,w1\n");
+        Ok(())
+    })?;
+    shoal("service rm sick")?;
+
+    shoal("run --name ended page printf unfinished")?;
+    ensure!(shoal("logs ended")? == "unfinished" && docker(lab, "m1", "logs ended")?.success()? == "unfinished");
+    ensure!(shoal("inspect --format {{.State.StartedAt}} ended")?.starts_with('2'));
+    shoal("rm ended").map(drop)
+}
+
 #[test]
 fn t34_dockers_command_and_python_sdk_read_the_cluster_and_change_nothing() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 1 }, |lab| {
@@ -93,7 +126,8 @@ fn t34_dockers_command_and_python_sdk_read_the_cluster_and_change_nothing() -> a
         let refused = docker(lab, "w1", "node ls")?;
         ensure!(refused.stderr.contains("This node is not a swarm manager"), "{refused}");
 
-        lab.exec("m1", ["/usr/bin/python3", "-c", SDK])?.success().map(drop)
+        lab.exec("m1", ["/usr/bin/python3", "-c", SDK])?.success()?;
+        a_task_that_waits_for_its_health_check_is_a_running_container(lab)
     })
 }
 

@@ -3,6 +3,7 @@
 
 mod bare;
 mod corpus;
+mod disk;
 mod document;
 mod encrypted;
 mod engine;
