@@ -19,10 +19,11 @@ use crate::{
     Guests, Host, containers,
     converged::Converged,
     departures::Departures,
-    files::{self, Files},
+    files::Files,
     guests::GuestNames,
-    known,
+    known, pulls,
     reconcile::Reconciler,
+    registries,
     report::Reports,
     session::{Found, Line, Session},
     tasks::Tasks,
@@ -99,7 +100,7 @@ impl Agent {
         let (found, found_rx) = watch::channel(Found { underlay_mtu: facts.underlay_mtu, keys });
         let reconciler = Reconciler::new(&host, facts, found, assignment_rx.clone(), converged);
         let (manager, manager_rx) = watch::channel(None);
-        host.runtime().images().use_registries(files::registries(manager_rx.clone()));
+        host.runtime().images().use_registries(registries::of(manager_rx.clone()));
         let tasks = Tasks::new(
             host.clone(),
             assignment_rx.clone(),
@@ -112,6 +113,8 @@ impl Agent {
         let names =
             GuestNames::new(tasks.names().clone(), host.clone(), assignment_rx.clone(), converged_rx.clone(), served);
         let (memory, volumes) = (host.memory().clone(), host.runtime().known_volumes());
+        let images = host.runtime().images().clone();
+        owner.forever("agent: pulls", pulls::run(images, assignment_rx.clone(), reports.clone(), owner.shutdown()));
         let agent = Agent {
             assignment: assignment_rx,
             node: node_rx,

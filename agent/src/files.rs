@@ -15,10 +15,7 @@ use shoal_common::{
     service::ContainerSpec,
 };
 use shoal_proto::pb::{self, dispatcher_client::DispatcherClient};
-use shoal_runtime::{
-    Mount, MountSource,
-    image::{Access, Credentials, Registries},
-};
+use shoal_runtime::{Mount, MountSource};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
@@ -41,7 +38,7 @@ const VERSIONS: &str = "versions";
 /// Linux' `TMPFS_MAGIC` (statfs(2)).
 const TMPFS: i64 = 0x0102_1994;
 /// How long a manager may take to answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+pub(crate) const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(500);
 
 /// The manager that this host has a session with.
@@ -184,30 +181,6 @@ impl Files {
 pub(crate) struct Renewed {
     pub(crate) signals: BTreeSet<String>,
     versions: Versions,
-}
-
-/// Asks the manager for the login to each registry.
-pub(crate) fn registries(manager: watch::Receiver<Manager>) -> Registries {
-    Registries::new(move |registry| {
-        let mut manager = manager.clone();
-        Box::pin(async move {
-            // The session has ended: this host has left its cluster.
-            if manager.has_changed().is_err() {
-                return Ok(Access::default());
-            }
-            let asked = async {
-                let mut client = manager.wait_for(Option::is_some).await.ok()?.clone()?;
-                client.get_login(pb::GetLoginRequest { registry: registry.clone() }).await.ok()
-            };
-            let reply = timeout(ANSWER_LIMIT, asked).await.ok().flatten().ok_or("no manager answers")?;
-            let Ok(kept) = serde_json::from_slice::<Credentials>(&reply.into_inner().content) else {
-                return Ok(Access::default());
-            };
-            let login = kept.login(&registry).await;
-            let login = login.inspect_err(|error| tracing::warn!(%registry, %error, "pulls go on without a login"));
-            Ok(Access { login: login.ok(), ..Access::default() })
-        })
-    })
 }
 
 fn directory(run_dir: &Path) -> PathBuf {

@@ -97,6 +97,7 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
     let subnet = Subnet { net, gateway: "10.0.1.1".parse().unwrap(), ip_range: None, aux: [].into() };
     let entry = |id: u64, node: NodeId| (WorkloadId(id), row(id, node, true));
     Assignment {
+        pulls: Default::default(),
         tunnels: Default::default(),
         generation: Generation(generation),
         node: Some(NodeAssignment {

@@ -288,6 +288,8 @@ impl Host {
         Ok(NodeDescription {
             keys: Default::default(),
             generic: Default::default(),
+            routes: Vec::new(),
+            conditions: Vec::new(),
             hostname,
             control_addr,
             vtep,

@@ -84,7 +84,7 @@ impl Reports {
     pub(crate) fn runs(&self) -> BTreeMap<WorkloadId, RunReport> {
         let run = |report: &Report| match report {
             Report::Container(run) => Some((run.container, run.clone())),
-            Report::Task(_) => None,
+            Report::Task(_) | Report::Pull(_) => None,
         };
         self.merged().latest.values().filter_map(run).collect()
     }
@@ -137,7 +137,8 @@ impl Merged {
     }
 
     fn compare(&mut self, assignment: &Assignment) -> bool {
-        self.latest.retain(|id, _| assignment.tasks.contains_key(id) || assignment.containers.contains_key(id));
+        let Assignment { tasks, containers, pulls, .. } = assignment;
+        self.latest.retain(|id, _| tasks.contains_key(id) || containers.contains_key(id) || pulls.contains_key(id));
         self.unsent.retain(|id| self.latest.contains_key(id));
         self.unsent.extend(self.latest.values().filter(|report| is_lacking(report, assignment)).map(Report::id));
         !self.unsent.is_empty()
@@ -155,6 +156,8 @@ fn is_lacking(report: &Report, assignment: &Assignment) -> bool {
             (known.start, known.phase, known.exit_code, known.restarts, known.health)
                 != (run.start, run.phase, run.exit_code, run.restarts, run.health)
         }),
+        // A pull that has ended leaves the assignment.
+        Report::Pull(pull) => !pull.status.is_under_way(),
     }
 }
 

@@ -378,7 +378,7 @@ async fn a_waiting_task_reports_what_it_waits_for() {
     let manager = record.serve(ca.credentials(ELSEWHERE)).await;
     let daemon = machine.daemon(manager.addr).await;
     eventually("it is being prepared", || record.last(1) == Some(TaskState::Preparing)).await;
-    eventually("it reports what it waits for", || record.explained(1) == format!("fetching the image {image}")).await;
+    eventually("it reports what it waits for", || record.explained(1).contains(&image)).await;
     assert_eq!(record.last(1), Some(TaskState::Preparing));
     daemon.stop().await;
 }

@@ -57,6 +57,8 @@ tables::assignment! {
     b'i' ingress: BTreeMap<ServiceId, Arc<IngressAssignment>>,
     /// The hosts with WireGuard links, this one included. Empty if no network of this node is encrypted.
     b'w' tunnels: OrdMap<NodeId, Arc<TunnelAssignment>>,
+    /// Images that this node has to get before an update may go on.
+    b'p' pulls: BTreeMap<WorkloadId, PullAssignment>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -180,6 +182,13 @@ pub struct TaskAssignment {
     /// Empty, unless a template in the spec needs them.
     #[serde(default, skip_serializing_if = "Labels::is_empty")]
     pub service_labels: Labels,
+}
+
+/// The images of a task that this host will get when an old task has stopped.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PullAssignment {
+    pub images: BTreeSet<String>,
 }
 
 /// Where the ports that a service has on every host lead.

@@ -6,6 +6,7 @@
 
 pub mod assignment;
 mod chain;
+pub mod condition;
 pub mod container;
 mod delta;
 pub mod file;
@@ -19,6 +20,7 @@ pub mod network;
 pub mod node;
 mod platform;
 pub mod port;
+pub mod pull;
 pub mod reference;
 pub mod registry;
 pub mod service;

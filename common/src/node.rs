@@ -9,7 +9,8 @@ use std::{
 };
 
 use crate::{
-    Invalid, Level, Mtu,
+    Invalid, Level, Mtu, Platform,
+    condition::{Condition, Effect},
     service::{Amount, generic::Offer},
     tunnel::{PublicKey, Turn},
 };
@@ -129,6 +130,36 @@ pub struct NodeDescription {
     /// Things that tasks cannot share.
     #[serde(default, skip_serializing_if = "Offer::is_empty")]
     pub generic: Offer,
+    /// Other subnets that this host has routes to. Networks avoid them, unless their users name a subnet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<IpNet>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<Condition>,
+}
+
+impl NodeDescription {
+    /// Without what the managers of a cluster at this level could not read.
+    #[must_use]
+    pub fn for_level(mut self, level: Level) -> Self {
+        if level < Level::HAS_GUESTS {
+            self.generic = Offer::default();
+        }
+        if level < Level::PULLS_FIRST {
+            (self.routes, self.conditions) = Default::default();
+        }
+        self
+    }
+
+    /// Whether the host can run an image that exists for these platforms. None: they are unknown, so it may try.
+    pub fn runs_any(&self, platforms: &[Platform]) -> bool {
+        let runs = |host: Platform| platforms.iter().any(|image| host.runs(image));
+        platforms.is_empty() || Platform::new(&self.os, &self.arch, "").is_ok_and(runs)
+    }
+
+    /// Whether a condition makes new tasks likely to fail.
+    pub fn is_avoided(&self) -> bool {
+        self.conditions.iter().any(|condition| condition.effect() == Effect::Avoid)
+    }
 }
 
 /// How a host wants its default bridge (`--bip`, `--fixed-cidr`, `--ipv6`, `--fixed-cidr-v6`, `--mtu` of its daemon).

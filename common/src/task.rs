@@ -6,7 +6,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
-use crate::{MacAddr, NetworkId, Timestamp};
+use crate::{MacAddr, Name, NetworkId, Timestamp};
 
 /// The state of a task. The order is that of a task's life, and no task moves backwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -163,6 +163,17 @@ impl fmt::Display for Slot {
             Slot::Node(n) => n.fmt(f),
         }
     }
+}
+
+/// A task's name as one label, for example `web-1` for `web.1`. Small C libraries take what follows a dot in the
+/// hostname as a search domain: in `web.1`, busybox's `nslookup db` asks for `db.1`. A long service name is cut, so
+/// that the slot still fits into the label (RFC 1035 §2.3.4; `sethostname` takes 64 bytes).
+pub fn default_hostname(task_name: &str) -> String {
+    let (service, slot) = task_name.split_once('.').unwrap_or((task_name, ""));
+    let slot = if slot.is_empty() { String::new() } else { format!("-{}", slot.replace('.', "-")) };
+    let room = Name::MAX_BYTES.saturating_sub(slot.len());
+    let service = service.get(..room).map_or(service, |cut| cut.trim_end_matches(['-', '_']));
+    format!("{service}{slot}")
 }
 
 /// A task's place in one network.

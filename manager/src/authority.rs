@@ -117,6 +117,7 @@ impl CertificateAuthority for Authority {
         if role == Role::Manager {
             reach(description.control_addr).await?;
         }
+        let description = description.for_level(state.level);
         let command = Command::RegisterNode { role, description, public_key_sha256 };
         let Reply::Node(node) = propose_once(&manager, command).await? else {
             return Err(Status::internal("a registration was answered with something else than a node"));

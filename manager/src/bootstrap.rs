@@ -277,6 +277,8 @@ pub(crate) mod tests {
         let description = NodeDescription {
             keys: Default::default(),
             generic: Default::default(),
+            routes: Vec::new(),
+            conditions: Vec::new(),
             hostname: "m1".to_owned(),
             control_addr,
             vtep: control_addr.ip(),

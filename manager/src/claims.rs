@@ -72,6 +72,8 @@ mod tests {
         NodeDescription {
             keys: Default::default(),
             generic: Default::default(),
+            routes: Vec::new(),
+            conditions: Vec::new(),
             hostname: "w".to_owned(),
             control_addr: control.parse().unwrap(),
             vtep: vtep.parse().unwrap(),

@@ -190,7 +190,7 @@ async fn an_agent_gets_everything_once_and_then_only_changes() {
         exit_code: None,
     };
     dispatcher
-        .report_status(pb::ReportStatusRequest { reports: vec![report(task)], containers: vec![], volumes: None })
+        .report_status(pb::ReportStatusRequest { reports: vec![report(task)], ..Default::default() })
         .await
         .unwrap();
     let state = stage.manager.consensus.read().await.unwrap();
@@ -204,7 +204,7 @@ async fn an_agent_gets_everything_once_and_then_only_changes() {
     let other = stage.join(&stage.worker_token, "w2").await.unwrap();
     let before = stage.manager.consensus.read().await.unwrap().tasks.clone();
     let lie = pb::TaskReport { message: "a lie".to_owned(), ..report(task) };
-    let lies = pb::ReportStatusRequest { reports: vec![lie], containers: vec![], volumes: None };
+    let lies = pb::ReportStatusRequest { reports: vec![lie], ..Default::default() };
     stage.dispatcher(&other).await.report_status(lies).await.unwrap();
     assert_eq!(stage.manager.consensus.read().await.unwrap().tasks, before);
 

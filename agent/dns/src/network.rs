@@ -10,6 +10,7 @@ use shoal_common::{
     ServiceId, WorkloadId,
     assignment::{EndpointAssignment, Endpoints, MapDelta, NetworkAssignment, ServiceAssignment},
     service::EndpointMode,
+    task::default_hostname,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -252,7 +253,9 @@ fn vips(service: &ServiceAssignment) -> impl Iterator<Item = IpAddr> + use<> {
 fn names_of(row: &EndpointAssignment) -> Vec<(Labels, Standing)> {
     let mut names: Vec<(Labels, Standing)> =
         Labels::parse(&row.task_name).into_iter().map(|name| (name, Standing::Task)).collect();
-    for alias in row.aliases.iter().filter_map(|alias| Labels::parse(alias)) {
+    // A task whose user has given it no hostname.
+    let hostname = (row.service.is_some() && row.aliases.is_empty()).then(|| default_hostname(&row.task_name));
+    for alias in row.aliases.iter().chain(&hostname).filter_map(|alias| Labels::parse(alias)) {
         if names.iter().all(|(name, _)| name.key() != alias.key()) {
             names.push((alias, Standing::Alias));
         }

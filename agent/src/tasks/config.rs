@@ -1,12 +1,12 @@
 //! The configuration that the runtime starts a container with, from the container's assignment.
 
 use shoal_common::{
-    Name, WorkloadId,
+    WorkloadId,
     assignment::{ContainerAssignment, TaskAssignment},
     container::{Kind, Networking, RunSpec},
     name::Labels,
     service::{ContainerSpec, Dns, HostAddress, Mount, MountSource},
-    task::Endpoint,
+    task::{Endpoint, default_hostname},
 };
 use shoal_dns::RESOLVER_ADDRESS;
 use shoal_runtime::{ContainerConfig, Options, image::RunConfig};
@@ -72,17 +72,6 @@ pub(crate) fn task(id: WorkloadId, task: &TaskAssignment, netns: PathBuf, host_r
         hostname,
         options: options(&task.container, true),
     }
-}
-
-/// A task's name as one label, for example `web-1` for `web.1`. Small C libraries take what follows a dot in the
-/// hostname as a search domain: in `web.1`, busybox's `nslookup db` asks for `db.1`. A long service name is cut, so
-/// that the slot still fits into the label (RFC 1035 §2.3.4; `sethostname` takes 64 bytes).
-fn default_hostname(task_name: &str) -> String {
-    let (service, slot) = task_name.split_once('.').unwrap_or((task_name, ""));
-    let slot = if slot.is_empty() { String::new() } else { format!("-{}", slot.replace('.', "-")) };
-    let room = Name::MAX_BYTES.saturating_sub(slot.len());
-    let service = service.get(..room).map_or(service, |cut| cut.trim_end_matches(['-', '_']));
-    format!("{service}{slot}")
 }
 
 /// For a standalone container.

@@ -1,14 +1,12 @@
 //! Templates in the specs of services, such as `{{.Node.Hostname}}`. The host of a task fills them in.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use shoal_common::{
     Invalid, WorkloadId,
     assignment::{NodeAssignment, TaskAssignment},
-    name::Labels,
     service::{ContainerSpec, MountSource},
-    task::Slot,
 };
-use shoal_template::Template;
+use shoal_template::{Named, TaskFacts, Template};
 
 /// The task with the values of its templates. An error names the template.
 pub(super) fn filled(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignment) -> Result<TaskAssignment, String> {
@@ -30,19 +28,21 @@ pub(super) fn filled(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignmen
 
 /// What the templates of a task may refer to.
 pub(super) fn facts_of(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignment) -> Value {
-    let slot = match task.slot {
-        Slot::Replica(replica) => replica.to_string(),
-        Slot::Node(node) => node.to_string(),
+    let (name, labels) = (task.service_name.to_string(), task.service_labels.clone());
+    let facts = TaskFacts {
+        service: Named { id: task.service.to_string(), name, labels },
+        node: Named { id: node.id.to_string(), name: node.hostname.clone(), labels: node.labels.clone() },
+        architecture: std::env::consts::ARCH.to_owned(),
+        id: id.to_string(),
+        name: task.name.clone(),
+        slot: task.slot.to_string(),
     };
-    let service = (task.service.to_string(), task.service_name.as_str(), &task.service_labels);
-    let node = (node.id.to_string(), node.hostname.as_str(), &node.labels);
-    facts(service, node, (id.to_string(), &task.name, slot))
+    facts.into()
 }
 
 /// Finds mistakes in the templates of a service before it has a task. Labels are not known yet.
 pub fn check_templates(container: &ContainerSpec) -> Result<(), String> {
-    let (none, labels) = (String::new, Labels::new());
-    let facts = facts((none(), "", &labels), (none(), "", &labels), (none(), "", none()));
+    let facts = TaskFacts::default().into();
     let templates = container.texts().filter(|text| ContainerSpec::is_template(text));
     templates.filter(|text| !text.contains(".Labels")).try_for_each(|text| value(text, &facts).map(drop))
 }
@@ -50,22 +50,6 @@ pub fn check_templates(container: &ContainerSpec) -> Result<(), String> {
 fn value(text: &str, facts: &Value) -> Result<String, String> {
     let value = Template::parse(text).and_then(|template| template.render(facts));
     value.map_err(|why| format!("the template {text:?} has no value: {why}"))
-}
-
-type Named<'a> = (String, &'a str, &'a Labels);
-
-/// The names are Swarm's, and `Node.Labels`.
-fn facts(service: Named<'_>, node: Named<'_>, task: (String, &str, String)) -> Value {
-    json!({
-        "Service": { "ID": service.0, "Name": service.1, "Labels": service.2 },
-        "Node": {
-            "ID": node.0,
-            "Hostname": node.1,
-            "Labels": node.2,
-            "Platform": { "OS": std::env::consts::OS, "Architecture": std::env::consts::ARCH },
-        },
-        "Task": { "ID": task.0, "Name": task.1, "Slot": task.2 },
-    })
 }
 
 #[cfg(test)]

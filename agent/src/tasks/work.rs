@@ -19,6 +19,7 @@ use super::{
 use crate::{
     containers,
     files::Facts,
+    pulls,
     resolver::Place,
     sessions::{Waiter, signal_number},
 };
@@ -56,7 +57,9 @@ impl Tasks {
                 return Outcome::Skipped;
             }
             doing.now(format!("fetching the image {image}"));
-            Outcome::Image(runtime.images().ensure(&image).await.map(|_| ()).map_err(|e| chain(&e)))
+            Outcome::Image(
+                pulls::ensure(runtime.images(), &image, |progress| doing.now(progress)).await.map_err(|e| chain(&e)),
+            )
         });
     }
 

@@ -15,6 +15,7 @@ pub(crate) mod login;
 pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod pod;
+pub(crate) mod registry;
 pub(crate) mod rolling;
 pub(crate) mod service;
 pub(crate) mod stack;
@@ -95,6 +96,9 @@ pub(crate) enum Command {
     Login(login::Login),
     /// Forget the login for a registry
     Logout(login::Logout),
+    /// Say how all hosts reach registries: plain HTTP, certificates, mirrors
+    #[command(subcommand)]
+    Registry(registry::Registry),
     /// Deploy stacks: services, networks, secrets and configs that a Compose file describes
     #[command(subcommand)]
     Stack(stack::Stack),

@@ -6,6 +6,7 @@ use shoal_proto::pb;
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _, stdin};
 use tonic::Code;
 
+use super::registry::name;
 use crate::{
     args::login::{Login, Logout},
     client::{Client, request_id},
@@ -69,15 +70,6 @@ pub(super) async fn logout(client: &Client, a: &Logout) -> Result<(), Failure> {
     };
     client.control().remove_files(request).await?;
     out::line(name(&a.server))
-}
-
-/// Docker's users also give URLs.
-fn name(server: &str) -> &str {
-    let server = server.split_once("://").map_or(server, |(_, rest)| rest);
-    match server.split('/').next().unwrap_or_default() {
-        "index.docker.io" | "registry-1.docker.io" => "docker.io",
-        host => host,
-    }
 }
 
 fn asked(what: &str) -> io::Result<String> {

@@ -19,6 +19,7 @@ mod nodes;
 mod pin;
 mod pod;
 mod prune;
+mod registry;
 mod service;
 pub(crate) mod show;
 mod stack;
@@ -87,6 +88,7 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Failure> {
         Command::System(System::Prune(a)) => prune::system(&client().await?, &a).await,
         Command::Login(a) => login::login(&client().await?, &a).await,
         Command::Logout(a) => login::logout(&client().await?, &a).await,
+        Command::Registry(verb) => registry::run(&client().await?, &verb).await,
         Command::Stack(verb) => return stack::run(host, &verb).await,
         Command::Inspect(a) => container::inspect_any(host, &a).await,
         Command::Container(a) => return container::run(host, &a).await,

@@ -73,12 +73,16 @@ async fn ls(client: &Client, wanted: &Rows) -> Result<(), Failure> {
         return rows.iter().try_for_each(|n| out::line(&n.id));
     }
     show::rows(listing.format.as_ref(), "ID", &rows, || {
+        let header = ["ID", "HOSTNAME", "STATUS", "AVAILABILITY", "MANAGER STATUS", "VERSION", "CONDITIONS"];
+        // A healthy cluster has Docker's columns only.
+        let columns = header.len() - usize::from(rows.iter().all(|n| n.conditions.is_empty()));
         let cells = rows.iter().map(|n| {
             let id = if n.is_self { format!("{} *", n.id) } else { n.id.clone() };
-            let (status, availability) = (n.status.clone(), n.availability.clone());
-            vec![id, n.hostname.clone(), status, availability, n.manager_status.clone(), n.engine_version.clone()]
+            let all =
+                [&id, &n.hostname, &n.status, &n.availability, &n.manager_status, &n.engine_version, &n.conditions];
+            all.into_iter().take(columns).cloned().collect()
         });
-        out::table(&["ID", "HOSTNAME", "STATUS", "AVAILABILITY", "MANAGER STATUS", "VERSION"], cells.collect())
+        out::table(&header[..columns], cells.collect())
     })
 }
 

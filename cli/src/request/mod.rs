@@ -21,10 +21,12 @@ use std::collections::BTreeMap;
 
 use crate::units::KeyValue;
 
+use shoal_common::service::ContainerSpec;
+
 /// A warning for a host name with a dot: containers on the same networks resolve it to this container, not to the
 /// public host.
 pub(crate) fn hides_a_public_name(hostname: Option<&str>) -> Option<String> {
-    let name = hostname.filter(|name| name.contains('.'))?;
+    let name = hostname.filter(|name| name.contains('.') && !ContainerSpec::is_template(name))?;
     Some(format!("hostname {name} resolves to this container on its networks: nobody there reaches a public {name}"))
 }
 

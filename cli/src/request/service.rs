@@ -60,6 +60,7 @@ pub(crate) fn create(c: &Create, random: u64) -> Result<pb::ServiceSpec, Failure
             max_replicas_per_node: 0,
             preferences: c.placement_pref.iter().map(ToString::to_string).collect(),
             rebalances: false,
+            platforms: Vec::new(),
         }),
         update: Some(UpdatePolicy::default().into()),
         publish: published(&c.publish)?,

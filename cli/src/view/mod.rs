@@ -18,6 +18,7 @@ mod mount;
 pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod pod;
+pub(crate) mod registry;
 pub(crate) mod service;
 pub(crate) mod stack;
 pub(crate) mod task;

@@ -32,6 +32,9 @@ pub(crate) struct Row {
     /// leader, voter, learner, or empty.
     pub(crate) raft: String,
     pub(crate) tasks: u32,
+    /// Their codes, separated by commas.
+    #[serde(default)]
+    pub(crate) conditions: String,
 }
 
 pub(crate) fn row(n: &pb::Node) -> Row {
@@ -50,7 +53,12 @@ pub(crate) fn row(n: &pb::Node) -> Row {
         role: word::<pb::Role, Role>(n.role),
         raft: n.raft.clone(),
         tasks: n.tasks,
+        conditions: description.conditions.iter().map(|c| c.code.as_str()).collect::<Vec<_>>().join(","),
     }
+}
+
+pub(crate) fn conditions(conditions: &[pb::Condition]) -> Vec<Value> {
+    conditions.iter().map(|c| json!({ "Code": c.code, "Message": c.message, "Avoided": c.avoid })).collect()
 }
 
 fn manager_status(n: &pb::Node) -> &'static str {
@@ -95,6 +103,8 @@ pub(crate) fn inspected(n: &pb::Node) -> Value {
         "VTEP": description.vtep,
         "Underlay": description.underlay,
         "OverlappedUnderlay": n.overlapped,
+        "Routes": description.routes,
+        "Conditions": conditions(&description.conditions),
         "UnderlayMTU": description.underlay_mtu,
     });
     // As in Docker, hosts without such things have no such field.
@@ -179,6 +189,7 @@ mod tests {
         let want = json!({
             "ID": "node-1", "Hostname": "m1", "Status": "Ready", "Availability": "Drain", "ManagerStatus": "Leader",
             "EngineVersion": "0.1.0", "Self": true, "Role": "manager", "Raft": "leader", "Tasks": 3,
+            "Conditions": "",
         });
         assert_eq!(super::super::value(&row(&node(pb::Role::Manager, "leader", pb::Liveness::Ready))), want);
         for (role, raft, liveness, status) in [
@@ -229,7 +240,7 @@ mod tests {
             "Status": { "State": "ready", "Addr": "fd00::11", "Since": "1970-01-01T00:00:02.000Z", "Message": "" },
             "ManagerStatus": { "Leader": true, "Reachability": "reachable", "Addr": "[fd00::11]:2377", "Error": "" },
             "Self": true, "Raft": "leader", "Tasks": 3, "VTEP": "fd00::11", "Underlay": ["fd00::/64"],
-            "OverlappedUnderlay": [],
+            "OverlappedUnderlay": [], "Routes": [], "Conditions": [],
             "UnderlayMTU": 1500,
         });
         assert_eq!(inspected(&node(pb::Role::Manager, "leader", pb::Liveness::Ready)), want);

@@ -3,6 +3,7 @@
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use shoal_common::{
+    Platform,
     port::PublishMode,
     service::{UpdatePolicy, UpdateState},
 };
@@ -258,6 +259,11 @@ fn placement(p: &pb::Placement) -> Value {
     let preferences: Vec<Value> = p.preferences.iter().map(spread).collect();
     let mut placement =
         json!({ "Constraints": p.constraints, "Preferences": preferences, "MaxReplicas": p.max_replicas_per_node });
+    // As in Docker, there is no such field if they are unknown.
+    if !p.platforms.is_empty() {
+        let known = p.platforms.iter().filter_map(|text| text.parse::<Platform>().ok());
+        placement["Platforms"] = known.map(|p| json!({ "OS": p.os(), "Architecture": p.architecture() })).collect();
+    }
     if p.rebalances {
         placement["Rebalance"] = "auto".into();
     }

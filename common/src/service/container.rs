@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, net::IpAddr, str::FromStr, time::Duration};
 
 use super::{Mount, MountSource, Tuning};
-use crate::{Invalid, file::FileMount, health::HealthCheck, name::Labels, port::NamedPort};
+use crate::{Invalid, Level, file::FileMount, health::HealthCheck, name::Labels, port::NamedPort};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -158,8 +158,12 @@ impl ContainerSpec {
 
     pub const DEFAULT_STOP_GRACE: Duration = Duration::from_secs(10);
 
-    /// Whether releases before level 3 understand it.
-    pub fn is_plain(&self) -> bool {
-        self.files.is_empty() && self.tuning.is_default() && self.mounts.iter().all(Mount::is_plain)
+    /// The lowest feature level whose hosts understand it.
+    pub fn level(&self) -> Level {
+        if self.tuning.apparmor.is_some() {
+            return Level::PULLS_FIRST;
+        }
+        let is_plain = self.files.is_empty() && self.tuning.is_default() && self.mounts.iter().all(Mount::is_plain);
+        if is_plain { Level(0) } else { Level::HAS_GUESTS }
     }
 }

@@ -102,6 +102,15 @@ impl ServiceSpec {
         same
     }
 
+    /// The container of a task, and its sidecars.
+    pub fn containers(&self) -> impl Iterator<Item = &ContainerSpec> {
+        [&self.container].into_iter().chain(self.sidecars.iter().map(|sidecar| &sidecar.container))
+    }
+
+    pub fn images(&self) -> impl Iterator<Item = &String> {
+        self.containers().map(|container| &container.image)
+    }
+
     /// The secrets and configs of all containers of a task.
     pub fn files(&self) -> impl Iterator<Item = &FileMount> {
         let sidecars = self.sidecars.iter().flat_map(|sidecar| &sidecar.container.files);

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
-use crate::Invalid;
+use crate::{Invalid, Platform};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -17,6 +17,14 @@ pub struct Placement {
     /// Whether tasks move to hosts that become available, so that the spread stays even.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rebalances: bool,
+    /// The platforms that the image exists for. Empty: unknown, so any node may try.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub platforms: Vec<Platform>,
+}
+
+impl Placement {
+    /// Public images with the most have about a dozen.
+    pub const MOST_PLATFORMS: usize = 64;
 }
 
 /// `spread=node.labels.zone`: each value of the key gets an equal share of the tasks. Nodes without the label only get

@@ -24,6 +24,9 @@ pub struct Tuning {
     pub unconfined: bool,
     pub oom_score_adj: i32,
     pub log: LogPolicy,
+    /// `unconfined`, or a profile that the host has loaded. `None`: Shoal's own, where the host has AppArmor.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub apparmor: Option<String>,
 }
 
 impl Tuning {
@@ -45,6 +48,10 @@ impl Tuning {
             if !device.target.starts_with("/dev/") || device.target.split('/').any(|part| part == "..") {
                 return Err(Invalid::new("device", device, "a path below /dev in the container"));
             }
+        }
+        let is_no_name = |name: &&String| !(1..=255).contains(&name.len()) || name.contains(char::is_control);
+        if let Some(name) = self.apparmor.as_ref().filter(is_no_name) {
+            return Err(Invalid::new("apparmor", name, "unconfined, or the name of a profile: 1 to 255 bytes"));
         }
         if !(-1000..=1000).contains(&self.oom_score_adj) {
             return Err(Invalid::new("oom-score-adj", self.oom_score_adj, "a number from -1000 to 1000"));

@@ -7,6 +7,7 @@
 
 mod compare;
 mod eval;
+mod facts;
 mod functions;
 mod header;
 mod lex;
@@ -15,6 +16,7 @@ mod printf;
 #[cfg(test)]
 mod tests;
 
+pub use facts::{Named, TaskFacts};
 use parse::Node;
 use serde_json::Value;
 

@@ -1,9 +1,9 @@
 //! The cluster as the scheduler sees it: the load of each node, and every task with its node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_common::{
-    NodeId,
+    NodeId, TaskId,
     node::Liveness,
     port::{PublishMode, PublishedPort},
     service::{
@@ -111,7 +111,7 @@ impl<'a> Seen<'a> {
 }
 
 /// The state, and how the present decision has changed the loads of nodes so far.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Board<'a> {
     pub(crate) state: &'a State,
     loads: Loads,
@@ -119,13 +119,22 @@ pub(crate) struct Board<'a> {
     ports: BTreeMap<NodeId, Vec<PublishedPort>>,
     /// The same for generic resources.
     given: BTreeMap<NodeId, Vec<Given>>,
+    /// See [`Board::suppose_ended`].
+    ended: BTreeSet<TaskId>,
     /// See [`Board::take_room_changed`].
     room_changed: bool,
 }
 
 impl<'a> Board<'a> {
     pub(crate) fn new(state: &'a State, loads: Loads) -> Self {
-        Self { state, loads, ports: BTreeMap::new(), given: BTreeMap::new(), room_changed: false }
+        Self {
+            state,
+            loads,
+            ports: BTreeMap::new(),
+            given: BTreeMap::new(),
+            ended: BTreeSet::new(),
+            room_changed: false,
+        }
     }
 
     pub(crate) fn live(&self, node: NodeId) -> u32 {
@@ -142,7 +151,8 @@ impl<'a> Board<'a> {
     }
 
     pub(crate) fn has_port(&self, node: NodeId, port: &PublishedPort) -> bool {
-        let tasks = self.state.tasks_of_node(node).flat_map(|task| &task.ports);
+        let tasks = self.state.tasks_of_node(node).filter(|task| !self.ended.contains(&task.id));
+        let tasks = tasks.flat_map(|task| &task.ports);
         let containers = self.state.containers_of_node(node).flat_map(|container| &container.ports);
         let given = self.ports.get(&node).into_iter().flatten();
         tasks.chain(containers).chain(given).any(|other| other.clashes(port))
@@ -175,6 +185,12 @@ impl<'a> Board<'a> {
         if let Some(node) = seen.node {
             self.loads.remove(node.id, Load { live: 1, reserved: Amount::default() });
         }
+    }
+
+    /// Frees the reservations and ports of a task, to see where its replacement would fit.
+    pub(crate) fn suppose_ended(&mut self, task: &Task) {
+        Load::of(task).into_iter().for_each(|(node, load)| self.loads.remove(node, load));
+        self.ended.insert(task.id);
     }
 
     /// Whether any node has got less room since the last call.

@@ -33,7 +33,7 @@ use shoal_state::{Command, Node, State};
 pub use draft::{BATCH_CHANGES, ENTRY_CHANGES};
 pub use keys::Keys;
 pub use liveness::Liveness;
-pub use orchestrator::order::waits_for;
+pub use orchestrator::{order::waits_for, update::pull::pulling};
 pub use reaper::HISTORY_PER_SLOT;
 pub use scheduler::{check_spare_place, uneven};
 pub use survey::Survey;

@@ -174,6 +174,10 @@ impl Survey {
                 self.delays.set(removed.id, None);
             }
         }
+        self.dirty.extend(before.pulls.diff(&state.pulls).map(|row| key(&row).0));
+        if before.level != state.level {
+            self.dirty.extend(state.services.keys());
+        }
         let awaits_moved = |id: &&ServiceId| {
             state.services.get(*id).is_some_and(|service| service.awaits.keys().any(|other| moved.contains(other)))
         };
@@ -202,6 +206,8 @@ impl Survey {
             self.dirty.insert(task.service);
             put(&mut self.lost, task.id, Seen::of(state, task).lost);
         }
+        // The node that pulls for a slot may take no tasks any more.
+        self.dirty.extend(state.pulls.keys().map(|(service, _)| *service));
         let global = state.services.values().filter(|service| service.spec.mode == Mode::Global);
         self.dirty.extend(global.map(|service| service.id));
         true

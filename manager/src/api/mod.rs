@@ -11,6 +11,7 @@ mod logs;
 mod network;
 mod node;
 mod plan;
+mod registry;
 mod service;
 mod stack;
 pub(crate) mod status;
@@ -156,6 +157,18 @@ impl control_server::Control for Control {
 
     async fn list_stacks(&self, r: Request<pb::ListStacksRequest>) -> Answer<pb::ListStacksReply> {
         answer!(self, stack::list, r)
+    }
+
+    async fn set_registry(&self, r: Request<pb::SetRegistryRequest>) -> Answer<pb::SetRegistryReply> {
+        answer!(self, registry::set, r)
+    }
+
+    async fn list_registries(&self, _: Request<pb::ListRegistriesRequest>) -> Answer<pb::ListRegistriesReply> {
+        answer!(self, registry::list)
+    }
+
+    async fn remove_registry(&self, r: Request<pb::RemoveRegistryRequest>) -> Answer<pb::RemoveRegistryReply> {
+        answer!(self, registry::remove, r)
     }
 
     async fn create_file(&self, r: Request<pb::CreateFileRequest>) -> Answer<pb::CreateFileReply> {

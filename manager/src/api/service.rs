@@ -108,13 +108,24 @@ fn spec(
 ) -> Result<ServiceSpec, Rejection> {
     let spec = asked.ok_or_else(|| Invalid::new("spec", "", "the spec of a service"))?;
     let spec = service_spec(spec, |name| find::network(state, name, on).map(|n| n.id))?;
-    check(state, &spec, before)?;
-    Ok(spec)
+    Ok(accepted(state, spec, before)?)
 }
 
-/// Refuses what no host could run. `before`: the present spec of the same service.
-pub(super) fn check(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Result<(), Invalid> {
-    schedule::check(spec)?;
-    volume::check(state, spec, before)?;
-    check_spare_place(state, spec)
+/// The spec as the log can take it. Refuses what no host could run. `before`: the present spec of the same service.
+pub(super) fn accepted(
+    state: &State,
+    mut spec: ServiceSpec,
+    before: Option<&ServiceSpec>,
+) -> Result<ServiceSpec, Invalid> {
+    // Clients add the platforms unasked, so they are no reason for a refusal during an upgrade.
+    if state.level < Level::PULLS_FIRST {
+        spec.placement.platforms.clear();
+    } else if let Some(before) = before.filter(|before| before.container.image == spec.container.image) {
+        // The same image has the same platforms, whether or not the client knows them.
+        spec.placement.platforms.clone_from(&before.placement.platforms);
+    }
+    schedule::check(&spec)?;
+    volume::check(state, &spec, before)?;
+    check_spare_place(state, &spec)?;
+    Ok(spec)
 }

@@ -109,8 +109,7 @@ fn spec(state: &State, asked: pb::DeployStackRequest, on: NodeId) -> Result<Stac
         };
         let checked = service_spec(service, resolve).and_then(|spec| {
             let before = state.find_service(spec.name.as_str()).map(|old| &old.spec);
-            service::check(state, &spec, before)?;
-            Ok(spec)
+            Ok(service::accepted(state, spec, before)?)
         });
         let mut spec = checked.map_err(|why| match why {
             Rejection::Invalid(invalid) => Rejection::Invalid(invalid.clone().at(format!("{name}.{}", invalid.field))),

@@ -9,7 +9,7 @@ use shoal_common::{
     service::{Mode, ServiceSpec},
     task::{DesiredState, Endpoint, Slot, TaskState},
 };
-use shoal_control::meets_constraints;
+use shoal_control::{meets_constraints, pulling, waits_for};
 use shoal_proto::pb;
 use shoal_raft::Leadership;
 use shoal_state::{Container, Network, Node, Service, State, Task, ipam::Pool, network_mtu};
@@ -218,7 +218,7 @@ pub(super) fn service(state: &State, service: &Service) -> pb::Service {
             message: update.message.clone(),
         }),
         completed: completed(state, service),
-        waits_for: shoal_control::waits_for(service, state).unwrap_or_default(),
+        waits_for: waits_for(service, state).or_else(|| pulling(service, state)).unwrap_or_default(),
         next_run_ms: schedule::due(service).map_or(0, |due| due.0),
         is_rebalancing: service.rebalances_after.is_some(),
     }
@@ -260,7 +260,8 @@ fn has_place(node: &Node, spec: &ServiceSpec, live: &BTreeSet<Slot>) -> bool {
     let keeps = node.availability != Availability::Drain
         && node.liveness != Liveness::Down
         && live.contains(&Slot::Node(node.id));
-    (node.is_schedulable() || keeps) && meets_constraints(node, &spec.placement)
+    let gets_one = node.is_schedulable() && node.description.runs_any(&spec.placement.platforms);
+    (gets_one || keeps) && meets_constraints(node, &spec.placement)
 }
 
 pub(super) fn task(state: &State, task: &Task) -> pb::Task {

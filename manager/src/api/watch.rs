@@ -63,7 +63,9 @@ impl Watch {
 }
 
 fn differs(told: &State, now: &State, id: ServiceId) -> bool {
-    told.services.get(&id) != now.services.get(&id) || !told.tasks_of_service(id).eq(now.tasks_of_service(id))
+    told.services.get(&id) != now.services.get(&id)
+        || !told.pulls_of_service(id).eq(now.pulls_of_service(id))
+        || !told.tasks_of_service(id).eq(now.tasks_of_service(id))
 }
 
 /// After the service is removed, it is missing here, but its remaining tasks are not.

@@ -173,6 +173,8 @@ mod tests {
         Box::new(NodeDescription {
             keys: Default::default(),
             generic: Default::default(),
+            routes: Vec::new(),
+            conditions: Vec::new(),
             hostname: "m1".to_owned(),
             control_addr: addr.parse().unwrap(),
             vtep: "192.0.2.1".parse().unwrap(),

@@ -1,6 +1,12 @@
-//! The secrets and configs of a container that is about to start, and the logins for registries.
+//! The secrets and configs of a container that is about to start, and the access to registries.
 
-use shoal_common::{NodeId, WorkloadId, file::FileKind, service::ContainerSpec, task::DesiredState};
+use shoal_common::{
+    NodeId, WorkloadId,
+    file::FileKind,
+    registry::{RegistryName, RegistrySettings},
+    service::ContainerSpec,
+    task::DesiredState,
+};
 use shoal_proto::pb;
 use shoal_state::State;
 use tonic::Status;
@@ -29,7 +35,14 @@ fn container(state: &State, id: WorkloadId, host: NodeId) -> Option<&ContainerSp
     })
 }
 
-pub(super) fn login(state: &State, registry: &str) -> Option<Vec<u8>> {
+/// The login and the settings of a registry, as far as there are any.
+pub(super) fn access(state: &State, registry: &str) -> pb::GetLoginReply {
+    let settings = registry.parse().ok().and_then(|name: RegistryName| state.registries.get(&name));
+    let settings = settings.map(|settings| RegistrySettings::clone(settings).into());
+    pb::GetLoginReply { content: login(state, registry).unwrap_or_default(), settings }
+}
+
+fn login(state: &State, registry: &str) -> Option<Vec<u8>> {
     let file = state.files.get(&(FileKind::Login, registry.parse().ok()?))?;
     file.versions.get(&file.newest()).map(|version| version.content.0.clone())
 }

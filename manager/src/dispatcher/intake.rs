@@ -7,7 +7,7 @@ use shoal_proto::{
     pb,
 };
 use shoal_rt::{Buckets, Rate};
-use shoal_state::{ContainerReport, State, TaskReport, VolumesReport};
+use shoal_state::{ContainerReport, PullReport, State, TaskReport, VolumesReport};
 use std::{
     collections::BTreeSet,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -15,7 +15,7 @@ use std::{
 };
 use tonic::Status;
 
-/// Rows in one message, tasks and containers together. An agent sends at most 256; before level 4, as many of each.
+/// Rows in one message, tasks, containers and pulls together. An agent sends at most 256; before level 4, as many of each.
 const ROWS: usize = 512;
 /// Messages of one node: a burst, as when a host starts, then ten a second. A row only contains the latest status of a
 /// task, so reports that wait on a host do not pile up.
@@ -55,11 +55,12 @@ pub(super) struct Rows {
     pub(super) tasks: Vec<TaskReport>,
     pub(super) containers: Vec<ContainerReport>,
     pub(super) volumes: Vec<VolumesReport>,
+    pub(super) pulls: Vec<PullReport>,
 }
 
 impl Rows {
     pub(super) fn is_empty(&self) -> bool {
-        self.tasks.is_empty() && self.containers.is_empty() && self.volumes.is_empty()
+        self.tasks.is_empty() && self.containers.is_empty() && self.volumes.is_empty() && self.pulls.is_empty()
     }
 }
 
@@ -85,7 +86,7 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Skips rows that are invalid or not of this node. If a host changes to a manager that is behind, a single row must
 /// not cost it a whole message.
 pub(super) fn rows(state: &State, node: NodeId, asked: pb::ReportStatusRequest) -> Result<Rows, Status> {
-    let count = asked.reports.len() + asked.containers.len();
+    let count = asked.reports.len() + asked.containers.len() + asked.pulls.len();
     if count > ROWS {
         return Err(Status::invalid_argument(format!(
             "reports: {count} rows in one message: at most {ROWS} are taken"
@@ -151,6 +152,15 @@ pub(super) fn rows(state: &State, node: NodeId, asked: pb::ReportStatusRequest) 
             None => {}
         }
     }
+    for (n, on_wire) in asked.pulls.into_iter().enumerate() {
+        match convert::PullReport::try_from(on_wire) {
+            Ok(convert::PullReport { pull, status }) => {
+                let is_news = state.pull_of_node(node, pull).is_some_and(|known| known.status != status);
+                rows.pulls.extend(is_news.then_some(PullReport { node, pull, status }));
+            }
+            Err(invalid) => left_out("pulls", n, &invalid),
+        }
+    }
     Ok(rows)
 }
 
@@ -182,11 +192,7 @@ mod tests {
 
     #[test]
     fn a_message_has_a_limited_number_of_rows() {
-        let asked = |rows| pb::ReportStatusRequest {
-            reports: vec![Default::default(); rows],
-            containers: vec![],
-            volumes: None,
-        };
+        let asked = |rows| pb::ReportStatusRequest { reports: vec![Default::default(); rows], ..Default::default() };
         // None of these rows is valid, but that refuses nothing.
         assert_eq!(rows(&State::default(), NodeId(1), asked(ROWS)).unwrap(), Rows::default());
         let refused = rows(&State::default(), NodeId(1), asked(ROWS + 1)).unwrap_err();

@@ -33,10 +33,15 @@ use shoal_proto::{
 use shoal_rt::{Tasks, tasks};
 use shoal_state::{Command, State};
 use std::{
+    convert::Infallible,
     net::SocketAddr,
     sync::{Arc, Mutex, PoisonError, Weak},
+    time::Duration,
 };
-use tokio::sync::mpsc;
+use tokio::{
+    sync::mpsc,
+    time::{sleep, timeout},
+};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
@@ -54,6 +59,11 @@ use reports::Reports;
 use streams::Streams;
 
 pub use heard::Heard;
+
+/// How long a pull waits for the newest state.
+const READ_PATIENCE: Duration = Duration::from_secs(1);
+/// Thousands of streams may wait for the next level, so no entry of the log wakes them.
+const LEVEL_CHECK: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub struct Dispatch {
@@ -113,9 +123,12 @@ impl Dispatcher for Dispatch {
         let (tx, rx) = mpsc::channel(assignments::UNREAD);
         let (seat, open, feed) = (self.seat.clone(), self.streams.open(node, from), self.feed(&manager));
         let held = Held { generation: LogIndex(r.have_generation), digest: r.have_digest };
-        let sent = Sent::new(held, state.applied);
+        let (sent, level) = (Sent::new(held, state.applied), state.level);
         tasks::detached("assignments of one agent", async move {
-            assignments::send(open, place, sent, feed, seat.vacated(), tx).await;
+            tokio::select! {
+                () = assignments::send(open, place, sent, feed, seat.vacated(), tx) => {}
+                never = describe_at_its_level(manager, node, from, description, level) => match never {},
+            }
         });
         let messages = ReceiverStream::new(rx).flat_map(|message| match message {
             Ok(message) => stream::iter(parts::split(message).map(Ok)).left_stream(),
@@ -220,9 +233,11 @@ impl Dispatcher for Dispatch {
     }
 
     async fn get_login(&self, request: Request<pb::GetLoginRequest>) -> Result<Response<pb::GetLoginReply>, Status> {
-        let state = self.seat.manager()?.consensus.state().borrow().clone();
-        let content = files::login(&state, &request.into_inner().registry).unwrap_or_default();
-        Ok(Response::new(pb::GetLoginReply { content }))
+        let manager = self.seat.manager()?;
+        // A pull may follow a login at once, and this member may be behind. But pulls also go on without a quorum.
+        let newest = timeout(READ_PATIENCE, manager.consensus.read()).await.ok().and_then(Result::ok);
+        let state = newest.unwrap_or_else(|| manager.consensus.state().borrow().clone());
+        Ok(Response::new(files::access(&state, &request.into_inner().registry)))
     }
 
     async fn find_needed_images(
@@ -294,17 +309,33 @@ async fn forget(manager: &Manager, node: NodeId) -> Result<Response<pb::Departur
     Ok(Response::new(pb::DepartureReply {}))
 }
 
+/// During an upgrade, the log cannot take all of a description yet. It gets the rest once its `level` has risen.
+async fn describe_at_its_level(
+    manager: Manager,
+    node: NodeId,
+    from: SocketAddr,
+    description: NodeDescription,
+    level: Level,
+) -> Infallible {
+    if description.clone().for_level(level) != description {
+        let mut states = manager.consensus.state();
+        while states.borrow_and_update().level < description.level && states.has_changed().is_ok() {
+            sleep(LEVEL_CHECK).await;
+        }
+        // After a failure, the host's next session brings it.
+        let _ = describe(&manager, node, from, description).await;
+    }
+    std::future::pending().await
+}
+
 /// Updates the node's description in the state.
 async fn describe(
     manager: &Manager,
     node: NodeId,
     from: SocketAddr,
-    mut description: NodeDescription,
+    description: NodeDescription,
 ) -> Result<(), Status> {
-    if manager.consensus.state().borrow().level < Level::HAS_GUESTS {
-        // The other managers could not read it. The host describes itself again when it connects the next time.
-        description.generic = Default::default();
-    }
+    let description = description.for_level(manager.consensus.state().borrow().level);
     let known = |state: &State| state.nodes.get(&node).map(|n| n.description == description);
     let mut same = known(&manager.consensus.state().borrow());
     if same.is_none() {

@@ -1,5 +1,6 @@
 //! Combines the status reports of many agents into few log entries.
 
+use shoal_common::pull::PullStatus;
 use shoal_rt::Tasks;
 use shoal_state::Command;
 use std::time::Duration;
@@ -54,6 +55,7 @@ async fn fold(seat: Seat, mut queue: mpsc::Receiver<(Rows, Done)>) {
         {
             rows.tasks.extend(more.tasks);
             rows.containers.extend(more.containers);
+            rows.pulls.extend(more.pulls);
             rows.volumes.extend(more.volumes);
             waiting.push(done);
         }
@@ -70,7 +72,11 @@ fn bytes(rows: &Rows) -> usize {
     let tasks = rows.tasks.iter().map(|r| r.message.len() + ROW_BYTES);
     let containers = rows.containers.iter().map(|r| r.message.len() + ROW_BYTES);
     let volumes = rows.volumes.iter().flat_map(|r| r.volumes.keys()).map(|name| name.as_str().len() + VOLUME_BYTES);
-    tasks.chain(containers).chain(volumes).sum()
+    let pulls = rows.pulls.iter().map(|r| match &r.status {
+        PullStatus::UnderWay(message) | PullStatus::Failed(message) => message.len() + ROW_BYTES,
+        PullStatus::Done => ROW_BYTES,
+    });
+    tasks.chain(containers).chain(volumes).chain(pulls).sum()
 }
 
 async fn write(seat: &Seat, rows: Rows) -> Result<(), Status> {
@@ -81,6 +87,9 @@ async fn write(seat: &Seat, rows: Rows) -> Result<(), Status> {
     }
     if !rows.tasks.is_empty() {
         propose(&manager, Command::ReportStatus { reports: rows.tasks }).await?;
+    }
+    if !rows.pulls.is_empty() {
+        propose(&manager, Command::ReportPulls { reports: rows.pulls }).await?;
     }
     Ok(())
 }

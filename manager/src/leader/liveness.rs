@@ -108,6 +108,8 @@ mod tests {
         let node = NodeDescription {
             keys: Default::default(),
             generic: Default::default(),
+            routes: Vec::new(),
+            conditions: Vec::new(),
             hostname: "m1".to_owned(),
             control_addr: "192.0.2.1:2377".parse().unwrap(),
             vtep: "192.0.2.1".parse().unwrap(),

@@ -184,7 +184,13 @@ fn task_endpoint(state: &State, network: NetworkId, task: &Task) -> Option<Endpo
         vtep: on.description.vtep,
         service: Some(task.service),
         task_name: task.name(),
-        aliases: hostname_alias(&task.spec.container).into_iter().collect(),
+        aliases: task
+            .hostname
+            .as_ref()
+            .or(task.spec.container.hostname.as_ref())
+            .and_then(|name| alias(name))
+            .into_iter()
+            .collect(),
         serving: task.is_serving(),
     })
 }
@@ -193,7 +199,8 @@ fn container_endpoint(state: &State, network: NetworkId, container: &Container) 
     let on = state.nodes.get(&container.node)?;
     let endpoint = container.endpoints.iter().find(|e| e.network == network)?;
     let wish = container.spec.attachments().iter().find(|a| a.network == network)?;
-    let aliases = wish.aliases.iter().map(Name::to_string).chain(hostname_alias(&container.spec.container));
+    let hostname = container.spec.container.hostname.as_deref().and_then(alias);
+    let aliases = wish.aliases.iter().map(Name::to_string).chain(hostname);
     Some(EndpointAssignment {
         endpoint: endpoint.clone(),
         node: on.id,
@@ -206,8 +213,8 @@ fn container_endpoint(state: &State, network: NetworkId, container: &Container) 
 }
 
 /// The hostname as an alias, in lower case because names compare without case. `a.b` is one alias, not two.
-fn hostname_alias(container: &ContainerSpec) -> Option<String> {
-    let hostname = container.hostname.as_ref()?.to_ascii_lowercase();
+fn alias(hostname: &str) -> Option<String> {
+    let hostname = hostname.to_ascii_lowercase();
     hostname.split('.').all(|label| label.parse::<Name>().is_ok()).then_some(hostname)
 }
 

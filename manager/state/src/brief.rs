@@ -16,6 +16,7 @@ impl State {
         let changes_little = match command {
             Command::Orchestrate { changes } => changes.len() <= CHANGED,
             Command::ReportStatus { reports } => reports.len() <= CHANGED,
+            Command::ReportPulls { reports } => reports.len() <= CHANGED,
             Command::ReportContainers { reports, .. } => reports.len() <= CHANGED,
             // New content for the files of running tasks changes all of them.
             Command::UpdateService { spec, .. } => !spec.files().any(FileMount::is_live),

@@ -129,6 +129,9 @@ impl State {
                 stale.endpoints.insert((guest.assigned.endpoint.network, guest.id));
             }
         }
+        for row in before.pulls_by_node.diff(&self.pulls_by_node) {
+            touched.nodes.insert(key(&row).0);
+        }
         for row in before.services.diff(&self.services) {
             service(sides(&row), &mut touched, &mut stale);
         }

@@ -246,6 +246,12 @@ fn indexes(state: &State, found: &mut Vec<String>) {
     agree("tasks by node", &by_node, state.tasks_by_node.iter(), found);
     let by_service: BTreeSet<(ServiceId, WorkloadId)> = tasks().map(|t| (t.service, t.id)).collect();
     agree("tasks by service", &by_service, state.tasks_by_service.iter(), found);
+    let pulls = state.pulls.iter().filter(|(_, pull)| pull.status.is_under_way());
+    let indexed: Vec<_> = state.pulls_by_node.iter().map(|(pull, slot)| (*pull, *slot)).collect();
+    agree("pulls by node", &pulls.map(|(slot, pull)| ((pull.node, pull.id), *slot)).collect(), indexed.iter(), found);
+    let orphans = state.pulls.keys().filter(|(service, _)| !state.services.contains_key(service));
+    found
+        .extend(orphans.map(|(service, slot)| format!("slot {slot} of {service} has a pull, and its service is gone")));
     let containers = || state.containers.values();
     let by_hand: BTreeSet<(NodeId, WorkloadId)> = containers().map(|c| (c.node, c.id)).collect();
     agree("containers by node", &by_hand, state.containers_by_node.iter(), found);

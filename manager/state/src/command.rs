@@ -16,6 +16,8 @@ use shoal_common::{
     name::Labels,
     network::NetworkSpec,
     node::{Availability, Liveness, NodeDescription, Role},
+    pull::PullStatus,
+    registry::{RegistryName, RegistrySettings},
     service::{HostVolumes, Milestone, ServiceSpec, UpdateState},
     task::{Slot, TaskState},
     tunnel::Turn,
@@ -212,6 +214,14 @@ pub enum Command {
         kind: FileKind,
         names: Vec<FileName>,
     },
+    /// `shoal registry set`. It replaces all settings of the registry.
+    SetRegistry {
+        name: RegistryName,
+        settings: Box<RegistrySettings>,
+    },
+    RemoveRegistry {
+        name: RegistryName,
+    },
     /// `shoal stack deploy`.
     DeployStack {
         name: Name,
@@ -255,6 +265,10 @@ pub enum Command {
     /// Reports on tasks, from many agents at a time. Moves that the transition table lacks are skipped.
     ReportStatus {
         reports: Vec<TaskReport>,
+    },
+    /// Reports on pulls, from many agents at a time. Those on pulls that have ended are skipped.
+    ReportPulls {
+        reports: Vec<PullReport>,
     },
 }
 
@@ -393,6 +407,11 @@ pub enum TaskChange {
     /// The same, beside the live task `old`, in the same slot. Skipped unless the service's spec is still at
     /// `spec_version`, and if the slot has a second live task already.
     CreateSuccessor { old: TaskId, spec_version: LogIndex, node: Option<NodeId>, why_pending: String },
+    /// The task that replaces `old` is to run on `node`, which pulls its images now, unless it `has_images`. Skipped unless
+    /// the service's spec is still at `spec_version` and `old` is live.
+    Pull { old: TaskId, spec_version: LogIndex, node: NodeId, has_images: bool },
+    /// The value of the template in the task's hostname, so that other tasks can resolve it.
+    NameTask { task: TaskId, hostname: String },
     /// The update of the service takes a step by itself; a rollback also changes the service's spec. Skipped unless the
     /// service is still at `version`.
     StepUpdate { service: ServiceId, version: LogIndex, to: UpdateState, why: String },
@@ -418,6 +437,7 @@ impl TaskChange {
             Self::CreateSuccessor { .. } | Self::StepUpdate { .. } | Self::Begin { .. } | Self::Rebalanced { .. } => {
                 Level::HAS_GUESTS
             }
+            Self::Pull { .. } | Self::NameTask { .. } => Level::PULLS_FIRST,
             Self::Create { .. }
             | Self::Assign { .. }
             | Self::Pend { .. }
@@ -438,6 +458,15 @@ pub struct TaskReport {
     pub state: TaskState,
     pub message: String,
     pub exit_code: Option<i32>,
+}
+
+/// An agent's report on one of its pulls.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PullReport {
+    pub node: NodeId,
+    pub pull: WorkloadId,
+    pub status: PullStatus,
 }
 
 /// All volumes that a host has now.

@@ -14,7 +14,12 @@
 //! - A new field of an assignment is empty, and not encoded, until the level is raised. So no host ignores one.
 //! - A level is never lowered. A host that does not know it cannot join, and gets no assignments ([`State::admits`]).
 
-use shoal_common::{Level, container::Kind, node::NodeDescription, service::UpdatePolicy};
+use shoal_common::{
+    Level,
+    container::Kind,
+    node::NodeDescription,
+    service::{ContainerSpec, ServiceSpec, UpdatePolicy},
+};
 
 use crate::{
     command::{Command, TaskChange},
@@ -28,6 +33,14 @@ impl Command {
         match self {
             // These do not depend on the level. `apply` checks that every manager knows the one that they set.
             Command::InitCluster { .. } | Command::RaiseLevel { .. } => Level(0),
+            Command::SetRegistry { .. } | Command::RemoveRegistry { .. } | Command::ReportPulls { .. } => {
+                Level::PULLS_FIRST
+            }
+            Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }
+                if !description.routes.is_empty() || !description.conditions.is_empty() =>
+            {
+                Level::PULLS_FIRST
+            }
             Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }
                 if !description.generic.is_empty() =>
             {
@@ -47,33 +60,24 @@ impl Command {
             | Command::CreateFile { .. }
             | Command::UpdateFile { .. }
             | Command::RemoveFiles { .. }
-            | Command::DeployStack { .. }
             | Command::RemoveStack { .. }
             | Command::RebalanceServices { .. }
             | Command::RunJob { .. }
             | Command::LockManagers { .. }
             | Command::ShowNames { .. } => Level::HAS_GUESTS,
-            Command::UpdateService { rollback: true, .. } => Level::HAS_GUESTS,
-            Command::CreateService { spec } | Command::UpdateService { spec, .. }
-                if !spec.sidecars.is_empty()
-                    || spec.forced > 0
-                    || !spec.container.is_plain()
-                    || !spec.update.is_basic()
-                    || spec.rollback != UpdatePolicy::default()
-                    || !spec.placement.preferences.is_empty()
-                    || spec.placement.rebalances
-                    || spec.job.is_some()
-                    || !spec.generic.is_empty() =>
-            {
-                Level::HAS_GUESTS
+            Command::UpdateService { spec, rollback: true, .. } => of_service(spec).max(Level::HAS_GUESTS),
+            Command::CreateService { spec } | Command::UpdateService { spec, .. } => of_service(spec),
+            Command::DeployStack { spec, .. } => {
+                spec.services.iter().map(|service| of_service(&service.spec)).fold(Level::HAS_GUESTS, Level::max)
             }
             Command::Orchestrate { changes } => changes.iter().map(TaskChange::level).max().unwrap_or_default(),
             Command::ReportContainers { volumes, .. } if !volumes.is_empty() => Level::HAS_GUESTS,
             Command::CreateContainer { spec, .. }
-                if spec.kind != Kind::Container || spec.networking.shared().is_some() || !spec.container.is_plain() =>
+                if spec.kind != Kind::Container || spec.networking.shared().is_some() =>
             {
-                Level::HAS_GUESTS
+                spec.container.level().max(Level::HAS_GUESTS)
             }
+            Command::CreateContainer { spec, .. } => spec.container.level(),
             Command::RegisterNode { .. }
             | Command::DescribeNode { .. }
             | Command::UpdateNode { .. }
@@ -83,10 +87,7 @@ impl Command {
             | Command::RotateJoinToken { .. }
             | Command::CreateNetwork { .. }
             | Command::RemoveNetwork { .. }
-            | Command::CreateService { .. }
-            | Command::UpdateService { .. }
             | Command::RemoveService { .. }
-            | Command::CreateContainer { .. }
             | Command::StartContainer { .. }
             | Command::StopContainer { .. }
             | Command::RemoveContainer { .. }
@@ -137,6 +138,9 @@ impl Command {
             Command::CreateFile { .. } => "CreateFile",
             Command::UpdateFile { .. } => "UpdateFile",
             Command::RemoveFiles { .. } => "RemoveFiles",
+            Command::SetRegistry { .. } => "SetRegistry",
+            Command::RemoveRegistry { .. } => "RemoveRegistry",
+            Command::ReportPulls { .. } => "ReportPulls",
             Command::DeployStack { .. } => "DeployStack",
             Command::RemoveStack { .. } => "RemoveStack",
             Command::ReserveAddress { .. } => "ReserveAddress",
@@ -147,6 +151,23 @@ impl Command {
             Command::ReportStatus { .. } => "ReportStatus",
         }
     }
+}
+
+fn of_service(spec: &ServiceSpec) -> Level {
+    let is_basic = spec.sidecars.is_empty()
+        && spec.forced == 0
+        && spec.update.is_basic()
+        && spec.rollback == UpdatePolicy::default()
+        && spec.placement.preferences.is_empty()
+        && !spec.placement.rebalances
+        && spec.job.is_none()
+        && spec.generic.is_empty();
+    let own = match is_basic {
+        _ if !spec.placement.platforms.is_empty() => Level::PULLS_FIRST,
+        true => Level(0),
+        false => Level::HAS_GUESTS,
+    };
+    spec.containers().map(ContainerSpec::level).fold(own, Level::max)
 }
 
 impl State {

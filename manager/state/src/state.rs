@@ -1,6 +1,7 @@
 //! The state itself, and functions to search it.
 
 mod network;
+mod pull;
 mod service;
 
 use serde::{Deserialize, Serialize};
@@ -19,6 +20,7 @@ use shoal_common::{
     file::{Content, FileKind, FileName},
     name::Labels,
     node::{Availability, Liveness, NodeDescription, Role},
+    registry::{RegistryName, RegistrySettings},
     service::{
         HostVolumes, NetworkAttachment, Sidecar,
         generic::{Given, Need, Offer},
@@ -41,6 +43,7 @@ use crate::{
 };
 
 pub use network::{Network, NetworkKey};
+pub use pull::Pull;
 pub use service::{Earlier, Run, Service, UpdateStatus, Vip};
 
 /// Everything that the managers agree on. Cloning it is cheap.
@@ -85,6 +88,14 @@ pub struct State {
     pub files: Table<(FileKind, FileName), Arc<File>>,
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub stacks: Table<Name, Arc<Stack>>,
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub registries: Table<RegistryName, Arc<RegistrySettings>>,
+    /// The slots whose next task has a node already, because an update is about to replace their present task.
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub pulls: Table<(ServiceId, Slot), Arc<Pull>>,
+    /// The pulls that are under way.
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub(crate) pulls_by_node: Table<(NodeId, WorkloadId), (ServiceId, Slot)>,
     /// Networks of former stacks, which are removed when nothing uses them any more.
     #[serde(default, skip_serializing_if = "Index::is_empty")]
     pub(crate) leaving: Index<NetworkId>,
@@ -223,6 +234,9 @@ pub struct Task {
     /// Things of its host. It holds them until it has ended.
     #[serde(default, skip_serializing_if = "Given::is_empty")]
     pub given: Given,
+    /// The value of its hostname, if that is a template.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hostname: Option<String>,
     pub created: Timestamp,
     /// When it was first reported running.
     pub started: Option<Timestamp>,

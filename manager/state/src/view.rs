@@ -180,6 +180,7 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
         guests,
         ingress: visible.ingress().map(|(id, row)| (*id, Arc::clone(row))).collect(),
         tunnels: tunnels(state, networks()),
+        pulls: state.pulls_of_node(node).map(|pull| (pull.id, pull.assigned.clone())).collect(),
     };
     Some(View { generation: state.applied.into(), rest: rest.into(), endpoints, sources: sources.into() })
 }

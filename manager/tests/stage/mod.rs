@@ -151,6 +151,8 @@ pub(crate) fn description(name: &str, control_addr: SocketAddr) -> NodeDescripti
     NodeDescription {
         keys: Default::default(),
         generic: Default::default(),
+        routes: Vec::new(),
+        conditions: Vec::new(),
         hostname: name.to_owned(),
         control_addr,
         vtep: control_addr.ip(),

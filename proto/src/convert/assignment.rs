@@ -28,6 +28,7 @@ use super::{
     },
     guest::{guest, guest_entry},
     network::{bridge_options, mtu},
+    pull::{pull, pull_entry},
     run::{exposed, published, recorded},
     tunnel::{tunnel, tunnel_entry},
 };
@@ -348,6 +349,7 @@ impl TryFrom<pb::Assignment> for Assignment {
             tasks: map("tasks", a.tasks, task)?,
             containers: map("containers", a.containers, container)?,
             guests: map("guests", a.guests, guest)?,
+            pulls: map("pulls", a.pulls, pull)?,
             ingress: map("ingress", a.ingress, ingress)?,
             tunnels: map("tunnels", a.tunnels, tunnel)?.into_iter().collect(),
         })
@@ -372,6 +374,7 @@ impl From<Assignment> for pb::Assignment {
             tasks: a.tasks.into_iter().map(task_entry).collect(),
             containers: a.containers.into_iter().map(container_entry).collect(),
             guests: a.guests.into_iter().map(guest_entry).collect(),
+            pulls: a.pulls.into_iter().map(pull_entry).collect(),
             ingress: a.ingress.into_iter().map(ingress_entry).collect(),
             tunnels: a.tunnels.into_iter().map(tunnel_entry).collect(),
         }
@@ -402,6 +405,10 @@ impl TryFrom<pb::AssignmentDelta> for AssignmentDelta {
             containers: MapDelta {
                 upsert: map("containers", d.containers, container)?,
                 remove: gone("containers_gone", d.containers_gone, |t| id("id", t, WorkloadId))?,
+            },
+            pulls: MapDelta {
+                upsert: map("pulls", d.pulls, pull)?,
+                remove: gone("pulls_gone", d.pulls_gone, |p| id("id", p, WorkloadId))?,
             },
             guests: MapDelta {
                 upsert: map("guests", d.guests, guest)?,
@@ -441,6 +448,8 @@ impl From<AssignmentDelta> for pb::AssignmentDelta {
             containers_gone: d.containers.remove.into_iter().map(|t| t.0).collect(),
             guests: d.guests.upsert.into_iter().map(guest_entry).collect(),
             guests_gone: d.guests.remove.into_iter().map(|g| g.0).collect(),
+            pulls: d.pulls.upsert.into_iter().map(pull_entry).collect(),
+            pulls_gone: d.pulls.remove.into_iter().map(|p| p.0).collect(),
             ingress: d.ingress.upsert.into_iter().map(ingress_entry).collect(),
             ingress_gone: d.ingress.remove.into_iter().map(|s| s.0).collect(),
             tunnels: d.tunnels.upsert.into_iter().map(tunnel_entry).collect(),

@@ -3,13 +3,14 @@
 use crate::pb;
 use shoal_common::{
     Invalid, Level, Mtu,
+    condition::{Condition, Effect},
     node::{Availability, DefaultBridge, Liveness, NodeDescription, Role, hostname},
     service::Amount,
 };
 
 use super::{
     field::{
-        A_SOCKET_ADDRESS, A_SUBNET, Inside, address, enumeration, read, read_unless_empty, required, subnet, text,
+        A_SOCKET_ADDRESS, A_SUBNET, Inside, address, each, enumeration, read, read_unless_empty, required, subnet, text,
     },
     network::mtu,
     tunnel::{keys, keys_bytes},
@@ -19,7 +20,7 @@ enumeration!(Role, pb::Role, "role", [Worker, Manager]);
 enumeration!(Availability, pb::Availability, "availability", [Active, Pause, Drain]);
 enumeration!(Liveness, pb::Liveness, "liveness", [Unknown, Ready, Down]);
 
-/// The most links in a host's description. A host with many containers of its own may have hundreds.
+/// The most links, and routes, in a host's description. A host with many containers of its own may have hundreds.
 const LINKS: usize = 1024;
 /// The most addresses at which a host is reached: one of each family.
 const ADDRESSES: usize = 2;
@@ -32,8 +33,12 @@ impl TryFrom<pb::NodeDescription> for NodeDescription {
     type Error = Invalid;
 
     fn try_from(d: pb::NodeDescription) -> Result<Self, Invalid> {
-        for (field, count, most) in [("underlay", d.underlay.len(), LINKS), ("addresses", d.addresses.len(), ADDRESSES)]
-        {
+        for (field, count, most) in [
+            ("underlay", d.underlay.len(), LINKS),
+            ("routes", d.routes.len(), LINKS),
+            ("addresses", d.addresses.len(), ADDRESSES),
+            ("conditions", d.conditions.len(), Condition::MOST),
+        ] {
             if count > most {
                 return Err(Invalid::new(field, format!("{count} of them"), format!("at most {most}")));
             }
@@ -65,7 +70,23 @@ impl TryFrom<pb::NodeDescription> for NodeDescription {
             default_bridge: d.default_bridge.map(|b| b.try_into().inside("default_bridge")).transpose()?,
             keys: keys(d.keys)?,
             generic: d.generic.parse()?,
+            routes: each("routes", d.routes, |field, route| subnet(field, &route))?,
+            conditions: each("conditions", d.conditions, |field, condition| condition.try_into().inside(field))?,
         })
+    }
+}
+
+impl TryFrom<pb::Condition> for Condition {
+    type Error = Invalid;
+
+    fn try_from(c: pb::Condition) -> Result<Self, Invalid> {
+        Self::new(&c.code, &c.message, if c.avoid { Effect::Avoid } else { Effect::Warning })
+    }
+}
+
+impl From<Condition> for pb::Condition {
+    fn from(c: Condition) -> Self {
+        Self { code: c.code().to_owned(), message: c.message().to_owned(), avoid: c.effect() == Effect::Avoid }
     }
 }
 
@@ -107,6 +128,8 @@ impl From<NodeDescription> for pb::NodeDescription {
             default_bridge: d.default_bridge.map(Into::into),
             keys: keys_bytes(&d.keys),
             generic: d.generic.to_string(),
+            routes: d.routes.iter().map(ToString::to_string).collect(),
+            conditions: d.conditions.into_iter().map(Into::into).collect(),
         }
     }
 }

@@ -7,7 +7,7 @@ use shoal_common::{
 };
 use std::time::Duration;
 
-use super::field::{millis, parsed, parsed_unless_empty};
+use super::field::{each, millis, parsed, parsed_unless_empty};
 
 impl TryFrom<pb::RestartPolicy> for RestartPolicy {
     type Error = Invalid;
@@ -39,6 +39,10 @@ impl TryFrom<pb::Placement> for Placement {
     type Error = Invalid;
 
     fn try_from(p: pb::Placement) -> Result<Self, Invalid> {
+        if p.platforms.len() > Self::MOST_PLATFORMS {
+            let expected = format!("at most {}", Self::MOST_PLATFORMS);
+            return Err(Invalid::new("platforms", format!("{} of them", p.platforms.len()), expected));
+        }
         Ok(Self {
             constraints: p
                 .constraints
@@ -54,6 +58,7 @@ impl TryFrom<pb::Placement> for Placement {
                 .map(|(i, p)| parsed(format!("preferences[{i}]"), p))
                 .collect::<Result<_, _>>()?,
             rebalances: p.rebalances,
+            platforms: each("platforms", p.platforms, |field, platform| parsed(field, &platform))?,
         })
     }
 }
@@ -65,6 +70,7 @@ impl From<Placement> for pb::Placement {
             max_replicas_per_node: p.max_replicas_per_node,
             preferences: p.preferences.iter().map(ToString::to_string).collect(),
             rebalances: p.rebalances,
+            platforms: p.platforms.iter().map(ToString::to_string).collect(),
         }
     }
 }

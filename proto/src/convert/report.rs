@@ -6,6 +6,7 @@ use shoal_common::{Invalid, TaskId, WorkloadId, container::Phase, health::Health
 
 use super::{
     field::{enumerated, id, parsed, report_message, text},
+    pull::PullReport,
     run::health,
 };
 
@@ -14,6 +15,7 @@ use super::{
 pub enum Report {
     Task(TaskReport),
     Container(RunReport),
+    Pull(PullReport),
 }
 
 impl Report {
@@ -21,6 +23,7 @@ impl Report {
         match self {
             Self::Task(report) => report.task,
             Self::Container(report) => report.container,
+            Self::Pull(report) => report.pull,
         }
     }
 }
@@ -32,6 +35,7 @@ impl FromIterator<Report> for pb::ReportStatusRequest {
             match report {
                 Report::Task(report) => request.reports.push(report.into()),
                 Report::Container(report) => request.containers.push(report.into()),
+                Report::Pull(report) => request.pulls.push(report.into()),
             }
         }
         request

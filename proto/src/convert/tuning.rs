@@ -26,6 +26,7 @@ impl TryFrom<&pb::ContainerSpec> for Tuning {
             unconfined: c.unconfined,
             oom_score_adj: c.oom_score_adj,
             log: LogPolicy::of_options(&c.log_driver, &c.log_options)?,
+            apparmor: Some(c.apparmor.clone()).filter(|profile| !profile.is_empty()),
         })
     }
 }
@@ -45,6 +46,7 @@ pub(super) fn put(t: Tuning, c: pb::ContainerSpec) -> pb::ContainerSpec {
         oom_score_adj: t.oom_score_adj,
         log_driver: log_driver.to_owned(),
         log_options,
+        apparmor: t.apparmor.unwrap_or_default(),
         ..c
     }
 }
@@ -65,6 +67,7 @@ mod tests {
             no_new_privileges: true,
             unconfined: true,
             oom_score_adj: -5,
+            apparmor: "unconfined".into(),
             log_options: [("max-file".to_owned(), "2".to_owned())].into(),
             ..Default::default()
         };

@@ -62,6 +62,8 @@ fn description(number: usize, address: Ipv4Addr) -> NodeDescription {
     NodeDescription {
         keys: Default::default(),
         generic: Default::default(),
+        routes: Vec::new(),
+        conditions: Vec::new(),
         hostname: format!("{NAME}{number}"),
         control_addr: (address, 2377).into(),
         vtep: address.into(),

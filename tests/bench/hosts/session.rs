@@ -189,7 +189,7 @@ impl Host {
             sleep(REPORT_WINDOW).await;
             let batch = self.held().unsent();
             let reports = batch.iter().cloned().map(Into::into).collect();
-            let request = pb::ReportStatusRequest { reports, containers: Vec::new(), volumes: None };
+            let request = pb::ReportStatusRequest { reports, ..Default::default() };
             match client.report_status(request).await {
                 Ok(_) => {
                     self.held().acknowledge(&batch);

@@ -64,6 +64,14 @@ fn brief(scope: &Scope, name: &str, wanted: RecordType) -> String {
 }
 
 #[test]
+fn a_task_is_found_by_the_hostname_that_it_has() {
+    let blue = scope(&[BLUE]);
+    assert_eq!(brief(&blue, "web-2", RecordType::A), "10.0.1.12");
+    // The first one was given another.
+    assert_eq!(["frontend", "web-1"].map(|name| brief(&blue, name, RecordType::A) == "10.0.1.11"), [true, false]);
+}
+
+#[test]
 fn a_links_alias_works_only_in_its_container_and_takes_precedence() {
     let link = |container: &str, alias: &str| ContainerLink {
         container: container.parse().unwrap(),

@@ -49,6 +49,7 @@ pub(super) fn spec(
             max_replicas_per_node: deploy.placement.max_replicas_per_node.unwrap_or_default(),
             preferences: deploy.placement.preferences.iter().map(|p| format!("spread={}", p.spread.value)).collect(),
             rebalances: deploy.placement.rebalances,
+            platforms: Vec::new(),
         }),
         update: Some(policy(deploy.update_config.as_ref(), service, notes)),
         rollback: deploy.rollback_config.as_ref().map(|config| policy(Some(config), service, notes)),

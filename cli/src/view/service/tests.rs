@@ -33,6 +33,7 @@ fn web() -> pb::Service {
             max_replicas_per_node: 1,
             preferences: vec!["spread=node.labels.zone".into()],
             rebalances: false,
+            platforms: Vec::new(),
         }),
         update: Some(pb::UpdatePolicy { parallelism: 1, delay_ms: 2, ..Default::default() }),
         publish: vec![port(0, "ingress")],

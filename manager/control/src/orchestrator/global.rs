@@ -1,8 +1,8 @@
 //! Services with one task on every node that fits.
 //!
 //! On a node that is down, the slot stays empty. A node that is paused or has not sent a heartbeat yet keeps its task.
-//! A node that is drained or does not meet a constraint has none. A node without enough resources still has a slot: its
-//! task is pending and says why.
+//! A node that is drained, does not meet a constraint or cannot run the image has none. A node without enough resources
+//! still has a slot: its task is pending and says why.
 
 use shoal_common::{
     node::{Availability, Liveness},
@@ -32,6 +32,12 @@ pub(super) fn slots<'s, 'a>(
         let place = places.next_if(|place| place.slot() == slot);
         let unmet = filter::unmet(node, &service.spec.placement);
         let usable = node.liveness == Liveness::Ready && node.availability == Availability::Active;
+        // A task that has its node stays: an update to an image for another platform fails there before it stops the task.
+        let is_placed = place.and_then(|place| place.current()).is_some_and(|seen| !seen.is_pending());
+        if !is_placed && !node.description.runs_any(&service.spec.placement.platforms) {
+            slots.vacated.extend(place.map(|place| (place, format!("{} cannot run its image", node.id))));
+            continue;
+        }
         match (place, unmet) {
             (None, None) if usable => slots.fresh.push(slot),
             (None, _) => {}

@@ -5,12 +5,13 @@
 
 mod evict;
 mod global;
+mod hostname;
 mod job;
 mod moves;
 pub(crate) mod order;
 mod replicated;
 pub(crate) mod restart;
-mod update;
+pub(crate) mod update;
 
 use std::collections::BTreeSet;
 
@@ -38,11 +39,13 @@ struct Want<'a> {
     beside: Option<TaskId>,
     /// The node, if it is chosen already.
     on: Option<NodeId>,
+    /// The node that has pulled its images.
+    pulled: Option<NodeId>,
 }
 
 impl Want<'_> {
     fn empty(slot: Slot) -> Self {
-        Self { slot, pending: None, beside: None, on: None }
+        Self { slot, pending: None, beside: None, on: None, pulled: None }
     }
 }
 
@@ -69,6 +72,7 @@ pub(crate) fn decide<'a>(
     now: Timestamp,
     draft: &mut Draft,
 ) -> bool {
+    hostname::name(tasks, board.state, draft);
     match order::turn(service, tasks, board.state, draft) {
         Turn::Now => adapt(service, None, tasks, board, now, draft),
         Turn::Next | Turn::Idle => false,
@@ -117,11 +121,13 @@ fn adapt<'a>(
     let update = if service.spec.job.is_some() {
         job::all_old(service, &slots.filled)
     } else if settled {
-        update::next_batch(service, &slots.filled, now, draft)
+        update::next_batch(service, &slots.filled, board, now, draft)
     } else {
         Batch::default()
     };
     let moves = moves::next(service, &slots.filled, board, now, draft);
+    let state = board.state;
+    let pulled = |place: &Place<'_, '_>| update::pull::of(service, place.newest().task, state).map(|pull| pull.node);
     for place in &slots.filled {
         match place.current() {
             Some(seen) => {
@@ -164,13 +170,15 @@ fn adapt<'a>(
                 }
             }
             None => match restart::refill(service, place, now) {
-                Refill::Now => wants.push(Want::empty(place.slot())),
+                Refill::Now => wants.push(Want { pulled: pulled(place), ..Want::empty(place.slot()) }),
                 Refill::At(at) => draft.wake(at),
                 Refill::AfterItsEnd | Refill::Never => {}
             },
         }
     }
-    wants.extend(slots.fresh.iter().copied().map(Want::empty));
+    // A task whose number is above the replica count is replaced in a new slot.
+    let mut renumbered = slots.surplus.iter().filter_map(|(place, _)| pulled(place));
+    wants.extend(slots.fresh.iter().map(|slot| Want { pulled: renumbered.next(), ..Want::empty(*slot) }));
     wants.retain(|want| want.pending.is_some() || want.beside.is_some() || is_open(service, want.slot));
     wants.sort_by_key(|want| want.slot);
     if let Some(job) = &service.spec.job {
@@ -228,12 +236,13 @@ fn fill<'a>(
         if draft.is_full() {
             return;
         }
-        let placed = room.clone().and_then(|()| match want.on {
-            Some(node) => {
+        let placed = room.clone().and_then(|()| match (want.on, want.pulled) {
+            (Some(node), _) => {
                 spread.put_on(node);
                 Ok(node)
             }
-            None => spread.place(want.slot),
+            (None, Some(node)) => spread.place_preferring(want.slot, node),
+            (None, None) => spread.place(want.slot),
         });
         match (want.pending, placed) {
             (None, placed) => {

@@ -24,6 +24,8 @@ pub(crate) enum Refusal {
     Outdated,
     /// The index of the first constraint that does not hold.
     Constraint(usize),
+    /// The image does not exist for the node's platform.
+    Platform,
     /// A network that the node has no parent link for.
     Network(NetworkId),
     Memory,
@@ -53,6 +55,7 @@ pub(crate) fn standing(state: &State, node: &Node, placement: &Placement) -> Res
     }
     match unmet(node, placement) {
         Some(index) => Err(Refusal::Constraint(index)),
+        None if !node.description.runs_any(&placement.platforms) => Err(Refusal::Platform),
         None => Ok(()),
     }
 }

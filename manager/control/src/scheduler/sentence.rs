@@ -64,6 +64,10 @@ pub(super) fn clause(refusal: Refusal, tally: Tally, service: &Service) -> Strin
             Some(c) => format!("{be} excluded by {c}"),
             None => format!("{be} excluded by a constraint"),
         },
+        Refusal::Platform => {
+            let platforms: Vec<String> = service.spec.placement.platforms.iter().map(ToString::to_string).collect();
+            format!("cannot run an image for {}", platforms.join(" or "))
+        }
         Refusal::Network(network) => {
             format!("{have} no parent for the macvlan network {network} (--opt parent@HOST=LINK)")
         }

@@ -1,5 +1,5 @@
 //! Chooses the best node for a task: the fewest failed starts of its service, then the fewest tasks of its service,
-//! then the fewest tasks at all, then nodes in turn.
+//! then the fewest tasks at all, then nodes in turn. A node that has a condition to avoid only gets what fits nowhere else.
 //!
 //! The nodes that fit are in heaps ([`branch`]), so each placed task costs one pop and one push. Nodes only get fuller while a
 //! service is being placed, so a node that refuses once is out until the next call.
@@ -24,6 +24,8 @@ pub(crate) struct Spread<'b, 'a> {
     board: &'b mut Board<'a>,
     service: &'b Service,
     choices: Branch,
+    /// The nodes with a condition to avoid.
+    last_resort: Branch,
     data: Data<'b>,
     refusals: Refusals,
     /// The message, once no node is left.
@@ -46,7 +48,7 @@ impl<'b, 'a> Spread<'b, 'a> {
         let of_service = count(lasting.filter_map(|seen| Some(seen.node?.id)));
         let unstarted = count(unstarted);
         let mut refusals = Refusals::default();
-        let mut choices = Branch::default();
+        let (mut choices, mut last_resort) = (Branch::default(), Branch::default());
         let nodes = board.state.nodes.len().max(1) as u64;
         for (i, node) in board.state.nodes.values().enumerate() {
             match filter::standing(board.state, node, &service.spec.placement) {
@@ -60,12 +62,13 @@ impl<'b, 'a> Spread<'b, 'a> {
                         present: present.get(&node.id).copied().unwrap_or(0),
                     };
                     let path = branch::path(node, &service.spec.placement);
-                    choices.push(&path, choice.of_service + choice.unstarted, choice);
+                    let tree = if node.description.is_avoided() { &mut last_resort } else { &mut choices };
+                    tree.push(&path, choice.of_service + choice.unstarted, choice);
                 }
                 Err(refusal) => refusals.note(refusal, board.left(node)),
             }
         }
-        Self { board, service, choices, data, refusals, nowhere: None }
+        Self { board, service, choices, last_resort, data, refusals, nowhere: None }
     }
 
     pub(crate) fn state(&self) -> &'a State {
@@ -92,13 +95,23 @@ impl<'b, 'a> Spread<'b, 'a> {
         }
     }
 
+    /// The same, but takes the `preferred` node if the task fits there.
+    pub(crate) fn place_preferring(&mut self, slot: Slot, preferred: NodeId) -> Result<NodeId, String> {
+        let is_free = matches!(slot, Slot::Replica(_)) && self.data.hosts(slot).is_none_or(|h| h.contains(&preferred));
+        if is_free && self.among(slot, &[preferred].into()).is_ok() {
+            self.data.take(slot, preferred);
+            return Ok(preferred);
+        }
+        self.place(slot)
+    }
+
     /// The best of the nodes that have the task's data, or the reason why it waits for them.
     fn among(&mut self, slot: Slot, hosts: &BTreeSet<NodeId>) -> Result<NodeId, String> {
         let state = self.state();
         let mut refused = Vec::new();
         let mut best: Option<Choice> = None;
         for node in hosts.iter().filter_map(|id| state.nodes.get(id)) {
-            let choice = self.choices.get(node.id);
+            let choice = self.choices.get(node.id).or_else(|| self.last_resort.get(node.id));
             let fits = filter::standing(state, node, &self.service.spec.placement).and_then(|()| match choice {
                 Some(choice) if self.is_full(&choice) => Err(Refusal::Full),
                 Some(_) | None => filter::room(self.board, node, &self.service.spec),
@@ -112,6 +125,7 @@ impl<'b, 'a> Spread<'b, 'a> {
         }
         let Some(choice) = best else { return Err(self.data.sentence(slot, &refused, self.board, self.service)) };
         self.choices.remove(choice.node);
+        self.last_resort.remove(choice.node);
         self.put(choice);
         Ok(choice.node)
     }
@@ -131,11 +145,12 @@ impl<'b, 'a> Spread<'b, 'a> {
             present: choice.present + 1,
             ..choice
         };
-        self.choices.push(&branch::path(node, &self.service.spec.placement), 1, fuller);
+        let tree = if node.description.is_avoided() { &mut self.last_resort } else { &mut self.choices };
+        tree.push(&branch::path(node, &self.service.spec.placement), 1, fuller);
     }
 
     fn best(&mut self) -> Result<NodeId, String> {
-        while let Some(choice) = self.choices.pop() {
+        while let Some(choice) = self.choices.pop().or_else(|| self.last_resort.pop()) {
             let Some(node) = self.state().nodes.get(&choice.node) else { continue };
             let is_full = self.is_full(&choice);
             match if is_full { Err(Refusal::Full) } else { filter::room(self.board, node, &self.service.spec) } {

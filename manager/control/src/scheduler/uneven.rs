@@ -76,7 +76,7 @@ fn spots<'a>(service: &Service, tasks: impl Iterator<Item = Seen<'a>>, board: &B
     let spot = |node: &shoal_state::Node| {
         let tasks = on.remove(&node.id).unwrap_or_default();
         let room = match spec.placement.max_replicas_per_node {
-            _ if filter::room(board, node, spec).is_err() => 0,
+            _ if node.description.is_avoided() || filter::room(board, node, spec).is_err() => 0,
             0 => usize::MAX,
             most => (most as usize).saturating_sub(tasks.len()),
         };

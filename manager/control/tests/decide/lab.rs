@@ -9,6 +9,7 @@ use shoal_common::{
     name::Labels,
     network::{Driver, NetworkSpec},
     node::{Availability, Liveness, NodeDescription, Role},
+    pull::PullStatus,
     service::{
         Amount, ContainerSpec, EndpointMode, HostVolumes, Mode, MountSource, NetworkAttachment, Placement, Resources,
         RestartPolicy, ServiceSpec, UpdatePolicy, UpdateState,
@@ -18,7 +19,7 @@ use shoal_common::{
 };
 use shoal_control::{Decision, Survey, decide};
 use shoal_state::{
-    ClusterSettings, Command, Outcome, Proposal, Reply, Service, State, Task, TaskReport, VolumesReport,
+    ClusterSettings, Command, Outcome, Proposal, PullReport, Reply, Service, State, Task, TaskReport, VolumesReport,
 };
 
 pub struct Lab {
@@ -26,12 +27,19 @@ pub struct Lab {
     pub now: Timestamp,
     /// The survey of a leader that has led from the beginning.
     pub survey: RefCell<Survey>,
+    /// Hosts have each image as soon as the leader asks for it.
+    pub pulls_at_once: bool,
 }
 
 impl Lab {
     /// `nodes` nodes, `node-1` to `node-N`, ready, each with 4 cores and 1 GiB; the first is the manager.
     pub fn new(nodes: u64) -> Self {
-        let mut lab = Self { state: State::default(), now: Timestamp(1_800_000_000_000), survey: RefCell::default() };
+        let mut lab = Self {
+            state: State::default(),
+            now: Timestamp(1_800_000_000_000),
+            survey: RefCell::default(),
+            pulls_at_once: true,
+        };
         let cluster = Box::new(settings());
         lab.propose(Command::InitCluster { cluster, node: description(1) }).unwrap();
         for n in 2..=nodes {
@@ -170,7 +178,24 @@ impl Lab {
         for command in commands {
             self.propose(command).unwrap();
         }
+        if self.pulls_at_once {
+            self.pulls(|_| PullStatus::Done);
+        }
         any
+    }
+
+    /// Hosts report on all pulls that are under way. Returns whether there was any.
+    pub fn pulls(&mut self, outcome: impl Fn(NodeId) -> PullStatus) -> bool {
+        let under_way = self.state.pulls.values().filter(|pull| pull.status.is_under_way());
+        let reports: Vec<PullReport> =
+            under_way.map(|pull| PullReport { node: pull.node, pull: pull.id, status: outcome(pull.node) }).collect();
+        !reports.is_empty() && self.propose(Command::ReportPulls { reports }).is_ok()
+    }
+
+    pub fn describe(&mut self, node: u64, change: impl FnOnce(&mut NodeDescription)) {
+        let mut description = self.state.nodes.get(&NodeId(node)).unwrap().description.clone();
+        change(&mut description);
+        self.propose(Command::DescribeNode { node: NodeId(node), description }).unwrap();
     }
 
     /// Lets the leader go on until it has nothing to propose. Returns the number of decisions.
@@ -340,6 +365,8 @@ fn description(n: u64) -> NodeDescription {
     NodeDescription {
         keys: Default::default(),
         generic: Default::default(),
+        routes: Vec::new(),
+        conditions: Vec::new(),
         hostname: format!("host-{n}"),
         control_addr: format!("192.0.{a}.{b}:2377").parse().unwrap(),
         vtep: format!("192.0.{a}.{b}").parse().unwrap(),

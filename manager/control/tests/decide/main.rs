@@ -4,6 +4,7 @@
 
 mod data;
 mod global;
+mod hosts;
 mod job;
 mod lab;
 mod liveness;
@@ -11,6 +12,7 @@ mod nodes;
 mod order;
 mod preference;
 mod properties;
+mod pull;
 mod replicated;
 mod restart;
 mod scheduler;

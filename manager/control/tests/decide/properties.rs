@@ -245,6 +245,8 @@ fn check_decision(lab: &Lab) {
                 TaskChange::Create { node: None, .. }
                 | TaskChange::CreateSuccessor { node: None, .. }
                 | TaskChange::StepUpdate { .. }
+                | TaskChange::Pull { .. }
+                | TaskChange::NameTask { .. }
                 | TaskChange::Begin { .. }
                 | TaskChange::Rebalanced { .. }
                 | TaskChange::Pend { .. }

@@ -61,6 +61,8 @@ fn description(nth: u64, level: Level) -> NodeDescription {
     NodeDescription {
         keys: Default::default(),
         generic: Default::default(),
+        routes: Vec::new(),
+        conditions: Vec::new(),
         hostname: format!("host-{nth}"),
         control_addr: address(nth),
         vtep: address(nth).ip(),

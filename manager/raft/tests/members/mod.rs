@@ -267,6 +267,8 @@ fn description(hostname: &str) -> NodeDescription {
     NodeDescription {
         keys: Default::default(),
         generic: Default::default(),
+        routes: Vec::new(),
+        conditions: Vec::new(),
         hostname: hostname.to_owned(),
         control_addr: "192.0.2.1:2377".parse().unwrap(),
         vtep: "192.0.2.1".parse().unwrap(),

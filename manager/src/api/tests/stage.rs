@@ -189,6 +189,8 @@ fn description(hostname: &str, addr: SocketAddr) -> NodeDescription {
     NodeDescription {
         keys: Default::default(),
         generic: Default::default(),
+        routes: Vec::new(),
+        conditions: Vec::new(),
         hostname: hostname.into(),
         control_addr: addr,
         vtep: addr.ip(),

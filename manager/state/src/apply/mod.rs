@@ -9,6 +9,8 @@ pub(crate) mod lease;
 mod network;
 mod node;
 mod ports;
+mod pull;
+mod registry;
 mod report;
 mod service;
 mod shared;
@@ -113,6 +115,9 @@ impl State {
                 self.update_file(entry, (*kind, name.clone()), (labels_add, labels_remove), content.as_ref())
             }
             Command::RemoveFiles { kind, names } => self.remove_files(*kind, names),
+            Command::SetRegistry { name, settings } => self.set_registry(name, settings),
+            Command::RemoveRegistry { name } => self.remove_registry(name),
+            Command::ReportPulls { reports } => self.report_pulls(reports),
             Command::DeployStack { name, spec, prune } => self.deploy_stack(entry, name, spec, *prune),
             Command::RemoveStack { name } => self.remove_stack(entry, name),
             Command::TakeGuest { node, spec } => self.take_guest(entry, *node, spec),

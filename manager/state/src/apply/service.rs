@@ -108,6 +108,9 @@ impl State {
         service.updated = entry.at;
         service.spec = spec.clone();
         service.update = self.begun_update(entry, &before, &service, rollback);
+        if service.update != before.update {
+            self.forget_pulls(id);
+        }
         self.settle_service(&mut service)?;
         self.services.insert(id, service);
         self.renew_live_files(id);
@@ -124,6 +127,7 @@ impl State {
             self.services_by_network.remove(&(attachment.network, id));
         }
         self.publishing.remove(&id);
+        self.forget_pulls(id);
         let tasks: Vec<TaskId> = self.tasks_of_service(id).map(|t| t.id).collect();
         for task in tasks {
             self.shut_down(entry, task, "its service was removed");

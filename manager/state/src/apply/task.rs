@@ -33,6 +33,13 @@ impl State {
             TaskChange::CreateSuccessor { old, spec_version, node, why_pending } => {
                 self.create_successor(entry, *old, *spec_version, *node, why_pending)
             }
+            TaskChange::Pull { old, spec_version, node, has_images } => {
+                self.begin_pull(entry, *old, *spec_version, *node, *has_images)
+            }
+            TaskChange::NameTask { task, hostname } => {
+                self.tasks.get(task).is_some_and(|t| t.is_live() && t.hostname.is_none())
+                    && self.change_task(*task, |t| t.hostname = Some(hostname.clone()))
+            }
             TaskChange::StepUpdate { service, version, to, why } => {
                 self.step_update(entry, *service, *version, *to, why)
             }
@@ -76,6 +83,7 @@ impl State {
         }
         let Some(task) = self.add_task(entry, service, spec_version, slot, node, why_pending) else { return false };
         self.slots.insert((service, slot), task);
+        self.forget_pull((service, slot));
         true
     }
 
@@ -132,6 +140,7 @@ impl State {
             endpoints: Vec::new(),
             ports: Vec::new(),
             given: Default::default(),
+            hostname: None,
             created: entry.at,
             started: None,
         };

@@ -105,6 +105,7 @@ impl State {
         // The reason for a rollback stays when it is complete.
         let message = if message.is_empty() { std::mem::take(&mut update.message) } else { message };
         *update = UpdateStatus { state, since, message, ..update.clone() };
+        self.forget_pulls(id);
         true
     }
 }

@@ -113,6 +113,8 @@ pub(super) fn node(row: Row<&Node>) -> Option<Event> {
         changes.note(["role.old", "role.new"], [old.role, new.role]);
         changes.note(["availability.old", "availability.new"], [old.availability, new.availability]);
         changes.note(["state.old", "state.new"], [old.liveness, new.liveness]);
+        let codes = |node: &Node| node.description.conditions.iter().map(|c| c.code()).collect::<Vec<_>>().join(",");
+        changes.note(["conditions.old", "conditions.new"], [old, new].map(codes));
         if changes.0.is_empty() && old.labels == new.labels {
             return None;
         }

@@ -33,6 +33,12 @@ impl State {
         self.links().overlapped
     }
 
+    /// What the hosts (or only `on`) have routes to: disjoint, and sorted.
+    pub(crate) fn routes(&self, on: Option<NodeId>) -> Vec<IpNet> {
+        let nodes = self.nodes.values().filter(|node| !node.left && on.is_none_or(|on| on == node.id));
+        IpNet::aggregate(&nodes.flat_map(|node| &node.description.routes).copied().collect())
+    }
+
     fn links(&self) -> Links {
         let mut found = Links::default();
         let Some(cluster) = &self.cluster else { return found };

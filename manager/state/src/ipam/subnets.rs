@@ -97,15 +97,14 @@ impl State {
     }
 
     fn next_v4(&mut self, settings: &ClusterSettings) -> Result<Subnet, Rejection> {
-        let taken = self.obstacles(None);
         // Start behind the last subnet in its pool, go on with the other pools, and end with the first pool again.
         let start = self.last_subnet_v4.and_then(|last| settings.address_pools.iter().position(|p| p.contains(&last)));
         let (before, from) = settings.address_pools.split_at(start.unwrap_or(0));
         let after = self.last_subnet_v4.map_or(0, |last| u64::from(u32::from(last.broadcast())) + 1);
         let first = from.iter().take(1).map(|pool| (pool, if start.is_some() { after } else { 0 }));
         let rest = from.iter().skip(1).chain(before).chain(from.iter().take(1)).map(|pool| (pool, 0));
-        let found = first.chain(rest).find_map(|(pool, at)| first_gap(pool, settings.subnet_prefix_len, at, &taken));
-        drop(taken);
+        let places: Vec<_> = first.chain(rest).map(|(pool, at)| (*pool, settings.subnet_prefix_len, at)).collect();
+        let found = self.first_free(&places, None);
         let Some(net) = found else {
             let pools: Vec<String> = settings.address_pools.iter().map(Ipv4Net::to_string).collect();
             let used = self.networks.values().flat_map(|n| n.subnets()).filter(|s| s.net.addr().is_ipv4()).count();
@@ -118,18 +117,28 @@ impl State {
     /// The first subnet that is free on this host. Local networks of two hosts may have the same, because they never
     /// meet.
     fn next_local_v4(&self, node: NodeId) -> Result<Subnet, Rejection> {
-        let taken = self.obstacles(Some(node));
-        let found = LOCAL_POOLS.iter().find_map(|(pool, length)| {
-            let pool: Ipv4Net = pool.parse().expect("a constant that is a subnet");
-            first_gap(&pool, *length, 0, &taken)
-        });
-        match found {
+        let places = LOCAL_POOLS.map(|(pool, length)| (pool.parse().expect("a constant that is a subnet"), length, 0));
+        match self.first_free(&places, Some(node)) {
             Some(net) => settled(IpNet::V4(net)),
             None => {
                 let pools: Vec<&str> = LOCAL_POOLS.iter().map(|(pool, _)| *pool).collect();
                 Err(Rejection::PoolExhausted { pool: pools.join(", "), used: self.networks.local_to(node).count() })
             }
         }
+    }
+
+    /// Searches pools, each with a prefix length and from an address on. A subnet that hosts have routes into is the last
+    /// resort: containers could not reach what is there, but a wide route must not leave the cluster without subnets.
+    fn first_free(&self, places: &[(Ipv4Net, u8, u64)], on: Option<NodeId>) -> Option<Ipv4Net> {
+        let (taken, routes) = (self.obstacles(on), self.routes(on));
+        let routed = |net: IpNet| {
+            let next = routes.partition_point(|route| route.broadcast() < net.network());
+            routes.get(next).copied().filter(|route| overlap(net, *route))
+        };
+        let search = |taken: &dyn Fn(IpNet) -> Option<IpNet>| {
+            places.iter().find_map(|(pool, length, at)| first_gap(pool, *length, *at, &taken))
+        };
+        search(&|net| routed(net).or_else(|| taken(net))).or_else(|| search(&taken))
     }
 
     /// Finds a link or a subnet that a new subnet (local to `on`, if given) would overlap.

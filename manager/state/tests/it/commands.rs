@@ -2,6 +2,7 @@
 
 use shoal_common::{
     Level, LogIndex, Mtu, NodeId, TaskId,
+    network::{BridgeOptions, Driver, NetworkSpec},
     node::{Availability, Liveness, NodeDescription, Role},
     service::{EndpointMode, Mode},
     task::{DesiredState, TaskState},
@@ -104,6 +105,26 @@ fn subnets_come_from_the_pools_next_fit_and_avoid_hosts_links() {
     );
     let vnis: Vec<u32> = w.state.networks.values().map(|n| n.vni.unwrap().get()).collect();
     assert_eq!(vnis, [4097, 4098, 4099, 4100, 4101], "a removed network's VNI rests");
+}
+
+#[test]
+fn chosen_subnets_avoid_the_routes_of_hosts_while_there_are_others() {
+    let mut w = World::three_nodes();
+    let mut subnet = |routes: &[&str], spec: NetworkSpec| {
+        let routes = routes.iter().map(|route| route.parse().unwrap()).collect();
+        let description = NodeDescription { routes, ..description("w2") };
+        w.apply(Command::DescribeNode { node: NodeId(2), description }).unwrap();
+        let id = w.network(spec);
+        w.state.networks.get(&id).unwrap().subnets().next().unwrap().net.to_string()
+    };
+    let private = ["10.0.0.0/16", "10.1.0.128/25", "172.16.0.0/14", "fd00::/64"];
+    assert_eq!(subnet(&private, network("chosen", &[])), "10.1.1.0/24");
+    assert_eq!(subnet(&private, network("named", &["10.0.7.0/24"])), "10.0.7.0/24");
+    let bridge =
+        |name, node| NetworkSpec { driver: Driver::Bridge(BridgeOptions::on(NodeId(node))), ..network(name, &[]) };
+    assert_eq!(subnet(&private, bridge("here", 2)), "172.20.0.0/16");
+    assert_eq!(subnet(&private, bridge("elsewhere", 3)), "172.17.0.0/16");
+    assert_eq!(subnet(&["10.0.0.0/9", "10.128.0.0/9"], network("last", &[])), "10.1.2.0/24");
 }
 
 #[test]

@@ -8,12 +8,14 @@ use shoal_common::{
     guest::GuestSpec,
     network::{BridgeOptions, Driver, MacvlanOptions, NetworkSpec},
     node::{Availability, Liveness, NodeDescription, Role},
+    pull::PullStatus,
     service::{EndpointMode, Mode, Publish, PublishMode, UpdateState},
     task::{Slot, TaskState},
     tunnel::{PublicKey, Turn},
 };
 use shoal_state::{
-    Command, ContainerReport, LeaseSpec, Proposal, RequestId, State, TaskChange, TaskReport, View, digest, violations,
+    Command, ContainerReport, LeaseSpec, Proposal, Pull, PullReport, RequestId, State, TaskChange, TaskReport, View,
+    digest, violations,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -153,6 +155,17 @@ fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
                 TaskChange::Forget { task: task(u64::from(n)) },
             ],
         },
+        49 | 50 => {
+            let of = state.tasks.get(&task(b)).and_then(|task| state.services.get(&task.service));
+            let spec_version = of.map_or(LogIndex(1), |service| service.spec_version);
+            let pull = TaskChange::Pull { old: task(b), spec_version, node: node(a), has_images: n == 0 };
+            Command::Orchestrate { changes: vec![pull, TaskChange::NameTask { task: task(a), hostname: "mq".into() }] }
+        }
+        51 => {
+            let status = if flag { PullStatus::Done } else { PullStatus::UnderWay(n.to_string()) };
+            let report = |pull: &Arc<Pull>| PullReport { node: node(a), pull: pull.id, status: status.clone() };
+            Command::ReportPulls { reports: state.pulls.values().map(report).collect() }
+        }
         17 => {
             let keys = [(Turn(b + 1), PublicKey([n as u8; 32]))].into_iter().take(n as usize % 3);
             let description = NodeDescription { keys: keys.collect(), level: Level::KNOWN, ..description("again") };
@@ -288,7 +301,7 @@ proptest! {
 
     #[test]
     fn no_sequence_of_commands_breaks_an_invariant(
-        dice in proptest::collection::vec((0u8..49, 0u64..12, 0u64..12, 0u32..9, any::<bool>()), 1..120)
+        dice in proptest::collection::vec((0u8..52, 0u64..12, 0u64..12, 0u32..9, any::<bool>()), 1..120)
     ) {
         let mut state = State::default();
         let mut log: Vec<Proposal> = Vec::new();

@@ -2,12 +2,14 @@
 
 use shoal_common::{
     Level, LogIndex, NodeId, ServiceId, Timestamp,
+    condition::{Condition, Effect},
     node::Role,
     service::{Job, ServiceSpec, UpdateOrder, UpdateState},
     task::TaskState,
 };
 use shoal_state::{
-    Checkpoint, Command, Proposal, Rejection, Reply, State, TaskChange, Verdict, checkpoint::EVERY, digest,
+    Checkpoint, Command, Proposal, Rejection, Reply, StackService, StackSpec, State, TaskChange, Verdict,
+    checkpoint::EVERY, digest,
 };
 
 use crate::world::{World, description, init, register, service};
@@ -186,4 +188,34 @@ fn older_managers_can_read_a_service_that_uses_nothing_new() {
     };
     assert_eq!(Command::Orchestrate { changes: vec![step] }.level(), Level::HAS_GUESTS);
     assert_eq!(Command::Orchestrate { changes: vec![] }.level(), Level(0));
+}
+
+#[test]
+fn a_description_fits_the_level_of_its_cluster() {
+    let conditions = vec![Condition::new("DiskLow", "no space", Effect::Avoid).unwrap()];
+    let routes = vec!["10.0.0.0/16".parse().unwrap()];
+    let whole = shoal_common::node::NodeDescription { conditions, routes, ..of("w2", 5) };
+    let needs = |level| Command::DescribeNode { node: NodeId(2), description: whole.clone().for_level(level) }.level();
+    assert_eq!([Level::STARTS_QUIETLY, Level::PULLS_FIRST].map(needs), [Level(0), Level::PULLS_FIRST]);
+}
+
+#[test]
+fn platforms_and_profiles_need_their_level_in_every_command_with_a_spec() {
+    let changes: [fn(&mut ServiceSpec); 2] = [
+        |spec| spec.placement.platforms = vec!["linux/amd64".parse().unwrap()],
+        |spec| spec.container.tuning.apparmor = Some("unconfined".to_owned()),
+    ];
+    for change in changes {
+        let mut spec = Box::new(service("web", 1, &[]));
+        change(&mut spec);
+        let services = vec![StackService { spec: (*spec).clone(), networks: vec![], after: vec![] }];
+        let stack = Box::new(StackSpec { networks: vec![], files: vec![], services });
+        for command in [
+            Command::DeployStack { name: "shop".parse().unwrap(), spec: stack, prune: false },
+            Command::UpdateService { service: ServiceId(1), version: LogIndex(1), spec: spec.clone(), rollback: true },
+            Command::CreateService { spec },
+        ] {
+            assert_eq!(command.level(), Level::PULLS_FIRST, "{}", command.name());
+        }
+    }
 }

@@ -131,6 +131,8 @@ pub(crate) fn description(hostname: &str) -> NodeDescription {
     NodeDescription {
         keys: Default::default(),
         generic: Default::default(),
+        routes: Vec::new(),
+        conditions: Vec::new(),
         hostname: hostname.into(),
         control_addr: "192.168.7.1:2377".parse().unwrap(),
         vtep: "192.168.7.1".parse().unwrap(),

@@ -1,7 +1,8 @@
 //! Rolling updates: which tasks of an older spec are replaced next, and when an update stops, goes back or is complete.
 //!
 //! An update records no progress: the slots show it ([`slot`]). The next batch begins when every new task has run for the
-//! policy's delay and monitor time. With `stop-first`, the old task of a slot ends, and the empty slot gets a new one.
+//! policy's delay and monitor time. With `stop-first`, the old task of a slot ends once the new images are there
+//! ([`pull`]), and the empty slot gets a new one.
 //! With `start-first`, the old task stays until its successor has run for the monitor time, so a version that fails within
 //! that time takes no task out of service.
 //!
@@ -9,6 +10,7 @@
 //! forgotten later. A cluster below level 3 has no such record: there, an update stands still as long as its failed tasks
 //! are on record.
 
+pub(crate) mod pull;
 mod slot;
 
 use std::{collections::BTreeSet, time::Duration};
@@ -21,7 +23,7 @@ use shoal_common::{
 use shoal_state::{Service, TaskChange, UpdateStatus};
 
 use super::restart::{self, Refill};
-use crate::{draft::Draft, place::Place};
+use crate::{board::Board, draft::Draft, place::Place};
 use slot::Progress;
 
 /// What an update does now.
@@ -44,7 +46,13 @@ struct Rules {
 }
 
 /// Pending tasks of an older spec are not in the batch: they serve nobody and are replaced anyway.
-pub(super) fn next_batch(service: &Service, places: &[Place<'_, '_>], now: Timestamp, draft: &mut Draft) -> Batch {
+pub(super) fn next_batch<'a>(
+    service: &Service,
+    places: &[Place<'_, 'a>],
+    board: &Board<'a>,
+    now: Timestamp,
+    draft: &mut Draft,
+) -> Batch {
     let status = service.update.as_ref();
     let is_under_way = status.is_some_and(|update| update.state.is_under_way());
     if !is_under_way && !places.iter().any(|place| is_old(service, place)) {
@@ -57,16 +65,22 @@ pub(super) fn next_batch(service: &Service, places: &[Place<'_, '_>], now: Times
 
     let slots: Vec<Progress> = places.iter().map(|place| slot::progress(service, place, &rules)).collect();
     let mut batch = Batch { end: proven(service, places, &policy, now, draft), ..Batch::default() };
-    let old: Vec<TaskId> = places
+    let mut old: Vec<_> = places
         .iter()
         .zip(&slots)
         .filter(|(place, progress)| {
             **progress == Progress::Old && is_old(service, place) && place.successor().is_none()
         })
-        .filter_map(|(place, _)| Some(place.current()?.task.id))
+        .filter_map(|(place, _)| place.current())
         .collect();
     let pause = if old.is_empty() { Duration::ZERO } else { policy.delay.max(policy.monitor) };
-    let seen = Seen::of(places, &slots, &rules, pause, now, draft);
+    let mut seen = Seen::of(places, &slots, &rules, pause, now, draft);
+    let mut unpulled = Vec::new();
+    old.retain(|old| {
+        let failure = pull::failure(service, old.task, &policy, board, now, draft);
+        failure.map(|why| unpulled.push(why)).is_none()
+    });
+    seen.failures.extend(unpulled.iter().cloned());
     let too_many = policy.max_failure_ratio.is_exceeded(seen.failures.len(), places.len());
     if too_many && policy.failure_action != FailureAction::Continue {
         if let Some(update) = status.filter(|_| is_under_way) {
@@ -82,17 +96,25 @@ pub(super) fn next_batch(service: &Service, places: &[Place<'_, '_>], now: Times
     let is_replacing = places.iter().any(|place| is_old(service, place) && place.successor().is_some());
     if !old.is_empty() && !seen.is_waiting {
         let next = match policy.parallelism {
-            0 => old.len(),
-            n => n as usize,
+            0 => &old[..],
+            n => &old[..old.len().min(n as usize)],
         };
+        let ids = next.iter().map(|old| old.task.id);
         match policy.order {
-            UpdateOrder::StopFirst => batch.end.extend(old.iter().take(next)),
-            UpdateOrder::StartFirst => batch.succeed.extend(old.iter().take(next)),
+            UpdateOrder::StopFirst if pull::are_done(service, places, next, board, draft) => batch.end.extend(ids),
+            UpdateOrder::StopFirst => {}
+            UpdateOrder::StartFirst => batch.succeed.extend(ids),
         }
     }
     if is_under_way && old.is_empty() && !is_replacing && !is_retrying && !seen.is_watching {
-        let to = if is_rollback { UpdateState::RollbackCompleted } else { UpdateState::Completed };
-        draft.push(step(service, to, reasons(&seen.failures)));
+        // Even if the policy tolerates these failures, an update that has left old tasks is not complete.
+        let (to, failures) = match (unpulled.is_empty(), is_rollback) {
+            (true, false) => (UpdateState::Completed, &seen.failures),
+            (true, true) => (UpdateState::RollbackCompleted, &seen.failures),
+            (false, false) => (UpdateState::Paused, &unpulled),
+            (false, true) => (UpdateState::RollbackPaused, &unpulled),
+        };
+        draft.push(step(service, to, reasons(failures)));
     }
     batch
 }

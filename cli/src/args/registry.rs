@@ -1,0 +1,47 @@
+//! `registry …`.
+
+use clap::{Args, Subcommand};
+use std::path::PathBuf;
+
+use super::Listing;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Registry {
+    /// Say how all hosts reach a registry; this replaces its earlier settings
+    Set(Set),
+    /// List the registries that have settings or a login
+    #[command(visible_alias = "list")]
+    Ls(Listing),
+    /// Remove the settings of registries; logins stay
+    #[command(visible_alias = "remove")]
+    Rm(Rm),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Set {
+    /// The registry, as the names of its images begin: registry.example.com:5000, or docker.io
+    #[arg(value_name = "HOST[:PORT]")]
+    pub(crate) registry: String,
+    /// Use plain HTTP; everybody on the path can read the login and change images that have no digest
+    #[arg(long, conflicts_with_all = ["ca", "cert"])]
+    pub(crate) http: bool,
+    /// Trust these certificates (PEM): a CA, or the registry's own self-signed one
+    #[arg(long, value_name = "FILE")]
+    pub(crate) ca: Option<PathBuf>,
+    /// Show this client certificate (PEM)
+    #[arg(long, value_name = "FILE", requires = "key")]
+    pub(crate) cert: Option<PathBuf>,
+    /// The key of the client certificate (PEM)
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    pub(crate) key: Option<PathBuf>,
+    /// Ask this mirror first, such as https://mirror.example.com; may be repeated
+    #[arg(long, value_name = "URL")]
+    pub(crate) mirror: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Rm {
+    /// The registries
+    #[arg(value_name = "HOST[:PORT]", required = true)]
+    pub(crate) registries: Vec<String>,
+}

@@ -1,0 +1,82 @@
+//! `registry …`. The managers keep the settings, and give them to hosts that pull an image.
+
+use shoal_common::{chain, registry::RegistrySettings};
+use shoal_proto::pb;
+use shoal_runtime::image::check_settings;
+use std::{fs::File, io::Read as _, path::Path};
+
+use super::{each, show};
+use crate::{
+    args::registry::{Registry, Set},
+    client::{Client, request_id},
+    failure::Failure,
+    out,
+    view::registry::Row,
+};
+
+pub(super) async fn run(client: &Client, verb: &Registry) -> Result<(), Failure> {
+    match verb {
+        Registry::Set(a) => {
+            let name = name(&a.registry).to_owned();
+            let settings = Some(settings(a)?);
+            let request = pb::SetRegistryRequest { name: name.clone(), settings, request_id: request_id() };
+            client.control().set_registry(request).await?;
+            out::line(name)
+        }
+        Registry::Ls(listing) => {
+            let registries = client.control().list_registries(pb::ListRegistriesRequest {}).await?.into_inner();
+            let rows: Vec<Row> = registries.registries.into_iter().map(Row::from).collect();
+            if listing.quiet {
+                return rows.iter().try_for_each(|row| out::line(&row.name));
+            }
+            show::rows(listing.format.as_ref(), "NAME", &rows, || {
+                let cells = rows.iter().map(|row| {
+                    let has = [row.http, row.ca, row.client_certificate, row.login];
+                    let has = has.map(|has| if has { "yes" } else { "no" }.to_owned());
+                    [&[row.name.clone()][..], &has, &[row.mirrors.join(", ")]].concat()
+                });
+                out::table(&["NAME", "HTTP", "CA", "CLIENT CERTIFICATE", "LOGIN", "MIRRORS"], cells.collect())
+            })
+        }
+        Registry::Rm(a) => {
+            each(&a.registries, |typed| async move {
+                let request = pb::RemoveRegistryRequest { name: name(&typed).to_owned(), request_id: request_id() };
+                client.control().remove_registry(request).await?;
+                Ok(typed)
+            })
+            .await
+        }
+    }
+}
+
+/// The registry as the names of its images begin. Docker's users also give URLs.
+pub(super) fn name(server: &str) -> &str {
+    let server = server.split_once("://").map_or(server, |(_, rest)| rest);
+    match server.split('/').next().unwrap_or_default() {
+        "index.docker.io" | "registry-1.docker.io" => "docker.io",
+        host => host,
+    }
+}
+
+fn settings(a: &Set) -> Result<pb::RegistrySettings, Failure> {
+    if a.registry.starts_with("http://") && !a.http {
+        return Err(Failure::usage(format!("{}: add --http if hosts are to use plain HTTP", a.registry)));
+    }
+    let [ca, cert, key] = [&a.ca, &a.cert, &a.key].map(|file| file.as_deref().map_or(Ok(String::new()), pem));
+    let settings = pb::RegistrySettings { http: a.http, ca: ca?, cert: cert?, key: key?, mirrors: a.mirror.clone() };
+    let checked =
+        RegistrySettings::try_from(settings.clone()).map_err(|invalid| Failure::usage(invalid.to_string()))?;
+    check_settings(&checked).map_err(|error| Failure::usage(chain(&error)))?;
+    Ok(settings)
+}
+
+fn pem(file: &Path) -> Result<String, Failure> {
+    let mut bytes = Vec::new();
+    let read =
+        File::open(file).and_then(|f| f.take(RegistrySettings::PEM_MAX_BYTES as u64 + 1).read_to_end(&mut bytes));
+    read.map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))?;
+    match String::from_utf8(bytes) {
+        Ok(text) if text.len() <= RegistrySettings::PEM_MAX_BYTES && text.contains("-----BEGIN ") => Ok(text),
+        Ok(_) | Err(_) => Err(Failure::usage(format!("{} is not a PEM file of at most 256 KiB", file.display()))),
+    }
+}

@@ -1,0 +1,73 @@
+//! Conditions: what is wrong with a host that still sends heartbeats.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+use crate::{Invalid, text};
+
+/// Managers store a condition without knowing its code, so a new kind needs no feature level.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Condition {
+    code: String,
+    message: String,
+    effect: Effect,
+}
+
+/// What a condition means for the scheduler.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Effect {
+    /// It is only shown.
+    Warning,
+    /// A new task would probably fail, so the host only gets tasks that fit nowhere else. Its tasks stay.
+    Avoid,
+}
+
+impl Condition {
+    /// The most conditions of one host.
+    pub const MOST: usize = 16;
+    const CODE_MAX_BYTES: usize = 32;
+    const MESSAGE_MAX_BYTES: usize = 512;
+
+    /// `code`: such as `DiskLow`. `message`: the cause and the remedy. It may quote other programs, so it is cut, and
+    /// loses its control characters. Each change of it is an entry of the log.
+    pub fn new(code: &str, message: &str, effect: Effect) -> Result<Self, Invalid> {
+        if !(1..=Self::CODE_MAX_BYTES).contains(&code.len()) || !code.chars().all(|c| c.is_ascii_alphanumeric()) {
+            return Err(Invalid::new("code", text::cut(code.to_owned(), 100), "1 to 32 letters and digits"));
+        }
+        let message = text::cut(message.replace(char::is_control, " "), Self::MESSAGE_MAX_BYTES);
+        Ok(Self { code: code.to_owned(), message, effect })
+    }
+
+    pub fn code(&self) -> &str {
+        &self.code
+    }
+
+    pub fn message(&self) -> &str {
+        &self.message
+    }
+
+    pub fn effect(&self) -> Effect {
+        self.effect
+    }
+}
+
+impl fmt::Display for Condition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.code, self.message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_condition_is_short_plain_text() {
+        let odd = Condition::new("Firewall", &format!("rule \u{1b}[2J\n{}", "x".repeat(999)), Effect::Warning).unwrap();
+        assert!(odd.message().starts_with("rule  [2J x") && odd.message().len() <= 512, "{odd}");
+        for code in ["", "Disk Low", &"A".repeat(33)] {
+            assert_eq!(Condition::new(code, "", Effect::Avoid).unwrap_err().field, "code");
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! Hostnames that are templates. Other tasks can only resolve their values, so the log has those.
+
+use shoal_common::{Level, service::ContainerSpec, text};
+use shoal_state::{Node, State, Task, TaskChange};
+use shoal_template::{Named, TaskFacts, Template};
+
+use crate::{board::Seen, draft::Draft};
+
+/// The longest domain name. A longer hostname is of no use.
+const HOSTNAME_MAX_BYTES: usize = 253;
+
+/// Names the tasks that have got their nodes.
+pub(super) fn name(tasks: &[Seen<'_>], state: &State, draft: &mut Draft) {
+    if state.level < Level::PULLS_FIRST {
+        return;
+    }
+    for seen in tasks.iter().filter(|seen| seen.is_live() && seen.task.hostname.is_none()) {
+        let template = seen.task.spec.container.hostname.as_ref().filter(|text| ContainerSpec::is_template(text));
+        if let (Some(template), Some(node)) = (template, seen.node) {
+            // A template without a value fails the task on its host, which says why.
+            let value = Template::parse(template).and_then(|template| template.render(&facts(seen.task, node).into()));
+            let hostname = text::cut(value.unwrap_or_default(), HOSTNAME_MAX_BYTES);
+            draft.push(TaskChange::NameTask { task: seen.task.id, hostname });
+        }
+    }
+}
+
+fn facts(task: &Task, node: &Node) -> TaskFacts {
+    let (name, labels) = (task.service_name.to_string(), task.spec.labels.clone());
+    TaskFacts {
+        service: Named { id: task.service.to_string(), name, labels },
+        node: Named { id: node.id.to_string(), name: node.description.hostname.clone(), labels: node.labels.clone() },
+        architecture: node.description.arch.clone(),
+        id: task.id.to_string(),
+        name: task.name(),
+        slot: task.slot.to_string(),
+    }
+}

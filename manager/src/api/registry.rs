@@ -1,0 +1,42 @@
+//! The settings of registries. A client key never leaves the managers, except to hosts that pull.
+
+use shoal_common::{file::FileKind, registry::RegistrySettings};
+use shoal_proto::{Call, pb};
+use shoal_state::Command;
+use std::collections::BTreeMap;
+
+use super::{
+    status::Refusal,
+    write::{By, request, write},
+};
+use crate::Manager;
+
+pub(super) async fn set(manager: &Manager, asked: pb::SetRegistryRequest) -> Result<pb::SetRegistryReply, Refusal> {
+    let request = request(&asked.request_id, By::Managers, Call::ControlSetRegistry, &asked)?;
+    let settings = Box::new(asked.settings.unwrap_or_default().try_into()?);
+    write(manager, request, Command::SetRegistry { name: asked.name.parse()?, settings }).await?;
+    Ok(pb::SetRegistryReply {})
+}
+
+pub(super) async fn list(manager: &Manager) -> Result<pb::ListRegistriesReply, Refusal> {
+    let state = manager.consensus.read().await?;
+    let mut all: BTreeMap<String, pb::Registry> = BTreeMap::new();
+    for (name, settings) in &state.registries {
+        let settings = pb::RegistrySettings { key: String::new(), ..RegistrySettings::clone(settings).into() };
+        all.entry(name.to_string()).or_default().settings = Some(settings);
+    }
+    for (_, name) in state.files.keys().filter(|(kind, _)| *kind == FileKind::Login) {
+        all.entry(name.to_string()).or_default().has_login = true;
+    }
+    let registries = all.into_iter().map(|(name, registry)| pb::Registry { name, ..registry });
+    Ok(pb::ListRegistriesReply { registries: registries.collect() })
+}
+
+pub(super) async fn remove(
+    manager: &Manager,
+    asked: pb::RemoveRegistryRequest,
+) -> Result<pb::RemoveRegistryReply, Refusal> {
+    let request = request(&asked.request_id, By::Managers, Call::ControlRemoveRegistry, &asked)?;
+    write(manager, request, Command::RemoveRegistry { name: asked.name.parse()? }).await?;
+    Ok(pb::RemoveRegistryReply {})
+}

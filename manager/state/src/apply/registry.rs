@@ -1,0 +1,32 @@
+//! The settings of registries. No assignment contains them: they may have a key, so a host asks when it pulls.
+
+use shoal_common::{
+    Invalid,
+    registry::{RegistryName, RegistrySettings},
+};
+use std::sync::Arc;
+
+use super::not_found;
+use crate::{
+    reply::{Outcome, Reply},
+    state::State,
+};
+
+/// Every manager keeps all of them in memory, with their certificates.
+const MOST_REGISTRIES: usize = 256;
+
+impl State {
+    pub(super) fn set_registry(&mut self, name: &RegistryName, settings: &RegistrySettings) -> Outcome {
+        settings.check()?;
+        self.registries.insert(name.clone(), Arc::new(settings.clone()));
+        if self.registries.len() > MOST_REGISTRIES {
+            let expected = format!("settings for at most {MOST_REGISTRIES} registries; remove one with 'registry rm'");
+            return Err(Invalid::new("registry", name, expected).into());
+        }
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn remove_registry(&mut self, name: &RegistryName) -> Outcome {
+        self.registries.remove(name).map(|_| Reply::Done).ok_or_else(|| not_found("registry", name))
+    }
+}
