@@ -26,7 +26,7 @@ missing_for_build() {
 # What `shoal lab` runs, and the checks of the quickstart.
 missing_for_lab() {
     have ip && have bridge && have ss || echo iproute2
-    have modprobe || [ -d /proc/sys/net/bridge ] || echo kmod
+    have modprobe || echo kmod
     have unshare && have nsenter || echo util-linux
     have mount || echo mount
     # The images of the tests and the quickstart contain only busybox, so it must be static.

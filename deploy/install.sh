@@ -50,12 +50,12 @@ preflight() {
         port TCP 2377 "$(ss -Hltn 'sport = :2377')" "choose another one with listen-addr in /etc/shoal/daemon.toml"
         port UDP 4789 "$(ss -Hlun 'sport = :4789')" "choose another one with shoal init --data-path-port"
     fi
-    if systemctl -q is-active docker; then
+    if systemctl -q is-active docker 2>/dev/null; then
         warn "Docker runs, and may drop packets for containers: systemctl disable --now docker.socket docker"
     fi
     for firewall in firewalld ufw; do
-        if systemctl -q is-active $firewall; then
-            warn "$firewall runs: let it accept TCP 2377 and UDP 4789, 14789 and 14790 of other hosts"
+        if systemctl -q is-active $firewall 2>/dev/null; then
+            warn "$firewall runs: let it accept TCP 2377 and UDP 4789, 14789 and 14790 of other hosts, and the ports that you publish"
         fi
     done
     [ $works = yes ] || fail "this host cannot run Shoal"

@@ -76,10 +76,10 @@ libraries() {
 package_deb() {
     local architecture libraries
     architecture=$([ -n "$target" ] && echo arm64 || dpkg --print-architecture)
-    libraries=$(libraries "$architecture")
     put 644 "$manual/_shoal" /usr/share/zsh/vendor-completions/_shoal
     put 644 deploy/package/copyright /usr/share/doc/shoal/copyright
     mkdir "$root/DEBIAN"
+    libraries=$(libraries "$architecture")
     install -m 755 deploy/package/{postinst,prerm,postrm} "$root/DEBIAN"
     (cd "$root" && find etc -type f -printf '/%p\n') >"$root/DEBIAN/conffiles"
     (cd "$root" && find usr -type f -print0 | sort -z | xargs -0 md5sum) >"$root/DEBIAN/md5sums"

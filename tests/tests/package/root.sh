@@ -14,7 +14,9 @@ before=$(files)
 in_root dpkg --install "$2"
 in_root systemctl is-enabled shoal
 in_root shoal config check
-for file in man1/shoal.1.gz man1/shoal-service-create.1.gz completions/shoal _shoal shoal.fish; do
+# The daemon must be the one that loads br_netfilter: only then does it keep other bridges away from the firewall.
+[ -z "$(in_root dpkg --listfiles shoal | grep modules-load)" ]
+for file in man1/shoal.1.gz man1/shoal-service-create.1.gz completions/shoal _shoal shoal.fish shoal-shutdown.service; do
     in_root dpkg --listfiles shoal | grep "/$file\$"
 done
 echo 'mtu = 1400' >>"$dir/root/etc/shoal/daemon.toml"
