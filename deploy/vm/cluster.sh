@@ -3,6 +3,7 @@
 #     cluster.sh [--short | --systemd] [PROGRAM]      (default: target/release/shoal)
 # --short leaves out the second half, for which an emulated debug build is often too slow. CI runs the first.
 # --systemd runs it all on Debian with systemd, where install.sh installs the package. SUITE=trixie takes Debian 13.
+# Before that it runs servers.sh, once with ufw and once with firewalld.
 # Each check prints a line, and the last line counts them. The machines, their network and their disks live in
 # namespaces of this script, so nothing is left when it ends, however it ends.
 set -uo pipefail
@@ -15,14 +16,10 @@ case ${1:-} in
     -*) echo "usage: cluster.sh [--short | --systemd] [PROGRAM]" >&2; exit 2 ;;
 esac
 shoal=${1:-$repo/target/release/shoal}
+if [ -n "$systemd" ] && [ -z "${INSIDE_LAN:-}" ]; then
+    for firewall in ufw firewalld; do "$repo/deploy/vm/servers.sh" $firewall "$shoal" || exit; done
+fi
 . "$repo/deploy/vm/lan.sh" $short $systemd "$shoal"
-
-# Prints the result. After a failure, also the end of what each daemon and each kernel wrote.
-finish() {
-    [ "$failed" -eq 0 ] || tail -n 15 "$work"/*.log "$work"/*.kernel >&2
-    echo "cluster: $passed passed, $failed failed, after $SECONDS s"
-    exit "$((failed > 0))"
-}
 
 echo "== three machines"
 for host in $hosts; do start "$host"; done

@@ -6,6 +6,7 @@ for word in $(cat /proc/cmdline); do
     case $word in
         name=*) hostname "${word#*=}" ;;
         number=*) number=${word#*=} ;;
+        bare) bare=yes ;;
     esac
 done
 modprobe virtio_net
@@ -17,15 +18,15 @@ ip route add default via 192.0.2.1
 ip addr add "fe80::$number/64" dev eth0 nodad
 busybox nc -ll -p 23 -e /bin/sh &
 if [ -d /run/systemd/system ]; then
-    if [ ! -e /usr/bin/shoal ]; then
-        # network-online.target does not wait for this script.
-        mkdir -p /etc/systemd/system/shoal.service.d
-        printf '[Service]\nExecStartPre=/bin/sh -c "until ip route | grep -q default; do sleep 1; done"\n' \
-            >/etc/systemd/system/shoal.service.d/lan.conf
+    # network-online.target does not wait for this script.
+    mkdir -p /etc/systemd/system/shoal.service.d
+    printf '[Service]\nExecStartPre=/bin/sh -c "until ip route | grep -q default; do sleep 1; done"\n' \
+        >/etc/systemd/system/shoal.service.d/lan.conf
+    if [ ! -e /usr/bin/shoal ] && [ -z "${bare:-}" ]; then
         sh /files/package/install.sh
         sync
     fi
-    exec journalctl --boot --follow --lines all --output cat --unit shoal
+    exec journalctl --boot --follow --lines all --output cat --unit shoal --unit shoal-shutdown
 fi
 mkdir -p /var/lib/shoal
 mount /dev/vdb /var/lib/shoal

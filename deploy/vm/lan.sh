@@ -1,7 +1,8 @@
 # A network of virtual machines that run Shoal: `. deploy/vm/lan.sh ARGUMENT…`. This restarts the calling script with
 # the ARGUMENTs in namespaces of its own. The machines, their network and their disks live there, so nothing is left when
 # the script ends, however it ends. The caller sets `repo`, and `shoal`, the path of the program. If it sets `systemd`,
-# the machines have a whole Debian, on which install.sh installs the package.
+# the machines have a whole Debian, on which install.sh installs the package; with `systemd=bare`, the caller runs it.
+# `hosts` may name fewer machines than m1, m2 and w1.
 
 script=$(basename "$0" .sh)
 shoal=$(realpath "$shoal")
@@ -18,12 +19,14 @@ if [ -n "$systemd" ]; then
     . "$repo/deploy/vm/systemd.sh"
     # host.sh sets up the network card.
     append="$append net.ifnames=0 systemd.mask=systemd-networkd-wait-online.service"
+    [ "$systemd" != bare ] || append="$append bare"
 fi
 
 if [ -z "${INSIDE_LAN:-}" ]; then
     [ "$(id -u)" -eq 0 ] || { echo "$script: run as root: it creates network links and mounts" >&2; exit 1; }
     mkdir -p "$work"
-    (set -e; if [ -n "$systemd" ]; then install_debian; else kernel; fi)
+    # shellcheck disable=SC2086 # a list of names
+    (set -e; if [ -n "$systemd" ]; then install_debian; else kernel; fi; packages ${VM_PACKAGES:-})
     # shellcheck disable=SC2181 # `||` would switch off `set -e`
     [ $? -eq 0 ] || exit 1
     INSIDE_LAN=1 exec unshare --mount --net --pid --fork --kill-child --mount-proc bash "$0" "$@"
@@ -39,7 +42,7 @@ ip addr add fe80::1/64 dev lan nodad
 ip link set lan up
 
 declare -A number=([m1]=11 [m2]=12 [w1]=13) process
-hosts="m1 m2 w1"
+hosts=${hosts:-m1 m2 w1}
 
 # Switches a machine on. Its clock is `days` ahead.
 start() {
@@ -52,9 +55,9 @@ start() {
     process[$1]=$!
 }
 
-# Asks all processes to end, as an init system does. Process 1 then switches the machine off.
+# shut_down HOST [reboot]: asks all processes to end, as an init system does. Afterwards the machine is off, in both cases.
 shut_down() {
-    on "$1" sh -c 'systemctl poweroff || kill -TERM -1' >/dev/null
+    on "$1" sh -c "systemctl ${2:-poweroff} || kill -TERM -1" >/dev/null
     wait "${process[$1]}"
 }
 
@@ -71,7 +74,7 @@ shell() { timeout "$2" busybox nc -w 5 "fe80::${number[$1]}%lan" 23; }
 on() {
     local host=$1 said
     shift
-    said=$(shell "$host" 60 <<<"{ ${*@Q}; } </dev/null 2>&1; printf '\n%s' \$?" 2>&1)
+    said=$(shell "$host" $((60 * ${patience:-1})) <<<"{ ${*@Q}; } </dev/null 2>&1; printf '\n%s' \$?" 2>&1)
     printf '%s' "${said%$'\n'*}"
     [ "${said##*$'\n'}" = 0 ]
 }
@@ -107,6 +110,13 @@ nodes() {
 ready() { local found; found=$(nodes); echo "$found"; [ "$(wc -w <<<"$found")" = 3 ]; }
 voters() { nodes | grep -oE '[a-z0-9]+:(leader|voter)' | xargs; }
 vote() { [ "$(voters | wc -w)" = 3 ] && voters; }
+
+# Prints the result, and ends the script. After a failure, also the end of what each daemon and each kernel wrote.
+finish() {
+    [ "$failed" -eq 0 ] || tail -n 15 "$work"/*.log "$work"/*.kernel >&2
+    echo "$script: $passed passed, $failed failed, after $SECONDS s"
+    exit "$((failed > 0))"
+}
 
 # Gives a machine that is off a new disk.
 new_disk() {

@@ -1,12 +1,12 @@
 # Virtual machines with a whole Debian and systemd: `. deploy/vm/systemd.sh`, after machine.sh. When one has booted, it
-# runs /files/script from its second disk.
+# runs /files/script from its second disk. The caller may name more packages in `debian_extra`, with commas.
 
 suite=${SUITE:-bookworm}
 have mmdebstrap || install_packages mmdebstrap
-debian=${DEBIAN_CACHE:-$repo/target/debian}/$suite
 
 packages=linux-image-cloud-amd64,initramfs-tools,systemd-sysv,systemd-timesyncd,udev,dbus,kmod
-packages=$packages,iproute2,nftables,procps,curl,busybox-static,rpm
+packages=$packages,iproute2,nftables,procps,curl,busybox-static,rpm,ca-certificates,dpkg-dev${debian_extra:+,$debian_extra}
+debian=${DEBIAN_CACHE:-$repo/target/debian}/$suite-$(cksum <<<"$packages" | cut -d' ' -f1)
 
 # Creates the disk, and takes the kernel and its initrd out of it.
 install_debian() {
@@ -30,6 +30,8 @@ ExecStart=/bin/sh -c 'sh /files/script; echo "vm: exit status $?"; sync; powerof
 WantedBy=multi-user.target
 UNIT
     systemctl --quiet --root="$root" enable script systemd-networkd
+    # A script switches on the firewall that it wants. An emulated machine would take minutes for the timers' jobs.
+    rm -f "$root"/etc/systemd/system/{*.wants/{firewalld.service,ufw.service,*.timer},dbus-*FirewallD1.service}
     mkdir -p "$debian"
     cp -L "$root/vmlinuz" "$root/initrd.img" "$debian"
     mke2fs -q -t ext4 -d "$root" "$work/disk" 3G
