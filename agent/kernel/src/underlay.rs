@@ -5,10 +5,10 @@ use rtnetlink::packet_route::{
     AddressFamily,
     address::{AddressMessage, AddressScope},
     link::{LinkAttribute, LinkFlags, LinkMessage},
-    route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteType},
+    route::{RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteType},
 };
 use shoal_common::{LinkName, Mtu};
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{collections::BTreeSet, net::IpAddr, ops::RangeInclusive};
 
 use crate::netlink::{
     Refusal, Socket,
@@ -26,7 +26,20 @@ pub struct HostFacts {
     pub addresses: Vec<IpAddr>,
     /// The subnets of the host's links, without loopback and our own links.
     pub subnets: BTreeSet<IpNet>,
+    /// Where else the host has routes to, in any table: a VPN, or the private network of its provider. At most
+    /// [`ROUTES`].
+    pub routes: BTreeSet<IpNet>,
+    /// The link of the default route, IPv4 first.
+    pub way_out: Option<LinkName>,
 }
+
+/// The most routes that a host reports. Those to private addresses come first, because subnets are taken from those.
+pub const ROUTES: usize = 256;
+/// The prefix lengths that are reported, for IPv4 and IPv6. A wider route stands for "everything else", like the
+/// 0.0.0.0/1 of a VPN, and a subnet cannot avoid it. A narrower one is widened, because routes to single clients come and
+/// go.
+const PREFIXES_V4: RangeInclusive<u8> = 9..=24;
+const PREFIXES_V6: RangeInclusive<u8> = 17..=64;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -77,16 +90,65 @@ pub(crate) fn facts(
         lasts && a.link == link.header.index
     };
     let other = addresses.iter().find(other).map(|a| a.ip);
+    let subnets = addresses
+        .iter()
+        .filter(|a| a.reaches_out && of(a).is_some_and(|l| !l.header.flags.contains(LinkFlags::Loopback)))
+        .filter_map(|a| a.net)
+        .collect();
+    let foreign = |index| links.iter().find(|link| link.header.index == index);
+    let (mut destinations, mut way_out) = (Vec::new(), None);
+    for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+        let routes = route::routes(socket, family).map_err(Error::Read)?;
+        let theirs =
+            routes.iter().filter_map(destination).filter(|(_, link)| link.is_none_or(|l| foreign(l).is_some()));
+        destinations.extend(theirs.map(|(to, _)| to));
+        let default = routes.iter().filter_map(default_route).min().and_then(|(_, link, _)| foreign(link));
+        way_out = way_out.or(default.and_then(route::name).and_then(|name| name.parse().ok()));
+    }
     Ok(HostFacts {
         addresses: [advertise].into_iter().chain(other).collect(),
         link: name.parse().map_err(|_| Error::NotHere(advertise, BTreeSet::new()))?,
         mtu: mtu_of(link)?,
-        subnets: addresses
-            .iter()
-            .filter(|a| a.reaches_out && of(a).is_some_and(|l| !l.header.flags.contains(LinkFlags::Loopback)))
-            .filter_map(|a| a.net)
-            .collect(),
+        routes: reported(destinations, &subnets),
+        subnets,
+        way_out,
     })
+}
+
+/// Where a unicast route leads, and over which link, if it has only one.
+fn destination(route: &RouteMessage) -> Option<(IpNet, Option<u32>)> {
+    let (mut to, mut link) = (None, None);
+    for attribute in &route.attributes {
+        match attribute {
+            RouteAttribute::Destination(RouteAddress::Inet(ip)) => to = Some(IpAddr::V4(*ip)),
+            RouteAttribute::Destination(RouteAddress::Inet6(ip)) => to = Some(IpAddr::V6(*ip)),
+            RouteAttribute::Oif(index) => link = Some(*index),
+            _ => {}
+        }
+    }
+    // Exceptions, such as a smaller MTU on the way to one address, are listed like routes.
+    let is_route = route.header.kind == RouteType::Unicast && !route.header.flags.contains(RouteFlags::Cloned);
+    Some((IpNet::new(to.filter(|_| is_route)?, route.header.destination_prefix_length).ok()?, link))
+}
+
+/// [`HostFacts::routes`].
+fn reported(destinations: Vec<IpNet>, subnets: &BTreeSet<IpNet>) -> BTreeSet<IpNet> {
+    let widened = |to: IpNet| {
+        let (lengths, is_local) = match to {
+            IpNet::V4(to) => (PREFIXES_V4, to.addr().is_link_local() || to.addr().is_loopback()),
+            IpNet::V6(to) => (PREFIXES_V6, to.addr().is_unicast_link_local() || to.addr().is_loopback()),
+        };
+        let is_new = !is_local && !subnets.iter().any(|subnet| subnet.contains(&to));
+        let wider = IpNet::new(to.addr(), to.prefix_len().min(*lengths.end())).ok()?;
+        (is_new && lengths.contains(&wider.prefix_len())).then(|| wider.trunc())
+    };
+    let mut routes = IpNet::aggregate(&destinations.into_iter().filter_map(widened).collect());
+    let is_private = |to: &IpNet| match to {
+        IpNet::V4(to) => to.addr().is_private(),
+        IpNet::V6(to) => to.addr().is_unique_local(),
+    };
+    routes.sort_by_key(|to| (!is_private(to), to.prefix_len()));
+    routes.into_iter().take(ROUTES).collect()
 }
 
 /// The MTU of the link with this address. It is called often, so it reads no other links. Ignores links for which
