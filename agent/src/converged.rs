@@ -6,7 +6,7 @@ use shoal_common::{
     chain,
 };
 use shoal_kernel::OpError;
-use shoal_plan::Ns;
+use shoal_plan::{Ns, Trouble};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{containers, tunnels};
@@ -30,6 +30,8 @@ pub(crate) struct Converged {
     pub(crate) guests: BTreeSet<WorkloadId>,
     /// Not in `wired`, because the resolver does not listen at one of their published ports yet.
     pub(crate) unlistened: BTreeSet<WorkloadId>,
+    /// What is wrong with the host's own network: at most one trouble of each kind, in order.
+    pub(crate) troubles: Vec<Trouble>,
 }
 
 /// Why a namespace is not as it should be.

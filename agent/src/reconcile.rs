@@ -4,6 +4,7 @@
 //! pass does the same: observe, plan, apply.
 
 mod check;
+mod troubles;
 
 use shoal_common::{
     WorkloadId,
@@ -14,8 +15,8 @@ use shoal_common::{
 };
 use shoal_kernel::{Kernel, OpError};
 use shoal_plan::{
-    Desired, HostFacts, Namespace, Ns, Op, Shared, World, expected, is_same_network, listeners, loses_leads, plan,
-    recognise,
+    Desired, HostFacts, Namespace, Ns, Op, Shared, Trouble, World, expected, is_same_network, listeners, loses_leads,
+    plan, recognise,
 };
 use shoal_rt::Backoff;
 use shoal_runtime::Runtime;
@@ -81,6 +82,7 @@ pub(crate) struct Reconciler {
     /// Operations that failed in the last pass over their namespace.
     failed: Vec<Op>,
     failed_operations: usize,
+    troubles: Vec<Trouble>,
     /// Changed according to the kernel, and not observed since.
     dirty: BTreeSet<Ns>,
     settle: Settle,
@@ -131,6 +133,7 @@ impl Reconciler {
             failures: BTreeMap::new(),
             failed: Vec::new(),
             failed_operations: 0,
+            troubles: Vec::new(),
             dirty: BTreeSet::new(),
             settle: Settle::default(),
             first: true,
@@ -270,7 +273,11 @@ impl Reconciler {
                 Due::These(dirty.into_iter().chain(changed).collect())
             }
         };
+        let is_full = due == Due::Everything;
         let right = due == Due::These(BTreeSet::new()) || self.work(due, repair, without_a_look).await;
+        if is_full {
+            self.find_troubles().await;
+        }
         self.publish(&assignment, guests);
         right
     }
@@ -470,6 +477,7 @@ impl Reconciler {
                 closed: self.ports.closed(),
                 guests: guests.clone(),
                 unlistened,
+                troubles: self.troubles.clone(),
             };
             let news = *before != next;
             *before = next;

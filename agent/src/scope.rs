@@ -22,6 +22,7 @@ pub(crate) fn is_too_narrow(ops: &[Op], scope: &BTreeSet<Ns>, done: &BTreeSet<Ns
         Op::AddMacvlan { mode: MacvlanMode::Passthru, .. } => !scope.contains(&Ns::Host),
         Op::DelNetns { .. }
         | Op::SetSysctl { .. }
+        | Op::SetForwarding { .. }
         | Op::LoopbackUp { .. }
         | Op::AddBridge { .. }
         | Op::AddVxlan { .. }

@@ -184,6 +184,12 @@ impl Run<'_> {
 
     fn one(&mut self, at: usize) -> Result<(), Cause> {
         let op = &self.ops[at];
+        if op.has_needs() {
+            self.settle();
+            if self.failed.keys().any(|failed| op.needs(&self.ops[*failed])) {
+                return Err(Cause::Premature);
+            }
+        }
         match op {
             Op::AddNetns { ns } => {
                 self.settle();
@@ -196,6 +202,10 @@ impl Run<'_> {
             Op::SetSysctl { .. } => {
                 self.sysctls(at, 1);
                 Ok(())
+            }
+            Op::SetForwarding { settings, .. } => {
+                let Some(namespace) = self.namespace(op)? else { return Ok(()) };
+                namespace.enter(|| sysctl::write_existing(settings)).flatten().map_err(Cause::Sysctl)
             }
             Op::LoopbackUp { .. } => self.put_at(at, &loopback(), |index| request::set_up(index, true)),
             Op::AddBridge { link, mac, mtu, marked, .. } => {
@@ -307,10 +317,10 @@ impl Run<'_> {
                 tracing::debug!(ns = %namespace.ns, forgotten, "deleted stale tracked connections");
                 Ok(())
             }
-            Op::SetFirewall { firewall, gone, come, .. } => {
+            Op::SetFirewall { firewall, gone, come, at, .. } => {
                 self.settle();
                 let Some(namespace) = self.namespace(op)? else { return Ok(()) };
-                firewall::change(&namespace, *firewall, gone, come).map_err(Cause::Firewall)
+                firewall::change(&namespace, *firewall, gone, come, *at).map_err(Cause::Firewall)
             }
         }
     }

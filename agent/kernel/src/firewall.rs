@@ -1,10 +1,13 @@
-//! The firewalls of this host that were made with `iptables`. The nftables version of `iptables` keeps its rules in
-//! nftables, so they are read over netlink. The legacy version has tables of its own, which only its program can read.
+//! The firewalls of other programs. Those in nftables are read over netlink. The legacy version of `iptables` has tables
+//! of its own, which only its program can read. Each firewall is changed by its own program.
 
-use nix::errno::Errno;
-use shoal_plan::{Firewall, firewall};
+use shoal_plan::{
+    Firewall,
+    firewall::{self, Passage, Rule, Ruleset},
+    nft::Ip,
+};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fs,
     io::{self, Write},
     os::unix::fs::FileExt,
@@ -14,39 +17,51 @@ use std::{
 
 use crate::{
     namespace::Namespace,
-    netlink::{Refusal, nftables},
+    netlink::{Refusal, nftables, ruleset},
     nft,
+    ours::is_our_table,
 };
 
+/// The table of firewalld, of the family `inet`.
+pub(crate) const FIREWALLD: &str = "firewalld";
 /// How long to wait for another program that changes a legacy table.
 const LOCK_SECONDS: &str = "1";
 /// There are five tables: filter, nat, mangle, raw and security.
 const LIST_BYTES: usize = 128;
 
-/// The firewalls that drop forwarded packets by default or have rules of ours, and what these rules match.
-pub(crate) fn observe(ns: &Namespace) -> Result<BTreeMap<Firewall, BTreeSet<String>>, Refusal> {
+/// The firewalls that refuse forwarded packets by default or have rules of ours.
+pub(crate) fn observe(ns: &Namespace) -> Result<BTreeMap<Firewall, Passage>, Refusal> {
     let mut found = BTreeMap::new();
-    for (firewall, family) in [(Firewall::V4, nftables::IPV4), (Firewall::V6, nftables::IPV6)] {
-        let mut socket = ns.filter();
-        let drops = match nftables::drops(&mut socket, family, "filter", Firewall::CHAIN) {
-            Err(refusal) if refusal.errno == Errno::ENOENT => continue,
-            drops => drops?,
-        };
-        let mut rules = BTreeSet::new();
-        nftables::rules(&mut socket, family, "filter", Firewall::CHAIN, |rule| rules.extend(firewall::matches(rule)))?;
-        found.extend(relevant(drops, rules).map(|rules| (firewall, rules)));
+    // What matters is in chains that all forwarded packets pass. There may be thousands of others.
+    let for_all = |rule: &Rule| rule.tests.is_empty();
+    for (firewall, family, table, chain) in [
+        (Firewall::V4, nftables::IPV4, "filter", Firewall::CHAIN),
+        (Firewall::V6, nftables::IPV6, "filter", Firewall::CHAIN),
+        (Firewall::Firewalld, nftables::INET, FIREWALLD, "filter_FORWARD"),
+    ] {
+        let Some(table) = ruleset::from_chain(&mut ns.filter(), family, table, chain, for_all)? else { continue };
+        let is_firewalld = firewall == Firewall::Firewalld;
+        let passage = if is_firewalld { Some(Passage::of_firewalld(&table)) } else { Passage::of_iptables(&table) };
+        found.extend(passage.map(|passage| (firewall, passage)));
     }
-    found.extend(legacy(ns));
+    for (firewall, table) in legacy(ns) {
+        // Without the program, the attempt to change the table reports that it is missing.
+        let passage = table.as_ref().map_or(Some(Passage::default()), Passage::of_iptables);
+        found.extend(passage.map(|passage| (firewall, passage)));
+    }
     Ok(found)
 }
 
-/// Our rules in a firewall, unless it needs none and has none.
-fn relevant(drops: bool, rules: BTreeSet<String>) -> Option<BTreeSet<String>> {
-    (drops || !rules.is_empty()).then_some(rules)
+/// All tables of other programs that filter what this host forwards or receives.
+pub(crate) fn foreign(ns: &Namespace) -> Result<Vec<Ruleset>, Refusal> {
+    let mut tables = ruleset::filters(&mut ns.filter(), |table| !is_our_table(table))?;
+    tables.extend(legacy(ns).into_iter().filter_map(|(_, table)| table));
+    Ok(tables)
 }
 
-/// The programs would create a table that does not exist, so they are only asked about existing ones.
-fn legacy(ns: &Namespace) -> Vec<(Firewall, BTreeSet<String>)> {
+/// The legacy tables `filter`; `None` if the program is missing. The programs would create a table that does not exist,
+/// so they are only asked about existing ones.
+fn legacy(ns: &Namespace) -> Vec<(Firewall, Option<Ruleset>)> {
     let mut lists = ns.firewalls.lock().unwrap_or_else(PoisonError::into_inner);
     for (firewall, name) in [(Firewall::LegacyV4, "ip_tables_names"), (Firewall::LegacyV6, "ip6_tables_names")] {
         // Either every namespace has the file or none: the kernel has loaded `ip_tables`, or not.
@@ -67,21 +82,18 @@ fn legacy(ns: &Namespace) -> Vec<(Firewall, BTreeSet<String>)> {
     if existing.is_empty() {
         return Vec::new();
     }
-    let saved = || existing.into_iter().filter_map(|firewall| Some((firewall, saved(firewall)?))).collect();
+    let saved = || existing.into_iter().filter_map(saved).collect();
     ns.enter(saved).unwrap_or_default()
 }
 
-/// Our rules in a legacy table, if they matter.
-fn saved(firewall: Firewall) -> Option<BTreeSet<String>> {
+fn saved(firewall: Firewall) -> Option<(Firewall, Option<Ruleset>)> {
     match Command::new(format!("{}-save", firewall.program())).args(["-t", "filter"]).output() {
         Ok(Output { status, stdout, .. }) if status.success() => {
-            let drops = format!(":{} DROP ", Firewall::CHAIN);
-            let lines = || stdout.split(|byte| *byte == b'\n');
-            let is_dropping = lines().any(|line| line.starts_with(drops.as_bytes()));
-            relevant(is_dropping, lines().filter_map(firewall::matches).collect())
+            let family = if firewall == Firewall::LegacyV4 { Ip::V4 } else { Ip::V6 };
+            let name = format!("filter of {}", firewall.program());
+            Some((firewall, Some(Ruleset::of_saved(name, family, &String::from_utf8_lossy(&stdout)))))
         }
-        // The attempt to change the table reports that the program is missing.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Some(BTreeSet::new()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Some((firewall, None)),
         failed => {
             tracing::debug!(?firewall, ?failed, "cannot read a table of iptables");
             None
@@ -89,15 +101,23 @@ fn saved(firewall: Firewall) -> Option<BTreeSet<String>> {
     }
 }
 
-/// Removes our rules that match `gone` and appends others, in one transaction.
-pub(crate) fn change(ns: &Namespace, firewall: Firewall, gone: &[String], come: &[String]) -> io::Result<()> {
-    let gone = gone.iter().map(|old| firewall::rule("-D", old));
-    let lines: Vec<String> = gone.chain(come.iter().map(|new| firewall::rule("-A", new))).collect();
-    let input = format!("*filter\n{}\nCOMMIT\n", lines.join("\n"));
-    let program = format!("{}-restore", firewall.program());
+/// Removes our rules that match `gone` and adds others.
+pub(crate) fn change(
+    ns: &Namespace,
+    firewall: Firewall,
+    gone: &[String],
+    come: &[String],
+    at: Option<usize>,
+) -> io::Result<()> {
+    let (package, program, arguments, input) = if firewall == Firewall::Firewalld {
+        (FIREWALLD, firewall.program().to_owned(), firewall::arguments(gone, come), String::new())
+    } else {
+        let arguments = ["--noflush", "--wait", LOCK_SECONDS].map(str::to_owned).into();
+        ("iptables", format!("{}-restore", firewall.program()), arguments, firewall::script(gone, come, at))
+    };
     let run = || {
         let mut command = Command::new(&program);
-        command.args(["--noflush", "--wait", LOCK_SECONDS]).stdin(Stdio::piped()).stderr(Stdio::piped());
+        command.args(&arguments).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut child = command.spawn()?;
         // A program that ends early says why.
         let written = child.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(input.as_bytes()));
@@ -109,7 +129,7 @@ pub(crate) fn change(ns: &Namespace, firewall: Firewall, gone: &[String], come: 
             Err(io::Error::other(format!("{program}: {}", String::from_utf8_lossy(&ended.stderr).trim())))
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            Err(io::Error::new(error.kind(), format!("this host has no program {program}: install iptables")))
+            Err(io::Error::new(error.kind(), format!("this host has no program {program}: install {package}")))
         }
         Err(error) => Err(io::Error::new(error.kind(), format!("cannot run {program}: {error}"))),
     }

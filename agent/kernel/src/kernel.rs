@@ -1,7 +1,7 @@
 //! The agent's interface to the kernel of this host.
 
 use shoal_common::{Mtu, WorkloadId, assignment::GuestAssignment, guest::GuestSpec};
-use shoal_plan::{Flow, Ns, Op, World, nft::Family};
+use shoal_plan::{Flow, Ns, Op, World, capacity::Capacity, firewall::Ruleset, nft::Family};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -13,7 +13,9 @@ use std::{
 use crate::{
     apply,
     blocking::blocking,
+    capacity,
     error::Error,
+    firewall,
     handle::NetNs,
     monitor::Changes,
     namespaces::{Adopted, Namespaces},
@@ -134,6 +136,19 @@ impl Kernel {
     pub async fn host_facts(&self, advertise: IpAddr) -> Result<HostFacts, Error> {
         let inner = self.0.clone();
         blocking(move || Ok(underlay::facts(&mut inner.host().route(), advertise, is_ours)?)).await
+    }
+
+    /// The rules of other programs for what this host forwards or receives.
+    pub async fn foreign_rules(&self) -> Result<Vec<Ruleset>, Error> {
+        let inner = self.0.clone();
+        let failed = |source| Error::Observe { ns: Ns::Host, what: "firewalls", source };
+        blocking(move || firewall::foreign(inner.host()).map_err(failed)).await
+    }
+
+    /// How full the kernel's tables are.
+    pub async fn capacity(&self) -> Result<Capacity, Error> {
+        let inner = self.0.clone();
+        blocking(move || capacity::read(&inner)).await
     }
 
     /// The MTU of the link that has this address.

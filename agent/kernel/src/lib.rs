@@ -15,6 +15,7 @@
 
 pub mod apply;
 mod blocking;
+mod capacity;
 mod error;
 mod firewall;
 mod handle;

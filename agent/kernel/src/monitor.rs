@@ -24,6 +24,7 @@ use std::{
 use tokio::{io::unix::AsyncFd, runtime, sync::Notify, task::AbortHandle};
 
 use crate::{
+    firewall::FIREWALLD,
     netlink::attr::{NFGEN, attribute, messages, text},
     ours::{is_kernels, is_our_table},
 };
@@ -224,22 +225,25 @@ fn nftables_matters(ns: Ns, kind: u16, payload: &[u8]) -> bool {
     // NFT_MSG_NEWGEN, which ends each transaction, does not match either: its first attribute is a number.
     kind >> 8 == NFTABLES
         && attribute(TABLE_NAME).is_some_and(|table| {
-            is_our_table(&table) || (ns == Ns::Host && table == "filter" && firewall_matters(kind, attribute))
+            let is_firewall = ns == Ns::Host && ["filter", FIREWALLD].contains(&table.as_str());
+            is_our_table(&table) || (is_firewall && firewall_matters(kind, attribute))
         })
 }
 
-/// Whether a firewall may drop more than before: its policy has changed, or it has lost a rule.
+/// Whether a firewall may drop more than before: a chain for forwarded packets has changed.
 fn firewall_matters(kind: u16, attribute: impl Fn(u16) -> Option<String>) -> bool {
     const NFT_MSG_NEWCHAIN: u16 = 3;
+    const NFT_MSG_NEWRULE: u16 = 6;
     const NFT_MSG_DELRULE: u16 = 8;
     const NFTA_CHAIN_NAME: u16 = 3;
     const NFTA_RULE_CHAIN: u16 = 2;
     let chain = match kind & 0xff {
         NFT_MSG_NEWCHAIN => attribute(NFTA_CHAIN_NAME),
-        NFT_MSG_DELRULE => attribute(NFTA_RULE_CHAIN),
+        NFT_MSG_NEWRULE | NFT_MSG_DELRULE => attribute(NFTA_RULE_CHAIN),
         _ => None,
     };
-    chain.as_deref() == Some(Firewall::CHAIN)
+    // Also `filter_FORWARD_ZONES` of firewalld, and `ufw-reject-forward`.
+    chain.is_some_and(|chain| chain.to_ascii_uppercase().contains(Firewall::CHAIN))
 }
 
 #[cfg(test)]

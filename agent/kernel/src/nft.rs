@@ -117,7 +117,7 @@ pub(crate) fn delete(ns: &Namespace, family: Family) -> Result<(), Refusal> {
 /// NFPROTO_*.
 fn number(family: Family) -> u8 {
     match family {
-        Family::Inet | Family::Idle => 1,
+        Family::Inet | Family::Idle | Family::Forward | Family::Hops => 1,
         Family::Bridge => 7,
     }
 }

@@ -91,7 +91,7 @@ impl Reading {
             vxlans: Vec::new(),
         };
         let mut socket = namespace.route();
-        let links = route::links(&mut socket).map_err(failed("links"))?;
+        let (links, roles) = route::links_and_roles(&mut socket).map_err(failed("links"))?;
         let (mut named, others) = reading.links(&links);
         for address in route::addresses(&mut socket).map_err(failed("addresses"))? {
             let (index, Some(ip)) = (address.header.index, address_of(ns, &address)) else { continue };
@@ -145,6 +145,11 @@ impl Reading {
         }
         reading.flows().map_err(failed("tracked connections"))?;
         reading.sysctls()?;
+        for (link, role) in links.iter().zip(roles) {
+            if let Some(name) = others.get(&link.header.index) {
+                reading.foreign(name, link, role);
+            }
+        }
         Ok(reading)
     }
 
@@ -188,6 +193,19 @@ impl Reading {
         }
         self.seen.loopback_up |= self.namespace.ns == Ns::Host;
         (named, others)
+    }
+
+    /// Stores what decides about forwarding on a link of the host that is not ours.
+    fn foreign(&mut self, name: &LinkName, link: &LinkMessage, role: route::Role) {
+        if route::kind(link) == Some(&InfoKind::Bridge) {
+            self.seen.foreign_bridges.insert(name.clone());
+        }
+        let settings = [
+            (names::forwarding_v4(name.as_str()), role.forwarding_v4),
+            (names::forwarding_v6(name.as_str()), role.forwarding_v6),
+            (names::accept_ra(name.as_str()), role.accept_ra),
+        ];
+        self.seen.sysctls.extend(settings.into_iter().filter_map(|(path, value)| Some((path, value?.to_string()))));
     }
 
     /// Fills in the parents of macvlan links. If the parent is not in the host's namespace, the link keeps another

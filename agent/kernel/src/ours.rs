@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use crate::netlink::route;
 
-pub(crate) const FAMILIES: [Family; 3] = [Family::Inet, Family::Bridge, Family::Idle];
+pub(crate) const FAMILIES: [Family; 5] = [Family::Inet, Family::Bridge, Family::Idle, Family::Forward, Family::Hops];
 
 /// Whether a link in the host's namespace is ours.
 pub(crate) fn is_ours(link: &LinkMessage) -> bool {

@@ -58,3 +58,16 @@ impl Open {
 pub(crate) fn write(name: &str, value: &str) -> io::Result<()> {
     fs::write(file(name), value)
 }
+
+/// Sets values in order, up to the first failure. Skips those whose link is gone.
+pub(crate) fn write_existing(settings: &[(String, String)]) -> io::Result<()> {
+    settings.iter().try_for_each(|(name, value)| match write(name, value) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        written => written,
+    })
+}
+
+/// A number in the namespace of the calling thread, if it exists.
+pub(crate) fn number(name: &str) -> Option<u64> {
+    fs::read_to_string(file(name)).ok()?.trim().parse().ok()
+}

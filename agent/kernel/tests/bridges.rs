@@ -164,7 +164,7 @@ async fn a_foreign_bridge_with_the_same_name_is_left_alone() {
         );
     }
     assert_eq!(a.run(Ns::Host, "ip -o link show br-lan; ip -4 addr show br-lan"), before);
-    assert!(!a.run(Ns::Host, "nft list ruleset").contains("br-lan"));
+    assert!(!a.run(Ns::Host, "nft list table inet shoal; nft list table bridge shoal").contains("br-lan"));
     // Everything else was created.
     a.run(task(31), &format!("ping -c 1 -W 2 {}", v4_in(BRIDGE, 32)));
     a.run(Ns::Host, "ip link del br-lan");

@@ -80,7 +80,8 @@ async fn the_next_pass_repairs_whatever_somebody_changed() {
         (Ns::Host, "nft flush ruleset"),
         (SANDBOX, "sysctl -qw net.ipv4.ip_forward=0 net.bridge.bridge-nf-call-iptables=0"),
         (task(11), "sysctl -qw net.ipv6.conf.all.accept_dad=1"),
-        (Ns::Host, "sysctl -qw net.ipv4.ip_forward=0"),
+        (Ns::Host, "sysctl -qw net.ipv4.ip_forward=1 net.ipv4.ip_forward=0"),
+        (Ns::Host, "sysctl -qw net.ipv6.conf.all.forwarding=0"),
         (SANDBOX, "sysctl -qw net.ipv6.conf.all.disable_ipv6=1"),
         (task(11), "sysctl -qw net.ipv6.conf.all.disable_ipv6=1"),
     ] {

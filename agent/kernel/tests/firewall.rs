@@ -1,4 +1,4 @@
-//! A host whose firewall drops forwarded packets by default, as Docker sets it up.
+//! Hosts with the firewalls of other programs.
 
 #![allow(clippy::unwrap_used)]
 
@@ -12,10 +12,14 @@ use fixture::{
 };
 use shoal_common::{
     NodeId,
-    assignment::{IngressAssignment, IngressHost},
+    assignment::{Assignment, IngressAssignment, IngressHost},
     port::{IngressPort, Protocol},
 };
-use shoal_plan::{Firewall, Namespace, Ns, Op, World, plan};
+use shoal_plan::{
+    Firewall, Namespace, Ns, Op, World,
+    firewall::{Outside, cutting_off},
+    plan,
+};
 use std::net::{IpAddr, Ipv4Addr};
 
 const PORT: u16 = 80;
@@ -67,6 +71,13 @@ fn changes(ops: &[Op]) -> Vec<Firewall> {
     ops.iter().filter_map(firewall).collect()
 }
 
+/// What Shoal says about the firewalls of a host. Empty if nothing is wrong.
+async fn trouble(host: &Host, assignment: &Assignment) -> String {
+    let (tables, wire) = (host.kernel.foreign_rules().await.unwrap(), "wire0".parse().unwrap());
+    let outside = Outside { way_out: &wire, underlay: &wire };
+    cutting_off(&tables, &fixture::cluster::wanted(assignment), outside).map(|found| found.message).unwrap_or_default()
+}
+
 fn drop_forwarded(host: &Host, version: &str) {
     host.run(Ns::Host, &format!("iptables-{version} -P FORWARD DROP; ip6tables-{version} -P FORWARD DROP"));
 }
@@ -75,6 +86,7 @@ fn drop_forwarded(host: &Host, version: &str) {
 async fn a_firewall_that_drops_by_default_lets_shoals_packets_pass_and_no_others() {
     for version in VERSIONS {
         let [a, b] = hosts();
+        a.run(Ns::Host, "sysctl -qw net.ipv4.ip_forward=1");
         drop_forwarded(&a, version);
         let before = saved(&a, version);
         converge(&a, &cluster().assignment(1)).await;
@@ -146,7 +158,7 @@ async fn the_rules_return_after_another_program_has_changed_the_firewall() {
     let mut news = a.kernel.changes();
     // Reports what `converge` has changed.
     while tokio::time::timeout(std::time::Duration::from_millis(300), news.next()).await.is_ok() {}
-    for change in ["iptables-nft -P FORWARD DROP", "iptables-nft -F"] {
+    for change in ["iptables-nft -A FORWARD -j REJECT", "iptables-nft -F; iptables-nft -P FORWARD DROP"] {
         a.run(Ns::Host, change);
         eventually(change, async || news.next().await.contains(&Ns::Host)).await;
         assert_eq!(changes(&converge(&a, &assignment).await), [Firewall::V4], "{change}");
@@ -167,4 +179,123 @@ async fn a_firewall_that_cannot_be_changed_stops_nothing_else() {
     let why = std::error::Error::source(&error.cause).unwrap().to_string();
     assert!(why.starts_with("iptables-nft-restore: ") && why.len() > 40, "{why}");
     assert_eq!(look(&a, &assignment).await.len(), 1);
+    assert!(trouble(&a, &assignment).await.starts_with("the policy of chain FORWARD in table ip filter refuses"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn shoals_rules_come_after_the_operators_and_before_a_final_reject() {
+    // As Oracle Cloud's images have it, and as `ufw default reject routed` does.
+    let endings = ["-A FORWARD -j REJECT\n", ":last -\n-A last -j REJECT\n-A FORWARD -j last\n"];
+    for (version, ending) in VERSIONS.into_iter().flat_map(|version| endings.map(|ending| (version, ending))) {
+        let [a, b] = hosts();
+        let closed = "-A FORWARD -p tcp -m conntrack --ctorigdstport 8083 -j REJECT\n";
+        a.run(Ns::Host, &format!("printf '*filter\n{closed}{ending}COMMIT\n' | iptables-{version}-restore"));
+        let (before, assignment) = (saved(&a, version), cluster().assignment(1));
+        converge(&a, &assignment).await;
+        echo(&b, Ns::Host, (THERE, PORT));
+        echo(&a, task(31), (v4_in(BRIDGE, 31), PORT));
+        echo(&a, task(33), (v4_in(LAN, 33), PORT));
+        let works = || [call(&a, task(41), (THERE, PORT)), call(&b, Ns::Host, (HERE, 8080))].map(|it| it.is_ok());
+        assert_eq!(works(), [true; 2], "{version}: {ending}");
+        assert!(call(&b, Ns::Host, (HERE, 8083)).is_err(), "{version}: {ending}");
+        assert_eq!(trouble(&a, &assignment).await, "");
+
+        // Some of Shoal's rules are now behind the end.
+        a.run(Ns::Host, &format!("iptables-{version} -I FORWARD 3 -j REJECT"));
+        assert!(trouble(&a, &assignment).await.starts_with("rule 3 of chain FORWARD in table "), "{version}");
+        converge(&a, &assignment).await;
+        assert_eq!(works(), [true; 2], "{version}: {ending}");
+        a.run(Ns::Host, &format!("iptables-{version} -D FORWARD -j REJECT"));
+        converge(&a, &Assignment::default()).await;
+        assert_eq!(saved(&a, version), before);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rule_that_cuts_containers_off_is_named_and_no_other() {
+    let [a, b] = hosts();
+    let assignment = cluster().with(21, 2, WEB, &[BLUE]).assignment(1);
+    converge(&a, &assignment).await;
+    echo(&b, Ns::Host, (THERE, PORT));
+    echo(&a, task(31), (v4_in(BRIDGE, 31), PORT));
+    let nft = |hook: &str, rules: &str, more: &str| {
+        format!("nft 'table inet mine {{ {more} chain c {{ type filter hook {hook} priority 5; {rules}; }}; }}'")
+    };
+    let forward = |rules: &str| nft("forward", rules, "");
+    let own = r#"iifname { "shoal0", "shb*", "shx*", "br-lan" } accept"#;
+    let back = "ct state vmap { established : accept, related : accept, invalid : drop }";
+    let (out, into) = ("connections of containers", "connections to published ports");
+    let mut cases = vec![
+        (
+            forward(r#"iifname "wg0" accept; ip daddr 10.0.0.0/8 accept; reject"#),
+            "rule 3 of chain c in table inet mine",
+            out,
+        ),
+        (forward(&format!("{back}; {own}; reject")), "rule 3 of chain c in table inet mine", into),
+        (forward(&format!("{back}; {own}; ct status dnat accept; reject")), "", ""),
+        (
+            nft("forward", "jump deep", "chain deep { log; meta l4proto { tcp, udp } reject; };"),
+            "rule 2 of chain deep",
+            out,
+        ),
+        (nft("forward", "jump deep", "chain deep { meta length < 2000 return; reject; };"), "", ""),
+        (forward("tcp dport 25 reject; ip saddr 198.51.100.0/24 reject; meta mark 7 reject"), "", ""),
+        (forward("meta length < 2000 accept; reject"), "", ""),
+        (nft("forward", "reject", "flags dormant;"), "", ""),
+        (
+            nft("input", &format!("policy drop; {back}; tcp dport 22 accept"), ""),
+            "the policy of chain c",
+            "open 4789/udp",
+        ),
+        (nft("input", &format!("policy drop; {back}; udp dport {{ 53, 4000-5000 }} accept"), ""), "", ""),
+    ];
+    for version in VERSIONS {
+        let add = |rule: &str| format!("iptables-{version} -A FORWARD {rule}");
+        cases.push((
+            add("-m state --state NEW -m comment --comment 'a -j ACCEPT' -j REJECT"),
+            "rule 1 of chain FORWARD",
+            out,
+        ));
+        cases.push((
+            add("-i wire0 ! -o wire0 -m conntrack ! --ctstate ESTABLISHED -j REJECT"),
+            "rule 1 of chain FORWARD",
+            into,
+        ));
+        cases.push((add("-p tcp -m multiport --dports 25,465 -j REJECT"), "", ""));
+    }
+    for (rules, place, what) in cases {
+        a.run(Ns::Host, &rules);
+        let said = trouble(&a, &assignment).await;
+        assert!(
+            said.starts_with(place) && said.contains(what) && said.is_empty() == place.is_empty(),
+            "{rules}: {said}"
+        );
+        // The kernel agrees. It sends few ICMP errors per second, so only connections that must work are tried.
+        assert!(what == out || call(&a, task(31), (THERE, PORT)).is_ok(), "{rules}");
+        assert!(!what.is_empty() || call(&b, Ns::Host, (HERE, 8080)).is_ok(), "{rules}");
+        a.run(Ns::Host, "nft delete table inet mine; iptables-nft -F; iptables-legacy -F");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn firewalld_is_asked_to_trust_those_links_of_shoal_that_are_in_no_zone() {
+    let [a, _b] = hosts();
+    let assignment = cluster().assignment(1);
+    converge(&a, &assignment).await;
+    // The outline of its table. The operations are not applied: they would reach the firewalld of this machine.
+    let zones = r#"iifname "eth9" goto filter_FWD_trusted; iifname "shx*" goto filter_FWD_trusted;
+        iifname "shoal0" goto filter_FWD_dmz; goto filter_FWD_public"#;
+    let table = format!(
+        "chain filter_FWD_trusted {{ accept; }}; chain filter_FWD_dmz {{ }}; chain filter_FWD_public {{ }}; \
+         chain filter_FORWARD_ZONES {{ {zones}; }}; \
+         chain filter_FORWARD {{ type filter hook forward priority 10; jump filter_FORWARD_ZONES; reject; }};"
+    );
+    a.run(Ns::Host, &format!("nft 'table inet firewalld {{ {table} }}'"));
+    let asked = async |assignment| {
+        let mut lines = fixture::cluster::lines(&look(&a, assignment).await);
+        lines.retain(|line| line.starts_with("firewall-cmd"));
+        lines
+    };
+    assert_eq!(asked(&assignment).await, ["firewall-cmd --zone=trusted --add-interface=br-lan --add-interface=shb+"]);
+    assert_eq!(asked(&Assignment::default()).await, ["firewall-cmd --zone=trusted --remove-interface=shx+"]);
 }

@@ -28,8 +28,6 @@ const PUBLISHED: u16 = 8080;
 const OTHER: u16 = 8081;
 const HERE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 const THERE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 2);
-/// More seconds than this are left for a connection that is kept for days.
-const HOURS: u64 = 100_000;
 
 fn cluster() -> Cluster {
     let cluster = Cluster::default()
@@ -54,14 +52,15 @@ fn tracked(host: &Host, ns: Ns, port: u16) -> Vec<(String, u64)> {
     words.map(|w| (w[3].to_owned(), w[2].parse().unwrap())).collect()
 }
 
-/// Waits until all of them are in this state. Returns for each whether it is kept for days.
+/// Waits until all of them are in this state. Returns for each whether it is kept for as long as Shoal wants.
 async fn kept(host: &Host, ns: Ns, port: u16, state: &str) -> Vec<bool> {
     eventually(&format!("{state} at port {port} in {ns}"), async || {
         let all = tracked(host, ns, port);
         !all.is_empty() && all.iter().all(|(is, _)| is == state)
     })
     .await;
-    tracked(host, ns, port).into_iter().map(|(_, left)| left > HOURS).collect()
+    let seconds = if state == "CLOSE_WAIT" { 3_300..=3_600 } else { 431_700..=432_000 };
+    tracked(host, ns, port).into_iter().map(|(_, left)| seconds.contains(&left)).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -174,7 +173,7 @@ async fn half_closed(wait: Duration) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn half_closed_connections_are_kept_for_days() {
+async fn half_closed_connections_are_kept_for_an_hour() {
     half_closed(Duration::ZERO).await;
 }
 

@@ -231,6 +231,8 @@ async fn a_udp_flow_does_not_stay_with_a_container_that_stopped() {
     assert_eq!(ask(&b, Ns::Host, (HERE, 8053)).unwrap(), (v4_in(BRIDGE, 31).into(), THERE));
     assert_eq!(ask(&b, Ns::Host, (HERE, 9053)).unwrap(), (v4_in(BLUE, 41).into(), THERE));
     // A translation that is not ours.
+    a.run(Ns::Host, "sysctl -qw net.ipv4.ip_forward=1");
+    converge(&a, &cluster.assignment(1)).await;
     a.run(
         Ns::Host,
         "nft 'table ip other { chain pre { type nat hook prerouting priority -90; udp dport 7053 dnat to 192.0.2.77:53; }; }'",

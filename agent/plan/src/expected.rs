@@ -8,7 +8,7 @@ use shoal_common::LinkName;
 use std::collections::BTreeSet;
 
 use crate::{
-    firewall, names,
+    firewall, forwarding, names,
     nft::Family,
     ns::Ns,
     shared::{Set, Shared, differences},
@@ -29,6 +29,7 @@ pub fn expected(before: &World, after: &World, changed: &BTreeSet<Ns>, right: &B
             *ns != Ns::Host
                 || (!loses_leads(old, new)
                     && has_free_names(old, new)
+                    && forwarding::own(old) == forwarding::own(new)
                     && firewall::wanted(old) == firewall::wanted(new))
         }
         // It is deleted with everything in it.

@@ -1,25 +1,98 @@
-//! Firewalls made with `iptables` that drop forwarded packets by default. Docker sets up such a firewall.
+//! The firewalls of other programs. The kernel asks each table about each packet, and every table can drop it. So Shoal
+//! must have the others accept its packets. What its own tables drop stays dropped.
 //!
-//! The kernel asks each table about each packet, and every table can drop it. So Shoal adds rules to the firewall that
-//! accept its packets. They are at the end of the chain: all other rules of the firewall come first, and what Shoal's
-//! own tables drop stays dropped. The comment of each rule repeats what the rule matches. So every version of Shoal
-//! finds and removes the rules of every other version.
+//! - If the chain `FORWARD` of `iptables` refuses packets by its policy or by a final rule, Shoal adds rules right before
+//!   that. So all other rules come first. The comment of each rule repeats what the rule matches. So every version of
+//!   Shoal finds and removes the rules of every other version.
+//! - firewalld gets Shoal's links in its zone [`ZONE`], unless they are in a zone already.
+//! - Other rules are left alone, and named if they cut containers off ([`cutting_off`]).
 
+mod probe;
+mod rules;
+mod saved;
+
+use serde::{Deserialize, Serialize};
 use shoal_common::LinkName;
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Bound};
 
 use crate::{
+    nft::Protocol,
     ns::Ns,
     op::Op,
     world::{Firewall, LinkKind, Namespace},
 };
+use probe::Packet;
+pub use probe::{Outside, cutting_off};
+pub use rules::{Chain, Field, Hook, Rule, Ruleset, Span, Test, Verdict};
 
 /// The beginning of our rules' comments.
 const MARK: &str = "managed by shoal: ";
 
-/// The arguments of `iptables`, or a line for `iptables-restore`, that append (`-A`) or delete (`-D`) a rule.
-pub fn rule(verb: &str, matches: &str) -> String {
-    format!("{verb} {} {matches} -m comment --comment \"{MARK}{matches}\" -j ACCEPT", Firewall::CHAIN)
+/// Every firewalld has this zone, and forwards what comes from it. A new zone would need a reload, which discards the
+/// runtime settings of others.
+const ZONE: &str = "trusted";
+
+/// How far a firewall lets Shoal's packets pass.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Passage {
+    /// What our rules match. For firewalld: all links in [`ZONE`].
+    pub open: BTreeSet<String>,
+    /// What our rules behind the final rule match. For firewalld: the links in other zones.
+    pub beyond: BTreeSet<String>,
+    /// The number of the rule that refuses all packets.
+    pub end: Option<usize>,
+}
+
+impl Passage {
+    /// Of a table `filter`. `None` if it needs no rules of ours and has none.
+    pub fn of_iptables(table: &Ruleset) -> Option<Self> {
+        let chain = table.chains.get(Firewall::CHAIN)?;
+        let end = table.final_rule(chain).map(|rule| rule.number);
+        let (open, beyond): (Vec<&Rule>, Vec<&Rule>) =
+            chain.rules.iter().partition(|rule| end.is_none_or(|end| rule.number < end));
+        let ours = |rules: Vec<&Rule>| rules.iter().filter_map(|rule| rule.ours.clone()).collect();
+        Some(Self { open: ours(open), beyond: ours(beyond), end })
+            .filter(|found| chain.drops || *found != Self::default())
+    }
+
+    /// Of firewalld's table. Its rules send what comes from a link to the chain `filter_FWD_ZONE` (before version 1.0:
+    /// `filter_FWDI_ZONE`).
+    pub fn of_firewalld(table: &Ruleset) -> Self {
+        let mut found = Self::default();
+        for rule in table.chains.values().flat_map(|chain| &chain.rules) {
+            let (Verdict::Goto(to) | Verdict::Jump(to)) = &rule.verdict else { continue };
+            let Some(zone) = to.strip_prefix("filter_FWD_").or_else(|| to.strip_prefix("filter_FWDI_")) else {
+                continue;
+            };
+            let links = if zone == ZONE { &mut found.open } else { &mut found.beyond };
+            links.extend(rule.tests.iter().filter_map(input_pattern));
+        }
+        found
+    }
+}
+
+/// The link that a test asks for, as `iptables` and firewalld write it.
+fn input_pattern(test: &Test) -> Option<String> {
+    let Test::Among { field: Field::In, spans, negated: false, .. } = test else { return None };
+    let [(Bound::Included(name), _)] = &spans[..] else { return None };
+    let name = str::from_utf8(name).ok()?;
+    Some(name.split_once('\0').map_or_else(|| format!("{name}+"), |(whole, _)| whole.to_owned()))
+}
+
+/// The input for `iptables-restore` that does an [`Op::SetFirewall`].
+pub fn script(gone: &[String], come: &[String], at: Option<usize>) -> String {
+    let chain = Firewall::CHAIN;
+    let add = at.map_or_else(|| format!("-A {chain}"), |number| format!("-I {chain} {number}"));
+    let line = |verb: &str, matches| format!("{verb} {matches} -m comment --comment \"{MARK}{matches}\" -j ACCEPT\n");
+    let gone = gone.iter().map(|old| line(&format!("-D {chain}"), old));
+    format!("*filter\n{}COMMIT\n", gone.chain(come.iter().map(|new| line(&add, new))).collect::<String>())
+}
+
+/// The arguments for `firewall-cmd` that do an [`Op::SetFirewall`]. It can either remove links or add some.
+pub fn arguments(gone: &[String], come: &[String]) -> Vec<String> {
+    let gone = gone.iter().map(|link| format!("--remove-interface={link}"));
+    let come = come.iter().map(|link| format!("--add-interface={link}"));
+    [format!("--zone={ZONE}")].into_iter().chain(gone).chain(come).collect()
 }
 
 /// What a rule matches, if it is ours. `rule` is what `iptables-save` prints, or what the kernel sends.
@@ -31,7 +104,7 @@ pub fn matches(rule: &[u8]) -> Option<String> {
 
 /// What our rules must match, so that everything in this namespace gets its packets.
 pub(crate) fn wanted(of: &Namespace) -> BTreeSet<String> {
-    let links: BTreeSet<String> = of.links.iter().filter_map(|(name, link)| pattern(name, &link.kind)).collect();
+    let links = patterns(of);
     // Whoever may connect to a container does so through a published port.
     let there = "-m conntrack --ctstate RELATED,ESTABLISHED,DNAT";
     let of_links = links.iter().flat_map(|link| [format!("-i {link}"), format!("-o {link} {there}")]);
@@ -40,6 +113,10 @@ pub(crate) fn wanted(of: &Namespace) -> BTreeSet<String> {
         .iter()
         .map(|(transport, port)| format!("-p {transport} -m conntrack --ctstate DNAT --ctorigdstport {port}"));
     of_links.chain(relayed).collect()
+}
+
+fn patterns(of: &Namespace) -> BTreeSet<String> {
+    of.links.iter().filter_map(|(name, link)| pattern(name, &link.kind)).collect()
 }
 
 /// How `iptables` matches a link that routed packets pass. Links that only Shoal can name share a pattern. So a new
@@ -52,24 +129,47 @@ fn pattern(name: &LinkName, kind: &LinkKind) -> Option<String> {
     shared.map(|prefix| format!("{prefix}+")).or_else(|| is_bridge.then(|| name.to_string()))
 }
 
-/// The operations that give each observed firewall our rules.
+/// The operations that open each observed firewall.
 pub(crate) fn changes(ns: Ns, want: &Namespace, have: &Namespace) -> Vec<Op> {
-    if have.firewalls.is_empty() {
-        return Vec::new();
+    let mut ops = Vec::new();
+    for (firewall, there) in &have.firewalls {
+        let mut change = |gone: Vec<String>, come: Vec<String>, at| {
+            let is_needed = !gone.is_empty() || !come.is_empty();
+            ops.extend(is_needed.then_some(Op::SetFirewall { ns, firewall: *firewall, gone, come, at }));
+        };
+        if *firewall == Firewall::Firewalld {
+            // `firewall-cmd` takes half a second, so the shared patterns stay for as long as the host has any table.
+            let shared = || [LinkName::OWN_UPLINK, LinkName::OWN_BRIDGE].map(|prefix| format!("{prefix}+"));
+            let mut wanted = patterns(want);
+            wanted.extend(shared().into_iter().filter(|_| !want.tables.is_empty()));
+            let ours: BTreeSet<String> = patterns(have).into_iter().chain(shared()).collect();
+            change((&(&there.open & &ours) - &wanted).into_iter().collect(), Vec::new(), None);
+            change(Vec::new(), (&(&wanted - &there.open) - &there.beyond).into_iter().collect(), None);
+        } else {
+            let wanted = wanted(want);
+            let gone = &(&there.open - &wanted) | &there.beyond;
+            // Of two equal rules, `iptables` deletes the first.
+            let staying = &there.open - &gone;
+            let at = there.end.map(|end| end - (there.open.len() - staying.len()));
+            change(gone.into_iter().collect(), (&wanted - &staying).into_iter().collect(), at);
+        }
     }
-    let wanted = wanted(want);
-    let change = |(firewall, there): (&Firewall, &BTreeSet<String>)| {
-        let gone: Vec<String> = there.difference(&wanted).cloned().collect();
-        let come: Vec<String> = wanted.difference(there).cloned().collect();
-        (!gone.is_empty() || !come.is_empty()).then_some(Op::SetFirewall { ns, firewall: *firewall, gone, come })
-    };
-    have.firewalls.iter().filter_map(change).collect()
+    ops
+}
+
+/// IPPROTO_*.
+fn number_of(transport: Protocol) -> u8 {
+    match transport {
+        Protocol::Tcp => 6,
+        Protocol::Udp => 17,
+        Protocol::Sctp => 132,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{nft::Protocol, world::Link};
+    use crate::world::Link;
     use shoal_common::Mtu;
 
     fn host(links: &[(&str, LinkKind)]) -> Namespace {
@@ -102,7 +202,7 @@ mod tests {
         let mut of = host(&[("shoal0", LinkKind::Bridge)]);
         of.relayed.insert((Protocol::Udp, 53));
         for expected in wanted(&of) {
-            let rule = rule("-A", &expected);
+            let rule = script(&[], std::slice::from_ref(&expected), None);
             assert_eq!(matches(rule.as_bytes()), Some(expected.clone()));
             // The kernel ends a comment with a zero.
             assert_eq!(matches(rule.replace('"', "\0").as_bytes()), Some(expected));
@@ -116,13 +216,20 @@ mod tests {
         let want = host(&[("shoal0", LinkKind::Bridge)]);
         let mut have = want.clone();
         assert_eq!(changes(Ns::Host, &want, &have), []);
-        have.firewalls.insert(Firewall::V4, ["-i shx+".to_owned()].into());
-        have.firewalls.insert(Firewall::LegacyV6, wanted(&want));
+        let passage = |open| Passage { open, ..Passage::default() };
+        have.firewalls.insert(Firewall::V4, passage(["-i shx+".to_owned()].into()));
+        have.firewalls.insert(Firewall::LegacyV6, passage(wanted(&want)));
         let [Op::SetFirewall { firewall: Firewall::V4, gone, come, .. }] = &changes(Ns::Host, &want, &have)[..] else {
             panic!("{:?}", changes(Ns::Host, &want, &have));
         };
         assert_eq!((&gone[..], come.len()), (&["-i shx+".to_owned()][..], 2));
-        let op = Op::SetFirewall { ns: Ns::Host, firewall: Firewall::V4, gone: gone.clone(), come: come[..1].into() };
+        let op = Op::SetFirewall {
+            ns: Ns::Host,
+            firewall: Firewall::V4,
+            gone: gone.clone(),
+            come: come[..1].into(),
+            at: None,
+        };
         let command = "ip netns exec host iptables-nft-restore --noflush # FORWARD; -D -i shx+; -A -i shoal0";
         assert_eq!(op.to_string(), command);
         // A host that leaves its cluster.

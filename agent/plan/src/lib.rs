@@ -1,9 +1,11 @@
 //! What to do to this host: [`desired()`] turns an assignment into a [`World`], [`plan()`] turns two worlds into
 //! operations. Pure: no tokio, no I/O, no clock, no randomness.
 
+pub mod capacity;
 pub mod desired;
 mod expected;
 pub mod firewall;
+pub mod forwarding;
 mod impossible;
 pub mod listen;
 pub mod names;
@@ -12,6 +14,7 @@ pub mod ns;
 pub mod op;
 pub mod plan;
 mod shared;
+mod trouble;
 mod why;
 pub mod world;
 
@@ -22,6 +25,7 @@ pub use ns::Ns;
 pub use op::Op;
 pub use plan::plan;
 pub use shared::{Set, Shared};
+pub use trouble::{Trouble, TroubleKind};
 pub use why::Why;
 pub use world::{
     Backend, Fdb, Firewall, Flow, Flows, Link, LinkKind, Namespace, Neighbour, Peer, PortFlags, Route, Table, World,

@@ -12,6 +12,12 @@ pub const TABLE: &str = "shoal";
 /// The table (family `inet`) in the host's namespace that keeps our idle connections.
 pub const IDLE_TABLE: &str = "shoal_idle";
 
+/// The table (family `inet`) in the host's namespace that drops what only Shoal's settings would forward for others.
+pub const FORWARD_TABLE: &str = "shoal_forward";
+
+/// The table (family `inet`) in a sandbox that keeps it from counting as a hop.
+pub const HOPS_TABLE: &str = "shoal_hops";
+
 /// Prefix of the host's ends of the sandboxes' uplinks.
 pub const HOST_LINK_PREFIX: &str = LinkName::OWN_UPLINK;
 /// Prefix of the ports of the host's bridges.
@@ -36,7 +42,7 @@ pub const RESOLVER_PORT: u16 = 61_053;
 /// the longer the kernel takes to find a sysctl by its name.)
 pub const fn sysctls(ns: Ns) -> &'static [&'static str] {
     match ns {
-        Ns::Host => &["net/ipv4/ip_forward", "net/ipv6/conf/all/forwarding"],
+        Ns::Host => &[IP_FORWARD, "net/ipv6/conf/all/forwarding", "net/ipv6/conf/default/forwarding"],
         Ns::Tunnel => &[
             "net/ipv4/ip_forward",
             "net/ipv4/conf/all/rp_filter",
@@ -69,6 +75,22 @@ pub const fn sysctls(ns: Ns) -> &'static [&'static str] {
     }
 }
 
+pub const IP_FORWARD: &str = "net/ipv4/ip_forward";
+
+/// Whether IPv4 packets that arrive on a link are forwarded.
+pub fn forwarding_v4(link: &str) -> String {
+    format!("net/ipv4/conf/{link}/forwarding")
+}
+
+/// For `all`: whether IPv6 packets are forwarded. For a link: whether the host acts as a router there.
+pub fn forwarding_v6(link: &str) -> String {
+    format!("net/ipv6/conf/{link}/forwarding")
+}
+
+pub fn accept_ra(link: &str) -> String {
+    format!("net/ipv6/conf/{link}/accept_ra")
+}
+
 /// How long half-closed connections are tracked.
 pub const CLOSE_WAIT: &str = "net/netfilter/nf_conntrack_tcp_timeout_close_wait";
 
@@ -76,6 +98,7 @@ pub const CLOSE_WAIT: &str = "net/netfilter/nf_conntrack_tcp_timeout_close_wait"
 /// ([`is_host_port`]): the parts of their paths before and after the link's name.
 pub const LINK_SYSCTLS: &[(&str, &str)] = &[
     ("net/ipv4/conf/", "/route_localnet"),
+    ("net/ipv4/conf/", "/forwarding"),
     ("net/ipv6/conf/", "/disable_ipv6"),
     ("net/ipv6/conf/", "/accept_ra"),
     ("net/ipv6/conf/", "/accept_dad"),

@@ -6,7 +6,7 @@ use shoal_common::{LinkName, MacAddr, Mtu, Vni, Vtep, network::MacvlanMode, tunn
 use std::{collections::BTreeSet, fmt, net::IpAddr};
 
 use crate::{
-    names,
+    firewall, names,
     nft::{self, Chain, Edit, Family},
     ns::Ns,
     shared::{Set, Shared},
@@ -27,6 +27,11 @@ pub enum Op {
         ns: Ns,
         path: String,
         value: String,
+    },
+    /// Writes sysctls in this order, and stops at one that fails ([`crate::forwarding`]).
+    SetForwarding {
+        ns: Ns,
+        settings: Vec<(String, String)>,
     },
     LoopbackUp {
         ns: Ns,
@@ -211,12 +216,14 @@ pub enum Op {
         ns: Ns,
         flows: BTreeSet<Flow>,
     },
-    /// Removes rules that accept what these match from a firewall, and appends others, in one transaction.
+    /// Removes rules that accept what these match from a firewall, and adds others.
     SetFirewall {
         ns: Ns,
         firewall: Firewall,
         gone: Vec<String>,
         come: Vec<String>,
+        /// The number that the first new rule gets in its chain. `None`: they are appended.
+        at: Option<usize>,
     },
 }
 
@@ -227,6 +234,7 @@ impl Op {
             Op::AddNetns { ns }
             | Op::DelNetns { ns }
             | Op::SetSysctl { ns, .. }
+            | Op::SetForwarding { ns, .. }
             | Op::LoopbackUp { ns }
             | Op::AddBridge { ns, .. }
             | Op::Mark { ns, .. }
@@ -293,6 +301,7 @@ impl Op {
             Op::SetSysctl { path, .. } => names::sysctl_link(path),
             Op::AddNetns { .. }
             | Op::DelNetns { .. }
+            | Op::SetForwarding { .. }
             | Op::LoopbackUp { .. }
             | Op::ChangeTable { .. }
             | Op::ReplaceTable { .. }
@@ -300,6 +309,25 @@ impl Op {
             | Op::ForgetFlows { .. }
             | Op::SetFirewall { .. } => None,
         }
+    }
+
+    /// Whether this must not be done after that earlier operation of its plan has failed. Most operations can.
+    pub fn needs(&self, earlier: &Op) -> bool {
+        self.is_about_forwarding() && earlier.is_about_forwarding()
+    }
+
+    /// Whether it [`needs`](Self::needs) any others.
+    pub fn has_needs(&self) -> bool {
+        self.is_about_forwarding()
+    }
+
+    fn is_about_forwarding(&self) -> bool {
+        matches!(
+            self,
+            Op::SetForwarding { .. }
+                | Op::ReplaceTable { family: Family::Forward, .. }
+                | Op::DelTable { family: Family::Forward, .. }
+        )
     }
 
     /// The namespaces that are not as desired if this fails. If it is about a link of the host's namespace, these are
@@ -329,6 +357,10 @@ impl fmt::Display for Op {
             Op::DelNetns { ns } => write!(f, "ip netns del {ns}"),
             Op::SetSysctl { ns, path, value } => {
                 write!(f, "ip netns exec {ns} sysctl {}={value}", path.replace('/', "."))
+            }
+            Op::SetForwarding { ns, settings } => {
+                write!(f, "ip netns exec {ns} sysctl")?;
+                settings.iter().try_for_each(|(path, value)| write!(f, " {path}={value}"))
             }
             Op::LoopbackUp { ns } => write!(f, "ip -n {ns} link set lo up"),
             Op::AddBridge { ns, link, mac, mtu, marked } => {
@@ -454,10 +486,16 @@ impl fmt::Display for Op {
                 }
                 Ok(())
             }
-            Op::SetFirewall { ns, firewall, gone, come } => {
+            Op::SetFirewall { firewall: firewall @ Firewall::Firewalld, gone, come, .. } => {
+                write!(f, "{} {}", firewall.program(), firewall::arguments(gone, come).join(" "))
+            }
+            Op::SetFirewall { ns, firewall, gone, come, at } => {
                 write!(f, "ip netns exec {ns} {}-restore --noflush # {}", firewall.program(), Firewall::CHAIN)?;
                 gone.iter().try_for_each(|old| write!(f, "; -D {old}"))?;
-                come.iter().try_for_each(|new| write!(f, "; -A {new}"))
+                come.iter().try_for_each(|new| match at {
+                    Some(number) => write!(f, "; -I {number} {new}"),
+                    None => write!(f, "; -A {new}"),
+                })
             }
         }
     }

@@ -11,7 +11,7 @@ use std::{
 use shoal_common::{LinkName, tunnel::PublicKey};
 
 use crate::{
-    firewall, impossible, names,
+    firewall, forwarding, impossible, names,
     nft::{self, Family},
     ns::Ns,
     op::Op,
@@ -64,6 +64,7 @@ pub fn plan(desired: &World, actual: &World, looked_at: &BTreeSet<Ns>) -> Vec<Op
         }
         routes(*ns, want, have, &mut steps);
         tables(*ns, want, have, &mut steps);
+        steps.forwarding.extend(forwarding::changes(*ns, want, have));
         steps.firewalls.extend(firewall::changes(*ns, want, have));
     }
     steps.in_order()
@@ -80,6 +81,7 @@ struct Steps {
     add_netns: Vec<Op>,
     refused: Vec<Op>,
     add_guards: Vec<Op>,
+    forwarding: Vec<Op>,
     settings: Vec<Op>,
     add_links: Vec<Op>,
     link_settings: Vec<Op>,
@@ -112,6 +114,7 @@ impl Steps {
             self.del_tables,
             self.add_netns,
             self.add_guards,
+            self.forwarding,
             // Before the links: a new link inherits the defaults of its namespace.
             self.settings,
             self.refused,
@@ -407,7 +410,9 @@ fn routes(ns: Ns, want: &Namespace, have: &Namespace, steps: &mut Steps) {
 }
 
 fn tables(ns: Ns, want: &Namespace, have: &Namespace, steps: &mut Steps) {
-    for (family, table) in have.tables.iter().filter(|(family, _)| !want.tables.contains_key(*family)) {
+    // That table follows from the observation, so no desired world has it.
+    let is_surplus = |family: &Family| *family != Family::Forward && !want.tables.contains_key(family);
+    for (family, table) in have.tables.iter().filter(|(family, _)| is_surplus(family)) {
         let leads = table.leads.as_ref().is_none_or(|leads| !leads.is_empty());
         let step = if leads { &mut steps.lead_away } else { &mut steps.del_tables };
         step.push(Op::DelTable { ns, family: *family });

@@ -9,6 +9,8 @@ use std::{
 };
 
 use crate::{
+    firewall::Passage,
+    forwarding::Forwards,
     nft::rule::{Chain, Family, Protocol},
     ns::Ns,
     shared::{Set, Shared},
@@ -52,6 +54,8 @@ pub struct Namespace {
     /// Observed in the host's namespace: the other links there, including `lo`, and their addresses. Our links cannot
     /// have these names.
     pub foreign: BTreeMap<LinkName, BTreeSet<IpNet>>,
+    /// Which of those are bridges.
+    pub foreign_bridges: BTreeSet<LinkName>,
     /// Whether `lo` is up. Always true for the host's namespace.
     pub loopback_up: bool,
     /// Unicast routes of the main table, except those that the kernel adds with an address (`proto kernel`).
@@ -59,15 +63,17 @@ pub struct Namespace {
     /// nftables tables with our name ([`crate::names::TABLE`]).
     pub tables: BTreeMap<Family, Shared<Table>>,
     /// The sysctls that we set: path below `/proc/sys` to value. An observation has those in [`crate::names::sysctls`]
-    /// (and [`crate::names::LINK_SYSCTLS`]) that exist.
+    /// (and [`crate::names::LINK_SYSCTLS`]) that exist, and those of foreign links that [`crate::forwarding`] needs.
     pub sysctls: Shared<BTreeMap<String, String>>,
     /// Observed in the host's namespace and in sandboxes: where tracked connections go. Equal ones are listed once.
     pub flows: BTreeSet<Flow>,
     /// Desired in the host's namespace: published ports that lead to other hosts.
     pub relayed: BTreeSet<(Protocol, u16)>,
-    /// Observed in the host's namespace: the firewalls that drop forwarded packets by default or have rules of ours,
-    /// and what these rules match ([`crate::firewall`]).
-    pub firewalls: BTreeMap<Firewall, BTreeSet<String>>,
+    /// Desired in the host's namespace.
+    pub forwards: Forwards,
+    /// Observed in the host's namespace: the firewalls that refuse forwarded packets by default or have rules of ours
+    /// ([`crate::firewall`]).
+    pub firewalls: BTreeMap<Firewall, Passage>,
 }
 
 impl Namespace {
@@ -294,13 +300,14 @@ impl Table {
     }
 }
 
-/// A table `filter`. A host can have several, for different versions of `iptables`.
+/// A firewall that Shoal can open for its packets: the table `filter` of a version of `iptables`, or firewalld.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Firewall {
     V4,
     V6,
     LegacyV4,
     LegacyV6,
+    Firewalld,
 }
 
 impl Firewall {
@@ -314,6 +321,7 @@ impl Firewall {
             Firewall::V6 => "ip6tables-nft",
             Firewall::LegacyV4 => "iptables-legacy",
             Firewall::LegacyV6 => "ip6tables-legacy",
+            Firewall::Firewalld => "firewall-cmd",
         }
     }
 }

@@ -24,7 +24,9 @@ use shoal_plan::{HostFacts, Ns, Op, World, desired, names, nft, plan};
 use std::collections::BTreeSet;
 
 fn indented(text: &str) -> String {
-    text.lines().map(|line| format!("    {line}\n")).collect()
+    // The map that adds a hop has 254 elements.
+    let short = |line: &str| line.split_once(" 3 : 4, ").map_or(line.to_owned(), |(start, _)| format!("{start} … }}"));
+    text.lines().map(|line| format!("    {}\n", short(line))).collect()
 }
 
 /// The lines of a plan, and below a table's line its text.

@@ -24,6 +24,8 @@ pub enum Cause {
     Netns(#[source] io::Error),
     #[error("cannot write the sysctl")]
     Sysctl(#[source] io::Error),
+    #[error("an operation that must come first has failed")]
+    Premature,
     #[error("{0}")]
     Impossible(Why),
     #[error("this host has no link {parent}; its links are {}", list(there))]
@@ -62,6 +64,7 @@ impl OpError {
             Cause::Refused(_)
             | Cause::Netns(_)
             | Cause::Sysctl(_)
+            | Cause::Premature
             | Cause::Tunnel(_)
             | Cause::Firewall(_)
             | Cause::Namespace(_) => false,
@@ -87,6 +90,7 @@ pub(super) fn takes_away(op: &Op) -> bool {
         | Op::ForgetFlows { .. } => true,
         Op::AddNetns { .. }
         | Op::SetSysctl { .. }
+        | Op::SetForwarding { .. }
         | Op::LoopbackUp { .. }
         | Op::AddBridge { .. }
         | Op::Mark { .. }
@@ -127,6 +131,7 @@ pub(super) fn is_true_already(op: &Op, errno: Errno) -> bool {
         Op::AddNetns { .. }
         | Op::DelNetns { .. }
         | Op::SetSysctl { .. }
+        | Op::SetForwarding { .. }
         | Op::LoopbackUp { .. }
         | Op::AddBridge { .. }
         | Op::Mark { .. }

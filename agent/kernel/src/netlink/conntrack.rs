@@ -78,15 +78,20 @@ fn flow(message: &Message<'_>) -> Option<Flow> {
     })
 }
 
-/// Whether this namespace has no tracked connections.
-pub(super) fn is_empty(socket: &mut Socket) -> Result<bool, Refusal> {
+/// How many connections this namespace tracks.
+pub(crate) fn count(socket: &mut Socket) -> Result<Option<u32>, Refusal> {
     const CTA_STATS_GLOBAL_ENTRIES: u16 = 1;
     let mut entries = None;
     socket.get(&request(GET_STATS, 0, &[0; NFGEN]), |message| {
         let found = attribute(inner(&message), CTA_STATS_GLOBAL_ENTRIES).and_then(|v| v.try_into().ok());
         entries = entries.or(found.map(u32::from_be_bytes));
     })?;
-    Ok(entries == Some(0))
+    Ok(entries)
+}
+
+/// Whether this namespace has no tracked connections.
+pub(super) fn is_empty(socket: &mut Socket) -> Result<bool, Refusal> {
+    Ok(count(socket)? == Some(0))
 }
 
 /// The flows that match `which`. Equal ones are returned once.

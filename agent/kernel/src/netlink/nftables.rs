@@ -1,6 +1,7 @@
 //! Reads nftables (`linux/netfilter/nf_tables.h`) over netlink: which tables exist, and whether anything in them has
 //! changed. Running `nft` instead would cost 4 ms of CPU per namespace and reconcile pass.
 
+use nix::errno::Errno;
 use std::{
     collections::BTreeSet,
     hash::{DefaultHasher, Hasher},
@@ -28,6 +29,7 @@ const NFTA_GEN_ID: u16 = 1;
 
 /// NFPROTO_*.
 pub(crate) const ANY: u8 = 0;
+pub(crate) const INET: u8 = 1;
 pub(crate) const IPV4: u8 = 2;
 pub(crate) const IPV6: u8 = 10;
 
@@ -67,20 +69,68 @@ pub(crate) fn tables(socket: &mut Socket) -> Result<Vec<(u8, String)>, Refusal> 
     Ok(tables)
 }
 
-/// Whether a chain drops the packets that none of its rules decides about. ENOENT if there is no such chain.
-pub(crate) fn drops(socket: &mut Socket, family: u8, table: &str, chain: &str) -> Result<bool, Refusal> {
+/// Calls `each` with the family and the attributes of every chain of a family.
+pub(super) fn chains(socket: &mut Socket, family: u8, mut each: impl FnMut(u8, &[u8])) -> Result<(), Refusal> {
+    socket.dump(&request(GET_CHAIN, 0, &body(family)), |message| {
+        each(message.payload.first().copied().unwrap_or(ANY), inner(&message));
+    })
+}
+
+/// The attributes of a chain, if it exists.
+pub(super) fn chain(socket: &mut Socket, family: u8, table: &str, chain: &str) -> Result<Option<Vec<u8>>, Refusal> {
     const NFTA_CHAIN_NAME: u16 = 3;
-    const NFTA_CHAIN_POLICY: u16 = 5;
-    const NF_DROP: [u8; 4] = [0; 4];
-    let mut policy = None;
-    socket.get(&request(GET_CHAIN, 0, &named(family, &[(TABLE, table), (NFTA_CHAIN_NAME, chain)])), |message| {
-        policy = policy.take().or(attribute(inner(&message), NFTA_CHAIN_POLICY).map(<[u8]>::to_vec));
-    })?;
-    Ok(policy.is_some_and(|policy| policy == NF_DROP))
+    one(socket, GET_CHAIN, &named(family, &[(TABLE, table), (NFTA_CHAIN_NAME, chain)]))
+}
+
+fn one(socket: &mut Socket, kind: u16, asked: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
+    let mut found = None;
+    absent_is_empty(socket.get(&request(kind, 0, asked), |message| found = Some(inner(&message).to_vec())))?;
+    Ok(found)
+}
+
+/// Whether the elements of a set are ranges. `None` if it does not exist.
+pub(super) fn has_ranges(socket: &mut Socket, family: u8, table: &str, set: &str) -> Result<Option<bool>, Refusal> {
+    const NFTA_SET_FLAGS: u16 = 3;
+    const NFT_SET_INTERVAL: u8 = 4;
+    let set = one(socket, GET_SET, &named(family, &[(TABLE, table), (NFTA_SET_NAME, set)]))?;
+    Ok(set.map(|set| has_flag(&set, NFTA_SET_FLAGS, NFT_SET_INTERVAL)))
+}
+
+fn has_flag(attributes: &[u8], flags: u16, flag: u8) -> bool {
+    attribute(attributes, flags).and_then(<[u8]>::last).is_some_and(|lowest| lowest & flag != 0)
+}
+
+/// Whether the kernel consults a table: it exists and is not dormant.
+pub(super) fn is_awake(socket: &mut Socket, family: u8, table: &str) -> Result<bool, Refusal> {
+    const NFTA_TABLE_FLAGS: u16 = 2;
+    const NFT_TABLE_F_DORMANT: u8 = 1;
+    let table = one(socket, GET_TABLE, &named(family, &[(TABLE, table)]))?;
+    Ok(table.is_some_and(|table| !has_flag(&table, NFTA_TABLE_FLAGS, NFT_TABLE_F_DORMANT)))
+}
+
+/// Calls `each` with every element of a set.
+pub(super) fn elements(
+    socket: &mut Socket,
+    family: u8,
+    table: &str,
+    set: &str,
+    mut each: impl FnMut(&[u8]),
+) -> Result<(), Refusal> {
+    const NFTA_SET_ELEM_LIST_ELEMENTS: u16 = 3;
+    let asked = named(family, &[(TABLE, table), (NFTA_SET_ELEM_LIST_SET, set)]);
+    socket.dump(&request(GET_ELEMENT, 0, &asked), |message| {
+        let all = attribute(inner(&message), NFTA_SET_ELEM_LIST_ELEMENTS).into_iter().flat_map(attributes);
+        all.for_each(|(_, element)| each(element));
+    })
+}
+
+/// Another program may delete its tables at any time.
+pub(super) fn absent_is_empty(read: Result<(), Refusal>) -> Result<(), Refusal> {
+    read.or_else(|refusal| if refusal.errno == Errno::ENOENT { Ok(()) } else { Err(refusal) })
 }
 
 /// Calls `each` with every rule of a chain.
-pub(crate) fn rules(
+pub(super) fn rules(
     socket: &mut Socket,
     family: u8,
     table: &str,
@@ -114,18 +164,12 @@ pub(crate) fn fingerprint(socket: &mut Socket, family: u8, table: &str) -> Resul
         })?;
     }
     for set in sets {
-        let mut elements = named.clone();
-        push(&mut elements, NFTA_SET_ELEM_LIST_SET, &[set.as_bytes(), b"\0"].concat());
         // A hash table returns its elements in any order, so add up their hashes.
         let mut sum = 0u64;
-        socket.dump(&request(GET_ELEMENT, 0, &elements), |message| {
-            const NFTA_SET_ELEM_LIST_ELEMENTS: u16 = 3;
-            for (_, element) in attribute(inner(&message), NFTA_SET_ELEM_LIST_ELEMENTS).into_iter().flat_map(attributes)
-            {
-                let mut one = DefaultHasher::new();
-                one.write(element);
-                sum = sum.wrapping_add(one.finish());
-            }
+        elements(socket, family, table, &set, |element| {
+            let mut one = DefaultHasher::new();
+            one.write(element);
+            sum = sum.wrapping_add(one.finish());
         })?;
         hasher.write_u64(sum);
     }

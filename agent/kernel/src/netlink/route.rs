@@ -21,7 +21,7 @@ use std::{
 
 use super::{
     Refusal, Socket,
-    attr::{Message, attributes, push, request},
+    attr::{Message, attribute, attributes, push, request},
 };
 
 /// Encodes a request with these flags. The socket adds REQUEST and ACK.
@@ -53,16 +53,43 @@ fn table<T>(
 
 /// All links, with the attributes that [`lean`] keeps.
 pub(crate) fn links(socket: &mut Socket) -> Result<Vec<LinkMessage>, Refusal> {
+    Ok(links_and_roles(socket)?.0)
+}
+
+/// The settings of a link that decide whether the host is a router there. `None`: the link lacks the address family.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Role {
+    pub(crate) forwarding_v4: Option<i32>,
+    pub(crate) forwarding_v6: Option<i32>,
+    pub(crate) accept_ra: Option<i32>,
+}
+
+impl Role {
+    fn of(link: &[u8]) -> Self {
+        const IFLA_AF_SPEC: u16 = 26;
+        // AF_INET and IFLA_INET_CONF, AF_INET6 and IFLA_INET6_CONF. Each is an array.
+        let (v4, v6) = ((2, 1), (10, 2));
+        let families = link.get(IFINFOMSG..).and_then(|rest| attribute(rest, IFLA_AF_SPEC));
+        let setting = |(family, array), nth: usize| {
+            let all = attribute(attribute(families?, family)?, array)?;
+            all.as_chunks().0.get(nth).copied().map(i32::from_ne_bytes)
+        };
+        Self { forwarding_v4: setting(v4, 0), forwarding_v6: setting(v6, 0), accept_ra: setting(v6, 3) }
+    }
+}
+
+/// [`links`], and the role of each.
+pub(crate) fn links_and_roles(socket: &mut Socket) -> Result<(Vec<LinkMessage>, Vec<Role>), Refusal> {
     let mut ask = LinkMessage::default();
     ask.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
     let mut found = Vec::new();
     socket.dump(&encode(&RouteNetlinkMessage::GetLink(ask), 0), |message| {
         let payload = lean(message.payload);
         if let Some(RouteNetlinkMessage::NewLink(link)) = decode(Message { payload: &payload, ..message }) {
-            found.push(link);
+            found.push((link, Role::of(message.payload)));
         }
     })?;
-    Ok(found)
+    Ok(found.into_iter().unzip())
 }
 
 /// `struct ifinfomsg`.

@@ -4,12 +4,12 @@ use shoal_common::{WorkloadId, assignment::NetworkKind};
 use std::collections::BTreeMap;
 
 use super::{
-    Cut, Parts, bridge, has_v6, macvlan,
+    Cut, Parts, bridge, has_v6, link_of, macvlan,
     on_host::{Host, Wired},
     overlay,
     ports::Ports,
 };
-use crate::{nft, ns::Ns, world::Namespace};
+use crate::{names, nft, ns::Ns, world::Namespace};
 
 pub(super) fn namespace(
     cut: &Cut<'_>,
@@ -37,18 +37,15 @@ pub(super) fn namespace(
             NetworkKind::Macvlan { parent, .. } if is_used => macvlan::on_host(cut, network, parent, &mut host),
             NetworkKind::Overlay { .. } | NetworkKind::Macvlan { .. } => false,
         };
-        // Only where it is needed: a host that forwards IPv6 ignores router advertisements, which may give it its own
-        // address and its default route.
-        if is_routed && is_used && !network.internal {
-            host.set("net/ipv4/ip_forward".to_owned(), "1");
-            if has_v6(network) {
-                host.set("net/ipv6/conf/all/forwarding".to_owned(), "1");
-            }
+        if is_routed && !network.internal {
+            host.set(names::forwarding_v4(link_of(*id, network).as_str()), "1");
+            host.namespace.forwards.v4 |= is_used;
+            host.namespace.forwards.v6 |= is_used && has_v6(network);
         }
     }
     for to in ports.ingress.iter().filter(|port| port.elsewhere).flat_map(|port| &port.to) {
-        let path = if to.is_ipv4() { "net/ipv4/ip_forward" } else { "net/ipv6/conf/all/forwarding" };
-        host.set(path.to_owned(), "1");
+        host.namespace.forwards.v4 |= to.is_ipv4();
+        host.namespace.forwards.v6 |= to.is_ipv6();
     }
     let elsewhere = ports.ingress.iter().filter(|port| port.elsewhere);
     host.namespace.relayed = elsewhere.map(|port| (port.transport, port.port)).collect();

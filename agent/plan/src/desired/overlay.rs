@@ -18,7 +18,7 @@ use crate::{
     names, nft,
     ns::Ns,
     shared::Shared,
-    world::{Link, LinkKind, Namespace, PortFlags},
+    world::{Link, LinkKind, Namespace, Neighbour, PortFlags},
 };
 
 /// What the sandbox of a network is computed from, besides the network itself.
@@ -86,13 +86,16 @@ pub(super) fn on_host(
     if !network.internal {
         let kind = LinkKind::Veth { peer: Some((Ns::Sandbox(id), names::uplink())) };
         let mut link = Link::new(kind, cut.mtu(network));
-        link.addresses = Transit::of(vni).host_addresses();
+        let pair = Transit::of(vni);
+        link.addresses = pair.host_addresses();
+        link.mac = Some(pair.host_mac());
         let name = names::host_uplink(vni);
         if host.ports.loopback.contains(&name) {
             host.set(format!("net/ipv4/conf/{name}/route_localnet"), "1");
         }
         let has_ports = host.ports.sandboxes.contains_key(&id);
-        if has_ports {
+        // While a link-local address is checked for duplicates, the host cannot resolve the sandbox.
+        if has_ports || has_v6(network) {
             host.set(format!("net/ipv6/conf/{name}/accept_dad"), "0");
         }
         if !cut.assignment.containers.is_empty() || !cut.assignment.guests.is_empty() || has_ports {
@@ -117,7 +120,7 @@ pub(super) fn namespace(
 ) -> Namespace {
     let mtu = cut.mtu(network);
     let mut ns = Namespace { loopback_up: true, ..Namespace::default() };
-    let idle = nft::IDLE.as_secs().to_string();
+    let half_closed = nft::HALF_CLOSED.as_secs().to_string();
     ns.sysctls = sysctls([
         ("net/ipv4/ip_forward", "1"),
         ("net/ipv6/conf/all/forwarding", "1"),
@@ -129,8 +132,7 @@ pub(super) fn namespace(
         // A new namespace may inherit these settings from a host on which IPv6 is off.
         ("net/ipv6/conf/all/disable_ipv6", "0"),
         ("net/ipv6/conf/default/disable_ipv6", "0"),
-        // Half-closed connections through a VIP are kept as long as open ones: 5 days, not 60 s.
-        (names::CLOSE_WAIT, idle.as_str()),
+        (names::CLOSE_WAIT, half_closed.as_str()),
         // Addresses come from the log, so nobody else has them. Checking for duplicates would only delay IPv6.
         ("net/ipv6/conf/all/accept_dad", "0"),
         ("net/ipv6/conf/default/accept_dad", "0"),
@@ -165,7 +167,11 @@ pub(super) fn namespace(
         let pair = Transit::of(vni);
         let mut uplink = Link::new(LinkKind::Veth { peer: Some((Ns::Host, names::host_uplink(vni))) }, mtu);
         uplink.addresses = pair.sandbox_addresses();
+        // Otherwise the sandbox would send to an old address for half a minute, if the host's end had another one before.
+        let host = |ip| Neighbour { ip, mac: pair.host_mac() };
+        uplink.neighbours = [host(pair.host4.into()), host(pair.host6.into())].into_iter().collect();
         ns.links.insert(names::uplink(), uplink.into());
+        ns.tables.insert(nft::Family::Hops, nft::hops());
         ns.routes = [default_route(IpAddr::V4(pair.host4), names::uplink())].into();
         if has_v6(network) {
             ns.routes.insert(default_route(IpAddr::V6(pair.host6), names::uplink()));

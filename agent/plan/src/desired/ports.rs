@@ -199,7 +199,10 @@ impl Ports {
                 let at = SocketAddr::new(unspecified(is_v4), entry.port);
                 let listener = Listener { transport: entry.transport, at };
                 self.listeners.insert(listener, Behind { holder: Holder::Service(service), to: to.clone() });
-                if !own.0.to.is_empty() && !cut.host.closed.contains(&listener) {
+                // A host of an IPv4 cluster does not begin to forward IPv6 for this. The listener relays such connections,
+                // if it can.
+                let is_relayed = elsewhere && !is_v4 && cut.host.vtep.is_ipv4() && entry.transport != Protocol::Sctp;
+                if !is_relayed && !own.0.to.is_empty() && !cut.host.closed.contains(&listener) {
                     self.ingress.push(own.0.clone());
                     own.1.iter().for_each(|inwards| self.by_loopback(inwards.link.clone(), is_v4));
                 }

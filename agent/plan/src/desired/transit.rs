@@ -1,7 +1,7 @@
 //! The addresses between a sandbox and its host.
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use shoal_common::Vni;
+use shoal_common::{MacAddr, Vni};
 use std::{
     collections::BTreeSet,
     net::{Ipv4Addr, Ipv6Addr},
@@ -40,6 +40,11 @@ impl Transit {
     fn both(v4: Ipv4Addr, v6: Ipv6Addr) -> BTreeSet<IpNet> {
         let nets = [IpNet::new(v4.into(), 31), IpNet::new(v6.into(), 127)];
         nets.into_iter().filter_map(Result::ok).collect()
+    }
+
+    /// udev replaces an address that the kernel has chosen, shortly after the link appears (`MACAddressPolicy`).
+    pub(super) fn host_mac(&self) -> MacAddr {
+        MacAddr::of_v4(self.host4)
     }
 
     pub(super) fn host_addresses(&self) -> BTreeSet<IpNet> {

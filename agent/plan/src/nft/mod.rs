@@ -2,6 +2,7 @@
 
 mod bridge;
 mod edit;
+mod forward;
 mod host;
 pub(crate) mod rule;
 mod sandbox;
@@ -19,13 +20,14 @@ use std::{
 
 pub use bridge::{Port, port, ports};
 pub use edit::{Edit, edits};
+pub use forward::{Forward, forward};
 pub use host::{Bridge, Host, Vxlan, host};
 pub use rule::{
-    Action, Addresses, Chain, Entry, Family, Hook, IDLE, IDLE_POLICY, Interface, Ip, Key, Map, Match, Protocol,
-    RETURN_PORTS, Receiver, Rule, TAG,
+    Action, Addresses, Chain, Entry, Family, HALF_CLOSED, Hook, IDLE, IDLE_POLICY, Interface, Ip, Key, Map, Match,
+    Protocol, RETURN_PORTS, Receiver, Rule, TAG,
 };
 pub(crate) use sandbox::whole;
-pub use sandbox::{Backends, Sandbox, Vip, one_of, sandbox};
+pub use sandbox::{Backends, Sandbox, Vip, hops, one_of, sandbox};
 pub use tunnel::tunnel;
 
 use crate::{
@@ -54,11 +56,11 @@ pub fn has_policy(chains: &[Shared<Chain>]) -> bool {
 }
 
 fn policy() -> String {
-    let seconds = IDLE.as_secs();
+    let (open, half_closed) = (IDLE.as_secs(), HALF_CLOSED.as_secs());
     // It serves IPv6 as well: the kernel looks at the transport only.
     format!(
         "  ct timeout {IDLE_POLICY} {{\n    protocol tcp; l3proto ip\n    \
-         policy = {{ established : {seconds}, close_wait : {seconds} }}\n  }}\n"
+         policy = {{ established : {open}, close_wait : {half_closed} }}\n  }}\n"
     )
 }
 
@@ -78,7 +80,8 @@ pub fn idle() -> Table {
 
 fn table(chains: impl IntoIterator<Item = impl Into<Shared<Chain>>>, leads: Set<Backend>, flows: Flows) -> Table {
     let chains: Vec<Shared<Chain>> = chains.into_iter().map(Into::into).collect();
-    let all = chains.iter().fold(Sha256::new(), |all, chain| all.chain_update(chain.digest()));
+    let policy = if has_policy(&chains) { policy() } else { String::new() };
+    let all = chains.iter().fold(Sha256::new_with_prefix(policy), |all, chain| all.chain_update(chain.digest()));
     Table { chains, digest: HEXLOWER.encode(&all.finalize()[..16]), leads: Some(leads), flows }
 }
 
@@ -114,6 +117,7 @@ pub(crate) fn leading_to(of: &Table, these: &Set<Backend>) -> Table {
             Action::Tag
             | Action::Untag
             | Action::KeepIdle
+            | Action::AddHop(_)
             | Action::Accept
             | Action::Drop
             | Action::Masquerade
@@ -172,7 +176,8 @@ pub(crate) fn without(of: &Table, links: &BTreeSet<LinkName>) -> Table {
                     names.retain(|name| !lost(name));
                     !names.is_empty()
                 }
-                Match::From(_)
+                Match::Of(_)
+                | Match::From(_)
                 | Match::To(_)
                 | Match::FromNet(_)
                 | Match::ToNet(_)

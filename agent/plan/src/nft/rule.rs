@@ -25,12 +25,14 @@ pub const RETURN_PORTS: RangeInclusive<u16> = 1024..=32_767;
 /// It is cleared before the packet is routed, or set after that, so rules that route by marks never see it.
 pub const TAG: u32 = 0x2000_0000;
 
-/// How long an idle TCP connection is kept, open or half-closed: 5 days, the kernel's default for open ones
-/// (nf_conntrack_tcp_timeout_established). For half-closed ones, its default is 60 s
-/// (nf_conntrack_tcp_timeout_close_wait), and later packets are lost.
+/// How long an idle TCP connection is kept: 5 days, the kernel's default (nf_conntrack_tcp_timeout_established).
 pub const IDLE: Duration = Duration::from_secs(432_000);
 
-/// The name of the policy that sets [`IDLE`].
+/// The same for one that one side has closed: an hour, as in kube-proxy. With the kernel's 60 s
+/// (nf_conntrack_tcp_timeout_close_wait) a slow answer is lost. With days, clients that vanish fill the table.
+pub const HALF_CLOSED: Duration = Duration::from_secs(3_600);
+
+/// The name of the policy that sets [`IDLE`] and [`HALF_CLOSED`].
 pub const IDLE_POLICY: &str = "idle";
 
 /// Which packets a table sees.
@@ -43,6 +45,10 @@ pub enum Family {
     /// IPv4 and IPv6 too, in a separate table that is never replaced. It says how long connections are kept
     /// ([`crate::nft::idle`]). If it were deleted, the kernel would remove its timeouts from existing connections.
     Idle,
+    /// IPv4 and IPv6 that the host forwards ([`crate::forwarding`]).
+    Forward,
+    /// IPv4 and IPv6 on the uplink of a sandbox ([`crate::nft::hops`]).
+    Hops,
 }
 
 impl Family {
@@ -51,6 +57,8 @@ impl Family {
         match self {
             Family::Inet | Family::Bridge => names::TABLE,
             Family::Idle => names::IDLE_TABLE,
+            Family::Forward => names::FORWARD_TABLE,
+            Family::Hops => names::HOPS_TABLE,
         }
     }
 }
@@ -171,6 +179,7 @@ pub struct Rule {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Match {
+    Of(Ip),
     From(Addresses),
     To(Addresses),
     FromNet(IpNet),
@@ -258,6 +267,8 @@ pub enum Action {
     Untag,
     /// Keeps the connection for [`IDLE`].
     KeepIdle,
+    /// Adds 1 to the TTL or the hop limit, unless it is 255.
+    AddHop(Ip),
     Accept,
     /// Drops and counts.
     Drop,

@@ -4,11 +4,12 @@ use ipnet::IpNet;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    sync::LazyLock,
 };
 
 use super::{
-    Action, Addresses, Chain, Entry, Hook, Interface, Ip, Key, Map, Match, Publication, at, backend, publish, rule,
-    table,
+    Action, Addresses, Chain, Entry, Hook, Interface, Ip, Key, Map, Match, Publication, at, backend, guard, publish,
+    rule, table,
 };
 use crate::{
     names,
@@ -128,6 +129,21 @@ pub fn sandbox(of: &Sandbox, mut chain: impl FnMut(String, &Shared<Addresses>) -
     let mut leads = of.leads.clone();
     leads.extend(of.ports.iter().map(|port| backend(port.to)));
     table(chains, leads, Flows { alive: of.alive.clone(), pools: of.pools.clone(), open: BTreeSet::new() })
+}
+
+/// The table that gives packets on the uplink back the hop that the sandbox takes. So the way out crosses one router, as
+/// from a bridge. Some servers answer with a small hop limit on purpose: the metadata service of EC2 with 2.
+pub fn hops() -> Shared<Table> {
+    static TABLE: LazyLock<Shared<Table>> = LazyLock::new(|| {
+        let uplink = || Interface::Named(names::uplink().to_string());
+        let both = |matches: &[Match]| [Ip::V4, Ip::V6].map(|ip| rule(matches, Action::AddHop(ip))).into();
+        // Inwards before the sandbox counts, so that the last hop is enough. Outwards after it, so that `traceroute` sees
+        // the gateway. A packet that turns back gets only one, or it could circle for ever.
+        let inwards = at(Hook::AfterNatPrerouting, "inwards", both(&[Match::In(uplink())]));
+        let outwards = at(Hook::FilterForward, "outwards", both(&[Match::Out(uplink()), Match::NotIn(uplink())]));
+        guard(vec![inwards.into(), outwards.into()]).into()
+    });
+    TABLE.clone()
 }
 
 /// All ports of an address.

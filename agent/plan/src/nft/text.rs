@@ -92,6 +92,8 @@ impl fmt::Display for Match {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let all = |addresses: &Addresses| join(addresses.iter(), ToString::to_string);
         match self {
+            Match::Of(Ip::V4) => f.write_str("meta nfproto ipv4"),
+            Match::Of(Ip::V6) => f.write_str("meta nfproto ipv6"),
             Match::From(these) => write!(f, "{} saddr {{ {} }}", family(these.iter()), all(these)),
             Match::To(these) => write!(f, "{} daddr {{ {} }}", family(these.iter()), all(these)),
             Match::FromNet(net) => write!(f, "{} saddr {}", family_of(net), net_text(net)),
@@ -188,7 +190,7 @@ fn net_text(net: &IpNet) -> String {
 impl fmt::Display for Family {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Family::Inet | Family::Idle => "inet",
+            Family::Inet | Family::Idle | Family::Forward | Family::Hops => "inet",
             Family::Bridge => "bridge",
         })
     }
@@ -210,6 +212,11 @@ impl fmt::Display for Action {
             Action::Tag => write!(f, "meta mark set meta mark | {TAG:#010x}"),
             Action::Untag => write!(f, "meta mark set meta mark & {:#010x}", !TAG),
             Action::KeepIdle => write!(f, "ct timeout set \"{IDLE_POLICY}\""),
+            // nftables cannot add.
+            Action::AddHop(ip) => {
+                let field = if *ip == Ip::V4 { "ip ttl" } else { "ip6 hoplimit" };
+                write!(f, "{field} set {field} map {{ {} }}", join(1..u8::MAX, |hops| format!("{hops} : {}", hops + 1)))
+            }
             Action::Accept => f.write_str("accept"),
             Action::Drop => f.write_str("counter drop"),
             Action::Masquerade => f.write_str("masquerade"),

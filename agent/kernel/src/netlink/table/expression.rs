@@ -131,17 +131,33 @@ impl Expressions<'_> {
         });
     }
 
-    /// Writes the first register into a header that has no checksum of its own.
-    pub(super) fn rewrite(&mut self, base: u32, offset: u32, length: u32) {
+    /// Writes the first register into a header. `checksum`: where the header has its own.
+    pub(super) fn rewrite(&mut self, base: u32, offset: u32, length: u32, checksum: Option<u32>) {
         self.push("payload", |b| {
             number(b, 5, REG_1);
             number(b, 2, base);
             number(b, 3, offset);
             number(b, 4, length);
-            number(b, 6, 0);
-            number(b, 7, 0);
+            // NFT_PAYLOAD_CSUM_{NONE,INET}
+            number(b, 6, checksum.is_some().into());
+            number(b, 7, checksum.unwrap_or(0));
             number(b, 8, 0);
         });
+    }
+
+    /// Adds 1 to the TTL or the hop limit.
+    pub(super) fn add_hop(&mut self, ip: Ip) {
+        let (offset, checksum) = match ip {
+            Ip::V4 => (8, Some(10)),
+            Ip::V6 => (7, None),
+        };
+        self.of_family(ip.into());
+        self.payload(1, offset, 1, REG_1);
+        let elements = (1..u8::MAX).map(|hops| Element { key: vec![hops], value: Some(Value::Bytes(vec![hops + 1])) });
+        let set =
+            Set { key_type: TYPE_INTEGER, key_bytes: 1, value: Some((TYPE_INTEGER, 1)), elements: elements.collect() };
+        self.lookup(set, true, Some(REG_1));
+        self.rewrite(1, offset, 1, checksum);
     }
 
     pub(super) fn of_family(&mut self, family: Family) {

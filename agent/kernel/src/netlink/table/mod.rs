@@ -124,14 +124,15 @@ impl Table<'_> {
         /// CTA_TIMEOUT_TCP_*
         const ESTABLISHED: u16 = 3;
         const CLOSE_WAIT: u16 = 5;
-        let seconds = u32::try_from(nft::IDLE.as_secs()).unwrap_or(u32::MAX);
+        let timeouts = [(ESTABLISHED, nft::IDLE), (CLOSE_WAIT, nft::HALF_CLOSED)];
+        let seconds = timeouts.map(|(state, time)| (state, u32::try_from(time.as_secs()).unwrap_or(u32::MAX)));
         self.message(NEW_OBJECT, NLM_F_CREATE, |b| {
             string(b, 2, nft::IDLE_POLICY);
             number(b, 3, NFT_OBJECT_CT_TIMEOUT);
             nest(b, 4, |b| {
                 push(b, 1, &NFPROTO_IPV4.to_be_bytes());
                 push(b, 2, &[IPPROTO_TCP]);
-                nest(b, 3, |b| [ESTABLISHED, CLOSE_WAIT].into_iter().for_each(|state| number(b, state, seconds)));
+                nest(b, 3, |b| seconds.into_iter().for_each(|(state, seconds)| number(b, state, seconds)));
             });
         })
     }

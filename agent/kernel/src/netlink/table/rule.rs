@@ -38,6 +38,7 @@ impl Expressions<'_> {
         const STATE_NEW: u32 = 8;
         const STATE_UNTRACKED: u32 = 64;
         match matched {
+            Match::Of(ip) => self.of_family((*ip).into()),
             Match::From(these) => {
                 let family = family(these.iter().copied());
                 self.of_family(family);
@@ -272,6 +273,7 @@ impl Expressions<'_> {
                     string(b, 2, IDLE_POLICY);
                 });
             }
+            Action::AddHop(ip) => self.add_hop(*ip),
             Action::Accept => self.immediate(VERDICT, |b| verdict(b, NF_ACCEPT, None)),
             Action::Drop => {
                 self.push("counter", |b| {
@@ -288,7 +290,7 @@ impl Expressions<'_> {
             }
             Action::TakeIn(bridge) => {
                 self.immediate(REG_1, |b| push(b, 1, &bridge.0));
-                self.rewrite(LINK_HEADER, 0, 6);
+                self.rewrite(LINK_HEADER, 0, 6, None);
                 self.immediate(REG_1, |b| push(b, 1, &[PACKET_HOST]));
                 self.set_meta(NFT_META_PKTTYPE);
             }

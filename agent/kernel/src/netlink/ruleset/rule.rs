@@ -1,0 +1,177 @@
+//! Turns the expressions of a rule (`linux/netfilter/nf_tables.h`) back into its tests and its verdict.
+
+use shoal_plan::firewall::{self, Field, Rule, Span, Test, Verdict};
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
+use super::{Table, number};
+use crate::netlink::{
+    Refusal, Socket,
+    attr::{attribute, attributes, text},
+    nftables::{self, absent_is_empty},
+};
+
+/// NFT_REG_VERDICT, and NFT_REG_1, with which a test of one field begins.
+const VERDICT: u32 = 0;
+const FIRST: u32 = 1;
+/// NFTA_DATA_VALUE.
+const VALUE: u16 = 1;
+
+/// What the first register has: a field, and a mask if one was applied. `None`: anything else.
+type Loaded = Option<(Field, Option<Vec<u8>>)>;
+
+/// One rule, or one for each element of its verdict map.
+pub(super) fn decode(socket: &mut Socket, table: Table<'_>, nth: usize, bytes: &[u8]) -> Result<Vec<Rule>, Refusal> {
+    const NFTA_RULE_EXPRESSIONS: u16 = 4;
+    let mut rule = Rule { number: nth, tests: Vec::new(), verdict: Verdict::Continue, ours: firewall::matches(bytes) };
+    let mut loaded: Loaded = None;
+    for (_, expression) in attributes(attribute(bytes, NFTA_RULE_EXPRESSIONS).unwrap_or_default()) {
+        // NFTA_EXPR_NAME and NFTA_EXPR_DATA. The numbers below are those of each expression's attributes.
+        let (name, data) = (attribute(expression, 1).map(text), attribute(expression, 2).unwrap_or_default());
+        match name.as_deref().unwrap_or_default() {
+            "counter" | "log" => {}
+            kind @ ("meta" | "ct" | "payload") => loaded = field(kind, data).map(|field| (field, None)),
+            "bitwise" => loaded = masked(loaded, data),
+            "cmp" => rule.tests.push(comparison(&loaded, data).unwrap_or(Test::Unknown)),
+            "lookup" => {
+                let elements = elements(socket, table, data)?;
+                match (number(data, 3), elements) {
+                    (None, elements) => {
+                        let spans = elements.map(|all| all.into_iter().map(|(span, _)| span).collect());
+                        let test = spans.and_then(|spans| among(&loaded, spans, number(data, 5) == Some(1)));
+                        rule.tests.push(test.unwrap_or(Test::Unknown));
+                    }
+                    (Some(VERDICT), Some(elements)) => {
+                        let one = |(span, verdict)| {
+                            let test = among(&loaded, vec![span], false).unwrap_or(Test::Unknown);
+                            Rule { tests: [&rule.tests[..], &[test]].concat(), verdict, ..rule.clone() }
+                        };
+                        return Ok(elements.into_iter().map(one).collect());
+                    }
+                    (Some(VERDICT), None) => rule.verdict = Verdict::Accept,
+                    (Some(_), _) => {
+                        loaded = None;
+                        rule.tests.push(Test::Unknown);
+                    }
+                }
+            }
+            "immediate" if number(data, 1) == Some(VERDICT) => rule.verdict = verdict(attribute(data, 2)),
+            "immediate" => loaded = None,
+            "reject" => rule.verdict = Verdict::Refuse,
+            "queue" => rule.verdict = Verdict::Accept,
+            // The extensions of `iptables`.
+            "target" => rule.verdict = Verdict::of_target(&attribute(data, 1).map(text).unwrap_or_default()),
+            "match" if attribute(data, 1) == Some(b"comment\0") => {}
+            "match" => rule.tests.extend(extension(data).unwrap_or(vec![Test::Unknown])),
+            _ => {
+                loaded = None;
+                rule.tests.push(Test::Unknown);
+            }
+        }
+    }
+    Ok(vec![rule])
+}
+
+fn field(kind: &str, data: &[u8]) -> Option<Field> {
+    // A load into a later register makes a concatenation.
+    number(data, 1).filter(|register| *register == FIRST)?;
+    Some(match (kind, number(data, 2)?) {
+        // NFT_META_*
+        ("meta", 6) => Field::In,
+        ("meta", 7) => Field::Out,
+        ("meta", 15) => Field::Family,
+        ("meta", 16) => Field::Transport,
+        // NFT_CT_*
+        ("ct", 0) => Field::State,
+        ("ct", 2) => Field::Status,
+        // NFT_PAYLOAD_{NETWORK,TRANSPORT}_HEADER
+        ("payload", 1) => Field::Network(number(data, 3)?.try_into().ok()?),
+        ("payload", 2) if number(data, 3) == Some(2) => Field::DestinationPort,
+        _ => return None,
+    })
+}
+
+fn value(data: &[u8], kind: u16) -> Option<Vec<u8>> {
+    attribute(attribute(data, kind)?, VALUE).map(<[u8]>::to_vec)
+}
+
+fn masked(loaded: Loaded, data: &[u8]) -> Loaded {
+    let (Some((field, None)), Some(mask), Some(flipped)) = (loaded, value(data, 4), value(data, 5)) else {
+        return None;
+    };
+    flipped.iter().all(|byte| *byte == 0).then_some((field, Some(mask)))
+}
+
+fn comparison(loaded: &Loaded, data: &[u8]) -> Option<Test> {
+    let value = value(data, 3)?;
+    // NFT_CMP_{EQ,NEQ,LT,LTE,GT,GTE}
+    let (span, negated) = match number(data, 2)? {
+        how @ (0 | 1) => ((Included(value.clone()), Included(value)), how == 1),
+        2 => ((Unbounded, Excluded(value)), false),
+        3 => ((Unbounded, Included(value)), false),
+        4 => ((Excluded(value), Unbounded), false),
+        _ => ((Included(value), Unbounded), false),
+    };
+    among(loaded, vec![span], negated)
+}
+
+fn among(loaded: &Loaded, spans: Vec<Span>, negated: bool) -> Option<Test> {
+    let (field, mask) = loaded.clone()?;
+    let ((Included(value) | Excluded(value), _) | (_, Included(value) | Excluded(value))) = spans.first()? else {
+        return None;
+    };
+    let mask = mask.unwrap_or_else(|| vec![0xff; value.len()]);
+    (mask.len() == value.len()).then_some(Test::Among { field, mask, spans, negated })
+}
+
+/// The keys of the set that a lookup names, with their verdicts if it is a verdict map. `None` for a named set: that of a
+/// block list may have a million elements.
+fn elements(socket: &mut Socket, table: Table<'_>, lookup: &[u8]) -> Result<Option<Vec<(Span, Verdict)>>, Refusal> {
+    const NFT_SET_ELEM_INTERVAL_END: u32 = 1;
+    let Some(set) = attribute(lookup, 1).map(text).filter(|set| set.starts_with("__")) else { return Ok(None) };
+    let Some(has_ranges) = nftables::has_ranges(socket, table.0, table.1, &set)? else { return Ok(None) };
+    let mut keys = Vec::new();
+    absent_is_empty(nftables::elements(socket, table.0, table.1, &set, |element| {
+        // NFTA_SET_ELEM_{KEY,DATA,FLAGS}
+        let begins = number(element, 3).is_none_or(|flags| flags & NFT_SET_ELEM_INTERVAL_END == 0);
+        keys.extend(value(element, 1).map(|key| (key, begins, verdict(attribute(element, 2)))));
+    }))?;
+    // A range ends where the next key is, which may begin another range too.
+    keys.sort_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)));
+    let beginnings = keys.iter().enumerate().filter(|(_, (_, begins, _))| *begins);
+    let span = |(nth, (key, _, verdict)): (usize, &(Vec<u8>, bool, Verdict))| {
+        let next = || keys.get(nth + 1).map_or(Unbounded, |(next, ..)| Excluded(next.clone()));
+        ((Included(key.clone()), if has_ranges { next() } else { Included(key.clone()) }), verdict.clone())
+    };
+    Ok(Some(beginnings.map(span).collect()))
+}
+
+fn verdict(data: Option<&[u8]>) -> Verdict {
+    const NFTA_DATA_VERDICT: u16 = 2;
+    let verdict = data.and_then(|data| attribute(data, NFTA_DATA_VERDICT)).unwrap_or_default();
+    // NF_DROP and NFT_{CONTINUE,JUMP,GOTO,RETURN}
+    match (number(verdict, 1).map(u32::cast_signed), attribute(verdict, 2).map(text)) {
+        (Some(0), _) => Verdict::Refuse,
+        (Some(-1), _) => Verdict::Continue,
+        (Some(-3), Some(chain)) => Verdict::Jump(chain),
+        (Some(-4), Some(chain)) => Verdict::Goto(chain),
+        (Some(-5), _) => Verdict::Return,
+        _ => Verdict::Accept,
+    }
+}
+
+/// `-m conntrack` or `-m state`, if it asks for the state.
+fn extension(data: &[u8]) -> Option<Vec<Test>> {
+    /// Offsets in `struct xt_conntrack_mtinfo3`.
+    const MATCH_FLAGS: usize = 146;
+    const INVERT_FLAGS: usize = 148;
+    const STATE_MASK: usize = 150;
+    const XT_CONNTRACK_STATE: u16 = 1;
+    const XT_CONNTRACK_STATE_ALIAS: u16 = 1 << 13;
+    let is_known = attribute(data, 1) == Some(b"conntrack\0") && number(data, 2) == Some(3);
+    let info = attribute(data, 3).filter(|_| is_known)?;
+    let word = |at: usize| info.get(at..)?.first_chunk().copied().map(u16::from_ne_bytes);
+    let flags = word(MATCH_FLAGS).filter(|flags| flags & XT_CONNTRACK_STATE != 0)?;
+    let state = Test::has_state(word(STATE_MASK)?, word(INVERT_FLAGS)? & XT_CONNTRACK_STATE != 0);
+    let asks_more = flags & !(XT_CONNTRACK_STATE | XT_CONNTRACK_STATE_ALIAS) != 0;
+    Some([state].into_iter().chain(asks_more.then_some(Test::Unknown)).collect())
+}

@@ -1,0 +1,102 @@
+//! Tables of the kernel that containers fill, and that have one limit for the whole machine.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    ns::Ns,
+    op::Op,
+    trouble::{Trouble, TroubleKind},
+};
+
+/// The least limits of the neighbour tables, as in Docker. The kernel's 1,024 entries are for all namespaces together:
+/// 40 containers with 30 peers each need more.
+pub const NEIGHBOUR_LIMITS: [(&str, u64); 4] = [
+    ("net/ipv4/neigh/default/gc_thresh3", 65_536),
+    ("net/ipv4/neigh/default/gc_thresh2", 49_152),
+    ("net/ipv6/neigh/default/gc_thresh3", 65_536),
+    ("net/ipv6/neigh/default/gc_thresh2", 49_152),
+];
+
+/// From this many percent on, a table is nearly full.
+const FULL_PERCENT: u64 = 90;
+/// It stays so down to this many, so that the trouble does not come and go with each reading.
+const RELIEVED_PERCENT: u64 = 80;
+
+/// What was read in the kernel.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Capacity {
+    /// Those of [`NEIGHBOUR_LIMITS`] that exist. Only the machine's first network namespace has them.
+    pub limits: BTreeMap<&'static str, u64>,
+    pub tables: Vec<Fill>,
+}
+
+/// How full one table is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fill {
+    pub kind: TroubleKind,
+    /// The sysctl with its limit.
+    pub sysctl: &'static str,
+    pub entries: u64,
+    pub limit: u64,
+}
+
+impl Capacity {
+    /// The operations that raise the limits that are too low. No limit is ever lowered.
+    pub fn raise(&self) -> Vec<Op> {
+        let low = NEIGHBOUR_LIMITS.iter().filter(|(path, least)| self.limits.get(path).is_some_and(|now| now < least));
+        low.map(|(path, least)| Op::SetSysctl { ns: Ns::Host, path: (*path).to_owned(), value: least.to_string() })
+            .collect()
+    }
+
+    /// At most one trouble of each kind. `before`: the result of the last reading.
+    pub fn troubles(&self, before: &[Trouble]) -> Vec<Trouble> {
+        let mut found: Vec<Trouble> = self.tables.iter().filter_map(|fill| fill.trouble(before)).collect();
+        found.sort();
+        found.dedup_by_key(|trouble| trouble.kind);
+        found
+    }
+}
+
+impl Fill {
+    fn trouble(&self, before: &[Trouble]) -> Option<Trouble> {
+        let (sysctl, limit) = (self.sysctl.replace('/', "."), self.limit);
+        let message = format!(
+            "the kernel's table of {limit} entries is nearly full, and a full one loses packets: raise the sysctl {sysctl}"
+        );
+        let trouble = Trouble { kind: self.kind, message };
+        let percent = if before.contains(&trouble) { RELIEVED_PERCENT } else { FULL_PERCENT };
+        // A limit of 0 is none.
+        (limit > 0 && self.entries * 100 >= limit * percent).then_some(trouble)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_are_raised_and_never_lowered() {
+        let raised = |now: &[u64]| {
+            let limits = NEIGHBOUR_LIMITS.iter().map(|(path, _)| *path).zip(now.iter().copied()).collect();
+            Capacity { limits, tables: Vec::new() }.raise().iter().map(Op::to_string).collect::<Vec<_>>()
+        };
+        let host = "ip netns exec host sysctl net";
+        let expected = [".ipv4.neigh.default.gc_thresh3=65536", ".ipv6.neigh.default.gc_thresh2=49152"];
+        assert_eq!(raised(&[1024, 131_072, 65_536, 512]), expected.map(|rest| format!("{host}{rest}")));
+        assert!(raised(&[]).is_empty());
+    }
+
+    #[test]
+    fn a_table_that_is_nearly_full_is_one_trouble_until_it_is_relieved() {
+        let mut troubles = Vec::new();
+        let mut said = Vec::new();
+        for entries in [899, 900, 1000, 800, 799, 850] {
+            let sysctl = "net/netfilter/nf_conntrack_max";
+            let fill = Fill { kind: TroubleKind::Conntrack, sysctl, entries, limit: 1000 };
+            troubles = Capacity { tables: vec![fill, fill], ..Capacity::default() }.troubles(&troubles);
+            said.push(troubles.clone());
+        }
+        assert_eq!(said.iter().map(Vec::len).collect::<Vec<_>>(), [0, 1, 1, 1, 0, 0]);
+        assert!(said[1] == said[3] && said[1][0].message.ends_with("net.netfilter.nf_conntrack_max"));
+    }
+}

@@ -1,0 +1,131 @@
+//! Finds the rule of another program that cuts containers off, by trying its rules on typical packets. Nothing is sent.
+
+use ipnet::IpNet;
+use shoal_common::LinkName;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use super::{Hook, Ruleset, rules::Place};
+use crate::{
+    names,
+    nft::{Family, Ip, Protocol},
+    ns::Ns,
+    trouble::{Trouble, TroubleKind},
+    world::{LinkKind, Namespace, World},
+};
+
+/// Stand for any machine outside (RFC 5737, RFC 3849), and any of its ports.
+const OUTSIDE_V4: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 77);
+const OUTSIDE_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0x7368, 0, 0, 0, 0, 0x77);
+const OUTSIDE_PORT: u16 = 443;
+
+/// The links of a host that lead to other machines.
+#[derive(Debug, Clone, Copy)]
+pub struct Outside<'a> {
+    /// The link of the default route.
+    pub way_out: &'a LinkName,
+    /// The link to the other hosts.
+    pub underlay: &'a LinkName,
+}
+
+/// A packet. What is `None` may be anything.
+#[derive(Debug, Clone)]
+pub(super) struct Packet {
+    pub(super) hook: Hook,
+    pub(super) input: String,
+    pub(super) output: String,
+    pub(super) family: Ip,
+    pub(super) transport: Protocol,
+    pub(super) from: Option<IpAddr>,
+    pub(super) to: Option<IpAddr>,
+    pub(super) port: Option<u16>,
+    pub(super) is_answer: bool,
+    pub(super) is_translated: bool,
+}
+
+/// The first place in these tables that refuses a packet that the containers of `desired` need.
+pub fn cutting_off(tables: &[Ruleset], desired: &World, outside: Outside<'_>) -> Option<Trouble> {
+    let host = desired.namespaces.get(&Ns::Host)?;
+    let mut packets = forwarded(host, outside.way_out).chain(encapsulated(desired, outside.underlay));
+    packets.find_map(|packet| {
+        let (table, Place { chain, rule }) = tables.iter().find_map(|table| Some((table, table.refuses(&packet)?)))?;
+        let rule = rule.map_or_else(|| "the policy".to_owned(), |number| format!("rule {number}"));
+        let (chain, table) = (chain.escape_debug(), table.name.escape_debug());
+        let message = format!("{rule} of chain {chain} in table {table} refuses {}", packet.remedy());
+        Some(Trouble { kind: TroubleKind::Firewall, message })
+    })
+}
+
+/// For each network with a way out: a connection to the outside, its answer, and a connection to a published port.
+fn forwarded<'a>(host: &'a Namespace, way_out: &'a LinkName) -> impl Iterator<Item = Packet> + 'a {
+    let has_ports = |bridge| host.links.values().any(|port| port.master.as_ref() == Some(bridge));
+    let is_routed = |name: &LinkName| host.sysctls.contains_key(&names::forwarding_v4(name.as_str()));
+    let links = host
+        .links
+        .iter()
+        .filter(move |(name, link)| is_routed(name) && (link.kind != LinkKind::Bridge || has_ports(name)));
+    let subnets = links.flat_map(|(name, link)| link.addresses.iter().map(move |gateway| (name, gateway)));
+    let is_forwarded = |gateway: &IpNet| match gateway {
+        IpNet::V4(_) => host.forwards.v4,
+        IpNet::V6(_) => host.forwards.v6 && *gateway != names::link_local_gateway(),
+    };
+    subnets.filter(move |(_, gateway)| is_forwarded(gateway)).flat_map(move |(link, gateway)| {
+        let (family, outside) = match gateway {
+            IpNet::V4(_) => (Ip::V4, OUTSIDE_V4.into()),
+            IpNet::V6(_) => (Ip::V6, OUTSIDE_V6.into()),
+        };
+        let container = gateway.hosts().take(3).filter(|ip| *ip != gateway.addr()).last();
+        let out = Packet {
+            hook: Hook::Forward,
+            input: link.to_string(),
+            output: way_out.to_string(),
+            family,
+            transport: Protocol::Tcp,
+            from: container,
+            to: Some(outside),
+            port: Some(OUTSIDE_PORT),
+            is_answer: false,
+            is_translated: false,
+        };
+        let (input, output) = (out.output.clone(), out.input.clone());
+        let back = Packet { input, output, from: out.to, to: out.from, port: None, is_answer: true, ..out.clone() };
+        // A firewall that admits only some clients or ports does so on purpose.
+        let published = Packet { from: None, to: None, is_answer: false, is_translated: true, ..back.clone() };
+        let leads = host.tables.get(&Family::Inet).and_then(|table| table.leads.as_ref());
+        let is_published = leads.is_some_and(|leads| leads.iter().any(|lead| gateway.contains(&lead.ip)));
+        [out, back].into_iter().chain(is_published.then_some(published))
+    })
+}
+
+/// For each overlay: VXLAN from another host.
+fn encapsulated<'a>(desired: &'a World, underlay: &'a LinkName) -> impl Iterator<Item = Packet> + 'a {
+    let links = desired.namespaces.values().filter_map(|sandbox| sandbox.links.get(&names::vxlan()));
+    links.filter_map(|link| {
+        let LinkKind::Vxlan { local, port, through: Ns::Host, .. } = link.kind else { return None };
+        Some(Packet {
+            hook: Hook::Input,
+            input: underlay.to_string(),
+            output: String::new(),
+            family: if local.is_ipv4() { Ip::V4 } else { Ip::V6 },
+            transport: Protocol::Udp,
+            from: Some(link.fdb.get_min()?.dst),
+            to: Some(local),
+            port: Some(port),
+            is_answer: false,
+            is_translated: false,
+        })
+    })
+}
+
+impl Packet {
+    /// What kind of packet this is, and how to let it pass. It names no link and no address, because those come and go.
+    fn remedy(&self) -> String {
+        let links = "the links shoal0, shb* and shx*, and bridges that you have named";
+        match (self.hook, self.port) {
+            (Hook::Input, Some(port)) => format!("what other hosts send on overlay networks: open {port}/udp for them"),
+            _ if self.is_translated => {
+                format!("connections to published ports: accept forwarded packets with `ct status dnat` to {links}")
+            }
+            _ => format!("connections of containers to other machines: accept forwarded packets from and to {links}"),
+        }
+    }
+}
