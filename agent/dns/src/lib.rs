@@ -50,7 +50,7 @@ mod zone;
 pub use answer::{Outcome, answer};
 pub use query::Transport;
 pub use reply::{TTL_SECONDS, UDP_PAYLOAD};
-pub use resolv_conf::{RESOLVER_ADDRESS, upstream_servers};
+pub use resolv_conf::{RESOLVER_ADDRESS, ResolvConf, upstream_servers};
 pub use responder::Asker;
 pub use scope::Scope;
 pub use server::{Resolver, ServeError};

@@ -3,7 +3,7 @@
 //! Each query has a random ID and comes from a random port. A reply counts only if it matches both, the address of the
 //! server and the question (RFC 5452). So a forger has to guess 32 bits within one round trip.
 
-use futures::{FutureExt as _, future::BoxFuture};
+use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use hickory_proto::{
     op::{Header, MessageType, Query, ResponseCode},
     serialize::binary::{BinDecodable, BinDecoder},
@@ -17,7 +17,7 @@ use std::{
 use tokio::{
     net::{TcpStream, UdpSocket},
     sync::watch,
-    time::timeout,
+    time::{Instant, timeout_at},
 };
 
 use crate::{
@@ -29,9 +29,12 @@ use crate::{
     share::Share,
 };
 
-/// How long to wait for one server. [`ATTEMPTS`] of these take less than libc's own timeout of 5 s (resolv.conf(5)), so
-/// the client does not retry while we are still trying.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
+/// How long to wait for one attempt before the next one begins beside it.
+const HEAD_START: Duration = Duration::from_millis(1500);
+
+/// How long to wait for any reply. It is less than libc's own timeout of 5 s (resolv.conf(5)), so the client does not
+/// retry while we are still trying.
+const PATIENCE: Duration = Duration::from_millis(4500);
 
 /// How many attempts to make, over all servers; with fewer servers, they are tried again. libc also uses three servers.
 const ATTEMPTS: usize = 3;
@@ -67,8 +70,9 @@ pub struct Servers {
     pub way: Arc<dyn Way>,
 }
 
-/// Queries the servers one after the other, within the container's `share`. Returns a server's reply with the ID of the
-/// original query, or `SERVFAIL` if no server replied. `None` if `query` is not a query.
+/// Queries the servers one after the other, within the container's `share`, and keeps listening to the earlier ones.
+/// Returns a server's reply with the ID of the original query, or `SERVFAIL` if no server replied. `None` if `query` is
+/// not a query.
 pub(crate) async fn forward(
     query: &[u8],
     transport: Transport,
@@ -78,34 +82,35 @@ pub(crate) async fn forward(
 ) -> Option<Vec<u8>> {
     let Parsed::Asked(asked) = parse(query) else { return None };
     let failure = || server_failure(&asked.metadata, &asked.question, asked.edns.as_ref());
-    let Some(_permit) = share.forward() else {
-        tracing::debug!("a container has too many queries to upstream servers in flight; refusing one");
-        return failure();
-    };
     let servers: Vec<SocketAddr> = servers.iter().copied().filter(|s| !is_ourselves(*s)).collect();
-    let mut poor = None;
-    for server in servers.iter().cycle().take(ATTEMPTS) {
+    let exchange = async |server: SocketAddr, _permit| {
         let exchange = Exchange::new(query, &asked.question);
-        let attempt = async {
-            match transport {
-                Transport::Udp => exchange.by_udp(*server, way).await,
-                Transport::Tcp => exchange.by_tcp(*server, way).await,
-            }
+        let replied = match transport {
+            Transport::Udp => exchange.by_udp(server, way).await,
+            Transport::Tcp => exchange.by_tcp(server, way).await,
         };
-        match timeout(ATTEMPT_TIMEOUT, attempt).await {
-            Ok(Ok((code, mut reply))) => {
+        replied.inspect_err(|error| tracing::debug!(%server, %error, "cannot query an upstream server"))
+    };
+    let (mut turns, mut attempts) = (servers.iter().cycle().take(ATTEMPTS), FuturesUnordered::new());
+    let (end, mut poor) = (Instant::now() + PATIENCE, None);
+    while Instant::now() < end {
+        // If the only server has refused, asking it again would not help.
+        if let Some(server) = turns.next().filter(|_| poor.is_none() || servers.len() > 1) {
+            match share.forward() {
+                Some(permit) => attempts.push(exchange(*server, permit)),
+                None => tracing::debug!("a container has too many queries to upstream servers in flight"),
+            }
+        }
+        match timeout_at(end.min(Instant::now() + HEAD_START), attempts.next()).await {
+            Ok(Some(Ok((code, mut reply)))) => {
                 reply[..2].copy_from_slice(&query[..2]);
                 if is_final(code) {
                     return Some(reply);
                 }
                 poor = Some(reply);
             }
-            Ok(Err(error)) => tracing::debug!(%server, %error, "cannot query an upstream server"),
-            Err(_) => tracing::debug!(%server, "an upstream server did not answer in time"),
-        }
-        if poor.is_some() && servers.len() == 1 {
-            // The only server has refused; asking it again would not help.
-            break;
+            Ok(None) => break,
+            Ok(Some(Err(_))) | Err(_) => {}
         }
     }
     poor.or_else(failure)

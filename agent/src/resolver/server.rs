@@ -1,6 +1,9 @@
 //! The main loop of the resolver's process: does what daemons ask for.
 
-use nix::fcntl::{Flock, FlockArg};
+use nix::{
+    fcntl::{Flock, FlockArg},
+    net::if_::if_nametoindex,
+};
 use shoal_dns::upstream_servers;
 use std::{
     fs::{File, Permissions},
@@ -168,7 +171,7 @@ impl Process {
         loop {
             match tokio::fs::read_to_string(resolv_conf).await {
                 Ok(text) => {
-                    let servers = upstream_servers(&text);
+                    let servers = upstream_servers(&text, |link| if_nametoindex(link).ok());
                     self.served.servers.send_if_modified(|before| {
                         let news = *before != servers;
                         *before = servers;

@@ -114,7 +114,21 @@ async fn a_silent_server_is_skipped_after_its_timeout() {
     let good = fake(|query| vec![reply_to(query, 2)]).await;
     let begun = Instant::now();
     assert_eq!(address(&forward(&[silent, good]).await), "192.0.2.2");
-    assert!(begun.elapsed() >= ATTEMPT_TIMEOUT);
+    assert!(begun.elapsed() >= HEAD_START);
+}
+
+#[tokio::test]
+async fn a_slow_server_counts_although_the_next_one_was_asked() {
+    let slow = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let next = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let servers = [slow.local_addr().unwrap(), next.local_addr().unwrap()];
+    let answer = async {
+        let mut buffer = [0; 2048];
+        let (length, from) = slow.recv_from(&mut buffer).await.unwrap();
+        next.recv(&mut [0; 2048]).await.unwrap();
+        slow.send_to(&reply_to(&buffer[..length], 7).to_vec().unwrap(), from).await.unwrap();
+    };
+    assert_eq!(address(&tokio::join!(forward(&servers), answer).0), "192.0.2.7");
 }
 
 #[tokio::test]
@@ -123,7 +137,7 @@ async fn after_a_closed_port_the_next_server_is_tried_at_once() {
     let good = fake(|query| vec![reply_to(query, 3)]).await;
     let begun = Instant::now();
     assert_eq!(address(&forward(&[nobody, good]).await), "192.0.2.3");
-    assert!(begun.elapsed() < ATTEMPT_TIMEOUT);
+    assert!(begun.elapsed() < HEAD_START);
     assert_eq!(forward(&[nobody]).await.response_code, ResponseCode::ServFail);
 }
 
