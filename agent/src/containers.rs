@@ -8,7 +8,7 @@ use shoal_common::{
     guest::Wiring,
     task::DesiredState,
 };
-use shoal_plan::Ns;
+use shoal_plan::{Ns, tenant::administers};
 use shoal_runtime::{ContainerState, Runtime};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -63,6 +63,11 @@ pub(crate) struct Namespaces {
     pub(crate) wanted: BTreeSet<WorkloadId>,
     /// Left unchanged: the container still runs, but the managers have removed its task and given its addresses away.
     pub(crate) held: BTreeSet<WorkloadId>,
+    /// Running containers that may configure their own namespace ([`shoal_plan::tenant`]). It is not ready for their next
+    /// start before it was repaired.
+    pub(crate) tenants: BTreeSet<WorkloadId>,
+    /// Those that have ended, and when, if no other container uses their namespace.
+    pub(crate) vacated: BTreeMap<WorkloadId, u64>,
 }
 
 impl Namespaces {
@@ -87,7 +92,21 @@ impl Namespaces {
         let known = |id: &WorkloadId| assignment.tasks.contains_key(id) || assignment.containers.contains_key(id);
         let held = containers.iter().filter(|(id, c)| is_alive(c) && !known(id));
         let wanted = wanted.map(|(id, _)| *id).chain(by_hand.map(|(id, _)| *id)).chain(guests.iter().copied());
-        Self { wanted: wanted.collect(), held: held.map(|(id, _)| *id).collect() }
+        let mut all = Self { wanted: wanted.collect(), held: held.map(|(id, _)| *id).collect(), ..Self::default() };
+        let tasks = assignment.tasks.iter().map(|(id, task)| (id, &task.container));
+        let owners = assignment.containers.iter().filter(|(id, _)| assignment.stack(**id) == **id);
+        let specs = tasks.chain(owners.map(|(id, container)| (id, &container.spec.container)));
+        for (id, _) in specs.filter(|(id, spec)| administers(&spec.privileges) && all.wanted.contains(id)) {
+            let is_shared = || assignment.sharing().any(|(owner, other)| owner == *id && runs(&other));
+            match containers.get(id) {
+                Some(ContainerState::Running { .. }) => drop(all.tenants.insert(*id)),
+                Some(ContainerState::Exited(exit)) if !is_shared() => {
+                    all.vacated.insert(*id, exit.finished_at_ms);
+                }
+                Some(ContainerState::Exited(_) | ContainerState::Created) | None => {}
+            }
+        }
+        all
     }
 }
 

@@ -16,7 +16,7 @@ use crate::{containers, tunnels};
 pub(crate) struct Converged {
     /// The highest generation at which nothing was left to do.
     pub(crate) generation: Generation,
-    /// Tasks and containers whose network is ready. For a standalone container, with the number of the user's start
+    /// Tasks and containers whose network is ready for a start. For a standalone container, with the number of the user's start
     /// that it is ready for: the namespace of an earlier start may be about to go.
     pub(crate) wired: BTreeMap<WorkloadId, u64>,
     /// The last failure in each namespace.

@@ -16,7 +16,7 @@ use shoal_common::{
 use shoal_kernel::{Kernel, OpError};
 use shoal_plan::{
     Desired, HostFacts, Namespace, Ns, Op, Shared, Trouble, World, expected, is_same_network, listeners, loses_leads,
-    plan, recognise,
+    plan, recognise, tenant::Tenant,
 };
 use shoal_rt::Backoff;
 use shoal_runtime::Runtime;
@@ -242,7 +242,12 @@ impl Reconciler {
         if is_other || other_underlay || closed != self.facts.closed || self.answering != self.facts.answering {
             self.facts.closed = closed;
             self.facts.answering.clone_from(&self.answering);
-            let wanted = self.worlds.world(&assignment, &self.facts, &namespaces.wanted);
+            let mut wanted = self.worlds.world(&assignment, &self.facts, &namespaces.wanted);
+            for (id, at) in &namespaces.vacated {
+                if let Some(namespace) = wanted.namespaces.get_mut(&Ns::Task(*id)) {
+                    namespace.tenant = Some(Tenant { ended_at_ms: Some(*at) });
+                }
+            }
             changed = scope::changed(&self.desired, &wanted);
             // After a failure, the kernel is not as desired. That may concern no container yet, for example if the name
             // of a bridge is taken.
@@ -463,7 +468,8 @@ impl Reconciler {
             (converged || needs(assignment, *task).iter().all(right))
                 && (is_known || !tunnels::are_needed_by(*task, assignment))
         };
-        let is_wired = |task: &WorkloadId| has_all(task) && !unlistened.contains(task);
+        let is_wired =
+            |task: &WorkloadId| has_all(task) && !unlistened.contains(task) && !self.namespaces.tenants.contains(task);
         let wired = self.namespaces.wanted.iter().filter(|task| is_wired(task));
         let start = |task: &WorkloadId| assignment.containers.get(task).map_or(0, |container| container.start);
         let wired: BTreeMap<WorkloadId, u64> = wired.map(|task| (*task, start(task))).collect();

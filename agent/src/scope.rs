@@ -31,6 +31,7 @@ pub(crate) fn is_too_narrow(ops: &[Op], scope: &BTreeSet<Ns>, done: &BTreeSet<Ns
         | Op::AddMacvlan { .. }
         | Op::AddVlan { .. }
         | Op::Mark { .. }
+        | Op::HandOver { .. }
         | Op::Impossible { .. }
         | Op::DelLink { .. }
         | Op::SetMac { .. }

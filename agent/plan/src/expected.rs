@@ -25,6 +25,7 @@ pub fn expected(before: &World, after: &World, changed: &BTreeSet<Ns>, right: &B
         return World::default();
     }
     let needs_no_look = |ns: &Ns| match (before.namespaces.get(ns), wanted(ns)) {
+        (Some(old), Some(new)) if old.tenant.or(new.tenant).is_some() => false,
         (Some(old), Some(new)) => {
             *ns != Ns::Host
                 || (!loses_leads(old, new)

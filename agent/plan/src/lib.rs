@@ -14,6 +14,7 @@ pub mod ns;
 pub mod op;
 pub mod plan;
 mod shared;
+pub mod tenant;
 mod trouble;
 mod why;
 pub mod world;

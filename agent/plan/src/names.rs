@@ -65,6 +65,7 @@ pub const fn sysctls(ns: Ns) -> &'static [&'static str] {
         ],
         Ns::Guest(_) => &["net/ipv6/conf/all/disable_ipv6", "net/ipv6/conf/default/disable_ipv6"],
         Ns::Task(_) => &[
+            IP_FORWARD,
             "net/ipv6/conf/all/disable_ipv6",
             "net/ipv6/conf/default/disable_ipv6",
             "net/ipv6/conf/all/accept_dad",

@@ -10,6 +10,7 @@ use crate::{
     nft::{self, Chain, Edit, Family},
     ns::Ns,
     shared::{Set, Shared},
+    tenant::Given,
     why::Why,
     world::{Backend, Fdb, Firewall, Flow, Neighbour, Peer, PortFlags, Route, World},
 };
@@ -48,6 +49,12 @@ pub enum Op {
     Mark {
         ns: Ns,
         link: LinkName,
+    },
+    /// Records what a link was given. From then on it belongs to its container ([`crate::tenant`]).
+    HandOver {
+        ns: Ns,
+        link: LinkName,
+        given: Given,
     },
     /// Stands for a link that this host cannot have as it is. Does nothing, and always fails.
     Impossible {
@@ -238,6 +245,7 @@ impl Op {
             | Op::LoopbackUp { ns }
             | Op::AddBridge { ns, .. }
             | Op::Mark { ns, .. }
+            | Op::HandOver { ns, .. }
             | Op::Impossible { ns, .. }
             | Op::AddVxlan { ns, .. }
             | Op::AddWireguard { ns, .. }
@@ -276,6 +284,7 @@ impl Op {
         match self {
             Op::AddBridge { link, .. }
             | Op::Mark { link, .. }
+            | Op::HandOver { link, .. }
             | Op::Impossible { link, .. }
             | Op::AddVxlan { link, .. }
             | Op::AddWireguard { link, .. }
@@ -313,12 +322,15 @@ impl Op {
 
     /// Whether this must not be done after that earlier operation of its plan has failed. Most operations can.
     pub fn needs(&self, earlier: &Op) -> bool {
-        self.is_about_forwarding() && earlier.is_about_forwarding()
+        match self {
+            Op::HandOver { ns, .. } => earlier.ns() == *ns,
+            _ => self.is_about_forwarding() && earlier.is_about_forwarding(),
+        }
     }
 
     /// Whether it [`needs`](Self::needs) any others.
     pub fn has_needs(&self) -> bool {
-        self.is_about_forwarding()
+        matches!(self, Op::HandOver { .. }) || self.is_about_forwarding()
     }
 
     fn is_about_forwarding(&self) -> bool {
@@ -374,6 +386,7 @@ impl fmt::Display for Op {
                 write!(f, " mtu {} type bridge", mtu.get())
             }
             Op::Mark { ns, link } => write!(f, "ip -n {ns} link set {link} alias {}", names::MARK),
+            Op::HandOver { ns, link, given } => write!(f, "ip -n {ns} link set {link} alias '{given}'"),
             Op::Impossible { ns, link, why } => write!(f, "ip -n {ns} link add {link} # but {why}"),
             Op::AddVxlan { ns, link, vni, local, port, through, mtu } => {
                 let through = if *through == Ns::Host { String::new() } else { format!("-n {through} ") };

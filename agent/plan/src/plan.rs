@@ -16,6 +16,7 @@ use crate::{
     ns::Ns,
     op::Op,
     shared::{self, Set, Shared},
+    tenant,
     world::{Backend, Flow, Link, LinkKind, Namespace, Neighbour, Peer, Route, Table, World},
 };
 
@@ -34,6 +35,9 @@ pub fn plan(desired: &World, actual: &World, looked_at: &BTreeSet<Ns>) -> Vec<Op
     let wanted: BTreeMap<Ns, &Namespace> =
         desired.namespaces.iter().filter(|(ns, _)| looked_at.contains(ns)).map(|(ns, n)| (*ns, &**n)).collect();
 
+    for (ns, want) in wanted.iter().filter(|(ns, _)| matches!(ns, Ns::Task(_))) {
+        tenant::overlook(*ns, want, &mut now);
+    }
     for ns in looked_at {
         match (wanted.contains_key(ns), now.namespaces.contains_key(ns)) {
             (false, true) if *ns != Ns::Host => {
@@ -63,6 +67,7 @@ pub fn plan(desired: &World, actual: &World, looked_at: &BTreeSet<Ns>) -> Vec<Op
             }
         }
         routes(*ns, want, have, &mut steps);
+        steps.hand_over.extend(tenant::hand_over(*ns, want, have));
         tables(*ns, want, have, &mut steps);
         steps.forwarding.extend(forwarding::changes(*ns, want, have));
         steps.firewalls.extend(firewall::changes(*ns, want, have));
@@ -90,6 +95,7 @@ struct Steps {
     up: Vec<Op>,
     entries: Vec<Op>,
     add_routes: Vec<Op>,
+    hand_over: Vec<Op>,
     add_tables: Vec<Op>,
     lead_there: Vec<Op>,
     forget_flows: Vec<Op>,
@@ -127,6 +133,7 @@ impl Steps {
             self.entries,
             // After `up`: the kernel refuses a route over a link that is down.
             self.add_routes,
+            self.hand_over,
             // After the entries that lead to new backends.
             self.add_tables,
             // The host's table leads to the sandboxes.

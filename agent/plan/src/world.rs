@@ -14,6 +14,7 @@ use crate::{
     nft::rule::{Chain, Family, Protocol},
     ns::Ns,
     shared::{Set, Shared},
+    tenant::{Given, Tenant},
 };
 
 /// The state of some of a host's network namespaces. A plan concerns only observed namespaces, so after a change to one
@@ -69,6 +70,8 @@ pub struct Namespace {
     pub flows: BTreeSet<Flow>,
     /// Desired in the host's namespace: published ports that lead to other hosts.
     pub relayed: BTreeSet<(Protocol, u16)>,
+    /// Desired in the namespace of containers that may configure it themselves.
+    pub tenant: Option<Tenant>,
     /// Desired in the host's namespace.
     pub forwards: Forwards,
     /// Observed in the host's namespace: the firewalls that refuse forwarded packets by default or have rules of ours
@@ -92,6 +95,8 @@ pub struct Link {
     pub up: bool,
     /// Has our alias ([`crate::names::MARK`]). It marks our links in the host's namespace whose names users may choose.
     pub marked: bool,
+    /// Observed in the namespace of a [`Tenant`].
+    pub given: Option<Given>,
     pub master: Option<LinkName>,
     /// For a bridge port. All default for any other link.
     pub port: PortFlags,
@@ -120,6 +125,7 @@ impl Link {
             mtu,
             up: true,
             marked: false,
+            given: None,
             master: None,
             port: PortFlags::default(),
             addresses: BTreeSet::new(),

@@ -94,6 +94,7 @@ pub(super) fn takes_away(op: &Op) -> bool {
         | Op::LoopbackUp { .. }
         | Op::AddBridge { .. }
         | Op::Mark { .. }
+        | Op::HandOver { .. }
         | Op::Impossible { .. }
         | Op::AddVxlan { .. }
         | Op::AddWireguard { .. }
@@ -135,6 +136,7 @@ pub(super) fn is_true_already(op: &Op, errno: Errno) -> bool {
         | Op::LoopbackUp { .. }
         | Op::AddBridge { .. }
         | Op::Mark { .. }
+        | Op::HandOver { .. }
         | Op::Impossible { .. }
         | Op::AddVxlan { .. }
         | Op::AddWireguard { .. }

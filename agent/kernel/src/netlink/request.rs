@@ -104,8 +104,12 @@ pub(crate) fn bridge(name: &LinkName, mac: Option<MacAddr>, mtu: Mtu) -> Vec<u8>
 
 /// Marks a link as ours.
 pub(crate) fn mark(name: &LinkName) -> Vec<u8> {
+    alias(name, shoal_plan::names::MARK.to_owned())
+}
+
+pub(crate) fn alias(name: &LinkName, alias: String) -> Vec<u8> {
     let mut link = named(name).build();
-    link.attributes.push(LinkAttribute::IfAlias(shoal_plan::names::MARK.to_owned()));
+    link.attributes.push(LinkAttribute::IfAlias(alias));
     set(link)
 }
 

@@ -8,11 +8,12 @@ use shoal_common::{
 };
 use std::{collections::BTreeMap, sync::LazyLock};
 
-use super::{Cut, address, bridge, default_route, macvlan, on_host::Wired, overlay, sysctls};
+use super::{Cut, Settings, address, bridge, default_route, macvlan, on_host::Wired, overlay, sysctls};
 use crate::{
-    nft,
+    names, nft,
     ns::Ns,
     shared::Shared,
+    tenant::Tenant,
     world::{Link, LinkKind, Namespace},
 };
 
@@ -33,7 +34,7 @@ static SYSCTLS: LazyLock<Shared<BTreeMap<String, String>>> = LazyLock::new(|| {
 static GUEST_SYSCTLS: LazyLock<Shared<BTreeMap<String, String>>> =
     LazyLock::new(|| sysctls([("net/ipv6/conf/all/disable_ipv6", "0"), ("net/ipv6/conf/default/disable_ipv6", "0")]));
 
-pub(super) fn wired(cut: &Cut<'_>, id: WorkloadId, endpoints: &[Endpoint]) -> Wired {
+pub(super) fn wired(cut: &Cut<'_>, id: WorkloadId, endpoints: &[Endpoint], own: &Settings) -> Wired {
     let host_port = |endpoint: &Endpoint| {
         let network = cut.network(endpoint.network)?;
         let NetworkKind::Bridge(options) = &network.kind else { return None };
@@ -41,7 +42,25 @@ pub(super) fn wired(cut: &Cut<'_>, id: WorkloadId, endpoints: &[Endpoint]) -> Wi
         Some((endpoint.link, (name, link.into())))
     };
     let host_ports: BTreeMap<_, _> = endpoints.iter().filter_map(host_port).collect();
-    Wired { namespace: namespace(cut, id, endpoints).into(), host_ports: host_ports.into() }
+    let mut namespace = namespace(cut, id, endpoints);
+    if *own != Settings::default() {
+        give_way(&mut namespace, own);
+    }
+    Wired { namespace: namespace.into(), host_ports: host_ports.into() }
+}
+
+/// Leaves out what would undo the user's settings.
+fn give_way(ns: &mut Namespace, own: &Settings) {
+    if own.has_tenant {
+        ns.tenant = Some(Tenant::default());
+        // Images of VPN servers rely on it: with Docker they inherit it from the host, and cannot write it.
+        ns.sysctls.insert(names::IP_FORWARD.to_owned(), "1".to_owned());
+    }
+    ns.sysctls.retain(|path, _| !own.decides(path));
+    for (_, link) in ns.links.iter_mut().filter(|(name, _)| own.is_without_ipv6(name)) {
+        link.addresses.retain(|address| address.addr().is_ipv4());
+    }
+    ns.routes.retain(|route| route.to.addr().is_ipv4() || !own.is_without_ipv6(&route.link));
 }
 
 fn namespace(cut: &Cut<'_>, id: WorkloadId, endpoints: &[Endpoint]) -> Namespace {

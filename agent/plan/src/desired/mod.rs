@@ -10,6 +10,7 @@ mod on_host;
 mod overlay;
 mod ports;
 mod same;
+mod settings;
 mod transit;
 mod tunnel;
 
@@ -37,6 +38,7 @@ use crate::{
 };
 use kept::Kept;
 use members::Members;
+use settings::Settings;
 
 /// What the plan must know about the host itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,7 +73,7 @@ struct Ground {
 /// The parts of the last world. A change mostly concerns one of them.
 #[derive(Debug, Default)]
 struct Parts {
-    containers: Kept<WorkloadId, (Vec<Endpoint>, bool), on_host::Wired>,
+    containers: Kept<WorkloadId, (Vec<Endpoint>, bool, Settings), on_host::Wired>,
     members: BTreeMap<NetworkId, Members>,
     sandboxes: Kept<NetworkId, overlay::Inputs, Shared<Namespace>>,
     tunnel: Kept<(), tunnel::Inputs, Shared<Namespace>>,
@@ -149,10 +151,10 @@ fn world(cut: &Cut<'_>, parts: &mut Parts) -> World {
         world.namespaces.insert(Ns::Tunnel, parts.tunnel.get((), inputs, |inputs| inputs.namespace().into()));
     }
     parts.containers.turn();
-    let mut wired = BTreeMap::new();
+    let (mut wired, mut settings) = (BTreeMap::new(), Settings::of(cut.assignment));
     for (id, endpoints) in &cut.local {
-        let inputs = (endpoints.to_vec(), cut.may_route(*id));
-        let container = parts.containers.get(*id, inputs, |_| container::wired(cut, *id, endpoints));
+        let inputs = (endpoints.to_vec(), cut.may_route(*id), settings.remove(id).unwrap_or_default());
+        let container = parts.containers.get(*id, inputs, |(.., own)| container::wired(cut, *id, endpoints, own));
         if !cut.is_moved(*id) {
             world.namespaces.insert(cut.ns(*id), container.namespace.clone());
         }

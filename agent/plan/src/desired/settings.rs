@@ -1,0 +1,50 @@
+//! What users have asked of a container's network namespace itself.
+
+use shoal_common::{LinkName, WorkloadId, assignment::Assignment};
+use std::collections::BTreeMap;
+
+use crate::tenant::administers;
+
+/// Of all containers that share one namespace.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Settings {
+    /// Whether one of them may configure it.
+    pub(super) has_tenant: bool,
+    /// `--sysctl`, by path. The runtime sets them when the container starts.
+    sysctls: BTreeMap<String, String>,
+}
+
+impl Settings {
+    /// By the owner of the namespace. Most have none.
+    pub(super) fn of(assignment: &Assignment) -> BTreeMap<WorkloadId, Self> {
+        let tasks = assignment.tasks.iter().map(|(id, task)| (*id, &task.container));
+        let containers = assignment.containers.iter().map(|(id, container)| (*id, &container.spec.container));
+        let mut all: BTreeMap<_, Self> = BTreeMap::new();
+        for (id, spec) in tasks.chain(containers) {
+            let is_tenant = administers(&spec.privileges);
+            if is_tenant || !spec.tuning.sysctls.is_empty() {
+                let own = all.entry(assignment.stack(id)).or_default();
+                own.has_tenant |= is_tenant;
+                own.sysctls
+                    .extend(spec.tuning.sysctls.iter().map(|(name, value)| (name.replace('.', "/"), value.clone())));
+            }
+        }
+        all
+    }
+
+    /// Whether a user has set this sysctl. The kernel copies `all/disable_ipv6` to `default`.
+    pub(super) fn decides(&self, path: &str) -> bool {
+        let is_copy = || path == disable_ipv6("default") && self.sysctls.contains_key(&disable_ipv6("all"));
+        self.sysctls.contains_key(path) || is_copy()
+    }
+
+    /// Whether a user has switched IPv6 off for this link. The kernel refuses addresses and routes then.
+    pub(super) fn is_without_ipv6(&self, link: &LinkName) -> bool {
+        let is_off = |of: &&str| self.sysctls.get(&disable_ipv6(of)).is_some_and(|value| value.trim() != "0");
+        ["all", "default", link.as_str()].iter().any(is_off)
+    }
+}
+
+fn disable_ipv6(of: &str) -> String {
+    format!("net/ipv6/conf/{of}/disable_ipv6")
+}

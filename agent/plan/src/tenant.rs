@@ -1,0 +1,150 @@
+//! Namespaces whose containers may configure them: with `NET_ADMIN`, or privileged. What they do there stays.
+//!
+//! Each link records in its alias what Shoal has given it. A plan compares the desired link with that record, not with
+//! what the container has made of it. So it only does what has changed in the assignment since. The record is in the
+//! kernel, so it lives exactly as long as its link.
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use shoal_common::{LinkName, MacAddr, Mtu, service::Privileges};
+use std::{collections::BTreeSet, fmt, net::IpAddr};
+
+use crate::{
+    names,
+    ns::Ns,
+    op::Op,
+    world::{Link, LinkKind, Namespace, Route, World},
+};
+
+/// Whether a container can change its network namespace.
+pub fn administers(privileges: &Privileges) -> bool {
+    privileges.privileged || privileges.cap_add.iter().any(|name| name == "NET_ADMIN" || name == "ALL")
+}
+
+/// The containers of such a namespace.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tenant {
+    /// When they have ended, if none runs. The namespace is repaired once after each end, for the next start.
+    pub ended_at_ms: Option<u64>,
+}
+
+/// What Shoal has given a link. Prints as the link's alias.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Given {
+    name: LinkName,
+    /// The [`Tenant::ended_at_ms`] of the last repair, or 0.
+    repaired: u64,
+    mtu: Mtu,
+    mac: Option<MacAddr>,
+    addresses: BTreeSet<IpNet>,
+    /// Those of the default routes.
+    gateways: BTreeSet<IpAddr>,
+}
+
+impl fmt::Display for Given {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {} {} {}", names::MARK, self.name, self.repaired, self.mtu.get())?;
+        self.mac.iter().try_for_each(|mac| write!(f, " {mac}"))?;
+        self.addresses.iter().try_for_each(|address| write!(f, " {address}"))?;
+        self.gateways.iter().try_for_each(|gateway| write!(f, " {gateway}"))
+    }
+}
+
+impl Given {
+    /// `None` for any other alias.
+    pub fn of_alias(alias: &str) -> Option<Self> {
+        let words: Vec<&str> = alias.split(' ').collect();
+        let [names::MARK, name, repaired, mtu, rest @ ..] = &words[..] else { return None };
+        Some(Self {
+            name: name.parse().ok()?,
+            repaired: repaired.parse().ok()?,
+            mtu: mtu.parse::<u32>().ok()?.try_into().ok()?,
+            mac: rest.iter().find_map(|word| word.parse().ok()),
+            addresses: rest.iter().filter_map(|word| word.parse().ok()).collect(),
+            gateways: rest.iter().filter_map(|word| word.parse().ok()).collect(),
+        })
+    }
+
+    fn of(name: &LinkName, link: &Link, namespace: &Namespace, repaired: u64) -> Self {
+        let gateways = namespace.routes.iter().filter(|route| route.link == *name).filter_map(|route| route.via);
+        let (name, addresses) = (name.clone(), link.addresses.clone());
+        Self { name, repaired, mtu: link.mtu, mac: link.mac, addresses, gateways: gateways.collect() }
+    }
+}
+
+/// The links with a record, by their present names.
+fn records(of: &Namespace) -> impl Iterator<Item = (&LinkName, &Given)> {
+    of.links.iter().filter_map(|(name, link)| Some((name, link.given.as_ref()?)))
+}
+
+/// The tenant of a namespace. It stays one after the container with `NET_ADMIN` has left, which may have been there only
+/// to configure it.
+fn tenant(want: &Namespace, have: &Namespace) -> Option<Tenant> {
+    want.tenant.or_else(|| records(have).next().map(|_| Tenant::default()))
+}
+
+/// Takes what the tenant of this namespace has done out of an observation.
+pub(crate) fn overlook(ns: Ns, want: &Namespace, now: &mut World) {
+    let Some(have) = now.namespaces.get(&ns).cloned() else { return };
+    let Some(Tenant { ended_at_ms }) = tenant(want, &have) else { return };
+    if ended_at_ms.is_some_and(|end| !records(&have).any(|(_, given)| given.repaired == end)) {
+        return;
+    }
+    let mut seen = Namespace { links: Default::default(), ..Namespace::clone(&have) };
+    // It is set after the sysctls.
+    if have.loopback_up {
+        seen.sysctls = want.sysctls.clone();
+    }
+    seen.routes = want.routes.iter().filter(|route| !is_due(route, want, &have)).cloned().collect();
+    for (name, link) in &have.links {
+        let Some(given) = &link.given else {
+            // A link that is wanted is not set up yet. All others are the tenant's.
+            seen.links.extend(want.links.contains_key(name).then(|| (name.clone(), link.clone())));
+            continue;
+        };
+        let kind = link.kind.clone();
+        let then = if *name == given.name {
+            let (mac, addresses) = (given.mac, given.addresses.clone());
+            Link { mac, addresses, given: Some(given.clone()), ..Link::new(kind, given.mtu) }
+        } else {
+            // No operation finds a link that was renamed, so it stays as it is until its other end is deleted.
+            let Some(wanted) = want.links.get(&given.name) else { continue };
+            seen.routes.extend(want.routes.iter().filter(|route| route.link == given.name).cloned());
+            if let LinkKind::Veth { peer: Some((outside, end)) } = &kind
+                && let Some(end) = now.namespaces.get_mut(outside).and_then(|outside| outside.links.get_mut(end))
+            {
+                end.kind = LinkKind::Veth { peer: Some((ns, given.name.clone())) };
+            }
+            Link { kind, given: Some(Given::of(&given.name, wanted, want, given.repaired)), ..Link::clone(wanted) }
+        };
+        seen.links.insert(given.name.clone(), then.into());
+    }
+    now.namespaces.insert(ns, seen.into());
+}
+
+/// Whether a default route must be set: it is new, and the tenant has left the one before it alone.
+fn is_due(route: &Route, want: &Namespace, have: &Namespace) -> bool {
+    let is_of_family = |gateway: &&IpAddr| gateway.is_ipv4() == route.to.addr().is_ipv4();
+    let mut present = have.routes.iter().filter(|present| present.to == route.to);
+    let earlier =
+        records(have).find_map(|(name, given)| Some((name, given, *given.gateways.iter().find(is_of_family)?)));
+    let Some((name, given, gateway)) = earlier else {
+        return !have.routes.contains(route) && present.all(|present| want.links.contains_key(&present.link));
+    };
+    // The kernel deletes a route with the address that it needs.
+    let is_same = (&given.name, Some(gateway)) == (&route.link, route.via)
+        && want.links.get(&route.link).is_some_and(|link| link.addresses == given.addresses);
+    !is_same && present.map(|present| (&present.link, present.via)).eq([(name, Some(gateway))])
+}
+
+/// The operations that bring the records up to date.
+pub(crate) fn hand_over(ns: Ns, want: &Namespace, have: &Namespace) -> Vec<Op> {
+    let Some(Tenant { ended_at_ms }) = tenant(want, have) else { return Vec::new() };
+    let changed = want.links.iter().filter_map(|(name, link)| {
+        let before = have.links.get(name)?.given.as_ref();
+        let repaired = ended_at_ms.or(before.map(|before| before.repaired)).unwrap_or(0);
+        let given = Given::of(name, link, want, repaired);
+        (before != Some(&given)).then(|| Op::HandOver { ns, link: name.clone(), given })
+    });
+    changed.collect()
+}
