@@ -8,7 +8,7 @@ use shoal_common::{
     service::{ContainerSpec, Dns, HostAddress, Mount, MountSource},
     task::{Endpoint, default_hostname},
 };
-use shoal_dns::RESOLVER_ADDRESS;
+use shoal_dns::ResolvConf;
 use shoal_runtime::{ContainerConfig, Options, image::RunConfig};
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, slice};
 
@@ -50,7 +50,7 @@ impl Identity {
                 Networking::Own(_) => resolv_conf(&host.resolv_conf, &spec.dns),
                 // This container asks the host's own DNS servers itself.
                 Networking::Host if spec.dns == Dns::default() => host.resolv_conf.clone(),
-                Networking::Host => own_resolv_conf(&spec.dns),
+                Networking::Host => ResolvConf::parse(&host.resolv_conf).with(&spec.dns).to_string(),
                 Networking::None | Networking::Of(_) => String::new(),
             },
             hostname,
@@ -196,33 +196,9 @@ fn hosts(spec: &ContainerSpec, endpoints: &[Endpoint], gateways: &[IpAddr], host
     extra.chain(endpoints.iter().flat_map(|e| e.addresses()).map(|ip| format!("{ip}\t{names}"))).collect()
 }
 
-/// Names our resolver, and the host's search list unless the container has its own. If the container has its own DNS
-/// servers, our resolver asks them.
+/// Names our resolver. If the container has its own DNS servers, our resolver asks them.
 fn resolv_conf(host: &str, dns: &Dns) -> String {
-    let options = if dns.options.is_empty() { "ndots:0".to_owned() } else { dns.options.join(" ") };
-    if !dns.search.is_empty() {
-        return format!("nameserver {RESOLVER_ADDRESS}\n{}options {options}\n", search_line(&dns.search));
-    }
-    let search = host.lines().rev().find_map(|line| {
-        let mut words = line.split_whitespace();
-        // resolv.conf(5): of several such lines the last one counts.
-        matches!(words.next(), Some("search" | "domain")).then(|| words.collect::<Vec<_>>().join(" "))
-    });
-    let search = search.filter(|s| !s.is_empty() && s != ".").map(|s| format!("search {s}\n")).unwrap_or_default();
-    format!("nameserver {RESOLVER_ADDRESS}\n{search}options {options}\n")
-}
-
-/// `--dns-search .` means none.
-fn search_line(domains: &[String]) -> String {
-    if domains == ["."] { String::new() } else { format!("search {}\n", domains.join(" ")) }
-}
-
-/// For a container in the host's network. It asks its DNS servers directly.
-fn own_resolv_conf(dns: &Dns) -> String {
-    let servers: String = dns.servers.iter().map(|ip| format!("nameserver {ip}\n")).collect();
-    let search = if dns.search.is_empty() { String::new() } else { search_line(&dns.search) };
-    let options = if dns.options.is_empty() { String::new() } else { format!("options {}\n", dns.options.join(" ")) };
-    servers + &search + &options
+    ResolvConf::parse(host).with(dns).through_resolver().to_string()
 }
 
 #[cfg(test)]
