@@ -135,6 +135,7 @@ impl Call {
             Call::LocalNodeUnlock => Who::Local,
             Call::LocalNodeStatus => Who::Local,
             Call::LocalNodePullImage => Who::Local,
+            Call::LocalNodeGetPullProgress => Who::Local,
             Call::LocalNodeLoadImage => Who::Local,
             Call::LocalNodeImportImage => Who::Local,
             Call::LocalNodeListImages => Who::Local,

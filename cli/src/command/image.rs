@@ -22,7 +22,10 @@ use crate::{
     client::Client,
     failure::{Exit, Failure},
     out,
-    progress::follow::now,
+    progress::{
+        follow::now,
+        pull::{Shown, pull},
+    },
     view::image::{Row, rows},
 };
 
@@ -34,8 +37,7 @@ const PIECES_AHEAD: usize = 8;
 pub(super) async fn run(client: &Client, verb: &Image) -> Result<(), Failure> {
     match verb {
         Image::Pull(p) => {
-            let request = pb::PullImageRequest { reference: p.reference.clone() };
-            let image = client.local().pull_image(request).await?.into_inner().image.unwrap_or_default();
+            let image = pull(client, &p.reference, if p.quiet { Shown::Nothing } else { Shown::InPlace }).await?;
             if p.quiet { out::line(image.id) } else { out::line(format!("{} is {}", p.reference, image.id)) }
         }
         Image::Load(l) => load(client, l).await,

@@ -192,6 +192,14 @@ impl LocalNode for Local {
         Ok(Response::new(pb::ImageReply { image: Some(shown(&image, vec![reference])) }))
     }
 
+    async fn get_pull_progress(
+        &self,
+        request: Request<pb::PullImageRequest>,
+    ) -> Result<Response<pb::PullProgress>, Status> {
+        let progress = self.images().progress(&request.into_inner().reference).unwrap_or_default();
+        Ok(Response::new(pb::PullProgress { done_bytes: progress.done_bytes, total_bytes: progress.total_bytes }))
+    }
+
     async fn load_image(
         &self,
         request: Request<Streaming<pb::ImageChunk>>,

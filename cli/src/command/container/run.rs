@@ -2,12 +2,7 @@
 
 use futures::future::{Either, select};
 use shoal_proto::pb;
-use std::{
-    path::Path,
-    pin::pin,
-    process::ExitCode,
-    time::{Duration, Instant},
-};
+use std::{path::Path, pin::pin, process::ExitCode};
 use tonic::Code;
 
 use super::{
@@ -22,13 +17,12 @@ use crate::{
     client::{Client, request_id},
     failure::Failure,
     out,
+    progress::pull::{Shown, pull},
     request::run::{Asked, refuse_without_command, run as asked, unreached},
 };
 
 /// How many generated names to try if each is taken.
 const NAMES: usize = 8;
-/// Time between two progress notes of a slow pull.
-const NOTE_EVERY: Duration = Duration::from_secs(3);
 
 pub(super) async fn create(host: &Path, a: &Create) -> Result<(), Failure> {
     // Check the arguments first, so that a mistake is reported even if no daemon answers.
@@ -161,18 +155,6 @@ async fn warn_of_ports(client: &Client, a: &Create, spec: &pb::RunSpec) {
     }
 }
 
-/// Prints a note every few seconds while `work` runs: a registry may take minutes or never answer.
-async fn noting<T>(what: String, work: impl Future<Output = T>) -> T {
-    tokio::pin!(work);
-    let begun = Instant::now();
-    loop {
-        match tokio::time::timeout(NOTE_EVERY, &mut work).await {
-            Ok(done) => return done,
-            Err(_) => out::note(format!("{what}: {} s so far", begun.elapsed().as_secs())),
-        }
-    }
-}
-
 /// Pulls the image if `--pull` says so, and returns its configuration.
 async fn image(client: &Client, a: &Create) -> Result<pb::InspectImageReply, Failure> {
     let inspect = || async {
@@ -188,8 +170,6 @@ async fn image(client: &Client, a: &Create) -> Result<pb::InspectImageReply, Fai
             Err(s) => return Err(s.into()),
         }
     }
-    let mut local = client.local();
-    let pull = local.pull_image(pb::PullImageRequest { reference: a.image.clone() });
-    noting(format!("pulling {}", a.image), pull).await?;
+    pull(client, &a.image, Shown::Notes).await?;
     Ok(inspect().await?.into_inner())
 }
