@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
-use crate::{Invalid, signal::is_signal};
+use crate::{Invalid, signal};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum FileKind {
@@ -157,7 +157,7 @@ impl FromStr for OnChange {
         match s {
             "" | "restart" => Ok(Self::Restart),
             "none" => Ok(Self::Nothing),
-            signal if is_signal(signal) => Ok(Self::Signal(signal.to_owned())),
+            name if signal::number(name).is_some() => Ok(Self::Signal(name.to_owned())),
             _ => Err(Invalid::new("on-change", s, "restart, none, or a signal such as SIGHUP")),
         }
     }

@@ -24,7 +24,7 @@ pub mod pull;
 pub mod reference;
 pub mod registry;
 pub mod service;
-mod signal;
+pub mod signal;
 pub mod subnet;
 pub mod task;
 pub mod text;

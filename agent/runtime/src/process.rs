@@ -1,7 +1,7 @@
 //! Identifies a process reliably, although pids are reused.
 
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
-use std::{fs, io, os::fd::OwnedFd};
+use rustix::process::{Pid, PidfdFlags, Signal, WaitOptions, WaitStatus, pidfd_open, pidfd_send_signal, wait};
+use std::{fs, io, num::NonZeroI32, os::fd::OwnedFd};
 
 use crate::record::Started;
 
@@ -31,13 +31,26 @@ pub(crate) fn signal(started: &Started, signal: i32) -> io::Result<bool> {
     let Some(fd) = open(started)? else {
         return Ok(false);
     };
-    let signal = Signal::from_named_raw(signal)
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "there is no such signal"))?;
-    match pidfd_send_signal(fd, signal) {
+    match send(&fd, signal) {
         Ok(()) => Ok(true),
         Err(rustix::io::Errno::SRCH) => Ok(false),
         Err(e) => Err(e.into()),
     }
+}
+
+/// Sends any signal. The types of rustix and nix have no real-time signals.
+#[allow(unsafe_code, reason = "rustix has no safe way to name a real-time signal")]
+pub(crate) fn send(process: &OwnedFd, signal: i32) -> rustix::io::Result<()> {
+    let signal = NonZeroI32::new(signal).ok_or(rustix::io::Errno::INVAL)?;
+    // SAFETY: the signal goes to another process, so it cannot disturb our C library. The kernel checks the number.
+    pidfd_send_signal(process, unsafe { Signal::from_raw_nonzero_unchecked(signal) })
+}
+
+/// A child that has ended, and its exit code as a shell reports it. `None` if all children still run, and ECHILD if there
+/// are none. nix would lose the status of a child that a real-time signal has ended.
+pub(crate) fn reap() -> rustix::io::Result<Option<(i32, i32)>> {
+    let code = |status: WaitStatus| status.exit_status().unwrap_or(128 + status.terminating_signal().unwrap_or(0));
+    Ok(wait(WaitOptions::NOHANG)?.map(|(pid, status)| (pid.as_raw_pid(), code(status))))
 }
 
 /// When a process started, in clock ticks since boot; `None` if there is no such process.

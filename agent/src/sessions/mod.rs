@@ -9,11 +9,11 @@ use shoal_common::{
     Invalid, NetworkId, WorkloadId, chain,
     node::Role,
     service::{Backing, VolumeName, VolumeOptions},
+    signal,
 };
 use shoal_proto::pb::{self, node_containers_server};
 use shoal_rt::Peer;
 use shoal_runtime::{ContainerState, Error, ExecConfig};
-use std::str::FromStr as _;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{Host, containers, logs, volumes};
@@ -70,16 +70,6 @@ fn process_of(pid: i32) -> pb::Process {
     let command = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let command = String::from_utf8_lossy(&command).replace('\0', " ").trim().to_owned();
     pb::Process { pid, command }
-}
-
-/// `HUP`, `SIGHUP` or `1`.
-pub(crate) fn signal_number(text: &str) -> Option<i32> {
-    if let Ok(number) = text.parse::<i32>() {
-        return Some(number).filter(|number| (1..=64).contains(number));
-    }
-    let upper = text.to_ascii_uppercase();
-    let name = if upper.starts_with("SIG") { upper } else { format!("SIG{upper}") };
-    nix::sys::signal::Signal::from_str(&name).map(|signal| signal as i32).ok()
 }
 
 type Output = BoxStream<'static, Result<pb::ProcessOutput, Status>>;
@@ -156,7 +146,7 @@ impl node_containers_server::NodeContainers for Sessions {
         self.check(&request)?;
         let asked = request.into_inner();
         let bad = || Invalid::new("signal", &asked.signal, "a number or a name such as SIGHUP");
-        let signal = signal_number(&asked.signal).ok_or_else(|| Status::invalid_argument(bad().to_string()))?;
+        let signal = signal::number(&asked.signal).ok_or_else(|| Status::invalid_argument(bad().to_string()))?;
         self.host.runtime().kill(&containers::id(WorkloadId(asked.container)), signal).await.map_err(refused)?;
         Ok(Response::new(pb::SignalReply {}))
     }
@@ -269,20 +259,5 @@ impl node_containers_server::NodeContainers for Sessions {
         });
         let containers = described.await.map_err(|e| Status::internal(format!("cannot describe containers: {e}")))?;
         Ok(Response::new(pb::DescribeContainersReply { containers }))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_signal_has_a_name_or_a_number() {
-        for (text, number) in [("HUP", 1), ("SIGTERM", 15), ("sigusr1", 10), ("9", 9), ("64", 64)] {
-            assert_eq!(signal_number(text), Some(number), "{text}");
-        }
-        for text in ["", "0", "65", "SIGNONE", "-9"] {
-            assert_eq!(signal_number(text), None, "{text}");
-        }
     }
 }

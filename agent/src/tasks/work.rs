@@ -16,13 +16,7 @@ use super::{
     FETCHES, STARTS, Tasks, assigned::Assigned, config, doing::Doing, links, names::Serving, step::Unstarted, template,
     volumes,
 };
-use crate::{
-    containers,
-    files::Facts,
-    pulls,
-    resolver::Place,
-    sessions::{Waiter, signal_number},
-};
+use crate::{containers, files::Facts, pulls, resolver::Place, sessions::Waiter};
 
 /// The result of a step.
 #[derive(Debug)]
@@ -119,7 +113,8 @@ impl Tasks {
         let renewed = async move {
             let renewed = files.renew(id, &spec?, &facts).await?;
             for signal in &renewed.signals {
-                let number = signal_number(signal).ok_or_else(|| format!("there is no signal {signal}"))?;
+                let number =
+                    shoal_common::signal::number(signal).ok_or_else(|| format!("there is no signal {signal}"))?;
                 runtime.kill(&containers::id(id), number).await.map_err(|e| chain(&e))?;
             }
             files.has_renewed(id, renewed)

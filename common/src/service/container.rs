@@ -4,7 +4,14 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, net::IpAddr, str::FromStr, time::Duration};
 
 use super::{Mount, MountSource, Tuning};
-use crate::{Invalid, Level, file::FileMount, health::HealthCheck, name::Labels, port::NamedPort};
+use crate::{
+    Invalid, Level,
+    file::{FileMount, OnChange},
+    health::HealthCheck,
+    name::Labels,
+    port::NamedPort,
+    signal,
+};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -160,7 +167,12 @@ impl ContainerSpec {
 
     /// The lowest feature level whose hosts understand it.
     pub fn level(&self) -> Level {
-        if self.tuning.apparmor.is_some() {
+        let on_change = self.files.iter().filter_map(|file| match &file.on_change {
+            OnChange::Signal(signal) => Some(signal),
+            OnChange::Restart | OnChange::Nothing => None,
+        });
+        let has_new_signal = on_change.chain(&self.stop_signal).any(|name| !signal::is_classic(name));
+        if has_new_signal || self.tuning.apparmor.is_some() {
             return Level::PULLS_FIRST;
         }
         let is_plain = self.files.is_empty() && self.tuning.is_default() && self.mounts.iter().all(Mount::is_plain);

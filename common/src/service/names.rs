@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{ContainerSpec, Mount};
-use crate::{Invalid, signal::is_signal};
+use crate::{Invalid, signal};
 
 /// capabilities(7), in the order of their numbers.
 pub const CAPABILITIES: &[&str] = &[
@@ -72,7 +72,7 @@ impl ContainerSpec {
             }
         }
         match &self.stop_signal {
-            Some(other) if !is_signal(other) => {
+            Some(other) if signal::number(other).is_none() => {
                 Err(Invalid::new("stop-signal", other, "a signal such as SIGINT, INT or 2"))
             }
             Some(_) | None => Ok(()),

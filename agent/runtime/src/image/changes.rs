@@ -1,7 +1,7 @@
 //! `--change` of an import: the Dockerfile instructions that only describe how to run an image.
 
 use super::config::RunConfig;
-use crate::{Error, image::config::signal};
+use crate::Error;
 
 /// Applies one change: `CMD ["a", "b"]`, `CMD a b` (by a shell), `ENV K=V …`, `WORKDIR /x`, ….
 pub(crate) fn apply(run: &mut RunConfig, change: &str) -> Result<(), Error> {
@@ -39,7 +39,7 @@ pub(crate) fn apply(run: &mut RunConfig, change: &str) -> Result<(), Error> {
             volumes.extend(paths.into_iter().map(|path| (path, Default::default())));
         }
         "STOPSIGNAL" => {
-            signal(rest).ok_or_else(bad)?;
+            shoal_common::signal::number(rest).ok_or_else(bad)?;
             run.stop_signal = Some(rest.to_owned());
         }
         _ => return Err(bad()),

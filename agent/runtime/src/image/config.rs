@@ -1,7 +1,7 @@
 //! How an image wants to be run. For the fields that are read here, the formats of Docker and OCI are the same.
 
-use serde::{Deserialize, Serialize};
-use shoal_common::health::{HealthCheck, HealthTest};
+use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
+use shoal_common::{health::{HealthCheck, HealthTest}, signal};
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use crate::{ContainerConfig, Error, mounts, record::Record};
@@ -11,11 +11,14 @@ use crate::{ContainerConfig, Error, mounts, record::Record};
 pub struct ImageConfig {
     #[serde(default)]
     pub architecture: String,
+    /// Of the architecture, such as `v7`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub variant: Option<String>,
     #[serde(default)]
     pub os: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created: Option<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "or_default")]
     pub config: RunConfig,
     pub rootfs: RootFs,
 }
@@ -25,7 +28,7 @@ pub struct RootFs {
     #[serde(rename = "type")]
     pub kind: String,
     /// Digests of the layers' uncompressed archives, lowest first.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "or_default")]
     pub diff_ids: Vec<String>,
 }
 
@@ -38,12 +41,27 @@ pub struct RunConfig {
     pub entrypoint: Option<Vec<String>>,
     pub cmd: Option<Vec<String>>,
     pub working_dir: Option<String>,
-    pub exposed_ports: Option<BTreeMap<String, BTreeMap<String, String>>>,
+    #[serde(deserialize_with = "keys")]
+    pub exposed_ports: Option<Keys>,
     /// Directories whose content must outlive the container.
-    pub volumes: Option<BTreeMap<String, BTreeMap<String, String>>>,
+    #[serde(deserialize_with = "keys")]
+    pub volumes: Option<Keys>,
     pub labels: Option<BTreeMap<String, String>>,
     pub stop_signal: Option<String>,
     pub healthcheck: Option<ImageHealthCheck>,
+}
+
+/// A set, as Go writes it: the values are empty objects.
+type Keys = BTreeMap<String, BTreeMap<String, String>>;
+
+fn keys<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Keys>, D::Error> {
+    let map = Option::<BTreeMap<String, IgnoredAny>>::deserialize(from)?;
+    Ok(map.map(|map| map.into_keys().map(|key| (key, BTreeMap::new())).collect()))
+}
+
+/// Go writes `null` for an empty list, and for a part that is not set.
+fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
+    Option::deserialize(from).map(Option::unwrap_or_default)
 }
 
 /// Times are in nanoseconds. 0 means that the image does not set the value.
@@ -109,8 +127,8 @@ impl ImageConfig {
         }
 
         let stop_signal = match &options.stop_signal {
-            Some(text) => signal(text).ok_or_else(|| Error::StopSignal(text.clone()))?,
-            None => run.stop_signal.as_deref().and_then(signal).unwrap_or(nix::libc::SIGTERM),
+            Some(text) => signal::number(text).ok_or_else(|| Error::StopSignal(text.clone()))?,
+            None => run.stop_signal.as_deref().and_then(signal::number).unwrap_or(nix::libc::SIGTERM),
         };
 
         let image_env = run.env.clone().unwrap_or_default();
@@ -162,16 +180,6 @@ impl ImageConfig {
             id,
         })
     }
-}
-
-/// `SIGQUIT`, `QUIT` or `3`.
-pub(crate) fn signal(text: &str) -> Option<i32> {
-    if let Ok(number) = text.parse::<i32>() {
-        return rustix::process::Signal::from_named_raw(number).map(|_| number);
-    }
-    let upper = text.to_ascii_uppercase();
-    let name = if upper.starts_with("SIG") { upper } else { format!("SIG{upper}") };
-    name.parse::<nix::sys::signal::Signal>().ok().map(|s| s as i32)
 }
 
 #[cfg(test)]
@@ -248,9 +256,17 @@ mod tests {
     }
 
     #[test]
-    fn signals_are_read_in_all_their_spellings() {
-        for (text, number) in [("SIGTERM", Some(15)), ("quit", Some(3)), ("9", Some(9)), ("SIGNO", None), ("0", None)] {
-            assert_eq!(signal(text), number, "{text}");
-        }
+    fn a_real_time_signal_can_stop_an_image() {
+        let mut image = image();
+        image.config.stop_signal = Some("SIGRTMIN+3".to_owned());
+        assert_eq!(record(&image, ContainerSpec::default()).unwrap().stop_signal, 37);
+    }
+
+    #[test]
+    fn null_counts_as_empty() {
+        let read = |text| serde_json::from_str::<ImageConfig>(text).unwrap();
+        assert_eq!(read(r#"{"config":null,"rootfs":{"type":"","diff_ids":null}}"#), ImageConfig::default());
+        let run = read(r#"{"config":{"Volumes":{"/data":null},"ExposedPorts":null},"rootfs":{"type":""}}"#).config;
+        assert_eq!((run.volumes, run.exposed_ports), (Some([("/data".to_owned(), BTreeMap::new())].into()), None));
     }
 }

@@ -180,6 +180,11 @@ fn older_managers_can_read_a_service_that_uses_nothing_new() {
         change(&mut spec);
         assert_eq!(level(&spec), Level::HAS_GUESTS, "{}", written(&spec));
     }
+    for (signal, needs) in [("SIGINT", Level(0)), ("SIGRTMIN+3", Level::PULLS_FIRST), ("37", Level::PULLS_FIRST)] {
+        let mut spec = plain.clone();
+        spec.container.stop_signal = Some(signal.to_owned());
+        assert_eq!(level(&spec), needs, "{signal}");
+    }
     let step = TaskChange::StepUpdate {
         service: ServiceId(1),
         version: LogIndex(1),
