@@ -23,8 +23,7 @@
 //! Known limits:
 //! - It needs root, at least in a user namespace. Devices are filtered by the device cgroup on v1, or by a BPF program
 //!   on v2. If there is neither, the container gets no `CAP_MKNOD`. In any case a container can open devices only
-//!   through its own `/dev`: its root file system and volumes are mounted `nodev`, and device nodes in images are left
-//!   out.
+//!   through its own `/dev`: its root file system and volumes are mounted `nodev`.
 //! - In a user namespace in which only root is mapped, all files of an image belong to root, its users have no
 //!   supplementary groups, and containers can run only as root. Without cgroups, a container with limits is refused.
 //! - After a reboot, all containers count as ended. If one is restarted, everything that it wrote before is there only
@@ -41,6 +40,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod aside;
+mod attributes;
 mod capabilities;
 mod cgroup;
 mod client;

@@ -1,15 +1,22 @@
 //! The root file system of a container: overlayfs with the image's layers and one writable directory.
 
+pub(crate) mod implied;
+
 use rustix::{
-    fs::{CWD, Mode, OFlags, ResolveFlags, mkdirat, openat2},
+    fs::{CWD, Mode, OFlags, ResolveFlags, openat2},
+    io::Errno,
     mount::{MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_change},
 };
 use std::{
+    collections::BTreeSet,
     env,
     ffi::CString,
-    fs::{self, File},
+    fs::{self, File, Permissions},
     io::{self, Read},
-    os::fd::OwnedFd,
+    os::{
+        fd::{AsRawFd as _, OwnedFd},
+        unix::fs::{MetadataExt as _, PermissionsExt as _},
+    },
     path::{Component, Path, PathBuf},
 };
 
@@ -24,20 +31,48 @@ const SMALL_FILE_MAX_BYTES: u64 = 1 << 20;
 /// Our own lowest layer, relative to the directory of layers. See [`make_mount_points`].
 const MOUNT_POINTS: &str = "../mount-points";
 
+/// What every container has, whatever its image has there. Programs know by `/.dockerenv` that they are in a container.
+const OWN_DIRECTORIES: [&str; 3] = ["proc", "dev", "sys"];
+const OWN_FILES: [&str; 4] = ["etc/hosts", "etc/hostname", "etc/resolv.conf", ".dockerenv"];
+
+/// The kernel reads one page of mount options, with the final NUL, and stacks this many lower layers (`OVL_MAX_STACK`).
+const OPTIONS_MAX_BYTES: usize = 4095;
+const LOWER_MAX: usize = 500;
+
+/// Symbolic links in one path, as in the kernel.
+const LINKS_MAX: usize = 40;
+
 /// Creates a layer with the mount points that every container needs. If an image lacks one of them, it would otherwise
 /// be created in each container's writable directory, which costs time at every start.
 pub(crate) fn make_mount_points(images: &Path) -> io::Result<()> {
     let root = images.join("mount-points");
-    for dir in ["proc", "dev", "sys", "etc"] {
-        fs::create_dir_all(root.join(dir))?;
-    }
-    for file in ["hosts", "hostname", "resolv.conf"] {
-        fs::OpenOptions::new().create(true).append(true).open(root.join("etc").join(file))?;
-    }
+    fs::create_dir_all(&root)?;
+    make_own_files(&root)?;
     // As with Docker. `df` and `umount` of some images read this file.
     match std::os::unix::fs::symlink("/proc/mounts", root.join("etc/mtab")) {
         Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(e),
         Ok(()) | Err(_) => {}
+    }
+    Ok(())
+}
+
+/// Replaces what is in the way. For example, systemd-resolved leaves a link at `/etc/resolv.conf` that leads nowhere.
+fn make_own_files(root: &Path) -> io::Result<()> {
+    for path in OWN_DIRECTORIES.into_iter().chain(OWN_FILES) {
+        let is_directory = OWN_DIRECTORIES.contains(&path);
+        let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
+        let place = make_directory(root, Path::new(parent))?.join(name);
+        match fs::symlink_metadata(&place) {
+            Ok(there) if (is_directory && there.is_dir()) || (!is_directory && there.is_file()) => continue,
+            Ok(_) => remove(&place)?,
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {}
+            Err(e) => return Err(e),
+        }
+        if is_directory {
+            create_directory(&place)?;
+        } else {
+            File::create_new(&place)?.set_permissions(Permissions::from_mode(0o644))?;
+        }
     }
     Ok(())
 }
@@ -57,7 +92,7 @@ pub(crate) fn take_netns(path: &Path) -> io::Result<File> {
     if let Some(directory) = path.parent().filter(|directory| directory.parent().is_some()) {
         match rustix::mount::unmount(directory, UnmountFlags::DETACH) {
             // Not a mount, for example because somebody else created the namespace.
-            Err(e) if e != rustix::io::Errno::INVAL => return Err(e.into()),
+            Err(e) if e != Errno::INVAL => return Err(e.into()),
             Ok(()) | Err(_) => {}
         }
     }
@@ -72,17 +107,23 @@ pub(crate) fn mount_overlay(record: &Record, dir: &Dir, ids: &Ids) -> io::Result
         Ok(()) | Err(_) => {}
     }
     for name in ["rootfs", "upper", "work"] {
-        fs::create_dir_all(dir.at(name))?;
+        make_directory(dir.path(), Path::new(name))?;
     }
-    // The mount options are limited to one page. With short relative names, 128 layers fit.
-    env::set_current_dir(&record.layers_dir)?;
-    let layers = record.layers.iter().rev().map(String::as_str);
-    let lower = layers.chain([MOUNT_POINTS]).collect::<Vec<_>>().join(":");
-    let mut options =
-        format!("lowerdir={lower},upperdir={},workdir={}", escape(&dir.at("upper"))?, escape(&dir.at("work"))?);
+    let lower = lower(&record.layers)?;
+    let mut others = format!("upperdir={},workdir={}", escape(&dir.at("upper"))?, escape(&dir.at("work"))?);
     if !ids.are_all() {
-        // See `opaque_attribute`.
-        options.push_str(",userxattr");
+        // See `overlay_attribute`.
+        others.push_str(",userxattr");
+    }
+    // With short relative names, 128 layers fit into the options. More are named by descriptors.
+    env::set_current_dir(&record.layers_dir)?;
+    let mut options = format!("lowerdir={},{others}", lower.join(":"));
+    let opened: Vec<File>;
+    if options.len() + ",volatile".len() > OPTIONS_MAX_BYTES {
+        opened = lower.iter().map(File::open).collect::<io::Result<_>>()?;
+        let numbers: Vec<String> = opened.iter().map(|layer| layer.as_raw_fd().to_string()).collect();
+        options = format!("lowerdir={},{others}", numbers.join(":"));
+        env::set_current_dir("/proc/self/fd")?;
     }
     // A device can be opened only through `/dev`, which is the container's own. A device node anywhere else returns
     // EACCES, with or without the device cgroup.
@@ -100,16 +141,36 @@ pub(crate) fn mount_overlay(record: &Record, dir: &Dir, ids: &Ids) -> io::Result
     mounted
 }
 
+/// The lower directories, highest first. overlayfs refuses a directory that it is given twice (ELOOP), and builders write
+/// the same empty layer for each step that changes nothing. The highest of equal layers hides all that the others have.
+fn lower(layers: &[String]) -> io::Result<Vec<&str>> {
+    let mut seen = BTreeSet::new();
+    let layers = layers.iter().rev().map(String::as_str).filter(|layer| seen.insert(*layer));
+    let lower: Vec<&str> = layers.chain([MOUNT_POINTS]).collect();
+    if lower.len() > LOWER_MAX {
+        let (has, most) = (lower.len() - 1, LOWER_MAX - 1);
+        return Err(io::Error::other(format!("the image has {has} different layers, and the limit is {most}")));
+    }
+    Ok(lower)
+}
+
+/// Adds what stacking the layers does not give. Only for the first start: later, the files are the container's.
+pub(crate) fn complete(record: &Record, dir: &Dir, ids: &Ids) -> io::Result<()> {
+    let layers: Vec<PathBuf> = record.layers.iter().map(|layer| record.layers_dir.join(layer)).collect();
+    implied::inherit(&layers, &dir.at("rootfs"), ids)?;
+    make_own_files(&dir.at("rootfs"))
+}
+
 /// Must happen before anyone learns of the end. Otherwise the next start could mount the same directories a second
 /// time.
 pub(crate) fn unmount(dir: &Dir) -> io::Result<()> {
     Ok(rustix::mount::unmount(dir.at("rootfs"), UnmountFlags::DETACH)?)
 }
 
-/// The attribute that marks a directory as opaque, so that lower layers do not show through. `trusted` attributes need
-/// root on the host. In a user namespace, overlayfs uses `user` attributes if a mount option says so.
-pub(crate) fn opaque_attribute(ids: &Ids) -> &'static str {
-    if ids.are_all() { "trusted.overlay.opaque" } else { "user.overlay.opaque" }
+/// The full name of an attribute of overlayfs. `trusted` attributes need root on the host. In a user namespace, overlayfs
+/// uses `user` attributes if a mount option says so.
+pub(crate) fn overlay_attribute(ids: &Ids, name: &str) -> String {
+    format!("{}.overlay.{name}", if ids.are_all() { "trusted" } else { "user" })
 }
 
 fn mount_with(dir: &Dir, flags: MountFlags, options: &str) -> io::Result<()> {
@@ -147,26 +208,55 @@ pub(crate) fn read_small(root: &Path, path: &str) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Creates a directory and its parents, if the image does not have them.
-pub(crate) fn make_directory(dir: &Dir, path: &Path) -> io::Result<()> {
-    let root = dir.at("rootfs");
-    let mut so_far = PathBuf::from("/");
-    for component in path.components() {
-        let Component::Normal(name) = component else {
-            continue;
-        };
-        let parent = so_far.clone();
-        so_far.push(name);
-        match open_inside(&root, &so_far, OFlags::PATH | OFlags::DIRECTORY) {
-            Ok(_) => {}
-            Err(e) if e.kind() == io::ErrorKind::NotFound => {
-                let parent = open_inside(&root, &parent, OFlags::PATH | OFlags::DIRECTORY)?;
-                mkdirat(parent, name, Mode::from_raw_mode(0o755))?;
-            }
+/// Creates a directory and its parents inside `root`, unless they exist, and returns where it is. See [`resolve`].
+pub(crate) fn make_directory(root: &Path, path: &Path) -> io::Result<PathBuf> {
+    let mut place = root.to_owned();
+    for name in &resolve(root, path)? {
+        place.push(name);
+        match fs::symlink_metadata(&place) {
+            Ok(there) if there.is_dir() => {}
+            Ok(_) => return Err(Errno::NOTDIR.into()),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => create_directory(&place)?,
             Err(e) => return Err(e),
         }
     }
-    Ok(())
+    Ok(place)
+}
+
+/// Creates a directory with the mode 755, whatever the umask is. It keeps the set-group-ID bit of its parent.
+pub(crate) fn create_directory(place: &Path) -> io::Result<()> {
+    fs::create_dir(place)?;
+    fs::set_permissions(place, Permissions::from_mode(0o755 | fs::metadata(place)?.mode() & 0o2000))
+}
+
+/// Removes a file of any type.
+pub(crate) fn remove(place: &Path) -> io::Result<()> {
+    if fs::symlink_metadata(place)?.is_dir() { fs::remove_dir_all(place) } else { fs::remove_file(place) }
+}
+
+/// Where a path leads for a process with this root: a relative path without symbolic links, which need not exist. Only for
+/// trees that no other process changes meanwhile. In others, use [`open_inside`].
+pub(crate) fn resolve(root: &Path, path: &Path) -> io::Result<PathBuf> {
+    let (mut done, mut todo, mut links) = (PathBuf::new(), path.to_owned(), 0);
+    loop {
+        let mut components = todo.components();
+        let Some(first) = components.next() else { return Ok(done) };
+        let mut rest = components.as_path().to_owned();
+        match first {
+            Component::RootDir | Component::Prefix(_) => done.clear(),
+            Component::CurDir => {}
+            Component::ParentDir => drop(done.pop()),
+            Component::Normal(name) => match fs::read_link(root.join(&done).join(name)) {
+                Ok(_) if links == LINKS_MAX => return Err(Errno::LOOP.into()),
+                Ok(target) => (rest, links) = (target.join(rest), links + 1),
+                Err(e) if matches!(Errno::from_io_error(&e), Some(Errno::INVAL | Errno::NOENT | Errno::NOTDIR)) => {
+                    done.push(name);
+                }
+                Err(e) => return Err(e),
+            },
+        }
+        todo = rest;
+    }
 }
 
 /// Opens a path inside `root`. Symbolic links cannot lead outside.

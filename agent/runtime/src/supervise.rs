@@ -170,11 +170,14 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>) -> Result<Running, 
     }
     let ids = Ids::read().map_err(os("read the available user IDs"))?;
     rootfs::mount_overlay(record, dir, &ids).map_err(os("mount the root file system"))?;
+    if dir.started()?.is_none() {
+        rootfs::complete(record, dir, &ids).map_err(os("complete the root file system"))?;
+    }
     let root = dir.at("rootfs");
     let read = |path| rootfs::read_small(&root, path).map_err(os("read the image's users"));
     let (group, tuning) = (read("/etc/group")?, &record.options.tuning);
     let user = user::resolve(&record.user, &read("/etc/passwd")?, &group)?.also_in(&tuning.groups, &group)?.on(&ids)?;
-    rootfs::make_directory(dir, &record.cwd).map_err(os("create the working directory"))?;
+    rootfs::make_directory(&root, &record.cwd).map_err(os("create the working directory"))?;
     mounts::attach(record, dir)?;
     write_files(record, dir)?;
 

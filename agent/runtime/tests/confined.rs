@@ -47,13 +47,14 @@ async fn device_nodes_from_an_image_or_a_container_cannot_be_opened() {
     runtime.images().import(Cursor::new(image), "busybox", vec!["CMD [\"sh\"]".into()]).await.unwrap();
     let mut config = host.container(
         "t1",
-        "ls -d /kmsg /disk 2>/dev/null; ls -d /pipe; mknod /null c 1 3 && (: < /null) 2>/dev/null && echo opened; \
+        "for node in /kmsg /disk; do (: < $node) 2>&1 | grep -c denied; done; \
+         ls -d /pipe; mknod /null c 1 3 && (: < /null) 2>/dev/null && echo opened; \
          mknod /data/null c 1 3 && (: < /data/null) 2>/dev/null && echo opened too; : < /dev/null && echo own; \
          date -u -r /pipe +%s; date -u -r /old +%s; ls -l /etc/mtab | grep -c /proc/mounts",
     );
     config.options.mounts = vec![Mount::new(MountSource::Volume("v".into()), "/data")];
     let said = says(&runtime, config).await;
-    assert_eq!(said, ["/pipe", "own", "1000000000", "1000000000", "1"]);
+    assert_eq!(said, ["1", "1", "/pipe", "own", "1000000000", "1000000000", "1"]);
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ use shoal_runtime::{Error, Runtime};
 use std::{
     collections::BTreeMap,
     io::{Cursor, Write},
+    os::unix::fs::MetadataExt as _,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -166,27 +167,34 @@ async fn an_archive_cannot_reach_out_of_its_layer() {
     std::fs::write(&target, "whole").unwrap();
     let to = outside.path().to_str().unwrap();
     let link = raw("way", EntryType::Symlink, to, b"");
+    // A symbolic link is followed as in the container, where it leads to a directory of the layer.
     let attacks = [
-        raw("../victim", EntryType::Regular, "", b"broken"),
-        raw("a/../../victim", EntryType::Regular, "", b"broken"),
-        raw("../.wh.victim", EntryType::Regular, "", b""),
-        [link.clone(), raw("way/victim", EntryType::Regular, "", b"broken")].concat(),
-        [link.clone(), raw("way/.wh.victim", EntryType::Regular, "", b"")].concat(),
-        [link.clone(), raw("way/.wh..wh..opq", EntryType::Regular, "", b"")].concat(),
-        [link.clone(), raw("way/pipe", EntryType::Fifo, "", b"")].concat(),
-        raw("stolen", EntryType::Link, target.to_str().unwrap(), b""),
-        [link, raw("stolen", EntryType::Link, "way/victim", b"")].concat(),
-        raw(".wh...", EntryType::Regular, "", b""),
+        (raw("../victim", EntryType::Regular, "", b"broken"), false),
+        (raw("a/../../victim", EntryType::Regular, "", b"broken"), false),
+        (raw("../.wh.victim", EntryType::Regular, "", b""), false),
+        ([link.clone(), raw("way/victim", EntryType::Regular, "", b"broken")].concat(), true),
+        ([link.clone(), raw("way/.wh.victim", EntryType::Regular, "", b"")].concat(), true),
+        ([link.clone(), raw("way/.wh..wh..opq", EntryType::Regular, "", b"")].concat(), true),
+        ([link.clone(), raw("way/pipe", EntryType::Fifo, "", b"")].concat(), true),
+        ([link.clone(), raw("way/", EntryType::Directory, "", b"")].concat(), true),
+        ([link.clone(), raw("twin", EntryType::Link, "way", b"")].concat(), true),
+        (raw("stolen", EntryType::Link, target.to_str().unwrap(), b""), false),
+        ([link, raw("stolen", EntryType::Link, "way/victim", b"")].concat(), false),
+        (raw(".wh...", EntryType::Regular, "", b""), false),
     ];
-    for (n, attack) in attacks.into_iter().enumerate() {
+    // Every change of a file or of its attributes changes this time.
+    let changed = || [outside.path(), &target].map(|p| p.metadata().map(|m| (m.ctime(), m.ctime_nsec())).unwrap());
+    let before = changed();
+    for (n, (attack, is_legal)) in attacks.into_iter().enumerate() {
         let mut whole = attack;
         whole.resize(whole.len() + 1024, 0);
         let outcome = runtime.images().import(Cursor::new(whole), "evil", vec![]).await;
-        assert!(outcome.is_err(), "attack {n} was not refused");
+        assert_eq!(outcome.is_ok(), is_legal, "attack {n}: {outcome:?}");
         assert_eq!(std::fs::read_to_string(&target).unwrap(), "whole", "attack {n}");
         assert_eq!(std::fs::read_dir(outside.path()).unwrap().count(), 1, "attack {n}");
+        assert_eq!(changed(), before, "attack {n}");
+        assert_eq!(runtime.remove_image("evil").await.is_ok(), is_legal, "attack {n}");
     }
-    assert!(runtime.images().ls().await.unwrap().is_empty());
 }
 
 /// A registry with one image, which counts its requests.

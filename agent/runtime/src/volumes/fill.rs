@@ -1,23 +1,27 @@
 //! Fills new volumes with the files that the image has at their place.
 
 use rustix::{
-    fs::{AtFlags, CWD, FileType, FlockOperation, Gid, OFlags, Timespec, Timestamps, Uid, flock},
+    fs::{CWD, FileType, FlockOperation, Mode, OFlags, SeekFrom, flock, mknodat, seek},
     io::Errno,
 };
 use std::{
-    fs::{self, File, Metadata},
-    io,
+    collections::BTreeMap,
+    fs::{self, File},
+    io::{self, Read as _},
     os::{
         fd::AsRawFd,
-        unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, symlink},
+        unix::fs::{MetadataExt, OpenOptionsExt as _, symlink},
     },
     path::{Path, PathBuf},
 };
 
 use super::aside;
-use crate::rootfs;
+use crate::{attributes::Attributes, rootfs};
 
-/// Copies the image's content at `target` into an empty volume, with its owner and mode. `mounted`: the volume is a file
+/// The copies of files with several names, by the device and inode of the original.
+type Linked = BTreeMap<(u64, u64), PathBuf>;
+
+/// Copies the image's content at `target` into an empty volume, with all attributes. `mounted`: the volume is a file
 /// system of its own, or a part of one.
 pub(crate) fn fill(dir: &Path, name: &str, rootfs: &Path, target: &Path, mounted: bool) -> io::Result<()> {
     let volume = dir.join(name);
@@ -39,75 +43,66 @@ pub(crate) fn fill(dir: &Path, name: &str, rootfs: &Path, target: &Path, mounted
         Err(e) if e.kind() == io::ErrorKind::ReadOnlyFilesystem => return Ok(()),
         new => new?,
     };
-    copy_below(&image, new.path())?;
+    copy_below(&image, new.path(), &mut Linked::new())?;
     // All or nothing, except after a power cut between two renames.
     for entry in fs::read_dir(new.path())? {
         let entry = entry?;
         fs::rename(entry.path(), volume.join(entry.file_name()))?;
     }
-    give_likeness(&fs::metadata(&image)?, &volume)
+    // Removing it may change the volume's time.
+    drop(new);
+    Attributes::read(&image, &fs::metadata(&image)?)?.give(&volume)
 }
 
-fn copy_below(from: &Path, to: &Path) -> io::Result<()> {
+fn copy_below(from: &Path, to: &Path, linked: &mut Linked) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        copy(&entry.path(), &to.join(entry.file_name()))?;
+        copy(&entry.path(), &to.join(entry.file_name()), linked)?;
     }
     Ok(())
 }
 
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    let metadata = fs::symlink_metadata(from)?;
-    let kind = metadata.file_type();
-    if kind.is_dir() {
-        fs::create_dir(to)?;
-        copy_below(from, to)?;
-    } else if kind.is_symlink() {
-        symlink(fs::read_link(from)?, to)?;
-    } else if kind.is_file() {
-        fs::copy(from, to)?;
-    } else if kind.is_fifo() {
-        rustix::fs::mknodat(CWD, to, FileType::Fifo, metadata.mode().into(), 0)?;
-    } else {
-        // A device or a socket. Devices belong to the host, and nobody listens on a copied socket.
+fn copy(from: &Path, to: &Path, linked: &mut Linked) -> io::Result<()> {
+    let metadata = match fs::symlink_metadata(from) {
+        // overlayfs lists a whiteout if its directory is in only one layer, and has no origin.
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
+        found => found?,
+    };
+    let inode = (metadata.dev(), metadata.ino());
+    // A file system without hard links gets another copy.
+    if linked.get(&inode).is_some_and(|first| fs::hard_link(first, to).is_ok()) {
         return Ok(());
     }
-    copy_attributes(from, to)?;
-    give_likeness(&metadata, to)
+    match FileType::from_raw_mode(metadata.mode()) {
+        FileType::Directory => fs::create_dir(to).and_then(|()| copy_below(from, to, linked))?,
+        FileType::Symlink => symlink(fs::read_link(from)?, to)?,
+        FileType::RegularFile => copy_content(from, to, metadata.len())?,
+        kind => match mknodat(CWD, to, kind, Mode::empty(), metadata.rdev()) {
+            // The volume's file system has no such files, or only root on the host may create it.
+            Err(Errno::PERM | Errno::OPNOTSUPP) => return Ok(()),
+            created => created?,
+        },
+    }
+    if !metadata.is_dir() && metadata.nlink() > 1 {
+        linked.insert(inode, to.to_owned());
+    }
+    Attributes::read(from, &metadata)?.give(to)
 }
 
-/// Copies extended attributes, which include the capabilities of programs. Some file systems have none.
-fn copy_attributes(from: &Path, to: &Path) -> io::Result<()> {
-    let mut names = vec![0_u8; XATTR_NAMES_MAX_BYTES];
-    let length = match rustix::fs::llistxattr(from, &mut names[..]) {
-        Ok(length) => length,
-        Err(Errno::OPNOTSUPP) => return Ok(()),
-        Err(e) => return Err(e.into()),
-    };
-    let mut value = vec![0_u8; XATTR_MAX_BYTES];
-    for name in
-        names[..length].split(|b| *b == 0).filter(|name| name.starts_with(b"security.") || name.starts_with(b"user."))
-    {
-        let length = rustix::fs::lgetxattr(from, name, &mut value[..])?;
-        rustix::fs::lsetxattr(to, name, &value[..length], rustix::fs::XattrFlags::empty())?;
+/// Holes stay holes. Otherwise a small image could fill the disk.
+fn copy_content(from: &Path, to: &Path, size: u64) -> io::Result<()> {
+    let (from, mut to) = (File::open(from)?, File::options().write(true).create_new(true).mode(0o600).open(to)?);
+    let mut end = 0;
+    while end < size {
+        let start = match seek(&from, SeekFrom::Data(end)) {
+            Err(Errno::NXIO) => return to.set_len(size),
+            found => found?,
+        };
+        end = seek(&from, SeekFrom::Hole(start))?;
+        seek(&from, SeekFrom::Start(start))?;
+        seek(&to, SeekFrom::Start(start))?;
+        io::copy(&mut (&from).take(end - start), &mut to)?;
     }
-    Ok(())
-}
-
-/// The kernel's own limits, xattr(7).
-const XATTR_NAMES_MAX_BYTES: usize = 64 << 10;
-const XATTR_MAX_BYTES: usize = 64 << 10;
-
-/// Sets owner, mode and time. The owner comes first, because changing it clears the set-user-ID bit.
-fn give_likeness(metadata: &Metadata, to: &Path) -> io::Result<()> {
-    let (uid, gid) = (Uid::from_raw(metadata.uid()), Gid::from_raw(metadata.gid()));
-    rustix::fs::chownat(CWD, to, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
-    if !metadata.is_symlink() {
-        fs::set_permissions(to, PermissionsExt::from_mode(metadata.mode() & 0o7777))?;
-    }
-    let time = Timespec { tv_sec: metadata.mtime(), tv_nsec: metadata.mtime_nsec() };
-    let times = Timestamps { last_access: time, last_modification: time };
-    rustix::fs::utimensat(CWD, to, &times, AtFlags::SYMLINK_NOFOLLOW)?;
     Ok(())
 }
 
@@ -118,6 +113,7 @@ mod tests {
         *,
     };
     use crate::Error;
+    use std::os::unix::fs::{FileExt as _, PermissionsExt};
 
     #[test]
     fn an_empty_volume_is_filled_and_one_with_content_is_left_alone() {
@@ -145,6 +141,48 @@ mod tests {
         drop(remove(&volumes, "v").unwrap());
         assert!(matches!(remove(&volumes, "v"), Err(Error::NoSuchVolume(_))));
         assert_eq!(names(&volumes).unwrap(), ["other"]);
+    }
+
+    /// GNU tar is the witness: it writes the same archive of both trees.
+    #[test]
+    fn a_new_volume_is_a_faithful_copy() {
+        let host = tempfile::tempdir().unwrap();
+        let (volumes, image) = (host.path().join("volumes"), host.path().join("image"));
+        let app = image.join("app");
+        fs::create_dir_all(app.join("shared")).unwrap();
+        let sparse = File::create(app.join("sparse")).unwrap();
+        sparse.write_all_at(b"middle", 1 << 30).and_then(|()| sparse.set_len(2 << 30)).unwrap();
+        let sh = |script: &str, dir: &Path| {
+            let done = std::process::Command::new("sh").args(["-ec", script]).current_dir(dir).output().unwrap();
+            assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+            done.stdout
+        };
+        sh(
+            "echo program >ping; ln ping shared/ping; ln -s /nowhere link; mkfifo pipe; mknod null c 1 3
+             chown -hR 1000:1001 .; chmod 4750 ping; chmod 3770 shared .; touch -hd @1000000000.5 * .",
+            &app,
+        );
+        // CAP_NET_RAW, and a list that lets user 7 read.
+        let capability = [[1, 0, 0, 2], [0, 0x20, 0, 0], [0; 4], [0; 4], [0; 4]].concat();
+        let entry = |tag: u8, id: u32| [[tag, 0, 4, 0], id.to_le_bytes()].concat();
+        let acl =
+            [vec![2, 0, 0, 0], entry(1, !0), entry(2, 7), entry(4, !0), entry(0x10, !0), entry(0x20, !0)].concat();
+        for (path, name, value) in [
+            ("ping", "security.capability", &capability[..]),
+            ("shared", "system.posix_acl_default", &acl),
+            ("pipe", "system.posix_acl_access", &acl),
+            (".", "user.note", b"root"),
+        ] {
+            rustix::fs::lsetxattr(app.join(path), name, value, rustix::fs::XattrFlags::empty()).unwrap();
+        }
+        open(&volumes).unwrap();
+        let archive = "tar -cf- --format=pax --sort=name --sparse --sparse-version=0.0 --xattrs --xattrs-include='*' \
+                       --pax-option=delete=atime,delete=ctime,exthdr.name=pax,exthdr.mtime=0 .";
+        for (name, mounted) in [("plain", false), ("mounted", true)] {
+            make_directory(&volumes, name).unwrap();
+            fill(&volumes, name, &image, Path::new("/app"), mounted).unwrap();
+            assert!(sh(archive, &volumes.join(name)) == sh(archive, &app), "{name}");
+        }
     }
 
     #[test]
