@@ -96,6 +96,21 @@ pub(crate) fn directories(cgroup: &str) -> Vec<PathBuf> {
     hierarchies().into_iter().map(|root| root.join(relative)).filter(|dir| dir.is_dir()).collect()
 }
 
+/// Lets a cgroup with a memory limit use as much swap as memory, as Docker does. libcontainer would fail on a kernel that
+/// does not count swap, which has neither file.
+pub(crate) fn limit_swap(cgroup: &str, memory_bytes: u64) -> io::Result<()> {
+    if memory_bytes == 0 {
+        return Ok(());
+    }
+    // Version 1 limits the sum of both.
+    let (hierarchy, file, bytes) = match is_unified() {
+        true => ("", "memory.swap.max", memory_bytes),
+        false => ("memory", "memory.memsw.limit_in_bytes", memory_bytes.saturating_mul(2)),
+    };
+    let path = Path::new(ROOT).join(hierarchy).join(cgroup.trim_start_matches('/')).join(file);
+    if path.exists() { fs::write(path, bytes.to_string()) } else { Ok(()) }
+}
+
 /// Whether the kernel killed a process in this cgroup because of its memory limit.
 pub(crate) fn oom_killed(cgroup: &str) -> bool {
     let relative = cgroup.trim_start_matches('/');

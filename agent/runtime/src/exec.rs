@@ -34,12 +34,15 @@ use crate::{
     filter::Filter,
     frame::Frame,
     ids::Ids,
+    init::{self, Parent},
     json,
     payload::{Confined, Payload, Streams},
     process,
     pump::{Pump, Slow},
     record::Dir,
-    rootfs, spec, user,
+    rootfs, spec,
+    stop::Stop,
+    user,
 };
 
 /// The file that marks a directory as one for an exec process.
@@ -62,7 +65,7 @@ pub struct ExecConfig {
     pub stdin: bool,
     /// All capabilities, and no seccomp filter.
     pub privileged: bool,
-    /// After this time, the process and its group are killed.
+    /// After this time, the process and all that it has started are killed.
     #[serde(default)]
     pub time_limit: Option<Duration>,
 }
@@ -70,6 +73,9 @@ pub struct ExecConfig {
 /// How long to wait for leftover processes. They end by themselves within milliseconds.
 const REAP_TRIES: u32 = 200;
 const REAP_PAUSE: Duration = Duration::from_millis(10);
+
+/// How long a [`Parent::Check`] may take to kill its processes. The container could have stopped it.
+const CHECK_GRACE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Request {
@@ -81,10 +87,11 @@ pub(crate) struct Request {
 }
 
 pub(crate) fn supervise(dir: &Path) -> ExitCode {
+    let protected = if is_parent_exposed(dir) { init::from_read_only(dir) } else { Ok(()) };
     let Ok(mut client) = client() else {
         return ExitCode::FAILURE;
     };
-    match start(dir) {
+    match protected.and_then(|()| start(dir)) {
         Ok(Running { pid, mut pump, detached }) => {
             let _ = fs::remove_dir_all(dir);
             client.tell(&Frame::Running);
@@ -106,6 +113,26 @@ pub(crate) fn supervise(dir: &Path) -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Whether a process of ours will stay in the container, and the container can look into it. `start` reports files that
+/// cannot be read.
+fn is_parent_exposed(dir: &Path) -> bool {
+    let Ok(Request { config: ExecConfig { time_limit: Some(_), .. }, container, .. }) = request(dir) else {
+        return false;
+    };
+    written(&Dir(container)).is_ok_and(|written| spec::bounding_in(&written).contains(&"CAP_SYS_PTRACE"))
+}
+
+fn request(dir: &Path) -> Result<Request, Failure> {
+    json::read(&dir.join(REQUEST), "a request to run a process in a container")?
+        .ok_or_else(|| Failure::NoRecord(dir.display().to_string()))
+}
+
+/// The specification that the container was started with.
+fn written(container: &Dir) -> Result<serde_json::Value, Failure> {
+    json::read(&container.at("config.json"), "a container's specification")?
+        .ok_or_else(|| Failure::NoRecord(container.path().display().to_string()))
 }
 
 /// Reaps what a failed start has left. Otherwise a zombie process would keep the container from ending.
@@ -143,8 +170,7 @@ struct Running {
 }
 
 fn start(dir: &Path) -> Result<Running, Failure> {
-    let request: Request = json::read(&dir.join(REQUEST), "a request to run a process in a container")?
-        .ok_or_else(|| Failure::NoRecord(dir.display().to_string()))?;
+    let request = request(dir)?;
     let container = Dir(request.container);
     let record = container.record()?.ok_or_else(|| Failure::NoRecord(container.path().display().to_string()))?;
     let config = request.config;
@@ -185,17 +211,16 @@ fn start(dir: &Path) -> Result<Running, Failure> {
         .map_err(os("copy the container's state"))?;
 
     let is_privileged = config.privileged || record.options.privileged;
-    let mut confined = confined(&container, user.uid, is_privileged, tuning.unconfined)?.tuned(tuning);
+    let mut confined = confined(&container, user.uid, is_privileged, tuning.unconfined)?.within(&record);
     confined.first = Some(Arc::new(first));
     confined.terminal_of = config.tty.then(|| Uid::from_raw(user.uid));
     let builder = ContainerBuilder::new(record.id.clone(), SyscallType::default()).with_root_path(dir)?;
     let build = |builder: ContainerBuilder| builder.as_tenant().with_detach(true).with_process(Some(path)).build();
     let streams = Streams { tty: config.tty, stdin: config.stdin, uid: user.uid };
-    let (pid, ends) = streams.give(dir, builder, Payload::new(confined, config.size), build)?;
-    let mut pump = Pump::new(ends, Slow::Wait);
-    if let Some(limit) = config.time_limit {
-        pump = pump.kill_after(limit);
-    }
+    let payload = Payload::new(confined, config.size, config.time_limit.map(|_| Parent::Check));
+    let (pid, ends) = streams.give(dir, builder, payload, build)?;
+    let stop = config.time_limit.and_then(|limit| Stop::after(limit, init::TIME_IS_UP, CHECK_GRACE));
+    let pump = Pump::new(ends, Slow::Wait).stop_by(stop);
     Ok(Running { pid: pid.as_raw(), pump, detached: request.detached })
 }
 
@@ -206,9 +231,7 @@ fn confined(container: &Dir, uid: u32, privileged: bool, unconfined: bool) -> Re
         let held = capabilities::held().map_err(os("read our own capabilities"))?;
         return Confined::new(uid, &capabilities::chosen(&[], &options, held)?, None);
     }
-    let path = container.at("config.json");
-    let written = json::read(&path, "a container's specification")?
-        .ok_or_else(|| Failure::NoRecord(container.path().display().to_string()))?;
+    let written = written(container)?;
     let bounding = spec::bounding_in(&written);
     let filter = (!unconfined).then(|| Filter::of(&bounding, &container.filters())).transpose();
     Confined::new(uid, &bounding, filter.map_err(os("create the seccomp filter"))?)

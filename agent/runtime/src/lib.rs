@@ -32,13 +32,13 @@
 //! - Standard input that is kept open stays open if a client leaves without ending it.
 //! - Sessions end with the daemon. An exec process then continues without a client, unless it has a terminal, which
 //!   hangs up. A client that detaches announces this, and then the process continues.
-//! - A memory limit does not limit swap.
 //! - A client that reads a log more slowly than it is rotated misses lines, and gets a notice with their number.
 //! - A supervisor stays in the daemon's own cgroup: under systemd the unit needs `KillMode=process`.
 //! - Compressed layers are deleted after unpacking, so an image cannot be pushed from here.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod apparmor;
 mod aside;
 mod attributes;
 mod capabilities;
@@ -74,6 +74,7 @@ mod seccomp;
 mod session;
 mod spec;
 mod stats;
+mod stop;
 mod supervise;
 mod usage;
 mod user;

@@ -8,7 +8,7 @@ use libcontainer::{
     syscall::syscall::create_syscall,
     workload::{Executor, ExecutorError, ExecutorValidationError},
 };
-use nix::sys::prctl::set_no_new_privs;
+use nix::sys::{prctl::set_no_new_privs, signal::SigSet};
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     fs::{Uid, fchown},
@@ -16,7 +16,7 @@ use rustix::{
     termios::{Winsize, tcsetwinsize},
 };
 use serde_json::json;
-use shoal_common::service::{Tuning, Ulimit};
+use shoal_common::service::Ulimit;
 use std::{
     fs::File,
     io::{self, Read, Write},
@@ -27,12 +27,14 @@ use std::{
 };
 
 use crate::{
-    Size,
+    Size, apparmor,
     ends::{Console, Ends},
     failure::{Failure, os},
     filter::Filter,
-    init, limits,
+    init::Parent,
+    limits,
     program::{self, Unrunnable},
+    record::Record,
 };
 
 /// What the new process runs once it is in the container.
@@ -41,8 +43,8 @@ pub(crate) struct Payload {
     confined: Confined,
     /// The size of its terminal, if it has one.
     size: Option<Size>,
-    /// Whether a process of ours comes before it.
-    init: bool,
+    /// A process of ours that comes before it.
+    parent: Option<Parent>,
     /// The pipe on which it reports why its program cannot be run. libcontainer would only pass on a text.
     fault: Option<Arc<OwnedFd>>,
 }
@@ -55,6 +57,7 @@ pub(crate) struct Confined {
     capabilities: LinuxCapabilities,
     limits: Vec<Ulimit>,
     no_new_privileges: bool,
+    apparmor: Option<String>,
     /// The new owner of an exec process's terminal, if it has one. The supervisor gets the terminal too late, when the
     /// process already runs.
     pub(crate) terminal_of: Option<Uid>,
@@ -75,11 +78,14 @@ impl Confined {
         });
         let capabilities =
             serde_json::from_value(capabilities).map_err(|e| Failure::Os("choose the capabilities", e.into()))?;
-        let (limits, no_new_privileges) = Default::default();
-        Ok(Self { filter, capabilities, limits, no_new_privileges, terminal_of: None, first: None })
+        let (limits, no_new_privileges, apparmor) = Default::default();
+        Ok(Self { filter, capabilities, limits, no_new_privileges, apparmor, terminal_of: None, first: None })
     }
 
-    pub(crate) fn tuned(mut self, tuning: &Tuning) -> Self {
+    /// Adds what holds for every process of this container.
+    pub(crate) fn within(mut self, container: &Record) -> Self {
+        let tuning = &container.options.tuning;
+        self.apparmor.clone_from(&container.apparmor);
         self.limits.clone_from(&tuning.ulimits);
         self.no_new_privileges = tuning.no_new_privileges;
         self
@@ -87,14 +93,8 @@ impl Confined {
 }
 
 impl Payload {
-    pub(crate) fn new(confined: Confined, size: Option<Size>) -> Self {
-        Self { confined, size, init: false, fault: None }
-    }
-
-    /// The program becomes a child of the container's first process.
-    pub(crate) fn with_init(mut self, init: bool) -> Self {
-        self.init = init;
-        self
+    pub(crate) fn new(confined: Confined, size: Option<Size>, parent: Option<Parent>) -> Self {
+        Self { confined, size, parent, fault: None }
     }
 
     fn refuse(&self, why: &Unrunnable) -> ExecutorValidationError {
@@ -109,7 +109,7 @@ impl Payload {
 impl Executor for Payload {
     /// Starts with all capabilities, because loading a seccomp filter needs one.
     fn validate(&self, spec: &Spec) -> Result<(), ExecutorValidationError> {
-        let Confined { filter, capabilities, limits, no_new_privileges, terminal_of, first } = &self.confined;
+        let Confined { filter, capabilities, limits, no_new_privileges, apparmor, terminal_of, first } = &self.confined;
         let refused = |what: &str| ExecutorValidationError::ArgValidationError(what.to_owned());
         if let Some(first) = first {
             let mut fds = [PollFd::new(&**first, PollFlags::IN)];
@@ -124,6 +124,10 @@ impl Executor for Payload {
         }
         for limit in limits {
             limits::set(limit).map_err(|e| refused(&format!("cannot set the limit {limit}: {e}")))?;
+        }
+        if let Some(profile) = apparmor {
+            apparmor::enter(profile)
+                .map_err(|e| refused(&format!("cannot enter the AppArmor profile {profile}: {e}")))?;
         }
         if *no_new_privileges {
             set_no_new_privs().map_err(|e| refused(&format!("cannot prevent new privileges: {e}")))?;
@@ -145,9 +149,11 @@ impl Executor for Payload {
     fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
         let args = spec.process().as_ref().and_then(|p| p.args().as_ref());
         let (name, args) = args.and_then(|args| args.split_first()).ok_or(ExecutorError::InvalidArg)?;
-        if self.init {
-            init::stay_behind().map_err(|e| ExecutorError::Execution(e.into()))?;
+        if let Some(parent) = self.parent {
+            parent.stay_behind().map_err(|e| ExecutorError::Execution(e.into()))?;
         }
+        // The program would inherit the signals that its supervisor blocks.
+        SigSet::empty().thread_set_mask().map_err(|e| ExecutorError::Execution(e.into()))?;
         let error = match program::find(name, named(spec).1) {
             // `exec` also restores the default action of SIGPIPE, which Rust changes at the start of every program.
             Ok(program) => program::refusal(name, &Command::new(program).arg0(name).args(args).exec()),

@@ -1,15 +1,10 @@
 //! The main loop of a supervisor. Until its process ends, it copies the output to the log and to all attached clients,
 //! and the clients' input to the process. It has one thread, and nothing in it blocks.
 
-use nix::{
-    errno::Errno,
-    sys::{
-        signal::{Signal, killpg},
-        wait::{WaitPidFlag, WaitStatus, waitpid},
-    },
-    unistd::Pid,
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    io::Errno,
 };
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::{
     collections::VecDeque,
     io::{self, Read, Write},
@@ -22,7 +17,9 @@ use crate::{
     ends::Ends,
     frame::Frame,
     log::{Lines, Log, LogStream},
+    process,
     record::now_ms,
+    stop::Stop,
 };
 
 /// The most that is read from a process's output at once. Also the largest piece sent to a client.
@@ -54,7 +51,7 @@ pub(crate) struct Pump {
     input: VecDeque<u8>,
     end_of_input: bool,
     on_slow: Slow,
-    kill_at: Option<Instant>,
+    stop: Option<Stop>,
 }
 
 /// What to do if a client does not read the output.
@@ -70,6 +67,7 @@ pub(crate) enum Slow {
 #[derive(Debug, Clone, Copy)]
 enum Who {
     Process,
+    Stop,
     Listener,
     Output(usize),
     Input,
@@ -87,7 +85,7 @@ impl Pump {
             input: VecDeque::new(),
             end_of_input: false,
             on_slow,
-            kill_at: None,
+            stop: None,
         }
     }
 
@@ -96,10 +94,14 @@ impl Pump {
         self
     }
 
-    /// Kills the process after this time.
-    pub(crate) fn kill_after(mut self, limit: Duration) -> Self {
-        self.kill_at = Instant::now().checked_add(limit);
+    pub(crate) fn stop_by(mut self, stop: Option<Stop>) -> Self {
+        self.stop = stop;
         self
+    }
+
+    /// Whether the process was told to stop.
+    pub(crate) fn has_stopped_it(&self) -> bool {
+        self.stop.as_ref().is_some_and(Stop::has_begun)
     }
 
     /// Accepts clients on this socket.
@@ -120,15 +122,14 @@ impl Pump {
         let mut buffer = vec![0_u8; READ_BYTES];
         loop {
             let ready = self.poll(pidfd)?;
-            if self.kill_at.is_some_and(|at| Instant::now() >= at) {
-                self.kill_at = None;
-                kill(pid);
+            if let Some(stop) = &mut self.stop {
+                stop.advance(pid, pidfd);
             }
             let ended = reap(pid)?;
             for (who, flags) in ready {
                 match who {
-                    // `reap` has handled this already.
-                    Who::Process => {}
+                    // Handled above.
+                    Who::Process | Who::Stop => {}
                     Who::Listener => self.accept(),
                     Who::Output(n) => drop(self.copy(n, &mut buffer)),
                     Who::Input => self.feed(),
@@ -170,6 +171,10 @@ impl Pump {
         let hear = self.input.len() < INPUT_MAX_BYTES;
         let mut who = vec![Who::Process];
         let mut fds = vec![PollFd::new(pidfd, PollFlags::IN)];
+        if let Some(signals) = self.stop.as_ref().and_then(Stop::descriptor) {
+            who.push(Who::Stop);
+            fds.push(PollFd::new(signals, PollFlags::IN));
+        }
         if let Some(listener) = &self.listener {
             who.push(Who::Listener);
             fds.push(PollFd::new(listener, PollFlags::IN));
@@ -192,10 +197,10 @@ impl Pump {
             (Some(since), Slow::Drop) => Some(CLIENT_PATIENCE.saturating_sub(since.elapsed())),
             (Some(_), Slow::Wait) | (None, _) => None,
         };
-        let life = self.kill_at.map(|at| at.saturating_duration_since(Instant::now()));
+        let life = self.stop.as_ref().and_then(Stop::due).map(|at| at.saturating_duration_since(Instant::now()));
         let timeout = patience.into_iter().chain(life).min().map(timespec);
         match poll(&mut fds, timeout.as_ref()) {
-            Ok(_) | Err(rustix::io::Errno::INTR) => {}
+            Ok(_) | Err(Errno::INTR) => {}
             Err(e) => return Err(e.into()),
         }
         let ready = who.into_iter().zip(fds.iter().map(PollFd::revents));
@@ -325,23 +330,14 @@ fn timespec(duration: Duration) -> Timespec {
     Timespec { tv_sec: duration.as_secs().try_into().unwrap_or(i64::MAX), tv_nsec: duration.subsec_nanos().into() }
 }
 
-/// Kills the process, and its group if it leads one. It has not been reaped yet, so no other process has its pid.
-fn kill(process: i32) {
-    let process = Pid::from_raw(process);
-    if killpg(process, Signal::SIGKILL).is_err() {
-        let _ = nix::sys::signal::kill(process, Signal::SIGKILL);
-    }
-}
-
 /// Reaps all children that have ended. Returns the exit code of `process` if it is one of them.
-pub(crate) fn reap(process: i32) -> io::Result<Option<i32>> {
+fn reap(process: i32) -> io::Result<Option<i32>> {
     let mut code = None;
     loop {
-        match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
-            Ok(WaitStatus::Exited(pid, status)) if pid.as_raw() == process => code = Some(status),
-            Ok(WaitStatus::Signaled(pid, signal, _)) if pid.as_raw() == process => code = Some(128 + signal as i32),
-            Ok(WaitStatus::StillAlive) | Err(Errno::ECHILD) => return Ok(code),
-            Ok(_) | Err(Errno::EINTR) => {}
+        match process::reap() {
+            Ok(Some((pid, status))) if pid == process => code = Some(status),
+            Ok(None) | Err(Errno::CHILD) => return Ok(code),
+            Ok(Some(_)) | Err(Errno::INTR) => {}
             Err(e) => return Err(e.into()),
         }
     }

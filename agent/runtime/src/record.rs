@@ -8,6 +8,7 @@ use std::{
     fs, io,
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use crate::{
@@ -41,6 +42,12 @@ pub(crate) struct Record {
     /// `uid[:gid]` or names; empty means root.
     pub(crate) user: String,
     pub(crate) stop_signal: i32,
+    /// Between the stop signal and SIGKILL, if the supervisor stops the container by itself.
+    #[serde(default)]
+    pub(crate) stop_grace: Option<Duration>,
+    /// The AppArmor profile of all its processes.
+    #[serde(default)]
+    pub(crate) apparmor: Option<String>,
     #[serde(default)]
     pub(crate) probe: Option<Probe>,
     pub(crate) resources: Resources,

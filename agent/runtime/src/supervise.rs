@@ -3,11 +3,14 @@
 //! It is single-threaded, because it forks. It is started with the container's lock as standard input, and a pipe to
 //! the daemon as standard output. There it writes one line: that the container runs, or why not. Its standard error may
 //! be a socket to a client that attached before the start, so that this client gets all output.
+//!
+//! SIGTERM does not end it. It stops the container as `stop` would, and stays to store the last output.
 
 use libcontainer::{container::builder::ContainerBuilder, syscall::syscall::SyscallType};
 use nix::errno::Errno;
 use rustix::process::{PidfdFlags, pidfd_open};
 use serde::{Deserialize, Serialize};
+use shoal_common::service::ContainerSpec;
 use std::{
     fs::{self, File},
     io::{self, Write},
@@ -32,7 +35,7 @@ use crate::{
     filter::Filter,
     hosts,
     ids::Ids,
-    init,
+    init::{self, Parent},
     log::{self, Log},
     mounts,
     payload::{Confined, Payload, Streams},
@@ -41,6 +44,7 @@ use crate::{
     record::{Dir, Record, Started, now_ms},
     rootfs,
     spec::{self, Host},
+    stop::{Stop, Terminations},
     user,
 };
 
@@ -72,17 +76,18 @@ fn supervise_container(dir: &Path) -> ExitCode {
     let mut output = None;
     // A record that cannot be read is reported below.
     let init = matches!(dir.record(), Ok(Some(record)) if record.options.tuning.init);
-    let again = if init { init::from_read_only(&dir) } else { Ok(()) };
+    let again = if init { init::from_read_only(dir.path()) } else { Ok(()) };
     let outcome = stand_apart().and_then(|io| {
         let report = output.insert(io.report);
         again?;
+        let terminations = Terminations::catch().map_err(os("catch signals"))?;
         let mut record = dir.record()?.ok_or_else(|| Failure::NoRecord(dir.path().display().to_string()))?;
         let mut netns = None;
         if !record.options.host_network {
             let file = rootfs::take_netns(&record.netns).map_err(os("open the network namespace"))?;
             record.netns = format!("/proc/self/fd/{}", netns.insert(file).as_raw_fd()).into();
         }
-        let container = start(&record, &dir, io.client)?;
+        let container = start(&record, &dir, io.client, terminations)?;
         // The container holds it from now on.
         drop(netns);
         // The container runs even if the daemon is gone.
@@ -162,7 +167,7 @@ struct Running {
     pump: Pump,
 }
 
-fn start(record: &Record, dir: &Dir, client: Option<Client>) -> Result<Running, Failure> {
+fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Terminations) -> Result<Running, Failure> {
     // Left by an earlier start.
     match fs::remove_dir_all(dir.at("oci")) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(os("remove the state of an earlier start")(e)),
@@ -213,8 +218,9 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>) -> Result<Running, 
     let builder = ContainerBuilder::new(record.id.clone(), SyscallType::default()).with_root_path(dir.at("oci"))?;
     let build = |builder: ContainerBuilder| builder.as_init(dir.path()).with_systemd(false).with_detach(true).build();
     let streams = Streams { tty: record.options.tty, stdin: record.options.stdin, uid: user.uid };
-    let confined = Confined::new(user.uid, &bounding, filter)?.tuned(tuning);
-    let payload = Payload::new(confined, record.options.size).with_init(tuning.init);
+    let confined = Confined::new(user.uid, &bounding, filter)?.within(record);
+    let init = tuning.init.then(|| Parent::Init { is_open: init::open::is_safe(&bounding) });
+    let payload = Payload::new(confined, record.options.size, init);
     let (mut container, ends) = streams.give(dir.path(), builder, payload, build)?;
     fs::write(OOM_SCORE_ADJ, own_oom_score).map_err(os("restore our own out-of-memory score"))?;
     if let Some(filter) = device_filter {
@@ -223,8 +229,13 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>) -> Result<Running, 
             filter.attach(&cgroup).map_err(os("filter the container's devices"))?;
         }
     }
+    cgroup::limit_swap(&record.cgroup, record.resources.limits.memory_bytes)
+        .map_err(os("limit the container's swap"))?;
+    let grace = record.stop_grace.unwrap_or(ContainerSpec::DEFAULT_STOP_GRACE);
+    let stop = Stop::when_terminated(terminations, record.stop_signal, grace);
     let listener = ends::listen(&record.attach).map_err(os("listen for clients"))?;
-    let mut pump = Pump::new(ends, Slow::Drop).log_to(log).listen(listener).map_err(os("listen for clients"))?;
+    let pump = Pump::new(ends, Slow::Drop).log_to(log).stop_by(Some(stop));
+    let mut pump = pump.listen(listener).map_err(os("listen for clients"))?;
     if let Some(client) = client {
         pump.add(client);
     }
@@ -284,7 +295,8 @@ impl Running {
         let _ = cgroup::remove(&record.cgroup);
         let _ = rootfs::unmount(dir);
         let _ = fs::remove_file(&record.attach);
-        let exit = Exit { code, oom, finished_at_ms: now_ms(), reason: None };
+        let reason = self.pump.has_stopped_it().then(|| Exit::SHUTDOWN.to_owned());
+        let exit = Exit { code, oom, finished_at_ms: now_ms(), reason };
         let mut tries = 0..EXIT_TRIES;
         while let Err(e) = dir.write_exit(&exit) {
             // Without the exit status, the container counts as lost, and a successful job would run again.

@@ -71,6 +71,12 @@ async fn a_limit_cannot_be_lifted_from_inside() {
     config.resources = Resources { limits, ..Resources::default() };
     let said = says(&runtime, config).await;
     assert_eq!(said, [(64 << 20).to_string(), PIDS_LIMIT_DEFAULT.to_string()]);
+    let script = "cd /sys/fs/cgroup; cat memory/memory.memsw.limit_in_bytes memory.swap.max 2>/dev/null; true";
+    let mut swap = host.container("swap", script);
+    swap.resources.limits = limits;
+    // Version 1 limits the sum of memory and swap.
+    let is_v1 = std::path::Path::new("/sys/fs/cgroup/memory").exists();
+    assert_eq!(says(&runtime, swap).await, [(if is_v1 { 128 << 20 } else { 64 << 20 }).to_string()]);
     // A mount of the user at this path replaces ours.
     let mut own = host.container("own", "mkdir /sys/fs/cgroup/below && echo made");
     own.options.mounts = vec![Mount::new(MountSource::Tmpfs {}, "/sys/fs/cgroup")];

@@ -197,3 +197,28 @@ async fn during_a_restart_in_progress_the_next_daemon_reports_the_last_exit() {
     start.await.unwrap().unwrap();
     within(second.remove("t1")).await.unwrap();
 }
+
+/// What systemd does to all processes that are left at the end of a shutdown.
+#[tokio::test]
+async fn a_supervisor_that_is_terminated_stops_its_container_in_order() {
+    use rustix::process::{Pid, Signal, kill_process};
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let idle = "grep SigBlk /proc/self/status; while true; do sleep 0.05; done";
+    for (id, on_signal, grace_ms, code) in
+        [("orderly", "sleep 0.2; echo flushed; exit 0", 60_000, 0), ("stubborn", "echo flushed", 1000, 137)]
+    {
+        let mut config = host.container(id, &format!("trap '{on_signal}' USR1; {idle}"));
+        config.options.stop_signal = Some("USR1".into());
+        config.spec.stop_grace = Duration::from_millis(grace_ms);
+        runtime.start(config).await.unwrap();
+        let follow = shoal_runtime::LogOptions { follow: true, ..Default::default() };
+        within(runtime.logs(id, follow).unwrap().next()).await.unwrap().unwrap();
+
+        let supervisor = Pid::from_raw(supervisor_pid(&host.config().data_dir.join("containers").join(id))).unwrap();
+        [Signal::TERM, Signal::HUP].into_iter().try_for_each(|signal| kill_process(supervisor, signal)).unwrap();
+        let exit = within(runtime.wait(id)).await.unwrap();
+        assert_eq!((exit.code, exit.is_by_shutdown()), (code, true), "{id}");
+        assert_eq!(output(&runtime, id).await, ["SigBlk:\t0000000000000000", "flushed"], "{id}");
+    }
+}

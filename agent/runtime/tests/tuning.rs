@@ -119,6 +119,59 @@ async fn an_init_passes_signals_on_and_collects_orphans() {
 }
 
 #[tokio::test]
+async fn an_init_shows_the_containers_streams_and_environment_and_nothing_of_the_host() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let init = || Tuning { init: true, ..Tuning::default() };
+    let script = "echo logged >/proc/1/fd/1; grep -c HOSTNAME=host-of-t1 /proc/1/environ; echo $(ls /proc/1/fd); \
+                  touch /proc/1/exe 2>/dev/null || echo kept; cat /proc/1/map_files/* 2>/dev/null | grep -c .";
+    for user in ["root", "web"] {
+        let mut config = with(&host, script, init());
+        config.spec.user = Some(user.into());
+        assert_eq!(ran(&runtime, config).await.0, ["logged", "1", "0 1 2", "kept", "0"], "{user}");
+    }
+    // It could open the libraries of the host.
+    let mut config = with(&host, "ls /proc/1/root/ >/dev/null 2>&1 || echo closed", init());
+    config.options.cap_add = vec!["SYS_ADMIN".into()];
+    assert_eq!(ran(&runtime, config).await.0, ["closed"]);
+}
+
+#[tokio::test]
+async fn a_real_time_signal_stops_a_container_and_gives_its_exit_code() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let mut config = with(&host, "exec sleep 1000", Tuning { init: true, ..Tuning::default() });
+    config.options.stop_signal = Some("SIGRTMIN+3".into());
+    runtime.start(config).await.unwrap();
+    let args = ["sh", "-c", "kill -40 $$"].map(String::from).to_vec();
+    let session = runtime.exec("t1", ExecConfig { args, ..ExecConfig::default() }).await.unwrap();
+    assert_eq!(within(session.exit).await.unwrap(), 128 + 40);
+    assert_eq!(within(runtime.stop("t1", Duration::from_secs(60))).await.unwrap().code, 128 + 37);
+}
+
+#[tokio::test]
+async fn a_check_that_takes_too_long_leaves_no_process() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let mut config = with(&host, "exec sleep 1000", Tuning::default());
+    config.options.cap_add = vec!["SYS_PTRACE".into()];
+    runtime.start(config).await.unwrap();
+    let check = async |script: &str, time_limit| {
+        let args = ["sh", "-c", script].map(String::from).to_vec();
+        let config = ExecConfig { args, time_limit: Some(time_limit), ..ExecConfig::default() };
+        within(runtime.exec("t1", config).await.unwrap().exit).await.unwrap()
+    };
+    for script in ["sleep 500 | cat", "sleep 500; true", "(/bin/busybox setsid sleep 500 &); sleep 500"] {
+        assert_eq!(check(script, Duration::from_millis(200)).await, 137, "{script}");
+        let others = "for p in /proc/[0-9]*; do [ $p = /proc/$$ ] || echo $p; done";
+        assert_eq!(exec(&runtime, others).await, "/proc/1\n", "{script}");
+    }
+    // Its parent belongs to the host's program, which must stay as it is.
+    let touch = "touch /proc/$PPID/exe 2>&1 | grep -q Read-only && exit 7";
+    assert_eq!(check(touch, Duration::from_secs(60)).await, 7);
+}
+
+#[tokio::test]
 async fn a_log_has_its_size_or_does_not_exist() {
     let host = Host::new();
     let runtime = host.open_with_busybox().await;

@@ -30,7 +30,7 @@ pub(crate) struct Single {
     /// Size of /dev/shm, such as 256m [default: 64m]
     #[arg(long, value_parser = bytes)]
     pub(crate) shm_size: Option<u64>,
-    /// no-new-privileges, or seccomp=unconfined; repeatable
+    /// no-new-privileges, seccomp=unconfined, or apparmor=PROFILE; repeatable
     #[arg(long)]
     pub(crate) security_opt: Vec<String>,
     /// How soon the kernel ends the container if memory runs out, from -1000 (never) to 1000

@@ -84,11 +84,14 @@ pub(super) fn security(c: &mut pb::ContainerSpec, option: &str) -> Result<(), Fa
         ("seccomp", "unconfined") => c.unconfined = true,
         ("seccomp", "builtin") => c.unconfined = false,
         ("seccomp", _) => return bad("profiles of your own are not supported: expected unconfined or builtin"),
-        // Containers have neither.
-        ("apparmor", "unconfined") | ("label", "disable") => {}
-        ("apparmor", _) => return bad("Shoal loads no AppArmor profiles: leave it out"),
+        ("apparmor", "") => return bad("expected unconfined, or the name of a profile"),
+        // Shoal's own profile takes its place.
+        ("apparmor", "docker-default") => c.apparmor.clear(),
+        ("apparmor", profile) => c.apparmor = profile.to_owned(),
+        // Containers have no label.
+        ("label", "disable") => {}
         ("label", _) => return bad("Shoal sets no SELinux labels: leave it out"),
-        _ => return bad("expected no-new-privileges or seccomp=unconfined"),
+        _ => return bad("expected no-new-privileges, seccomp=unconfined or apparmor=PROFILE"),
     }
     Ok(())
 }

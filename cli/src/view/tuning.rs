@@ -17,9 +17,14 @@ fn devices(c: &pb::ContainerSpec) -> Vec<Value> {
     devices.map(device).collect()
 }
 
-fn security(c: &pb::ContainerSpec) -> Vec<&'static str> {
-    let set = [("no-new-privileges", c.no_new_privileges), ("seccomp=unconfined", c.unconfined)];
-    set.into_iter().filter(|(_, is_set)| *is_set).map(|(option, _)| option).collect()
+fn security(c: &pb::ContainerSpec) -> Vec<String> {
+    let apparmor = format!("apparmor={}", c.apparmor);
+    let set = [
+        ("no-new-privileges", c.no_new_privileges),
+        ("seccomp=unconfined", c.unconfined),
+        (apparmor.as_str(), !c.apparmor.is_empty()),
+    ];
+    set.into_iter().filter(|(_, is_set)| *is_set).map(|(option, _)| option.to_owned()).collect()
 }
 
 fn log(c: &pb::ContainerSpec) -> Value {
@@ -39,7 +44,7 @@ pub(super) fn put(out: &mut Map<String, Value>, c: &pb::ContainerSpec) {
         // Docker has these only for single containers.
         ("Devices", json!(devices(c)), !c.devices.is_empty()),
         ("ShmSize", json!(c.shm_bytes), c.shm_bytes != 0),
-        ("SecurityOpt", json!(security(c)), c.no_new_privileges || c.unconfined),
+        ("SecurityOpt", json!(security(c)), !security(c).is_empty()),
         ("LogConfig", log(c), (&c.log_driver, &c.log_options) != (&default.log_driver, &default.log_options)),
     ] {
         if is_set {

@@ -1,7 +1,10 @@
 //! How an image wants to be run. For the fields that are read here, the formats of Docker and OCI are the same.
 
 use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
-use shoal_common::{health::{HealthCheck, HealthTest}, signal};
+use shoal_common::{
+    health::{HealthCheck, HealthTest},
+    signal,
+};
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use crate::{ContainerConfig, Error, mounts, record::Record};
@@ -164,6 +167,8 @@ impl ImageConfig {
                 .map_or_else(|| PathBuf::from("/"), |w| PathBuf::from("/").join(w)),
             user: chosen(&spec.user, &run.user).unwrap_or_default(),
             stop_signal,
+            stop_grace: Some(spec.stop_grace),
+            apparmor: None,
             probe: spec.health.probe(&run.healthcheck.as_ref().map(ImageHealthCheck::read).unwrap_or_default()),
             resources,
             cgroup: origin.cgroup,

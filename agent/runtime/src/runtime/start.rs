@@ -11,7 +11,7 @@ use tokio::{
 
 use super::{Busy, Entry, KILL_PATIENCE, Runtime, START_PATIENCE, blocking};
 use crate::{
-    ContainerConfig, ContainerState, ContainerStatus, Error, Fault, Image, capabilities, cgroup,
+    ContainerConfig, ContainerState, ContainerStatus, Error, Fault, Image, apparmor, capabilities, cgroup,
     cgroup::Cgroups,
     image::Place,
     mounts,
@@ -114,6 +114,8 @@ impl Runtime {
         }
         mounts::check(&config, &self.volumes_dir())?;
         capabilities::chosen(&[], &config.options, 0)?;
+        let apparmor = apparmor::choose(config.options.tuning.apparmor.as_deref(), config.options.privileged)
+            .map_err(|reason| Error::Start { container: config.id.clone(), reason, fault: Fault::Other })?;
         let place = Place {
             layers_dir: self.0.images.layers_dir(),
             cgroup: self.cgroup(&config.id),
@@ -121,7 +123,7 @@ impl Runtime {
             attach: self.attach_dir().join(&config.id),
             created_at_ms: earlier.as_ref().map_or_else(now_ms, |earlier| earlier.created_at_ms),
         };
-        let record = Arc::new(image.record(config, place)?);
+        let record = Arc::new(Record { apparmor, ..image.record(config, place)? });
         let dir = self.dir(&record.id);
         let lock;
         {

@@ -107,6 +107,7 @@ fn each_flag_of_create_sets_its_field_alone() {
                 c(s).devices = vec!["/dev/fuse:/dev/fuse:rwm".into()];
             },
         ),
+        ("--security-opt apparmor=unconfined", |s| c(s).apparmor = "unconfined".into()),
         ("--security-opt no-new-privileges --security-opt seccomp=unconfined --oom-score-adj -5", |s| {
             (c(s).no_new_privileges, c(s).unconfined, c(s).oom_score_adj) = (true, true, -5);
         }),
@@ -193,7 +194,7 @@ fn errors_name_the_wrong_flag() {
         ("--sysctl kernel.panic=1", "sysctl: \"kernel.panic\""),
         ("--log-driver syslog", "log-driver: \"syslog\""),
         ("--log-driver none --log-opt max-size=1m", "no options for the driver none"),
-        ("--security-opt apparmor=strict", "no AppArmor profiles"),
+        ("--security-opt apparmor=", "the name of a profile"),
         ("--mount type=volume,source=a/b,target=/x", "mount source: \"a/b\""),
         ("--mount type=tmpfs,target=/x,volume-nocopy", "no volume-… options"),
         ("--mount type=volume,source=a,target=/x,volume-opt=type=nfs", "device="),

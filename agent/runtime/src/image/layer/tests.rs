@@ -104,7 +104,7 @@ fn an_image_cannot_set_attributes_of_overlayfs() {
 #[test]
 fn a_bomb_is_refused_before_it_fills_the_disk() {
     // 64 MiB of zeros in 64 KiB. Unpacking fails at the first bytes above the free amount.
-    let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::new(2));
     let mut header = Header::new_gnu();
     header.set_size(64 << 20);
     header.set_path("bomb").unwrap();

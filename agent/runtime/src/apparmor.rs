@@ -1,0 +1,103 @@
+//! The AppArmor profile of containers. A process without one would get the host's profile for each path that it executes,
+//! although the program there is the image's.
+//!
+//! The daemon loads the profile and notes it in the container's record. Each new process of the container enters it.
+
+use rustix::fs::{PROC_SUPER_MAGIC, fstatfs};
+use std::{
+    fs::{self, File},
+    io::{self, Write as _},
+    path::Path,
+    process::{Command, Stdio},
+    sync::Mutex,
+};
+
+use crate::locked::lock;
+
+const NAME: &str = "shoal-default";
+const PROFILE: &str = include_str!("apparmor.profile");
+const UNCONFINED: &str = "unconfined";
+
+const ENABLED: &str = "/sys/module/apparmor/parameters/enabled";
+const LOADED: &str = "/sys/kernel/security/apparmor/profiles";
+const PARSERS: [&str; 2] = ["/usr/sbin/apparmor_parser", "/sbin/apparmor_parser"];
+
+/// With this feature set, later versions of AppArmor do not forbid what the profile cannot name. Version 2 has no sets.
+const ABI: &str = "abi/3.0";
+
+/// Whether this process could load the profile, the last time that it tried. The kernel may have that of another release.
+static COULD_LOAD: Mutex<Option<bool>> = Mutex::new(None);
+
+/// The profile for a container, or why it cannot have the one that its user wants. Blocks.
+pub(crate) fn choose(wanted: Option<&str>, privileged: bool) -> Result<Option<String>, String> {
+    let is_enabled = fs::read_to_string(ENABLED).is_ok_and(|text| text.starts_with('Y'));
+    match wanted {
+        Some(UNCONFINED) => Ok(None),
+        None if privileged || !is_enabled => Ok(None),
+        Some(name) if !is_enabled => {
+            Err(format!("it needs the AppArmor profile {name}, and this host has no AppArmor"))
+        }
+        None => Ok(provide().then(|| NAME.to_owned())),
+        Some(name) if (name == NAME && provide()) || is_loaded(name) => Ok(Some(name.to_owned())),
+        Some(name) => Err(format!("this host has no AppArmor profile {name}: load it with apparmor_parser")),
+    }
+}
+
+/// Loads our profile, unless this process has done so and the kernel still has it. Returns whether the kernel has it.
+fn provide() -> bool {
+    let mut could_load = lock(&COULD_LOAD);
+    if *could_load == Some(true) && is_loaded(NAME) {
+        return true;
+    }
+    let loaded = load();
+    if let (Err(error), None | Some(true)) = (&loaded, *could_load) {
+        tracing::warn!(%error, "cannot load the AppArmor profile {NAME}; until it is loaded, containers run without it");
+    }
+    *could_load = Some(loaded.is_ok());
+    is_loaded(NAME)
+}
+
+/// Each line of the list is `NAME (MODE)`.
+fn is_loaded(name: &str) -> bool {
+    let list = fs::read_to_string(LOADED).unwrap_or_default();
+    list.lines().any(|line| line.rsplit_once(" (").is_some_and(|(loaded, _)| loaded == name))
+}
+
+fn load() -> io::Result<()> {
+    let parser = PARSERS.into_iter().find(|parser| Path::new(parser).exists());
+    let parser = parser.ok_or_else(|| io::Error::other("apparmor_parser is missing: install the package apparmor"))?;
+    let abi = if Path::new("/etc/apparmor.d").join(ABI).exists() { format!("abi <{ABI}>,\n") } else { String::new() };
+    // The text fits into the pipe.
+    let (input, mut text) = io::pipe()?;
+    text.write_all((abi + PROFILE).as_bytes())?;
+    drop(text);
+    let done = Command::new(parser).args(["--replace", "--skip-cache"]).stdin(input).stdout(Stdio::null()).output()?;
+    match done.status.success() {
+        true => Ok(()),
+        false => Err(io::Error::other(format!("{parser}: {}", String::from_utf8_lossy(&done.stderr).trim()))),
+    }
+}
+
+/// Confines this process at once. libcontainer would do it at the next execve(2), which the process of `--init` never
+/// calls.
+pub(crate) fn enter(profile: &str) -> io::Result<()> {
+    let open = |name| File::options().write(true).open(format!("/proc/thread-self/attr/{name}"));
+    // Before Linux 5.8, all security modules share one file.
+    let mut file = open("apparmor/current").or_else(|_| open("current"))?;
+    if fstatfs(&file)?.f_type != PROC_SUPER_MAGIC {
+        return Err(io::Error::other("something else is mounted at /proc"));
+    }
+    file.write_all(format!("changeprofile {profile}").as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_container_gets_no_profile_only_if_it_needs_none() {
+        assert_eq!(choose(Some(UNCONFINED), false), Ok(None));
+        assert_eq!(choose(None, true), Ok(None));
+        assert!(choose(Some("no-such-profile"), true).unwrap_err().contains("profile no-such-profile"));
+    }
+}

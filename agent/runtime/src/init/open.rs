@@ -1,0 +1,56 @@
+//! Opens the first process to its container. Jobs of cron write to `/proc/1/fd/1`, and read `/proc/1/environ`.
+//!
+//! The process is a copy of its supervisor, and so it is not *dumpable*: the kernel keeps the container away from its
+//! descriptors, its memory and its program, which were the host's. By now it has only the container's streams, rights and
+//! filters, its memory has only the container's record, and its program is on a read-only mount.
+
+use nix::{libc, sys::prctl::set_dumpable};
+use std::{env, fs, io, os::unix::ffi::OsStrExt as _};
+
+/// With one of these, a container could write to the host's libraries through `/proc/1/map_files`.
+const OPEN_MAPPED_FILES: [&str; 2] = ["CAP_SYS_ADMIN", "CAP_CHECKPOINT_RESTORE"];
+
+/// Whether the first process may be opened to a container with these capabilities.
+pub(crate) fn is_safe(bounding: &[&str]) -> bool {
+    !OPEN_MAPPED_FILES.iter().any(|capability| bounding.contains(capability))
+}
+
+/// The descriptors of the supervisor must be closed. If something fails, the program runs all the same.
+pub(super) fn open() {
+    let _ = show_environment();
+    let _ = set_dumpable(true);
+}
+
+/// `struct prctl_mm_map` of linux/prctl.h.
+#[repr(C)]
+struct MemoryMap {
+    /// Start and end of the code, of the data and of the heap, the start of the stack, and start and end of the arguments
+    /// and of the environment.
+    addresses: [u64; 11],
+    auxv: u64,
+    auxv_size: u32,
+    exe_fd: i32,
+}
+
+/// `/proc/1/environ` shows the environment of the last execve(2), which was the supervisor's. `PR_SET_MM_MAP` is the one
+/// way to change that without `CAP_SYS_RESOURCE`, and it wants all other addresses too.
+fn show_environment() -> io::Result<()> {
+    let stat = fs::read_to_string("/proc/self/stat")?;
+    let fields: Vec<&str> = stat.rsplit_once(')').unwrap_or_default().1.split_ascii_whitespace().collect();
+    // As proc_pid_stat(5) counts them. The kernel refuses an address of 0.
+    let field = |number: usize| fields.get(number - 3).and_then(|field| field.parse().ok()).unwrap_or(0);
+    let variables = env::vars_os().flat_map(|(name, value)| [name.as_bytes(), b"=", value.as_bytes(), b"\0"].concat());
+    let environment = variables.collect::<Vec<u8>>().leak().as_ptr_range();
+    // SAFETY: with 0, brk(2) only returns the end of the heap.
+    let brk = unsafe { libc::syscall(libc::SYS_brk, 0_usize) } as u64;
+    let (start, end) = (environment.start as u64, environment.end as u64);
+    let addresses =
+        [field(26), field(27), field(45), field(46), field(47), brk, field(28), field(48), field(49), start, end];
+    let map = MemoryMap { addresses, auxv: 0, auxv_size: 0, exe_fd: -1 };
+    let option = libc::PR_SET_MM_MAP as libc::c_ulong;
+    // SAFETY: the kernel only reads `map`. The environment is never freed, and all other addresses stay as they are.
+    match unsafe { libc::prctl(libc::PR_SET_MM, option, &raw const map, size_of::<MemoryMap>(), 0_usize) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
