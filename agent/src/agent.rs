@@ -3,6 +3,7 @@
 use shoal_common::{
     Generation, NodeId, WorkloadId,
     assignment::{Assignment, NodeAssignment},
+    condition::Condition,
     node::NodeDescription,
 };
 use shoal_plan::HostFacts;
@@ -19,13 +20,14 @@ use crate::{
     Guests, Host, containers,
     converged::Converged,
     departures::Departures,
-    files::Files,
+    files::{self, Files},
     guests::GuestNames,
     known, pulls,
     reconcile::Reconciler,
     registries,
     report::Reports,
     session::{Found, Line, Session},
+    surroundings::{self, Surroundings},
     tasks::Tasks,
 };
 
@@ -46,6 +48,7 @@ pub struct Agent {
     line: watch::Receiver<Line>,
     lost: watch::Receiver<String>,
     converged: watch::Receiver<Converged>,
+    surroundings: watch::Receiver<Surroundings>,
     first_managers: BTreeMap<NodeId, SocketAddr>,
     reports: Reports,
     manager: watch::Receiver<files::Manager>,
@@ -71,6 +74,7 @@ pub struct AgentStatus {
     pub removed: bool,
     /// What is wrong with the stored assignment, for users.
     pub memory: Option<String>,
+    pub conditions: Vec<Condition>,
 }
 
 impl Agent {
@@ -115,7 +119,12 @@ impl Agent {
         let (memory, volumes) = (host.memory().clone(), host.runtime().known_volumes());
         let images = host.runtime().images().clone();
         owner.forever("agent: pulls", pulls::run(images, assignment_rx.clone(), reports.clone(), owner.shutdown()));
+        let (known, surroundings) = watch::channel(Surroundings::first(&host, &membership.description));
+        let vtep = membership.description.vtep;
+        let follow = surroundings::follow(host.clone(), vtep, converged_rx.clone(), known, owner.shutdown());
+        owner.forever("agent: surroundings", follow);
         let agent = Agent {
+            surroundings: surroundings.clone(),
             assignment: assignment_rx,
             node: node_rx,
             line: line_rx,
@@ -132,6 +141,7 @@ impl Agent {
             credentials: membership.credentials,
             description: membership.description,
             found: found_rx,
+            surroundings,
             first_managers: membership.managers,
             memory,
             assignment,
@@ -166,6 +176,7 @@ impl Agent {
             failed_operations: converged.failed_operations,
             removed: line.removed,
             memory,
+            conditions: self.surroundings.borrow().conditions.clone(),
         }
     }
 

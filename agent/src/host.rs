@@ -288,7 +288,7 @@ impl Host {
         Ok(NodeDescription {
             keys: Default::default(),
             generic: Default::default(),
-            routes: Vec::new(),
+            routes: facts.routes.into_iter().collect(),
             conditions: Vec::new(),
             hostname,
             control_addr,

@@ -26,7 +26,7 @@ use tonic::{Code, Status, transport::Channel};
 
 use crate::{
     converged::Converged, departures::Departures, files::Manager, memory::Memory, removal::Removal, report::Reports,
-    volumes::VolumesTold,
+    surroundings::Surroundings, volumes::VolumesTold,
 };
 
 /// How long a manager may take to say that no host sends to a task any more.
@@ -61,6 +61,7 @@ pub(crate) struct Session {
     pub(crate) description: NodeDescription,
     /// What has changed in the description since.
     pub(crate) found: watch::Receiver<Found>,
+    pub(crate) surroundings: watch::Receiver<Surroundings>,
     /// The managers' addresses when the agent was started.
     pub(crate) first_managers: BTreeMap<NodeId, SocketAddr>,
     pub(crate) memory: Memory,
@@ -187,7 +188,9 @@ impl Session {
     /// One session, from connecting to its end.
     async fn with(&self, node: NodeId, addr: SocketAddr, tempo: &mut Tempo, shutdown: &CancellationToken) -> End {
         let (mut renewed, mut found) = (self.credentials.changes(), self.found.clone());
+        let mut surroundings = self.surroundings.clone();
         found.mark_unchanged();
+        surroundings.mark_unchanged();
         let session = async {
             let patience = tempo.patience();
             let connecting = shoal_rt::connect::connect_session(addr, node, &self.credentials);
@@ -215,6 +218,7 @@ impl Session {
             () = sleep(age) => End::Renewed,
             // A host describes itself only at the beginning of a session.
             Ok(()) = found.changed() => End::Renewed,
+            Ok(()) = surroundings.changed() => End::Renewed,
             end = session => end,
         }
     }
@@ -222,7 +226,9 @@ impl Session {
     /// `owed`: the newest generation that the manager wants to be acknowledged.
     async fn assignments(&self, mut client: DispatcherClient<Channel>, owed: watch::Sender<Generation>) -> End {
         let Found { underlay_mtu, keys } = self.found.borrow().clone();
-        let description = NodeDescription { underlay_mtu, keys, ..self.description.clone() };
+        let Surroundings { underlay, routes, conditions } = self.surroundings.borrow().clone();
+        let description =
+            NodeDescription { underlay_mtu, keys, underlay, routes, conditions, ..self.description.clone() };
         let held = pb::Assignment::from(Assignment::clone(&self.assignment.borrow().clone()));
         let request = pb::AssignmentsRequest {
             description: Some(description.into()),

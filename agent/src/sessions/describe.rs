@@ -2,7 +2,7 @@
 
 use shoal_common::{WorkloadId, assignment::Assignment, health::Health, task::TaskState};
 use shoal_proto::pb;
-use shoal_runtime::{ContainerState, Error, Image, Runtime};
+use shoal_runtime::{ContainerState, Error, Image, Runtime, image::Images};
 
 use crate::containers;
 
@@ -13,7 +13,7 @@ pub(super) fn container(runtime: &Runtime, assignment: &Assignment, asked: pb::A
         Err(Error::NoSuchContainer(_)) => runtime.images().inspect(&reference),
         found => found,
     };
-    let image = made_from.ok().map(|made_from| image(made_from, reference));
+    let image = made_from.ok().map(|made_from| image(runtime.images(), made_from, reference));
     let Ok(status) = runtime.status(&id) else { return pb::Description { container, image, ..Default::default() } };
     let running = matches!(status.state, ContainerState::Running { .. });
     let task = assignment.tasks.get(&WorkloadId(container)).filter(|_| running && status.probe.is_some());
@@ -45,7 +45,8 @@ fn health(known: TaskState) -> Health {
     }
 }
 
-pub(super) fn image(image: Image, reference: String) -> pb::InspectImageReply {
+pub(super) fn image(images: &Images, image: Image, reference: String) -> pb::InspectImageReply {
+    let is_loaded = images.is_loaded(&image);
     let run = image.config.config;
     pb::InspectImageReply {
         image: Some(pb::Image { id: image.id, references: vec![reference], size_bytes: 0, created_ms: 0 }),
@@ -59,5 +60,6 @@ pub(super) fn image(image: Image, reference: String) -> pb::InspectImageReply {
         labels: run.labels.unwrap_or_default().into_iter().collect(),
         stop_signal: run.stop_signal.unwrap_or_default(),
         health: run.healthcheck.map(|check| check.read().into()),
+        is_loaded,
     }
 }

@@ -243,7 +243,7 @@ impl node_containers_server::NodeContainers for Sessions {
         self.check(&request)?;
         let reference = request.into_inner().reference;
         let image = self.host.runtime().images().inspect(&reference).map_err(refused)?;
-        Ok(Response::new(describe::image(image, reference)))
+        Ok(Response::new(describe::image(self.host.runtime().images(), image, reference)))
     }
 
     async fn describe_containers(

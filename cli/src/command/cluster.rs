@@ -189,6 +189,7 @@ fn words(info: &view::Info, has_quorum: bool) -> Result<(), Failure> {
     if !h.warning.is_empty() {
         lines.push(("Warning", h.warning.clone()));
     }
+    lines.extend(h.conditions.iter().map(|c| ("Condition", format!("{}: {}", c.code, c.message))));
     if c.as_ref().is_some_and(|c| c.managers == 2) {
         lines.push(("Warning", TWO_MANAGERS.to_owned()));
     }

@@ -1,5 +1,6 @@
 //! Gives images their digests before they are deployed, so that all hosts run the same, also if a tag moves.
 
+use futures::{StreamExt as _, future::ready, stream};
 use shoal_proto::pb;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -7,23 +8,66 @@ use tokio::time::timeout;
 use crate::{
     client::Client,
     failure::{Exit, Failure},
+    out,
 };
 
-/// How long a registry may take to answer.
-const LIMIT: Duration = Duration::from_secs(10);
+/// How long a registry may take to answer, with all attempts.
+const LIMIT: Duration = Duration::from_secs(30);
+/// How long, and on how many hosts at once, to search for an image that was loaded.
+const SEARCH_LIMIT: Duration = Duration::from_secs(10);
+const SEARCH_AT_ONCE: usize = 32;
 
-/// The image with its digest. An error if nobody knows that: hosts might run different versions.
-pub(super) async fn pinned(client: &Client, image: &str) -> Result<String, Failure> {
+/// An image as it is deployed.
+#[derive(Debug, Clone)]
+pub(super) struct Pinned {
+    image: String,
+    /// Empty if they are unknown. The managers keep those of an image that a service has already.
+    platforms: Vec<String>,
+}
+
+impl Pinned {
+    pub(super) fn as_it_is(image: String) -> Self {
+        Self { image, platforms: Vec::new() }
+    }
+
+    pub(super) fn put_into(&self, spec: &mut pb::ServiceSpec) {
+        spec.container.get_or_insert_default().image.clone_from(&self.image);
+        spec.placement.get_or_insert_default().platforms.clone_from(&self.platforms);
+    }
+}
+
+/// The image with its digest, or without if it was loaded on hosts. Otherwise an error: hosts might run different
+/// versions.
+pub(super) async fn pinned(client: &Client, image: &str) -> Result<Pinned, Failure> {
     let request = pb::PinImageRequest { reference: image.to_owned() };
     let why = match timeout(LIMIT, client.local().pin_image(request)).await {
-        Ok(Ok(reply)) => return Ok(reply.into_inner().reference),
+        Ok(Ok(reply)) => {
+            let pb::PinImageReply { reference, platforms } = reply.into_inner();
+            return Ok(Pinned { image: reference, platforms });
+        }
         Ok(Err(status)) => status.message().to_owned(),
         Err(_) => format!("the registry has not answered within {} s", LIMIT.as_secs()),
     };
+    if let Ok(Some(host)) = timeout(SEARCH_LIMIT, loaded_on(client, image)).await {
+        out::note(format!("{image} was loaded on {host}; its tasks can only start on hosts that have it"));
+        return Ok(Pinned::as_it_is(image.to_owned()));
+    }
     Err(Failure::new(Exit::General, format!("the digest of {image} is unknown: {why}")))
 }
 
+/// Some host on which the image was loaded or imported.
+async fn loaded_on(client: &Client, image: &str) -> Option<String> {
+    let nodes = client.control().list_nodes(pb::ListNodesRequest::default()).await.ok()?.into_inner().nodes;
+    let ask = |node: pb::Node| async move {
+        let request = pb::InspectImageRequest { reference: image.to_owned() };
+        let reply = client.containers(Some(node.id)).inspect_image(request).await.ok()?;
+        reply.into_inner().is_loaded.then_some(node.description?.hostname)
+    };
+    let others = nodes.into_iter().filter(|node| !node.is_self && node.liveness() == pb::Liveness::Ready);
+    stream::iter(others).map(ask).buffer_unordered(SEARCH_AT_ONCE).filter_map(ready).next().await
+}
+
 /// The present image of a service, with its digest, if the wanted one has the same name and tag.
-pub(super) fn same(image: &str, before: Option<String>) -> Option<String> {
-    before.filter(|before| before.split('@').next() == Some(image))
+pub(super) fn same(image: &str, before: Option<String>) -> Option<Pinned> {
+    before.filter(|before| before.split('@').next() == Some(image)).map(Pinned::as_it_is)
 }

@@ -5,7 +5,7 @@ use std::{cell::Cell, collections::BTreeSet, path::Path};
 
 use super::{
     clear_ports, each, inspect_each, logs, network,
-    pin::{pinned, same},
+    pin::{Pinned, pinned, same},
     show, tasks,
 };
 use crate::{
@@ -82,8 +82,8 @@ async fn create(host: &Path, c: &Create) -> Result<(), Failure> {
     request::service::longer_watch(&spec).into_iter().for_each(out::note);
     let client = &Client::connect(host).await?;
     let name = spec.name.clone();
-    if let Some(container) = spec.container.as_mut().filter(|_| !c.settings.no_resolve_image) {
-        container.image = pinned(client, &container.image).await.map_err(or_without_digest)?;
+    if let Some(container) = spec.container.as_ref().filter(|_| !c.settings.no_resolve_image) {
+        pinned(client, &container.image).await.map_err(or_without_digest)?.put_into(&mut spec);
     }
     let publishes = !spec.publish.is_empty();
     let request = pb::CreateServiceRequest { spec: Some(spec), request_id: request_id() };
@@ -178,14 +178,14 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
             let pinned = pinned(client, image).await;
             Some(pinned.or_else(|failure| same(image, before).ok_or(failure)).map_err(or_without_digest)?)
         }
-        Some(_) | None => u.image.clone(),
+        Some(_) | None => u.image.clone().map(Pinned::as_it_is),
     };
     let longer_watch = Cell::new(None);
     let alter = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
         let before = request::service::longer_watch(spec);
         request::service::update(spec, u, &networks_gone)?;
-        if let (Some(image), Some(container)) = (&image, &mut spec.container) {
-            container.image.clone_from(image);
+        if let Some(image) = &image {
+            image.put_into(spec);
         }
         longer_watch.set(request::service::longer_watch(spec).filter(|now| before.as_ref() != Some(now)));
         Ok(())

@@ -13,7 +13,7 @@ use std::{
 };
 
 use super::{
-    pin::{pinned, same},
+    pin::{Pinned, pinned, same},
     service, show, tasks,
 };
 use crate::{
@@ -166,15 +166,15 @@ async fn pin(client: &Client, request: &mut pb::DeployStackRequest, only_new: bo
         .map(|(_, image)| image.clone())
         .collect();
     let asked = images.into_iter().map(|image| async move { (image.clone(), pinned(client, &image).await) });
-    let found: BTreeMap<String, Result<String, Failure>> = futures::future::join_all(asked).await.into_iter().collect();
+    let found: BTreeMap<String, Result<Pinned, Failure>> = futures::future::join_all(asked).await.into_iter().collect();
 
     let mut unknown = BTreeSet::new();
     for service in &mut request.services {
-        let Some(container) = &mut service.container else { continue };
+        let Some(container) = &service.container else { continue };
         let before = before(&service.name, &container.image);
         match (found.get(&container.image), before) {
-            (Some(Ok(pinned)), before) if !only_new || before.is_none() => container.image.clone_from(pinned),
-            (_, Some(before)) => container.image = before,
+            (Some(Ok(pinned)), before) if !only_new || before.is_none() => pinned.put_into(service),
+            (_, Some(before)) => before.put_into(service),
             (Some(Err(failure)), None) => _ = unknown.insert(failure.message.clone()),
             (_, None) => {}
         }

@@ -3,7 +3,7 @@
 use futures::{Stream, StreamExt as _};
 use ipnet::Ipv4Net;
 use shoal_agent::created_ms;
-use shoal_common::{Invalid, UnlockKey, node::Availability};
+use shoal_common::{Invalid, UnlockKey, node::Availability, service::Placement};
 use shoal_manager::{Encryption, backup};
 use shoal_proto::pb::{self, local_node_server::LocalNode, node_disk_server::NodeDisk as _};
 use shoal_rt::{JoinToken, tasks};
@@ -179,6 +179,7 @@ impl LocalNode for Local {
             reply.unconnected = agent.unconnected;
             reply.failed_operations = agent.failed_operations;
             reply.certificate_expires_ms = standing.expires.0;
+            reply.conditions = agent.conditions.into_iter().map(Into::into).collect();
             reply.warning = self.0.warning();
         } else if let Some(fault) = self.0.seats().fault() {
             (reply.state, reply.message) = ("error".to_owned(), fault.why);
@@ -228,8 +229,11 @@ impl LocalNode for Local {
     }
 
     async fn pin_image(&self, request: Request<pb::PinImageRequest>) -> Result<Response<pb::PinImageReply>, Status> {
-        let reference = self.images().pinned(&request.into_inner().reference).await.map_err(refused)?.reference;
-        Ok(Response::new(pb::PinImageReply { reference }))
+        let pinned = self.images().pinned(&request.into_inner().reference).await.map_err(refused)?;
+        // Without a digest it was loaded, and other hosts may have loaded it for their own platforms.
+        let platforms = pinned.platforms.iter().filter(|_| pinned.reference.contains('@'));
+        let platforms = platforms.take(Placement::MOST_PLATFORMS).map(ToString::to_string).collect();
+        Ok(Response::new(pb::PinImageReply { reference: pinned.reference, platforms }))
     }
 
     async fn check_login(

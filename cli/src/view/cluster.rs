@@ -22,6 +22,7 @@ pub(crate) struct Host {
     /// The reason for that state.
     pub(crate) message: String,
     pub(crate) warning: String,
+    pub(crate) conditions: Vec<pb::Condition>,
     pub(crate) node: String,
     /// worker, manager, or empty on a host in no cluster.
     pub(crate) role: String,
@@ -51,6 +52,7 @@ impl Info {
             "Error": h.message,
             // Shoal's own fields.
             "Warning": h.warning,
+            "Conditions": super::node::conditions(&h.conditions),
             "Role": h.role,
             "Connected": h.connected,
             "Unconnected": h.unconnected,
@@ -111,6 +113,7 @@ impl From<pb::StatusReply> for Host {
             state: s.state,
             message: s.message,
             warning: s.warning,
+            conditions: s.conditions,
             node: some_id("node", s.node),
             role: if s.role == 0 { String::new() } else { word::<pb::Role, Role>(s.role) },
             advertise_addr: s.advertise_addr,

@@ -18,6 +18,7 @@ mod pods;
 mod purge;
 mod random;
 mod refused;
+mod registries;
 mod rootless;
 mod shutdown;
 mod stacks;

@@ -3,7 +3,10 @@
 use shoal_common::name::Labels;
 use std::collections::BTreeMap;
 
-use super::{store::Images, tags::nameless};
+use super::{
+    store::{Image, Images},
+    tags::nameless,
+};
 use crate::Error;
 
 /// An image, with all of its names.
@@ -28,6 +31,11 @@ pub struct StoredImage {
 }
 
 impl Images {
+    /// Whether the image was loaded or imported. It may have been pulled too.
+    pub fn is_loaded(&self, image: &Image) -> bool {
+        self.provenance().is_loaded(&image.id)
+    }
+
     /// Sorted by ID. `containers`: how many each image has. Reads the files of each layer whose size is not known yet.
     pub(crate) fn inventory(&self, containers: &BTreeMap<String, usize>) -> Result<Vec<StoredImage>, Error> {
         let tags = self.tags().clone();

@@ -1,0 +1,120 @@
+//! The parts of a host's description that change while its daemon runs: links, routes and conditions.
+
+use ipnet::IpNet;
+use shoal_common::{
+    Vtep, chain,
+    condition::{Condition, Effect},
+    node::NodeDescription,
+};
+use shoal_plan::{Trouble, TroubleKind};
+use shoal_runtime::image::Space;
+use std::time::Duration;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::{Host, converged::Converged};
+
+/// Conditions cost one system call.
+const CONDITIONS_EVERY: Duration = Duration::from_secs(2);
+/// Links and routes cost dumps of all of them.
+const NETWORK_EVERY: Duration = Duration::from_secs(10);
+
+const DISK_LOW: &str = "DiskLow";
+
+/// Each change begins a new session with the managers, and is an entry of their log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Surroundings {
+    pub(crate) underlay: Vec<IpNet>,
+    pub(crate) routes: Vec<IpNet>,
+    pub(crate) conditions: Vec<Condition>,
+}
+
+impl Surroundings {
+    /// Before the reconciler's first pass.
+    pub(crate) fn first(host: &Host, description: &NodeDescription) -> Self {
+        let conditions = conditions(host.runtime().images().space().ok(), host.shuts_down(), &[], &[]);
+        Self { underlay: description.underlay.clone(), routes: description.routes.clone(), conditions }
+    }
+}
+
+/// Keeps them up to date until `shutdown`.
+pub(crate) async fn follow(
+    host: Host,
+    vtep: Vtep,
+    converged: watch::Receiver<Converged>,
+    known: watch::Sender<Surroundings>,
+    shutdown: CancellationToken,
+) {
+    let mut network_read = Instant::now();
+    while shutdown.run_until_cancelled(sleep(CONDITIONS_EVERY)).await.is_some() {
+        let mut now = known.borrow().clone();
+        if network_read.elapsed() >= NETWORK_EVERY {
+            network_read = Instant::now();
+            match host.kernel().host_facts(vtep).await {
+                Ok(facts) => (now.underlay, now.routes) = (Vec::from_iter(facts.subnets), Vec::from_iter(facts.routes)),
+                // The reconciler reports a host that has lost its address.
+                Err(error) => tracing::debug!(error = chain(&error), "cannot read the host's links and routes"),
+            }
+        }
+        let (space, troubles) = (host.runtime().images().space().ok(), converged.borrow().troubles.clone());
+        now.conditions = conditions(space, host.shuts_down(), &troubles, &now.conditions);
+        known.send_if_modified(|known| std::mem::replace(known, now) != *known);
+    }
+}
+
+/// `space`: of the disk with the images.
+fn conditions(space: Option<Space>, shuts_down: bool, troubles: &[Trouble], before: &[Condition]) -> Vec<Condition> {
+    let mut found = Vec::new();
+    let mut add = |code, message: &str, effect| {
+        found.push(Condition::new(code, message, effect).expect("these codes are valid"));
+    };
+    // It ends at a higher mark than it begins, so that a disk at the mark does not fill the log.
+    let was_low = before.iter().any(|condition| condition.code() == DISK_LOW);
+    let is_low = |space: &Space| space.is_exhausted() || (was_low && space.free_bytes < space.reserve_bytes() * 5 / 4);
+    if let Some(space) = space.filter(is_low) {
+        let message = format!(
+            "the disk of the data directory has fallen below {} MiB of free space, so images cannot be pulled; see \
+             'shoal system df' and 'shoal system prune' on this host",
+            space.reserve_bytes() >> 20
+        );
+        add(DISK_LOW, &message, Effect::Avoid);
+    }
+    if shuts_down {
+        add("ShuttingDown", "the host stops its containers before it is switched off", Effect::Avoid);
+    }
+    for trouble in troubles {
+        let code = match trouble.kind {
+            TroubleKind::Firewall => "FirewallBlocks",
+            TroubleKind::Conntrack => "ConntrackFull",
+            TroubleKind::Neighbours => "NeighboursFull",
+        };
+        add(code, &trouble.message, Effect::Warning);
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_is_low_from_its_reserve_until_it_has_a_quarter_more() {
+        let mut known = Vec::new();
+        for (free_mib, is_low) in [(600, false), (511, true), (600, true), (640, false), (600, false)] {
+            let space = Space { total_bytes: 100 << 30, free_bytes: free_mib << 20 };
+            known = conditions(Some(space), false, &[], &known);
+            assert_eq!(known.iter().any(|c| c.code() == DISK_LOW && c.effect() == Effect::Avoid), is_low, "{free_mib}");
+        }
+    }
+
+    #[test]
+    fn a_trouble_of_the_network_is_a_warning_with_its_cause() {
+        let trouble = Trouble { kind: TroubleKind::Firewall, message: "rule 4 of inet other rejects".to_owned() };
+        let found = conditions(None, false, &[trouble], &[]);
+        assert_eq!(found[0].to_string(), "FirewallBlocks: rule 4 of inet other rejects");
+        assert_eq!(found[0].effect(), Effect::Warning);
+    }
+}
