@@ -4,6 +4,7 @@
 #   deploy/bench.sh                                    the figures of README.md and deploy/guides/tests.md, then every row below
 #   deploy/bench.sh ROW[=SIZE,…]… [--peer etcd|swarm]  rows of tests/bench: how the managers scale, with simulated hosts
 #   deploy/bench.sh encrypted [--vm]                   an encrypted overlay beside WireGuard; --vm: under Debian's kernel
+#   deploy/bench.sh pull                               pull and unpack of an image beside containerd, and the peak memory
 #   deploy/bench.sh list                               which rows there are
 #
 # For example: deploy/bench.sh overlay=100,200,400,800 writes --peer etcd
@@ -26,6 +27,11 @@ if [ "${1:-}" = encrypted ]; then
         exec deploy/vm.sh tests/bench/encrypted.sh target/release/shoal "$(command -v iperf3)" "$(command -v tc)"
     have wg && have wireguard-go || install_packages wireguard-tools wireguard-go
     PATH=$PWD/target/release:$PATH exec sh tests/bench/encrypted.sh
+fi
+if [ "${1:-}" = pull ]; then
+    have skopeo || install_packages skopeo
+    for program in containerd docker-registry; do have $program || (unpack $program); done
+    PATH=$PWD/target/release:$PATH exec sh tests/bench/pull.sh
 fi
 rows=("$@")
 [ $# -gt 0 ] || rows=(replicas stack traffic names guests agents tasks overlay scale together failover burn writes)
