@@ -10,6 +10,7 @@ mod engine;
 mod files;
 mod first;
 mod guests;
+mod hands_off;
 mod health;
 mod ingress;
 mod ipv6;
