@@ -69,7 +69,10 @@ fn a_task_that_waits_for_its_health_check_is_a_running_container(lab: &Lab) -> a
     ensure!(docker(lab, "w1", &format!("inspect --format {shown} {task}"))?.success()? == "running,starting,w1\n");
     ensure!(docker(lab, "w1", "ps --filter label=on=w1")?.success()?.contains("(health: starting)"));
     ensure!(docker(lab, "w1", &format!("logs {task}"))?.success()?.len() == 40_001);
-    ensure!(shoal("service logs --raw sick")?.len() == 40_001);
+    eventually("the managers know that it starts", SETTLES_WITHIN, || {
+        ensure!(shoal("service logs --raw sick")?.len() == 40_001);
+        Ok(())
+    })?;
     ensure!(shoal(&format!("stats --no-stream --format {{{{.PIDs}}}} {task}"))? != "0\n");
     shoal(&format!("kill --signal CONT {task}"))?;
     shoal("exec sick touch /tmp/ok")?;

@@ -1,7 +1,7 @@
 //! The subject of a log request: the containers of a service or of one task, or their sidecars.
 
 use shoal_common::{
-    Name, NodeId, ServiceId, TaskId,
+    Level, Name, NodeId, ServiceId, TaskId,
     task::{Slot, TaskState},
 };
 use shoal_state::{Rejection, State, Task};
@@ -54,8 +54,13 @@ impl Subject {
     /// started either.
     pub(super) fn sources(&self, state: &State, early: bool) -> Vec<Source> {
         let begins = |task: &Task| matches!(task.status.state, TaskState::Preparing | TaskState::Starting);
+        // A task is starting until its first health check has passed. Hosts of earlier levels do not wait for the container
+        // of a followed task, and it would not be asked for again.
+        let may_start = early || (self.sidecar.is_empty() && state.level >= Level::PULLS_FIRST);
         let of_task = |task: &Task| {
-            let is_there = has_started(task) || (early && !self.sidecar.is_empty() && begins(task));
+            let is_there = has_started(task)
+                || (may_start && task.status.state == TaskState::Starting)
+                || (early && !self.sidecar.is_empty() && begins(task));
             let own = source(state, task).filter(|_| is_there)?;
             if self.sidecar.is_empty() {
                 return Some(own);
