@@ -68,3 +68,15 @@ async fn an_image_without_enough_disk_space_is_refused() {
     runtime.images().import(std::io::Cursor::new(busybox()), "busybox", vec![]).await.unwrap();
     drop(disk);
 }
+
+#[tokio::test]
+async fn images_can_be_removed_from_a_disk_without_a_free_byte() {
+    let host = Host::new();
+    let disk = Disk::new(&host.config().data_dir, "8m");
+    let runtime = host.open_with_busybox().await;
+    std::fs::write(disk.0.join("filler"), vec![1; 8 << 20]).unwrap_err();
+    assert_eq!(runtime.images().space().unwrap().free_bytes, 0);
+    let images = runtime.stored_images().await.unwrap();
+    assert_eq!(runtime.remove_unused_images(images, Vec::new).await.unwrap().len(), 1);
+    assert!(!runtime.images().space().unwrap().is_exhausted());
+}

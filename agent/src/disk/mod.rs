@@ -156,11 +156,9 @@ impl Disk {
         }
     }
 
-    /// Returns those that are gone. Others have become needed since they were chosen.
+    /// Returns those that are gone. Others have become needed since they were chosen. The layers that failed pulls have
+    /// left go too.
     async fn remove<'a>(&self, mut images: Vec<&'a StoredImage>) -> Result<Vec<&'a StoredImage>, Status> {
-        if images.is_empty() {
-            return Ok(images);
-        }
         let (host, chosen) = (self.0.host.clone(), images.iter().copied().cloned().collect());
         let removing = self.0.host.runtime().remove_unused_images(chosen, move || assigned(&host.assignment()));
         let removed = removing.await.map_err(failed)?;
@@ -169,11 +167,13 @@ impl Disk {
     }
 }
 
-/// The images of all tasks, sidecars and containers of a host, whether or not they exist yet.
+/// The images of all tasks, sidecars and containers of a host, whether or not they exist yet, and of its pulls ahead of
+/// updates.
 fn assigned(assignment: &Assignment) -> Vec<String> {
     let tasks = assignment.tasks.values().map(|task| &task.container);
     let containers = assignment.containers.values().map(|container| &container.spec.container);
     let mut images: Vec<String> = tasks.chain(containers).map(|container| container.image.clone()).collect();
+    images.extend(assignment.pulls.values().flat_map(|pull| pull.images.iter().cloned()));
     images.sort();
     images.dedup();
     images

@@ -4,8 +4,10 @@
 //! (an unpacked layer, named by its diff ID), `tags.json` (names and their IDs). An image enters the table only after
 //! everything that it needs was written and synced. So a power cut leaves no incomplete images.
 
+mod removal;
+
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fs,
     io::{self, Read},
     path::{Path, PathBuf},
@@ -17,7 +19,6 @@ use super::{
     changes,
     config::{ImageConfig, Origin, RootFs},
     holds::{Addition, Holds},
-    inventory::StoredImage,
     layer, platform,
     provenance::{Provenance, Source},
     registry::Pulls,
@@ -84,10 +85,6 @@ struct Inner {
     /// Locked while files are moved into or out of their places.
     writing: Mutex<Holds>,
 }
-
-/// Files of removed images. Dropping this deletes them from disk, which can take a while.
-#[derive(Debug)]
-pub(crate) struct Swept(tempfile::TempDir);
 
 #[derive(Debug)]
 pub(crate) struct Incoming(Images, Addition);
@@ -184,112 +181,6 @@ impl Images {
             this.add_loaded(&[reference], &bytes)
         })
         .await
-    }
-
-    /// Removes a name. Refused if it is the last name of an image in `used`, which maps image IDs to a container that
-    /// uses them. Images without a name are moved aside. The caller must drop the result when it holds no lock.
-    pub(crate) fn remove(&self, reference: &str, used: &BTreeMap<String, String>) -> Result<Swept, Error> {
-        let gone = || Error::NoSuchImage(reference.to_owned());
-        let image = self.resolve(reference)?.ok_or_else(gone)?;
-        {
-            let _writing = lock(&self.0.writing);
-            let mut tags = self.tags();
-            let mut next = tags.clone();
-            let named = reference.parse::<Reference>().ok().map(|r| r.canonical()).filter(|n| tags.has_name(n));
-            match named {
-                Some(name) => next.remove_name(&name),
-                None => next.remove_names_of(&image.id),
-            }
-            let last = !next.ids().any(|id| id.as_str() == image.id);
-            if last && let Some(container) = used.get(&image.id) {
-                return Err(Error::ImageInUse { image: reference.to_owned(), container: container.clone() });
-            }
-            next.write(&self.0.dir)?;
-            *tags = next;
-        }
-        self.sweep(used)
-    }
-
-    /// Removes all names of these images, except of those that are used, `needed`, or not what they were. Returns the
-    /// IDs of the others. The rest is as in [`Self::remove`].
-    pub(crate) fn remove_unused(
-        &self,
-        images: &[StoredImage],
-        used: &BTreeMap<String, String>,
-        needed: impl FnOnce() -> Vec<String>,
-    ) -> Result<(Vec<String>, Swept), Error> {
-        let mut removed = Vec::new();
-        {
-            let _writing = lock(&self.0.writing);
-            let mut tags = self.tags();
-            let needed: BTreeSet<&str> = needed().iter().filter_map(|r| Some(tags.resolve(r)?.as_str())).collect();
-            let mut next = tags.clone();
-            for StoredImage { id, references, is_loaded, used_at_ms, .. } in images {
-                let is_same = tags.names_of(id).eq(references)
-                    && self.0.provenance.is_loaded(id) == *is_loaded
-                    && self.0.provenance.used_at_ms(id) == *used_at_ms;
-                if is_same && !used.contains_key(id) && !needed.contains(id.as_str()) {
-                    next.remove_names_of(id);
-                    removed.push(id.clone());
-                }
-            }
-            if next != *tags {
-                next.write(&self.0.dir)?;
-                *tags = next;
-            }
-        }
-        Ok((removed, self.sweep(used)?))
-    }
-
-    /// Moves aside all images without a name and without a user. Their names were removed, or given to other images.
-    pub(crate) fn sweep(&self, used: &BTreeMap<String, String>) -> Result<Swept, Error> {
-        let holds = lock(&self.0.writing);
-        let swept = Swept(self.tmp()?);
-        let tags = self.tags();
-        let ids: BTreeSet<&str> = tags.ids().map(ImageId::as_str).chain(used.keys().map(String::as_str)).collect();
-        let mut layers = BTreeSet::new();
-        for id in &ids {
-            match self.image(id) {
-                Ok(image) => layers.extend(image.layers),
-                // The image's configuration is missing or damaged, so its layers are unknown. Keep all layers.
-                Err(e) => {
-                    tracing::warn!(image = id, error = %e, "cannot read an image in use; deleting no images");
-                    return Ok(swept);
-                }
-            }
-        }
-        let aside = |dir: &Path, goes: &dyn Fn(&str) -> bool| -> Result<(), Error> {
-            for entry in fs::read_dir(dir).map_err(Error::file("read", dir))?.flatten() {
-                let path = entry.path();
-                if entry.file_name().to_str().is_some_and(goes) {
-                    // Moved, not deleted in place, so that an existing layer is always complete.
-                    fs::rename(&path, swept.0.path().join(entry.file_name())).map_err(Error::file("remove", path))?;
-                }
-            }
-            Ok(())
-        };
-        if !self.is_missing_a_configuration() {
-            // Leave files alone that do not have one of our names.
-            for dir in [self.0.dir.join("configs")].iter().chain(&self.0.provenance.dirs()) {
-                aside(dir, &|id| ImageId::parse(id).is_some() && !ids.contains(id))?;
-            }
-            aside(&self.layers_dir(), &|layer| is_layer_name(layer) && !layers.contains(layer) && !holds.has(layer))?;
-            lock(&self.0.layer_bytes).retain(|layer, _| layers.contains(layer));
-        }
-        Ok(swept)
-    }
-
-    /// Whether the configuration of an image was set aside. It refers to layers, and nobody knows which.
-    fn is_missing_a_configuration(&self) -> bool {
-        let is_one = |entry: fs::DirEntry| entry.file_name().to_string_lossy().starts_with("sha256:");
-        let found = fs::read_dir(&self.0.aside).into_iter().flatten().flatten().any(is_one);
-        if found {
-            tracing::warn!(
-                set_aside = %self.0.aside.display(),
-                "no layer is deleted while the configuration of an image is set aside: put it back or delete it"
-            );
-        }
-        found
     }
 
     /// Must be held from before the first layer of a new image is looked up, until the image has its name.
