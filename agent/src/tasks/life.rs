@@ -32,6 +32,9 @@ const STABLE_AFTER: Duration = Duration::from_secs(10);
 pub(super) struct Life {
     pub(super) image: Image,
     pub(super) failure: Option<Unstarted>,
+    /// A start that fails is tried again, because it is one by the restart policy. After a boot, a path, device or address
+    /// may come late. A start by the user fails for good, and the user is told.
+    pub(super) retries: bool,
     pub(super) serving: Option<Serving>,
     /// A step is under way.
     pub(super) busy: bool,
@@ -106,6 +109,8 @@ pub(super) struct Run {
     pub(super) endings: u32,
     /// It has ended, and is restarted then.
     pub(super) restart_at: Option<Instant>,
+    /// The last attempt to start it was its user's, and is not known to have worked.
+    pub(super) by_user: bool,
     /// The lines last written to its `/etc/hosts`, and when the container with that file started.
     pub(super) hosts: Option<(u64, Vec<String>)>,
     /// When the container started whose `/etc/hosts` was found correct, and with which assignment. It is checked again
@@ -118,6 +123,7 @@ impl Default for Life {
         Self {
             image: Image::default(),
             failure: None,
+            retries: false,
             serving: None,
             busy: false,
             doing: Doing::default(),
@@ -150,6 +156,7 @@ impl Run {
             pause,
             endings: 0,
             restart_at: None,
+            by_user: false,
             hosts: None,
             hosts_right: None,
         }
@@ -174,14 +181,19 @@ impl Run {
     }
 
     /// Whether it is time to restart a container that has ended. If so, counts the restart.
-    pub(super) fn restarts_now(&mut self, now: Instant) -> bool {
-        if now < *self.restart_at.get_or_insert_with(|| now + self.pause.delay()) {
+    fn restarts_now(&mut self, now: Instant) -> bool {
+        if !self.has_paused(now) {
             return false;
         }
         self.restarts += 1;
         self.endings += 1;
-        self.restart_at = None;
         true
+    }
+
+    /// Begins a pause, or ends it if it is over.
+    fn has_paused(&mut self, now: Instant) -> bool {
+        self.restart_at.get_or_insert_with(|| now + self.pause.delay());
+        self.restart_at.take_if(|at| now >= *at).is_some()
     }
 }
 
@@ -244,10 +256,37 @@ impl Life {
         self.serving.as_ref().is_some_and(|serving| serving.is_alive(scope))
     }
 
-    /// Fails a container that cannot have one of its published ports, because another program of this host has it.
+    /// Notes whether its restart policy wants to start the container again.
+    pub(super) fn is_restarted(&mut self, by_policy: bool) {
+        self.run.by_user &= self.failure.is_some();
+        self.retries = by_policy && !self.run.by_user;
+    }
+
+    /// Whether a failure keeps it from being started. A network that is not ready says so itself when it is.
+    pub(super) fn is_held_back(&self) -> bool {
+        self.failure.as_ref().is_some_and(|failure| !self.retries || failure.unwired)
+    }
+
+    /// Whether it is time to start the container. Starts by its policy come after growing pauses, and one that is tried
+    /// again counts only once.
+    pub(super) fn starts_now(&mut self, by_policy: bool, now: Instant) -> bool {
+        self.run.by_user = !by_policy;
+        let is_time = match (by_policy, &self.failure) {
+            (false, _) => true,
+            (true, None) => self.run.restarts_now(now),
+            (true, Some(_)) => self.run.has_paused(now),
+        };
+        if is_time {
+            self.failure = None;
+        }
+        is_time
+    }
+
+    /// Fails a container that cannot have one of its published ports: another program has it, or this host lacks its
+    /// address.
     pub(super) fn without_port(&mut self, container: Option<&ContainerState>, closed: Option<&String>) {
         if matches!(container, None | Some(ContainerState::Exited(_))) && self.failure.is_none() {
-            self.failure = closed.map(Unstarted::other);
+            self.failure = closed.map(|why| Unstarted { unwired: self.retries, ..Unstarted::other(why) });
         }
     }
 
@@ -323,6 +362,39 @@ mod tests {
         let at = run.restart_at.unwrap();
         assert!(run.restarts_now(at));
         at - now
+    }
+
+    #[test]
+    fn a_failed_start_is_tried_again_if_it_was_one_by_the_policy() {
+        let (mut life, mut now, mut pauses) = (Life::default(), Instant::now(), Vec::new());
+        for _ in 0..12 {
+            life.is_restarted(true);
+            assert!(!life.is_held_back() && !life.starts_now(true, now));
+            let at = life.due().unwrap();
+            assert!(life.starts_now(true, at) && life.failure.is_none());
+            pauses.push(at - now);
+            (life.failure, now) = (Some(Unstarted::other("no such path")), at);
+        }
+        assert!(pauses[0] <= RESTART.0 && pauses[11] >= RESTART.1 / 2, "{pauses:?}");
+        assert_eq!(life.run.restarts, 1);
+
+        assert!(life.starts_now(false, now));
+        life.failure = Some(Unstarted::other("no such path"));
+        life.is_restarted(true);
+        assert!(life.is_held_back());
+    }
+
+    #[test]
+    fn a_restart_waits_for_its_port_and_a_start_by_the_user_does_not() {
+        for by_policy in [true, false] {
+            let mut life = Life::default();
+            life.is_restarted(by_policy);
+            life.without_port(None, Some(&"no such address".to_owned()));
+            assert!(life.is_held_back());
+            life.come_back(true, RestartMode::Always);
+            life.without_port(None, None);
+            assert_eq!(life.is_held_back(), !by_policy);
+        }
     }
 
     #[test]

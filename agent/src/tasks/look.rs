@@ -45,6 +45,18 @@ impl Tasks {
         if is_sidecar && owner_runs {
             life.tries_again(now);
         }
+        let started_for = match assigned {
+            Some(Assigned::Container(_)) => containers::start(self.host.runtime(), id),
+            Some(Assigned::Task(_)) | None => 0,
+        };
+        let there = container.map(|state| (state, started_for));
+        let start = assigned.map_or(0, Assigned::start);
+        let restart = Restart { mode: assigned.map(Assigned::restart).unwrap_or_default(), count: life.run.restarts };
+        let by_policy =
+            matches!(there, Some((ContainerState::Exited(exit), of)) if of >= start && restart.follows_exit(exit));
+        if !life.busy {
+            life.is_restarted(by_policy && !is_sidecar && tie.end.is_none());
+        }
         let needs_record = tie.end.is_none() && assigned.is_some_and(|assigned| assigned.needs_record(container));
         if life.busy || (needs_record && self.is_unread(id)) {
             return;
@@ -58,14 +70,7 @@ impl Tasks {
             }
             Some(Assigned::Task(_)) | None => None,
         };
-        let started_for = match assigned {
-            Some(Assigned::Container(_)) => containers::start(self.host.runtime(), id),
-            Some(Assigned::Task(_)) | None => 0,
-        };
-        let there = container.map(|state| (state, started_for));
         let scope = of_stack.map(|assigned| assigned.scope(stack)).unwrap_or_default();
-        let start = assigned.map_or(0, Assigned::start);
-        let restart = Restart { mode: assigned.map(Assigned::restart).unwrap_or_default(), count: life.run.restarts };
         let named = scope.networks.is_empty() || life.is_served(&scope);
         let is_pod = assigned.is_some_and(Assigned::is_pod);
         let is_unwell = life.watch().is_some_and(|watch| watch.health() == Health::Unhealthy);
@@ -84,7 +89,7 @@ impl Tasks {
             named,
             unwritten: hosts.as_ref(),
             stale: assigned.is_some_and(|of| self.files.is_stale(id, &of.spec().files)),
-            has_failed: life.failure.is_some(),
+            has_failed: life.is_held_back(),
             kept,
         };
         let step = if is_pod { of_pod(&view) } else { next(&view) };
@@ -94,6 +99,7 @@ impl Tasks {
             image: &life.image,
             failure: life.failure.as_ref(),
             health: life.watch().map(|watch| (watch.health(), watch.why())),
+            retries: life.retries,
             starts: matches!(step, Step::Start(_)),
         };
         match assigned {
@@ -161,8 +167,7 @@ impl Tasks {
             Step::WriteHosts((started_at_ms, lines)) => self.write_hosts(id, *started_at_ms, lines.clone()),
             Step::RenewFiles(of) => self.renew_files(id, of),
             Step::Start(of) => {
-                let by_policy = matches!(there, Some((ContainerState::Exited(_), of)) if of == start);
-                if !by_policy || life.run.restarts_now(now) {
+                if life.starts_now(by_policy, now) {
                     self.start(id, of, (stack, of_stack.unwrap_or(of)));
                 }
             }

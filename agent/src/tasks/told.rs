@@ -74,6 +74,8 @@ pub(super) struct Seen<'a> {
     pub(super) failure: Option<&'a Unstarted>,
     /// The result of its health checks, if it has any, and the reason.
     pub(super) health: Option<(Health, &'a str)>,
+    /// A start that has failed is tried again.
+    pub(super) retries: bool,
     /// The next step starts the container.
     pub(super) starts: bool,
 }
@@ -171,7 +173,7 @@ fn unstarted(restart: Restart, seen: &Seen<'_>) -> Option<Told<Phase>> {
     match (seen.failure, seen.image) {
         (Some(failure), _) => {
             // With a restart policy, the container waits for its network.
-            let waits = failure.unwired && restart.follows(failure.fault.exit_code());
+            let waits = seen.retries || (failure.unwired && restart.follows(failure.fault.exit_code()));
             Told::failed(if waits { Phase::Restarting } else { Phase::Exited }, failure)
         }
         (None, Image::Missing(why)) => Told::failed(Phase::Exited, &Unstarted::other(why)),
@@ -188,7 +190,7 @@ mod tests {
     const EXIT: Exit = Exit { code: 0, oom: false, finished_at_ms: 1, reason: None };
     const RUNNING: ContainerState = ContainerState::Running { pid: 1, started_at_ms: 1 };
     const NOTHING: Seen<'static> =
-        Seen { container: None, image: &Image::Here, failure: None, health: None, starts: false };
+        Seen { container: None, image: &Image::Here, failure: None, health: None, retries: false, starts: false };
     const NEVER: Restart = Restart { mode: RestartMode::No, count: 0 };
 
     fn exited(code: i32) -> ContainerState {

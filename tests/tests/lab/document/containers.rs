@@ -222,6 +222,33 @@ fn a_manager_forwards_commands_to_another_hosts_container() -> anyhow::Result<()
     })
 }
 
+/// As after a boot, a restart finds a path of the host missing.
+fn what_comes_late_is_waited_for(lab: &Lab) -> anyhow::Result<()> {
+    let path = lab.dir("w1")?.join("late");
+    let flags = ["--restart", "always", "--stop-signal", "SIGRTMIN+3", "-v", &format!("{}:/late", path.display())];
+    ensure!(run(lab, "w1", "early", &flags, &["idle"]).is_err(), "a start by the user fails");
+    std::fs::create_dir(&path)?;
+    run(lab, "w1", "late", &flags, &["sh", "-c", "trap 'exit 37' 37; until [ -e /late/end ]; do sleep 0.1; done"])?;
+    let away = path.with_extension("away");
+    std::fs::rename(&path, &away)?;
+    std::fs::write(away.join("end"), "")?;
+    eventually("it waits for the path", SETTLES_WITHIN, || {
+        let state = &inspect(lab, "w1", "late")?["State"];
+        ensure!(state["Status"] == "restarting" && state["ExitCode"] == 125, "{state}");
+        Ok(())
+    })?;
+    std::fs::create_dir(&path)?;
+    eventually("it runs again", SETTLES_WITHIN, || {
+        ensure!(status(lab, "w1", "late")? == "running");
+        Ok(())
+    })?;
+    ensure!(status(lab, "w1", "early")? != "running");
+    lab.shoal("w1", ["stop", "late"])?.success()?;
+    let seen = inspect(lab, "w1", "late")?;
+    ensure!(seen["RestartCount"] == 1 && seen["State"]["ExitCode"] == 37, "{seen}");
+    Ok(())
+}
+
 #[test]
 fn a_host_restarts_its_containers_without_a_manager() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 1 }, |lab| {
@@ -234,6 +261,7 @@ fn a_host_restarts_its_containers_without_a_manager() -> anyhow::Result<()> {
             ensure!(seen["State"]["Status"] == "exited", "{seen}");
             Ok(())
         })?;
+        what_comes_late_is_waited_for(lab)?;
         let id = id(lab, "w1", "phoenix")?;
         let first_process = || -> anyhow::Result<String> {
             let find = format!("grep -l {id} /proc/[0-9]*/cgroup | cut -d/ -f3 | sort -n | head -1");
