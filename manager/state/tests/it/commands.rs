@@ -117,14 +117,14 @@ fn chosen_subnets_avoid_the_routes_of_hosts_while_there_are_others() {
         let id = w.network(spec);
         w.state.networks.get(&id).unwrap().subnets().next().unwrap().net.to_string()
     };
-    let private = ["10.0.0.0/16", "10.1.0.128/25", "172.16.0.0/14", "fd00::/64"];
-    assert_eq!(subnet(&private, network("chosen", &[])), "10.1.1.0/24");
-    assert_eq!(subnet(&private, network("named", &["10.0.7.0/24"])), "10.0.7.0/24");
+    let private = ["10.0.0.0/23", "10.0.2.128/25", "172.16.0.0/14", "fd00::/64"];
+    assert_eq!(subnet(&private, network("chosen", &[])), "10.0.3.0/24");
+    assert_eq!(subnet(&private, network("named", &["10.0.1.0/24"])), "10.0.1.0/24");
     let bridge =
         |name, node| NetworkSpec { driver: Driver::Bridge(BridgeOptions::on(NodeId(node))), ..network(name, &[]) };
     assert_eq!(subnet(&private, bridge("here", 2)), "172.20.0.0/16");
     assert_eq!(subnet(&private, bridge("elsewhere", 3)), "172.17.0.0/16");
-    assert_eq!(subnet(&["10.0.0.0/9", "10.128.0.0/9"], network("last", &[])), "10.1.2.0/24");
+    assert_eq!(subnet(&["10.0.0.0/9", "10.128.0.0/9"], network("last", &[])), "10.9.0.0/24");
 }
 
 #[test]
