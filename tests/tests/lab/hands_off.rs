@@ -39,7 +39,7 @@ fn a_container_keeps_its_routes_and_a_host_its_firewall() -> anyhow::Result<()> 
         ensure!(routes.contains("default dev tun0"), "{routes}");
         lab.shoal("m1", ["network", "disconnect", "more", "vpn"])?.success()?;
         let bridge = lab.shoal("m1", ["network", "inspect", "bridge"])?.json::<Value>()?;
-        ensure!(bridge[0]["Hosts"]["m1"]["KernelAgrees"] == true, "{bridge}");
+        ensure!(bridge[0]["Hosts"]["m1"]["KernelAgrees"] == true, "{bridge:?}");
 
         // The command may end with its container.
         lab.shoal("m1", ["exec", "vpn", "kill", "1"])?;
