@@ -16,6 +16,7 @@ use std::{
 };
 
 pub(super) const PORT: u16 = 5000;
+const TLS_HANDSHAKE: u8 = 22;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Faults {
@@ -77,6 +78,10 @@ impl Drop for Proxy {
 /// One request for each connection.
 fn serve(mut client: TcpStream, registry: PathBuf, record: &Mutex<Record>) -> io::Result<()> {
     let mut from_client = BufReader::new(client.try_clone()?);
+    if from_client.fill_buf()?.first() == Some(&TLS_HANDSHAKE) {
+        // As nginx and Go's server answer.
+        return write!(client, "HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n");
+    }
     let head: Vec<String> = from_client.by_ref().lines().map_while(Result::ok).take_while(|l| !l.is_empty()).collect();
     let Some(request) = head.first() else { return Ok(()) };
     let (refusal, is_cut) = {
