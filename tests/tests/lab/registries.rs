@@ -123,7 +123,7 @@ impl<'a> Stage<'a> {
             self.shoal(&format!("service update --image {image} app"))?;
             ensure!(old.len() == 2 && self.shoal("exec app cat /version")? == version.to_string());
             for (task, host) in old {
-                let ended = self.shoal(&format!("inspect {task} --format {{{{.Status.Timestamp}}}}"))?;
+                let ended = self.shoal(&format!("inspect {task} --format {{{{.State.FinishedAt}}}}"))?;
                 let address = self.address(&host)?;
                 let pulled = *self.proxy.record().last_blob.get(&address).context("a pull")?;
                 ensure!(begun < pulled && pulled < humantime::parse_rfc3339(&ended)?, "{task} ended before the pull");
