@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::{
     nodes::{Target, on_each, targets},
-    prune, show, told,
+    prune, show,
 };
 use crate::{
     args::image::{Image, Import, Load, Ls, Rm},
@@ -108,7 +108,7 @@ async fn rm(client: &Client, a: &Rm) -> Result<(), Failure> {
     };
     let show = |target: &Target, results: Vec<Result<&String, Failure>>| {
         results.iter().flatten().try_for_each(|reference| out::line(target.says(reference)))?;
-        told(results.into_iter().filter_map(Result::err).collect())
+        target.told(results.into_iter().filter_map(Result::err))
     };
     on_each(&targets(client, &a.nodes).await?, remove, show).await
 }

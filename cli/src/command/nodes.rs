@@ -8,6 +8,7 @@ use crate::{
     args::system::Nodes,
     client::Client,
     failure::{Exit, Failure},
+    out,
 };
 
 /// Hosts that work at the same time. An archive for them passes through one daemon.
@@ -32,6 +33,14 @@ impl Target {
     /// The text with the name of the host before it, if the user has named hosts.
     pub(super) fn says(&self, text: impl std::fmt::Display) -> String {
         if self.id.is_some() { format!("{}: {text}", self.name) } else { text.to_string() }
+    }
+
+    /// Prints all but the first of this host's failures, and returns that one for [`on_each`].
+    pub(super) fn told(&self, failures: impl IntoIterator<Item = Failure>) -> Result<(), Failure> {
+        let mut failures = failures.into_iter();
+        let first = failures.next();
+        failures.for_each(|other| out::error(&self.says(other)));
+        first.map_or(Ok(()), Err)
     }
 }
 

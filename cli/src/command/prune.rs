@@ -10,7 +10,6 @@ use super::{
     container::until,
     network::{self, has_label},
     nodes::{Target, on_each, targets},
-    told,
 };
 use crate::{
     args::{
@@ -242,7 +241,7 @@ fn show(target: &Target, pruned: Pruned, is_dry: bool) -> Result<(), Failure> {
             out::note(target.says(format_args!("images kept, {why}: {kept} ('shoal image rm' removes them)")));
         }
     }
-    told(pruned.failures)
+    target.told(pruned.failures)
 }
 
 #[cfg(test)]
