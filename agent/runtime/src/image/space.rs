@@ -9,8 +9,8 @@ const RESERVE_PART: u64 = 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Space {
+    /// Used and free, as `df` counts. Blocks that the file system reserves are neither.
     pub total_bytes: u64,
-    /// Without the blocks that the file system keeps for root.
     pub free_bytes: u64,
 }
 
@@ -19,7 +19,8 @@ impl Space {
     pub(super) fn of(path: &Path) -> io::Result<Self> {
         let disk = rustix::fs::statvfs(path)?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-        Ok(Self { total_bytes: bytes(disk.f_blocks), free_bytes: bytes(disk.f_bavail) })
+        let usable = disk.f_blocks.saturating_sub(disk.f_bfree).saturating_add(disk.f_bavail);
+        Ok(Self { total_bytes: bytes(usable), free_bytes: bytes(disk.f_bavail) })
     }
 
     /// What images must leave free.
