@@ -291,11 +291,13 @@ async fn firewalld_is_asked_to_trust_those_links_of_shoal_that_are_in_no_zone() 
          chain filter_FORWARD {{ type filter hook forward priority 10; jump filter_FORWARD_ZONES; reject; }};"
     );
     a.run(Ns::Host, &format!("nft 'table inet firewalld {{ {table} }}'"));
-    let asked = async |assignment| {
+    let asked = async |assignment: &Assignment| {
         let mut lines = fixture::cluster::lines(&look(&a, assignment).await);
         lines.retain(|line| line.starts_with("firewall-cmd"));
         lines
     };
     assert_eq!(asked(&assignment).await, ["firewall-cmd --zone=trusted --add-interface=br-lan --add-interface=shb+"]);
-    assert_eq!(asked(&Assignment::default()).await, ["firewall-cmd --zone=trusted --remove-interface=shx+"]);
+    a.run(Ns::Host, "nft insert rule inet firewalld filter_FORWARD_ZONES iifname br-lan goto filter_FWD_trusted");
+    let leaving = ["firewall-cmd --zone=trusted --remove-interface=br-lan --remove-interface=shx+"];
+    assert_eq!(asked(&Assignment::default()).await, leaving);
 }

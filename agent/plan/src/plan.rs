@@ -70,7 +70,8 @@ pub fn plan(desired: &World, actual: &World, looked_at: &BTreeSet<Ns>) -> Vec<Op
         steps.hand_over.extend(tenant::hand_over(*ns, want, have));
         tables(*ns, want, have, &mut steps);
         steps.forwarding.extend(forwarding::changes(*ns, want, have));
-        steps.firewalls.extend(firewall::changes(*ns, want, have));
+        // With the links that this plan deletes: by them, their entries in a zone are ours.
+        steps.firewalls.extend(firewall::changes(*ns, want, actual.namespaces.get(ns).map_or(have, |seen| seen)));
     }
     steps.in_order()
 }
