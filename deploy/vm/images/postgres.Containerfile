@@ -3,8 +3,8 @@ FROM localhost/debian
 RUN mkdir -p /etc/postgresql-common && echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.conf && \
     apt-get update -qq && apt-get install -y -qq -o Dpkg::Options::=--force-confold postgresql >/dev/null && \
     ln -s /usr/lib/postgresql/*/bin/initdb /usr/lib/postgresql/*/bin/postgres /usr/local/bin && \
-    rm -rf /var/lib/apt/lists/* /usr/lib/*/libLLVM* /usr/lib/*/libz3* /usr/lib/*/perl /usr/lib/*/libperl* /usr/share/perl \
-        /usr/share/i18n /usr/lib/postgresql/*/lib/bitcode && \
+    rm -rf /var/cache/apt/* /var/lib/apt/lists/* /usr/lib/*/libLLVM* /usr/lib/*/libz3* /usr/lib/*/perl \
+        /usr/lib/*/libperl* /usr/share/perl /usr/share/i18n /usr/lib/postgresql/*/lib/bitcode && \
     install -d -o postgres -g postgres -m 700 /data
 ENV PGDATA=/data
 USER postgres

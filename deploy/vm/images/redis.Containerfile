@@ -1,5 +1,5 @@
 FROM localhost/debian
-RUN apt-get update -qq && apt-get install -y -qq redis-server >/dev/null && rm -rf /var/lib/apt/lists/*
+RUN apt-get update -qq && apt-get install -y -qq redis-server >/dev/null && rm -rf /var/cache/apt/* /var/lib/apt/lists/*
 USER redis
 WORKDIR /var/lib/redis
 VOLUME /var/lib/redis
