@@ -52,3 +52,5 @@ machine=("${emulator[@]}" -kernel "$debian/vmlinuz" -initrd "$debian/initrd.img"
 files_drive=(-drive "file=$work/files.disk,format=raw,if=virtio,snapshot=on")
 # A login prompt on the console would cut off the script's output. udev may load the console's module too late.
 append="$append root=/dev/vda rw systemd.getty_auto=no modules_load=virtio_console"
+# On a busy machine, the second disk and the services take longer than systemd's 90 s.
+append="$append systemd.default_device_timeout_sec=900 systemd.default_timeout_start_sec=900"
