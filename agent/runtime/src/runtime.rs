@@ -6,6 +6,7 @@ mod disk;
 mod hosts;
 mod notice;
 mod sessions;
+mod shutdown;
 mod start;
 mod volumes;
 

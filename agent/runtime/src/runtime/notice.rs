@@ -1,10 +1,8 @@
 //! Notices what became of containers: starts, and ends of their supervisors.
 
-mod shutdown;
-
 use std::{sync::Arc, time::Duration};
 
-use super::{Busy, Entry, Inner, Runtime, SIGKILL, START_PATIENCE, blocking};
+use super::{Busy, Entry, Inner, Runtime, SIGKILL, START_PATIENCE, blocking, shutdown};
 use crate::{
     ContainerState, Error, cgroup,
     config::Exit,

@@ -4,12 +4,12 @@
 use shoal_common::chain;
 use std::time::Duration;
 
+use super::{Runtime, blocking};
 use crate::{
-    Error, Runtime,
+    Error,
     config::Exit,
     json,
     record::{Dir, Started},
-    runtime::blocking,
 };
 
 /// In the directory of a container: the time of the start that a shutdown has ended. The supervisor writes the exit
