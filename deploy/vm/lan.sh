@@ -72,9 +72,11 @@ shell() { timeout "$2" busybox nc -w 5 "fe80::${number[$1]}%lan" 23; }
 
 # on HOST COMMAND…: runs a command on a machine, and ends with its status.
 on() {
-    local host=$1 said
+    local host=$1 said word line=
     shift
-    said=$(shell "$host" $((60 * ${patience:-1})) <<<"{ ${*@Q}; } </dev/null 2>&1; printf '\n%s' \$?" 2>&1)
+    # Bash's own quoting of a newline means something else to sh.
+    for word in "$@"; do line+="'${word//\'/\'\\\'\'}' "; done
+    said=$(shell "$host" $((60 * ${patience:-1})) <<<"{ $line; } </dev/null 2>&1; printf '\n%s' \$?" 2>&1)
     printf '%s' "${said%$'\n'*}"
     [ "${said##*$'\n'}" = 0 ]
 }
