@@ -11,8 +11,8 @@ use crate::{
     out,
 };
 
-/// How long a registry may take to answer, with all attempts.
-const LIMIT: Duration = Duration::from_secs(30);
+/// How long a registry may take to answer: all attempts, and one pause of up to 30 s that it asks for.
+const LIMIT: Duration = Duration::from_secs(45);
 /// How long, and on how many hosts at once, to search for an image that was loaded.
 const SEARCH_LIMIT: Duration = Duration::from_secs(10);
 const SEARCH_AT_ONCE: usize = 32;
