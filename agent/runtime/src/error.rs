@@ -9,7 +9,7 @@ use crate::Fault;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("{registry} does not accept the login: {reason}")]
+    #[error("cannot log in at {registry}: {reason}")]
     Login { registry: String, reason: String },
     #[error("docker-credential-{helper} gave no login: {reason}")]
     Helper { helper: String, reason: String },
@@ -31,7 +31,7 @@ pub enum Error {
     },
     #[error(transparent)]
     Reference(#[from] shoal_common::Invalid),
-    #[error("image {image} is not on this host and could not be pulled: {reason}")]
+    #[error("image {image} could not be pulled: {reason}")]
     Pull { image: String, reason: String, is_transient: bool },
     #[error("{0}")]
     RegistrySettings(String),

@@ -317,7 +317,7 @@ async fn the_error_for_an_unreachable_registry_says_why_and_what_to_do() {
     let host = Host::new();
     let runtime = host.open().await;
     let told = within(runtime.images().ensure("127.0.0.1:1/app")).await.unwrap_err().to_string();
-    let begins = "image 127.0.0.1:1/app:latest is not on this host and could not be pulled: ";
+    let begins = "image 127.0.0.1:1/app:latest could not be pulled: ";
     assert!(told.starts_with(begins) && told.contains("shoal image load"), "{told}");
     assert!(told.contains("connect"), "{told}");
 }

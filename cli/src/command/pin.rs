@@ -49,7 +49,7 @@ pub(super) async fn pinned(client: &Client, image: &str) -> Result<Pinned, Failu
         Err(_) => format!("the registry has not answered within {} s", LIMIT.as_secs()),
     };
     if let Ok(Some(host)) = timeout(SEARCH_LIMIT, loaded_on(client, image)).await {
-        out::note(format!("{image} was loaded on {host}; its tasks can only start on hosts that have it"));
+        out::note(format!("{image} was loaded on {host}, and perhaps on others; its tasks start only where it is"));
         return Ok(Pinned::as_it_is(image.to_owned()));
     }
     Err(Failure::new(Exit::General, format!("the digest of {image} is unknown: {why}")))
@@ -60,11 +60,11 @@ async fn loaded_on(client: &Client, image: &str) -> Option<String> {
     let nodes = client.control().list_nodes(pb::ListNodesRequest::default()).await.ok()?.into_inner().nodes;
     let ask = |node: pb::Node| async move {
         let request = pb::InspectImageRequest { reference: image.to_owned() };
-        let reply = client.containers(Some(node.id)).inspect_image(request).await.ok()?;
+        let reply = client.containers((!node.is_self).then_some(node.id)).inspect_image(request).await.ok()?;
         reply.into_inner().is_loaded.then_some(node.description?.hostname)
     };
-    let others = nodes.into_iter().filter(|node| !node.is_self && node.liveness() == pb::Liveness::Ready);
-    stream::iter(others).map(ask).buffer_unordered(SEARCH_AT_ONCE).filter_map(ready).next().await
+    let ready_hosts = nodes.into_iter().filter(|node| node.liveness() == pb::Liveness::Ready);
+    stream::iter(ready_hosts).map(ask).buffer_unordered(SEARCH_AT_ONCE).filter_map(ready).next().await
 }
 
 /// The present image of a service, with its digest, if the wanted one has the same name and tag.

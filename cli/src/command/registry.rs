@@ -62,6 +62,11 @@ fn settings(a: &Set) -> Result<pb::RegistrySettings, Failure> {
     if a.registry.starts_with("http://") && !a.http {
         return Err(Failure::usage(format!("{}: add --http if hosts are to use plain HTTP", a.registry)));
     }
+    let address = a.registry.split_once("://").map_or(a.registry.as_str(), |(_, rest)| rest);
+    if address.trim_end_matches('/').contains('/') {
+        let whole = name(&a.registry);
+        return Err(Failure::usage(format!("{}: settings count for a whole registry, such as {whole}", a.registry)));
+    }
     let [ca, cert, key] = [&a.ca, &a.cert, &a.key].map(|file| file.as_deref().map_or(Ok(String::new()), pem));
     let settings = pb::RegistrySettings { http: a.http, ca: ca?, cert: cert?, key: key?, mirrors: a.mirror.clone() };
     let checked =

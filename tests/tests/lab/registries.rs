@@ -108,6 +108,7 @@ impl<'a> Stage<'a> {
         let refused = self.refused(&create, 1)?;
         ensure!(refused.contains(&format!("shoal registry set {registry} --http")), "{refused}");
         ensure!(self.refused(&format!("registry set {registry} --ca /etc/passwd"), 2)?.contains("not a PEM file"));
+        ensure!(self.refused(&format!("registry set {registry}/team --http"), 2)?.contains("a whole registry"));
         self.shoal(&format!("registry set {registry} --http"))?;
         self.shoal("registry set other.example --mirror https://mirror.example")?;
         self.shoal("registry rm other.example")?;
