@@ -19,7 +19,8 @@ if [ -n "$systemd" ]; then
     . "$repo/deploy/vm/systemd.sh"
     # host.sh sets up the network card.
     append="$append net.ifnames=0 systemd.mask=systemd-networkd-wait-online.service"
-    [ "$systemd" != bare ] || append="$append bare"
+    # Without networkd, the kernel itself takes routes from router advertisements, as with ifupdown.
+    [ "$systemd" != bare ] || append="$append bare systemd.mask=systemd-networkd.service systemd.mask=systemd-networkd.socket"
 fi
 
 if [ -z "${INSIDE_LAN:-}" ]; then

@@ -3,6 +3,7 @@
 #     servers.sh ufw|firewalld [PROGRAM]      (default: target/release/shoal)
 # The applications run on w1, and their clients ask m1. Before Shoal is installed, m1 is a router for a network behind
 # it, and w1 is none. Both have their IPv6 default route from router advertisements.
+# A debug build is too slow for this. On a busy machine, PATIENCE (default 4) multiplies all time limits.
 set -uo pipefail
 repo=$(cd "$(dirname "$0")/../.." && pwd)
 firewall=${1:-}
@@ -59,7 +60,7 @@ on m1 sysctl -q net.ipv4.ip_forward=1
 
 # The routes of a host that lead over no link of Shoal's, and whether it forwards from and to the network behind it.
 manners() {
-    on "$1" sh -c 'ip route; ip -6 route' | grep -vE ' dev sh[bx]' | sed 's/ expires [0-9]*sec//; s/ *$//' | sort
+    on "$1" sh -c 'ip route; ip -6 route' | grep -vE ' dev (shoal0|sh[bx])' | sed 's/ expires [0-9]*sec//; s/ *$//' | sort
     on "$1" ip netns exec behind busybox ping -c 1 -W 5 192.0.2.1 >/dev/null && echo "forwards outwards"
     ping -c 1 -W 5 "198.51.${number[$1]}.2" >/dev/null && echo "forwards inwards"
     return 0
@@ -82,6 +83,12 @@ check "the registry's certificate is set once" ask registry set "$registry" --ca
 check "and so is the login" on m1 sh -c "echo $password | shoal login --username ops --password-stdin $registry"
 
 echo "== PostgreSQL, Redis and nginx on w1"
+# A pull keeps an emulated machine so busy that it may miss heartbeats, and lose the tasks that wait for the image.
+for name in $applications; do
+    patience=$((patience * 3)) check "w1 pulls $name" on w1 shoal image pull "$registry/$name:1"
+done
+both_ready() { [ "$(nodes | wc -w)" = 2 ]; }
+check "both machines are ready" within 30 both_ready
 ask network create -d overlay --attachable blue >/dev/null
 service() { ask service create --detach --constraint node.hostname==w1 --network blue "$@"; }
 check "a service of nginx" service --name nginx -p 80:80 "$registry/nginx:1"
