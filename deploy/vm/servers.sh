@@ -105,7 +105,7 @@ redis() { ask exec client sh -c "printf '%s\r\nQUIT\r\n' '$1' | nc -w 10 redis 6
 page() { "$@" | grep -x 'served by nginx'; }
 all_serve() {
     check "nginx answers from outside, through m1" within 150 page curl -sS --max-time 10 "http://$m1/"
-    check "and by its name, to the client on m1" within 30 page ask exec client wget -qO- -T 10 http://nginx/
+    check "and by its name, to the client on m1" within 30 page ask exec client timeout 30 wget -qO- http://nginx/
     check "PostgreSQL answers from outside, through m1" within 150 sql -c 'show server_version'
     check "Redis answers by its name, to the client on m1" within 60 redis PING +PONG
 }
