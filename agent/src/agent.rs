@@ -94,6 +94,7 @@ impl Agent {
             vtep: membership.description.vtep,
             underlay_mtu: membership.description.underlay_mtu,
             keeps_idle: false,
+            adds_hops: false,
             closed: BTreeSet::new(),
             answering: BTreeSet::new(),
         };

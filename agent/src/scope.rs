@@ -70,6 +70,7 @@ mod tests {
             vtep: "192.0.2.1".parse().unwrap(),
             underlay_mtu: Mtu::ETHERNET,
             keeps_idle: true,
+            adds_hops: true,
             closed: BTreeSet::new(),
         };
         desired(&fixture::assignment(1, &[1, 2, 3]), &facts, &tasks.iter().map(|t| WorkloadId(*t)).collect())

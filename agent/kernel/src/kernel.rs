@@ -132,6 +132,13 @@ impl Kernel {
         blocking(move || crate::nft::can(inner.host(), Family::Idle, &table.chains)).await
     }
 
+    /// Checks that rules may change the hop limit. Some kernels let no rule in a user namespace change a packet.
+    pub async fn adds_hops(&self) -> Result<(), Refusal> {
+        let inner = self.0.clone();
+        let table = shoal_plan::nft::hops();
+        blocking(move || crate::nft::can(inner.host(), Family::Hops, &table.chains)).await
+    }
+
     /// Facts about the host's own network. `advertise` is the address at which other hosts reach this one.
     pub async fn host_facts(&self, advertise: IpAddr) -> Result<HostFacts, Error> {
         let inner = self.0.clone();
