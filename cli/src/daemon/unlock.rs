@@ -34,10 +34,14 @@ impl Cluster {
                 "the key does not fit: it may have changed while this manager was down, and then the former one opens it",
             ));
         }
-        seats.set_fault(None);
-        seats.set_unlocked(key);
-        seats.settled().await;
-        seats.manager().map(drop)
+        let attempt = async || {
+            seats.set_fault(None);
+            seats.set_unlocked(key.clone());
+            seats.settled().await;
+            seats.manager().map(drop)
+        };
+        // The first fault may be that of a try that began before the key was known.
+        if attempt().await.is_ok() { Ok(()) } else { attempt().await }
     }
 }
 
