@@ -68,7 +68,7 @@ pub struct Namespace {
     pub sysctls: Shared<BTreeMap<String, String>>,
     /// Observed in the host's namespace and in sandboxes: where tracked connections go. Equal ones are listed once.
     pub flows: BTreeSet<Flow>,
-    /// Desired in the host's namespace: published ports that lead to other hosts.
+    /// Desired in the host's namespace: published ports whose connections may lead to other hosts.
     pub relayed: BTreeSet<(Protocol, u16)>,
     /// Desired in the namespace of containers that may configure it themselves.
     pub tenant: Option<Tenant>,

@@ -91,6 +91,25 @@ fn a_port_of_a_service_has_a_listener_on_every_host() {
 }
 
 #[test]
+fn a_host_forwards_to_other_hosts_for_as_long_as_connections_may_lead_there() {
+    let ports = vec![IngressPort { port: 8080, target: 80, protocol: Protocol::Tcp }];
+    let host =
+        |last: u8, tasks| (NodeId(last.into()), IngressHost { v4: Some([192, 0, 2, last].into()), v6: None, tasks });
+    let with_task = Cluster::default().with(11, 1, WEB, &[BRIDGE]);
+    for (mut cluster, hosts, relays) in [
+        (with_task.clone(), vec![host(1, 1), host(2, 1)], true),
+        (Cluster::default(), vec![host(2, 0)], true),
+        (with_task, vec![host(1, 1)], false),
+    ] {
+        cluster.ingress.insert(WEB, IngressAssignment { ports: ports.clone(), hosts: hosts.into_iter().collect() });
+        let assignment = cluster.assignment(1);
+        let world = desired(&assignment, &facts(1), &local(&assignment));
+        let own = &world.namespaces[&Ns::Host];
+        assert_eq!((own.forwards.v4, !own.relayed.is_empty()), (true, relays));
+    }
+}
+
+#[test]
 fn a_port_of_another_program_gets_no_rules() {
     let tcp = |at| published("", at, 80, Protocol::Tcp);
     let assignment = Cluster::default().run_at(31, &[BRIDGE], &[tcp(8080), tcp(8081)]).assignment(1);

@@ -47,8 +47,14 @@ pub(super) fn namespace(
         host.namespace.forwards.v4 |= to.is_ipv4();
         host.namespace.forwards.v6 |= to.is_ipv6();
     }
-    let elsewhere = ports.ingress.iter().filter(|port| port.elsewhere);
-    host.namespace.relayed = elsewhere.map(|port| (port.transport, port.port)).collect();
+    // Also while new connections stay here, or the tasks there drain: earlier connections may still lead there.
+    let elsewhere = cut.assignment.ingress.values().filter(|ingress| ingress.hosts.keys().any(|on| *on != cut.node.id));
+    host.namespace.relayed =
+        elsewhere.flat_map(|ingress| &ingress.ports).map(|port| (port.protocol, port.port)).collect();
+    if !host.namespace.relayed.is_empty() {
+        host.namespace.forwards.v4 |= cut.host.vtep.is_ipv4();
+        host.namespace.forwards.v6 |= cut.host.vtep.is_ipv6();
+    }
     let Host { mut table, guarded, peers, has_overlays, mut namespace, .. } = host;
     if has_overlays || table != nft::Host::default() {
         table.keeps_idle = cut.host.keeps_idle;
