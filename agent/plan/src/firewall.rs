@@ -4,7 +4,7 @@
 //! - If the chain `FORWARD` of `iptables` refuses packets by its policy or by a final rule, Shoal adds rules right before
 //!   that. So all other rules come first. The comment of each rule repeats what the rule matches. So every version of
 //!   Shoal finds and removes the rules of every other version.
-//! - firewalld gets Shoal's links in its zone [`ZONE`], unless they are in a zone already.
+//! - firewalld gets Shoal's links in its zone `trusted`, unless they are in a zone already.
 //! - Other rules are left alone, and named if they cut containers off ([`cutting_off`]).
 
 mod probe;
@@ -35,7 +35,7 @@ const ZONE: &str = "trusted";
 /// How far a firewall lets Shoal's packets pass.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Passage {
-    /// What our rules match. For firewalld: all links in [`ZONE`].
+    /// What our rules match. For firewalld: all links in `trusted`.
     pub open: BTreeSet<String>,
     /// What our rules behind the final rule match. For firewalld: the links in other zones.
     pub beyond: BTreeSet<String>,

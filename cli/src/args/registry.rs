@@ -34,7 +34,7 @@ pub(crate) struct Set {
     /// The key of the client certificate (PEM)
     #[arg(long, value_name = "FILE", requires = "cert")]
     pub(crate) key: Option<PathBuf>,
-    /// Ask this mirror first, such as https://mirror.example.com; may be repeated
+    /// Ask the mirror at this URL first; may be repeated
     #[arg(long, value_name = "URL")]
     pub(crate) mirror: Vec<String>,
 }
