@@ -153,10 +153,14 @@ async fn a_failed_start_reports_the_reason() {
     assert!(told.contains("stranger"), "{told}");
 
     let mut config = host.container("t1", "true");
-    config.spec.image = "127.0.0.1:1/none".into();
+    // Bound, so that no server has the port, and not listening.
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let image = format!("{}/none", closed.local_addr().unwrap());
+    config.spec.image.clone_from(&image);
     let told = runtime.start(config).await.unwrap_err().to_string();
     assert!(
-        told.contains("127.0.0.1:1/none:latest is not on this host") && told.contains("shoal image load"),
+        told.contains(&format!("{image}:latest could not be pulled")) && told.contains("shoal image load"),
         "{told}"
     );
 
