@@ -22,6 +22,11 @@ pub(crate) fn key_value(s: &str) -> Result<KeyValue, String> {
     Ok(KeyValue { key: key.to_owned(), value: value.to_owned() })
 }
 
+/// As [`key_value`], where a key alone means nothing.
+pub(crate) fn setting(s: &str) -> Result<KeyValue, String> {
+    if s.contains('=') { key_value(s) } else { Err("expected NAME=VALUE".to_owned()) }
+}
+
 pub(crate) fn ip(s: &str) -> Result<IpAddr, String> {
     s.parse().map_err(|_| "expected an IP address such as 10.0.1.3 or fd00::3".to_owned())
 }

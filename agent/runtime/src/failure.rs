@@ -25,6 +25,8 @@ pub(crate) enum Failure {
     /// The program cannot be run.
     #[error("{}", .0.reason)]
     Program(Unrunnable),
+    #[error("cannot set sysctl {name} to {value:?}: {why}")]
+    Sysctl { name: String, value: String, why: String },
     #[error("the container has ended")]
     Ended,
     #[error("there is no container in {0}")]
@@ -40,6 +42,7 @@ impl Failure {
             | Failure::User(_)
             | Failure::AbsentUser(_)
             | Failure::Container(_)
+            | Failure::Sysctl { .. }
             | Failure::Ended
             | Failure::NoRecord(_) => Fault::Other,
         }

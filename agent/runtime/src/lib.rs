@@ -76,6 +76,7 @@ mod spec;
 mod stats;
 mod stop;
 mod supervise;
+mod sysctl;
 mod usage;
 mod user;
 mod volumes;

@@ -45,7 +45,7 @@ use crate::{
     rootfs,
     spec::{self, Host},
     stop::{Stop, Terminations},
-    user,
+    sysctl, user,
 };
 
 /// The exit code of a container that never ran. Docker uses the same one.
@@ -221,7 +221,8 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
     let confined = Confined::new(user.uid, &bounding, filter)?.within(record);
     let init = tuning.init.then(|| Parent::Init { is_open: init::open::is_safe(&bounding) });
     let payload = Payload::new(confined, record.options.size, init);
-    let (mut container, ends) = streams.give(dir.path(), builder, payload, build)?;
+    let (mut container, ends) =
+        streams.give(dir.path(), builder, payload, build).map_err(|e| sysctl::explain(record, e))?;
     fs::write(OOM_SCORE_ADJ, own_oom_score).map_err(os("restore our own out-of-memory score"))?;
     if let Some(filter) = device_filter {
         // The first process still waits to be started.

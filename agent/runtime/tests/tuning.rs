@@ -51,6 +51,22 @@ async fn limits_settings_groups_and_memory_are_those_that_were_given() {
 }
 
 #[tokio::test]
+async fn a_refused_sysctl_is_named_with_its_cause() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    for (name, value, why) in [
+        ("net.ipv4.no_such", "1", "no such setting"),
+        ("net.ipv4.tcp_fin_timeout", "soon", "does not accept this value"),
+        ("kernel.shmmni", "many", "does not accept this value"),
+    ] {
+        let sysctls = [("net.core.somaxconn", "77"), (name, value)].map(|(k, v)| (k.into(), v.into())).into();
+        let start = runtime.start(with(&host, "true", Tuning { sysctls, ..Tuning::default() }));
+        let error = start.await.unwrap_err().to_string();
+        assert!(error.contains(&format!("sysctl {name} to {value:?}")) && error.contains(why), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn a_container_opens_the_devices_that_were_chosen() {
     let host = Host::new();
     let runtime = host.open_with_busybox().await;

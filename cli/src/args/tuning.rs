@@ -3,7 +3,7 @@
 use clap::Args;
 use shoal_common::service::{Device, Ulimit};
 
-use crate::units::{KeyValue, bytes, key_value};
+use crate::units::{KeyValue, bytes, key_value, setting};
 
 /// Options of `run`, `create` and `service create`.
 #[derive(Debug, Default, Args)]
@@ -12,7 +12,7 @@ pub(crate) struct Tuning {
     #[arg(long)]
     pub(crate) ulimit: Vec<Ulimit>,
     /// Kernel setting of the container: NAME=VALUE, such as net.core.somaxconn=1024; repeatable
-    #[arg(long, value_parser = key_value)]
+    #[arg(long, value_parser = setting)]
     pub(crate) sysctl: Vec<KeyValue>,
     /// Device of the host: SOURCE[:TARGET][:rwm]; a directory stands for all devices in it; repeatable
     #[arg(long)]
@@ -54,7 +54,7 @@ pub(crate) struct Changes {
     #[arg(long, value_name = "NAME")]
     pub(crate) ulimit_rm: Vec<String>,
     /// Kernel setting to add, or to replace: NAME=VALUE; repeatable
-    #[arg(long, value_parser = key_value)]
+    #[arg(long, value_parser = setting)]
     pub(crate) sysctl_add: Vec<KeyValue>,
     /// Kernel setting to remove: NAME; repeatable
     #[arg(long, value_name = "NAME")]

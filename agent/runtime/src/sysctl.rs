@@ -1,0 +1,39 @@
+//! Which of a container's kernel settings was refused. libcontainer only reports that one was.
+
+use nix::sched::{CloneFlags, setns, unshare};
+use std::{
+    fs::{File, OpenOptions},
+    io::{self, ErrorKind, Write},
+    thread,
+};
+
+use crate::{failure::Failure, record::Record};
+
+/// Adds the setting and the cause to a failure that is about a setting. Returns other failures as they are.
+pub(crate) fn explain(record: &Record, failure: Failure) -> Failure {
+    if !matches!(failure, Failure::Container(_)) || !failure.to_string().contains("failed to set sysctl") {
+        return failure;
+    }
+    // The thread leaves the host's namespaces, and ends there.
+    let refused = thread::scope(|scope| scope.spawn(|| first_refused(record)).join());
+    refused.ok().and_then(Result::ok).flatten().unwrap_or(failure)
+}
+
+/// Tries the settings in the container's network namespace, and in a new IPC namespace.
+fn first_refused(record: &Record) -> io::Result<Option<Failure>> {
+    unshare(CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWNET)?;
+    if !record.options.host_network {
+        setns(File::open(&record.netns)?, CloneFlags::CLONE_NEWNET)?;
+    }
+    Ok(record.options.tuning.sysctls.iter().find_map(|(name, value)| {
+        let file = OpenOptions::new().write(true).open(format!("/proc/sys/{}", name.replace('.', "/")));
+        let error = file.and_then(|mut file| file.write_all(value.as_bytes())).err()?;
+        let why = match error.kind() {
+            ErrorKind::NotFound => "this kernel has no such setting for containers".to_owned(),
+            ErrorKind::PermissionDenied => "only the host can change it".to_owned(),
+            ErrorKind::InvalidInput => "the kernel does not accept this value".to_owned(),
+            _ => error.to_string(),
+        };
+        Some(Failure::Sysctl { name: name.clone(), value: value.clone(), why })
+    }))
+}
