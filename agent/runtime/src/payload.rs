@@ -156,7 +156,7 @@ impl Executor for Payload {
         SigSet::empty().thread_set_mask().map_err(|e| ExecutorError::Execution(e.into()))?;
         let error = match program::find(name, named(spec).1) {
             // `exec` also restores the default action of SIGPIPE, which Rust changes at the start of every program.
-            Ok(program) => program::refusal(name, &Command::new(program).arg0(name).args(args).exec()),
+            Ok(program) => program::not_started(name, &Command::new(program).arg0(name).args(args).exec()),
             Err(why) => why,
         };
         // The process counts as started, so only its output and exit code can still report the error.

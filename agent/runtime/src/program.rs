@@ -41,8 +41,18 @@ pub(crate) fn find(name: &str, path: Option<&str>) -> Result<PathBuf, Unrunnable
     }
 }
 
+/// Explains why the kernel did not run a program that [`find`] accepted.
+pub(crate) fn not_started(name: &str, error: &io::Error) -> Unrunnable {
+    let mut refused = refusal(name, error);
+    if error.raw_os_error() == Some(nix::libc::ENOEXEC) {
+        let platform = crate::image::platform::architecture();
+        refused.reason += &format!("; is the image built for this host's platform, linux/{platform}?");
+    }
+    refused
+}
+
 /// Explains an error of the kernel.
-pub(crate) fn refusal(name: &str, error: &io::Error) -> Unrunnable {
+fn refusal(name: &str, error: &io::Error) -> Unrunnable {
     let fault = match error.kind() {
         ErrorKind::NotFound | ErrorKind::NotADirectory => Fault::NotFound,
         // This includes files that are not programs, and programs for another architecture.

@@ -48,7 +48,7 @@ fn load(images: &Images, archive: impl Read) -> Result<Vec<(Reference, Image)>, 
     spool(archive, root).map_err(|e| match e.kind() {
         // The archive may still be a valid image.
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::file("unpack an image in", root)(e),
-        _ => Error::NotAnImage(format!("it cannot be read: {}", chain(&e))),
+        _ => Error::NotAnImage(chain(&e)),
     })?;
     let mut loaded = Vec::new();
     if let Some(manifests) = read::<Vec<DockerManifest>>(root, "manifest.json")? {
@@ -68,7 +68,9 @@ fn load(images: &Images, archive: impl Read) -> Result<Vec<(Reference, Image)>, 
             take(images, root, &config, &paths, &name.into_iter().collect::<Vec<_>>(), &mut loaded)?;
         }
     } else {
-        return Err(Error::NotAnImage("there is neither a manifest.json nor an index.json in it".to_owned()));
+        let why =
+            "there is neither a manifest.json nor an index.json in it; 'shoal image import' reads a root file system";
+        return Err(Error::NotAnImage(why.to_owned()));
     }
     Ok(loaded)
 }
@@ -105,8 +107,8 @@ fn spool(archive: impl Read, root: &Path) -> io::Result<()> {
     let mut archive = Archive::new(Unpacked { inner: decompress(packed)?, bounds: &bounds });
     archive.set_preserve_permissions(false);
     archive.set_preserve_ownerships(false);
-    for entry in archive.entries()? {
-        let mut entry = entry?;
+    for (nth, entry) in archive.entries()?.enumerate() {
+        let mut entry = entry.map_err(|e| unreadable(e, nth == 0))?;
         bounds.borrow_mut().file()?;
         match entry.header().entry_type() {
             EntryType::Regular
@@ -114,12 +116,25 @@ fn spool(archive: impl Read, root: &Path) -> io::Result<()> {
             | EntryType::Continuous
             | EntryType::Symlink
             | EntryType::Link => {
-                entry.unpack_in(root)?;
+                entry.unpack_in(root).map_err(|e| unreadable(e, false))?;
             }
             _ => {}
         }
     }
     Ok(())
+}
+
+/// Replaces an error of `tar` about the format, which quotes bytes of the archive and our temporary paths.
+fn unreadable(error: io::Error, at_start: bool) -> io::Error {
+    match error.kind() {
+        io::ErrorKind::Other | io::ErrorKind::UnexpectedEof if at_start => {
+            io::Error::other("it is no tar archive; 'docker save' and 'podman save' write one")
+        }
+        io::ErrorKind::Other | io::ErrorKind::UnexpectedEof => {
+            io::Error::other("it is cut off or damaged; save or copy it again")
+        }
+        _ => error,
+    }
 }
 
 /// The manifests for this host, with their names from the index.
@@ -205,6 +220,21 @@ fn open(root: &Path, name: &str) -> Result<File, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_broken_archive_is_refused_in_plain_words() {
+        let mut header = tar::Header::new_ustar();
+        header.set_size(2000);
+        let mut whole = tar::Builder::new(Vec::new());
+        whole.append_data(&mut header, "layer.tar", &[7; 2000][..]).unwrap();
+        let whole = whole.into_inner().unwrap();
+        for (bytes, why) in
+            [(&b"hello"[..], "no tar archive"), (&[0x1b; 2000], "no tar archive"), (&whole[..1000], "cut off")]
+        {
+            let error = chain(&spool(bytes, tempfile::tempdir().unwrap().path()).unwrap_err());
+            assert!(error.contains(why) && !error.contains(['\x1b', '/']), "{error}");
+        }
+    }
 
     #[test]
     fn of_several_variants_under_one_name_the_best_is_loaded() {

@@ -10,7 +10,7 @@ mod inventory;
 mod layer;
 mod login;
 mod manifest;
-mod platform;
+pub(crate) mod platform;
 mod provenance;
 mod registry;
 mod remote;
