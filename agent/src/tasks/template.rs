@@ -18,12 +18,24 @@ pub(super) fn filled(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignmen
     for text in filled.container.texts_mut().filter(|text| ContainerSpec::is_template(text)) {
         *text = value(text, &facts)?;
     }
+    if filled.container.hostname != task.container.hostname {
+        check_hostname(filled.container.hostname.as_deref().unwrap_or_default())?;
+    }
     for mount in &mut filled.container.mounts {
         if let MountSource::Template(name) = &mount.source {
             mount.source = MountSource::Volume(name.parse().map_err(|wrong: Invalid| wrong.to_string())?);
         }
     }
     Ok(filled)
+}
+
+/// The kernel refuses a long name, and a blank would end the name in `/etc/hosts`.
+fn check_hostname(value: &str) -> Result<(), String> {
+    let limit = ContainerSpec::HOSTNAME_MAX_BYTES;
+    if value.len() <= limit && !value.contains(|c: char| c.is_whitespace() || c.is_control()) {
+        return Ok(());
+    }
+    Err(format!("the template of the hostname gives {value:?}; expected at most {limit} bytes, without blanks"))
 }
 
 /// What the templates of a task may refer to.
@@ -76,5 +88,17 @@ mod tests {
         let why = filled(WorkloadId(3), &task, &node).unwrap_err();
         assert!(why.contains("{{.Node.Name}}") && why.contains("Hostname"), "{why}");
         assert_eq!(check_templates(&task.container), Err(why));
+    }
+
+    #[test]
+    fn a_label_cannot_make_a_hostname_that_breaks_the_hosts_file() {
+        let mut task = fixture::task(3);
+        task.container.hostname = Some("{{.Node.Labels.zone}}".to_owned());
+        let mut node = fixture::assignment(1, &[3]).node.expect("a node");
+        for (zone, is_ok) in [("eu_west.1", true), ("a\n10.0.0.1 db", false), ("a b", false), (&"a".repeat(65), false)]
+        {
+            node.labels = [("zone".to_owned(), zone.to_owned())].into();
+            assert_eq!(filled(WorkloadId(3), &task, &node).is_ok(), is_ok, "{zone:?}");
+        }
     }
 }

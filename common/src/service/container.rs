@@ -163,6 +163,8 @@ impl ContainerSpec {
         words.chain(env.values_mut()).chain(hostname).chain(labels.values_mut()).chain(mounts.flatten())
     }
 
+    /// `HOST_NAME_MAX` of Linux.
+    pub const HOSTNAME_MAX_BYTES: usize = 64;
     pub const DEFAULT_STOP_GRACE: Duration = Duration::from_secs(10);
 
     /// The lowest feature level whose hosts understand it.

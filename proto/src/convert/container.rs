@@ -49,9 +49,6 @@ pub(super) fn ports(field: &str, ports: Vec<pb::NamedPort>) -> Result<Vec<NamedP
     Ok(out)
 }
 
-/// `HOST_NAME_MAX` of Linux.
-const HOSTNAME_MAX_BYTES: usize = 64;
-
 fn hostname(h: String) -> Result<String, Invalid> {
     let label = |l: &str| {
         !l.is_empty()
@@ -59,7 +56,7 @@ fn hostname(h: String) -> Result<String, Invalid> {
             && !l.ends_with('-')
             && l.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_')
     };
-    if ContainerSpec::is_template(&h) || h.len() <= HOSTNAME_MAX_BYTES && h.split('.').all(label) {
+    if ContainerSpec::is_template(&h) || h.len() <= ContainerSpec::HOSTNAME_MAX_BYTES && h.split('.').all(label) {
         Ok(h)
     } else {
         Err(Invalid::new("hostname", h, "DNS labels joined by dots, 64 bytes at most"))
