@@ -105,7 +105,8 @@ pub(crate) fn details(usage: &pb::GetDiskUsageReply, node: &str, now_ms: u64) ->
             containers: usage.containers.to_string(),
             kept: usage.kept.clone(),
         };
-        image::rows(&of, false, now_ms).into_iter().map(row).collect::<Vec<_>>()
+        // One row, however many names it has, so that the sizes add up.
+        image::rows(&of, false, now_ms).into_iter().min_by_key(|row| row.tag == image::NONE).map(row)
     };
     let container = |usage: &pb::ContainerUsage| Container {
         id: some_id("task", usage.id),
@@ -123,7 +124,7 @@ pub(crate) fn details(usage: &pb::GetDiskUsageReply, node: &str, now_ms: u64) ->
         node: node.to_owned(),
     };
     Details {
-        images: usage.images.iter().flat_map(image).collect(),
+        images: usage.images.iter().filter_map(image).collect(),
         containers: usage.containers.iter().map(container).collect(),
         volumes: usage.volumes.iter().map(volume).collect(),
         disk_size: size(usage.total_bytes),

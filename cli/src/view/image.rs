@@ -23,7 +23,7 @@ pub(crate) struct Row {
     pub(crate) node: String,
 }
 
-const NONE: &str = "<none>";
+pub(super) const NONE: &str = "<none>";
 
 /// Ids are cut to twelve digits unless `is_whole` is set.
 pub(crate) fn rows(i: &pb::Image, is_whole: bool, now_ms: u64) -> Vec<Row> {
