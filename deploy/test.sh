@@ -4,6 +4,7 @@
 set -uo pipefail
 cd "$(dirname "$0")/.."
 . deploy/deps.sh
+. deploy/steps.sh
 
 if [ "$(id -u)" -ne 0 ]; then
     echo "test: run as root: the tests create network namespaces, nftables tables, mounts and cgroups" >&2
@@ -15,21 +16,8 @@ packages=("$@")
 [ $# -gt 0 ] || packages=(--workspace)
 output=$(mktemp)
 fetching=$(mktemp -d)
-trap 'rm -rf "$output" "$fetching"' EXIT
-failed=()
-
-step() {
-    local name=$1 begin=$SECONDS
-    shift
-    echo "== $name: $*"
-    if "$@"; then
-        echo "== $name: ok, $((SECONDS - begin)) s"
-    else
-        echo "== $name: FAILED, $((SECONDS - begin)) s"
-        failed+=("$name")
-        return 1
-    fi
-}
+linter=
+trap '[ -z "$linter" ] || kill -- -"$linter"; rm -rf "$output" "$fetching"' EXIT
 
 # Installs and downloads what the later steps need. It mostly waits, so it runs beside the first ones.
 fetch() {
@@ -51,17 +39,26 @@ fetched() {
 
 tests() {
     if cargo nextest --version >/dev/null 2>&1; then
-        # nextest does not run doc tests.
         cargo nextest run --locked "${packages[@]}" --no-fail-fast --no-tests=pass 2>&1 | tee -a "$output"
-        local status=$?
-        cargo test --locked "${packages[@]}" --no-fail-fast --doc 2>&1 | tee -a "$output" && return $status
     else
-        cargo test --locked "${packages[@]}" --no-fail-fast 2>&1 | tee -a "$output"
+        cargo test --locked "${packages[@]}" --no-fail-fast --tests 2>&1 | tee -a "$output"
     fi
 }
 
-simulation() {
-    deploy/simulate.sh --check 2>&1 | tee -a "$output"
+# Tests of clusters mostly wait, and these checks only compute. So they get the time that the tests leave. The kernel
+# shares the processors among sessions before it looks at the priority of a process (sched(7), "autogroup").
+start_lint() {
+    setsid sh -c '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec chrt --idle 0 "$@"' sh deploy/lint.sh "$@" \
+        </dev/null >"$fetching/lint" 2>&1 &
+    linter=$!
+}
+
+linted() {
+    local status=0
+    wait "$linter" || status=$?
+    linter=
+    tee -a "$output" <"$fetching/lint"
+    return $status
 }
 
 # What tests could leave on this machine. Other links and mounts may come from modules and packages.
@@ -99,30 +96,26 @@ count() {
 fetch "$@" </dev/null >"$fetching/log" 2>&1 &
 fetcher=$!
 
-# All steps select the same packages, so that each dependency is compiled only once per set of features: for clippy,
-# whose result the docs reuse, and for `build`, whose result the tests reuse. `--tests` beside `--bins` gives both the
-# same features. The lab tests run the `shoal` binary that `--bins` leaves in the target directory.
-step fmt cargo fmt "${packages[@]/#--workspace/--all}" --check
-step clippy cargo clippy --locked "${packages[@]}" --all-targets -- -D warnings
-# The workspace's build does not include the simulation (deploy/simulate.sh), so it is checked separately.
-[ $# -gt 0 ] || step simulation simulation
-# Include private items, because readers mostly look up those.
-step docs env RUSTDOCFLAGS=-Dwarnings cargo doc --locked "${packages[@]}" --no-deps --document-private-items --quiet
+# The program to which a test upgrades a cluster. It comes first, because both builds write target/debug/shoal.
+[ $# -gt 0 ] || step next deploy/upgrade.sh --build
+# All steps select the same packages, so that each dependency is compiled only once. `--tests` beside `--bins` gives both
+# the same features. The lab tests run the `shoal` binary that `--bins` leaves in the target directory.
+step build cargo build --locked "${packages[@]}" --bins --tests --examples --quiet
+build_status=$?
 step deps fetched || exit 1
+before=$(belongings)
+start_lint "$@"
+[ $build_status -ne 0 ] || step tests tests
+step lint linted
 if have vagrant; then
     step vagrant env -C deploy/vagrant VAGRANT_HOME="$PWD/target/vagrant" \
         VAGRANT_DOTFILE_PATH="$PWD/target/vagrant/machines" vagrant validate --ignore-provider
 else
     echo "== vagrant: SKIPPED, because this Debian has no package of it"
 fi
-# The program to which a test upgrades a cluster. It comes first, because both builds write target/debug/shoal.
-[ $# -gt 0 ] || step next deploy/upgrade.sh --build
-before=$(belongings)
-if step build cargo build --locked "${packages[@]}" --bins --tests --examples --quiet; then
-    step tests tests
-    # Three virtual machines.
-    [ $# -gt 0 ] || [ "$(uname -m)" != x86_64 ] || step machines deploy/vm/cluster.sh --short target/debug/shoal
-fi
+# Three virtual machines.
+[ $build_status -ne 0 ] || [ $# -gt 0 ] || [ "$(uname -m)" != x86_64 ] ||
+    step machines deploy/vm/cluster.sh --short target/debug/shoal
 if ! have micromamba; then
     echo "== newer: SKIPPED, because micromamba is not installed"
 elif [ $# -eq 0 ]; then

@@ -1,0 +1,22 @@
+#!/usr/bin/env bash
+# Runs the checks of CI that need neither root nor a clock: format, clippy, docs, the examples in docs, the simulation.
+# Arguments select packages: lint.sh -p shoal-dns. All steps run, even after a failure.
+set -uo pipefail
+cd "$(dirname "$0")/.."
+. deploy/deps.sh
+. deploy/steps.sh
+deps build || exit 1
+
+packages=("$@")
+[ $# -gt 0 ] || packages=(--workspace)
+
+step fmt cargo fmt "${packages[@]/#--workspace/--all}" --check
+step clippy cargo clippy --locked "${packages[@]}" --all-targets --quiet -- -D warnings
+# Include private items, because readers mostly look up those.
+step docs env RUSTDOCFLAGS=-Dwarnings cargo doc --locked "${packages[@]}" --no-deps --document-private-items --quiet
+step examples cargo test --locked "${packages[@]}" --no-fail-fast --doc --quiet
+# The workspace's build does not include the simulation, so it is checked separately.
+[ $# -gt 0 ] || step simulation deploy/simulate.sh --check
+
+echo "lint: $([ ${#failed[@]} -eq 0 ] && echo "all steps ok" || echo "failed steps: ${failed[*]}")"
+[ ${#failed[@]} -eq 0 ]
