@@ -4,11 +4,12 @@
 //! pass does the same: observe, plan, apply.
 
 mod check;
+mod publish;
 mod troubles;
 
 use shoal_common::{
     WorkloadId,
-    assignment::{Assignment, GuestAssignment, TaskAssignment},
+    assignment::{Assignment, GuestAssignment},
     chain,
     guest::Wiring,
     tunnel::PublicKey,
@@ -35,7 +36,7 @@ use crate::{
     Host,
     check::Check,
     containers::{self, Namespaces},
-    converged::{Converged, Failure, needs},
+    converged::{Converged, Failure},
     ports::Ports,
     scope,
     session::Found,
@@ -455,44 +456,6 @@ impl Reconciler {
         self.failures.insert(Ns::Host, Failure { why: chain(error), stays: false });
         self.failed_operations = 1;
         false
-    }
-
-    fn publish(&self, assignment: &Assignment, guests: BTreeSet<WorkloadId>) {
-        let right = |ns: &Ns| self.done.contains(ns);
-        let pending = self.ports.pending();
-        let waits = |task: &WorkloadId| {
-            let of_service = |task: &TaskAssignment| pending.services.contains(&task.service);
-            pending.containers.contains(task) || assignment.tasks.get(task).is_some_and(|task| of_service(task))
-        };
-        let unlistened: BTreeSet<WorkloadId> =
-            self.namespaces.wanted.iter().filter(|task| waits(task)).copied().collect();
-        let converged = self.failures.is_empty() && self.desired.namespaces.keys().all(right);
-        let is_known = tunnels::is_known(assignment, &self.found.borrow().keys);
-        let has_all = |task: &WorkloadId| {
-            (converged || needs(assignment, *task).iter().all(right))
-                && (is_known || !tunnels::are_needed_by(*task, assignment))
-        };
-        let is_wired =
-            |task: &WorkloadId| has_all(task) && !unlistened.contains(task) && !self.namespaces.tenants.contains(task);
-        let wired = self.namespaces.wanted.iter().filter(|task| is_wired(task));
-        let start = |task: &WorkloadId| assignment.containers.get(task).map_or(0, |container| container.start);
-        let wired: BTreeMap<WorkloadId, u64> = wired.map(|task| (*task, start(task))).collect();
-        self.converged.send_if_modified(|before| {
-            let next = Converged {
-                generation: if converged { assignment.generation } else { before.generation },
-                wired,
-                failures: self.failures.clone(),
-                seen: assignment.generation,
-                failed_operations: u32::try_from(self.failed_operations).unwrap_or(u32::MAX),
-                closed: self.ports.closed(),
-                guests: guests.clone(),
-                unlistened,
-                troubles: self.troubles.clone(),
-            };
-            let news = *before != next;
-            *before = next;
-            news
-        });
     }
 }
 

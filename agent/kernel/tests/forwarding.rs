@@ -160,7 +160,7 @@ async fn forwarding_stays_off_if_its_table_cannot_be_written() {
     let mut ops = look(&a, &containers()).await;
     ops.retain(Op::has_needs);
     let [Op::ReplaceTable { family: Family::Forward, chains, .. }, _, _] = &mut ops[..] else { panic!("{ops:#?}") };
-    // The kernel refuses a chain with so long a name.
+    // The kernel refuses a chain whose name is this long.
     chains[0].name = "x".repeat(300);
     let before = settings(&a);
     assert_eq!(a.kernel.apply_all(&ops).await.len(), 3);

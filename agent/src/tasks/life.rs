@@ -33,7 +33,7 @@ pub(super) struct Life {
     pub(super) image: Image,
     pub(super) failure: Option<Unstarted>,
     /// A start that fails is tried again, because it is one by the restart policy. After a boot, a path, device or address
-    /// may come late. A start by the user fails for good, and the user is told.
+    /// may come late. A start by the user fails for good, with an error.
     pub(super) retries: bool,
     pub(super) serving: Option<Serving>,
     /// A step is under way.

@@ -1,5 +1,8 @@
 //! The entries of the log. A command carries everything that `apply` needs, time and random values included.
 
+mod change;
+mod report;
+
 use serde::{Deserialize, Serialize};
 use std::{
     net::{Ipv4Addr, Ipv6Addr},
@@ -8,21 +11,21 @@ use std::{
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use shoal_common::{
-    Level, LogIndex, Name, NetworkId, NodeId, ServiceId, TaskId, Timestamp, UnlockKey, WorkloadId,
-    container::{Attachment, Phase, RunSpec},
+    Level, LogIndex, Name, NetworkId, NodeId, ServiceId, Timestamp, UnlockKey, WorkloadId,
+    container::{Attachment, RunSpec},
     file::{Content, FileKind, FileName},
     guest::GuestSpec,
-    health::Health,
     name::Labels,
     network::NetworkSpec,
     node::{Availability, Liveness, NodeDescription, Role},
-    pull::PullStatus,
     registry::{RegistryName, RegistrySettings},
-    service::{HostVolumes, Milestone, ServiceSpec, UpdateState},
-    task::{Slot, TaskState},
+    service::{Milestone, ServiceSpec},
     tunnel::Turn,
     views::Views,
 };
+
+pub use change::TaskChange;
+pub use report::{ContainerReport, PullReport, TaskReport, VolumesReport};
 
 /// The entry that is being applied.
 #[derive(Debug, Clone, Copy)]
@@ -393,106 +396,6 @@ impl std::fmt::Debug for ClusterSettings {
             .field("encryption", &self.encryption)
             .finish_non_exhaustive()
     }
-}
-
-/// One decision about one task. It names the state that it is based on, so that it can be skipped when that has
-/// changed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub enum TaskChange {
-    /// Creates a task in `slot`. With a node it is assigned at once, and gets its addresses. Without a node, or if a
-    /// network has no free address, it is `Pending` and says why. Skipped unless the service's spec is still at
-    /// `spec_version` and no other live (wanted-running, not ended) task holds the slot.
-    Create { service: ServiceId, spec_version: LogIndex, slot: Slot, node: Option<NodeId>, why_pending: String },
-    /// The same, beside the live task `old`, in the same slot. Skipped unless the service's spec is still at
-    /// `spec_version`, and if the slot has a second live task already.
-    CreateSuccessor { old: TaskId, spec_version: LogIndex, node: Option<NodeId>, why_pending: String },
-    /// The task that replaces `old` is to run on `node`, which pulls its images now, unless it `has_images`. Skipped unless
-    /// the service's spec is still at `spec_version` and `old` is live.
-    Pull { old: TaskId, spec_version: LogIndex, node: NodeId, has_images: bool },
-    /// The value of the template in the task's hostname, so that other tasks can resolve it.
-    NameTask { task: TaskId, hostname: String },
-    /// The update of the service takes a step by itself; a rollback also changes the service's spec. Skipped unless the
-    /// service is still at `version`.
-    StepUpdate { service: ServiceId, version: LogIndex, to: UpdateState, why: String },
-    /// What the service waited for is there, so its tasks may start. Skipped unless the service is still at `version`.
-    Begin { service: ServiceId, version: LogIndex },
-    /// The tasks of the service are spread evenly, or cannot be. Skipped unless the service is still at `version`.
-    Rebalanced { service: ServiceId, version: LogIndex },
-    /// Gives a pending task its node and addresses. If a network has no free address, it stays `Pending` and says why.
-    Assign { task: TaskId, node: NodeId },
-    /// Changes the reason why a task is pending.
-    Pend { task: TaskId, why: String },
-    /// Ends the task: it was replaced, scaled away or drained. A task without a node ends at once.
-    Shutdown { task: TaskId, why: String },
-    /// The task's node is down, so nobody knows what became of the task. Frees its addresses.
-    Orphan { task: TaskId },
-    /// Forget an ended task.
-    Forget { task: TaskId },
-}
-
-impl TaskChange {
-    pub(crate) fn level(&self) -> Level {
-        match self {
-            Self::CreateSuccessor { .. } | Self::StepUpdate { .. } | Self::Begin { .. } | Self::Rebalanced { .. } => {
-                Level::HAS_GUESTS
-            }
-            Self::Pull { .. } | Self::NameTask { .. } => Level::PULLS_FIRST,
-            Self::Create { .. }
-            | Self::Assign { .. }
-            | Self::Pend { .. }
-            | Self::Shutdown { .. }
-            | Self::Orphan { .. }
-            | Self::Forget { .. } => Level(0),
-        }
-    }
-}
-
-/// An agent's report on one of its tasks.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct TaskReport {
-    /// The node that reports. Its reports on tasks of other nodes are ignored.
-    pub node: NodeId,
-    pub task: TaskId,
-    pub state: TaskState,
-    pub message: String,
-    pub exit_code: Option<i32>,
-}
-
-/// An agent's report on one of its pulls.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct PullReport {
-    pub node: NodeId,
-    pub pull: WorkloadId,
-    pub status: PullStatus,
-}
-
-/// All volumes that a host has now.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct VolumesReport {
-    pub node: NodeId,
-    pub volumes: HostVolumes,
-}
-
-/// A host's report on one of its containers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ContainerReport {
-    pub node: NodeId,
-    pub container: WorkloadId,
-    /// The number of the user's start that this report is about.
-    pub start: u64,
-    pub phase: Phase,
-    pub message: String,
-    pub exit_code: Option<i32>,
-    pub restarts: u32,
-    #[serde(default)]
-    pub health: Option<Health>,
-    #[serde(default)]
-    pub unstarted: bool,
 }
 
 /// What a program asks for when it reserves addresses.

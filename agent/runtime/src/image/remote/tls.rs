@@ -186,7 +186,7 @@ fn check_validity(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<()
     }
 }
 
-/// `openssl req -x509` writes no subjectAltName unless it is told to. The common name then counts, as it does for curl.
+/// `openssl req -x509` writes no subjectAltName by default. The common name then counts, as it does for curl.
 fn has_only_the_common_name(certificate: &X509Certificate<'_>, name: &ServerName<'_>) -> bool {
     let mut common = certificate.subject().iter_common_name().filter_map(|common| common.as_str().ok());
     matches!(certificate.subject_alternative_name(), Ok(None))

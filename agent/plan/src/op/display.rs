@@ -1,0 +1,165 @@
+//! An op as the command that would do the same.
+
+use std::fmt;
+
+use super::Op;
+use crate::{
+    firewall, names,
+    nft::{self, Edit},
+    ns::Ns,
+    world::{Firewall, Flow, Peer},
+};
+
+impl fmt::Display for Op {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let up = |up: &bool| if *up { "up" } else { "down" };
+        let flag = |on: bool| if on { "on" } else { "off" };
+        match self {
+            Op::AddNetns { ns } => write!(f, "ip netns add {ns}"),
+            Op::DelNetns { ns } => write!(f, "ip netns del {ns}"),
+            Op::SetSysctl { ns, path, value } => {
+                write!(f, "ip netns exec {ns} sysctl {}={value}", path.replace('/', "."))
+            }
+            Op::SetForwarding { ns, settings } => {
+                write!(f, "ip netns exec {ns} sysctl")?;
+                settings.iter().try_for_each(|(path, value)| write!(f, " {path}={value}"))
+            }
+            Op::LoopbackUp { ns } => write!(f, "ip -n {ns} link set lo up"),
+            Op::AddBridge { ns, link, mac, mtu, marked } => {
+                write!(f, "ip -n {ns} link add {link}")?;
+                if *marked {
+                    write!(f, " alias {}", names::MARK)?;
+                }
+                if let Some(mac) = mac {
+                    write!(f, " address {mac}")?;
+                }
+                write!(f, " mtu {} type bridge", mtu.get())
+            }
+            Op::Mark { ns, link } => write!(f, "ip -n {ns} link set {link} alias {}", names::MARK),
+            Op::HandOver { ns, link, given } => write!(f, "ip -n {ns} link set {link} alias '{given}'"),
+            Op::Impossible { ns, link, why } => write!(f, "ip -n {ns} link add {link} # but {why}"),
+            Op::AddVxlan { ns, link, vni, local, port, through, mtu } => {
+                let through = if *through == Ns::Host { String::new() } else { format!("-n {through} ") };
+                write!(f, "ip {through}link add {link} mtu {} netns {ns} type vxlan id {vni} ", mtu.get())?;
+                write!(f, "dstport {port} local {local} nolearning proxy")
+            }
+            Op::AddWireguard { ns, link, port, mtu } => {
+                write!(f, "ip link add {link} mtu {} netns {ns} type wireguard; ", mtu.get())?;
+                write!(f, "ip netns exec {ns} wg set {link} listen-port {port} private-key <(wg genkey)")
+            }
+            Op::SetPeers { ns, link, gone, come } => {
+                write!(f, "ip netns exec {ns} wg set {link}")?;
+                for key in gone {
+                    write!(f, " peer {key} remove")?;
+                }
+                for Peer { key, ip, at } in come {
+                    write!(f, " peer {key} endpoint {at} allowed-ips {ip} persistent-keepalive 25")?;
+                }
+                Ok(())
+            }
+            Op::AddVeth { ns, link, mtu, mac, peer_ns, peer, peer_mac } => {
+                write!(f, "ip -n {ns} link add {link}")?;
+                if let Some(mac) = mac {
+                    write!(f, " address {mac}")?;
+                }
+                write!(f, " mtu {} type veth peer name {peer} netns {peer_ns}", mtu.get())?;
+                if let Some(mac) = peer_mac {
+                    write!(f, " address {mac}")?;
+                }
+                write!(f, " mtu {}", mtu.get())
+            }
+            Op::AddMacvlan { ns, link, parent, mode, mac, mtu } => {
+                write!(f, "ip link add {link} link {parent}")?;
+                if let Some(mac) = mac {
+                    write!(f, " address {mac}")?;
+                }
+                write!(f, " mtu {} netns {ns} type macvlan mode {mode}", mtu.get())
+            }
+            Op::AddVlan { ns, link, parent, id, mtu } => {
+                let (mark, mtu) = (names::MARK, mtu.get());
+                write!(f, "ip -n {ns} link add {link} link {parent} alias {mark} mtu {mtu} type vlan id {id}")
+            }
+            Op::DelLink { ns, link } => write!(f, "ip -n {ns} link del {link}"),
+            Op::SetMac { ns, link, mac } => write!(f, "ip -n {ns} link set {link} address {mac}"),
+            Op::SetMtu { ns, link, mtu } => write!(f, "ip -n {ns} link set {link} mtu {}", mtu.get()),
+            Op::SetMaster { ns, link, master: Some(master) } => write!(f, "ip -n {ns} link set {link} master {master}"),
+            Op::SetMaster { ns, link, master: None } => write!(f, "ip -n {ns} link set {link} nomaster"),
+            Op::SetPort { ns, link, port } => write!(
+                f,
+                "bridge -n {ns} link set dev {link} hairpin {} learning {} flood {} mcast_flood {}",
+                flag(port.hairpin),
+                flag(port.learning),
+                flag(port.flood),
+                flag(port.mcast_flood)
+            ),
+            Op::SetUp { ns, link, up: yes } => write!(f, "ip -n {ns} link set {link} {}", up(yes)),
+            Op::AddAddress { ns, link, address } => {
+                write!(f, "ip -n {ns} addr add {address} dev {link}")?;
+                if address.addr().is_ipv6() { write!(f, " nodad") } else { Ok(()) }
+            }
+            Op::DelAddress { ns, link, address } => write!(f, "ip -n {ns} addr del {address} dev {link}"),
+            Op::AddFdb { ns, link, entry } => {
+                write!(f, "bridge -n {ns} fdb append {} dev {link} dst {}", entry.mac, entry.dst)
+            }
+            Op::DelFdb { ns, link, entry } => {
+                write!(f, "bridge -n {ns} fdb del {} dev {link} dst {}", entry.mac, entry.dst)
+            }
+            Op::AddBridgeFdb { ns, link, mac } => {
+                write!(f, "bridge -n {ns} fdb replace {mac} dev {link} master static")
+            }
+            Op::DelBridgeFdb { ns, link, mac } => write!(f, "bridge -n {ns} fdb del {mac} dev {link} master"),
+            Op::SetNeighbour { ns, link, entry } => {
+                write!(f, "ip -n {ns} neigh replace {} lladdr {} dev {link} nud permanent", entry.ip, entry.mac)
+            }
+            Op::DelNeighbour { ns, link, ip } => write!(f, "ip -n {ns} neigh del {ip} dev {link}"),
+            Op::AddRoute { ns, route } | Op::DelRoute { ns, route } => {
+                let verb = if matches!(self, Op::AddRoute { .. }) { "replace" } else { "del" };
+                write!(f, "ip -n {ns} route {verb} {}", route.to)?;
+                if let Some(via) = route.via {
+                    write!(f, " via {via}")?;
+                }
+                write!(f, " dev {}", route.link)
+            }
+            Op::ChangeTable { ns, family, gone, come, digest, .. } => {
+                let of = format!("{family} {}", family.table());
+                write!(f, "ip netns exec {ns} nft -f - # table {of}, {digest}")?;
+                nft::edits(gone, come).into_iter().try_for_each(|edit| match edit {
+                    Edit::DelElement(key) => write!(f, "; delete element {of} {} {{ {key} }}", key.map().name()),
+                    Edit::Flush(chain) => write!(f, "; flush chain {of} {}", chain.name),
+                    Edit::AddChain(chain) => write!(f, "; add chain {of} {}", chain.name),
+                    // Too long for one line.
+                    Edit::AddRules(_) => Ok(()),
+                    Edit::AddElement(key, chain) => {
+                        write!(f, "; add element {of} {} {{ {key} : goto {} }}", key.map().name(), chain.name)
+                    }
+                    Edit::DelChain(chain) => write!(f, "; delete chain {of} {}", chain.name),
+                })
+            }
+            Op::ReplaceTable { ns, family, digest, .. } => {
+                write!(f, "ip netns exec {ns} nft -f - # table {family} {}, {digest}", family.table())
+            }
+            Op::DelTable { ns, family } => write!(f, "ip netns exec {ns} nft delete table {family} {}", family.table()),
+            Op::ForgetFlows { ns, flows } => {
+                for (nth, flow) in flows.iter().enumerate() {
+                    let state = if flow.opening { " --state SYN_SENT" } else { "" };
+                    let Flow { transport, to, answers, .. } = flow;
+                    write!(f, "{}ip netns exec {ns} conntrack -D -p {transport}", if nth == 0 { "" } else { "; " })?;
+                    write!(f, " --orig-dst {} --orig-port-dst {}", to.ip(), to.port())?;
+                    write!(f, " --reply-src {} --reply-port-src {}{state}", answers.ip(), answers.port())?;
+                }
+                Ok(())
+            }
+            Op::SetFirewall { firewall: firewall @ Firewall::Firewalld, gone, come, .. } => {
+                write!(f, "{} {}", firewall.program(), firewall::arguments(gone, come).join(" "))
+            }
+            Op::SetFirewall { ns, firewall, gone, come, at } => {
+                write!(f, "ip netns exec {ns} {}-restore --noflush # {}", firewall.program(), Firewall::CHAIN)?;
+                gone.iter().try_for_each(|old| write!(f, "; -D {old}"))?;
+                come.iter().try_for_each(|new| match at {
+                    Some(number) => write!(f, "; -I {number} {new}"),
+                    None => write!(f, "; -A {new}"),
+                })
+            }
+        }
+    }
+}
