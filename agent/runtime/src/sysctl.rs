@@ -20,6 +20,7 @@ pub(crate) fn explain(record: &Record, failure: Failure) -> Failure {
 }
 
 /// Tries the settings in the container's network namespace, and in a new IPC namespace.
+#[allow(clippy::disallowed_methods, reason = "in a supervisor, on a thread of its own")]
 fn first_refused(record: &Record) -> io::Result<Option<Failure>> {
     unshare(CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWNET)?;
     if !record.options.host_network {
