@@ -1,4 +1,4 @@
-//! Which of a container's kernel settings was refused. libcontainer only reports that one was.
+//! Which of a container's kernel settings was refused. libcontainer's errors name neither the setting nor the cause.
 
 use nix::sched::{CloneFlags, setns, unshare};
 use std::{
@@ -9,9 +9,9 @@ use std::{
 
 use crate::{failure::Failure, record::Record};
 
-/// Adds the setting and the cause to a failure that is about a setting. Returns other failures as they are.
+/// Replaces a failure of libcontainer with the first setting that the kernel refuses, if there is one.
 pub(crate) fn explain(record: &Record, failure: Failure) -> Failure {
-    if !matches!(failure, Failure::Container(_)) || !failure.to_string().contains("failed to set sysctl") {
+    if !matches!(failure, Failure::Container(_)) || record.options.tuning.sysctls.is_empty() {
         return failure;
     }
     // The thread leaves the host's namespaces, and ends there.
