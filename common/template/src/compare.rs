@@ -3,6 +3,18 @@
 use serde_json::{Number, Value};
 use std::cmp::Ordering;
 
+/// Stands for the value in an error.
+pub(super) fn kind(value: &Value) -> &'static str {
+    match value {
+        Value::Null => "no value",
+        Value::Bool(_) => "a truth value",
+        Value::Number(_) => "a number",
+        Value::String(_) => "a text",
+        Value::Array(_) => "a list",
+        Value::Object(_) => "a map",
+    }
+}
+
 pub(super) fn is_true(value: &Value) -> bool {
     match value {
         Value::Null => false,
@@ -19,7 +31,7 @@ pub(super) fn is_equal(a: &Value, b: &Value) -> Result<bool, String> {
         (Value::Null, _) | (_, Value::Null) => Ok(a == b),
         (Value::Number(a), Value::Number(b)) => Ok(compared(a, b) == Some(Ordering::Equal)),
         _ if std::mem::discriminant(a) == std::mem::discriminant(b) => Ok(a == b),
-        _ => Err(format!("cannot compare {a} with {b}: their types differ")),
+        _ => Err(format!("cannot compare {} with {}: their types differ", kind(a), kind(b))),
     }
 }
 
@@ -29,7 +41,7 @@ pub(super) fn order(a: &Value, b: &Value) -> Result<Ordering, String> {
         (Value::Number(a), Value::Number(b)) => compared(a, b),
         _ => None,
     }
-    .ok_or_else(|| format!("cannot order {a} and {b}: expected two numbers or two texts"))
+    .ok_or_else(|| format!("cannot order {} and {}: expected two numbers or two texts", kind(a), kind(b)))
 }
 
 fn compared(a: &Number, b: &Number) -> Option<Ordering> {

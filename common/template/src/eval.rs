@@ -3,14 +3,16 @@
 use serde_json::{Map, Value};
 
 use super::{
-    compare::is_true,
+    budget::{Budget, check_size, weight},
+    compare::{is_true, kind},
     functions::{self, Function},
     parse::{Command, Node, Pipeline, Term},
     printf::text,
 };
 
 pub(super) fn render(nodes: &[Node], value: &Value) -> Result<String, String> {
-    let mut scope = Scope { variables: vec![(String::new(), value.clone())], out: String::new() };
+    let mut scope =
+        Scope { variables: vec![(String::new(), value.clone())], out: String::new(), budget: Budget::default() };
     scope.nodes(nodes, value)?;
     Ok(scope.out)
 }
@@ -19,6 +21,7 @@ struct Scope {
     /// Innermost last. The first one is `$`.
     variables: Vec<(String, Value)>,
     out: String,
+    budget: Budget,
 }
 
 impl Scope {
@@ -27,16 +30,14 @@ impl Scope {
     }
 
     fn node(&mut self, node: &Node, dot: &Value) -> Result<(), String> {
+        self.budget.step()?;
         let outer = self.variables.len();
         match node {
-            Node::Text(text) => {
-                self.out.push_str(text);
-                return Ok(());
-            }
+            Node::Text(text) => return self.write(text),
             Node::Show(pipeline) => {
                 let value = self.pipeline(pipeline, dot)?;
                 if pipeline.variables.is_empty() {
-                    self.out.push_str(&text(&value));
+                    self.write(&text(&value))?;
                 }
                 // A variable exists until the end of its block, so do not drop it here.
                 return Ok(());
@@ -55,6 +56,7 @@ impl Scope {
                     self.nodes(otherwise, dot)?;
                 }
                 for (key, item) in items {
+                    self.budget.step()?;
                     match over.variables.as_slice() {
                         [] => {}
                         [value] => self.set(over, value, item.clone())?,
@@ -69,6 +71,12 @@ impl Scope {
             }
         }
         self.variables.truncate(outer);
+        Ok(())
+    }
+
+    fn write(&mut self, text: &str) -> Result<(), String> {
+        check_size(self.out.len() + text.len())?;
+        self.out.push_str(text);
         Ok(())
     }
 
@@ -115,17 +123,22 @@ impl Scope {
                 piped.or(last).ok_or_else(|| format!("{function} needs an argument"))
             }
             Term::Function(function @ (Function::Env | Function::Secret | Function::Config)) => {
-                let mut values = vec![self.variable("")?.clone()];
-                for argument in arguments {
-                    values.push(self.term(argument, dot)?);
-                }
-                values.extend(piped);
-                functions::call(*function, &values).map_err(|why| format!("{function}: {why}"))
+                let mut names = arguments.iter().map(|a| self.term(a, dot)).collect::<Result<Vec<Value>, String>>()?;
+                names.extend(piped);
+                let [name] = &names[..] else { return Err(format!("{function}: it takes a name")) };
+                let found = self.variable("")?.get(function.to_string()).and_then(|all| all.get(text(name))).cloned();
+                let found = found.ok_or_else(|| match &arguments[..] {
+                    [Term::Literal(name)] => format!("{function}: there is no {}", text(name)),
+                    _ => format!("{function}: there is none with the computed name"),
+                })?;
+                self.budget.count(found)
             }
             Term::Function(function) => {
                 let mut values = arguments.iter().map(|a| self.term(a, dot)).collect::<Result<Vec<Value>, String>>()?;
                 values.extend(piped);
-                functions::call(*function, &values).map_err(|why| format!("{function}: {why}"))
+                let value = functions::call(*function, &values).map_err(|why| format!("{function}: {why}"))?;
+                check_size(weight(&value))?;
+                self.budget.count(value)
             }
             // `Label` is the only method that Docker's rows have.
             Term::Fields(of, names) if names.last().is_some_and(|n| n == "Label") && arguments.len() == 1 => {
@@ -145,7 +158,7 @@ impl Scope {
     }
 
     fn term(&mut self, term: &Term, dot: &Value) -> Result<Value, String> {
-        match term {
+        let value = match term {
             Term::Dot => Ok(dot.clone()),
             Term::Literal(value) => Ok(value.clone()),
             Term::Variable(name) => self.variable(name).cloned(),
@@ -159,7 +172,8 @@ impl Scope {
                     field(&self.term(of, dot)?, names)
                 }
             },
-        }
+        };
+        self.budget.count(value?)
     }
 
     fn variable(&self, name: &str) -> Result<&Value, String> {
@@ -174,7 +188,9 @@ fn items(of: Value) -> Result<Vec<(Value, Value)>, String> {
         Value::Null => Ok(Vec::new()),
         Value::Array(items) => Ok(items.into_iter().enumerate().map(|(n, item)| (Value::from(n), item)).collect()),
         Value::Object(items) => Ok(sorted(items).into_iter().map(|(key, item)| (Value::String(key), item)).collect()),
-        Value::Bool(_) | Value::Number(_) | Value::String(_) => Err(format!("range needs a list or a map, not {of}")),
+        Value::Bool(_) | Value::Number(_) | Value::String(_) => {
+            Err(format!("range needs a list or a map, not {}", kind(&of)))
+        }
     }
 }
 
@@ -192,7 +208,7 @@ fn field(of: &Value, names: &[String]) -> Result<Value, String> {
                 return Err(format!("there is no field {name}: a list has no fields, use index or range"));
             }
             Value::Bool(_) | Value::Number(_) | Value::String(_) => {
-                return Err(format!("there is no field {name}: {at} has no fields"));
+                return Err(format!("there is no field {name}: {} has no fields", kind(at)));
             }
         };
         at = known.get(name).or_else(|| known.get(in_json(name)?)).ok_or_else(|| {

@@ -4,7 +4,8 @@ use serde_json::Value;
 use std::{fmt, str::FromStr};
 
 use super::{
-    compare::{is_equal, is_true, order},
+    budget::{NODE_BYTES, check_size},
+    compare::{is_equal, is_true, kind, order},
     printf::{MAX_PADDING, printf, sprint, text},
 };
 
@@ -91,11 +92,6 @@ pub(super) fn call(function: Function, values: &[Value]) -> Result<Value, String
         (Function::Not, [value]) => Ok(Value::Bool(!is_true(value))),
         // `eval` evaluates `and` and `or`, because they stop at the first argument that decides.
         (Function::And | Function::Or, _) => Err("it needs arguments".to_owned()),
-        // `eval` adds the value that the template is evaluated for.
-        (Function::Env | Function::Secret | Function::Config, [all, name]) => {
-            let found = all.get(function.to_string()).and_then(|of| of.get(text(name)));
-            found.cloned().ok_or_else(|| format!("there is no {}", text(name)))
-        }
         (Function::Eq, [first, others @ ..]) if !others.is_empty() => {
             for other in others {
                 if is_equal(first, other)? {
@@ -118,9 +114,11 @@ pub(super) fn call(function: Function, values: &[Value]) -> Result<Value, String
         (Function::Json, [value]) => shown(value.to_string()),
         (Function::Join, [Value::Null, Value::String(_)]) => shown(String::new()),
         (Function::Join, [Value::Array(items), Value::String(between)]) => {
+            check_size(items.len().saturating_mul(between.len()))?;
             shown(items.iter().map(text).collect::<Vec<_>>().join(between))
         }
         (Function::Split, [Value::String(text), Value::String(between)]) => {
+            check_size(text.matches(between.as_str()).count() * NODE_BYTES)?;
             Ok(Value::Array(parts(text, between).into_iter().map(Value::from).collect()))
         }
         (Function::Title, [value]) => shown(title(&text(value))),
@@ -163,7 +161,7 @@ pub(super) fn call(function: Function, values: &[Value]) -> Result<Value, String
             | Function::Config,
             values,
         ) => {
-            let given: Vec<String> = values.iter().map(Value::to_string).collect();
+            let given: Vec<&str> = values.iter().map(kind).collect();
             Err(format!("it does not take ({}), but {}", given.join(", "), takes(function)))
         }
     }
@@ -195,10 +193,10 @@ fn index(of: &Value, key: &Value) -> Result<Value, String> {
         }
         Value::Object(items) => match key {
             Value::String(key) => Ok(items.get(key).cloned().unwrap_or_else(|| empty(items.values().next()))),
-            key => Err(format!("a map's keys are texts, but {key} is not")),
+            key => Err(format!("a map's keys are texts, not {}", kind(key))),
         },
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
-            Err(format!("cannot look up {key} in {of}: it is neither a list nor a map"))
+            Err(format!("cannot look up {} in {}: it is neither a list nor a map", kind(key), kind(of)))
         }
     }
 }
@@ -231,7 +229,7 @@ fn slice(of: &Value, ends: &[Value]) -> Result<Value, String> {
 
 fn position(of: &Value) -> Result<usize, String> {
     let n = of.as_u64().and_then(|n| usize::try_from(n).ok());
-    n.ok_or_else(|| format!("{of} is not a position: positions are 0, 1, 2 and so on"))
+    n.ok_or_else(|| format!("it got {} that is not a position: positions are 0, 1, 2 and so on", kind(of)))
 }
 
 fn padding(of: &Value) -> Result<usize, String> {

@@ -1,10 +1,11 @@
 //! Templates such as `{{.Name}}`: the part of Go's text/template that Docker's users need, with Go's rules for truth,
 //! spaces and printing, plus Docker's functions and its `table` prefix. `define`, `template`, `block`, `break`,
 //! `continue`, `call` and HTML escaping are missing. Unlike in Go, a missing field is an error that lists the existing
-//! ones.
+//! ones. No error shows a value, which may be a secret.
 //!
 //! This is our own implementation, because the only crate with Go's templates puts the error text into the output.
 
+mod budget;
 mod compare;
 mod eval;
 mod facts;

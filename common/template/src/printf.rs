@@ -2,6 +2,8 @@
 
 use serde_json::Value;
 
+use super::compare::kind;
+
 /// Limit for `pad` and for the widths of `printf`. More is an error, so that a typo does not fill the terminal.
 pub(super) const MAX_PADDING: usize = 1000;
 
@@ -65,7 +67,7 @@ pub(super) fn printf(format: &str, values: &[Value]) -> Result<String, String> {
     out.push_str(rest);
     match values.len() {
         0 => Ok(out),
-        n => Err(format!("{format:?} does not use the last {n} of its values")),
+        n => Err(format!("the format does not use the last {n} of its values")),
     }
 }
 
@@ -91,7 +93,7 @@ fn digits(text: &str) -> Result<(Option<usize>, &str), String> {
     match (digits, digits.parse::<usize>()) {
         ("", _) => Ok((None, rest)),
         (_, Ok(n)) if n <= MAX_PADDING => Ok((Some(n), rest)),
-        _ => Err(format!("a width of {digits} is more than the limit of {MAX_PADDING}")),
+        _ => Err(format!("a width is more than the limit of {MAX_PADDING}")),
     }
 }
 
@@ -101,7 +103,7 @@ impl Verb {
             Some(most) => text.chars().take(most).collect(),
             None => text,
         };
-        let wants = |kind| Err(format!("%{letter} is for {kind}, not for {value}"));
+        let wants = |wanted| Err(format!("%{letter} is for {wanted}, not for {}", kind(value)));
         match letter {
             's' | 'v' if value.is_string() => Ok(cut(text(value))),
             's' | 'v' => Ok(self.signed(within(value), value)),

@@ -109,7 +109,7 @@ fn errors_say_what_is_wrong() {
         ("{{.State.Nmae}}", "there are ExitCode, Health, Running, Status"),
         ("{{.State.Health.Status}}", "no field Status: its parent has no value"),
         ("{{.Args.X}}", "a list has no fields"),
-        ("{{.Name.X}}", "\"web\" has no fields"),
+        ("{{.Name.X}}", "a text has no fields"),
         ("{{.Name", "has no end"),
         ("{{\"a}}", "has no end"),
         ("{{/* a }}", "has no end"),
@@ -134,7 +134,7 @@ fn errors_say_what_is_wrong() {
         ("{{slice .Name 2 1}}", "slice: 2 to 1 is out of range: the length is 3"),
         ("{{eq .Name 1}}", "types differ"),
         ("{{lt .Name 1}}", "cannot order"),
-        ("{{join .Name 1}}", "join: it does not take (\"web\", 1), but a list"),
+        ("{{join .Name 1}}", "join: it does not take (a text, a number), but a list"),
         ("{{range .Name}}{{end}}", "range needs a list or a map"),
         (r#"{{printf "%d" .Name}}"#, "%d is for a whole number"),
         (r#"{{printf "%s"}}"#, "no value for %s"),
@@ -257,5 +257,47 @@ proptest! {
     fn text_without_braces_is_unchanged(text in "[^{\\\\]{0,40}") {
         prop_assume!(!text.starts_with("table "));
         prop_assert_eq!(render(&text), Ok(text));
+    }
+}
+
+#[test]
+fn no_error_shows_a_secret() {
+    let values = serde_json::json!({ "secret": { "pw": "hunter2" } });
+    for usage in [
+        "(S).password",
+        "range S}}{{end",
+        "index S 1",
+        "index $ (split S \"\")",
+        "eq S 1",
+        "lt S 1",
+        "join S 1",
+        "truncate 1 S",
+        "pad 1 S 1",
+        "printf \"%d\" S",
+        "printf S 1",
+        "secret S",
+        "len S S",
+        "slice \"a\" S",
+    ] {
+        let template = format!("{{{{{}}}}}", usage.replace('S', r#"(secret "pw")"#));
+        let error = crate::Template::parse(&template).unwrap().render(&values).unwrap_err();
+        assert!(!error.contains("hunter") && !error.contains("\"h\""), "{template}: {error}");
+    }
+}
+
+#[test]
+fn a_short_template_cannot_take_much_memory_or_time() {
+    let ten = r#"(split "0123456789" "")"#;
+    let doubled = |times| format!(r#"{{{{$a := "x"}}}}{}"#, r#"{{$a = printf "%s%s" $a $a}}"#.repeat(times));
+    for (template, limit) in [
+        (doubled(40), "16 MiB"),
+        (doubled(22) + r#"{{split $a ""}}"#, "16 MiB"),
+        (doubled(15) + r#"{{join (split $a "") $a}}"#, "16 MiB"),
+        (doubled(20) + &"{{$a}}".repeat(17), "16 MiB"),
+        (doubled(20) + &"{{$b := $a}}".repeat(300), "256 MiB"),
+        (format!("{{{{range {ten}}}}}").repeat(9) + &"{{end}}".repeat(9), "steps"),
+    ] {
+        let error = render(&template).unwrap_err();
+        assert!(error.contains(limit), "{error}");
     }
 }
