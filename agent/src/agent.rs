@@ -118,6 +118,7 @@ impl Agent {
         let names =
             GuestNames::new(tasks.names().clone(), host.clone(), assignment_rx.clone(), converged_rx.clone(), served);
         let (memory, volumes) = (host.memory().clone(), host.runtime().known_volumes());
+        let removed_copies = host.runtime().removed_copies();
         let images = host.runtime().images().clone();
         owner.forever("agent: pulls", pulls::run(images, assignment_rx.clone(), reports.clone(), owner.shutdown()));
         let (known, surroundings) = watch::channel(Surroundings::first(&host, &membership.description));
@@ -154,6 +155,7 @@ impl Agent {
             departures,
             manager,
             volumes,
+            removed_copies,
         };
         owner.forever("agent: reconcile", reconciler.run(owner.shutdown()));
         owner.forever("agent: resolver", tasks.keep_resolver(owner.shutdown()));

@@ -27,6 +27,7 @@ fn endpoint(task: u64) -> Endpoint {
 
 pub(crate) fn task(id: u64) -> TaskAssignment {
     TaskAssignment {
+        copies: Default::default(),
         service: SERVICE,
         service_name: "web".parse().unwrap(),
         slot: Slot::Replica(u32::try_from(id).unwrap()),
@@ -101,6 +102,7 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
         tunnels: Default::default(),
         generation: Generation(generation),
         node: Some(NodeAssignment {
+            claimed: Default::default(),
             key_turn: None,
             views: Default::default(),
             hostname: String::new(),

@@ -10,7 +10,6 @@ use shoal_common::{
 };
 use shoal_proto::{
     MAX_ASSIGNMENT_BYTES,
-    convert::volumes_report,
     parts::Joined,
     pb::{self, dispatcher_client::DispatcherClient},
 };
@@ -76,6 +75,7 @@ pub(crate) struct Session {
     /// The manager of this session, for secrets and configs.
     pub(crate) manager: watch::Sender<Manager>,
     pub(crate) volumes: watch::Receiver<Arc<Volumes>>,
+    pub(crate) removed_copies: watch::Receiver<Vec<shoal_common::data::CopyId>>,
 }
 
 /// What the reconciler finds in the kernel, and other hosts must know.
@@ -396,7 +396,8 @@ impl Session {
         compare.tick().await;
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_LIMIT);
         let mut failures = 0;
-        let mut volumes = VolumesTold::new(self.volumes.clone());
+        let mut volumes =
+            VolumesTold::new(self.volumes.clone(), self.removed_copies.clone(), self.assignment.subscribe());
         loop {
             tokio::select! {
                 _ = self.reports.batch() => {}
@@ -411,7 +412,7 @@ impl Session {
             // After the batch: it must not contain a task whose volumes are missing here.
             let new_volumes = volumes.to_tell();
             let request = pb::ReportStatusRequest {
-                volumes: new_volumes.as_ref().map(volumes_report),
+                volumes: new_volumes.as_ref().map(Into::into),
                 ..batch.iter().cloned().collect()
             };
             // No time limit: the report may queue behind those of thousands of hosts, and to repeat it would lengthen

@@ -2,12 +2,13 @@
 
 use shoal_common::{
     assignment::Assignment,
+    data::{CopyId, Inventory},
     name::Labels,
-    service::{Backing, ContainerSpec, HostVolumes, MountSource},
+    service::{Backing, ContainerSpec, MountSource, VolumeName},
 };
-use shoal_proto::{convert::MOST_VOLUMES, pb};
+use shoal_proto::pb;
 use shoal_runtime::{ContainerState, Error, Volume, Volumes};
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
@@ -18,13 +19,21 @@ use crate::{Host, containers};
 /// The label of a volume that its user has not named.
 pub(crate) const ANONYMOUS: &str = "shoal.volume.anonymous";
 
-/// What the managers need to know, so that tasks find their data again: nobody looks for an anonymous volume.
-pub(crate) fn reported(known: &Volumes) -> HostVolumes {
-    let named = known.iter().filter(|(_, about)| !about.labels.contains_key(ANONYMOUS));
-    let without_options = |backing: &Backing| Backing { options: String::new(), ..backing.clone() };
-    let volumes =
-        named.filter_map(|(name, about)| Some((name.parse().ok()?, about.backing.as_ref().map(without_options))));
-    volumes.take(MOST_VOLUMES).collect()
+/// What the managers need to know, so that tasks find their data again: nobody looks for an anonymous volume. If there are
+/// too many, those of services come first, then the newest.
+fn inventory(known: &Volumes, removed: &[CopyId], assignment: &Assignment) -> Inventory {
+    let mut named: Vec<_> = known.iter().filter(|(_, about)| !about.labels.contains_key(ANONYMOUS)).collect();
+    if named.len() > Inventory::VOLUMES_MAX {
+        named.sort_by_cached_key(|(name, about)| (assigned(assignment, name).is_empty(), Reverse(about.created_at_ms)));
+        named.truncate(Inventory::VOLUMES_MAX);
+    }
+    let mut inventory = Inventory { removed: removed.iter().copied().collect(), ..Inventory::default() };
+    for (name, about) in named.into_iter().filter_map(|(name, about)| Some((name.parse::<VolumeName>().ok()?, about))) {
+        inventory.copies.extend(about.copy.map(|copy| (name.clone(), copy)));
+        let backing = about.backing.as_ref().map(|backing| Backing { options: String::new(), ..backing.clone() });
+        inventory.volumes.insert(name, backing);
+    }
+    inventory
 }
 
 pub(crate) async fn list(host: &Host) -> Result<Vec<pb::HostVolume>, Error> {
@@ -42,9 +51,31 @@ pub(crate) async fn list(host: &Host) -> Result<Vec<pb::HostVolume>, Error> {
             created_ms: volume.about.created_at_ms,
             users: users.into_iter().collect(),
             anonymous,
+            copy: volume.about.copy.map(|copy| copy.0),
         }
     };
     Ok(host.runtime().volumes().await?.into_iter().map(shown).collect())
+}
+
+impl Host {
+    /// Fails if replicas would wait for their data after this host has left.
+    pub fn check_unclaimed(&self) -> Result<(), String> {
+        let assignment = self.assignment();
+        let claimed = assignment.node.iter().flat_map(|node| &node.claimed);
+        let slots = claimed.flat_map(|(volume, slots)| slots.iter().map(move |slot| (slot, volume)));
+        let held: Vec<String> = slots
+            .filter(|(slot, _)| !slot.is_global())
+            .map(|(slot, volume)| format!("{slot} in volume {volume}"))
+            .collect();
+        if held.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "this host has the data of {}. Move it first (shoal node update --availability drain --move-data), or leave \
+             with --force: the volumes stay, and their tasks wait until this host joins again",
+            held.join(", ")
+        ))
+    }
 }
 
 /// Refused while anything uses the volume, or will.
@@ -66,7 +97,8 @@ pub(crate) async fn remove(host: &Host, volume: &str) -> Result<(), Error> {
     })
 }
 
-/// The names of the tasks and containers that mount the volume, whether or not they have ever run.
+/// The names of the tasks and containers that mount the volume, whether or not they have ever run, and of the slots that
+/// return to it.
 fn assigned(assignment: &Assignment, volume: &str) -> BTreeSet<String> {
     let mounts = |spec: &ContainerSpec| {
         spec.mounts.iter().any(|mount| match &mount.source {
@@ -77,7 +109,13 @@ fn assigned(assignment: &Assignment, volume: &str) -> BTreeSet<String> {
     };
     let tasks = assignment.tasks.values().filter(|task| mounts(&task.container)).map(|task| task.name.clone());
     let containers = assignment.containers.values().filter(|c| mounts(&c.spec.container));
-    tasks.chain(containers.map(|container| container.spec.name.to_string())).collect()
+    let claimed = assignment
+        .node
+        .as_ref()
+        .zip(volume.parse().ok())
+        .and_then(|(node, name)| node.claimed.get::<VolumeName>(&name));
+    let slots = claimed.into_iter().flatten().map(ToString::to_string);
+    tasks.chain(containers.map(|container| container.spec.name.to_string())).chain(slots).collect()
 }
 
 /// Whether this is the container of a task that is over. It is kept only for its log, and is never started again.
@@ -104,14 +142,20 @@ const TELL_AGAIN: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct VolumesTold {
     known: watch::Receiver<Arc<Volumes>>,
-    told: Option<HostVolumes>,
+    removed: watch::Receiver<Vec<CopyId>>,
+    assignment: watch::Receiver<Arc<Assignment>>,
+    told: Option<Inventory>,
     at: Instant,
 }
 
 impl VolumesTold {
-    pub(crate) fn new(mut known: watch::Receiver<Arc<Volumes>>) -> Self {
+    pub(crate) fn new(
+        mut known: watch::Receiver<Arc<Volumes>>,
+        removed: watch::Receiver<Vec<CopyId>>,
+        assignment: watch::Receiver<Arc<Assignment>>,
+    ) -> Self {
         known.mark_changed();
-        Self { known, told: None, at: Instant::now() }
+        Self { known, removed, assignment, told: None, at: Instant::now() }
     }
 
     /// Waits until there is something to tell. A host without volumes says so only together with something else: most hosts
@@ -123,7 +167,7 @@ impl VolumesTold {
                 changed = self.known.changed() => if changed.is_err() { std::future::pending().await },
                 () = again => (self.told, self.at) = (None, Instant::now()),
             }
-            if self.to_tell().is_some_and(|volumes| !volumes.is_empty() || self.told.is_some()) {
+            if self.to_tell().is_some_and(|volumes| volumes != Inventory::default() || self.told.is_some()) {
                 // If it cannot be told now, the next call returns at once.
                 self.known.mark_changed();
                 return;
@@ -132,12 +176,13 @@ impl VolumesTold {
     }
 
     /// The volumes, unless the managers have them.
-    pub(crate) fn to_tell(&self) -> Option<HostVolumes> {
-        let volumes = reported(&self.known.borrow());
+    pub(crate) fn to_tell(&self) -> Option<Inventory> {
+        let known = Arc::clone(&self.known.borrow());
+        let volumes = inventory(&known, &self.removed.borrow(), &self.assignment.borrow());
         (self.told.as_ref() != Some(&volumes)).then_some(volumes)
     }
 
-    pub(crate) fn acknowledged(&mut self, told: Option<HostVolumes>) {
+    pub(crate) fn acknowledged(&mut self, told: Option<Inventory>) {
         if let Some(told) = told {
             (self.told, self.at) = (Some(told), Instant::now());
         }
@@ -156,16 +201,29 @@ mod tests {
         Arc::new(volumes)
     }
 
+    #[test]
+    fn the_data_of_a_service_is_reported_however_many_volumes_there_are() {
+        let others: Vec<String> = (0..Inventory::VOLUMES_MAX).map(|n| format!("ci-{n}")).collect();
+        let names: Vec<&str> = others.iter().map(String::as_str).chain(["pgdata"]).collect();
+        let (mut assignment, pgdata) = (crate::fixture::assignment(1, &[]), "pgdata".parse::<VolumeName>().unwrap());
+        assignment.node.as_mut().unwrap().claimed.insert(pgdata.clone(), ["db.1".parse().unwrap()].into());
+        let reported = inventory(&known(&names), &[], &assignment).volumes;
+        assert!(reported.len() == Inventory::VOLUMES_MAX && reported.contains_key(&pgdata));
+    }
+
     #[tokio::test(start_paused = true)]
     async fn managers_are_told_of_named_volumes_when_they_change_and_now_and_then() {
         let (volumes, seen) = watch::channel(known(&[]));
-        let mut told = VolumesTold::new(seen);
+        let mut told = VolumesTold::new(seen, watch::channel(Vec::new()).1, watch::channel(Arc::default()).1);
         let is_quiet = tokio::time::timeout(TELL_AGAIN * 3, told.news()).await.is_err();
         assert!(is_quiet, "this host has no volumes");
         volumes.send_replace(known(&["data"]));
         told.news().await;
         let first = told.to_tell();
-        assert_eq!(first.iter().flatten().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["data"]);
+        assert_eq!(
+            first.iter().flat_map(|all| all.volumes.keys()).map(VolumeName::as_str).collect::<Vec<_>>(),
+            ["data"]
+        );
         // The managers did not answer.
         told.news().await;
         told.acknowledged(first);
@@ -177,6 +235,6 @@ mod tests {
         told.acknowledged(again);
         volumes.send_replace(known(&[]));
         told.news().await;
-        assert_eq!(told.to_tell(), Some(HostVolumes::new()), "the last one is gone");
+        assert_eq!(told.to_tell(), Some(Inventory::default()), "the last one is gone");
     }
 }

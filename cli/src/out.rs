@@ -97,6 +97,10 @@ pub(crate) fn note(text: impl AsRef<str>) {
     let _ = writeln!(io::stderr().lock(), "{text}");
 }
 
+pub(crate) fn warnings(warnings: &[String]) {
+    warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
+}
+
 /// Prints the error that ends a command.
 pub(crate) fn error(message: &str) {
     let word = "error:".if_supports_color(Stream::Stderr, |t| t.red()).to_string();

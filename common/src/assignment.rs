@@ -17,6 +17,7 @@ use std::{
 use crate::{
     Generation, LinkName, LogIndex, Mtu, Name, NetworkId, NodeId, ServiceId, Subnet, Timestamp, Vni, Vtep, WorkloadId,
     container::{RunSpec, RunStatus, Wanted},
+    data::{Claimed, Copies},
     guest::GuestSpec,
     name::Labels,
     network::{BridgeOptions, MacvlanMode},
@@ -86,6 +87,9 @@ pub struct NodeAssignment {
     pub hostname: String,
     #[serde(default, skip_serializing_if = "Labels::is_empty")]
     pub labels: Labels,
+    /// Nobody may remove these volumes.
+    #[serde(default, skip_serializing_if = "Claimed::is_empty")]
+    pub claimed: Claimed,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -182,6 +186,9 @@ pub struct TaskAssignment {
     /// Empty, unless a template in the spec needs them.
     #[serde(default, skip_serializing_if = "Labels::is_empty")]
     pub service_labels: Labels,
+    /// The data of its slot. The task does not start with other copies of these volumes.
+    #[serde(default, skip_serializing_if = "Copies::is_empty")]
+    pub copies: Copies,
 }
 
 /// The images of a task that this host will get when an old task has stopped.
@@ -358,6 +365,7 @@ mod tests {
 
     fn node() -> NodeAssignment {
         NodeAssignment {
+            claimed: Default::default(),
             id: NodeId(1),
             role: Role::Worker,
             data_path_port: 4789,

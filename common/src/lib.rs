@@ -8,6 +8,7 @@ pub mod assignment;
 mod chain;
 pub mod condition;
 pub mod container;
+pub mod data;
 mod delta;
 pub mod file;
 pub mod guest;

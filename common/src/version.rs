@@ -70,12 +70,13 @@ impl Level {
     /// What this version of Shoal knows. 0: the log as it was before there were levels. 1: checkpoints. 2: encrypted
     /// overlays. 3: containers of other runtimes, and shared networks of containers (pods). 4: an assignment does not
     /// show how far the start of a task has come. 5: settings of registries, platforms of images, routes and conditions of
-    /// hosts, and pulls before an update stops a task.
+    /// hosts, pulls before an update stops a task, claims on data, owners of objects, and versions that have failed.
     pub const KNOWN: Self = Self(5 + cfg!(feature = "next-level") as u32);
     pub const ENCRYPTS: Self = Self(2);
     pub const HAS_GUESTS: Self = Self(3);
     pub const STARTS_QUIETLY: Self = Self(4);
     pub const PULLS_FIRST: Self = Self(5);
+    pub const KEEPS_DATA: Self = Self(5);
 }
 
 impl fmt::Display for Level {

@@ -8,6 +8,12 @@ use croner::{
 };
 use shoal_common::{Invalid, Timestamp, service::ServiceSpec};
 use shoal_state::Service;
+use std::time::Duration;
+
+/// How far the clock of the last leader may have been ahead without counting as wrong.
+const CLOCKS_DIFFER: Duration = Duration::from_secs(60);
+/// How long after its time the leader notices that a run is due.
+const NOTICED_WITHIN_MS: u64 = 3_000;
 
 /// Refuses a schedule that no cron would understand, or that never comes.
 pub(crate) fn check(spec: &ServiceSpec) -> Result<(), Invalid> {
@@ -19,9 +25,23 @@ pub(crate) fn check(spec: &ServiceSpec) -> Result<(), Invalid> {
 }
 
 /// When the job is due, or was due and has not run since. `None` if it has no schedule.
-pub(crate) fn due(service: &Service) -> Option<Timestamp> {
-    let cron = parsed(service.spec.job.as_ref()?.schedule.as_ref()?).ok()?;
-    after(&cron, service.last_run.map_or(service.created, |run| run.due))
+pub(crate) fn due(service: &Service, now: Timestamp) -> Option<Timestamp> {
+    let schedule = of(&service.spec)?;
+    // Times that passed before it had this schedule are not owed.
+    let changed =
+        service.earlier.iter().find(|earlier| of(&earlier.spec) != Some(schedule)).map(|earlier| earlier.until);
+    let last = service.last_run.map_or(service.created, |run| run.due);
+    after(&parsed(schedule).ok()?, counted_from([Some(last), changed].into_iter().flatten(), now))
+}
+
+fn of(spec: &ServiceSpec) -> Option<&String> {
+    spec.job.as_ref()?.schedule.as_ref()
+}
+
+/// The latest of these times. Those in the future are from a clock that was wrong, and would stop the job until then.
+fn counted_from(times: impl Iterator<Item = Timestamp>, now: Timestamp) -> Timestamp {
+    let just_now = Timestamp(now.0.saturating_sub(NOTICED_WITHIN_MS));
+    times.map(|time| if time <= now + CLOCKS_DIFFER { time } else { just_now }).max().unwrap_or(just_now)
 }
 
 fn parsed(schedule: &str) -> Result<Cron, String> {
@@ -38,6 +58,15 @@ fn after(cron: &Cron, time: Timestamp) -> Option<Timestamp> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_run_that_a_wrong_clock_has_dated_tomorrow_stops_no_job() {
+        let (now, day) = (Timestamp(1_800_000_000_000), Duration::from_secs(86_400));
+        let from = |times: &[Timestamp]| counted_from(times.iter().copied(), now);
+        assert_eq!(from(&[Timestamp(5), Timestamp(7)]), Timestamp(7));
+        assert_eq!(from(&[now + CLOCKS_DIFFER]), now + CLOCKS_DIFFER, "no run is repeated");
+        assert_eq!(from(&[Timestamp(5), now + day]), Timestamp(now.0 - NOTICED_WITHIN_MS));
+    }
 
     #[test]
     fn a_schedule_is_read_as_by_cron_and_in_utc() {

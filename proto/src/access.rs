@@ -91,6 +91,8 @@ impl Call {
             Call::NodeDiskLoadImage => Who::Manager,
             Call::NodeDiskListImages => Who::Manager,
             Call::NodeDiskRemoveImage => Who::Manager,
+            Call::NodeDiskExportVolume => Who::Manager,
+            Call::NodeDiskImportVolume => Who::Manager,
 
             Call::ControlGetCluster => Who::Local,
             Call::ControlUpdateCluster => Who::Local,
@@ -118,6 +120,9 @@ impl Call {
             Call::ControlSetRegistry => Who::Local,
             Call::ControlListRegistries => Who::Local,
             Call::ControlRemoveRegistry => Who::Local,
+            Call::ControlListClaims => Who::Local,
+            Call::ControlAbandonData => Who::Local,
+            Call::ControlMoveData => Who::Local,
             Call::ControlDeployStack => Who::Local,
             Call::ControlRemoveStack => Who::Local,
             Call::ControlListStacks => Who::Local,

@@ -5,9 +5,11 @@ pub mod access;
 pub mod convert;
 mod limits;
 pub mod parts;
+mod revision;
 
 pub use access::{Call, Who};
 pub use limits::{MAX_ASSIGNMENT_BYTES, MAX_MESSAGE_BYTES};
+pub use revision::SPEC_REVISION;
 
 /// Generated from `shoal/v1/*.proto`.
 #[allow(clippy::all, missing_debug_implementations, unreachable_pub)]

@@ -98,7 +98,7 @@ impl<'a> Cluster<'a> {
             version: service.version,
             spec: service.spec.map(|spec| pb::ServiceSpec { mode, ..spec }),
             request_id: String::new(),
-            rollback: false,
+            ..Default::default()
         };
         self.answer(self.control.clone().update_service(request)).map(drop)
     }

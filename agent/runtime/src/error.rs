@@ -135,6 +135,16 @@ pub enum Error {
     NoSuchVolume(String),
     #[error("volume {volume} is in use by {}: remove what uses it first", .users.join(", "))]
     VolumeInUse { volume: String, users: Vec<String> },
+    #[error("there is a volume {0} on this host already: remove it first, or choose another name")]
+    VolumeExists(String),
+    #[error("{} may write to volume {volume} meanwhile: stop that first, or pass --force", .users.join(", "))]
+    VolumeWritten { volume: String, users: Vec<String> },
+    #[error("volume {0} is a file system of its own (--opt); copy that with its own tools")]
+    VolumeBacked(String),
+    #[error("cannot export volume {volume}")]
+    Export { volume: String, source: io::Error },
+    #[error("cannot import volume {volume}")]
+    Import { volume: String, source: io::Error },
     #[error("a worker thread of the runtime failed to {0}")]
     Worker(&'static str),
 }

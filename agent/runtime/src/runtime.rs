@@ -11,6 +11,7 @@ mod start;
 mod volumes;
 
 use futures::stream::BoxStream;
+use shoal_common::data::CopyId;
 use shoal_common::name::Labels;
 use std::{
     collections::BTreeMap,
@@ -65,6 +66,8 @@ struct Inner {
     set_aside: Mutex<BTreeMap<String, SetAside>>,
     /// What is recorded about each volume. Locked while volumes are created or removed.
     volumes: Mutex<watch::Sender<Arc<Volumes>>>,
+    /// The copies that users have removed lately. It changes before `volumes`.
+    removed_copies: watch::Sender<Vec<CopyId>>,
     /// How many starts each volume was mounted for, by this process.
     mounted: Mutex<BTreeMap<String, u64>>,
     /// Counts changes. Subscribers check the containers again when it changes.
@@ -124,6 +127,7 @@ impl Runtime {
         let aside = config.data_dir.join("set-aside").join("images");
         let images = Images::open(config.data_dir.join("images"), &aside, ids)?;
         let volumes = crate::volumes::open(&config.data_dir.join("volumes"))?;
+        let removed_copies = watch::Sender::new(crate::volumes::removed(&config.data_dir.join("volumes")));
         let cgroups = Cgroups::of_host();
         if cgroups == Cgroups::None {
             tracing::warn!("this host has no cgroups: containers with limits are refused");
@@ -137,6 +141,7 @@ impl Runtime {
             locks,
             containers: Mutex::default(),
             set_aside: Mutex::default(),
+            removed_copies,
             volumes: Mutex::new(watch::Sender::new(Arc::new(volumes))),
             mounted: Mutex::default(),
             changes: watch::Sender::new(0),

@@ -1,30 +1,36 @@
 //! Named volumes: directories that outlive containers, and file systems that are mounted for them.
 //!
 //! The volume `data` is the directory `data`. `.about/data` has what its user said when it was created. It counts only
-//! together with the directory. Releases before level 3 did not write it.
+//! together with the directory. Releases before level 3 did not write it. `.removed` lists the copies that users have
+//! removed lately, so that the managers can tell them from lost ones.
 
+mod archive;
 mod backing;
 mod fill;
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
+    data::{CopyId, Inventory},
     name::Labels,
     service::{Backing, VolumeName, VolumeOptions},
 };
+use shoal_rt::durable;
 use std::{
     collections::BTreeMap,
     fs, io,
     path::{Path, PathBuf},
 };
 
-use crate::{Error, json, record::now_ms};
+use crate::{Error, ids::Ids, image::layer, json, record::now_ms};
 
+pub(crate) use archive::export;
 pub(crate) use backing::{attach, mount_shared, unmount_shared};
 pub(crate) use fill::fill;
 
 /// Where a new volume is filled before its content is moved into place, and where volumes go to be deleted.
 const ASIDE: &str = ".aside";
 const ABOUT: &str = ".about";
+const REMOVED: &str = ".removed";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Volume {
@@ -43,6 +49,15 @@ pub struct AboutVolume {
     pub backing: Option<Backing>,
     pub labels: Labels,
     pub created_at_ms: u64,
+    /// `None` only while the record cannot be read or written.
+    #[serde(default)]
+    pub copy: Option<CopyId>,
+}
+
+impl AboutVolume {
+    fn new(backing: Option<Backing>, labels: Labels) -> Self {
+        Self { backing, labels, created_at_ms: now_ms(), copy: Some(CopyId(rand::random())) }
+    }
 }
 
 /// A volume's name is also the name of its directory.
@@ -63,7 +78,7 @@ pub(crate) fn open(dir: &Path) -> Result<Volumes, Error> {
     let records = dir.join(ABOUT);
     fs::create_dir_all(&records).map_err(Error::file("create the directory", records))?;
     let described = |name: String| {
-        let about = about(dir, &name).unwrap_or_else(|error| {
+        let about = about(dir, &name).map(|about| with_id(dir, &name, about)).unwrap_or_else(|error| {
             // No container can use it until its options can be read.
             tracing::warn!(volume = name, %error, "the options of a volume cannot be read");
             AboutVolume::default()
@@ -71,6 +86,67 @@ pub(crate) fn open(dir: &Path) -> Result<Volumes, Error> {
         (name, about)
     };
     Ok(names(dir)?.into_iter().map(described).collect())
+}
+
+/// Gives an id to a volume of an earlier release.
+fn with_id(dir: &Path, name: &str, about: AboutVolume) -> AboutVolume {
+    if about.copy.is_some() {
+        return about;
+    }
+    let identified = AboutVolume { copy: Some(CopyId(rand::random())), ..about.clone() };
+    match json::write(&dir.join(ABOUT).join(name), &identified) {
+        Ok(()) => identified,
+        Err(error) => {
+            tracing::warn!(volume = name, %error, "cannot store the id of a volume; the next start tries again");
+            about
+        }
+    }
+}
+
+/// The copies that users have removed, oldest first. If the list is lost, slots wait for data that is gone, and say so.
+pub(crate) fn removed(dir: &Path) -> Vec<CopyId> {
+    json::read(&dir.join(REMOVED), "the removed volumes").ok().flatten().unwrap_or_default()
+}
+
+pub(crate) fn note_removed(dir: &Path, removed: &mut Vec<CopyId>, copy: CopyId) {
+    removed.push(copy);
+    removed.drain(..removed.len().saturating_sub(Inventory::REMOVED_MAX));
+    // Users remove volumes when the disk is full. The list in memory still reaches the managers.
+    if let Err(error) = json::write(&dir.join(REMOVED), removed) {
+        tracing::warn!(%error, "cannot record the removal of a volume");
+    }
+}
+
+/// The id of a volume, as the disk has it now. `None` if there is no such volume.
+pub(crate) fn copy_of(dir: &Path, name: &str) -> Result<Option<CopyId>, Error> {
+    check(name)?;
+    if dir.join(name).is_dir() { Ok(about(dir, name)?.copy) } else { Ok(None) }
+}
+
+/// Unpacks an archive aside, and writes it to the disk.
+pub(crate) fn unpack(dir: &Path, name: &str, archive: impl io::Read, ids: &Ids) -> Result<tempfile::TempDir, Error> {
+    check_absent(dir, name)?;
+    let aside = aside(dir).map_err(Error::file("create a directory in", dir))?;
+    let root = make_directory(aside.path(), name)?;
+    let failed = |source| Error::Import { volume: name.to_owned(), source };
+    layer::unpack_volume(archive, &root, ids).map_err(failed)?;
+    fs::File::open(&root).and_then(|root| Ok(rustix::fs::syncfs(root)?)).map_err(failed)?;
+    Ok(aside)
+}
+
+/// Makes a volume of what [`unpack`] has returned. The caller prevents that it is created twice at the same time.
+pub(crate) fn adopt(dir: &Path, name: &str, unpacked: &Path, labels: Labels) -> Result<AboutVolume, Error> {
+    check_absent(dir, name)?;
+    let (about, path) = (AboutVolume::new(None, labels), dir.join(name));
+    json::write(&dir.join(ABOUT).join(name), &about)?;
+    let moved = fs::rename(unpacked.join(name), &path).and_then(|()| fs::File::open(dir)?.sync_all());
+    moved.map_err(Error::file("create the volume", path))?;
+    Ok(about)
+}
+
+fn check_absent(dir: &Path, name: &str) -> Result<(), Error> {
+    check(name)?;
+    if dir.join(name).exists() { Err(Error::VolumeExists(name.to_owned())) } else { Ok(()) }
 }
 
 /// What was recorded about a volume. Nothing, if an older release has created it.
@@ -86,8 +162,11 @@ pub(crate) fn check_options(dir: &Path, name: &str, wanted: &VolumeOptions) -> R
     if has.as_ref() == Some(wanted) {
         return Ok(());
     }
-    let has = has.map_or_else(|| "none".to_owned(), |has| written(&has));
-    Err(Error::VolumeDiffers { volume: name.to_owned(), has, wanted: written(wanted) })
+    let (has, wanted) = match has.as_ref().map(written) {
+        Some(has) if has == written(wanted) => ("one value of o".to_owned(), "another".to_owned()),
+        has => (has.unwrap_or_else(|| "none".to_owned()), written(wanted)),
+    };
+    Err(Error::VolumeDiffers { volume: name.to_owned(), has, wanted })
 }
 
 /// The options without `o`, which may contain a password.
@@ -102,11 +181,12 @@ pub(crate) fn make(dir: &Path, name: &str, options: &VolumeOptions) -> Result<Op
     let mut new = None;
     if !dir.join(name).exists() {
         let VolumeOptions { backing, labels, .. } = options.clone();
-        let about = AboutVolume { backing, labels, created_at_ms: now_ms() };
+        let about = AboutVolume::new(backing, labels);
         json::write(&dir.join(ABOUT).join(name), &about)?;
+        // Durable before the managers hear of it: they would wait for a directory that a power cut has taken back.
+        durable::create_dir(&dir.join(name)).map_err(Error::Durable)?;
         new = Some(about);
     }
-    make_directory(dir, name)?;
     mount_shared(dir, name)?;
     Ok(new)
 }
@@ -160,6 +240,24 @@ mod tests {
     fn backed(kind: &str, device: &str) -> VolumeOptions {
         let backing = Backing { kind: kind.into(), device: device.into(), options: String::new() };
         VolumeOptions { backing: Some(backing), ..VolumeOptions::default() }
+    }
+
+    #[test]
+    fn a_volume_of_an_earlier_release_gets_an_id_and_keeps_it() {
+        let host = tempfile::tempdir().unwrap();
+        let dir = host.path();
+        for name in ["bare", "described", ABOUT] {
+            make_directory(dir, name).unwrap();
+        }
+        let earlier = r#"{"backing":null,"labels":{"tier":"db"},"created_at_ms":7}"#;
+        fs::write(dir.join(ABOUT).join("described"), earlier).unwrap();
+        let first = open(dir).unwrap();
+        assert!(first["bare"].copy.is_some() && first["bare"].copy != first["described"].copy);
+        assert_eq!((first["described"].created_at_ms, first["described"].labels.len()), (7, 1));
+        assert_eq!(open(dir).unwrap(), first);
+        fs::remove_dir(dir.join("bare")).unwrap();
+        assert_eq!(copy_of(dir, "bare").unwrap(), None);
+        assert_ne!(make(dir, "bare", &VolumeOptions::default()).unwrap().unwrap().copy, first["bare"].copy);
     }
 
     #[test]

@@ -1,8 +1,10 @@
+//! What has to hold for the volumes of a task before it starts.
+//!
 //! A volume has one user at a time where a task replaces another one. A host that was cut off still runs tasks that the
 //! managers have given up, and gets their successors together with the order to end them. Two databases on the same files
 //! would destroy them.
 
-use shoal_common::assignment::Assignment;
+use shoal_common::{assignment::Assignment, chain, data::Copies};
 use shoal_runtime::{ContainerConfig, MountSource, Runtime};
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::timeout};
@@ -11,6 +13,18 @@ use super::{assigned::Assigned, doing::Doing};
 
 /// How often to look again if nothing is heard.
 const AGAIN: Duration = Duration::from_secs(1);
+
+/// Refuses to start with other data than the slot has had, or with none. The managers may not know yet that it is gone.
+pub(super) async fn are_its_own(runtime: &Runtime, copies: &Copies) -> Result<(), String> {
+    for (volume, copy) in copies {
+        let found = runtime.copy_of(volume.as_str()).await.map_err(|e| chain(&e))?;
+        if found != Some(*copy) && !runtime.removed_copies().borrow().contains(copy) {
+            let has = if found.is_some() { "has another volume of this name" } else { "no longer has it" };
+            return Err(format!("its data was in volume {volume}, and this host {has}"));
+        }
+    }
+    Ok(())
+}
 
 /// Waits until no container that has to end runs with a volume of this one. Gives up if this one is not `wanted` any more.
 pub(super) async fn are_free(

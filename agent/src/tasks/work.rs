@@ -159,6 +159,10 @@ impl Tasks {
                 Err(why) => return Outcome::Started(Err(Unstarted::other(why))),
             }
             doing.now("preparing its container");
+            let copies = assignment.borrow().tasks.get(&id).map(|task| task.copies.clone()).unwrap_or_default();
+            if let Err(why) = volumes::are_its_own(&runtime, &copies).await {
+                return Outcome::Started(Err(Unstarted::other(why)));
+            }
             volumes::are_free(&runtime, &config, &assignment, &wanted, &doing).await;
             doing.now(format!("waiting to start its container: {STARTS} others are starting"));
             let Ok(_turn) = turn.acquire().await else { return Outcome::Skipped };

@@ -161,7 +161,7 @@ pub(crate) struct JoinToken {
 
 #[derive(Debug, Args)]
 pub(crate) struct Leave {
-    /// Leave even if this host is a manager; the remaining managers may lose their quorum
+    /// Leave even if this host has the data of services, or is a manager; the remaining managers may lose their quorum
     #[arg(short, long)]
     pub(crate) force: bool,
 }

@@ -52,6 +52,9 @@ pub(crate) struct Update {
     /// With --availability drain: wait until all tasks have left the host
     #[arg(long)]
     pub(crate) wait: bool,
+    /// With --availability drain: move the volumes of its tasks to other hosts
+    #[arg(long)]
+    pub(crate) move_data: bool,
     /// Label to add: KEY or KEY=VALUE; repeatable
     #[arg(long, value_parser = key_value)]
     pub(crate) label_add: Vec<KeyValue>,

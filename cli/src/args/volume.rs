@@ -1,8 +1,9 @@
 //! `volume …`.
 
 use clap::{Args, Subcommand};
+use std::path::PathBuf;
 
-use super::{Format, Rows, container::On};
+use super::{Format, Listing, Rows, container::On};
 use crate::units::{KeyValue, key_value};
 
 #[derive(Debug, Subcommand)]
@@ -19,6 +20,16 @@ pub(crate) enum Volume {
     Rm(Rm),
     /// Remove unused volumes and their data
     Prune(Prune),
+    /// Write the content of a volume as a tar archive
+    Export(Export),
+    /// Create a volume from a tar archive
+    Import(Import),
+    /// Move volumes to another host; their tasks stop meanwhile, and start there
+    Move(Move),
+    /// List the data that tasks return to
+    Claims(Claims),
+    /// Let a task start without its data; deletes nothing
+    Abandon(Abandon),
 }
 
 #[derive(Debug, Args)]
@@ -83,4 +94,63 @@ pub(crate) struct Prune {
     pub(crate) filter: Vec<KeyValue>,
     #[command(flatten)]
     pub(crate) on: On,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Export {
+    /// The archive (default: stdout)
+    #[arg(short, long)]
+    pub(crate) output: Option<PathBuf>,
+    /// Also while containers run with it; the files may not fit together then
+    #[arg(short, long)]
+    pub(crate) force: bool,
+    #[command(flatten)]
+    pub(crate) on: On,
+    pub(crate) volume: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Import {
+    /// Label: KEY or KEY=VALUE; repeatable
+    #[arg(long, value_parser = key_value)]
+    pub(crate) label: Vec<KeyValue>,
+    #[command(flatten)]
+    pub(crate) on: On,
+    /// The name of the new volume
+    pub(crate) volume: String,
+    /// The archive, also with gzip or zstd; - for stdin
+    #[arg(default_value = "-")]
+    pub(crate) file: PathBuf,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Move {
+    /// The host that gets them, by name or id
+    #[arg(long, value_name = "NODE")]
+    pub(crate) to: String,
+    /// The host that has them (default: the one whose copy a service uses, or else the host of the daemon)
+    #[arg(long)]
+    pub(crate) node: Option<String>,
+    /// Keep the old copies; no task returns to them
+    #[arg(long)]
+    pub(crate) keep: bool,
+    #[arg(required = true, value_name = "VOLUME")]
+    pub(crate) volumes: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Claims {
+    /// Only the data on this host, by name or id
+    #[arg(long, default_value = "")]
+    pub(crate) node: String,
+    #[command(flatten)]
+    pub(crate) listing: Listing,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Abandon {
+    /// Such as db.1
+    pub(crate) task: String,
+    /// Default: all its volumes
+    pub(crate) volume: Option<String>,
 }

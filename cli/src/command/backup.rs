@@ -92,5 +92,7 @@ pub(super) async fn restore(host: &Path, a: &cluster::Restore) -> Result<(), Fai
     out::line(
         "The hosts of the backup are removed. On each that is left, run 'shoal leave --force', and join it again.",
     )?;
+    // The cluster is restored, whether or not this is answered.
+    super::volume::claims::note_waiting(&super::volume::claims::held_by(&client, "").await.unwrap_or_default());
     invite(&r)
 }

@@ -30,9 +30,9 @@ use crate::{
 };
 
 /// Size of one chunk; gRPC servers refuse messages of 4 MiB.
-const PIECE_BYTES: usize = 256 << 10;
+pub(super) const PIECE_BYTES: usize = 256 << 10;
 /// Chunks that may be read before the daemon takes them.
-const PIECES_AHEAD: usize = 8;
+pub(super) const PIECES_AHEAD: usize = 8;
 
 pub(super) async fn run(client: &Client, verb: &Image) -> Result<(), Failure> {
     match verb {
@@ -144,14 +144,14 @@ where
     }
 }
 
-async fn open(from: &Path) -> Result<Pin<Box<dyn AsyncRead + Send>>, Failure> {
+pub(super) async fn open(from: &Path) -> Result<Pin<Box<dyn AsyncRead + Send>>, Failure> {
     if from == Path::new("-") {
         return Ok(Box::pin(tokio::io::stdin()));
     }
     Ok(Box::pin(tokio::fs::File::open(from).await.map_err(|e| unreadable(from, &e))?))
 }
 
-fn unreadable(from: &Path, e: &io::Error) -> Failure {
+pub(super) fn unreadable(from: &Path, e: &io::Error) -> Failure {
     Failure::usage(format!("cannot read {}: {e}", from.display()))
 }
 

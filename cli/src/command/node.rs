@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use super::{
     cluster::{resolve_self, warn_of_two_managers},
     each, inspect_each, show, tasks,
+    volume::{claims, moving},
 };
 use crate::{
     args::{Rows, node::Node, node::Update},
@@ -36,10 +37,12 @@ pub(super) async fn run(host: &Path, verb: &Node) -> Result<(), Failure> {
         Node::Rm(rm) => {
             each(&rm.names.nodes, |name| async move {
                 let node = resolve_self(client, &name).await?;
+                let held = claims::held_by(client, &node).await?;
                 client
                     .control()
                     .remove_node(pb::RemoveNodeRequest { node, force: rm.force, request_id: request_id() })
                     .await?;
+                claims::note_removed(client, held).await;
                 Ok(name)
             })
             .await
@@ -126,7 +129,18 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
     if u.wait && !drains {
         return Err(Failure::usage("wait: only --availability drain takes a while"));
     }
+    if u.move_data && !drains {
+        return Err(Failure::usage("move-data: it belongs to --availability drain"));
+    }
     let node = request.node.clone();
+    let held = if drains { claims::held_by(client, &node).await? } else { Vec::new() };
+    for pb::Claim { slot, volume, host, .. } in held.iter().filter(|_| !u.move_data) {
+        out::note(format!("{slot} will wait for {host}, which has its volume {volume}; --move-data takes that along"));
+    }
+    if u.move_data {
+        // First, so that each task runs until it is its turn, and runs on here if its move fails.
+        moving::evacuate(client, &held).await?;
+    }
     client.control().update_node(request).await?;
     out::line(&u.node)?;
     if u.role.is_some() {

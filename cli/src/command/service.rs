@@ -88,6 +88,7 @@ async fn create(host: &Path, c: &Create) -> Result<(), Failure> {
     let publishes = !spec.publish.is_empty();
     let request = pb::CreateServiceRequest { spec: Some(spec), request_id: request_id() };
     let r = client.control().create_service(request).await?.into_inner();
+    out::warnings(&r.warnings);
     if publishes {
         clear_ports::warn(client, vec![name.clone()]).await;
     }
@@ -150,9 +151,13 @@ async fn change(
             spec: Some(spec),
             request_id: request_id(),
             rollback,
+            revision: shoal_proto::SPEC_REVISION,
         };
         match client.control().update_service(request).await {
-            Ok(reply) => return Ok((name, reply.into_inner())),
+            Ok(reply) => {
+                out::warnings(&reply.get_ref().warnings);
+                return Ok((name, reply.into_inner()));
+            }
             Err(s) if s.code() == tonic::Code::Aborted && attempt < MAX_ATTEMPTS => attempt += 1,
             Err(s) => return Err(s.into()),
         }

@@ -24,7 +24,7 @@ use crate::{
     client::{Client, request_id},
     failure::{Exit, Failure},
     out,
-    progress::follow::follow,
+    progress::follow::{follow, follow_kept},
     request::compose::deployment,
     view::stack::Row,
 };
@@ -135,7 +135,8 @@ async fn wanted(client: &Client, a: &Wanted) -> Result<pb::DeployStackRequest, F
 /// Shows what the request would change, and writes a plan that does exactly this.
 async fn diff(client: &Client, request: pb::DeployStackRequest, plan: Option<&PathBuf>) -> Result<ExitCode, Failure> {
     let dry = pb::DeployStackRequest { dry_run: true, ..request.clone() };
-    let changes = client.control().deploy_stack(dry).await?.into_inner().changes;
+    let pb::StackReply { changes, warnings } = client.control().deploy_stack(dry).await?.into_inner();
+    out::warnings(&warnings);
     said(&changes)?;
     let is_change = |change: &pb::StackChange| !["kept", "left"].contains(&change.did.as_str());
     let code = if changes.iter().any(is_change) { ExitCode::from(CHANGES) } else { ExitCode::SUCCESS };
@@ -187,18 +188,20 @@ async fn pin(client: &Client, request: &mut pb::DeployStackRequest, only_new: bo
     Err(Failure::new(Exit::General, lines.join("\n")))
 }
 
-/// Deploys, and waits for the services that have changed.
+/// Deploys, and waits until all services of the file run, also those that have not changed.
 async fn carry_out(client: &Client, request: pb::DeployStackRequest, wait: &Wait) -> Result<(), Failure> {
     let request = pb::DeployStackRequest { request_id: request_id(), ..request };
     let dependencies = request.dependencies.clone();
-    let changes = client.control().deploy_stack(request).await?.into_inner().changes;
+    let pb::StackReply { changes, warnings } = client.control().deploy_stack(request).await?.into_inner();
+    out::warnings(&warnings);
     said(&changes)?;
-    let names = changes
-        .into_iter()
-        .filter(|change| change.kind == "service" && ["created", "changed"].contains(&change.did.as_str()))
-        .map(|change| change.name);
-    let names = in_order(names.collect(), &dependencies);
-    super::clear_ports::warn(client, names.clone()).await;
+    let services = |did: &[&str]| -> BTreeSet<String> {
+        let those = changes.iter().filter(|change| change.kind == "service" && did.contains(&change.did.as_str()));
+        those.map(|change| change.name.clone()).collect()
+    };
+    let (changed, kept) = (services(&["created", "changed"]), services(&["kept"]));
+    super::clear_ports::warn(client, in_order(changed.clone(), &dependencies)).await;
+    let names = in_order(&changed | &kept, &dependencies);
     if wait.detach || names.is_empty() {
         return Ok(());
     }
@@ -208,6 +211,9 @@ async fn carry_out(client: &Client, request: pb::DeployStackRequest, wait: &Wait
         let missing = dependencies.iter().find(|d| d.service == *name && failed.contains(&d.on));
         let ended = match missing {
             Some(missing) => Err(Failure::new(Exit::NotConverged, format!("service {name} waits for {}", missing.on))),
+            // A run that its schedule has begun is no part of the deploy.
+            None if kept.contains(name) && service.next_run_ms > 0 => Ok(()),
+            None if kept.contains(name) => follow_kept(client, name, &service, wait).await,
             None => follow(client, name, service.id, service.version, wait).await,
         };
         if let Err(failure) = ended {

@@ -1,5 +1,9 @@
 //! `volume …`. Each host has its own volumes, and answers for them.
 
+pub(super) mod claims;
+pub(super) mod moving;
+mod transfer;
+
 use futures::future::join_all;
 use shoal_proto::pb;
 use std::time::Duration;
@@ -44,6 +48,11 @@ pub(super) async fn run(client: &Client, verb: &Volume) -> Result<(), Failure> {
             .await
         }
         Volume::Prune(p) => prune(client, p).await,
+        Volume::Export(e) => transfer::export(client, node(client, &e.on).await?, e).await,
+        Volume::Import(i) => transfer::import(client, node(client, &i.on).await?, i).await,
+        Volume::Move(m) => moving::run(client, m).await,
+        Volume::Claims(c) => claims::ls(client, c).await,
+        Volume::Abandon(a) => claims::abandon(client, a).await,
     }
 }
 

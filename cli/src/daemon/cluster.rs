@@ -264,6 +264,9 @@ impl Cluster {
                 identity.node
             )));
         }
+        if !removed && !force {
+            self.host().check_unclaimed().map_err(Status::failed_precondition)?;
+        }
         if !removed {
             if let Ok(manager) = self.seats.manager()
                 && manager.may_step_down().await?

@@ -1,5 +1,10 @@
-//! The `NodeDisk` service: the images of this host and what else takes its disk, for its users and for managers.
+//! The `NodeDisk` service: the images of this host, the content of its volumes and what else takes its disk, for its users and for managers.
 
+use futures::{
+    StreamExt as _,
+    stream::{self, BoxStream},
+};
+use prost::bytes::Bytes;
 use shoal_agent::{Disk, created_ms};
 use shoal_proto::{
     MAX_MESSAGE_BYTES,
@@ -9,12 +14,16 @@ use shoal_proto::{
     },
 };
 use shoal_runtime::Runtime;
-use tokio_util::io::{StreamReader, SyncIoBridge};
+use std::io::{self, BufWriter};
+use tokio_util::io::{ReaderStream, StreamReader, SyncIoBridge};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::local::{pieces, refused, shown};
 
 type Answer<T> = Result<Response<T>, Status>;
+
+/// One message of an archive; gRPC servers refuse those of 4 MiB.
+const CHUNK_BYTES: usize = 256 << 10;
 
 pub(super) struct Service(pub(super) Disk);
 
@@ -30,6 +39,29 @@ impl Service {
 
 #[tonic::async_trait]
 impl NodeDisk for Service {
+    type ExportVolumeStream = BoxStream<'static, Result<pb::VolumeChunk, Status>>;
+
+    async fn export_volume(&self, request: Request<pb::ExportVolumeRequest>) -> Answer<Self::ExportVolumeStream> {
+        let (runtime, pb::ExportVolumeRequest { name, force }) = (self.runtime().clone(), request.into_inner());
+        // If the client goes away, the reader is dropped, and the next write fails.
+        let (reader, writer) = tokio::io::duplex(2 * CHUNK_BYTES);
+        let writer = BufWriter::with_capacity(CHUNK_BYTES, SyncIoBridge::new(writer));
+        let exported = stream::once(async move { runtime.export_volume(&name, force, writer).await });
+        let failure = exported.filter_map(async |exported| exported.err().map(|e| Err(refused(e))));
+        let chunks = ReaderStream::with_capacity(reader, CHUNK_BYTES)
+            .map(|data| Ok(pb::VolumeChunk { data: data?.into(), ..Default::default() }));
+        Ok(Response::new(stream::select(chunks, failure).boxed()))
+    }
+
+    async fn import_volume(&self, request: Request<Streaming<pb::VolumeChunk>>) -> Answer<pb::ImportVolumeReply> {
+        let mut chunks = request.into_inner();
+        let pb::VolumeChunk { data, name, labels } = chunks.message().await?.unwrap_or_default();
+        let rest = chunks.map(|chunk| chunk.map(|chunk| Bytes::from(chunk.data)).map_err(io::Error::other));
+        let archive = SyncIoBridge::new(StreamReader::new(stream::iter([Ok(Bytes::from(data))]).chain(rest)));
+        let copy = self.runtime().import_volume(&name, labels, archive).await.map_err(refused)?;
+        Ok(Response::new(pb::ImportVolumeReply { copy: copy.0 }))
+    }
+
     async fn get_disk_usage(&self, _: Request<pb::GetDiskUsageRequest>) -> Answer<pb::GetDiskUsageReply> {
         self.0.usage().await.map(Response::new)
     }

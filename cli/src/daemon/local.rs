@@ -290,8 +290,9 @@ pub(super) fn shown(image: &Image, references: Vec<String>) -> pb::Image {
 
 pub(super) fn refused(error: Error) -> Status {
     let code = match &error {
-        Error::Reference(_) => Code::InvalidArgument,
-        Error::NoSuchImage(_) => Code::NotFound,
+        Error::Reference(_) | Error::VolumeName(_) => Code::InvalidArgument,
+        Error::VolumeExists(_) => Code::AlreadyExists,
+        Error::NoSuchImage(_) | Error::NoSuchVolume(_) => Code::NotFound,
         _ => Code::FailedPrecondition,
     };
     Status::new(code, format!("{:#}", anyhow::Error::new(error)))

@@ -22,7 +22,20 @@ pub(crate) fn now() -> Timestamp {
 
 /// `version` is the service's version after the change to wait for.
 pub(crate) async fn follow(client: &Client, name: &str, id: u64, version: u64, wait: &Wait) -> Result<(), Failure> {
-    let mut watch = Watch::new(version, wait.timeout, now());
+    watched(client, name, id, Watch::new(version, wait.timeout, now()), wait).await
+}
+
+/// The same for a service that has not changed.
+pub(crate) async fn follow_kept(
+    client: &Client,
+    name: &str,
+    service: &pb::Service,
+    wait: &Wait,
+) -> Result<(), Failure> {
+    watched(client, name, service.id, Watch::new(service.version, wait.timeout, now()).kept(), wait).await
+}
+
+async fn watched(client: &Client, name: &str, id: u64, mut watch: Watch, wait: &Wait) -> Result<(), Failure> {
     let mut show = Show::new(wait.quiet);
     tokio::select! {
         ended = converge(client, id, &mut watch, &mut show) => ended_as(name, ended, &mut show),
@@ -93,7 +106,10 @@ fn ended_as(name: &str, ended: Result<Verdict, Failure>, show: &mut Show) -> Res
                 format!("service {name} cannot be placed: {first}{more}; it continues as soon as that changes: {look}"),
             )
         }
-        Verdict::Paused { why } => {
+        Verdict::Paused { why, is_rollback: true } => {
+            (Exit::NotConverged, format!("the rollback of service {name} is paused: {why}; {look}"))
+        }
+        Verdict::Paused { why, is_rollback: false } => {
             let next = format!("fix it with 'shoal service update', or go back with 'shoal service rollback {name}'");
             (Exit::NotConverged, format!("the update of service {name} is paused: {why}; {next}"))
         }
@@ -118,7 +134,7 @@ mod tests {
         for (verdict, number) in [
             (Verdict::Failing { task: "web.1".into(), failures: 3, why: "exit code 1".into() }, 5),
             (Verdict::Stuck { why: vec!["web.1: no address left".into()] }, 6),
-            (Verdict::Paused { why: "web.1 did not start".into() }, 5),
+            (Verdict::Paused { why: "web.1 did not start".into(), is_rollback: false }, 5),
             (Verdict::RolledBack { why: "web.1 did not start".into() }, 5),
             (Verdict::TimedOut, 5),
             (Verdict::Removed, 3),

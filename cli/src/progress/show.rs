@@ -54,8 +54,9 @@ impl Show {
                 }
                 for (bar, line) in bars.iter().zip(text) {
                     bar.set_message(inert::text(&line));
-                    bar.tick();
                 }
+                // indicatif skips draws that come too fast, and nothing would repeat the last one.
+                bars.iter().for_each(ProgressBar::force_draw);
             }
         }
     }

@@ -43,6 +43,7 @@ pub(crate) enum Verdict {
     /// The managers have stopped the update.
     Paused {
         why: String,
+        is_rollback: bool,
     },
     /// The managers have undone the change.
     RolledBack {
@@ -98,6 +99,8 @@ pub(crate) struct Watch {
     update: Option<Update>,
     /// The change to wait for is a rollback itself.
     rolls_back: bool,
+    /// There was no change: the service has to run as it is.
+    is_kept: bool,
     removed: bool,
     summary: Summary,
     waiting: Vec<String>,
@@ -140,12 +143,19 @@ impl Watch {
             unchanged: None,
             update: None,
             rolls_back: false,
+            is_kept: false,
             removed: false,
             summary: Summary::default(),
             waiting: vec![],
             under_way: true,
             enough_failures: FAILURES,
         }
+    }
+
+    /// For a service that a deploy has left as it was. The time that its tasks have run already counts, and so do their
+    /// failures.
+    pub(crate) fn kept(self) -> Self {
+        Self { is_kept: true, ..self }
     }
 
     pub(crate) fn summary(&self) -> &Summary {
@@ -191,7 +201,11 @@ impl Watch {
             && !service.is_rebalancing;
         let running = latest.values().filter(|t| t.state == TaskState::Running).map(|t| t.task.id).collect();
         let same = running == self.running;
-        self.whole_since = whole.then(|| self.whole_since.filter(|_| same).unwrap_or(now));
+        let begun = match self.is_kept {
+            true => latest.values().map(|t| t.since()).max().unwrap_or_default().min(now),
+            false => now,
+        };
+        self.whole_since = whole.then(|| self.whole_since.filter(|_| same).unwrap_or(begun));
         self.running = running;
         self.settle = self.settle(service, &tasks);
 
@@ -238,7 +252,7 @@ impl Watch {
         let is_older = |t: &&Seen<'_>| t.state == TaskState::Running && t.task.created_ms < service.updated_ms;
         let unchanged =
             self.unchanged.get_or_insert_with(|| tasks.iter().filter(is_older).map(|t| t.task.id).collect());
-        if is_watched || self.running.is_subset(unchanged) {
+        if !self.is_kept && (is_watched || self.running.is_subset(unchanged)) {
             return SETTLE;
         }
         let monitor = service.spec.as_ref().and_then(|spec| spec.update.as_ref()).and_then(|update| update.monitor_ms);
@@ -272,8 +286,13 @@ impl Watch {
         });
         // Scaling creates no new spec version. Failures from before it say nothing about it.
         let is_fresh = service.spec_version == service.version;
+        let is_well = |t: &&Seen<'_>| t.wanted && t.state == TaskState::Running || t.state == TaskState::Complete;
+        let well: BTreeSet<Slot> = tasks.iter().filter(is_well).map(|t| t.slot).collect();
         for t in failed {
-            if self.fingerprint.is_none() && !is_fresh {
+            if self.is_kept && well.contains(&t.slot) {
+                continue;
+            }
+            if self.fingerprint.is_none() && !is_fresh && !self.is_kept {
                 self.old_failures.insert(t.task.id);
             } else if !self.old_failures.contains(&t.task.id) {
                 let ended = Ended { name: t.task.name.clone(), why: t.why() };
@@ -302,7 +321,9 @@ impl Watch {
             Some(Update { state, why }) if state.is_rollback() && !state.is_under_way() && !self.rolls_back => {
                 return Verdict::RolledBack { why: why.clone() };
             }
-            Some(Update { state, why }) if state.is_paused() => return Verdict::Paused { why: why.clone() },
+            Some(Update { state, why }) if state.is_paused() => {
+                return Verdict::Paused { why: why.clone(), is_rollback: state.is_rollback() };
+            }
             Some(_) | None => {}
         }
         if let Some(since) = self.whole_since
@@ -363,6 +384,10 @@ impl<'a> Seen<'a> {
 
     fn message(&self) -> &'a str {
         self.task.status.as_ref().map_or("", |s| &s.message)
+    }
+
+    fn since(&self) -> Timestamp {
+        Timestamp(self.task.status.as_ref().map_or(0, |s| s.since_ms))
     }
 
     fn why(&self) -> String {

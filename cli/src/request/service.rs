@@ -247,13 +247,20 @@ pub(crate) fn roll_back(
         let versions: Vec<String> = earlier.iter().map(|e| e.version.to_string()).collect();
         let why = match (versions.is_empty(), to) {
             (false, Some(to)) => format!("no earlier version {to}: it has {}", versions.join(", ")),
-            _ => "no earlier version".to_owned(),
+            (false, None) => format!("no earlier version that has run: --to names one of {}", versions.join(", ")),
+            (true, _) => "no earlier version".to_owned(),
         };
         Failure::new(Exit::Conflict, format!("service {} has {why}", now.name))
     };
-    let found = earlier.iter().find(|e| to.is_none_or(|to| e.version == to)).and_then(|e| e.spec.clone());
-    let found = found.ok_or_else(none)?;
-    *now = pb::ServiceSpec { labels: now.labels.clone(), mode: now.mode, forced: now.forced, ..found };
+    let found = earlier.iter().find(|e| to.map_or(!e.failed, |to| e.version == to)).and_then(|e| e.spec.clone());
+    let found =
+        pb::ServiceSpec { labels: now.labels.clone(), mode: now.mode, forced: now.forced, ..found.ok_or_else(none)? };
+    if to.is_none() && found == *now && earlier.first().is_some_and(|replaced| replaced.failed) {
+        let why =
+            "has the last version that ran already; --to names another one, and 'shoal service inspect' lists them";
+        return Err(Failure::new(Exit::Conflict, format!("service {} {why}", now.name)));
+    }
+    *now = found;
     Ok(())
 }
 

@@ -60,6 +60,7 @@ pub(crate) fn row(s: &pb::Service) -> Row {
 
 pub(crate) fn inspected(s: &pb::Service) -> Value {
     let spec = s.spec.clone().unwrap_or_default();
+    let schedule = spec.job.as_ref().map(|job| job.schedule.clone()).unwrap_or_default();
     let endpoint = json!({ "Mode": spec.endpoint_mode, "Ports": ports(&spec.publish) });
     let mode = match (&spec.mode, &spec.job) {
         (Some(Mode::Global(_)), None) => json!({ "Global": {} }),
@@ -103,9 +104,9 @@ pub(crate) fn inspected(s: &pb::Service) -> Value {
         "Running": s.running,
         "Wanted": s.wanted,
     });
-    if let Some(update) = &s.update {
-        out["UpdateStatus"] = update_status(update);
-    }
+    out["UpdateStatus"] = s.update.as_ref().map_or(Value::Null, update_status);
+    out["Schedule"] = json!(schedule);
+    out["NextRun"] = json!(if s.next_run_ms == 0 { String::new() } else { time(s.next_run_ms) });
     out
 }
 
@@ -211,6 +212,15 @@ fn container(c: &pb::ContainerSpec) -> Value {
     if !c.mounts.is_empty() {
         put("Mounts", c.mounts.iter().map(mount::specified).collect());
     }
+    for (key, kind, name) in [("Secrets", "secret", "SecretName"), ("Configs", "config", "ConfigName")] {
+        let file = |f: &pb::FileMount| {
+            let target =
+                json!({ "Name": f.target, "UID": f.uid.to_string(), "GID": f.gid.to_string(), "Mode": f.mode });
+            // `Version` and `OnChange` are Shoal's own.
+            json!({ name: f.name, "File": target, "Version": f.version, "OnChange": f.on_change })
+        };
+        put(key, c.files.iter().filter(|f| f.kind == kind).map(file).collect());
+    }
     if c.health.is_some() {
         put("Healthcheck", healthcheck(c.health.as_ref()));
     }
@@ -222,7 +232,7 @@ fn container(c: &pb::ContainerSpec) -> Value {
 /// A version for `service rollback --to`.
 fn earlier(e: &pb::EarlierSpec) -> Value {
     let spec = e.spec.clone().and_then(|spec| spec.container).unwrap_or_default();
-    json!({ "Version": e.version, "Until": time(e.until_ms), "ContainerSpec": container(&spec) })
+    json!({ "Version": e.version, "Until": time(e.until_ms), "Failed": e.failed, "ContainerSpec": container(&spec) })
 }
 
 fn sidecar(s: &pb::Sidecar) -> Value {

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use shoal_common::data::CopyId;
 use shoal_proto::pb;
 
 use super::{listed, time};
@@ -44,6 +45,29 @@ pub(crate) fn inspected(v: &pb::HostVolume) -> Value {
         "CreatedAt": time(v.created_ms),
         // Not in Docker.
         "Anonymous": v.anonymous,
+        "Copy": copy(v.copy),
         "Users": v.users,
     })
+}
+
+/// A row of `volume claims`.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Claim {
+    pub(crate) task: String,
+    pub(crate) volume: String,
+    pub(crate) node: String,
+    pub(crate) copy: String,
+    /// `present`, `moving` or `missing`.
+    pub(crate) state: String,
+    /// Its service exists, and mounts the volume.
+    pub(crate) used: bool,
+}
+
+pub(crate) fn claim(c: pb::Claim) -> Claim {
+    Claim { task: c.slot, volume: c.volume, node: c.host, copy: copy(c.copy), state: c.state, used: c.used }
+}
+
+fn copy(id: Option<u64>) -> String {
+    id.map(|id| CopyId(id).to_string()).unwrap_or_default()
 }

@@ -107,6 +107,16 @@ impl ServiceSpec {
         [&self.container].into_iter().chain(self.sidecars.iter().map(|sidecar| &sidecar.container))
     }
 
+    /// The mounts of all containers of a task.
+    pub fn mounts(&self) -> impl Iterator<Item = &Mount> {
+        self.containers().flat_map(|container| &container.mounts)
+    }
+
+    /// Whether its tasks have to find their volumes again.
+    pub fn keeps_data(&self) -> bool {
+        self.mounts().any(|mount| mount.kept_source().is_some())
+    }
+
     pub fn images(&self) -> impl Iterator<Item = &String> {
         self.containers().map(|container| &container.image)
     }

@@ -257,28 +257,15 @@ impl Mount {
         }
     }
 
-    /// The volume whose data a task needs to find again: named, on one host only, and without `volume-anywhere`.
-    pub fn kept_volume(&self) -> Option<&VolumeName> {
+    /// The name or template of a volume whose data a task needs to find again: named, on one host only, and without
+    /// `volume-anywhere`.
+    pub fn kept_source(&self) -> Option<&str> {
         match &self.source {
-            MountSource::Volume(name) if self.is_kept() => Some(name),
-            MountSource::Volume(_)
-            | MountSource::Template(_)
-            | MountSource::Bind(_)
-            | MountSource::Tmpfs
-            | MountSource::Anonymous(_) => None,
+            MountSource::Volume(name) => Some(name.as_str()),
+            MountSource::Template(name) => Some(name.as_str()),
+            MountSource::Bind(_) | MountSource::Tmpfs | MountSource::Anonymous(_) => None,
         }
-    }
-
-    /// The same, if the name is a template.
-    pub fn kept_template(&self) -> Option<&String> {
-        match &self.source {
-            MountSource::Template(name) if self.is_kept() => Some(name),
-            MountSource::Volume(_)
-            | MountSource::Template(_)
-            | MountSource::Bind(_)
-            | MountSource::Tmpfs
-            | MountSource::Anonymous(_) => None,
-        }
+        .filter(|_| self.is_kept())
     }
 
     fn is_kept(&self) -> bool {
@@ -339,11 +326,11 @@ mod tests {
         ] {
             let mut mount = Mount::new(MountSource::Volume("v".parse().unwrap()), "/v");
             mount.volume.backing = Backing::of_options(&options(text)).unwrap();
-            assert_eq!(mount.kept_volume().is_some(), kept, "{text}");
+            assert_eq!(mount.kept_source().is_some(), kept, "{text}");
             mount.volume.anywhere = true;
-            assert_eq!(mount.kept_volume(), None);
+            assert_eq!(mount.kept_source(), None);
         }
-        assert_eq!(Mount::new(MountSource::Anonymous("v".parse().unwrap()), "/v").kept_volume(), None);
+        assert_eq!(Mount::new(MountSource::Anonymous("v".parse().unwrap()), "/v").kept_source(), None);
     }
 
     #[test]

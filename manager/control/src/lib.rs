@@ -33,9 +33,9 @@ use shoal_state::{Command, Node, State};
 pub use draft::{BATCH_CHANGES, ENTRY_CHANGES};
 pub use keys::Keys;
 pub use liveness::Liveness;
-pub use orchestrator::{order::waits_for, update::pull::pulling};
+pub use orchestrator::{job::run_is_over, order::waits_for, update::pull::pulling};
 pub use reaper::HISTORY_PER_SLOT;
-pub use scheduler::{check_spare_place, uneven};
+pub use scheduler::{check_spare_place, sharing, uneven};
 pub use survey::Survey;
 
 /// What the leader should propose now, and when to decide again if nothing changes until then.

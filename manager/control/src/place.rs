@@ -45,9 +45,7 @@ impl<'s, 'a> Place<'s, 'a> {
                 | TaskState::Shutdown
                 | TaskState::Orphaned => false,
             };
-            // An exit code means that a process ran, if only for a moment.
-            let ran = seen.task.started.is_some() || seen.task.status.exit_code.is_some();
-            failed && !ran && seen.ended_by_itself() && seen.task.spec_version == version
+            failed && !seen.task.has_run() && seen.ended_by_itself() && seen.task.spec_version == version
         };
         self.history.iter().rev().take_while(unstarted).copied()
     }

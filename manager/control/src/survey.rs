@@ -117,6 +117,7 @@ impl Survey {
         let waits = match board.state.services.get(&id) {
             Some(service) => orchestrator::decide(service, &mut tasks, board, self.now, draft),
             None => {
+                orchestrator::claim::claim(&tasks, state, draft);
                 reaper::clear_removed_service(&tasks, draft);
                 false
             }
@@ -126,7 +127,8 @@ impl Survey {
         // The state may refuse the changes, and some may not have fitted in the batch.
         let is_done = draft.asked == asked && !(waits && draft.is_full()) && !tasks.iter().any(|seen| seen.lost);
         put(&mut self.dirty, id, !is_done);
-        let is_steady = state.services.get(&id).is_some_and(|service| !orchestrator::follows_starts(service, &tasks));
+        let is_steady =
+            state.services.get(&id).is_some_and(|service| !orchestrator::follows_starts(service, &tasks, state));
         put(&mut self.steady, id, is_steady && !waits);
     }
 
@@ -184,6 +186,11 @@ impl Survey {
         self.dirty.extend(self.awaiting.iter().filter(awaits_moved));
         // Tasks wait for the hosts that have their data.
         room_changed |= before.volumes.diff(&state.volumes).next().is_some();
+        room_changed |= before.copies.diff(&state.copies).next().is_some();
+        for row in before.claims.diff(&state.claims) {
+            let names = sides(&row).into_iter().flatten().map(|claim| claim.of.service.as_str());
+            self.dirty.extend(names.filter_map(|name| state.find_service(name)).map(|service| service.id));
+        }
         room_changed |= self.follow_nodes(&before, state);
         let networks: BTreeSet<NetworkId> = before.networks.diff(&state.networks).map(|row| key(&row)).collect();
         let is_on_one = |id: &ServiceId| {

@@ -4,6 +4,7 @@
 mod asker;
 mod backup;
 mod cluster;
+mod data;
 mod file;
 mod find;
 pub(crate) mod host;
@@ -169,6 +170,18 @@ impl control_server::Control for Control {
 
     async fn remove_registry(&self, r: Request<pb::RemoveRegistryRequest>) -> Answer<pb::RemoveRegistryReply> {
         answer!(self, registry::remove, r)
+    }
+
+    async fn list_claims(&self, r: Request<pb::ListClaimsRequest>) -> Answer<pb::ListClaimsReply> {
+        answer!(self, data::list, r)
+    }
+
+    async fn abandon_data(&self, r: Request<pb::AbandonDataRequest>) -> Answer<pb::AbandonDataReply> {
+        answer!(self, data::abandon, r)
+    }
+
+    async fn move_data(&self, r: Request<pb::MoveDataRequest>) -> Answer<pb::MoveDataReply> {
+        answer!(self, data::step, r)
     }
 
     async fn create_file(&self, r: Request<pb::CreateFileRequest>) -> Answer<pb::CreateFileReply> {

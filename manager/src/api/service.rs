@@ -1,7 +1,7 @@
 //! Services.
 
 use shoal_common::{Invalid, Level, LogIndex, NodeId, service::ServiceSpec};
-use shoal_control::{check_spare_place, uneven::steps};
+use shoal_control::{check_spare_place, sharing, uneven::steps};
 use shoal_proto::{Call, convert::service_spec, pb};
 use shoal_state::{Command, Rejection, Reply, State};
 
@@ -23,12 +23,13 @@ pub(super) async fn create(
     let request = request(&asked.request_id, By::Managers, Call::ControlCreateService, &asked)?;
     let make = |state: &State| {
         let spec = Box::new(spec(state, asked.spec.clone(), manager.node, None)?);
-        Ok((Command::CreateService { spec }, ()))
+        let warnings = warnings(state, &spec, None);
+        Ok((Command::CreateService { spec }, warnings))
     };
-    let (Reply::Service(id, version), ()) = write_on(manager, request, here(manager), 1, make).await? else {
+    let (Reply::Service(id, version), warnings) = write_on(manager, request, here(manager), 1, make).await? else {
         return Err(reused(request));
     };
-    Ok(pb::CreateServiceReply { id: id.0, version: version.0 })
+    Ok(pb::CreateServiceReply { id: id.0, version: version.0, warnings })
 }
 
 pub(super) async fn update(
@@ -39,15 +40,17 @@ pub(super) async fn update(
     let make = |state: &State| {
         let service = find::service(state, &asked.service)?;
         let version = if asked.version == 0 { service.version } else { LogIndex(asked.version) };
-        let spec = Box::new(spec(state, asked.spec.clone(), manager.node, Some(&service.spec))?);
+        let completed = asked.completed_spec(|| service.spec.clone().into());
+        let spec = Box::new(spec(state, completed, manager.node, Some(&service.spec))?);
         let rollback = asked.rollback && state.level >= Level::HAS_GUESTS;
-        Ok((Command::UpdateService { service: service.id, version, spec, rollback }, ()))
+        let warnings = warnings(state, &spec, Some(&service.spec));
+        Ok((Command::UpdateService { service: service.id, version, spec, rollback }, warnings))
     };
     let tries = if asked.version == 0 { ANY_VERSION_TRIES } else { 1 };
-    let (Reply::Service(id, version), ()) = write_on(manager, request, here(manager), tries, make).await? else {
+    let (Reply::Service(id, version), warnings) = write_on(manager, request, here(manager), tries, make).await? else {
         return Err(reused(request));
     };
-    Ok(pb::UpdateServiceReply { id: id.0, version: version.0 })
+    Ok(pb::UpdateServiceReply { id: id.0, version: version.0, warnings })
 }
 
 pub(super) async fn list(manager: &Manager, asked: pb::ListServicesRequest) -> Result<pb::ListServicesReply, Refusal> {
@@ -97,6 +100,13 @@ pub(super) async fn rebalance(
         write(manager, request, Command::RebalanceServices { services: uneven }).await?;
     }
     Ok(pb::RebalanceServicesReply { moves })
+}
+
+/// Those that did not hold for the present spec already.
+fn warnings(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Vec<String> {
+    let of = |spec| sharing(state, spec, state.services.values().map(|service| &service.spec));
+    let known = before.map(of).unwrap_or_default();
+    of(spec).into_iter().filter(|warning| !known.contains(warning)).collect()
 }
 
 /// Converts the spec, and resolves the names of its networks. `before`: that of the service that is updated.

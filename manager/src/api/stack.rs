@@ -28,17 +28,20 @@ pub(super) async fn deploy(manager: &Manager, asked: pb::DeployStackRequest) -> 
     let state = manager.consensus.read().await?;
     let (name, prune, dry_run, expected) = (asked.name.parse()?, asked.prune, asked.dry_run, asked.expected.clone());
     let spec = Box::new(spec(&state, asked, manager.node)?);
+    let own = || spec.services.iter().map(|service| &service.spec);
+    let warnings = own().flat_map(|service| shoal_control::sharing(&state, service, own())).collect();
     let command = Command::DeployStack { name, spec, prune };
     if dry_run || !expected.is_empty() {
         let planned = plan(&state, command.clone(), clock::now())?;
         if dry_run {
-            return Ok(pb::StackReply { changes: planned });
+            return Ok(pb::StackReply { changes: planned, warnings });
         }
         if planned != expected {
             return Err(Refusal::PlanOutdated);
         }
     }
-    changes(write(manager, request, command).await?).ok_or_else(|| reused(request))
+    let reply = changes(write(manager, request, command).await?).ok_or_else(|| reused(request))?;
+    Ok(pb::StackReply { warnings, ..reply })
 }
 
 pub(super) async fn remove(manager: &Manager, asked: pb::RemoveStackRequest) -> Result<pb::StackReply, Refusal> {

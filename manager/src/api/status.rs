@@ -39,6 +39,8 @@ pub(crate) enum Refusal {
     TooLate(Duration),
     #[error("this host is not a manager any more: try again")]
     Ending,
+    #[error("volume {volume} cannot move: {why}")]
+    Immovable { volume: String, why: String },
     #[error("the stack has changed since this plan was made: make a new plan")]
     PlanOutdated,
     #[error("the cluster's CA certificate cannot be read: {0}")]
@@ -65,6 +67,7 @@ impl Refusal {
             Refusal::StackJoined(_)
             | Refusal::StackLeft(_)
             | Refusal::TaskRuns(_)
+            | Refusal::Immovable { .. }
             | Refusal::TaskOfService { .. }
             | Refusal::LosesQuorum { .. } => Code::FailedPrecondition,
             Refusal::TooLate(_) => Code::DeadlineExceeded,
@@ -87,6 +90,7 @@ fn of_rejection(rejection: &Rejection) -> Code {
         Rejection::NotFound { .. } => Code::NotFound,
         Rejection::NameTaken { .. }
         | Rejection::FileExists { .. }
+        | Rejection::NotOfStack { .. }
         | Rejection::SubnetOverlap { .. }
         | Rejection::UnderlayOverlap { .. }
         | Rejection::AddressTaken { .. }
@@ -98,7 +102,7 @@ fn of_rejection(rejection: &Rejection) -> Code {
         | Rejection::AddressesExhausted { .. }
         | Rejection::PortsExhausted { .. }
         | Rejection::ResourceTaken { .. } => Code::ResourceExhausted,
-        Rejection::VersionConflict { .. } => Code::Aborted,
+        Rejection::VersionConflict { .. } | Rejection::MoveOvertaken { .. } => Code::Aborted,
         Rejection::AlreadyInitialised
         | Rejection::NotInitialised
         | Rejection::NetworkInUse { .. }
@@ -112,6 +116,8 @@ fn of_rejection(rejection: &Rejection) -> Code {
         | Rejection::NotAttachable { .. }
         | Rejection::NetworkElsewhere { .. }
         | Rejection::NoParent { .. }
+        | Rejection::DataInUse { .. }
+        | Rejection::VolumeMoves { .. }
         | Rejection::PredefinedNetwork { .. }
         | Rejection::LocalNetwork { .. }
         | Rejection::NodeIsReady { .. }

@@ -219,7 +219,7 @@ pub(super) fn service(state: &State, service: &Service) -> pb::Service {
         }),
         completed: completed(state, service),
         waits_for: waits_for(service, state).or_else(|| pulling(service, state)).unwrap_or_default(),
-        next_run_ms: schedule::due(service).map_or(0, |due| due.0),
+        next_run_ms: schedule::due(service, shoal_rt::clock::now()).map_or(0, |due| due.0),
         is_rebalancing: service.rebalances_after.is_some(),
     }
 }
@@ -230,6 +230,7 @@ pub(super) fn earlier(service: &Service) -> Vec<pb::EarlierSpec> {
         spec: Some(e.spec.clone().into()),
         version: e.version.0,
         until_ms: e.until.0,
+        failed: e.has_failed,
     };
     service.versions().iter().map(|earlier| row(earlier)).collect()
 }

@@ -9,8 +9,8 @@ use shoal_state::State;
 /// Refuses a new mount whose volume exists with other options on a host that may get a task. That host would refuse to start
 /// the task, after the old one has ended. `before`: the present spec, whose mounts are not checked again.
 pub(super) fn check(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Result<(), Invalid> {
-    let old: Vec<&Mount> = before.into_iter().flat_map(mounts).collect();
-    for mount in mounts(spec).filter(|mount| !old.contains(mount)) {
+    let old: Vec<&Mount> = before.into_iter().flat_map(ServiceSpec::mounts).collect();
+    for mount in spec.mounts().filter(|mount| !old.contains(mount)) {
         let (MountSource::Volume(name), Some(wanted)) = (&mount.source, &mount.volume.backing) else { continue };
         for (id, volumes) in &state.volumes {
             let Some(has) = volumes.get(name) else { continue };
@@ -29,9 +29,4 @@ pub(super) fn check(state: &State, spec: &ServiceSpec, before: Option<&ServiceSp
         }
     }
     Ok(())
-}
-
-fn mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
-    let containers = spec.sidecars.iter().map(|sidecar| &sidecar.container).chain([&spec.container]);
-    containers.flat_map(|container| &container.mounts)
 }

@@ -1,9 +1,9 @@
 //! Limits the reports of one node: only on its own tasks and containers, with a limited number of rows, and one message
 //! at a time.
 
-use shoal_common::{Level, NodeId, task::TaskStatus};
+use shoal_common::{NodeId, data::Inventory, task::TaskStatus};
 use shoal_proto::{
-    convert::{self, RunReport, host_volumes},
+    convert::{self, RunReport},
     pb,
 };
 use shoal_rt::{Buckets, Rate};
@@ -96,13 +96,10 @@ pub(super) fn rows(state: &State, node: NodeId, asked: pb::ReportStatusRequest) 
         tracing::warn!(%node, row = nth, "a row of a report on {kind} is left out: {why}");
     };
     let mut rows = Rows::default();
-    // Before the level is raised, the log cannot say it. The host repeats it now and then.
-    for on_wire in asked.volumes.into_iter().filter(|_| state.level >= Level::HAS_GUESTS) {
-        match host_volumes(on_wire) {
-            Ok(volumes) if state.volumes.get(&node).map_or(volumes.is_empty(), |known| **known == volumes) => {}
-            Ok(volumes) => rows.volumes.push(VolumesReport { node, volumes }),
-            Err(invalid) => left_out("volumes", 0, &invalid),
-        }
+    match asked.volumes.map(Inventory::try_from) {
+        Some(Ok(inventory)) => rows.volumes.extend(VolumesReport::news(state, node, inventory)),
+        Some(Err(invalid)) => left_out("volumes", 0, &invalid),
+        None => {}
     }
     for (n, on_wire) in asked.containers.into_iter().enumerate() {
         let report = match RunReport::try_from(on_wire) {

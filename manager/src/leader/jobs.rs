@@ -39,10 +39,10 @@ pub(super) async fn run(manager: Manager) {
 fn decide(state: &State, now: Timestamp) -> (Vec<Command>, Option<Timestamp>) {
     let (mut commands, mut next) = (Vec::new(), None);
     for service in state.services.values() {
-        let Some(due) = schedule::due(service) else { continue };
+        let Some(due) = schedule::due(service, now) else { continue };
         if due > now {
             next = Some(next.map_or(due, |next: Timestamp| next.min(due)));
-        } else if !state.tasks_of_service(service.id).any(|task| task.is_live()) {
+        } else if shoal_control::run_is_over(service, state, now) {
             commands.push(Command::RunJob { service: service.id, due: now });
         }
     }

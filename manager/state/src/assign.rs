@@ -295,5 +295,6 @@ pub(crate) fn task_assignment(level: Level, task: &Task) -> TaskAssignment {
         spec_version: task.spec_version,
         ports: task.ports.clone(),
         service_labels: task.spec.labels.clone(),
+        copies: task.copies.clone(),
     }
 }

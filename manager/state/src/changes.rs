@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     assign::{container_assignment, for_templates, ingress_host, known, on_network, task_assignment, tunnel},
-    state::{Container, Network, Node, Service, State, Task},
+    state::{Claim, Container, Network, Node, Service, State, Task},
     table::{Table, key, sides},
     visible::Visible,
 };
@@ -135,6 +135,7 @@ impl State {
         for row in before.services.diff(&self.services) {
             service(sides(&row), &mut touched, &mut stale);
         }
+        touched.nodes.extend(self.with_other_claims(before));
         for row in before.networks.diff(&self.networks) {
             let [old, new] = sides(&row);
             if old.map(shown) != new.map(shown) {
@@ -184,6 +185,30 @@ impl State {
             touched.nodes.extend(self.tasks.values().filter(shown_otherwise).filter_map(|task| task.node));
         }
         touched
+    }
+
+    /// The nodes on which other volumes are claimed than before.
+    fn with_other_claims(&self, before: &State) -> BTreeSet<NodeId> {
+        let mut nodes = BTreeSet::new();
+        if before.claims.is_empty() && self.claims.is_empty() {
+            return nodes;
+        }
+        let node = |claim: &Claim| claim.data.as_ref().map(|data| data.node);
+        for row in before.claims.diff(&self.claims) {
+            nodes.extend(both(sides(&row)).filter_map(node));
+        }
+        for row in before.services.diff(&self.services) {
+            let [old, new] = sides(&row);
+            if !old.zip(new).is_some_and(|(old, new)| old.spec.mounts().eq(new.spec.mounts())) {
+                nodes.extend(
+                    old.or(new).into_iter().flat_map(|s| self.claims_of_service(&s.spec.name)).filter_map(node),
+                );
+            }
+        }
+        nodes.extend(before.volumes.diff(&self.volumes).map(|row| key(&row)));
+        nodes.extend(before.copies.diff(&self.copies).map(|row| key(&row)));
+        nodes.retain(|node| before.claimed_on(*node) != self.claimed_on(*node));
+        nodes
     }
 
     fn task(&self, before: &State, sides: [Option<&Arc<Task>>; 2], touched: &mut Touched, stale: &mut Stale) {

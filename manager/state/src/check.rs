@@ -93,6 +93,13 @@ fn names(state: &State, found: &mut Vec<String>) {
     if let Some(node) = state.volumes.keys().find(|node| !state.nodes.contains_key(*node)) {
         found.push(format!("{node} has volumes and does not exist"));
     }
+    if let Some(node) = state.copies.keys().find(|node| !state.volumes.contains_key(*node)) {
+        found.push(format!("{node} has ids of copies and no volumes"));
+    }
+    let mounts: BTreeSet<_> = state.claims.values().map(|claim| (&claim.of, &claim.source)).collect();
+    if mounts.len() != state.claims.len() || !state.claims.is_indexed() {
+        found.push("two claims are about one mount of a slot, or their index is wrong".to_owned());
+    }
     let keys: Vec<&str> =
         state.nodes.values().map(|n| n.public_key_sha256.as_str()).filter(|k| !k.is_empty()).collect();
     if keys.iter().collect::<BTreeSet<_>>().len() != keys.len() {

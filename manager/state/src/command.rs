@@ -1,6 +1,7 @@
 //! The entries of the log. A command carries everything that `apply` needs, time and random values included.
 
 mod change;
+mod data;
 mod report;
 
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,7 @@ use shoal_common::{
 };
 
 pub use change::TaskChange;
+pub use data::DataChange;
 pub use report::{ContainerReport, PullReport, TaskReport, VolumesReport};
 
 /// The entry that is being applied.
@@ -224,6 +226,9 @@ pub enum Command {
     },
     RemoveRegistry {
         name: RegistryName,
+    },
+    ChangeData {
+        change: DataChange,
     },
     /// `shoal stack deploy`.
     DeployStack {

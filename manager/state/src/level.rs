@@ -22,7 +22,7 @@ use shoal_common::{
 };
 
 use crate::{
-    command::{Command, TaskChange},
+    command::{Command, TaskChange, VolumesReport},
     reply::{Outcome, Rejection, Reply},
     state::State,
 };
@@ -71,7 +71,10 @@ impl Command {
                 spec.services.iter().map(|service| of_service(&service.spec)).fold(Level::HAS_GUESTS, Level::max)
             }
             Command::Orchestrate { changes } => changes.iter().map(TaskChange::level).max().unwrap_or_default(),
-            Command::ReportContainers { volumes, .. } if !volumes.is_empty() => Level::HAS_GUESTS,
+            Command::ReportContainers { volumes, .. } => {
+                volumes.iter().map(VolumesReport::level).max().unwrap_or_default()
+            }
+            Command::ChangeData { .. } => Level::KEEPS_DATA,
             Command::CreateContainer { spec, .. }
                 if spec.kind != Kind::Container || spec.networking.shared().is_some() =>
             {
@@ -94,7 +97,6 @@ impl Command {
             | Command::RenameContainer { .. }
             | Command::ConnectContainer { .. }
             | Command::DisconnectContainer { .. }
-            | Command::ReportContainers { .. }
             | Command::ReportStatus { .. } => Level(0),
             Command::Checkpoint { .. } => Level(1),
             #[cfg(feature = "next-level")]
@@ -140,6 +142,7 @@ impl Command {
             Command::RemoveFiles { .. } => "RemoveFiles",
             Command::SetRegistry { .. } => "SetRegistry",
             Command::RemoveRegistry { .. } => "RemoveRegistry",
+            Command::ChangeData { .. } => "ChangeData",
             Command::ReportPulls { .. } => "ReportPulls",
             Command::DeployStack { .. } => "DeployStack",
             Command::RemoveStack { .. } => "RemoveStack",

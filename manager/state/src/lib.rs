@@ -30,16 +30,16 @@ pub use assign::network_mtu;
 pub use check::violations;
 pub use checkpoint::Verdict;
 pub use command::{
-    Checkpoint, ClusterSettings, Command, ContainerReport, Encryption, FileSpec, LeaseSpec, Proposal, PullReport,
-    RequestId, StackNetwork, StackService, StackSpec, TaskChange, TaskReport, VolumesReport,
+    Checkpoint, ClusterSettings, Command, ContainerReport, DataChange, Encryption, FileSpec, LeaseSpec, Proposal,
+    PullReport, RequestId, StackNetwork, StackService, StackSpec, TaskChange, TaskReport, VolumesReport,
 };
 pub use digest::digest;
 pub use history::{Event, Happened, Subject, Workload};
 pub use reply::{Did, Outcome, Rejection, Reply, StackChange};
 pub use specs::TaskSpec;
 pub use state::{
-    Cluster, Container, File, FileVersion, Guest, Network, Node, Pull, Service, Stack, State, Task, UpdateStatus,
-    called,
+    Claim, Cluster, Container, Data, File, FileVersion, Guest, Network, Node, Pull, Service, Stack, State, Task,
+    UpdateStatus, called,
 };
 pub use table::Table;
 pub use view::{View, assignment, view, view_after};

@@ -161,4 +161,19 @@ pub enum Rejection {
          --opt parent@{node}=LINK and without --opt parent=LINK"
     )]
     NoParent { network: Name, node: String },
+    #[error("{slot} runs with its data on {host}; only a task that waits, or none, can give its data up")]
+    DataInUse { slot: String, host: String },
+    #[error("volume {volume} is being moved already; a move that was interrupted ends after 30 s")]
+    VolumeMoves { volume: String },
+    #[error("{slot} may have written to volume {volume} since the move began, so it stays where it is; try again")]
+    MoveOvertaken { volume: String, slot: String },
+    #[error("{}", not_of_stack(.kind, .name, .stack, .owner.as_ref()))]
+    NotOfStack { kind: String, name: String, stack: Name, owner: Option<Name> },
+}
+
+fn not_of_stack(kind: &str, name: &str, stack: &Name, owner: Option<&Name>) -> String {
+    let whose =
+        owner.map_or_else(|| "was created without a stack".to_owned(), |owner| format!("belongs to stack {owner}"));
+    let as_it_is = if kind == "service" { "" } else { "mark it 'external: true' to use it as it is, " };
+    format!("{kind} {name} {whose}, so stack {stack} cannot have it: {as_it_is}choose another name, or remove it first")
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use shoal_common::{
     LogIndex, ServiceId, TaskId,
     name::Labels,
-    service::{ContainerSpec, Publish, PublishMode, Resources, ServiceSpec, Sidecar, generic::Need},
+    service::{ContainerSpec, Mount, Publish, PublishMode, Resources, ServiceSpec, Sidecar, generic::Need},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -33,6 +33,11 @@ pub struct TaskSpec {
 }
 
 impl TaskSpec {
+    /// The mounts of all its containers.
+    pub fn mounts(&self) -> impl Iterator<Item = &Mount> {
+        self.container.mounts.iter().chain(self.sidecars.iter().flat_map(|sidecar| &sidecar.container.mounts))
+    }
+
     fn of(service: &ServiceSpec) -> Self {
         Self {
             container: service.container.clone(),

@@ -1,5 +1,6 @@
 //! The state itself, and functions to search it.
 
+mod claim;
 mod network;
 mod pull;
 mod service;
@@ -17,6 +18,7 @@ use shoal_common::{
     Level, LogIndex, Name, NetworkId, NodeId, ServiceId, TaskId, Timestamp, UnlockKey, Vni, WorkloadId,
     assignment::GuestAssignment,
     container::{Phase, PublishedPort, RunSpec, RunStatus, Wanted},
+    data::{Copies, SlotName},
     file::{Content, FileKind, FileName},
     name::Labels,
     node::{Availability, Liveness, NodeDescription, Role},
@@ -42,6 +44,7 @@ use crate::{
     visible::Made,
 };
 
+pub use claim::{Claim, ClaimKey, Data, Hold};
 pub use network::{Network, NetworkKey};
 pub use pull::Pull;
 pub use service::{Earlier, Run, Service, UpdateStatus, Vip};
@@ -70,6 +73,11 @@ pub struct State {
     /// The volumes of each node, as its host reports them.
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub volumes: Table<NodeId, Arc<HostVolumes>>,
+    /// Their ids.
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub copies: Table<NodeId, Arc<Copies>>,
+    #[serde(default, skip_serializing_if = "Rows::is_empty")]
+    pub claims: Rows<Claim>,
     /// The last id that was given out, over all kinds.
     pub(crate) last_id: u64,
     /// Where the next VNI, IPv4 subnet and IPv6 subnet are searched from.
@@ -237,6 +245,12 @@ pub struct Task {
     /// The value of its hostname, if that is a template.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
+    /// The data that its slot had when it got its node.
+    #[serde(default, skip_serializing_if = "Copies::is_empty")]
+    pub copies: Copies,
+    /// It has run, and its slot has claimed its volumes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_claimed: bool,
     pub created: Timestamp,
     /// When it was first reported running.
     pub started: Option<Timestamp>,
@@ -246,6 +260,15 @@ impl Task {
     /// `web.1`, or `web.node-3` of a global service.
     pub fn name(&self) -> String {
         format!("{}.{}", self.service_name, self.slot)
+    }
+
+    pub fn slot_name(&self) -> SlotName {
+        SlotName { service: self.service_name.clone(), slot: self.slot }
+    }
+
+    /// Whether a process of it has run. An exit code shows that, even if it was never reported as running.
+    pub fn has_run(&self) -> bool {
+        self.started.is_some() || self.status.exit_code.is_some() || self.status.state == TaskState::Unhealthy
     }
 
     /// Its sidecars, each with its id.

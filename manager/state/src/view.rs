@@ -171,6 +171,7 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
             views: cluster.views.clone(),
             hostname: hostname.cloned().unwrap_or_default(),
             labels: labels.cloned().unwrap_or_default(),
+            claimed: state.claimed_on(node),
         }),
         networks: networks().filter_map(|n| Some((n.id, network_assignment(state, n, node)?))).collect(),
         endpoints: BTreeMap::new(),

@@ -31,6 +31,7 @@ use super::{
     pull::{pull, pull_entry},
     run::{exposed, published, recorded},
     tunnel::{tunnel, tunnel_entry},
+    volume::{claimed, claimed_entries, copies},
 };
 
 impl TryFrom<pb::NodeAssignment> for NodeAssignment {
@@ -48,6 +49,7 @@ impl TryFrom<pb::NodeAssignment> for NodeAssignment {
             views: parsed("views", &n.views)?,
             hostname: n.hostname,
             labels: n.labels,
+            claimed: claimed(n.claimed)?,
         })
     }
 }
@@ -76,6 +78,7 @@ impl From<NodeAssignment> for pb::NodeAssignment {
             views: n.views.to_string(),
             hostname: n.hostname,
             labels: n.labels,
+            claimed: claimed_entries(n.claimed),
         }
     }
 }
@@ -200,6 +203,7 @@ fn task(t: pb::TaskAssignment) -> Result<(WorkloadId, Arc<TaskAssignment>), Inva
         spec_version: LogIndex(t.spec_version),
         service_labels: t.service_labels,
         ports: published("ports", t.ports)?,
+        copies: copies(&t.copies)?,
     };
     Ok((id("id", t.id, WorkloadId)?, Arc::new(value)))
 }
@@ -220,6 +224,7 @@ fn task_entry((key, t): (WorkloadId, Arc<TaskAssignment>)) -> pb::TaskAssignment
         spec_version: t.spec_version.0,
         service_labels: t.service_labels,
         ports: t.ports.into_iter().map(Into::into).collect(),
+        copies: t.copies.into_iter().map(|(volume, copy)| (volume.into(), copy.0)).collect(),
     }
 }
 

@@ -36,4 +36,4 @@ pub use pull::PullReport;
 pub use report::{Report, RunReport, TaskReport};
 pub use run::{attachment, run_spec};
 pub use service::service_spec;
-pub use volume::{MOST_VOLUMES, host_volumes, volumes_report};
+pub use volume::copies;

@@ -3,30 +3,63 @@
 use crate::pb;
 use shoal_common::{
     Invalid,
-    service::{Backing, HostVolumes},
+    data::{Claimed, Copies, CopyId, Inventory},
+    service::{Backing, VolumeName},
 };
+use std::collections::BTreeMap;
 
 use super::field::{map, parsed};
 
-/// Volumes of one host that its managers know of. Data in others pins no task.
-pub const MOST_VOLUMES: usize = 1_000;
+impl TryFrom<pb::VolumesReport> for Inventory {
+    type Error = Invalid;
 
-/// Converts a host's report.
-pub fn host_volumes(report: pb::VolumesReport) -> Result<HostVolumes, Invalid> {
-    if report.volumes.len() > MOST_VOLUMES {
-        return Err(Invalid::new("volumes", report.volumes.len(), format!("at most {MOST_VOLUMES}")));
+    fn try_from(report: pb::VolumesReport) -> Result<Self, Invalid> {
+        for (field, count, limit) in
+            [("volumes", report.volumes.len(), Self::VOLUMES_MAX), ("removed", report.removed.len(), Self::REMOVED_MAX)]
+        {
+            if count > limit {
+                return Err(Invalid::new(field, count, format!("at most {limit}")));
+            }
+        }
+        let all: BTreeMap<VolumeName, _> = map("volumes", report.volumes, |volume| {
+            let backing = Backing { kind: volume.r#type, device: volume.device, options: String::new() };
+            Ok((parsed("name", &volume.name)?, (Some(backing).filter(|b| !b.kind.is_empty()), volume.copy)))
+        })?;
+        Ok(Self {
+            copies: all.iter().filter_map(|(name, (_, copy))| Some((name.clone(), CopyId((*copy)?)))).collect(),
+            volumes: all.into_iter().map(|(name, (backing, _))| (name, backing)).collect(),
+            removed: report.removed.into_iter().map(CopyId).collect(),
+        })
     }
-    map("volumes", report.volumes, |volume| {
-        let backing = Backing { kind: volume.r#type, device: volume.device, options: String::new() };
-        Ok((parsed("name", &volume.name)?, Some(backing).filter(|backing| !backing.kind.is_empty())))
+}
+
+impl From<&Inventory> for pb::VolumesReport {
+    fn from(inventory: &Inventory) -> Self {
+        let volumes = inventory.volumes.iter().map(|(name, backing)| {
+            let (r#type, device) = backing.clone().map(|backing| (backing.kind, backing.device)).unwrap_or_default();
+            let copy = inventory.copies.get(name).map(|copy| copy.0);
+            pb::VolumeReport { name: name.to_string(), r#type, device, copy }
+        });
+        Self { volumes: volumes.collect(), removed: inventory.removed.iter().map(|copy| copy.0).collect() }
+    }
+}
+
+/// The ids of copies, by the names of their volumes.
+pub fn copies(on_wire: &BTreeMap<String, u64>) -> Result<Copies, Invalid> {
+    on_wire.iter().map(|(name, copy)| Ok((parsed("copies", name)?, CopyId(*copy)))).collect()
+}
+
+pub(super) fn claimed(on_wire: Vec<pb::ClaimedVolume>) -> Result<Claimed, Invalid> {
+    map("claimed", on_wire, |volume| {
+        let slots = volume.slots.iter().map(|slot| parsed("slots", slot));
+        Ok((parsed("name", &volume.name)?, slots.collect::<Result<_, _>>()?))
     })
 }
 
-/// The report of a host that has these volumes.
-pub fn volumes_report(volumes: &HostVolumes) -> pb::VolumesReport {
-    let volumes = volumes.iter().map(|(name, backing)| {
-        let (r#type, device) = backing.clone().map(|backing| (backing.kind, backing.device)).unwrap_or_default();
-        pb::VolumeReport { name: name.to_string(), r#type, device }
+pub(super) fn claimed_entries(claimed: Claimed) -> Vec<pb::ClaimedVolume> {
+    let entries = claimed.into_iter().map(|(name, slots)| pb::ClaimedVolume {
+        name: name.into(),
+        slots: slots.iter().map(ToString::to_string).collect(),
     });
-    pb::VolumesReport { volumes: volumes.collect() }
+    entries.collect()
 }

@@ -91,6 +91,60 @@ fn a_task_finds_its_data_again_and_waits_for_it() -> anyhow::Result<()> {
 }
 
 #[test]
+fn data_survives_a_prune_moves_a_host_that_leaves_and_a_restore() -> anyhow::Result<()> {
+    story(SHAPE, |lab| {
+        lab.import("page")?;
+        let on = |host: &str, line: &str| lab.shoal(host, line.split(' '));
+        let dir = tempfile::tempdir()?;
+        let (archive, backup) = (dir.path().join("data.tar").display().to_string(), dir.path().join("backup"));
+        on("m1", "volume create --node w1 data")?.success()?;
+        on(
+            "m1",
+            "service create --name db --update-monitor 1s --stop-grace-period 1s --mount src=data,dst=/d page idle",
+        )?
+        .success()?;
+        exec(lab, &running(lab, "db")?.1, "echo precious >/d/file")?;
+        let has_data = |host: &str| {
+            eventually("db runs with its data", SETTLES_WITHIN, || {
+                let (node, task) = running(lab, "db")?;
+                ensure!(node == host && exec(lab, &task, "cat /d/file")? == "precious", "{task} is on {node}");
+                Ok(())
+            })
+        };
+        ensure!(on("m1", "volume export --node w1 data")?.failure(4)?.contains("--force"));
+
+        let drained = on("m1", "node update --availability drain --wait w1")?;
+        ensure!(drained.stderr.contains("db.1 will wait for w1, which has its volume data"), "{drained}");
+        ensure!(on("m1", "volume prune --all --force --node w1")?.success()?.is_empty());
+        ensure!(on("w1", "leave")?.failure(4)?.contains("db.1 in volume data"));
+        on("m1", &format!("volume export --node w1 -o {archive} data"))?.success()?;
+        on("m1", &format!("volume import --node w2 data {archive}"))?.success()?;
+        ensure!(on("m1", "volume move --to w2 data")?.failure(1)?.contains("w2 has one of this name already"));
+        says(lab, "db", "waits for host w1")?;
+        on("m1", "volume rm --node w2 data")?.success()?;
+
+        on("m1", "volume move --to m1 data")?.success()?;
+        has_data("m1")?;
+        on("m1", "node update --availability drain --move-data m1")?.success()?;
+        has_data("w2")?;
+        ensure!(on("m1", "volume ls --all-nodes --format {{.Node}}:{{.Users}}")?.success()? == "w2:db.1\n");
+
+        on("m1", &format!("backup -o {}", backup.display()))?.success()?;
+        on("w2", "leave --force")?.success()?;
+        says(lab, "db", "its host w2 is not in the cluster")?;
+        on("m1", "leave --force")?.success()?;
+        let restored = on("m1", &format!("restore {}", backup.display()))?;
+        ensure!(restored.stderr.contains("db.1 waits for volume data of w2"), "{restored}");
+        says(lab, "db", "its host w2 is not in the cluster")?;
+        let invitation = restored.success()?;
+        let join =
+            invitation.lines().find_map(|line| line.trim().strip_prefix("shoal ")).context("a command to join")?;
+        on("w2", join)?.success()?;
+        has_data("w2")
+    })
+}
+
+#[test]
 fn volumes_are_created_listed_and_removed_on_each_host() -> anyhow::Result<()> {
     story(SHAPE, |lab| {
         lab.import("page")?;

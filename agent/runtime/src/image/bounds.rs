@@ -78,11 +78,18 @@ pub(crate) struct Bounds {
     unpacked: u64,
     files: u64,
     looked_at: u64,
+    /// `false`: only the free space limits it.
+    is_image: bool,
 }
 
 impl Bounds {
     pub(crate) fn new(path: &Path) -> Self {
-        Self { path: path.to_owned(), packed: Rc::default(), unpacked: 0, files: 0, looked_at: 0 }
+        Self { path: path.to_owned(), packed: Rc::default(), unpacked: 0, files: 0, looked_at: 0, is_image: true }
+    }
+
+    /// For the user's own data.
+    pub(crate) fn of_disk(path: &Path) -> Self {
+        Self { is_image: false, ..Self::new(path) }
     }
 
     /// Counts the bytes before decompression.
@@ -98,10 +105,10 @@ impl Bounds {
 
     fn bytes(&mut self, n: usize) -> io::Result<()> {
         self.unpacked += n as u64;
-        if self.unpacked > UNPACKED_MAX_BYTES {
+        if self.is_image && self.unpacked > UNPACKED_MAX_BYTES {
             return Err(Excess::Bytes.into());
         }
-        if self.unpacked > RATIO_FREE_BYTES && self.unpacked / RATIO_MAX > self.packed.get() {
+        if self.is_image && self.unpacked > RATIO_FREE_BYTES && self.unpacked / RATIO_MAX > self.packed.get() {
             return Err(Excess::Ratio.into());
         }
         if self.unpacked - self.looked_at >= LOOK_BYTES {

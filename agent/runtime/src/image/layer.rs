@@ -14,6 +14,7 @@ use std::{
 
 use super::bounds::{Bounds, Unpacked, check_disk};
 use crate::{Error, ids::Ids};
+pub(crate) use entries::EXTENTS_MAX;
 use entries::Entries;
 use tree::Tree;
 
@@ -93,6 +94,27 @@ pub(crate) fn unpack(archive: impl Read, root: &Path, layer: &str, ids: &Ids) ->
         added.map_err(|e| fail(&path.display().to_string(), e))?;
     }
     tree.finish().and_then(|()| hashing.finish()).map_err(|e| fail("the end", e))
+}
+
+/// Unpacks the content of a volume into `root`, which must be empty. Only the free space limits it, and no name has a
+/// special meaning. Unlike a layer, it has no digest, so the archive must have its end.
+pub(crate) fn unpack_volume(archive: impl Read, root: &Path, ids: &Ids) -> io::Result<()> {
+    check_disk(root)?;
+    let bounds = RefCell::new(Bounds::of_disk(root));
+    let mut unpacked = Unpacked { inner: decompress(archive)?, bounds: &bounds };
+    let mut entries = Entries::new(BufReader::with_capacity(PIECE_BYTES, &mut unpacked));
+    let mut tree = Tree::of_volume(root, ids);
+    while let Some(entry) = entries.next()? {
+        let path = entry.path.clone();
+        let added = tree.add(entry, &mut entries, &mut || Ok(()));
+        added.map_err(|e| io::Error::new(e.kind(), format!("{path:?}: {e}")))?;
+    }
+    if !entries.has_end() {
+        return Err(invalid("the archive is cut off"));
+    }
+    // The checksum of a compressed archive comes last.
+    io::copy(&mut unpacked, &mut io::sink())?;
+    tree.finish()
 }
 
 fn invalid(why: impl Into<String>) -> io::Error {

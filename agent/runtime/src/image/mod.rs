@@ -7,7 +7,7 @@ mod config;
 mod flights;
 mod holds;
 mod inventory;
-mod layer;
+pub(crate) mod layer;
 mod login;
 mod manifest;
 pub(crate) mod platform;

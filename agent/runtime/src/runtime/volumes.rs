@@ -1,16 +1,74 @@
 //! The volumes of this host, and the containers that use them.
 
-use shoal_common::service::VolumeOptions;
-use std::{collections::BTreeMap, sync::Arc};
+use shoal_common::{data::CopyId, name::Labels, service::VolumeOptions};
+use std::{
+    collections::BTreeMap,
+    io::{Read, Write},
+    sync::Arc,
+};
 use tokio::sync::watch;
 
 use super::{Entry, Runtime, blocking};
-use crate::{ContainerState, Error, MountSource, Volume, Volumes, locked::lock, mounts, record::Record, volumes};
+use crate::{
+    ContainerState, Error, MountSource, Volume, Volumes, ids::Ids, locked::lock, mounts, record::Record, volumes,
+};
 
 impl Runtime {
     /// What is recorded about each volume. When a container has started, this contains its volumes.
     pub fn known_volumes(&self) -> watch::Receiver<Arc<Volumes>> {
         lock(&self.0.volumes).subscribe()
+    }
+
+    /// The copies that users have removed lately.
+    pub fn removed_copies(&self) -> watch::Receiver<Vec<CopyId>> {
+        self.0.removed_copies.subscribe()
+    }
+
+    /// The id of the volume, read from the disk. `None` if there is no such volume.
+    pub async fn copy_of(&self, name: &str) -> Result<Option<CopyId>, Error> {
+        let (dir, name) = (self.volumes_dir(), name.to_owned());
+        blocking("read the id of a volume", move || volumes::copy_of(&dir, &name)).await
+    }
+
+    /// Writes the content of a volume as a tar archive. `force`: also while containers run with it.
+    pub async fn export_volume(&self, name: &str, force: bool, to: impl Write + Send + 'static) -> Result<(), Error> {
+        let (this, volume) = (self.clone(), name.to_owned());
+        blocking("export a volume", move || {
+            let about = this.known_volumes().borrow().get(&volume).cloned();
+            let path = this.volumes_dir().join(&volume);
+            match about {
+                Some(about) if about.backing.is_some() => return Err(Error::VolumeBacked(volume)),
+                Some(_) if path.is_dir() => {}
+                Some(_) | None => return Err(Error::NoSuchVolume(volume)),
+            }
+            let users = this.running_with(&volume);
+            if !force && !users.is_empty() {
+                return Err(Error::VolumeWritten { volume, users });
+            }
+            volumes::export(&path, to).map_err(|source| Error::Export { volume, source })
+        })
+        .await
+    }
+
+    /// Creates a volume from a tar archive, compressed or not. After an error there is no volume.
+    pub async fn import_volume(
+        &self,
+        name: &str,
+        labels: Labels,
+        archive: impl Read + Send + 'static,
+    ) -> Result<CopyId, Error> {
+        let (this, name) = (self.clone(), name.to_owned());
+        blocking("import a volume", move || {
+            let ids = Ids::read().map_err(Error::file("read", "/proc/self/uid_map"))?;
+            let unpacked = volumes::unpack(&this.volumes_dir(), &name, archive, &ids)?;
+            this.with_volumes(|known| {
+                let about = volumes::adopt(&this.volumes_dir(), &name, unpacked.path(), labels)?;
+                let copy = about.copy.expect("a new volume has an id");
+                known.insert(name, about);
+                Ok(copy)
+            })
+        })
+        .await
     }
 
     /// All volumes, sorted by name.
@@ -56,7 +114,9 @@ impl Runtime {
                 }
                 this.with_volumes(|known| {
                     let aside = volumes::remove(&this.volumes_dir(), &name)?;
-                    known.remove(&name);
+                    if let Some(copy) = known.remove(&name).and_then(|about| about.copy) {
+                        this.0.removed_copies.send_modify(|all| volumes::note_removed(&this.volumes_dir(), all, copy));
+                    }
                     lock(&this.0.mounted).remove(&name);
                     Ok(aside)
                 })?

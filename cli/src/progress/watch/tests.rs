@@ -101,7 +101,7 @@ fn the_managers_say_when_an_update_is_over_and_how() {
     assert!(waits(&story(7, &[(0, updating(all(7), "updating"))], 30_000)));
     let done = [(0, updating(all(7), "updating")), (5000, updating(all(7), "completed"))];
     assert_eq!(story(7, &done, 6000), Verdict::Converged);
-    assert_eq!(story(7, &[(0, updating(all(7), "paused"))], 0), Verdict::Paused { why: why() });
+    assert_eq!(story(7, &[(0, updating(all(7), "paused"))], 0), Verdict::Paused { why: why(), is_rollback: false });
     // The managers go back by themselves.
     let back = [(0, updating(all(7), "updating")), (1, updating(all(8), "rollback_started"))];
     assert!(waits(&story(7, &back, 30_000)));
@@ -209,4 +209,23 @@ fn a_timeout_and_a_removal_end_the_wait() {
     let starting = reply(5, 5, 1, "any", vec![task(1, 1, 5, D::Running, S::Starting, "")]);
     assert_eq!(story(5, &[(0, starting.clone())], 60_000), Verdict::TimedOut);
     assert_eq!(story(5, &[(0, starting), (1, pb::WatchServiceReply::default())], 1), Verdict::Removed);
+}
+
+#[test]
+fn a_service_that_a_deploy_has_kept_counts_only_if_it_runs() {
+    let verdict = |tasks| {
+        let mut watch = Watch::new(9, None, T0).kept();
+        watch.observe(&reply(9, 5, 1, "any", tasks), T0);
+        watch.verdict(T0)
+    };
+    let failed = || (1..=3).map(|id| task(id, 1, 5, D::Running, S::Failed, "exit code 1"));
+    let running = |since_ms| {
+        let mut task = task(4, 1, 5, D::Running, S::Running, "");
+        task.status.as_mut().unwrap().since_ms = since_ms;
+        task
+    };
+    assert!(matches!(verdict(failed().collect()), Verdict::Failing { failures: 3, .. }));
+    assert_eq!(verdict(failed().chain([running(T0.0 - 60_000)]).collect()), Verdict::Converged);
+    // It may crash again.
+    assert!(matches!(verdict(failed().chain([running(T0.0 - 1_500)]).collect()), Verdict::Waiting { .. }));
 }

@@ -58,7 +58,7 @@ fn web() -> pb::Service {
         running: 2,
         wanted: 3,
         ports: vec![port(30_000, "ingress"), port(8080, "host")],
-        earlier: vec![pb::EarlierSpec { spec: None, version: 12, until_ms: 2_000 }],
+        earlier: vec![pb::EarlierSpec { spec: None, version: 12, until_ms: 2_000, failed: true }],
         completed: 0,
         waits_for: String::new(),
         next_run_ms: 0,
@@ -100,7 +100,7 @@ fn inspect_has_dockers_shape_and_our_own_fields() {
                     "StopGracePeriod": 10_000_000_000_u64,
                     "Healthcheck": { "Test": ["NONE"], "Interval": 1_000_000, "Timeout": 0, "StartPeriod": 0,
                                      "StartInterval": 0, "Retries": 0 },
-                    "ServicePorts": [{ "Name": "http", "Port": 80, "Protocol": "tcp" }],
+                    "Secrets": [], "Configs": [], "ServicePorts": [{ "Name": "http", "Port": 80, "Protocol": "tcp" }],
                 },
                 "Resources": {
                     "Limits": { "NanoCPUs": 500_000_000, "MemoryBytes": 1024, "Pids": 7 },
@@ -134,18 +134,18 @@ fn inspect_has_dockers_shape_and_our_own_fields() {
             ],
             "VirtualIPs": [{ "NetworkID": "net-4", "Network": "blue", "Addr": "10.0.1.2", "IPv6": "fd00::2" }],
         },
-        "SpecVersion": { "Index": 20 }, "Running": 2, "Wanted": 3,
+        "SpecVersion": { "Index": 20 }, "Running": 2, "Wanted": 3, "Schedule": "", "NextRun": "",
         "UpdateStatus": {
             "State": "paused", "StartedAt": "1970-01-01T00:00:01.000Z", "Since": "1970-01-01T00:00:02.000Z",
             "Message": "web.1 did not start",
         },
-        "Earlier": [{ "Version": 12, "Until": "1970-01-01T00:00:02.000Z", "ContainerSpec": {
-            "Image": "", "Args": [], "Env": [], "Labels": {}, "StopGracePeriod": 0, "ServicePorts": [],
+        "Earlier": [{ "Version": 12, "Until": "1970-01-01T00:00:02.000Z", "Failed": true, "ContainerSpec": {
+            "Image": "", "Args": [], "Env": [], "Labels": {}, "StopGracePeriod": 0, "Secrets": [], "Configs": [], "ServicePorts": [],
         } }],
         "Sidecars": [{
             "Name": "log",
             "ContainerSpec": {
-                "Image": "log:1", "Args": [], "Env": [], "Labels": {}, "StopGracePeriod": 0, "ServicePorts": [],
+                "Image": "log:1", "Args": [], "Env": [], "Labels": {}, "StopGracePeriod": 0, "Secrets": [], "Configs": [], "ServicePorts": [],
             },
             "Resources": {
                 "Limits": { "NanoCPUs": 0, "MemoryBytes": 0, "Pids": 0 },

@@ -1,10 +1,17 @@
 //! Jobs: their tasks run until they are complete, a limited number at a time.
 
-use shoal_common::service::Job;
-use shoal_state::Service;
+use shoal_common::{
+    Timestamp,
+    service::{Job, Mode},
+    task::Slot,
+};
+use shoal_state::{Service, State};
 
-use super::{Batch, Want};
-use crate::{board::Seen, place::Place};
+use super::{
+    Batch, Want,
+    restart::{Refill, refill},
+};
+use crate::{board::Seen, place::Place, scheduler::filter};
 
 /// After a change, all tasks of the former run end. Then all slots run again, also those that were complete.
 pub(super) fn all_old(service: &Service, places: &[Place<'_, '_>]) -> Batch {
@@ -24,4 +31,26 @@ pub(super) fn limit(job: &Job, tasks: &[Seen<'_>], wants: &mut Vec<Want<'_>>) {
         left = left.saturating_sub(usize::from(want.pending.is_none()));
         fits
     });
+}
+
+/// Whether each slot of the last run is complete or given up. Between two of its tasks, a run has no live one either.
+pub fn run_is_over(service: &Service, state: &State, now: Timestamp) -> bool {
+    let mut tasks: Vec<Seen<'_>> = state.tasks_of_service(service.id).map(|task| Seen::of(state, task)).collect();
+    if tasks.iter().any(Seen::is_live) {
+        return false;
+    }
+    if service.waits_for_its_time() {
+        return true;
+    }
+    tasks.sort_by_key(|seen| (seen.task.slot, seen.task.id));
+    let mut places = tasks.chunk_by(|a, b| a.task.slot == b.task.slot).map(Place::new);
+    let is_over = |place: &Place<'_, '_>| refill(service, place, now) == Refill::Never;
+    match service.spec.mode {
+        Mode::Replicated { replicas } => places.filter(is_over).count() >= replicas as usize,
+        Mode::Global => places.all(|place| {
+            let Slot::Node(node) = place.slot() else { return true };
+            let takes_it = |node| filter::standing(state, node, &service.spec.placement).is_ok();
+            is_over(&place) || !state.nodes.get(&node).is_some_and(takes_it)
+        }),
+    }
 }

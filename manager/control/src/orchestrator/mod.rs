@@ -3,10 +3,11 @@
 //! [`replicated`] and [`global`] say which slots there should be, [`restart`] when an empty one is filled again,
 //! [`update`] which tasks are replaced because of a newer spec, and [`evict`] which ones must leave their node.
 
+pub(crate) mod claim;
 mod evict;
 mod global;
 mod hostname;
-mod job;
+pub(crate) mod job;
 mod moves;
 pub(crate) mod order;
 mod replicated;
@@ -16,14 +17,14 @@ pub(crate) mod update;
 use std::collections::BTreeSet;
 
 use shoal_common::{NodeId, TaskId, Timestamp, service::Mode, task::Slot};
-use shoal_state::{Service, TaskChange};
+use shoal_state::{Service, State, TaskChange};
 
 use crate::{
     board::{Board, Seen},
     draft::Draft,
     place::Place,
     reaper,
-    scheduler::{Data, Spread},
+    scheduler::{Data, Spread, data::has_data},
 };
 use order::Turn;
 use restart::Refill;
@@ -72,6 +73,10 @@ pub(crate) fn decide<'a>(
     now: Timestamp,
     draft: &mut Draft,
 ) -> bool {
+    if claim::claim(tasks, board.state, draft) {
+        return false;
+    }
+    claim::end_holds(service, board.state, now, draft);
     hostname::name(tasks, board.state, draft);
     match order::turn(service, tasks, board.state, draft) {
         Turn::Now => adapt(service, None, tasks, board, now, draft),
@@ -82,12 +87,12 @@ pub(crate) fn decide<'a>(
 }
 
 /// Whether a decision on the service depends on how far the starts of its tasks have come. An update and a move go on when
-/// new tasks run.
-pub(crate) fn follows_starts(service: &Service, tasks: &[Seen<'_>]) -> bool {
+/// new tasks run, and these claim their volumes.
+pub(crate) fn follows_starts(service: &Service, tasks: &[Seen<'_>], state: &State) -> bool {
     let leaves = |seen: &Seen<'_>| seen.task.spec_version != service.spec_version || moves::is_drained(seen);
     service.rebalances_after.is_some()
         || service.update.as_ref().is_some_and(|update| update.state.is_under_way())
-        || tasks.iter().any(|seen| seen.is_live() && leaves(seen))
+        || tasks.iter().any(|seen| seen.is_live() && (leaves(seen) || claim::is_unclaimed(seen.task, state)))
 }
 
 /// `waits`: why no task of the service may start yet.
@@ -102,7 +107,7 @@ fn adapt<'a>(
     tasks.sort_by_key(|seen| (seen.task.slot, seen.task.id));
     let places = tasks.chunk_by(|a, b| a.task.slot == b.task.slot).map(Place::new);
     let slots = match service.spec.mode {
-        Mode::Replicated { replicas } => replicated::slots(service, places, replicas, now),
+        Mode::Replicated { replicas } => replicated::slots(service, places, replicas, board.state, now),
         Mode::Global => global::slots(service, places, board.state),
     };
 
@@ -133,7 +138,7 @@ fn adapt<'a>(
             Some(seen) => {
                 let stale = seen.task.spec_version != service.spec_version;
                 let moved = moves.end.get(&seen.task.id).cloned();
-                if let Some(why) = moved.or_else(|| evict::reason(service, &seen)) {
+                if let Some(why) = moved.or_else(|| evict::reason(service, &seen, state)) {
                     ending.push((seen, why));
                     // A task of an older version stops before its replacement starts, as in an update.
                     if !stale && place.successor().is_none() {
@@ -158,7 +163,7 @@ fn adapt<'a>(
                     Some(next) if !stale || next.task.spec_version != service.spec_version => {
                         ending.push((next, UPDATED.to_owned()));
                     }
-                    Some(next) => match evict::reason(service, &next) {
+                    Some(next) => match evict::reason(service, &next, state) {
                         Some(why) => ending.push((next, why)),
                         None if next.is_pending() => {
                             let beside = Some(seen.task.id);
@@ -179,7 +184,7 @@ fn adapt<'a>(
     // A task whose number is above the replica count is replaced in a new slot.
     let mut renumbered = slots.surplus.iter().filter_map(|(place, _)| pulled(place));
     wants.extend(slots.fresh.iter().map(|slot| Want { pulled: renumbered.next(), ..Want::empty(*slot) }));
-    wants.retain(|want| want.pending.is_some() || want.beside.is_some() || is_open(service, want.slot));
+    wants.retain(|want| want.pending.is_some() || want.beside.is_some() || is_open(service, want.slot, state));
     wants.sort_by_key(|want| want.slot);
     if let Some(job) = &service.spec.job {
         job::limit(job, tasks, &mut wants);
@@ -212,9 +217,9 @@ fn adapt<'a>(
 }
 
 /// Whether the state accepts a new task in the slot.
-fn is_open(service: &Service, slot: Slot) -> bool {
+fn is_open(service: &Service, slot: Slot, state: &State) -> bool {
     match service.spec.mode {
-        Mode::Replicated { replicas } => replicated::is_within(slot, replicas),
+        Mode::Replicated { replicas } => replicated::is_within(slot, replicas) || has_data(service, slot, state),
         Mode::Global => matches!(slot, Slot::Node(_)),
     }
 }

@@ -12,14 +12,20 @@
 //! So after scaling down, some numbers may be above the replica count. They stay as long as their tasks do. The state
 //! accepts no new task there, so the replacement of such a task gets the lowest free number, which is always within the
 //! count.
+//!
+//! A number is a part of what identifies data. So a service with volumes loses its highest slots, and a slot with data keeps
+//! its number.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use shoal_common::{
     NodeId, Timestamp,
     task::{DesiredState, Slot},
 };
-use shoal_state::Service;
+use shoal_state::{Service, State};
 
 use super::{
     Slots,
@@ -27,7 +33,10 @@ use super::{
 };
 use crate::{
     place::Place,
-    scheduler::branch::{self, Path},
+    scheduler::{
+        branch::{self, Path},
+        data::has_data,
+    },
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,13 +50,18 @@ pub(super) fn slots<'s, 'a>(
     service: &Service,
     places: impl Iterator<Item = Place<'s, 'a>>,
     replicas: u32,
+    state: &State,
     now: Timestamp,
 ) -> Slots<'s, 'a> {
     let mut slots = Slots::default();
     let wanted = replicas as usize;
     let mut ours: Vec<(Rank, Place<'s, 'a>)> = Vec::new();
+    // A scale-down before level 5 may have left data in a slot above the count, instead of in one within it.
+    let has_gap = LazyCell::new(|| (1..=replicas).any(|n| !has_data(service, Slot::Replica(n), state)));
     for place in places {
-        match (place.slot(), rank(service, &place, replicas, now)) {
+        let slot = place.slot();
+        let keeps_number = is_within(slot, replicas) || (has_data(service, slot, state) && *has_gap);
+        match (slot, rank(service, &place, keeps_number, now)) {
             (Slot::Replica(_), Some(rank)) => ours.push((rank, place)),
             (Slot::Replica(_), None) => slots.surplus.push((place, String::new())),
             (Slot::Node(_), _) => slots.surplus.push((place, "the service is not global any more".to_owned())),
@@ -71,13 +85,13 @@ pub(super) fn slots<'s, 'a>(
 }
 
 /// `None` for a slot that does not belong to the service (any more).
-fn rank(service: &Service, place: &Place<'_, '_>, replicas: u32, now: Timestamp) -> Option<Rank> {
+fn rank(service: &Service, place: &Place<'_, '_>, keeps_number: bool, now: Timestamp) -> Option<Rank> {
     if let Some(current) = place.current() {
         return Some(if current.is_running() { Rank::Running } else { Rank::OnItsWay });
     }
     let newest = place.newest().task;
     let awaits = newest.desired == DesiredState::Running || newest.spec_version != service.spec_version;
-    let moves = !is_within(place.slot(), replicas) && restart::refill(service, place, now) == Refill::Now;
+    let moves = !keeps_number && restart::refill(service, place, now) == Refill::Now;
     (awaits && !moves).then_some(Rank::Empty)
 }
 
@@ -91,6 +105,10 @@ pub(super) fn is_within(slot: Slot, replicas: u32) -> bool {
 
 /// Cuts `ours` down to the best `wanted` and returns the rest.
 fn surplus<'s, 'a>(service: &Service, ours: &mut Vec<(Rank, Place<'s, 'a>)>, wanted: usize) -> Vec<Place<'s, 'a>> {
+    if service.spec.keeps_data() {
+        ours.sort_by_key(|(_, place)| place.slot());
+        return ours.split_off(wanted).into_iter().map(|(_, place)| place).collect();
+    }
     ours.sort_by_key(|(rank, place)| (*rank, place.slot()));
     let mut on_node: BTreeMap<Option<NodeId>, usize> = BTreeMap::new();
     let mut ordered: Vec<(Rank, usize, Place<'s, 'a>)> = ours

@@ -1,21 +1,19 @@
 //! Where the data of a service is. A volume is on one host, so a task that needs its data has to run there.
 //!
-//! Each replica has its own copy of a volume, on its own host. A slot returns to the host where its last task ran. A slot
-//! without such a host takes over a copy that no other slot of the service returns to: the service may have been removed and
-//! created again. If there is none, the slot begins with an empty volume, on any host. Tasks of global services never leave
-//! their hosts.
+//! A slot that has run has claims ([`shoal_state::Claim`]), and runs only where the claimed copies are. A slot without any
+//! looks for volumes of the right name: on the host of its last task, else where no other slot of the service has its data.
+//! A user may have imported them, or an earlier release created them. If there are none, the slot begins with empty volumes.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_common::{
-    NodeId,
-    service::{Backing, HostVolumes, Mount, VolumeName},
+    Level, NodeId, ServiceId,
+    data::SlotName,
+    name::Labels,
+    service::{Backing, Mount, VolumeName},
     task::Slot,
 };
-use shoal_state::{Node, Service, State, Table};
+use shoal_state::{Node, Service, State, Task};
 use shoal_template::Template;
 
 use super::{
@@ -24,21 +22,18 @@ use super::{
 };
 use crate::{board::Board, place::Place};
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Data<'v> {
-    /// The host to which each slot returns.
+    service: &'v Service,
+    state: &'v State,
+    /// Each slot has volumes with names of its own.
+    is_per_slot: bool,
+    /// The hosts of slots without claims.
     homes: BTreeMap<Slot, NodeId>,
     /// Hosts with data to which no slot returns, and how many of the volumes they have.
     free: BTreeMap<NodeId, usize>,
-    /// If each slot has volumes with names of its own.
-    own: Option<Own<'v>>,
-}
-
-/// Volumes whose names are templates with the number of the slot.
-#[derive(Debug)]
-struct Own<'v> {
-    service: &'v Service,
-    there: &'v Table<NodeId, Arc<HostVolumes>>,
+    /// The host of each slot that has data, and no task there at the moment.
+    resting: BTreeMap<Slot, NodeId>,
 }
 
 impl<'v> Data<'v> {
@@ -49,31 +44,86 @@ impl<'v> Data<'v> {
         state: &'v State,
     ) -> Self {
         let volumes = volumes(service, Slot::Replica(1));
-        if volumes != self::volumes(service, Slot::Replica(2)) {
-            return Self { own: Some(Own { service, there: &state.volumes }), ..Self::default() };
+        let is_per_slot = volumes != self::volumes(service, Slot::Replica(2));
+        let (homes, free, resting) = Default::default();
+        let mut data = Self { service, state, is_per_slot, homes, free, resting };
+        if is_per_slot || volumes.is_empty() {
+            return data;
         }
-        if volumes.is_empty() {
-            return Self::default();
+        let claims = state.claims_of_service(&service.spec.name);
+        let claims = claims.filter(|claim| !claim.of.is_global() && claim.counts_for(&service.spec));
+        data.resting = claims.filter_map(|claim| Some((claim.of.slot, claim.data.as_ref()?.node))).collect();
+        let claimed = data.resting.clone();
+        data.free = with_any(&volumes, state);
+        for place in places {
+            let mut nodes = place.history().iter().rev().filter_map(|seen| seen.task.node);
+            if claimed.contains_key(&place.slot()) {
+                if place.current().is_some_and(|seen| !seen.is_pending()) {
+                    data.resting.remove(&place.slot());
+                }
+            } else if let Some(home) = nodes.find(|node| data.free.contains_key(node)) {
+                data.homes.insert(place.slot(), home);
+            }
         }
-        let mut free = with_any(&volumes, &state.volumes);
-        let home = |place: &Place<'_, 'a>| {
-            let nodes = place.history().iter().rev().filter_map(|seen| seen.task.node);
-            Some((place.slot(), nodes.into_iter().find(|node| free.contains_key(node))?))
-        };
-        let homes: BTreeMap<Slot, NodeId> = places.filter_map(home).collect();
-        free.retain(|node, _| !homes.values().any(|home| home == node));
-        Self { homes, free, own: None }
+        for node in claimed.values().chain(data.homes.values()) {
+            data.free.remove(node);
+        }
+        data
     }
 
-    /// The only hosts on which the next task of the slot may run. `None`: any.
-    pub(crate) fn hosts(&self, slot: Slot) -> Option<BTreeSet<NodeId>> {
-        if let Some(home) = self.homes.get(&slot) {
-            return Some([*home].into());
+    /// The only hosts on which the next task of the slot may run; `None`: any. An error says why it may run nowhere.
+    pub(crate) fn hosts(&self, slot: Slot) -> Result<Option<BTreeSet<NodeId>>, String> {
+        if !self.service.spec.keeps_data() {
+            return Ok(None);
         }
-        let own = self.own.as_ref().map(|own| with_any(&volumes(own.service, slot), own.there));
-        let free = own.as_ref().unwrap_or(&self.free);
-        let most = free.values().max()?;
-        Some(free.iter().filter(|(_, n)| *n == most).map(|(node, _)| *node).collect())
+        if let Some(node) = self.claimed(slot)? {
+            return Ok(Some([node].into()));
+        }
+        let has_abandoned =
+            self.state.claims_of_slot(self.name(slot)).any(|claim| claim.counts_for(&self.service.spec));
+        let counts = |node: &NodeId| !has_abandoned || self.takes_tasks(*node);
+        if let Some(home) = self.homes.get(&slot).filter(|home| counts(home)) {
+            return Ok(Some([*home].into()));
+        }
+        let own = self.is_per_slot.then(|| with_any(&volumes(self.service, slot), self.state));
+        let free = || own.as_ref().unwrap_or(&self.free).iter().filter(|(node, _)| counts(node));
+        let most = free().map(|(_, n)| *n).max();
+        Ok(most.map(|most| free().filter(|(_, n)| **n == most).map(|(node, _)| *node).collect()))
+    }
+
+    /// The host that has all data that the slot has claimed. `None` if it has claimed none.
+    pub(crate) fn claimed(&self, slot: Slot) -> Result<Option<NodeId>, String> {
+        let name = self.name(slot);
+        let mut first: Option<&shoal_state::Data> = None;
+        for data in self.state.data_of(name.clone(), &self.service.spec) {
+            let shoal_state::Data { volume, host, node, hold, .. } = data;
+            let why = match first {
+                _ if hold.is_some() => return Err(format!("waits for volume {volume}, which is being moved")),
+                _ if self.state.nodes.get(node).is_none_or(|node| node.left) => {
+                    format!("its host {host} is not in the cluster, and has to join again")
+                }
+                _ if !self.state.is_present(data) => match self.state.volumes.get(node).and_then(|v| v.get(volume)) {
+                    Some(_) => format!("host {host} has another volume of this name now"),
+                    None => format!("host {host} no longer has it"),
+                },
+                Some(other) if other.node != *node => {
+                    format!("it is on host {host}, and volume {} is on host {}", other.volume, other.host)
+                }
+                Some(_) | None => {
+                    first = Some(data);
+                    continue;
+                }
+            };
+            return Err(format!(
+                "waits for volume {volume}: {why}; 'shoal volume abandon {name} {volume}' gives the data up"
+            ));
+        }
+        Ok(first.map(|data| data.node))
+    }
+
+    /// The hosts on which a new slot would share the data of another one, although no task shows that.
+    pub(crate) fn resting(&self) -> impl Iterator<Item = NodeId> {
+        self.resting.values().copied()
     }
 
     /// From now on, the slot returns to this host.
@@ -82,58 +132,83 @@ impl<'v> Data<'v> {
         self.homes.insert(slot, node);
     }
 
-    /// `waits for host w1, which has volume data and is drained`.
-    pub(crate) fn sentence(
-        &self,
-        slot: Slot,
-        refused: &[(&Node, Refusal)],
-        board: &Board<'_>,
-        service: &Service,
-    ) -> String {
-        let volumes = volumes(service, slot);
+    /// `waits for host w1, which has volume data and is drained`, and the ways out.
+    pub(crate) fn sentence(&self, slot: Slot, refused: &[(&Node, Refusal)], board: &Board<'_>) -> String {
+        let volumes = volumes(self.service, slot);
         let names: Vec<&str> = volumes.iter().map(|volume| volume.as_str()).collect();
         let volumes = format!("volume{} {}", if names.len() == 1 { "" } else { "s" }, names.join(", "));
         let why = |(node, refusal): &(&Node, Refusal)| {
-            clause(*refusal, Tally { nodes: 1, most_left: board.left(node) }, service)
+            clause(*refusal, Tally { nodes: 1, most_left: board.left(node) }, self.service)
         };
-        match refused {
+        let waits = match refused {
             [one] => format!("waits for host {}, which has {volumes} and {}", one.0.description.hostname, why(one)),
             several => {
                 let each = several.iter().map(|one| format!("{} {}", one.0.description.hostname, why(one)));
                 format!("waits for a host that has {volumes}: {}", each.collect::<Vec<_>>().join(", "))
             }
+        };
+        let abandon = format!("'shoal volume abandon {}' gives", self.name(slot));
+        match refused.first().map(|(_, refusal)| refusal).filter(|_| self.state.level >= Level::KEEPS_DATA) {
+            Some(Refusal::Down) => format!("{waits}; {abandon} the data up"),
+            Some(Refusal::Drained | Refusal::Constraint(_)) => {
+                format!("{waits}; 'shoal volume move' moves the data, {abandon} it up")
+            }
+            Some(_) | None => waits,
         }
+    }
+
+    fn takes_tasks(&self, node: NodeId) -> bool {
+        let standing = |node| super::filter::standing(self.state, node, &self.service.spec.placement);
+        self.state.nodes.get(&node).is_some_and(|node| standing(node).is_ok())
+    }
+
+    fn name(&self, slot: Slot) -> SlotName {
+        SlotName { service: self.service.spec.name.clone(), slot }
     }
 }
 
-/// The named volumes of a slot's tasks. A template that needs the values of a host has no name here, and ties no task.
-fn volumes(service: &Service, slot: Slot) -> BTreeSet<VolumeName> {
-    let containers = service.spec.sidecars.iter().map(|sidecar| &sidecar.container).chain([&service.spec.container]);
-    let mounts: Vec<&Mount> = containers.flat_map(|container| &container.mounts).collect();
-    let named = mounts.iter().filter_map(|mount| mount.kept_volume()).cloned();
-    let filled = mounts.iter().filter_map(|mount| mount.kept_template()).filter_map(|name| {
-        let name = Template::parse(name).and_then(|template| template.render(&facts(service, slot)));
-        name.ok()?.parse().ok()
-    });
-    named.chain(filled).collect()
+/// Whether the slot has claimed data that the service mounts.
+pub(crate) fn has_data(service: &Service, slot: Slot, state: &State) -> bool {
+    let name = || SlotName { service: service.spec.name.clone(), slot };
+    service.spec.keeps_data() && state.data_of(name(), &service.spec).next().is_some()
 }
 
-/// As on the host (`agent/src/tasks/template.rs`), without what only it knows.
-fn facts(service: &Service, slot: Slot) -> serde_json::Value {
-    let (id, spec) = (service.id.to_string(), &service.spec);
-    serde_json::json!({
-        "Service": { "ID": id, "Name": spec.name.as_str(), "Labels": spec.labels },
-        "Task": { "Name": format!("{}.{slot}", spec.name), "Slot": slot.to_string() },
-    })
+/// The volumes that a task has to find again, by their sources.
+pub(crate) fn volumes_of_task(task: &Task) -> BTreeMap<String, VolumeName> {
+    named(task.spec.mounts(), task.service, &task.slot_name(), &task.spec.labels)
+}
+
+fn volumes(service: &Service, slot: Slot) -> BTreeSet<VolumeName> {
+    let name = SlotName { service: service.spec.name.clone(), slot };
+    named(service.spec.mounts(), service.id, &name, &service.spec.labels).into_values().collect()
+}
+
+/// Fills templates as the host does (`agent/src/tasks/template.rs`). One that needs the values of a host or of a single task
+/// has no name here, and ties no task.
+fn named<'m>(
+    mounts: impl Iterator<Item = &'m Mount>,
+    service: ServiceId,
+    slot: &SlotName,
+    labels: &Labels,
+) -> BTreeMap<String, VolumeName> {
+    let filled = |source: &str| {
+        let facts = serde_json::json!({
+            "Service": { "ID": service.to_string(), "Name": slot.service.as_str(), "Labels": labels },
+            "Task": { "Name": slot.to_string(), "Slot": slot.slot.to_string() },
+        });
+        Template::parse(source).and_then(|template| template.render(&facts)).ok()?.parse().ok()
+    };
+    let sources = mounts.filter_map(Mount::kept_source);
+    sources.filter_map(|source| Some((source.to_owned(), source.parse().ok().or_else(|| filled(source))?))).collect()
 }
 
 /// How many of these volumes each host has, if it has any.
-fn with_any(volumes: &BTreeSet<VolumeName>, there: &Table<NodeId, Arc<HostVolumes>>) -> BTreeMap<NodeId, usize> {
-    let count = |(node, has): (&NodeId, &Arc<HostVolumes>)| {
+fn with_any(volumes: &BTreeSet<VolumeName>, state: &State) -> BTreeMap<NodeId, usize> {
+    let counts = state.volumes.iter().map(|(node, has)| {
         let is_there = |volume: &&VolumeName| {
             has.get(*volume).is_some_and(|backing| backing.as_ref().is_none_or(Backing::is_of_one_host))
         };
         (*node, volumes.iter().filter(is_there).count())
-    };
-    there.iter().map(count).filter(|(_, n)| *n > 0).collect()
+    });
+    counts.filter(|(_, n)| *n > 0).collect()
 }

@@ -5,10 +5,12 @@ mod choice;
 pub(crate) mod data;
 pub(crate) mod filter;
 pub(crate) mod sentence;
+mod sharing;
 mod spare;
 pub(crate) mod spread;
 pub mod uneven;
 
 pub(crate) use data::Data;
+pub use sharing::sharing;
 pub use spare::check_spare_place;
 pub(crate) use spread::Spread;

@@ -45,7 +45,7 @@ impl<'b, 'a> Spread<'b, 'a> {
     ) -> Self {
         let present = count(staying.clone().filter_map(|seen| Some(seen.node?.id)));
         let lasting = staying.filter(|seen| !replaced.contains(&seen.task.id));
-        let of_service = count(lasting.filter_map(|seen| Some(seen.node?.id)));
+        let of_service = count(lasting.filter_map(|seen| Some(seen.node?.id)).chain(data.resting()));
         let unstarted = count(unstarted);
         let mut refusals = Refusals::default();
         let (mut choices, mut last_resort) = (Branch::default(), Branch::default());
@@ -83,7 +83,7 @@ impl<'b, 'a> Spread<'b, 'a> {
     /// Chooses the node for one more task and counts the task there, or says why no node fits.
     pub(crate) fn place(&mut self, slot: Slot) -> Result<NodeId, String> {
         match slot {
-            Slot::Replica(_) => match self.data.hosts(slot) {
+            Slot::Replica(_) => match self.data.hosts(slot)? {
                 None => self.best(),
                 Some(hosts) => {
                     let node = self.among(slot, &hosts)?;
@@ -91,13 +91,13 @@ impl<'b, 'a> Spread<'b, 'a> {
                     Ok(node)
                 }
             },
-            Slot::Node(node) => self.only(node),
+            Slot::Node(node) => self.data.claimed(slot).and_then(|_| self.only(node)),
         }
     }
 
     /// The same, but takes the `preferred` node if the task fits there.
     pub(crate) fn place_preferring(&mut self, slot: Slot, preferred: NodeId) -> Result<NodeId, String> {
-        let is_free = matches!(slot, Slot::Replica(_)) && self.data.hosts(slot).is_none_or(|h| h.contains(&preferred));
+        let is_free = matches!(slot, Slot::Replica(_)) && self.data.hosts(slot)?.is_none_or(|h| h.contains(&preferred));
         if is_free && self.among(slot, &[preferred].into()).is_ok() {
             self.data.take(slot, preferred);
             return Ok(preferred);
@@ -123,7 +123,7 @@ impl<'b, 'a> Spread<'b, 'a> {
                 (Err(refusal), _) => refused.push((node, refusal)),
             }
         }
-        let Some(choice) = best else { return Err(self.data.sentence(slot, &refused, self.board, self.service)) };
+        let Some(choice) = best else { return Err(self.data.sentence(slot, &refused, self.board)) };
         self.choices.remove(choice.node);
         self.last_resort.remove(choice.node);
         self.put(choice);

@@ -5,10 +5,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use shoal_common::{
-    NodeId, TaskId,
-    service::{Mode, Mount},
-};
+use shoal_common::{NodeId, TaskId, service::Mode};
 use shoal_state::{Service, State};
 
 use super::{
@@ -64,7 +61,7 @@ pub fn steps(service: &Service, state: &State) -> Vec<Step> {
 
 /// The nodes that may have tasks of the service.
 fn spots<'a>(service: &Service, tasks: impl Iterator<Item = Seen<'a>>, board: &Board<'_>) -> Vec<Spot> {
-    if service.spec.mode == Mode::Global || !is_movable(service) {
+    if service.spec.mode == Mode::Global || service.spec.keeps_data() {
         return Vec::new();
     }
     let mut on: BTreeMap<NodeId, Vec<TaskId>> = BTreeMap::new();
@@ -113,12 +110,4 @@ fn differ<'s>(spots: &[&'s Spot], level: usize) -> Option<(&'s Spot, &'s Spot)> 
         Some(emptiest) if load(fullest) >= load(emptiest) + 2 => Some((most(fullest)?, least(emptiest)?)),
         Some(_) | None => branches.values().find_map(|spots| differ(spots, level + 1)),
     }
-}
-
-/// Whether the tasks of the service can move at all: data stays on its host.
-fn is_movable(service: &Service) -> bool {
-    let containers = service.spec.sidecars.iter().map(|sidecar| &sidecar.container).chain([&service.spec.container]);
-    !containers
-        .flat_map(|container| &container.mounts)
-        .any(|mount: &Mount| mount.kept_volume().is_some() || mount.kept_template().is_some())
 }

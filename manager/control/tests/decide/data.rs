@@ -1,12 +1,14 @@
 //! Tasks find the data of their volumes again.
 
 use shoal_common::{
-    NodeId, ServiceId,
+    Level, NodeId, ServiceId,
+    data::CopyId,
     node::{Availability, Liveness},
     service::{Backing, HostVolumes, Mount, MountSource, ServiceSpec},
     task::TaskState,
 };
-use shoal_state::Command;
+use shoal_state::{Command, DataChange, Rejection};
+use std::time::Duration;
 
 use crate::lab::{Lab, mib};
 
@@ -48,13 +50,23 @@ fn a_task_returns_to_its_data_after_every_kind_of_end() {
     assert_eq!(node(&lab, db), home, "after an update");
     lab.availability(home, Availability::Drain);
     lab.settle_in_time();
-    assert_eq!(waits(&lab, db), format!("waits for host host-{home}, which has volume data and is drained"));
+    assert_eq!(
+        waits(&lab, db),
+        format!(
+            "waits for host host-{home}, which has volume data and is drained; 'shoal volume move' moves the data, 'shoal volume abandon db.1' gives it up"
+        )
+    );
     lab.availability(home, Availability::Active);
     lab.settle_in_time();
     assert_eq!(node(&lab, db), home, "after a drain");
     lab.liveness(home, Liveness::Down);
     lab.settle_in_time();
-    assert_eq!(waits(&lab, db), format!("waits for host host-{home}, which has volume data and is down"));
+    assert_eq!(
+        waits(&lab, db),
+        format!(
+            "waits for host host-{home}, which has volume data and is down; 'shoal volume abandon db.1' gives the data up"
+        )
+    );
     lab.liveness(home, Liveness::Ready);
     lab.settle_in_time();
     assert_eq!(node(&lab, db), home, "after its host was down");
@@ -164,7 +176,7 @@ fn t12_a_volume_may_be_named_after_its_slot_and_the_slot_returns_to_it() {
         lab.create("vault", 3, |spec| spec.container.mounts = vec![data])
     };
     let vault = create(&mut lab);
-    lab.settle();
+    lab.lead_on();
     for (slot, node) in [("vault-1", 3), ("vault-2", 1), ("vault-3", 2)] {
         lab.has_volumes(node, [(slot.parse().unwrap(), None)].into());
     }
@@ -173,4 +185,110 @@ fn t12_a_volume_may_be_named_after_its_slot_and_the_slot_returns_to_it() {
     let vault = create(&mut lab);
     lab.settle();
     assert_eq!(lab.where_live(vault), [("1".to_owned(), 3), ("2".to_owned(), 1), ("3".to_owned(), 2)]);
+}
+
+fn change(lab: &mut Lab, change: DataChange) -> Result<(), Rejection> {
+    lab.propose(Command::ChangeData { change }).map(drop)
+}
+
+#[test]
+fn a_slot_whose_data_is_lost_waits_until_a_user_gives_it_up() {
+    let mut lab = Lab::new(3);
+    let db = lab.create("db", 1, with_data);
+    lab.settle();
+    let (home, abandon) = (node(&lab, db), DataChange::Abandon { slot: "db.1".parse().unwrap(), volume: None });
+    assert!(matches!(change(&mut lab, abandon.clone()), Err(Rejection::DataInUse { .. })));
+    lab.has_volumes(home, HostVolumes::new());
+    lab.report(lab.in_slot(db, 1).id, TaskState::Failed);
+    lab.settle_in_time();
+    let way_out = "'shoal volume abandon db.1 data' gives the data up";
+    assert_eq!(waits(&lab, db), format!("waits for volume data: host host-{home} no longer has it; {way_out}"));
+    lab.has_volumes(home, [("data".parse().unwrap(), None)].into());
+    lab.settle_in_time();
+    assert!(waits(&lab, db).contains("has another volume of this name now"));
+    change(&mut lab, abandon).unwrap();
+    lab.settle_in_time();
+    assert_eq!(node(&lab, db), home, "a volume that the user has restored there");
+}
+
+#[test]
+fn a_move_holds_the_task_and_one_that_is_not_renewed_leaves_it_where_it_was() {
+    let mut lab = Lab::new(2);
+    let db = lab.create("db", 1, with_data);
+    lab.settle();
+    let from = NodeId(node(&lab, db));
+    let (to, data) = (NodeId(3 - from.0), || "data".parse().unwrap());
+    let hold = |token, renews| DataChange::Hold { token, node: from, volumes: [data()].into(), renews };
+    let finish = |token, copy| DataChange::Move { token, from, to, copies: [(data(), copy)].into() };
+    change(&mut lab, hold(1, false)).unwrap();
+    lab.settle();
+    assert_eq!(waits(&lab, db), "waits for volume data, which is being moved");
+    assert!(matches!(change(&mut lab, hold(2, false)), Err(Rejection::VolumeMoves { .. })));
+    lab.pass(Duration::from_secs(20));
+    change(&mut lab, hold(1, true)).unwrap();
+    lab.pass(Duration::from_secs(20));
+    lab.settle();
+    assert_eq!(node(&lab, db), 0);
+    lab.settle_in_time();
+    assert_eq!(node(&lab, db), from.0);
+    for late in [hold(1, true), finish(1, CopyId(7))] {
+        assert!(matches!(change(&mut lab, late), Err(Rejection::MoveOvertaken { .. })));
+    }
+
+    change(&mut lab, hold(2, false)).unwrap();
+    lab.settle();
+    lab.has_volumes(to.0, [(data(), None)].into());
+    let copy = lab.state.copies[&to][&data()];
+    change(&mut lab, finish(2, copy)).unwrap();
+    lab.settle();
+    assert_eq!(node(&lab, db), to.0);
+    let claimed = |node| shoal_state::assignment(&lab.state, node).unwrap().node.unwrap().claimed.len();
+    assert_eq!((claimed(from), claimed(to)), (0, 1));
+}
+
+#[test]
+fn a_cluster_of_an_earlier_level_adopts_its_copies_and_keeps_the_numbers_of_their_slots() {
+    let mut lab = Lab::new(3);
+    lab.describe(1, |node| node.level = Level::STARTS_QUIETLY);
+    lab.state.level = Level::STARTS_QUIETLY;
+    let db = lab.create("db", 3, with_data);
+    lab.settle();
+    // As an earlier leader scaled down.
+    let second = lab.in_slot(db, 2).id;
+    lab.propose(Command::Orchestrate {
+        changes: vec![shoal_state::TaskChange::Shutdown { task: second, why: String::new() }],
+    })
+    .unwrap();
+    lab.scale(db, 2);
+    lab.settle();
+    let before = lab.where_live(db);
+    assert_eq!((before[1].0.as_str(), lab.state.claims.len()), ("3", 0));
+
+    lab.describe(1, |node| node.level = Level::KNOWN);
+    lab.settle();
+    let ids = |lab: &Lab| lab.state.claims.values().filter(|claim| claim.data.as_ref().unwrap().copy.is_some()).count();
+    assert_eq!((lab.state.claims.len(), ids(&lab)), (2, 0));
+    lab.update(db, |spec| spec.forced += 1);
+    lab.settle_in_time();
+    assert_eq!((lab.where_live(db), ids(&lab)), (before, 2));
+}
+
+#[test]
+fn a_spec_whose_tasks_would_share_a_directory_gets_a_warning() {
+    let mut lab = Lab::new(2);
+    lab.create("dump", 1, |spec| spec.container.mounts = vec![mount("shared")]);
+    for (change, warning) in [
+        ((|_: &mut ServiceSpec| {}) as fn(&mut ServiceSpec), ""),
+        (|spec| spec.mode = shoal_common::service::Mode::Replicated { replicas: 3 }, "more replicas than hosts"),
+        (|spec| spec.update.order = shoal_common::service::UpdateOrder::StartFirst, "both write to volume data"),
+        (|spec| spec.container.mounts.push(mount("shared")), "which dump mounts too"),
+        (|spec| spec.container.mounts.push(Mount { read_only: true, ..mount("shared") }), ""),
+    ] {
+        let mut spec = crate::lab::spec("db", 2);
+        with_data(&mut spec);
+        change(&mut spec);
+        let warnings =
+            shoal_control::sharing(&lab.state, &spec, lab.state.services.values().map(|s| &s.spec)).join("\n");
+        assert!(warnings.contains(warning) && warnings.is_empty() == warning.is_empty(), "{warnings}");
+    }
 }

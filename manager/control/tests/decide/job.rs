@@ -124,3 +124,19 @@ fn t17_a_job_with_a_schedule_runs_only_when_it_is_due_or_its_user_says_so() {
     assert_eq!(complete(&lab), 6);
     assert_eq!(lab.tasks(job).iter().filter(|task| task.spec.container.image == "busybox:2").count(), 2);
 }
+
+#[test]
+fn a_run_is_not_over_between_two_of_its_tasks() {
+    let (mut lab, job) = lab(3, 1, |spec| spec.job.as_mut().unwrap().schedule = Some("* * * * *".to_owned()));
+    let is_over = |lab: &Lab| shoal_control::run_is_over(lab.service(job), &lab.state, lab.now);
+    assert!(is_over(&lab), "none has begun");
+    for _ in 0..2 {
+        lab.propose(Command::RunJob { service: job, due: lab.now }).unwrap();
+        for slot in 1..=3 {
+            assert!(!is_over(&lab), "before slot {slot}");
+            lab.settle();
+            lab.report(lab.in_slot(job, slot).id, TaskState::Complete);
+        }
+        assert!(is_over(&lab));
+    }
+}

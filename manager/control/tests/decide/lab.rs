@@ -6,13 +6,14 @@ use std::{cell::RefCell, time::Duration};
 
 use shoal_common::{
     Level, LogIndex, NodeId, ServiceId, TaskId, Timestamp,
+    data::{CopyId, Inventory},
     name::Labels,
     network::{Driver, NetworkSpec},
     node::{Availability, Liveness, NodeDescription, Role},
     pull::PullStatus,
     service::{
         Amount, ContainerSpec, EndpointMode, HostVolumes, Mode, MountSource, NetworkAttachment, Placement, Resources,
-        RestartPolicy, ServiceSpec, UpdatePolicy, UpdateState,
+        RestartPolicy, ServiceSpec, UpdatePolicy, UpdateState, VolumeName,
     },
     subnet::SubnetSpec,
     task::{DesiredState, Slot, TaskState},
@@ -254,7 +255,17 @@ impl Lab {
     }
 
     pub fn has_volumes(&mut self, node: u64, volumes: HostVolumes) {
-        let volumes = vec![VolumesReport { node: NodeId(node), volumes }];
+        let known = self.state.copies.get(&NodeId(node));
+        let copy = |(name, nth): (&VolumeName, u64)| {
+            let new = CopyId(self.state.applied.0 << 16 | nth);
+            (name.clone(), known.and_then(|known| known.get(name)).copied().unwrap_or(new))
+        };
+        let copies = volumes.keys().zip(0..).map(copy).collect();
+        self.has(NodeId(node), Inventory { volumes, copies, ..Inventory::default() });
+    }
+
+    pub fn has(&mut self, node: NodeId, inventory: Inventory) {
+        let volumes = VolumesReport::news(&self.state, node, inventory).into_iter().collect();
         self.propose(Command::ReportContainers { reports: vec![], volumes }).unwrap();
     }
 
@@ -360,7 +371,7 @@ pub fn mib(n: u64) -> Amount {
     Amount { nano_cpus: 0, memory_bytes: n << 20 }
 }
 
-fn description(n: u64) -> NodeDescription {
+pub fn description(n: u64) -> NodeDescription {
     let [.., a, b] = n.to_be_bytes();
     NodeDescription {
         keys: Default::default(),

@@ -7,12 +7,12 @@ use std::{
 
 use proptest::prelude::*;
 use shoal_common::{
-    NodeId, ServiceId,
+    Name, NodeId, ServiceId,
     node::{Availability, Liveness},
     service::{FailureAction, Milestone, Mode, NetworkAttachment, RestartCondition, UpdateOrder, UpdatePolicy},
-    task::{Slot, TaskState},
+    task::TaskState,
 };
-use shoal_state::{Command, StackNetwork, StackService, StackSpec, TaskChange};
+use shoal_state::{Command, Stack, StackNetwork, StackService, StackSpec, TaskChange};
 
 use crate::{
     data::mount,
@@ -189,6 +189,9 @@ fn happen(lab: &mut Lab, event: Event, n: usize) {
                 let services = vec![StackService { spec, networks, after }];
                 let spec = Box::new(StackSpec { networks: vec![], files: vec![], services });
                 let name = "shop".parse().unwrap();
+                // Only a stack orders services, and only its own.
+                let services = ids.iter().copied().collect();
+                lab.state.stacks.insert(Name::clone(&name), Stack { services, ..Stack::default() }.into());
                 lab.propose(Command::DeployStack { name, spec, prune: false }).unwrap();
             }
         }
@@ -236,17 +239,19 @@ fn check_decision(lab: &Lab) {
     for command in lab.decide().commands {
         let Command::Orchestrate { changes } = command else { panic!("{command:?}") };
         for change in changes {
-            let (node, service, slot) = match change {
-                TaskChange::Create { node: Some(node), service, slot, .. } => (node, service, slot),
+            let (node, service) = match change {
+                TaskChange::Create { node: Some(node), service, .. } => (node, service),
                 TaskChange::Assign { task, node } | TaskChange::CreateSuccessor { old: task, node: Some(node), .. } => {
                     let task = lab.state.tasks.get(&task).unwrap();
-                    (node, task.service, task.slot)
+                    (node, task.service)
                 }
                 TaskChange::Create { node: None, .. }
                 | TaskChange::CreateSuccessor { node: None, .. }
                 | TaskChange::StepUpdate { .. }
                 | TaskChange::Pull { .. }
                 | TaskChange::NameTask { .. }
+                | TaskChange::Claim { .. }
+                | TaskChange::EndHold { .. }
                 | TaskChange::Begin { .. }
                 | TaskChange::Rebalanced { .. }
                 | TaskChange::Pend { .. }
@@ -256,23 +261,10 @@ fn check_decision(lab: &Lab) {
             };
             let node = lab.state.nodes.get(&node).unwrap();
             assert!(node.is_schedulable(), "{service} to {node:?}");
-            if let Some(home) = home(lab, service, slot) {
-                assert_eq!(node.id, home, "the data of {service}.{slot} is there");
-            }
             let ssd = node.labels.contains_key("disk");
             assert!(ssd || lab.service(service).spec.placement.constraints.is_empty());
         }
     }
-}
-
-/// The host with the data of this slot: the last one of its tasks that has the volume.
-fn home(lab: &Lab, service: ServiceId, slot: Slot) -> Option<NodeId> {
-    let of = lab.state.services.get(&service)?;
-    let name = of.spec.container.mounts.first()?.kept_volume()?;
-    let mut tasks: Vec<_> = lab.tasks(service).into_iter().filter(|task| task.slot == slot).collect();
-    tasks.sort_by_key(|task| task.id);
-    let has = |node: &NodeId| lab.state.volumes.get(node).is_some_and(|volumes| volumes.contains_key(name));
-    tasks.iter().rev().filter_map(|task| task.node).find(has)
 }
 
 fn check_slots(lab: &Lab) {

@@ -123,7 +123,7 @@ async fn an_update_applies_to_the_version_that_it_names_or_to_the_current_one() 
             version,
             spec: Some(spec),
             request_id: request_id.to_owned(),
-            rollback: false,
+            ..Default::default()
         };
         stage.control.update_service(Request::new(request)).await.map(|r| r.into_inner().version)
     };

@@ -123,6 +123,7 @@ impl State {
                 return Err(Rejection::FileInUse { kind, name: name.clone(), users: users.join(", ") });
             }
             self.files.remove(&key).ok_or_else(|| unknown(&key))?;
+            self.disown_file(&key);
         }
         Ok(Reply::Done)
     }

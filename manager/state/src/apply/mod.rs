@@ -1,5 +1,6 @@
 //! The only way to change the state. One file for each noun; each function here carries out a committed command.
 
+mod claim;
 mod cluster;
 mod container;
 pub(crate) mod epoch;
@@ -76,7 +77,7 @@ impl State {
             Command::UpdateNode { node, availability, role, labels_add, labels_remove } => {
                 self.update_node(*node, *availability, *role, labels_add, labels_remove)
             }
-            Command::RemoveNode { node, force } => self.remove_node(entry, *node, *force),
+            Command::RemoveNode { node, force } => self.give_up_node(entry, *node, *force),
             Command::LeaveCluster { node } => self.leave_cluster(entry, *node),
             Command::SetLiveness { nodes } => self.set_liveness(entry, nodes),
             Command::TurnKeys { turn } => self.turn_keys(entry, *turn),
@@ -117,6 +118,7 @@ impl State {
             Command::RemoveFiles { kind, names } => self.remove_files(*kind, names),
             Command::SetRegistry { name, settings } => self.set_registry(name, settings),
             Command::RemoveRegistry { name } => self.remove_registry(name),
+            Command::ChangeData { change } => self.change_data(entry, change),
             Command::ReportPulls { reports } => self.report_pulls(reports),
             Command::DeployStack { name, spec, prune } => self.deploy_stack(entry, name, spec, *prune),
             Command::RemoveStack { name } => self.remove_stack(entry, name),

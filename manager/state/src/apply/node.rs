@@ -108,6 +108,17 @@ impl State {
         Ok(Reply::Done)
     }
 
+    /// A user removes the node. That gives up its data too, unless the host has left in order and may join again.
+    pub(super) fn give_up_node(&mut self, entry: Entry, id: NodeId, force: bool) -> Outcome {
+        let has_left = self.nodes.get(&id).is_some_and(|node| node.left);
+        self.remove_node(entry, id, force)?;
+        let given_up = self.claims_on(id).filter(|_| !has_left).map(|(claim, _)| claim.id);
+        for claim in given_up.collect::<Vec<_>>() {
+            self.claims.remove(&claim);
+        }
+        Ok(Reply::Done)
+    }
+
     pub(super) fn remove_node(&mut self, entry: Entry, id: NodeId, force: bool) -> Outcome {
         let node = self.nodes.get(&id).ok_or_else(|| not_found("node", id))?;
         if node.role == Role::Manager {
@@ -133,7 +144,7 @@ impl State {
         guests.into_iter().for_each(|guest| self.forget_guest(guest));
         self.forget_networks_of(id);
         self.checkpoints.remove(&id);
-        self.volumes.remove(&id);
+        self.forget_volumes_of(id);
         self.nodes.remove(&id);
         Ok(Reply::Done)
     }
@@ -144,7 +155,7 @@ impl State {
         if !node.left {
             (node.left, node.liveness, node.liveness_since) = (true, Liveness::Down, entry.at);
         }
-        self.volumes.remove(&id);
+        self.forget_volumes_of(id);
         Ok(Reply::Done)
     }
 

@@ -96,7 +96,8 @@ impl State {
             service.previous = None;
             if old.is_other_version(spec) {
                 let (version, spec_version) = (before.version, before.spec_version);
-                let earlier = Earlier { spec: old, version, until: entry.at, spec_version };
+                let earlier =
+                    Earlier { spec: old, version, until: entry.at, spec_version, has_failed: self.has_failed(&before) };
                 service.earlier.insert(0, Arc::new(earlier));
                 service.earlier.truncate(Earlier::KEPT);
             }
@@ -127,6 +128,7 @@ impl State {
             self.services_by_network.remove(&(attachment.network, id));
         }
         self.publishing.remove(&id);
+        self.trim_claims(&service.spec.name);
         self.forget_pulls(id);
         let tasks: Vec<TaskId> = self.tasks_of_service(id).map(|t| t.id).collect();
         for task in tasks {

@@ -2,11 +2,12 @@
 //! old stack or the new one, and never a half of each.
 
 use shoal_common::{
-    Name, NetworkId, ServiceId,
+    Level, Name, NetworkId, ServiceId,
+    file::{FileKind, FileName},
     network::NetworkSpec,
     service::{Mode, NetworkAttachment, ServiceSpec, UpdateState},
 };
-use std::sync::Arc;
+use std::{fmt::Display, sync::Arc};
 
 use super::{Entry, not_found};
 use crate::{
@@ -19,6 +20,9 @@ impl State {
     /// `prune`: removes what the stack had, and has no more. Otherwise that stays a part of the stack.
     pub(super) fn deploy_stack(&mut self, entry: Entry, name: &Name, spec: &StackSpec, prune: bool) -> Outcome {
         let before = self.stacks.get(name).map(|stack| Stack::clone(stack));
+        if self.level >= Level::KEEPS_DATA {
+            self.check_owner(name, before.as_ref().unwrap_or(&Stack::default()), spec)?;
+        }
         let mut stack = Stack { created: entry.at, updated: entry.at, ..Stack::default() };
         let (mut changes, mut new) = (Vec::new(), Vec::new());
         let mut note = |kind: &str, name: String, did| changes.push(StackChange { kind: kind.to_owned(), name, did });
@@ -64,6 +68,44 @@ impl State {
         }
         self.stacks.insert(name.clone(), Arc::new(stack));
         Ok(Reply::Stack(changes))
+    }
+
+    /// A stack changes and removes only what it has created, so it takes over nothing by its name.
+    fn check_owner(&self, name: &Name, own: &Stack, spec: &StackSpec) -> Result<(), Rejection> {
+        let check = |kind: &str, member: &dyn Display, is_in: &dyn Fn(&Stack) -> bool| {
+            if is_in(own) {
+                return Ok(());
+            }
+            let owner = self.stacks.iter().find(|(_, stack)| is_in(stack)).map(|(owner, _)| owner.clone());
+            Err(Rejection::NotOfStack { kind: kind.to_owned(), name: member.to_string(), stack: name.clone(), owner })
+        };
+        for key in
+            spec.files.iter().map(|file| (file.kind, file.name.clone())).filter(|key| self.files.contains_key(key))
+        {
+            check(&key.0.to_string(), &key.1, &|stack| stack.files.contains(&key))?;
+        }
+        let networks = spec.networks.iter().filter_map(|network| self.networks.named(network.name.as_str(), None));
+        // One that is leaving has no owner any more.
+        for network in networks.filter(|network| !self.leaving.contains(&network.id)) {
+            check("network", network.name(), &|stack| stack.networks.contains(&network.id))?;
+        }
+        for service in spec.services.iter().filter_map(|service| self.services.named(service.spec.name.as_str())) {
+            check("service", &service.spec.name, &|stack| stack.services.contains(&service.id))?;
+        }
+        Ok(())
+    }
+
+    /// Stacks know their secrets and configs by name. A new one of this name is not theirs.
+    pub(super) fn disown_file(&mut self, key: &(FileKind, FileName)) {
+        let owners =
+            self.stacks.iter().filter(|(_, stack)| self.level >= Level::KEEPS_DATA && stack.files.contains(key));
+        for name in owners.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            let Some(stack) = self.stacks.get_mut(&name).map(Arc::make_mut) else { continue };
+            stack.files.remove(key);
+            if let Some(leaving) = &mut stack.leaving {
+                Arc::make_mut(leaving).files.remove(key);
+            }
+        }
     }
 
     /// Whether each service has all of its tasks, they are of its newest version, and no update since the last deploy is

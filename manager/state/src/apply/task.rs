@@ -2,8 +2,9 @@
 
 use shoal_common::{
     LogIndex, NodeId, ServiceId, TaskId,
+    data::{Copies, SlotName},
     node::Liveness,
-    service::{Mode, NetworkAttachment},
+    service::{Mode, NetworkAttachment, ServiceSpec},
     task::{Actor, DesiredState, Slot, TaskState, TaskStatus},
 };
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use super::{Entry, not_found};
 use crate::{
     command::TaskChange,
     reply::{Outcome, Rejection, Reply},
-    state::{Node, State, Task},
+    state::{State, Task},
 };
 
 impl State {
@@ -40,6 +41,8 @@ impl State {
                 self.tasks.get(task).is_some_and(|t| t.is_live() && t.hostname.is_none())
                     && self.change_task(*task, |t| t.hostname = Some(hostname.clone()))
             }
+            TaskChange::Claim { task, volumes } => self.claim(*task, volumes),
+            TaskChange::EndHold { claim, until } => self.end_hold(*claim, *until),
             TaskChange::StepUpdate { service, version, to, why } => {
                 self.step_update(entry, *service, *version, *to, why)
             }
@@ -74,7 +77,11 @@ impl State {
     ) -> bool {
         let Some(of) = self.services.get(&service) else { return false };
         let fits = match (of.spec.mode, slot) {
-            (Mode::Replicated { replicas }, Slot::Replica(n)) => (1..=replicas).contains(&n),
+            (Mode::Replicated { replicas }, Slot::Replica(n)) => {
+                // A slot with data keeps its number.
+                (1..=replicas).contains(&n)
+                    || self.data_of(SlotName { service: of.spec.name.clone(), slot }, &of.spec).next().is_some()
+            }
             (Mode::Global, Slot::Node(n)) => self.nodes.contains_key(&n),
             (Mode::Replicated { .. }, Slot::Node(_)) | (Mode::Global, Slot::Replica(_)) => false,
         };
@@ -117,9 +124,10 @@ impl State {
         why_pending: &str,
     ) -> Option<TaskId> {
         let spec = self.services.get(&service)?.spec_at(spec_version)?;
-        if node.is_some_and(|node| !self.may_place(slot, node)) {
-            return None;
-        }
+        let copies = match node {
+            Some(node) => self.may_place(spec, slot, node)?,
+            None => Copies::new(),
+        };
         let mut task = Task {
             id: TaskId(0),
             service,
@@ -141,13 +149,15 @@ impl State {
             ports: Vec::new(),
             given: Default::default(),
             hostname: None,
+            copies: Copies::new(),
+            has_claimed: false,
             created: entry.at,
             started: None,
         };
         task.id = TaskId(self.next_id());
         task.sidecars = task.spec.sidecars.iter().map(|_| TaskId(self.next_id())).collect();
         if let Some(node) = node {
-            self.place(entry, &mut task, node);
+            self.place(entry, &mut task, node, copies);
         }
         let id = task.id;
         self.tasks_by_service.insert((service, id));
@@ -158,11 +168,11 @@ impl State {
     fn assign_task(&mut self, entry: Entry, id: TaskId, node: NodeId) -> bool {
         let Some(old) = self.tasks.get(&id).cloned() else { return false };
         let may = old.status.state.may_become(TaskState::Assigned, Actor::Manager);
-        if !may || !old.is_live() || !self.may_place(old.slot, node) {
-            return false;
-        }
+        let service = self.services.get(&old.service).filter(|_| may && old.is_live());
+        let spec = service.map(|service| service.spec_at(old.spec_version).unwrap_or(&service.spec));
+        let Some(copies) = spec.and_then(|spec| self.may_place(spec, old.slot, node)) else { return false };
         let mut task = Task::clone(&old);
-        self.place(entry, &mut task, node);
+        self.place(entry, &mut task, node, copies);
         if task == *old {
             return false;
         }
@@ -170,18 +180,20 @@ impl State {
         true
     }
 
-    /// Whether the node takes new tasks and, for a slot that names a node, is that node.
-    fn may_place(&self, slot: Slot, node: NodeId) -> bool {
+    /// The slot's data on the node. `None` unless the node takes new tasks, has all of that data and, for a slot that names
+    /// a node, is that node.
+    fn may_place(&self, spec: &ServiceSpec, slot: Slot, node: NodeId) -> Option<Copies> {
         let fits = match slot {
             Slot::Replica(_) => true,
             Slot::Node(named) => named == node,
         };
-        fits && self.nodes.get(&node).is_some_and(Node::is_schedulable)
+        self.nodes.get(&node).filter(|node| fits && node.is_schedulable())?;
+        self.copies_for(SlotName { service: spec.name.clone(), slot }, spec, node)
     }
 
     /// Gives a pending task its node, addresses and ports. If any of them is missing, the task stays pending and says
     /// why.
-    fn place(&mut self, entry: Entry, task: &mut Task, node: NodeId) {
+    fn place(&mut self, entry: Entry, task: &mut Task, node: NodeId, copies: Copies) {
         // Like a standalone container, a task without a network is on its host's default bridge.
         let default = self.default_bridge(node).filter(|_| task.networks.is_empty());
         let default = default.map(|network| NetworkAttachment { network, aliases: Vec::new() });
@@ -198,7 +210,7 @@ impl State {
         });
         match taken {
             Ok((ports, given)) => {
-                (task.ports, task.given) = (ports, given);
+                (task.ports, task.given, task.copies) = (ports, given, copies);
                 task.node = Some(node);
                 task.status.state = TaskState::Assigned;
                 task.status.since = entry.at;

@@ -3,10 +3,12 @@
 use shoal_common::{
     Level, LogIndex, ServiceId, TaskId, Timestamp,
     service::{ServiceSpec, UpdateState},
+    task::{DesiredState, TaskState},
 };
+use std::sync::Arc;
 
 use super::Entry;
-use crate::state::{Service, State, UpdateStatus};
+use crate::state::{Service, State, Task, UpdateStatus};
 
 impl State {
     /// The version of tasks that still run and were created from an equal spec. So a rollback keeps them. `None` if there
@@ -19,6 +21,20 @@ impl State {
         let earlier = before.versions().into_iter().find(|earlier| is_same(&earlier.spec))?;
         let lives = self.tasks_of_service(before.id).any(|t| t.is_live() && t.spec_version == earlier.spec_version);
         lives.then_some(earlier.spec_version)
+    }
+
+    /// Whether its present version has failed: the update to it was stopped, or its tasks have failed and none runs.
+    pub(super) fn has_failed(&self, service: &Service) -> bool {
+        if self.level < Level::KEEPS_DATA || service.spec.job.is_some() {
+            return false;
+        }
+        let tasks = || self.tasks_of_service(service.id).filter(|task| task.spec_version == service.spec_version);
+        let failed = |task: &Task| {
+            task.desired == DesiredState::Running
+                && matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
+        };
+        service.update.as_ref().is_some_and(|update| update.state.is_paused())
+            || (!tasks().any(Task::is_serving) && tasks().any(failed))
     }
 
     /// The status after a user's change, or after an automatic rollback. A change that replaces no tasks is no update, but
@@ -46,6 +62,9 @@ impl State {
             before.update.as_ref().filter(|update| update.state.is_under_way() || update.state.is_paused());
         let back_to = match (rollback, is_version) {
             (true, _) => None,
+            (false, true) if now.earlier.first().is_some_and(|replaced| replaced.has_failed) => {
+                now.earlier.iter().find(|earlier| !earlier.has_failed).map(|earlier| earlier.version)
+            }
             (false, true) => Some(before.version),
             (false, false) => unfinished.and_then(|update| update.back_to),
         };
@@ -96,7 +115,13 @@ impl State {
         let ServiceSpec { labels, mode, forced, .. } = service.spec.clone();
         let spec = ServiceSpec { labels, mode, forced, ..earlier.spec.clone() };
         let version = service.version;
-        self.update_service(entry, id, version, &spec, true).map(drop).map_err(|refused| refused.to_string())
+        self.update_service(entry, id, version, &spec, true).map_err(|refused| refused.to_string())?;
+        let keeps_failures = self.level >= Level::KEEPS_DATA;
+        let replaced = self.services.get_mut(&id).and_then(|service| service.earlier.first_mut());
+        if let Some(replaced) = replaced.filter(|replaced| keeps_failures && replaced.version == version) {
+            Arc::make_mut(replaced).has_failed = true;
+        }
+        Ok(())
     }
 
     fn note_step(&mut self, id: ServiceId, state: UpdateState, since: Timestamp, message: String) -> bool {

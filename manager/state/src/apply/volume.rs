@@ -1,17 +1,74 @@
 //! The volumes of hosts. They belong to their hosts; the state only knows where they are.
 
+use shoal_common::{NodeId, data::Copies, node::Liveness};
 use std::sync::Arc;
 
-use crate::{command::VolumesReport, state::State};
+use crate::{
+    command::VolumesReport,
+    state::{Claim, ClaimKey, Data, State},
+};
 
 impl State {
-    /// Ignores nodes that have left or were removed: nothing waits for their data.
+    /// Ignores nodes that have left or were removed.
     pub(super) fn note_volumes(&mut self, reports: &[VolumesReport]) {
-        for VolumesReport { node, volumes } in reports {
-            if volumes.is_empty() || self.nodes.get(node).is_none_or(|node| node.left) {
-                self.volumes.remove(node);
-            } else {
-                self.volumes.insert(*node, Arc::new(volumes.clone()));
+        for VolumesReport { node, volumes, copies, removed } in reports {
+            if self.nodes.get(node).is_none_or(|node| node.left) {
+                continue;
+            }
+            // A host speaks only for its own data.
+            let is_removed = |data: &Data| data.copy.is_some_and(|copy| removed.contains(&copy));
+            let ended = self.claims_on(*node).filter(|(_, data)| is_removed(data)).map(|(claim, _)| claim.id);
+            for id in ended.collect::<Vec<_>>() {
+                self.claims.remove(&id);
+            }
+            match volumes.is_empty() {
+                true => drop(self.volumes.remove(node)),
+                false => drop(self.volumes.insert(*node, Arc::new(volumes.clone()))),
+            }
+            let before = match copies.is_empty() {
+                true => self.copies.remove(node),
+                false => self.copies.insert(*node, Arc::new(copies.clone())),
+            };
+            self.follow_copies(*node, &before.unwrap_or_default(), copies);
+        }
+    }
+
+    /// Points claims to the copies that a node reports for the first time. It may be a host that has joined again, or one
+    /// that has got the disk of another.
+    fn follow_copies(&mut self, node: NodeId, before: &Copies, now: &Copies) {
+        let without_id = self.claims_on(node).filter(|(_, data)| data.copy.is_none());
+        let mut found: Vec<_> =
+            without_id.filter_map(|(claim, data)| Some((claim.id, *now.get(&data.volume)?))).collect();
+        let is_down = |id: NodeId| self.nodes.get(&id).is_none_or(|node| node.liveness == Liveness::Down);
+        let host = self.nodes.get(&node).map(|node| &node.description.hostname);
+        for (volume, copy) in now.iter().filter(|(volume, copy)| before.get(*volume) != Some(*copy)) {
+            // The clone of a machine has the same ids. The original keeps the claim while it is there.
+            let follows = |data: &Data| {
+                data.volume == *volume && (!self.is_present(data) || is_down(data.node) || Some(&data.host) == host)
+            };
+            let claims =
+                self.claims.with(ClaimKey::Copy(*copy)).filter(|claim| claim.data.as_ref().is_some_and(follows));
+            found.extend(claims.map(|claim| (claim.id, *copy)));
+        }
+        for (id, copy) in found {
+            self.change_claim(id, |state, data| {
+                (data.copy, data.node, data.host) = (Some(copy), node, state.hostname(node));
+            });
+        }
+    }
+
+    /// The node has left, or is being removed. Replicas go on waiting for their data; slots of global services end with it.
+    pub(super) fn forget_volumes_of(&mut self, node: NodeId) {
+        self.volumes.remove(&node);
+        self.copies.remove(&node);
+        for Claim { id, of, data, .. } in self.claims_on(node).map(|(claim, _)| claim.clone()).collect::<Vec<_>>() {
+            let has_it = |copies: &Copies| {
+                data.as_ref().is_some_and(|d| d.copy.is_some() && copies.get(&d.volume) == d.copy.as_ref())
+            };
+            if of.is_global() {
+                self.claims.remove(&id);
+            } else if let Some(other) = self.copies.iter().find(|(_, copies)| has_it(copies)).map(|(other, _)| *other) {
+                self.change_claim(id, |state, data| (data.node, data.host) = (other, state.hostname(other)));
             }
         }
     }

@@ -1,7 +1,12 @@
 //! What the orchestrator decides about tasks.
 
 use serde::{Deserialize, Serialize};
-use shoal_common::{Level, LogIndex, NodeId, ServiceId, TaskId, service::UpdateState, task::Slot};
+use shoal_common::{
+    Level, LogIndex, NodeId, ServiceId, TaskId, Timestamp,
+    service::{UpdateState, VolumeName},
+    task::Slot,
+};
+use std::collections::BTreeMap;
 
 /// One decision about one task. It names the state that it is based on, so that it can be skipped when that has
 /// changed.
@@ -20,6 +25,10 @@ pub enum TaskChange {
     Pull { old: TaskId, spec_version: LogIndex, node: NodeId, has_images: bool },
     /// The value of the template in the task's hostname, so that other tasks can resolve it.
     NameTask { task: TaskId, hostname: String },
+    /// The task has run with these volumes, by their sources in its spec. Its slot keeps them, unless it has others.
+    Claim { task: TaskId, volumes: BTreeMap<String, VolumeName> },
+    /// Nobody has renewed the hold of this claim. Skipped if it lasts longer than `until` by now.
+    EndHold { claim: u64, until: Timestamp },
     /// The update of the service takes a step by itself; a rollback also changes the service's spec. Skipped unless the
     /// service is still at `version`.
     StepUpdate { service: ServiceId, version: LogIndex, to: UpdateState, why: String },
@@ -46,6 +55,7 @@ impl TaskChange {
                 Level::HAS_GUESTS
             }
             Self::Pull { .. } | Self::NameTask { .. } => Level::PULLS_FIRST,
+            Self::Claim { .. } | Self::EndHold { .. } => Level::KEEPS_DATA,
             Self::Create { .. }
             | Self::Assign { .. }
             | Self::Pend { .. }

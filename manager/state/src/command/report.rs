@@ -2,9 +2,17 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    NodeId, TaskId, WorkloadId, container::Phase, health::Health, pull::PullStatus, service::HostVolumes,
+    Level, NodeId, TaskId, WorkloadId,
+    container::Phase,
+    data::{Copies, CopyId, Inventory},
+    health::Health,
+    pull::PullStatus,
+    service::HostVolumes,
     task::TaskState,
 };
+use std::collections::BTreeSet;
+
+use crate::state::{ClaimKey, State};
 
 /// An agent's report on one of its tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +41,31 @@ pub struct PullReport {
 pub struct VolumesReport {
     pub node: NodeId,
     pub volumes: HostVolumes,
+    #[serde(default, skip_serializing_if = "Copies::is_empty")]
+    pub copies: Copies,
+    /// Claimed copies that a user has removed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub removed: BTreeSet<CopyId>,
+}
+
+impl VolumesReport {
+    /// What the log needs to know of a host's report. `None` if nothing in it is new.
+    pub fn news(state: &State, node: NodeId, inventory: Inventory) -> Option<Self> {
+        let Inventory { volumes, mut copies, mut removed } = inventory;
+        if state.level < Level::KEEPS_DATA {
+            // The host repeats its report now and then.
+            copies.clear();
+        }
+        removed.retain(|copy| state.claims.with(ClaimKey::Copy(*copy)).next().is_some());
+        let is_known = state.volumes.get(&node).map_or(volumes.is_empty(), |known| **known == volumes)
+            && state.copies.get(&node).map_or(copies.is_empty(), |known| **known == copies)
+            && removed.is_empty();
+        (!is_known && state.level >= Level::HAS_GUESTS).then_some(Self { node, volumes, copies, removed })
+    }
+
+    pub(crate) fn level(&self) -> Level {
+        if self.copies.is_empty() && self.removed.is_empty() { Level::HAS_GUESTS } else { Level::KEEPS_DATA }
+    }
 }
 
 /// A host's report on one of its containers.

@@ -107,6 +107,9 @@ pub struct Earlier {
     /// See [`Service::spec_version`]. 0 if it was not recorded.
     #[serde(default)]
     pub spec_version: LogIndex,
+    /// A rollback goes to it only if a user names it. Not recorded before level 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_failed: bool,
 }
 
 impl Earlier {
@@ -140,6 +143,7 @@ impl Service {
                 version,
                 until: self.updated,
                 spec_version: LogIndex(0),
+                has_failed: false,
             })
         });
         self.earlier.iter().cloned().chain(previous).collect()

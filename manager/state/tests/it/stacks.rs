@@ -46,6 +46,39 @@ fn deploy(w: &mut World, spec: StackSpec, prune: bool) -> Outcome {
     w.apply(Command::DeployStack { name: name("shop"), spec: Box::new(spec), prune })
 }
 
+#[test]
+fn a_stack_takes_over_nothing_that_it_has_not_created() {
+    let mut w = World::three_nodes();
+    w.state.level = shoal_common::Level::KEEPS_DATA;
+    deploy(&mut w, shop("one"), false).unwrap();
+    let StackSpec { networks, files, services } = shop("two");
+    let none = || StackSpec { networks: vec![], files: vec![], services: vec![] };
+    for (what, spec) in [
+        ("secret shop_key", StackSpec { files, ..none() }),
+        ("network shop_default", StackSpec { networks, ..none() }),
+        ("service shop_db", StackSpec { services, ..none() }),
+    ] {
+        let refused = w.apply(Command::DeployStack { name: name("blog"), spec: Box::new(spec), prune: false });
+        let refused = refused.unwrap_err().to_string();
+        assert!(
+            refused.starts_with(&format!("{what} belongs to stack shop, so stack blog cannot have it")),
+            "{refused}"
+        );
+    }
+    deploy(&mut w, shop("two"), false).unwrap();
+
+    // A user replaces the stack's secret with another one of the same name.
+    let service = w.state.find_service("shop_db").unwrap().id;
+    w.apply(Command::RemoveService { service }).unwrap();
+    let FileSpec { kind, name: key, labels, content, template } = shop("mine").files.remove(0);
+    w.apply(Command::RemoveFiles { kind, names: vec![key.clone()] }).unwrap();
+    w.apply(Command::CreateFile { kind, name: key.clone(), labels, content, template }).unwrap();
+    let refused = deploy(&mut w, shop("two"), false).unwrap_err().to_string();
+    assert!(refused.contains("was created without a stack") && refused.contains("external: true"), "{refused}");
+    w.apply(Command::RemoveStack { name: name("shop") }).unwrap();
+    assert!(w.state.files.contains_key(&(kind, key)));
+}
+
 /// What was done, as words: `secret shop_key Created`.
 fn done(outcome: Outcome) -> Vec<String> {
     match outcome {

@@ -11,7 +11,15 @@ use crate::world::{World, service};
 
 fn report(node: u64, names: &[&str]) -> Command {
     let volumes: HostVolumes = names.iter().map(|name| (name.parse().unwrap(), None)).collect();
-    Command::ReportContainers { reports: vec![], volumes: vec![VolumesReport { node: NodeId(node), volumes }] }
+    Command::ReportContainers {
+        reports: vec![],
+        volumes: vec![VolumesReport {
+            node: NodeId(node),
+            volumes,
+            copies: Default::default(),
+            removed: Default::default(),
+        }],
+    }
 }
 
 fn hosts(w: &World) -> Vec<u64> {

@@ -26,7 +26,7 @@ const BLOCK_BYTES: u64 = 512;
 const EXTENSION_MAX_BYTES: u64 = 1 << 20;
 
 /// The parts of one sparse file that have data. Their list is held in memory.
-const EXTENTS_MAX: usize = 1 << 18;
+pub(crate) const EXTENTS_MAX: usize = 1 << 18;
 
 #[derive(Debug)]
 pub(super) struct Entry {
@@ -59,11 +59,17 @@ pub(super) struct Entries<R> {
     /// Of the last entry: the data that was not read, and the padding behind it.
     unread: u64,
     padding: u64,
+    has_end: bool,
 }
 
 impl<R: BufRead> Entries<R> {
     pub(super) fn new(archive: R) -> Self {
-        Self { archive, unread: 0, padding: 0 }
+        Self { archive, unread: 0, padding: 0, has_end: false }
+    }
+
+    /// Whether the empty block was read that ends an archive.
+    pub(super) fn has_end(&self) -> bool {
+        self.has_end
     }
 
     pub(super) fn next(&mut self) -> io::Result<Option<Entry>> {
@@ -118,6 +124,7 @@ impl<R: BufRead> Entries<R> {
         self.read(header.as_mut_bytes())?;
         let bytes = header.as_bytes();
         if bytes.iter().all(|byte| *byte == 0) {
+            self.has_end = true;
             return Ok(None);
         }
         // The field of the checksum counts as spaces. Old programs add signed bytes.

@@ -1,4 +1,4 @@
-//! The directory of a layer while it is written. Nothing else changes it meanwhile.
+//! The directory of a layer or of a volume while it is written. Nothing else changes it meanwhile.
 //!
 //! Archives mark a removed file with a file called `.wh.NAME`. overlayfs uses character devices 0/0, and an attribute on
 //! directories. Symbolic links are followed as the container would follow them, so none leads out of the directory.
@@ -24,7 +24,7 @@ use super::{
     invalid,
 };
 use crate::{
-    attributes::give_time,
+    attributes::{Attributes, give_time},
     ids::Ids,
     rootfs::{self, implied, overlay_attribute},
 };
@@ -45,11 +45,18 @@ pub(super) struct Tree<'a> {
     implied: BTreeSet<PathBuf>,
     /// The parent of the last entry as the archive names it, and where that is. The next entry mostly has the same.
     last_parent: Option<(PathBuf, PathBuf)>,
+    /// Only of a volume: the attributes of its directories. They come last, because new files would inherit a default access
+    /// control list.
+    of_volume: Option<BTreeMap<PathBuf, Attributes>>,
 }
 
 impl<'a> Tree<'a> {
     pub(super) fn new(root: &'a Path, ids: &'a Ids) -> Self {
-        Self { root, ids, times: BTreeMap::new(), implied: BTreeSet::new(), last_parent: None }
+        Self { root, ids, times: BTreeMap::new(), implied: BTreeSet::new(), last_parent: None, of_volume: None }
+    }
+
+    pub(super) fn of_volume(root: &'a Path, ids: &'a Ids) -> Self {
+        Self { of_volume: Some(BTreeMap::new()), ..Self::new(root, ids) }
     }
 
     /// Adds the entry that `archive` has just returned. `count` is called for each file that this creates.
@@ -62,10 +69,21 @@ impl<'a> Tree<'a> {
         count()?;
         let Entry { path, kind, mut attributes } = entry;
         let path = clean(&path)?;
+        if self.ids.are_roots_alone() {
+            attributes.owner = None;
+        }
+        if let Some(directories) =
+            self.of_volume.as_mut().filter(|_| path.as_os_str().is_empty() && kind == Kind::Directory)
+        {
+            self.times.insert(path.clone(), attributes.modified);
+            directories.insert(path, attributes);
+            return Ok(());
+        }
         // The root of every container has the same owner and mode, as with containerd.
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
         let parent = self.directory(parent, count)?;
         match name.as_bytes() {
+            _ if self.of_volume.is_some() => {}
             OPAQUE => return self.flag(&parent, "opaque", b"y"),
             name if name.starts_with(AUFS) => return Ok(()),
             name if name.starts_with(WHITEOUT) => return self.white_out(&parent, &name[WHITEOUT.len()..]),
@@ -79,7 +97,11 @@ impl<'a> Tree<'a> {
                     self.create(&path, |place| fs::create_dir(place))?;
                 }
                 self.implied.remove(&path);
-                self.times.insert(path, attributes.modified);
+                self.times.insert(path.clone(), attributes.modified);
+                if let Some(directories) = &mut self.of_volume {
+                    directories.insert(path, attributes);
+                    return Ok(());
+                }
             }
             Kind::File(content) => {
                 let file =
@@ -101,13 +123,15 @@ impl<'a> Tree<'a> {
                 }
             }
         }
-        if self.ids.are_roots_alone() {
-            attributes.owner = None;
-        }
         attributes.give(&place)
     }
 
     pub(super) fn finish(self) -> io::Result<()> {
+        if let Some(directories) = &self.of_volume {
+            // A later entry may have replaced a directory.
+            let mut left = directories.iter().filter(|(path, _)| self.times.contains_key(*path));
+            return left.try_for_each(|(path, attributes)| attributes.give(&self.root.join(path)));
+        }
         implied::mark(self.root, &self.implied, self.ids)?;
         self.times.iter().try_for_each(|(path, time)| give_time(&self.root.join(path), *time))
     }
@@ -123,7 +147,7 @@ impl<'a> Tree<'a> {
             match fs::symlink_metadata(self.root.join(&path)) {
                 Ok(there) if there.is_dir() => {}
                 // The layer has removed what was there, and puts new files in its place.
-                Ok(there) if is_whiteout(&there) => {
+                Ok(there) if is_whiteout(&there) && self.of_volume.is_none() => {
                     self.create(&path, rootfs::create_directory)?;
                     self.flag(&path, "opaque", b"y")?;
                 }

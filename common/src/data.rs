@@ -1,0 +1,93 @@
+//! The identity of data. Hosts may each have a volume `data`; each of these is a *copy*, and has an id of its own.
+
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    str::FromStr,
+};
+
+use crate::{
+    Invalid, Name,
+    service::{HostVolumes, VolumeName},
+    task::Slot,
+};
+
+/// Drawn at random by the host that creates a volume, and stored beside it. So it outlives the host's membership.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct CopyId(pub u64);
+
+impl fmt::Display for CopyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+pub type Copies = BTreeMap<VolumeName, CopyId>;
+
+/// The volumes of a host that hold the data of services, and the slots that return to each.
+pub type Claimed = BTreeMap<VolumeName, BTreeSet<SlotName>>;
+
+/// All that a host reports about its volumes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Inventory {
+    pub volumes: HostVolumes,
+    pub copies: Copies,
+    /// The copies that users have removed lately. A copy that is missing and not among them was lost.
+    pub removed: BTreeSet<CopyId>,
+}
+
+impl Inventory {
+    /// The volumes of one host that its managers know of. A report is one entry of the log.
+    pub const VOLUMES_MAX: usize = 1_000;
+    /// The removals that a host remembers. Managers usually hear of each within a second.
+    pub const REMOVED_MAX: usize = 1_000;
+}
+
+/// A slot by the name of its service, such as `db.1`. It stays the same if the service is removed and created again.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SlotName {
+    pub service: Name,
+    pub slot: Slot,
+}
+
+impl SlotName {
+    /// Whether it is of a global service, whose slots belong to their hosts.
+    pub fn is_global(&self) -> bool {
+        matches!(self.slot, Slot::Node(_))
+    }
+}
+
+impl fmt::Display for SlotName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.service, self.slot)
+    }
+}
+
+impl FromStr for SlotName {
+    type Err = Invalid;
+
+    fn from_str(s: &str) -> Result<Self, Invalid> {
+        let parsed = s.rsplit_once('.').and_then(|(service, slot)| {
+            let replica = slot.parse().ok().filter(|n| *n > 0).map(Slot::Replica);
+            Some(Self { service: service.parse().ok()?, slot: replica.or_else(|| slot.parse().ok().map(Slot::Node))? })
+        });
+        parsed.ok_or_else(|| Invalid::new("task", s, "a name as 'shoal service ps' shows it, such as db.1"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_slot_reads_back_what_it_prints() {
+        for text in ["db.1", "shop_db.12", "agent.node-3"] {
+            assert_eq!(text.parse::<SlotName>().unwrap().to_string(), text);
+        }
+        for text in ["db", "db.", ".1", "db.0", "db.x", "db.1.task-9"] {
+            assert!(text.parse::<SlotName>().is_err(), "{text}");
+        }
+    }
+}

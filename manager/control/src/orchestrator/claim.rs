@@ -1,0 +1,35 @@
+//! Has the log record which volumes tasks have run with, and ends the holds of moves that were interrupted.
+
+use shoal_common::{Level, Timestamp};
+use shoal_state::{Service, State, Task, TaskChange};
+
+use crate::{board::Seen, draft::Draft, scheduler::data::volumes_of_task};
+
+/// Returns whether anything was claimed. Then no task of the service may be placed before the next decision.
+///
+/// The newest tasks come first: after an upgrade, a slot gets the copy that it has used last.
+pub(crate) fn claim(tasks: &[Seen<'_>], state: &State, draft: &mut Draft) -> bool {
+    let before = draft.asked;
+    for seen in tasks.iter().rev().filter(|seen| is_unclaimed(seen.task, state) && seen.task.has_run()) {
+        draft.push(TaskChange::Claim { task: seen.task.id, volumes: volumes_of_task(seen.task) });
+    }
+    draft.asked > before
+}
+
+/// Whether the task is to claim volumes once it has run.
+pub(super) fn is_unclaimed(task: &Task, state: &State) -> bool {
+    state.level >= Level::KEEPS_DATA
+        && !task.has_claimed
+        && task.node.is_some()
+        && task.spec.mounts().any(|mount| mount.kept_source().is_some())
+}
+
+pub(super) fn end_holds(service: &Service, state: &State, now: Timestamp, draft: &mut Draft) {
+    for claim in state.claims_of_service(&service.spec.name) {
+        match claim.data.as_ref().and_then(|data| data.hold) {
+            Some(hold) if hold.until <= now => draft.push(TaskChange::EndHold { claim: claim.id, until: hold.until }),
+            Some(hold) => draft.wake(hold.until),
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Claims: which copy of a volume a slot has used. They outlive tasks, services, nodes and epochs, so that a slot that had
+//! data never starts on other data, or on none. Only a user ends one: by removing the copy or its lost host, or by abandoning it.
+
+use serde::{Deserialize, Serialize};
+use shoal_common::{
+    Name, NodeId, Timestamp,
+    data::{Claimed, Copies, CopyId, SlotName},
+    service::{ServiceSpec, VolumeName},
+};
+use std::time::Duration;
+
+use super::State;
+use crate::rows::Row;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Claim {
+    pub id: u64,
+    pub of: SlotName,
+    /// As the spec names the volume, which may be a template. The claim counts while the spec has this mount.
+    pub source: String,
+    /// `None`: abandoned. Until the slot has run again, it waits for no volume of this name.
+    pub data: Option<Data>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Data {
+    pub volume: VolumeName,
+    /// `None`: the one on `node`, which has not reported ids since the level was raised.
+    pub copy: Option<CopyId>,
+    /// Where it was reported last. The node may be gone.
+    pub node: NodeId,
+    pub host: String,
+    pub hold: Option<Hold>,
+}
+
+/// Keeps a slot stopped while a client copies its data. The leader ends it at `until`, in case the client is gone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Hold {
+    pub token: u64,
+    pub until: Timestamp,
+}
+
+impl Hold {
+    /// Longer than an election, and than the clocks of managers usually differ.
+    pub(crate) const LIFE: Duration = Duration::from_secs(30);
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ClaimKey {
+    Service(Name),
+    Slot(SlotName),
+    Node(NodeId),
+    Copy(CopyId),
+}
+
+impl Row for Claim {
+    type Id = u64;
+    type Key = ClaimKey;
+
+    fn keys(&self) -> Vec<ClaimKey> {
+        let mut keys = vec![ClaimKey::Service(self.of.service.clone()), ClaimKey::Slot(self.of.clone())];
+        keys.extend(self.data.as_ref().map(|data| ClaimKey::Node(data.node)));
+        keys.extend(self.data.as_ref().and_then(|data| data.copy).map(ClaimKey::Copy));
+        keys
+    }
+}
+
+impl Claim {
+    /// Whether it binds the tasks of this spec.
+    pub fn counts_for(&self, spec: &ServiceSpec) -> bool {
+        spec.mounts().any(|mount| mount.kept_source() == Some(&self.source))
+    }
+}
+
+impl State {
+    pub fn claims_of_service(&self, service: &Name) -> impl Iterator<Item = &Claim> + use<'_> {
+        self.claims.with(ClaimKey::Service(service.clone()))
+    }
+
+    pub fn claims_of_slot(&self, slot: SlotName) -> impl Iterator<Item = &Claim> {
+        self.claims.with(ClaimKey::Slot(slot))
+    }
+
+    /// The claims whose data was last reported by this node.
+    pub fn claims_on(&self, node: NodeId) -> impl Iterator<Item = (&Claim, &Data)> {
+        self.claims.with(ClaimKey::Node(node)).filter_map(|claim| Some((claim, claim.data.as_ref()?)))
+    }
+
+    /// The data that a task of this spec needs in this slot.
+    pub fn data_of<'a>(&'a self, slot: SlotName, spec: &'a ServiceSpec) -> impl Iterator<Item = &'a Data> {
+        self.claims_of_slot(slot).filter(|claim| claim.counts_for(spec)).filter_map(|claim| claim.data.as_ref())
+    }
+
+    /// Whether its service exists, and mounts the volume.
+    pub fn is_used(&self, claim: &Claim) -> bool {
+        self.services.named(claim.of.service.as_str()).is_some_and(|service| claim.counts_for(&service.spec))
+    }
+
+    /// Whether its node still reports it.
+    pub fn is_present(&self, data: &Data) -> bool {
+        self.volumes.get(&data.node).is_some_and(|volumes| volumes.contains_key(&data.volume))
+            && self.copy_on(data.node, &data.volume) == data.copy
+    }
+
+    pub(crate) fn copy_on(&self, node: NodeId, volume: &VolumeName) -> Option<CopyId> {
+        self.copies.get(&node)?.get(volume).copied()
+    }
+
+    /// The copies that a task gets in this slot on this node. `None` if it must not start there.
+    pub(crate) fn copies_for(&self, slot: SlotName, spec: &ServiceSpec, node: NodeId) -> Option<Copies> {
+        let mut copies = Copies::new();
+        if spec.keeps_data() {
+            for data in self.data_of(slot, spec) {
+                if data.node != node || data.hold.is_some() || !self.is_present(data) {
+                    return None;
+                }
+                copies.extend(data.copy.map(|copy| (data.volume.clone(), copy)));
+            }
+        }
+        Some(copies)
+    }
+
+    pub(crate) fn claimed_on(&self, node: NodeId) -> Claimed {
+        let mut claimed = Claimed::new();
+        for (claim, data) in self.claims_on(node).filter(|(claim, data)| self.is_used(claim) && self.is_present(data)) {
+            claimed.entry(data.volume.clone()).or_default().insert(claim.of.clone());
+        }
+        claimed
+    }
+}

@@ -1,0 +1,160 @@
+//! What the clients of earlier releases know of a service's spec.
+//!
+//! A client reads a spec, changes it, and sends all of it back. Protobuf libraries drop the fields that they do not know, so
+//! the manager puts those back. A new field gets a number above all others of its message, and a new revision here.
+
+use prost::{
+    Message,
+    encoding::{DecodeContext, decode_key, skip_field},
+};
+use std::collections::BTreeSet;
+
+use crate::pb;
+
+/// What this build's client sends as `UpdateServiceRequest::revision`.
+pub const SPEC_REVISION: u32 = 2;
+
+/// The highest field numbers that a revision has.
+#[derive(Debug, Clone, Copy)]
+struct Known {
+    service: u32,
+    container: u32,
+    mount: u32,
+    placement: u32,
+    update: u32,
+}
+
+/// The first two releases name no revision.
+const REVISIONS: [Known; SPEC_REVISION as usize] = [
+    Known { service: 12, container: 29, mount: 9, placement: 9, update: 9 },
+    Known { service: 22, container: 50, mount: 22, placement: 11, update: 14 },
+];
+
+impl pb::UpdateServiceRequest {
+    /// Its spec, with all of the `present` one that its client cannot know.
+    pub fn completed_spec(&self, present: impl FnOnce() -> pb::ServiceSpec) -> Option<pb::ServiceSpec> {
+        let mut spec = self.spec.clone()?;
+        let revision = match self.revision {
+            // It has read a spec, and has dropped the policy that managers always send.
+            0 if self.version != 0 && spec.rollback.is_none() => 0,
+            0 => 1,
+            named => named as usize,
+        };
+        if let Some(known) = REVISIONS.get(revision) {
+            complete_service(&mut spec, present(), *known);
+        }
+        Some(spec)
+    }
+}
+
+fn complete_service(spec: &mut pb::ServiceSpec, mut present: pb::ServiceSpec, known: Known) {
+    for sidecar in &mut spec.sidecars {
+        let same = present.sidecars.iter().find(|other| other.name == sidecar.name);
+        if let Some((container, present)) = sidecar.container.as_mut().zip(same.and_then(|s| s.container.as_ref())) {
+            complete_container(container, present, known);
+        }
+    }
+    complete(spec, &present, known.service);
+    if let Some((container, present)) = spec.container.as_mut().zip(present.container.as_ref()) {
+        complete_container(container, present, known);
+    }
+    if let Some(placement) = &mut present.placement {
+        // They belong to the image, which the client may have changed.
+        placement.platforms.clear();
+        complete(spec.placement.get_or_insert_default(), placement, known.placement);
+    }
+    for (policy, present) in [(&mut spec.update, present.update), (&mut spec.rollback, present.rollback)] {
+        if let Some((policy, present)) = policy.as_mut().zip(present) {
+            complete(policy, &present, known.update);
+        }
+    }
+}
+
+fn complete_container(container: &mut pb::ContainerSpec, present: &pb::ContainerSpec, known: Known) {
+    complete(container, present, known.container);
+    for mount in &mut container.mounts {
+        let is_same = |other: &&pb::Mount| only(*other, |number| number <= known.mount) == mount.encode_to_vec();
+        if let Some(same) = present.mounts.iter().find(is_same) {
+            mount.clone_from(same);
+        }
+    }
+}
+
+/// Copies the fields above `known`, unless the message has them after all.
+fn complete<M: Message>(message: &mut M, present: &M, known: u32) {
+    let mut sent = BTreeSet::new();
+    only(message, |number| sent.insert(number));
+    let missing = only(present, |number| number > known && !sent.contains(&number));
+    message.merge(&missing[..]).expect("whole fields of a message can be decoded");
+}
+
+/// The encoded fields whose numbers are wanted.
+fn only(message: &impl Message, mut is_wanted: impl FnMut(u32) -> bool) -> Vec<u8> {
+    let encoded = message.encode_to_vec();
+    let (mut rest, mut wanted) = (&encoded[..], Vec::new());
+    while !rest.is_empty() {
+        let field = rest;
+        let read = decode_key(&mut rest)
+            .and_then(|(number, kind)| skip_field(kind, number, &mut rest, DecodeContext::default()).map(|()| number));
+        if is_wanted(read.expect("what prost has encoded can be decoded")) {
+            wanted.extend_from_slice(&field[..field.len() - rest.len()]);
+        }
+    }
+    wanted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pb::service_spec::Mode;
+
+    fn rich() -> pb::ServiceSpec {
+        let mount = pb::Mount { source: "data".into(), target: "/d".into(), no_copy: true, ..Default::default() };
+        let container = pb::ContainerSpec {
+            image: "web".into(),
+            init: true,
+            files: vec![pb::FileMount { name: "key".into(), ..Default::default() }],
+            apparmor: "unconfined".into(),
+            mounts: vec![mount],
+            ..Default::default()
+        };
+        let update = pb::UpdatePolicy { order: "start-first".into(), ..Default::default() };
+        pb::ServiceSpec {
+            mode: Some(Mode::Replicas(1)),
+            container: Some(container),
+            placement: Some(pb::Placement { rebalances: true, ..Default::default() }),
+            rollback: Some(update.clone()),
+            update: Some(update),
+            forced: 3,
+            ..Default::default()
+        }
+    }
+
+    fn completed(spec: pb::ServiceSpec, revision: u32) -> pb::ServiceSpec {
+        let request = pb::UpdateServiceRequest { spec: Some(spec), version: 7, revision, ..Default::default() };
+        request.completed_spec(rich).unwrap()
+    }
+
+    #[test]
+    fn a_client_of_the_first_release_scales_a_service_and_changes_nothing_else() {
+        let mount = pb::Mount { source: "data".into(), target: "/d".into(), ..Default::default() };
+        let sent = pb::ServiceSpec {
+            mode: Some(Mode::Replicas(2)),
+            container: Some(pb::ContainerSpec { image: "web".into(), mounts: vec![mount], ..Default::default() }),
+            placement: Some(pb::Placement::default()),
+            update: Some(pb::UpdatePolicy::default()),
+            ..Default::default()
+        };
+        assert_eq!(completed(sent, 0), pb::ServiceSpec { mode: Some(Mode::Replicas(2)), ..rich() });
+    }
+
+    #[test]
+    fn a_client_removes_what_it_knows_and_nothing_else() {
+        let mut sent = rich();
+        let container = sent.container.as_mut().unwrap();
+        (container.files, container.apparmor) = Default::default();
+        let second_release = completed(sent.clone(), 0).container.unwrap();
+        assert_eq!((second_release.files.len(), second_release.apparmor.as_str()), (0, "unconfined"));
+        assert_eq!(completed(sent.clone(), SPEC_REVISION), sent);
+    }
+}
