@@ -20,7 +20,7 @@ pub(super) async fn are_its_own(runtime: &Runtime, copies: &Copies) -> Result<()
         let found = runtime.copy_of(volume.as_str()).await.map_err(|e| chain(&e))?;
         if found != Some(*copy) && !runtime.removed_copies().borrow().contains(copy) {
             let has = if found.is_some() { "has another volume of this name" } else { "no longer has it" };
-            return Err(format!("its data was in volume {volume}, and this host {has}"));
+            return Err(format!("its data was in volume {volume}, and this host {has}; see 'shoal volume abandon'"));
         }
     }
     Ok(())

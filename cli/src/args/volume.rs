@@ -131,9 +131,6 @@ pub(crate) struct Move {
     /// The host that has them (default: the one whose copy a service uses, or else the host of the daemon)
     #[arg(long)]
     pub(crate) node: Option<String>,
-    /// Keep the old copies; no task returns to them
-    #[arg(long)]
-    pub(crate) keep: bool,
     #[arg(required = true, value_name = "VOLUME")]
     pub(crate) volumes: Vec<String>,
 }

@@ -119,7 +119,7 @@ fn data_survives_a_prune_moves_a_host_that_leaves_and_a_restore() -> anyhow::Res
         ensure!(on("w1", "leave")?.failure(4)?.contains("db.1 in volume data"));
         on("m1", &format!("volume export --node w1 -o {archive} data"))?.success()?;
         on("m1", &format!("volume import --node w2 data {archive}"))?.success()?;
-        ensure!(on("m1", "volume move --to w2 data")?.failure(1)?.contains("w2 has one of this name already"));
+        ensure!(on("m1", "volume move --to w2 data")?.failure(4)?.contains("w2 has one of this name already"));
         says(lab, "db", "waits for host w1")?;
         on("m1", "volume rm --node w2 data")?.success()?;
 

@@ -38,7 +38,7 @@ pub(in crate::command) async fn note_removed(client: &Client, held: Vec<pb::Clai
             Some(claim) if claim.state == "missing" => note_waiting(std::slice::from_ref(claim)),
             Some(_) => {}
             None => out::note(format!(
-                "{} starts without the data in volume {} of {}",
+                "{} has given up volume {} of {}, and starts with an empty one, or with one that another host has",
                 before.slot, before.volume, before.host
             )),
         }

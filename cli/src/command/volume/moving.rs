@@ -48,7 +48,10 @@ pub(super) async fn run(client: &Client, a: &Move) -> Result<(), Failure> {
     };
     let volumes = BTreeSet::from_iter(a.volumes.iter().cloned());
     let (from, to) = (host(client, from).await?, host(client, a.to.clone()).await?);
-    begin(client, &volumes, &from, &to).await?.finish(a.keep).await
+    if from.id == to.id {
+        return Err(Failure::new(Exit::Conflict, format!("the data is on {} already", to.name)));
+    }
+    begin(client, &volumes, &from, &to).await?.finish().await
 }
 
 /// Moves the data of these claims off their host. Each goes to the first other host that takes it, by the number of claims
@@ -71,7 +74,7 @@ pub(in crate::command) async fn evacuate(client: &Client, held: &[pb::Claim]) ->
             let to = Host { id: node.id, name: node.description.unwrap_or_default().hostname };
             match begin(client, &volumes, &from, &to).await {
                 Ok(begun) => {
-                    moved = Some(begun.finish(false).await);
+                    moved = Some(begun.finish().await);
                     break;
                 }
                 Err(refused) => refusals.push(refused),
@@ -122,7 +125,7 @@ async fn begin<'a>(
     to: &Host,
 ) -> Result<Moving<'a>, Failure> {
     let refused =
-        |volume: &str, why: String| Failure::new(Exit::General, format!("volume {volume} cannot move: {why}"));
+        |volume: &str, why: String| Failure::new(Exit::Conflict, format!("volume {volume} cannot move: {why}"));
     let volumes = list(client, Some(from.id), Vec::from_iter(names.iter().cloned())).await?;
     if let Some(there) = list(client, Some(to.id), Vec::new()).await?.iter().find(|there| names.contains(&there.name)) {
         let why = format!("{} has one of this name already ('shoal volume ls --node {0}' shows who uses it)", to.name);
@@ -157,7 +160,7 @@ impl Moving<'_> {
         Ok(self.client.control().move_data(request).await?.into_inner())
     }
 
-    async fn finish(self, keep: bool) -> Result<(), Failure> {
+    async fn finish(self) -> Result<(), Failure> {
         let mut copies = BTreeMap::new();
         let copied = tokio::select! {
             copied = self.copy(&mut copies) => copied,
@@ -182,9 +185,7 @@ impl Moving<'_> {
         }
         for volume in &self.volumes {
             out::line(format!("{} moved from {} to {}", volume.name, self.from.name, self.to.name))?;
-            if !keep {
-                self.remove_old(&volume.name).await;
-            }
+            self.remove_old(&volume.name).await;
         }
         Ok(())
     }

@@ -82,13 +82,26 @@ impl<'v> Data<'v> {
         let has_abandoned =
             self.state.claims_of_slot(self.name(slot)).any(|claim| claim.counts_for(&self.service.spec));
         let counts = |node: &NodeId| !has_abandoned || self.takes_tasks(*node);
-        if let Some(home) = self.homes.get(&slot).filter(|home| counts(home)) {
+        if let Some(home) = self.homes.get(&slot).filter(|_| !has_abandoned) {
             return Ok(Some([*home].into()));
         }
         let own = self.is_per_slot.then(|| with_any(&volumes(self.service, slot), self.state));
         let free = || own.as_ref().unwrap_or(&self.free).iter().filter(|(node, _)| counts(node));
         let most = free().map(|(_, n)| *n).max();
-        Ok(most.map(|most| free().filter(|(_, n)| **n == most).map(|(node, _)| *node).collect()))
+        let hosts: Option<BTreeSet<NodeId>> =
+            most.map(|most| free().filter(|(_, n)| **n == most).map(|(node, _)| *node).collect());
+        match &hosts {
+            // The user may have restored one of them, and the others may be outdated.
+            Some(hosts) if has_abandoned && hosts.len() > 1 => {
+                let nodes = hosts.iter().filter_map(|node| self.state.nodes.get(node));
+                let names: Vec<&str> = nodes.map(|node| node.description.hostname.as_str()).collect();
+                Err(format!(
+                    "waits for a choice: {} have a volume that it could start with; remove the others",
+                    names.join(", ")
+                ))
+            }
+            Some(_) | None => Ok(hosts),
+        }
     }
 
     /// The host that has all data that the slot has claimed. `None` if it has claimed none.

@@ -1,6 +1,9 @@
 //! Warns of specs whose tasks will write into one directory.
 
-use shoal_common::service::{ContainerSpec, Mode, ServiceSpec, UpdateOrder};
+use shoal_common::{
+    node::Availability,
+    service::{ContainerSpec, Mode, ServiceSpec, UpdateOrder},
+};
 use shoal_state::State;
 
 use super::filter;
@@ -12,7 +15,11 @@ pub fn sharing<'a>(state: &State, spec: &ServiceSpec, others: impl Iterator<Item
     }
     let others: Vec<&ServiceSpec> = others.filter(|other| other.keeps_data()).collect();
     let (name, mut warnings) = (&spec.name, Vec::new());
-    let hosts = || state.nodes.values().filter(|node| !node.left && filter::unmet(node, &spec.placement).is_none());
+    let hosts = || {
+        state.nodes.values().filter(|node| {
+            !node.left && node.availability == Availability::Active && filter::unmet(node, &spec.placement).is_none()
+        })
+    };
     for source in spec.mounts().filter(|mount| !mount.read_only).filter_map(|mount| mount.kept_source()) {
         if spec.update.order == UpdateOrder::StartFirst {
             warnings.push(format!(

@@ -206,7 +206,12 @@ fn a_slot_whose_data_is_lost_waits_until_a_user_gives_it_up() {
     lab.has_volumes(home, [("data".parse().unwrap(), None)].into());
     lab.settle_in_time();
     assert!(waits(&lab, db).contains("has another volume of this name now"));
+    let other = home % 3 + 1;
+    lab.has_volumes(other, [("data".parse().unwrap(), None)].into());
     change(&mut lab, abandon).unwrap();
+    lab.settle_in_time();
+    assert!(waits(&lab, db).starts_with("waits for a choice: host-"));
+    lab.has_volumes(other, HostVolumes::new());
     lab.settle_in_time();
     assert_eq!(node(&lab, db), home, "a volume that the user has restored there");
 }
@@ -291,4 +296,20 @@ fn a_spec_whose_tasks_would_share_a_directory_gets_a_warning() {
             shoal_control::sharing(&lab.state, &spec, lab.state.services.values().map(|s| &s.spec)).join("\n");
         assert!(warnings.contains(warning) && warnings.is_empty() == warning.is_empty(), "{warnings}");
     }
+}
+
+#[test]
+fn a_volume_that_was_removed_while_its_host_was_away_is_not_waited_for() {
+    let mut lab = Lab::new(2);
+    lab.has_volumes(2, [("data".parse().unwrap(), None)].into());
+    let db = lab.create("db", 1, with_data);
+    lab.settle();
+    let removed = lab.state.copies[&NodeId(2)].values().copied().collect();
+    lab.propose(Command::LeaveCluster { node: NodeId(2) }).unwrap();
+    lab.settle();
+    assert!(waits(&lab, db).contains("has to join again"));
+    let again = lab.add_node(9);
+    lab.has(again, shoal_common::data::Inventory { removed, ..Default::default() });
+    lab.settle();
+    assert_eq!(node(&lab, db), 1);
 }

@@ -15,9 +15,7 @@ impl State {
             if self.nodes.get(node).is_none_or(|node| node.left) {
                 continue;
             }
-            // A host speaks only for its own data.
-            let is_removed = |data: &Data| data.copy.is_some_and(|copy| removed.contains(&copy));
-            let ended = self.claims_on(*node).filter(|(_, data)| is_removed(data)).map(|(claim, _)| claim.id);
+            let ended = removed.iter().flat_map(|copy| self.ended_by_removal(*node, *copy));
             for id in ended.collect::<Vec<_>>() {
                 self.claims.remove(&id);
             }

@@ -12,7 +12,7 @@ use shoal_common::{
 };
 use std::collections::BTreeSet;
 
-use crate::state::{ClaimKey, State};
+use crate::state::State;
 
 /// An agent's report on one of its tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ impl VolumesReport {
             // The host repeats its report now and then.
             copies.clear();
         }
-        removed.retain(|copy| state.claims.with(ClaimKey::Copy(*copy)).next().is_some());
+        removed.retain(|copy| state.ended_by_removal(node, *copy).next().is_some());
         let is_known = state.volumes.get(&node).map_or(volumes.is_empty(), |known| **known == volumes)
             && state.copies.get(&node).map_or(copies.is_empty(), |known| **known == copies)
             && removed.is_empty();

@@ -105,6 +105,13 @@ impl State {
             && self.copy_on(data.node, &data.volume) == data.copy
     }
 
+    /// The claims that end because a user has removed this copy from this node. The host may have been another node then. A
+    /// clone of a machine does not speak for the original.
+    pub(crate) fn ended_by_removal(&self, node: NodeId, copy: CopyId) -> impl Iterator<Item = u64> {
+        let ends = move |data: &Data| data.node == node || !self.is_present(data);
+        self.claims.with(ClaimKey::Copy(copy)).filter(move |claim| claim.data.as_ref().is_some_and(ends)).map(|c| c.id)
+    }
+
     pub(crate) fn copy_on(&self, node: NodeId, volume: &VolumeName) -> Option<CopyId> {
         self.copies.get(&node)?.get(volume).copied()
     }
