@@ -14,6 +14,7 @@ if [ "$*" = --build ]; then
     # The example is there for cargo: a build with tests or examples has other features than one without, and would
     # compile every dependency again.
     cargo build --locked --quiet --workspace --bin shoal --example supervisor --features shoal/next-level
+    rm -f "$target/shoal-next"
     mv "$target/shoal" "$target/shoal-next"
     exit
 fi

@@ -146,12 +146,13 @@ echo "== the firewall is reloaded, the units restart, and the package is install
 redis_process() { on w1 pgrep --oldest --exact redis-server; }
 before=$(redis_process)
 reload_ufw() { on "$1" ufw reload; }
-reload_firewalld() { on "$1" firewall-cmd --reload; }
+# On an emulated machine, the reload may outlast the 25 s that D-Bus waits for its answer.
+reload_firewalld() { on "$1" sh -c 'firewall-cmd --reload || until firewall-cmd --state; do sleep 2; done'; }
 check "$firewall reloads" all "reload_$firewall"
 check "nginx answers again" within 30 page curl -sS --max-time 10 "http://$m1/"
 check "shoal-shutdown.service restarts" on w1 systemctl restart shoal-shutdown
 check "install.sh runs again, and restarts the daemon" on w1 sh /files/package/install.sh
-check "Redis was not touched" diff <(printf %s "$before") <(redis_process)
+check "Redis was not touched" test "$before" -eq "$(redis_process)"
 check "and limits still hold" grep -x 268435456 <(on w1 shoal exec redis cat /sys/fs/cgroup/memory.max)
 
 echo "== w1 reboots under writes"

@@ -122,7 +122,7 @@ fn more_images_are_deployed_than_the_disk_holds_and_a_rollback_needs_no_registry
         registry.stop()?;
 
         eventually("the old task is gone", SETTLES_WITHIN, || {
-            ensure!(kept(lab)?.ends_with(&["loaded", "loaded", "needed", "used"].map(String::from)), "{:?}", kept(lab));
+            ensure!(kept(lab)?.ends_with(&["loaded", "needed", "used"].map(String::from)), "{:?}", kept(lab));
             Ok(())
         })?;
         let before = kept(lab)?;
@@ -131,7 +131,7 @@ fn more_images_are_deployed_than_the_disk_holds_and_a_rollback_needs_no_registry
         ensure!(lab.shoal("m1", ["image", "prune", "--all-nodes"])?.failure(2)?.contains("--force"));
         ensure!(!shoal(lab, "image prune -f --all-nodes")?.contains(&unused), "it has a tag");
         ensure!(shoal(lab, "image prune -af --all-nodes")?.contains(&unused));
-        ensure!(kept(lab)? == ["loaded", "loaded", "needed", "used"], "{:?}", kept(lab));
+        ensure!(kept(lab)? == ["loaded", "needed", "used"], "{:?}", kept(lab));
 
         shoal(lab, "service rollback app")?;
         ensure!(running_version(lab)? == deploys - 1);

@@ -61,7 +61,9 @@ impl<'v> Data<'v> {
                 if place.current().is_some_and(|seen| !seen.is_pending()) {
                     data.resting.remove(&place.slot());
                 }
-            } else if let Some(home) = nodes.find(|node| data.free.contains_key(node)) {
+            } else if !data.has_abandoned(place.slot())
+                && let Some(home) = nodes.find(|node| data.free.contains_key(node))
+            {
                 data.homes.insert(place.slot(), home);
             }
         }
@@ -79,10 +81,9 @@ impl<'v> Data<'v> {
         if let Some(node) = self.claimed(slot)? {
             return Ok(Some([node].into()));
         }
-        let has_abandoned =
-            self.state.claims_of_slot(self.name(slot)).any(|claim| claim.counts_for(&self.service.spec));
+        let has_abandoned = self.has_abandoned(slot);
         let counts = |node: &NodeId| !has_abandoned || self.takes_tasks(*node);
-        if let Some(home) = self.homes.get(&slot).filter(|_| !has_abandoned) {
+        if let Some(home) = self.homes.get(&slot) {
             return Ok(Some([*home].into()));
         }
         let own = self.is_per_slot.then(|| with_any(&volumes(self.service, slot), self.state));
@@ -168,6 +169,11 @@ impl<'v> Data<'v> {
             }
             Some(_) | None => waits,
         }
+    }
+
+    fn has_abandoned(&self, slot: Slot) -> bool {
+        let mut claims = self.state.claims_of_slot(self.name(slot));
+        claims.any(|claim| claim.data.is_none() && claim.counts_for(&self.service.spec))
     }
 
     fn takes_tasks(&self, node: NodeId) -> bool {
