@@ -2,7 +2,7 @@
 # Repeats tests of the lab, and counts their failures: repeat.sh TRIES NAME…
 # For example, managers that were replaced and return: repeat.sh 20 survive::recovery
 # NAME is a part of the tests' names. The outputs of failed tries stay in target/repeat.
-# FILE=upgrade takes the tests of tests/tests/upgrade.rs instead, after `upgrade.sh --build`.
+# FILE=upgrade takes the tests of tests/tests/upgrade instead, after `upgrade.sh --build`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 tries=${1:-}

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Upgrades a lab of three managers and two workers from one program to another, host by host, while clients write and ask
-# for pages: upgrade.sh OLD_PROGRAM NEW_PROGRAM. The exit status is 0 if no write was lost, no request failed, and no task
-# was restarted.
+# Upgrades a lab of three managers and two workers, host by host: upgrade.sh [OLD [NEW_PROGRAM]]. OLD is a program, or a
+# commit that is built first; by default the last release. NEW_PROGRAM is by default a build of this checkout.
+# The first lab has an object of each kind. In the second, clients write and ask for pages meanwhile. The exit status is 0
+# if no object or write was lost, no request failed, and no task was restarted.
 #
 # upgrade.sh --build: builds only the program to which the tests upgrade (target/debug/shoal-next). It is this version with
 # one more feature level, command and field.
@@ -18,8 +19,8 @@ if [ "$*" = --build ]; then
     mv "$target/shoal" "$target/shoal-next"
     exit
 fi
-if [ $# -ne 2 ]; then
-    echo "usage: upgrade.sh OLD_PROGRAM NEW_PROGRAM, or upgrade.sh --build" >&2
+if [ $# -gt 2 ]; then
+    echo "usage: upgrade.sh [OLD [NEW_PROGRAM]], or upgrade.sh --build" >&2
     exit 2
 fi
 if [ "$(id -u)" -ne 0 ]; then
@@ -27,6 +28,7 @@ if [ "$(id -u)" -ne 0 ]; then
     exit 1
 fi
 deps
-old=$(realpath "$1") new=$(realpath "$2")
-cargo build --locked --quiet -p shoal -p shoal-tests --bin shoal --example upgrade
-exec "$target/examples/upgrade" "$old" "$new"
+old=${1:-ba15643}
+[ -f "$old" ] || old=$(deploy/release.sh --build "$old")
+cargo build --locked --quiet --workspace --bin shoal --example upgrade
+exec "$target/examples/upgrade" "$old" "${2:-$target/shoal}"

@@ -47,7 +47,7 @@ async fn main() {
         let machine = Machine::new(&ca);
         let mut first = told::many(&[HERE]);
         first.node.as_mut().unwrap().managers.clear();
-        Arc::make_mut(first.tasks.get_mut(&WorkloadId(HERE)).unwrap()).container.args =
+        Arc::make_mut(&mut Arc::make_mut(first.tasks.get_mut(&WorkloadId(HERE)).unwrap()).container).args =
             ["sh", "-c", "exec sleep 100000"].map(String::from).to_vec();
         let web = ServiceAssignment {
             name: "web".parse().unwrap(),

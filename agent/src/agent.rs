@@ -28,7 +28,7 @@ use crate::{
     report::Reports,
     session::{Found, Line, Session},
     surroundings::{self, Surroundings},
-    tasks::Tasks,
+    tasks::{Tasks, Waiting},
 };
 
 /// What a host needs to take part in its cluster.
@@ -54,6 +54,7 @@ pub struct Agent {
     manager: watch::Receiver<files::Manager>,
     /// Guests whose DNS queries are answered.
     served: watch::Receiver<BTreeSet<WorkloadId>>,
+    waiting: watch::Receiver<Waiting>,
     host: Host,
     hostname: String,
 }
@@ -72,6 +73,8 @@ pub struct AgentStatus {
     pub failed_operations: u32,
     /// The managers say that this host was removed from the cluster.
     pub removed: bool,
+    /// Tasks that a reboot has ended and that only a manager can bring back, each with the reason.
+    pub waiting_tasks: Vec<String>,
     /// What is wrong with the stored assignment, for users.
     pub memory: Option<String>,
     pub conditions: Vec<Condition>,
@@ -113,6 +116,7 @@ impl Agent {
             reports.clone(),
             departures.clone(),
             Files::new(host.run_dir(), manager_rx.clone()),
+            line_rx.clone(),
         );
         let (served, served_rx) = watch::channel(BTreeSet::new());
         let names =
@@ -136,6 +140,7 @@ impl Agent {
             reports: reports.clone(),
             manager: manager_rx,
             served: served_rx,
+            waiting: tasks.waiting(),
             host,
             hostname: membership.description.hostname.clone(),
         };
@@ -178,6 +183,7 @@ impl Agent {
             converged_generation: converged.generation,
             failed_operations: converged.failed_operations,
             removed: line.removed,
+            waiting_tasks: self.waiting.borrow().values().cloned().collect(),
             memory,
             conditions: self.surroundings.borrow().conditions.clone(),
         }

@@ -93,7 +93,7 @@ impl Namespaces {
         let held = containers.iter().filter(|(id, c)| is_alive(c) && !known(id));
         let wanted = wanted.map(|(id, _)| *id).chain(by_hand.map(|(id, _)| *id)).chain(guests.iter().copied());
         let mut all = Self { wanted: wanted.collect(), held: held.map(|(id, _)| *id).collect(), ..Self::default() };
-        let tasks = assignment.tasks.iter().map(|(id, task)| (id, &task.container));
+        let tasks = assignment.tasks.iter().map(|(id, task)| (id, &*task.container));
         let owners = assignment.containers.iter().filter(|(id, _)| assignment.stack(**id) == **id);
         let specs = tasks.chain(owners.map(|(id, container)| (id, &container.spec.container)));
         for (id, _) in specs.filter(|(id, spec)| administers(&spec.privileges) && all.wanted.contains(id)) {

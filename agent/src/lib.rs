@@ -44,6 +44,7 @@ mod session;
 mod sessions;
 mod settle;
 mod shutdown;
+mod stall;
 mod surroundings;
 mod tasks;
 mod tunnels;

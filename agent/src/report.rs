@@ -36,6 +36,12 @@ impl Reports {
         }
     }
 
+    /// Takes the last report of a workload back, unless the managers have it. Returns whether it did.
+    pub(crate) fn withdraw(&self, id: WorkloadId) -> bool {
+        let mut merged = self.merged();
+        merged.unsent.remove(&id) && merged.latest.remove(&id).is_some()
+    }
+
     /// Says why a task is still being prepared or started. Does nothing for a task that is further.
     pub(crate) fn explain(&self, task: WorkloadId, why: &str) {
         self.comment(task, why, &WAITS);

@@ -11,9 +11,9 @@ use shoal_common::{
 use shoal_proto::{
     MAX_ASSIGNMENT_BYTES,
     parts::Joined,
-    pb::{self, dispatcher_client::DispatcherClient},
+    pb::{self, assignments_reply::Kind, dispatcher_client::DispatcherClient},
 };
-use shoal_rt::{Backoff, Credentials, Removed, Tempo};
+use shoal_rt::{Backoff, Credentials, Removed, Tempo, connect::connect_session, tls::Purpose};
 use shoal_runtime::Volumes;
 use std::{collections::BTreeMap, future::Future, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
@@ -25,7 +25,7 @@ use tonic::{Code, Status, transport::Channel};
 
 use crate::{
     converged::Converged, departures::Departures, files::Manager, memory::Memory, removal::Removal, report::Reports,
-    surroundings::Surroundings, volumes::VolumesTold,
+    stall::Stall, surroundings::Surroundings, volumes::VolumesTold,
 };
 
 /// How long a manager may take to say that no host sends to a task any more.
@@ -116,7 +116,7 @@ impl End {
 impl Session {
     /// Talks to managers until `shutdown`.
     pub(crate) async fn run(self, shutdown: CancellationToken) {
-        let mut tempo = Tempo::default();
+        let (mut tempo, mut stall) = (Tempo::default(), Stall::default());
         let mut last = None;
         let mut removal = Removal::default();
         'rounds: loop {
@@ -125,7 +125,7 @@ impl Session {
             let known = managers.len();
             for (node, addr) in managers {
                 let begun = Instant::now();
-                let end = self.with(node, addr, &mut tempo, &shutdown).await;
+                let end = self.with((node, addr), &mut tempo, &mut stall, &shutdown).await;
                 let mut is_settled = false;
                 if self.line.send_if_modified(|line| std::mem::take(&mut line.connected)) {
                     removal.accepted();
@@ -186,16 +186,24 @@ impl Session {
     }
 
     /// One session, from connecting to its end.
-    async fn with(&self, node: NodeId, addr: SocketAddr, tempo: &mut Tempo, shutdown: &CancellationToken) -> End {
+    async fn with(
+        &self,
+        (node, addr): (NodeId, SocketAddr),
+        tempo: &mut Tempo,
+        stall: &mut Stall,
+        shutdown: &CancellationToken,
+    ) -> End {
         let (mut renewed, mut found) = (self.credentials.changes(), self.found.clone());
         let mut surroundings = self.surroundings.clone();
         found.mark_unchanged();
         surroundings.mark_unchanged();
         let session = async {
             let patience = tempo.patience();
-            let connecting = shoal_rt::connect::connect_session(addr, node, &self.credentials);
-            let channel = match timeout(patience, connecting).await {
-                Ok(Ok(channel)) => channel,
+            // On one connection, a heartbeat would queue behind megabytes of assignments.
+            let connect = |purpose| connect_session(purpose, addr, node, &self.credentials);
+            let connecting = futures::future::try_join(connect(Purpose::Calls), connect(Purpose::Heartbeats));
+            let (channel, for_heartbeats) = match timeout(patience, connecting).await {
+                Ok(Ok(channels)) => channels,
                 Ok(Err(error)) => return End::Lost(chain(&error)),
                 Err(_) => return End::Lost(format!("no answer within {} s", patience.as_secs())),
             };
@@ -204,8 +212,8 @@ impl Session {
             let (owed, owes) = watch::channel(Generation(0));
             // Whichever ends first ends the session.
             tokio::select! {
-                end = self.assignments(client.clone(), owed) => end,
-                end = self.heartbeats(client.clone(), owes, tempo) => end,
+                end = self.assignments(client.clone(), owed, stall) => end,
+                end = self.heartbeats(DispatcherClient::new(for_heartbeats), owes, tempo) => end,
                 end = self.confirm_departures(client.clone()) => end,
                 end = self.report(client) => end,
             }
@@ -224,9 +232,15 @@ impl Session {
     }
 
     /// `owed`: the newest generation that the manager wants to be acknowledged.
-    async fn assignments(&self, mut client: DispatcherClient<Channel>, owed: watch::Sender<Generation>) -> End {
+    async fn assignments(
+        &self,
+        mut client: DispatcherClient<Channel>,
+        owed: watch::Sender<Generation>,
+        stall: &mut Stall,
+    ) -> End {
         let Found { underlay_mtu, keys } = self.found.borrow().clone();
-        let Surroundings { underlay, routes, conditions } = self.surroundings.borrow().clone();
+        let Surroundings { underlay, routes, mut conditions } = self.surroundings.borrow().clone();
+        conditions.extend(stall.condition());
         let description =
             NodeDescription { underlay_mtu, keys, underlay, routes, conditions, ..self.description.clone() };
         let held = pb::Assignment::from(Assignment::clone(&self.assignment.borrow().clone()));
@@ -241,16 +255,25 @@ impl Session {
         };
         let mut joined = Joined::default();
         loop {
-            let message = match stream.message().await {
-                Ok(Some(message)) => message,
+            let taken = match stream.message().await {
+                Ok(Some(message)) => match joined.add(message) {
+                    Ok(None) => continue,
+                    Ok(Some(message)) => self.take(message).await.map_err(End::Lost),
+                    Err(error) => Err(End::Lost(format!("its assignment is invalid: {error}"))),
+                },
                 Ok(None) => return End::Lost("it closed the stream of assignments".to_owned()),
-                Err(status) => return End::of(self.own(), "the stream of assignments failed", &status),
+                Err(status) => Err(End::of(self.own(), "the stream of assignments failed", &status)),
             };
-            let Some(message) = joined.add(message) else { continue };
-            let acknowledge = message.acknowledge;
-            if let Err(told) = self.take(message).await {
-                return End::Lost(told);
-            }
+            let acknowledge = match taken {
+                Ok(_) if stall.end() => return End::Renewed,
+                Ok(acknowledge) => acknowledge,
+                Err(end) => {
+                    if let End::Lost(why) = &end {
+                        stall.failed(why);
+                    }
+                    return end;
+                }
+            };
             if acknowledge {
                 owed.send_replace(self.assignment.borrow().generation);
             }
@@ -261,31 +284,15 @@ impl Session {
         }
     }
 
-    /// Applies a message to the assignment, stores the result, and publishes it.
-    async fn take(&self, message: pb::AssignmentsReply) -> Result<(), String> {
-        use pb::assignments_reply::Kind;
-        let before = self.assignment.borrow().clone();
-        let mut next = Assignment::clone(&before);
-        let (delta, whole) = match message.kind.ok_or("it sent an empty assignment")? {
-            Kind::Complete(whole) => {
-                let whole = Assignment::try_from(whole).map_err(|e| format!("its assignment is invalid: {e}"))?;
-                let delta = AssignmentDelta::between(&before, &whole);
-                // A removed host has emptied its assignment by itself (`let_go`). So an assignment of the same
-                // generation may differ from it.
-                if self.line.borrow().removed && whole.generation >= next.generation {
-                    next = whole;
-                } else {
-                    next.replace(whole).map_err(|e| e.to_string())?;
-                }
-                (delta, true)
-            }
-            Kind::Incremental(delta) => {
-                let delta = AssignmentDelta::try_from(delta)
-                    .map_err(|e| format!("its change of the assignment is invalid: {e}"))?;
-                next.fold(delta.clone()).map_err(|e| e.to_string())?;
-                (delta, false)
-            }
-        };
+    /// Applies a message to the assignment, stores the result, and publishes it. Returns whether the manager wants an
+    /// acknowledgement.
+    async fn take(&self, message: pb::AssignmentsReply) -> Result<bool, String> {
+        let kind = message.kind.ok_or("it sent an empty assignment")?;
+        let (before, whole) = (self.assignment.borrow().clone(), matches!(kind, Kind::Complete(_)));
+        let (held, is_removed) = (Arc::clone(&before), self.line.borrow().removed);
+        // A large one takes long, and heartbeats are sent by this task.
+        let merged = tokio::task::spawn_blocking(move || merged(&held, kind, is_removed)).await;
+        let (next, delta) = merged.map_err(|error| error.to_string())??;
         if next.node.as_ref().is_none_or(|n| n.id != self.credentials.current().node) {
             return Err("it sent the assignment of another node".to_owned());
         }
@@ -303,7 +310,7 @@ impl Session {
             news
         });
         self.assignment.send_replace(next);
-        Ok(())
+        Ok(message.acknowledge)
     }
 
     /// Empties the assignment of a host that was removed. The cluster runs its tasks elsewhere, so they would run
@@ -440,6 +447,33 @@ impl Session {
             }
         }
     }
+}
+
+/// The assignment after a message, and how it differs from that `before`.
+fn merged(before: &Assignment, message: Kind, is_removed: bool) -> Result<(Assignment, AssignmentDelta), String> {
+    let mut next = before.clone();
+    let delta = match message {
+        Kind::Complete(whole) => {
+            let whole = Assignment::try_from(whole).map_err(|e| format!("its assignment is invalid: {e}"))?;
+            let delta = AssignmentDelta::between(before, &whole);
+            // A removed host has emptied its assignment by itself (`let_go`). So an assignment of the same generation
+            // may differ from it.
+            if is_removed && whole.generation >= next.generation {
+                next = whole;
+            } else {
+                next.replace(whole).map_err(|e| e.to_string())?;
+            }
+            delta
+        }
+        Kind::Incremental(delta) => {
+            let invalid = |e| format!("its change of the assignment is invalid: {e}");
+            let mut delta = AssignmentDelta::try_from(delta).map_err(invalid)?;
+            before.share_specs_with(&mut delta);
+            next.fold(delta.clone()).map_err(|e| e.to_string())?;
+            delta
+        }
+    };
+    Ok((next, delta))
 }
 
 /// Forgets the manager when its session ends.

@@ -55,7 +55,8 @@ mod tests {
     fn each_running_container_has_its_own_grace_period_and_sidecars_end_last() {
         let seconds = Duration::from_secs;
         let mut assignment = fixture::assignment(1, &[1, 5]);
-        Arc::make_mut(assignment.tasks.get_mut(&WorkloadId(1)).unwrap()).container.stop_grace = seconds(90);
+        let task = Arc::make_mut(assignment.tasks.get_mut(&WorkloadId(1)).unwrap());
+        Arc::make_mut(&mut task.container).stop_grace = seconds(90);
         let mut sidecar = ContainerAssignment { stop_grace: seconds(2), ..fixture::container(2) };
         sidecar.spec.kind = Kind::Sidecar;
         let standalone = ContainerAssignment { stop_grace: seconds(3), ..fixture::container(3) };

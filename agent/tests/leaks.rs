@@ -113,8 +113,8 @@ async fn batch(daemon: &Daemon, record: &Record, first: u64) {
 fn scripted(ids: &[u64], script: &str) -> Assignment {
     let mut assignment = told::many(ids);
     for task in assignment.tasks.values_mut().map(Arc::make_mut) {
-        task.container.args = ["sh", "-c", script].map(String::from).to_vec();
-        task.container.stop_grace = Duration::from_millis(200);
+        Arc::make_mut(&mut task.container).args = ["sh", "-c", script].map(String::from).to_vec();
+        Arc::make_mut(&mut task.container).stop_grace = Duration::from_millis(200);
     }
     assignment
 }

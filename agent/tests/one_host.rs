@@ -27,8 +27,8 @@ fn task(assignment: &mut Assignment, id: u64) -> &mut TaskAssignment {
 fn running(generation: u64, tasks: &[u64], script: &str) -> Assignment {
     let mut assignment = told::assignment(generation, tasks);
     for task in assignment.tasks.values_mut().map(Arc::make_mut) {
-        task.container.args = ["sh", "-c", script].map(String::from).to_vec();
-        task.container.stop_grace = Duration::from_millis(200);
+        Arc::make_mut(&mut task.container).args = ["sh", "-c", script].map(String::from).to_vec();
+        Arc::make_mut(&mut task.container).stop_grace = Duration::from_millis(200);
     }
     // The fixture's manager does not exist. Without it, the agent uses the managers that it was started with.
     assignment.node.as_mut().unwrap().managers.clear();
@@ -351,8 +351,8 @@ async fn a_task_that_cannot_run_is_reported_with_its_reason() {
     let ca = Authority::new();
     let machine = Machine::new(&ca);
     let mut assignment = running(5, &[1, 2], "exit 0");
-    task(&mut assignment, 1).container.image = "127.0.0.1:1/nowhere:1".to_owned();
-    task(&mut assignment, 2).container.args = vec!["/bin/nothing".to_owned()];
+    Arc::make_mut(&mut task(&mut assignment, 1).container).image = "127.0.0.1:1/nowhere:1".to_owned();
+    Arc::make_mut(&mut task(&mut assignment, 2).container).args = vec!["/bin/nothing".to_owned()];
     let record = Record::new(assignment);
     let manager = record.serve(ca.credentials(ELSEWHERE)).await;
     let daemon = machine.daemon(manager.addr).await;
@@ -373,7 +373,7 @@ async fn a_waiting_task_reports_what_it_waits_for() {
     let registry = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let image = format!("{}/slow:1", registry.local_addr().unwrap());
     let mut assignment = running(5, &[1], "exec sleep 1000");
-    task(&mut assignment, 1).container.image.clone_from(&image);
+    Arc::make_mut(&mut task(&mut assignment, 1).container).image.clone_from(&image);
     let record = Record::new(assignment);
     let manager = record.serve(ca.credentials(ELSEWHERE)).await;
     let daemon = machine.daemon(manager.addr).await;
@@ -473,7 +473,7 @@ async fn the_log_of_a_failed_container_outlives_its_task() {
     let record = Record::new(running(5, &[1, 2], "exec sleep 1000"));
     record.change(|a| {
         let container = &mut task(a, 1).container;
-        container.args = ["sh", "-c", "echo last words; exit 3"].map(String::from).to_vec();
+        Arc::make_mut(container).args = ["sh", "-c", "echo last words; exit 3"].map(String::from).to_vec();
     });
     let manager = record.serve(ca.credentials(ELSEWHERE)).await;
     let daemon = machine.daemon(manager.addr).await;

@@ -32,6 +32,9 @@ use std::{path::Path, process::ExitCode};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// A digest of the sources of this program (`build.rs`).
+const BUILD: &str = env!("SHOAL_BUILD");
+
 fn main() -> ExitCode {
     if let Some(code) = guest::answer() {
         return code;

@@ -171,7 +171,8 @@ pub struct TaskAssignment {
     pub slot: Slot,
     /// `web.1`.
     pub name: String,
-    pub container: ContainerSpec,
+    /// Shared by the tasks of one version: a host may have thousands, and a spec up to 1 MiB.
+    pub container: Arc<ContainerSpec>,
     pub resources: Resources,
     /// In the order in which the user named the networks: eth0, eth1, …
     pub endpoints: Vec<Endpoint>,
@@ -189,6 +190,9 @@ pub struct TaskAssignment {
     /// The data of its slot. The task does not start with other copies of these volumes.
     #[serde(default, skip_serializing_if = "Copies::is_empty")]
     pub copies: Copies,
+    /// Its service would replace it after a reboot. So its host may start it again if no manager answers then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub resumes: bool,
 }
 
 /// The images of a task that this host will get when an old task has stopped.
@@ -205,6 +209,9 @@ pub struct IngressAssignment {
     pub ports: Vec<IngressPort>,
     /// The hosts with tasks that serve, or that are finishing existing connections.
     pub hosts: BTreeMap<NodeId, IngressHost>,
+    /// The addresses of all hosts, which may use the relay ports. Empty if no port has a binding.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub relays: BTreeSet<IpAddr>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -327,6 +334,20 @@ impl Assignment {
         }
         *self = next;
         Ok(())
+    }
+
+    /// Lets the tasks of a change use the equal specs that this assignment holds already.
+    pub fn share_specs_with(&self, delta: &mut AssignmentDelta) {
+        if delta.tasks.upsert.is_empty() {
+            return;
+        }
+        let version = |task: &TaskAssignment| (task.service, task.spec_version);
+        let held: BTreeMap<_, _> = self.tasks.values().map(|task| (version(task), &task.container)).collect();
+        for task in delta.tasks.upsert.values_mut() {
+            if let Some(same) = held.get(&version(task)).filter(|held| ***held == task.container) {
+                Arc::make_mut(task).container = Arc::clone(same);
+            }
+        }
     }
 
     /// Applies a change. After [`Refused::Gap`], the caller requests the whole assignment.

@@ -15,6 +15,7 @@ pub mod guest;
 pub mod health;
 pub mod id;
 mod invalid;
+pub mod limits;
 pub mod name;
 pub mod net;
 pub mod network;

@@ -156,6 +156,11 @@ impl NodeDescription {
         platforms.is_empty() || Platform::new(&self.os, &self.arch, "").is_ok_and(runs)
     }
 
+    /// Why the host cannot follow its assignment.
+    pub fn stall(&self) -> Option<&Condition> {
+        self.conditions.iter().find(|condition| condition.code() == Condition::STALLED)
+    }
+
     /// Whether a condition makes new tasks likely to fail.
     pub fn is_avoided(&self) -> bool {
         self.conditions.iter().any(|condition| condition.effect() == Effect::Avoid)

@@ -1,7 +1,12 @@
 //! The ports of services and containers: inside their networks, and on hosts.
 
 use serde::{Deserialize, Serialize};
-use std::{fmt, net::IpAddr, ops::RangeInclusive, str::FromStr};
+use std::{
+    fmt,
+    net::{IpAddr, SocketAddr},
+    ops::RangeInclusive,
+    str::FromStr,
+};
 
 use crate::{Invalid, Name};
 
@@ -54,6 +59,9 @@ pub struct Publish {
     pub target: u16,
     pub protocol: Protocol,
     pub mode: PublishMode,
+    /// The only address of each host that has the port. `None`: all of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_ip: Option<IpAddr>,
 }
 
 impl Publish {
@@ -97,18 +105,40 @@ pub struct IngressPort {
     pub port: u16,
     pub target: u16,
     pub protocol: Protocol,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub binding: Option<Binding>,
+}
+
+/// What restricts an ingress port to one address of each host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Binding {
+    pub host_ip: IpAddr,
+    /// A host without a task cannot reach that address of another host. It passes connections on to this port, which
+    /// only answers the hosts of the cluster.
+    pub relay_port: u16,
 }
 
 impl IngressPort {
-    /// The same port, as a published port of one host.
-    pub fn on_a_host(self) -> PublishedPort {
-        PublishedPort { host_ip: None, host_port: self.port, container_port: self.target, protocol: self.protocol }
+    pub fn host_ip(self) -> Option<IpAddr> {
+        self.binding.map(|binding| binding.host_ip)
+    }
+
+    /// The ports of each host that it takes.
+    pub fn on_a_host(self) -> impl Iterator<Item = PublishedPort> {
+        let Self { port, target, protocol, binding } = self;
+        let at = |host_ip, host_port| PublishedPort { host_ip, host_port, container_port: target, protocol };
+        std::iter::once(at(self.host_ip(), port)).chain(binding.map(|binding| at(None, binding.relay_port)))
     }
 }
 
 impl fmt::Display for IngressPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "*:{}->{}/{}", self.port, self.target, self.protocol)
+        match self.host_ip() {
+            Some(ip) => write!(f, "{}", SocketAddr::new(ip, self.port))?,
+            None => write!(f, "*:{}", self.port)?,
+        }
+        write!(f, "->{}/{}", self.target, self.protocol)
     }
 }
 

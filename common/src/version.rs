@@ -70,13 +70,22 @@ impl Level {
     /// What this version of Shoal knows. 0: the log as it was before there were levels. 1: checkpoints. 2: encrypted
     /// overlays. 3: containers of other runtimes, and shared networks of containers (pods). 4: an assignment does not
     /// show how far the start of a task has come. 5: settings of registries, platforms of images, routes and conditions of
-    /// hosts, pulls before an update stops a task, claims on data, owners of objects, and versions that have failed.
+    /// hosts, pulls before an update stops a task, claims on data, owners of objects, failures of versions and slots, the
+    /// ends of runs, ports on one address, tasks that resume after a reboot, and assignments of any size.
     pub const KNOWN: Self = Self(5 + cfg!(feature = "next-level") as u32);
+    /// That of the release 65deef2, which named none.
+    pub const FIRST: Self = Self(0);
     pub const ENCRYPTS: Self = Self(2);
     pub const HAS_GUESTS: Self = Self(3);
     pub const STARTS_QUIETLY: Self = Self(4);
     pub const PULLS_FIRST: Self = Self(5);
     pub const KEEPS_DATA: Self = Self(5);
+    pub const HAS_OWNERS: Self = Self(5);
+    pub const KNOWS_FAILURES: Self = Self(5);
+    pub const ENDS_RUNS: Self = Self(5);
+    pub const BINDS_PORTS: Self = Self(5);
+    pub const RESUMES_TASKS: Self = Self(5);
+    pub const SHARES_SPECS: Self = Self(5);
 }
 
 impl fmt::Display for Level {

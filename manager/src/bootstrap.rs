@@ -102,6 +102,10 @@ pub fn new_incarnation() -> String {
 /// Creates the store and returns its incarnation: the given one, or that of an existing store that was never used. The
 /// caller has to save the incarnation, durably, before it opens the store: from then on, the host may open no other.
 pub async fn create(raft_dir: &Path, credentials: &Credentials, incarnation: String) -> Result<String, Error> {
+    // A store of the first release has no incarnation yet. It gets this one when it is opened.
+    if shoal_raft::needs_migration(raft_dir) {
+        return Ok(incarnation);
+    }
     Ok(shoal_raft::create(raft_dir, owner(credentials, incarnation)).await?.incarnation)
 }
 
@@ -120,6 +124,7 @@ pub async fn open(
 ) -> Result<Manager, Error> {
     let node = credentials.current().node;
     let owner = owner(&credentials, incarnation);
+    shoal_raft::migrate(raft_dir, owner.clone()).await?;
     let settings = Settings { stands_from: seen, ..Settings::new(owner, raft_dir.to_owned()) };
     let consensus = Consensus::open(settings, Arc::new(ByCertificate(credentials.clone()))).await?;
     Ok(Manager { node, consensus, credentials })

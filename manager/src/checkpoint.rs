@@ -20,7 +20,7 @@ pub async fn run(manager: Manager) -> String {
         if let Some((index, then)) = state.boundary()
             && own.as_ref().is_none_or(|own| own.index < index)
         {
-            own = take(&manager, &state, index, then).await.or(own);
+            own = take(&manager, index, then).await.or(own);
             told = Verdict::Open;
         }
         if let Some(own) = &own {
@@ -53,7 +53,8 @@ pub async fn run(manager: Manager) -> String {
 }
 
 /// Computes the digest outside of the async workers, and logs it.
-async fn take(manager: &Manager, now: &State, index: LogIndex, then: Arc<State>) -> Option<Checkpoint> {
+async fn take(manager: &Manager, index: LogIndex, then: Arc<State>) -> Option<Checkpoint> {
+    let level = then.level;
     let digest = match tokio::task::spawn_blocking(move || digest(&then)).await {
         Ok(digest) => digest,
         Err(error) => {
@@ -63,8 +64,8 @@ async fn take(manager: &Manager, now: &State, index: LogIndex, then: Arc<State>)
     };
     let checkpoint = Checkpoint { index, digest };
     let command = Command::Checkpoint { node: manager.node, checkpoint: checkpoint.clone() };
-    // If the level is too low, nothing is logged: managers of an older version do not know this command.
-    if command.level() <= now.level {
+    // Nothing is logged of a state at the first level, which may differ between managers in the wording of rejections.
+    if command.level() <= level {
         let proposal = Proposal { at: clock::now(), request: None, command };
         match manager.consensus.propose(proposal).await {
             Ok((_, Ok(_))) => {}

@@ -204,8 +204,9 @@ async fn only_raft_connections_of_managers_reach_the_server_for_raft() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     let here = tokio::runtime::Handle::current();
-    let threads = shoal_rt::apart::Threads { raft: here.clone(), hosts: here };
-    let (mut calls, mut raft) = Incoming::divided(listener, manager.clone(), CancellationToken::new(), threads);
+    let threads = shoal_rt::apart::Threads { raft: here.clone(), hosts: here.clone(), heartbeats: here };
+    let shoal_rt::incoming::Divided { mut calls, mut raft, .. } =
+        Incoming::divided(listener, manager.clone(), CancellationToken::new(), threads);
     let node = manager.current().node;
     for (credentials, for_raft, expected) in
         [(manager, true, "raft"), (manager, false, "calls"), (&worker, true, "calls"), (&worker, false, "calls")]

@@ -124,6 +124,7 @@ impl Call {
             Call::ControlAbandonData => Who::Local,
             Call::ControlMoveData => Who::Local,
             Call::ControlDeployStack => Who::Local,
+            Call::ControlRollBackStack => Who::Local,
             Call::ControlRemoveStack => Who::Local,
             Call::ControlListStacks => Who::Local,
 

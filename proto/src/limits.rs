@@ -4,5 +4,5 @@
 /// of an image, or the list of all tasks of a large cluster, with about 400 bytes for each.
 pub const MAX_MESSAGE_BYTES: usize = 256 << 20;
 
-/// The largest message with an assignment. Many endpoints are sent in parts, before it.
+/// The largest message with an assignment. A larger assignment travels in parts.
 pub const MAX_ASSIGNMENT_BYTES: usize = 64 << 20;

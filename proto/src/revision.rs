@@ -22,12 +22,13 @@ struct Known {
     mount: u32,
     placement: u32,
     update: u32,
+    publish: u32,
 }
 
 /// The first two releases name no revision.
 const REVISIONS: [Known; SPEC_REVISION as usize] = [
-    Known { service: 12, container: 29, mount: 9, placement: 9, update: 9 },
-    Known { service: 22, container: 50, mount: 22, placement: 11, update: 14 },
+    Known { service: 12, container: 29, mount: 9, placement: 9, update: 9, publish: 4 },
+    Known { service: 22, container: 50, mount: 22, placement: 11, update: 14, publish: 4 },
 ];
 
 impl pb::UpdateServiceRequest {
@@ -62,6 +63,13 @@ fn complete_service(spec: &mut pb::ServiceSpec, mut present: pb::ServiceSpec, kn
         // They belong to the image, which the client may have changed.
         placement.platforms.clear();
         complete(spec.placement.get_or_insert_default(), placement, known.placement);
+    }
+    // Each is used once: two ports may differ in nothing but their addresses.
+    for publish in &mut spec.publish {
+        let is_same = |other: &pb::Publish| only(other, |number| number <= known.publish) == publish.encode_to_vec();
+        if let Some(same) = present.publish.iter().position(is_same) {
+            *publish = present.publish.remove(same);
+        }
     }
     for (policy, present) in [(&mut spec.update, present.update), (&mut spec.rollback, present.rollback)] {
         if let Some((policy, present)) = policy.as_mut().zip(present) {
@@ -133,6 +141,15 @@ mod tests {
     fn completed(spec: pb::ServiceSpec, revision: u32) -> pb::ServiceSpec {
         let request = pb::UpdateServiceRequest { spec: Some(spec), version: 7, revision, ..Default::default() };
         request.completed_spec(rich).unwrap()
+    }
+
+    #[test]
+    fn an_earlier_client_does_not_open_a_port_that_is_bound_to_an_address() {
+        let at = |ip: &str| pb::Publish { published: 8080, target: 80, host_ip: ip.into(), ..Default::default() };
+        let with = |publish: [pb::Publish; 2]| pb::ServiceSpec { publish: publish.into(), ..rich() };
+        let request = pb::UpdateServiceRequest { spec: Some(with([at(""), at("")])), version: 7, ..Default::default() };
+        let present = with([at("127.0.0.1"), at("::1")]);
+        assert_eq!(request.completed_spec(|| present.clone()), Some(present));
     }
 
     #[test]

@@ -5,7 +5,7 @@
 use std::{path::PathBuf, process::ExitCode};
 
 use anyhow::{Context as _, ensure};
-use shoal_tests::Upgrade;
+use shoal_tests::{Upgrade, release};
 
 fn main() -> anyhow::Result<ExitCode> {
     let programs: Vec<PathBuf> = std::env::args_os().skip(1).map(PathBuf::from).collect();
@@ -14,6 +14,12 @@ fn main() -> anyhow::Result<ExitCode> {
         ensure!(program.is_file(), "there is no program {}", program.display());
     }
     let (old, new) = (old.canonicalize()?, new.canonicalize()?);
+    release::cluster::carry_over(&old, &new)?;
+    println!("Three managers and two workers have every object after the upgrade, and no task was replaced.");
+    // The first release cannot work beside a later one, so nothing is promised for writes during its upgrade.
+    if !release::surface::commands(&old)?.contains("shoal cluster upgrade") {
+        return Ok(ExitCode::SUCCESS);
+    }
     let upgrade = Upgrade::begin(&old, &new)?;
     let show = || -> anyhow::Result<()> {
         let manager = ["m1", "m2", "m3"].into_iter().find_map(|manager| {

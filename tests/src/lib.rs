@@ -22,6 +22,7 @@ pub mod image;
 mod lab;
 mod nobody;
 mod output;
+pub mod release;
 pub mod runtimes;
 mod terminal;
 mod upgrade;

@@ -138,7 +138,7 @@ async fn nft_lists_our_tables_like_its_own() {
     let loopback = |these: &[&str]| these.iter().map(|name| (*name).to_owned()).collect();
     let balanced = |transport, port, to: &[&str], elsewhere| {
         let to = to.iter().map(|to| to.parse().unwrap()).collect();
-        nft::Balanced { transport, port, to, elsewhere }
+        nft::Balanced { transport, port, to, elsewhere, access: nft::Access::Open }
     };
     let ingress = vec![
         balanced(Protocol::Tcp, 80, &["10.0.9.11:80"], false),

@@ -65,25 +65,34 @@ fn every_published_port_has_a_listener_that_may_lead_to_the_other_address_family
 
 #[test]
 fn a_port_of_a_service_has_a_listener_on_every_host() {
-    let ports = vec![IngressPort { port: 8080, target: 80, protocol: Protocol::Tcp }];
+    let ports = vec![IngressPort { port: 8080, target: 80, protocol: Protocol::Tcp, binding: None }];
     let host = |last: u8| (NodeId(last.into()), IngressHost { v4: Some([192, 0, 2, last].into()), v6: None, tasks: 1 });
     let of_both = |(node, host): (NodeId, IngressHost)| (node, IngressHost { v6: "2001:db8::7".parse().ok(), ..host });
     let mut far = Cluster::default();
-    far.ingress.insert(WEB, IngressAssignment { ports: ports.clone(), hosts: [host(2), host(3)].into() });
+    far.ingress.insert(
+        WEB,
+        IngressAssignment { relays: Default::default(), ports: ports.clone(), hosts: [host(2), host(3)].into() },
+    );
     let elsewhere = "svc-1 at 192.0.2.2:8080 192.0.2.3:8080";
     assert_eq!(
         lines(&far.assignment(1)),
         [format!("tcp 0.0.0.0:8080: {elsewhere}"), format!("tcp [::]:8080: {elsewhere}")]
     );
     let mut near = Cluster::default().with(11, 1, WEB, &[BRIDGE]);
-    near.ingress.insert(WEB, IngressAssignment { ports: ports.clone(), hosts: [host(1), host(2)].into() });
+    near.ingress.insert(
+        WEB,
+        IngressAssignment { relays: Default::default(), ports: ports.clone(), hosts: [host(1), host(2)].into() },
+    );
     assert_eq!(
         lines(&near.assignment(1)),
         ["tcp 0.0.0.0:8080: svc-1 at 172.20.7.11:80", "tcp [::]:8080: svc-1 at [fd00:70::b]:80"]
     );
     // Tasks without IPv6 on both hosts: neither host sends IPv6 connections to the other.
     let mut four = Cluster::default().with(11, 1, WEB, &[LAN]);
-    four.ingress.insert(WEB, IngressAssignment { ports, hosts: [of_both(host(1)), of_both(host(2))].into() });
+    four.ingress.insert(
+        WEB,
+        IngressAssignment { relays: Default::default(), ports, hosts: [of_both(host(1)), of_both(host(2))].into() },
+    );
     let four = four.assignment(1);
     let to = "svc-1 at 172.20.8.11:80";
     assert_eq!(lines(&four), [format!("tcp 0.0.0.0:8080: {to}"), format!("tcp [::]:8080: {to}")]);
@@ -92,7 +101,7 @@ fn a_port_of_a_service_has_a_listener_on_every_host() {
 
 #[test]
 fn a_host_forwards_to_other_hosts_for_as_long_as_connections_may_lead_there() {
-    let ports = vec![IngressPort { port: 8080, target: 80, protocol: Protocol::Tcp }];
+    let ports = vec![IngressPort { port: 8080, target: 80, protocol: Protocol::Tcp, binding: None }];
     let host =
         |last: u8, tasks| (NodeId(last.into()), IngressHost { v4: Some([192, 0, 2, last].into()), v6: None, tasks });
     let with_task = Cluster::default().with(11, 1, WEB, &[BRIDGE]);
@@ -101,7 +110,10 @@ fn a_host_forwards_to_other_hosts_for_as_long_as_connections_may_lead_there() {
         (Cluster::default(), vec![host(2, 0)], true),
         (with_task, vec![host(1, 1)], false),
     ] {
-        cluster.ingress.insert(WEB, IngressAssignment { ports: ports.clone(), hosts: hosts.into_iter().collect() });
+        cluster.ingress.insert(
+            WEB,
+            IngressAssignment { relays: Default::default(), ports: ports.clone(), hosts: hosts.into_iter().collect() },
+        );
         let assignment = cluster.assignment(1);
         let world = desired(&assignment, &facts(1), &local(&assignment));
         let own = &world.namespaces[&Ns::Host];

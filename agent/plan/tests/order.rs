@@ -143,8 +143,9 @@ fn clusters() -> impl Strategy<Value = [Cluster; 2]> {
         |(node, tasks)| (NodeId(node), IngressHost { v4: Some([192, 0, 2, node as u8].into()), v6: None, tasks });
     let hosts = || collection::btree_map(2u64..4, 0u32..3, 0..3);
     let ingress = move |hosts: BTreeMap<u64, u32>| {
-        let ports = vec![IngressPort { port: 9090, target: 80, protocol: Protocol::Tcp }];
-        [(WEB, IngressAssignment { ports, hosts: hosts.into_iter().map(host).collect() })].into()
+        let ports = vec![IngressPort { port: 9090, target: 80, protocol: Protocol::Tcp, binding: None }];
+        [(WEB, IngressAssignment { relays: Default::default(), ports, hosts: hosts.into_iter().map(host).collect() })]
+            .into()
     };
     let (members, runs) =
         (collection::btree_map(10u16..18, member(), 0..8), collection::btree_map(30u16..33, run(), 0..3));
@@ -187,8 +188,8 @@ proptest! {
 #[test]
 fn the_law_notices_a_missing_namespace() {
     let web = |last| Cluster::default().with(last, 1, WEB, &[BLUE]);
-    let ports = vec![IngressPort { port: 9090, target: 80, protocol: Protocol::Tcp }];
-    let ingress = IngressAssignment { ports, hosts: BTreeMap::new() };
+    let ports = vec![IngressPort { port: 9090, target: 80, protocol: Protocol::Tcp, binding: None }];
+    let ingress = IngressAssignment { relays: Default::default(), ports, hosts: BTreeMap::new() };
     let cluster = Cluster { ingress: [(WEB, ingress)].into(), ..web(12) };
     let mut model = Model::default();
     model.reach(&wanted(&cluster.assignment(1)));

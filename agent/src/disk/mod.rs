@@ -170,7 +170,7 @@ impl Disk {
 /// The images of all tasks, sidecars and containers of a host, whether or not they exist yet, and of its pulls ahead of
 /// updates.
 fn assigned(assignment: &Assignment) -> Vec<String> {
-    let tasks = assignment.tasks.values().map(|task| &task.container);
+    let tasks = assignment.tasks.values().map(|task| &*task.container);
     let containers = assignment.containers.values().map(|container| &container.spec.container);
     let mut images: Vec<String> = tasks.chain(containers).map(|container| container.image.clone()).collect();
     images.extend(assignment.pulls.values().flat_map(|pull| pull.images.iter().cloned()));

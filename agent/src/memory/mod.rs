@@ -9,8 +9,10 @@
 //!
 //! Files that cannot be read are moved aside, and reported in the log and by `shoal info`.
 
+mod first;
 mod mark;
 mod rows;
+mod specs;
 
 use shoal_common::{
     Generation, NodeId,
@@ -96,7 +98,11 @@ impl Memory {
                 None
             }
         };
-        self.set_aside_older();
+        match self.migrate() {
+            Ok(()) => {}
+            Err(error @ Error::Damaged { .. }) => self.set_aside(&self.first_file(), &error),
+            Err(error) => self.passing(chain(&error)),
+        }
         let (rows, found) = match self.read() {
             // A host that has joined another cluster starts with nothing.
             Ok((rows, found)) => (Some(rows), found.filter(|a| a.node.as_ref().is_some_and(|n| n.id == node))),
@@ -163,7 +169,7 @@ impl Memory {
     }
 
     fn write(&self, disk: &mut Disk, now: &Assignment, delta: &AssignmentDelta) -> Result<(), Error> {
-        let rows = match disk.rows.take() {
+        let mut rows = match disk.rows.take() {
             Some(rows) => rows,
             None => match Rows::open(&self.rows_dir()) {
                 // Only this process has written to it, so nothing of value is lost.
@@ -206,12 +212,13 @@ impl Memory {
             Err(source) if source.kind() != io::ErrorKind::NotFound => return Err(Error::Write { path: dir, source }),
             Ok(()) | Err(_) => {}
         }
+        durable::remove(&self.first_file().with_extension("migrated")).map_err(Error::File)?;
         // The mark goes last: rows without a mark would be used.
         disk.mark.forget()
     }
 
     fn read(&self) -> Result<(Rows, Option<Assignment>), Error> {
-        let rows = Rows::open(&self.rows_dir())?;
+        let mut rows = Rows::open(&self.rows_dir())?;
         let found = rows.read()?;
         Ok((rows, found))
     }
@@ -220,13 +227,19 @@ impl Memory {
         self.0.dir.join("memory")
     }
 
-    /// Older versions stored the assignment in one file.
-    fn set_aside_older(&self) {
-        let older = self.0.dir.join("assignment");
-        if older.exists() {
-            let why = "an older version of Shoal wrote it".to_owned();
-            self.set_aside(&older, &Error::Damaged { path: older.clone(), why });
+    fn first_file(&self) -> PathBuf {
+        self.0.dir.join("assignment")
+    }
+
+    /// Turns the file of the first release into rows, unless there are rows. The file is kept under another name.
+    fn migrate(&self) -> Result<(), Error> {
+        let path = self.first_file();
+        let Some(bytes) = durable::read(&path).map_err(Error::File)? else { return Ok(()) };
+        let found = first::read(&bytes).map_err(|why| Error::Damaged { path: path.clone(), why })?;
+        if let (mut rows, None) = self.read()? {
+            rows.replace(&found)?;
         }
+        fs::rename(&path, path.with_extension("migrated")).map_err(|source| Error::Write { path, source })
     }
 
     fn set_aside(&self, path: &Path, error: &Error) {

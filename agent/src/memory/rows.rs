@@ -18,7 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::Error;
+use super::{Error, specs::Specs};
 
 /// The size of sled's page cache. The rows are read only once, at the start.
 const CACHE_BYTES: u64 = 4 << 20;
@@ -47,6 +47,7 @@ pub(super) struct Rows {
     db: sled::Db,
     file: File,
     path: PathBuf,
+    specs: Specs,
 }
 
 impl Rows {
@@ -62,33 +63,34 @@ impl Rows {
         };
         let path = dir.join("db");
         let file = File::open(&path).map_err(|source| Error::Write { path: path.clone(), source })?;
-        Ok(Self { db, file, path })
+        Ok(Self { db, file, path, specs: Specs::default() })
     }
 
     /// The assignment that was written last; `None` if there is none.
-    pub(super) fn read(&self) -> Result<Option<Assignment>, Error> {
+    pub(super) fn read(&mut self) -> Result<Option<Assignment>, Error> {
         guarded(&self.path, || self.db.iter().collect::<sled::Result<Vec<_>>>()).and_then(|rows| {
             let rows = rows.iter().map(|(key, value)| (key.as_ref(), value.as_ref()));
-            assignment(rows).map_err(|why| Error::Damaged { path: self.path.clone(), why })
+            assignment(rows, &mut self.specs).map_err(|why| Error::Damaged { path: self.path.clone(), why })
         })
     }
 
     /// Writes only the rows that changed. The stored rows must be the assignment that `delta` starts from.
-    pub(super) fn change(&self, delta: &AssignmentDelta, now: &Assignment) -> Result<(), Error> {
+    pub(super) fn change(&mut self, delta: &AssignmentDelta, now: &Assignment) -> Result<(), Error> {
         self.commit(sled::Batch::default(), delta, now)
     }
 
     /// Replaces all rows.
-    pub(super) fn replace(&self, whole: &Assignment) -> Result<(), Error> {
+    pub(super) fn replace(&mut self, whole: &Assignment) -> Result<(), Error> {
         let mut batch = sled::Batch::default();
         for key in guarded(&self.path, || self.db.iter().keys().collect::<sled::Result<Vec<_>>>())? {
             batch.remove(key);
         }
+        self.specs = Specs::default();
         self.commit(batch, &AssignmentDelta::between(&Assignment::default(), whole), whole)
     }
 
-    fn commit(&self, mut batch: sled::Batch, delta: &AssignmentDelta, now: &Assignment) -> Result<(), Error> {
-        for (key, value) in encode(delta, now).map_err(|e| Error::Encode(e.to_string()))?.0 {
+    fn commit(&mut self, mut batch: sled::Batch, delta: &AssignmentDelta, now: &Assignment) -> Result<(), Error> {
+        for (key, value) in encode(delta, now, &mut self.specs).map_err(|e| Error::Encode(e.to_string()))?.0 {
             match value {
                 Some(value) => batch.insert(key, value),
                 None => batch.remove(key),
@@ -129,14 +131,17 @@ impl Store for Encoded {
     }
 }
 
-fn encode(delta: &AssignmentDelta, now: &Assignment) -> Result<Encoded, rmp_serde::encode::Error> {
+fn encode(delta: &AssignmentDelta, now: &Assignment, specs: &mut Specs) -> Result<Encoded, rmp_serde::encode::Error> {
     let mut rows = Encoded(Vec::new());
-    delta.store(&mut rows)?;
+    specs.store(delta, &mut rows)?.store(&mut rows)?;
     rows.put(HEAD.to_vec(), Some(&Head { generation: now.generation, node: now.node.clone(), rows: now.rows() }))?;
     Ok(rows)
 }
 
-fn assignment<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Result<Option<Assignment>, String> {
+fn assignment<'a>(
+    rows: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+    specs: &mut Specs,
+) -> Result<Option<Assignment>, String> {
     let mut found = Assignment::default();
     let mut head = None;
     for (key, value) in rows {
@@ -147,6 +152,9 @@ fn assignment<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Result<Op
         let row = &mut rmp_serde::Deserializer::from_read_ref(bytes);
         match key {
             HEAD => head = Some(Head::deserialize(row).map_err(|e| format!("its head cannot be read: {e}"))?),
+            _ if Specs::has(key) => {
+                specs.load(key, row, &mut found).map_err(|e| format!("a spec cannot be read: {e}"))?
+            }
             _ => found.load(key, row).map_err(|e| format!("a row cannot be read: {e}"))?,
         }
     }
@@ -163,17 +171,22 @@ fn assignment<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Result<Op
 mod tests {
     use super::*;
     use crate::fixture;
-    use std::fmt::Write as _;
+    use std::{fmt::Write as _, sync::Arc};
 
     type Row = (Vec<u8>, Vec<u8>);
 
     fn rows(of: &Assignment) -> Vec<Row> {
         let everything = AssignmentDelta::between(&Assignment::default(), of);
-        encode(&everything, of).unwrap().0.into_iter().map(|(key, value)| (key, value.unwrap())).collect()
+        encode(&everything, of, &mut Specs::default())
+            .unwrap()
+            .0
+            .into_iter()
+            .map(|(key, value)| (key, value.unwrap()))
+            .collect()
     }
 
     fn read(rows: &[Row]) -> Result<Option<Assignment>, String> {
-        assignment(rows.iter().map(|(key, value)| (key.as_slice(), value.as_slice())))
+        assignment(rows.iter().map(|(key, value)| (key.as_slice(), value.as_slice())), &mut Specs::default())
     }
 
     #[test]
@@ -196,6 +209,29 @@ mod tests {
             assert!(spoiled(&|row| row.1.clear()).is_err());
             assert!(spoiled(&|row| row.0.push(0)).is_err());
             assert!(spoiled(&|row| row.0[0] = b'?').is_err());
+        }
+    }
+
+    #[test]
+    fn a_large_spec_is_stored_and_loaded_once_and_goes_with_its_last_task() {
+        let with_tasks = |generation, tasks: &[u64]| {
+            let mut whole = fixture::assignment(generation, tasks);
+            for task in whole.tasks.values_mut() {
+                Arc::make_mut(&mut Arc::make_mut(task).container).env = [("A".to_owned(), "x".repeat(100_000))].into();
+            }
+            whole
+        };
+        let dir = tempfile::tempdir().unwrap();
+        let mut before = Assignment::default();
+        for now in [with_tasks(1, &[1, 2, 3]), with_tasks(2, &[2, 3, 4, 5]), with_tasks(3, &[])] {
+            let mut rows = Rows::open(dir.path()).unwrap();
+            assert_eq!(rows.read().unwrap().unwrap_or_default(), before);
+            rows.change(&AssignmentDelta::between(&before, &now), &now).unwrap();
+            let large = rows.db.iter().values().filter(|value| value.as_ref().unwrap().len() > 100_000).count();
+            assert_eq!(large, now.tasks.len().min(1));
+            let read = Vec::from_iter(rows.read().unwrap().unwrap().tasks.into_values());
+            assert!(read.windows(2).all(|two| Arc::ptr_eq(&two[0].container, &two[1].container)));
+            before = now;
         }
     }
 

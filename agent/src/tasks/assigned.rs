@@ -58,7 +58,7 @@ impl<'a> Assigned<'a> {
         }
     }
 
-    /// A task that ends is not restarted: the managers replace it.
+    /// A task that ends is not restarted: the managers replace it. But see [`super::resume`].
     pub(super) fn restart(self) -> RestartMode {
         match self {
             Self::Task(_) => RestartMode::No,

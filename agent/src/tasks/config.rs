@@ -66,7 +66,7 @@ pub(crate) fn task(id: WorkloadId, task: &TaskAssignment, netns: PathBuf, host_r
         hosts,
         resolv_conf,
         labels: labels(id, task),
-        spec: task.container.clone(),
+        spec: (*task.container).clone(),
         resources: task.resources,
         netns,
         hostname,
@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(config.hosts, ["10.0.1.11\tweb-1"]);
         assert_eq!(config.labels.get("shoal.service.name").map(String::as_str), Some("web"));
 
-        task.container.hostname = Some("db.example.com".to_owned());
+        std::sync::Arc::make_mut(&mut task.container).hostname = Some("db.example.com".to_owned());
         let config = super::task(WorkloadId(1), &task, "/ns".into(), "");
         assert_eq!(config.hostname, "db.example.com");
         assert_eq!(config.hosts, ["10.0.1.11\tdb.example.com db"]);

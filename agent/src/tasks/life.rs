@@ -54,6 +54,8 @@ pub(super) struct Life {
     pub(super) health: Option<Checks>,
     /// When it was seen to have ended by itself.
     pub(super) ended_at: Option<Instant>,
+    /// It is a task that a reboot has ended, and that this host starts again ([`super::resume`]).
+    pub(super) resumes: bool,
     /// Between the stop signal and SIGKILL. Needed even after the managers have removed the task.
     pub(super) grace: Duration,
     /// The sidecar that has to run before it starts.
@@ -135,6 +137,7 @@ impl Default for Life {
             drain: None,
             health: None,
             ended_at: None,
+            resumes: false,
             grace: ContainerSpec::DEFAULT_STOP_GRACE,
             waits_for: None,
             trouble: None,
@@ -222,7 +225,7 @@ impl Life {
             Some(ContainerState::Created) => {}
             Some(ContainerState::Exited(_)) | None => self.run.is_seen_ended(now),
         }
-        if assigned.map_or(has_ended, |assigned| assigned.loses_network(container)) {
+        if !self.resumes && assigned.map_or(has_ended, |assigned| assigned.loses_network(container)) {
             self.serving = None;
         }
         if has_ended && matches!(assigned, Some(task @ Assigned::Task(_)) if task.shall_run()) {

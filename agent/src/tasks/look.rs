@@ -3,7 +3,7 @@
 use shoal_common::{
     Generation, WorkloadId,
     assignment::Assignment,
-    container::{Networking, Phase, Wanted},
+    container::{Networking, Phase, RestartMode, Wanted},
     health::Health,
 };
 use shoal_plan::Ns;
@@ -51,7 +51,8 @@ impl Tasks {
         };
         let there = container.map(|state| (state, started_for));
         let start = assigned.map_or(0, Assigned::start);
-        let restart = Restart { mode: assigned.map(Assigned::restart).unwrap_or_default(), count: life.run.restarts };
+        let mode = if life.resumes { RestartMode::Always } else { assigned.map(Assigned::restart).unwrap_or_default() };
+        let restart = Restart { mode, count: life.run.restarts };
         let by_policy =
             matches!(there, Some((ContainerState::Exited(exit), of)) if of >= start && restart.follows_exit(exit));
         if !life.busy {
@@ -103,6 +104,8 @@ impl Tasks {
             starts: matches!(step, Step::Start(_)),
         };
         match assigned {
+            // For the managers, it still runs.
+            Some(Assigned::Task(_)) if life.resumes => {}
             Some(Assigned::Task(task)) => {
                 let told = told::of_task(task.desired, task.known, &seen);
                 if let Some(told) = told.and_then(|told| if tie.is_in_use { told.before_the_end() } else { Some(told) })

@@ -12,6 +12,7 @@ mod life;
 mod links;
 mod look;
 mod names;
+mod resume;
 mod shared;
 mod step;
 mod template;
@@ -48,11 +49,13 @@ use crate::{
     departures::Departures,
     files::Files,
     report::Reports,
+    session::Line,
 };
 use assigned::Assigned;
 use health::{Probed, Watch};
 use life::{Checks, Life, Rest};
 pub(crate) use names::{HOST, Names, Serving};
+pub(crate) use resume::Waiting;
 use step::{Image, Unstarted};
 pub use template::check_templates;
 use work::Outcome;
@@ -74,6 +77,8 @@ pub(crate) struct Tasks {
     reports: Reports,
     departures: Departures,
     files: Files,
+    line: watch::Receiver<Line>,
+    waiting: watch::Sender<Waiting>,
     lives: BTreeMap<WorkloadId, Life>,
     work: JoinSet<(WorkloadId, Outcome)>,
     /// Health checks under way, each with the start of the container that it is about.
@@ -90,6 +95,7 @@ impl Tasks {
         reports: Reports,
         departures: Departures,
         files: Files,
+        line: watch::Receiver<Line>,
     ) -> Self {
         Self {
             names: Names::new(host.resolver().clone()),
@@ -99,6 +105,8 @@ impl Tasks {
             reports,
             departures,
             files,
+            line,
+            waiting: watch::Sender::default(),
             lives: BTreeMap::new(),
             work: JoinSet::new(),
             probes: JoinSet::new(),
@@ -109,6 +117,10 @@ impl Tasks {
 
     pub(crate) fn names(&self) -> &Names {
         &self.names
+    }
+
+    pub(crate) fn waiting(&self) -> watch::Receiver<Waiting> {
+        self.waiting.subscribe()
     }
 
     /// Keeps the resolver running and up to date, beside [`Self::run`].
@@ -141,6 +153,7 @@ impl Tasks {
                 }
                 changed = containers.changed() => if changed.is_err() { return },
                 changed = self.converged.changed() => if changed.is_err() { return },
+                Ok(()) = self.line.changed() => {}
                 Some(done) = self.work.join_next() => self.note(done),
                 Some(done) = self.probes.join_next() => self.note_probe(done),
                 changed = resolver_ended.changed() => if changed.is_err() { return },
@@ -160,9 +173,10 @@ impl Tasks {
         let now = Instant::now();
         let explains = self.lives.values().filter_map(|l| l.explains_at(now));
         let due = self.lives.values().filter(|life| !life.busy).filter_map(Life::due);
-        // Then its files are deleted.
-        let forgotten = self.lives.values().filter_map(|life| Some(life.ended_at? + KEPT_FOR)).filter(|at| *at > now);
-        due.chain(explains).chain(forgotten).min()
+        // Then it may resume, and later its files are deleted.
+        let ended = self.lives.values().filter_map(|life| life.ended_at);
+        let after_end = ended.flat_map(|at| [at + resume::PATIENCE, at + KEPT_FOR]).filter(|at| *at > now);
+        due.chain(explains).chain(after_end).min()
     }
 
     fn note(&mut self, done: Result<(WorkloadId, Outcome), JoinError>) {
@@ -268,6 +282,7 @@ impl Tasks {
         let kept = self.kept();
         let sharing = shared::sharing(&assignment);
         let (now, is_quiet) = (Instant::now(), self.converged.borrow().is_quiet());
+        self.resume(&assignment, &containers, &sharing, now);
         // Sidecars have higher ids than their tasks, which wait for them.
         for id in all.into_iter().rev() {
             // A task also reports what is wrong with its sidecars.

@@ -130,7 +130,8 @@ impl Group<'_> {
     /// Whether a task will not run any more.
     fn is_over(&self, id: WorkloadId, task: Assigned<'_>) -> bool {
         let container = self.containers.get(&id);
-        let has_ended = matches!(container, Some(ContainerState::Exited(_)));
+        let resumes = self.lives.get(&id).is_some_and(|life| life.resumes);
+        let has_ended = !resumes && matches!(container, Some(ContainerState::Exited(_)));
         let cannot_start = |life: &Life| life.failure.is_some() || matches!(life.image, Image::Missing(_));
         let failure = || self.lives.get(&id).is_some_and(cannot_start) || self.failure(id).is_some();
         let has_failed = container.is_none() && failure();

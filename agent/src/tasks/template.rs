@@ -7,6 +7,7 @@ use shoal_common::{
     service::{ContainerSpec, MountSource},
 };
 use shoal_template::{Named, TaskFacts, Template};
+use std::sync::Arc;
 
 /// The task with the values of its templates. An error names the template.
 pub(super) fn filled(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignment) -> Result<TaskAssignment, String> {
@@ -15,13 +16,14 @@ pub(super) fn filled(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignmen
         return Ok(filled);
     }
     let facts = facts_of(id, task, node);
-    for text in filled.container.texts_mut().filter(|text| ContainerSpec::is_template(text)) {
+    let container = Arc::make_mut(&mut filled.container);
+    for text in container.texts_mut().filter(|text| ContainerSpec::is_template(text)) {
         *text = value(text, &facts)?;
     }
-    if filled.container.hostname != task.container.hostname {
-        check_hostname(filled.container.hostname.as_deref().unwrap_or_default())?;
+    if container.hostname != task.container.hostname {
+        check_hostname(container.hostname.as_deref().unwrap_or_default())?;
     }
-    for mount in &mut filled.container.mounts {
+    for mount in &mut container.mounts {
         if let MountSource::Template(name) = &mount.source {
             mount.source = MountSource::Volume(name.parse().map_err(|wrong: Invalid| wrong.to_string())?);
         }
@@ -81,10 +83,10 @@ mod tests {
             (r#"{{if eq .Task.Slot "3"}}{{.Node.Labels.zone}}{{else}}a{{end}}"#, "b"),
             ("no template", "no template"),
         ] {
-            task.container.env = [("A".to_owned(), template.to_owned())].into();
+            Arc::make_mut(&mut task.container).env = [("A".to_owned(), template.to_owned())].into();
             assert_eq!(filled(WorkloadId(3), &task, &node).unwrap().container.env["A"], value, "{template}");
         }
-        task.container.hostname = Some("{{.Node.Name}}".to_owned());
+        Arc::make_mut(&mut task.container).hostname = Some("{{.Node.Name}}".to_owned());
         let why = filled(WorkloadId(3), &task, &node).unwrap_err();
         assert!(why.contains("{{.Node.Name}}") && why.contains("Hostname"), "{why}");
         assert_eq!(check_templates(&task.container), Err(why));
@@ -93,7 +95,7 @@ mod tests {
     #[test]
     fn a_label_cannot_make_a_hostname_that_breaks_the_hosts_file() {
         let mut task = fixture::task(3);
-        task.container.hostname = Some("{{.Node.Labels.zone}}".to_owned());
+        Arc::make_mut(&mut task.container).hostname = Some("{{.Node.Labels.zone}}".to_owned());
         let mut node = fixture::assignment(1, &[3]).node.expect("a node");
         for (zone, is_ok) in [("eu_west.1", true), ("a\n10.0.0.1 db", false), ("a b", false), (&"a".repeat(65), false)]
         {

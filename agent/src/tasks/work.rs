@@ -105,7 +105,7 @@ impl Tasks {
         let (facts, spec) = match of {
             Assigned::Task(task) => {
                 let (facts, filled) = self.filled(id, task);
-                (facts, filled.map(|task| task.container))
+                (facts, filled.map(|task| (*task.container).clone()))
             }
             Assigned::Container(container) => (None, Ok(container.spec.container.clone())),
         };
@@ -255,7 +255,15 @@ mod tests {
         let (_told, assignment) = watch::channel(Arc::new(Assignment::default()));
         let (_seen, converged) = watch::channel(Converged::default());
         let files = Files::new(&dir.join("run"), watch::channel(None).1);
-        Tasks::new(host, assignment, converged, Reports::default(), Default::default(), files)
+        Tasks::new(
+            host,
+            assignment,
+            converged,
+            Reports::default(),
+            Default::default(),
+            files,
+            watch::channel(Default::default()).1,
+        )
     }
 
     /// On a quiet host, no other event may wake the daemon for days.

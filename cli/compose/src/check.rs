@@ -3,6 +3,7 @@
 use crate::{
     Verdict,
     diagnostic::Report,
+    keys::UNRESTRICTED,
     shape::Rule,
     tree::{Node, Value},
 };
@@ -39,6 +40,11 @@ fn stays(rule: &Rule, key: &str, node: &mut Node, report: &mut Report) -> bool {
     }
     // `ipam: {driver: default}` is common, and asks for nothing.
     if matches!(rule.verdict, Verdict::Ignored(_)) && node.as_text() == Some("default") {
+        return false;
+    }
+    if matches!(rule.verdict, Verdict::Refused(_))
+        && node.as_text().is_some_and(|text| UNRESTRICTED.contains(&(key, text)))
+    {
         return false;
     }
     match rule.verdict {

@@ -1,6 +1,7 @@
 //! Every key of the Compose Specification and of version 3, and what happens to it. The loader works from this table.
 //!
 //! A `*` stands for a name that the user chooses. Lists have no part of the path: `ports.target` belongs to each port.
+//! A key that restricts a container is honoured or refused, and never without effect.
 //! A key that is refused or has no effect covers all keys below it. Keys that begin with `x-` are allowed everywhere.
 //! `include`, `extends` and `profiles` have had their effect before the verdicts are read, so theirs cannot change.
 
@@ -24,13 +25,16 @@ pub(crate) fn root() -> &'static Rule {
 }
 
 const WINDOWS: &str = "only Windows containers have it";
-const BLOCK_IO: &str = "the service runs without limits of block devices";
+const UNLIMITED: &str = "Shoal cannot enforce this limit; remove it to run without";
 const CPUS: &str = "use deploy.resources.limits.cpus";
 const DEVICES: &str = "offer GPUs with --node-generic-resource of their hosts, and use generic_resources";
 const VIRTUAL_IP: &str = "the service has a virtual IP, which Shoal assigns";
 const HOOKS: &str = "run the command from the entrypoint";
 const ADDRESSES: &str = "Shoal assigns MAC and link-local addresses";
 const OWN_NAMESPACE: &str = "each container has its own namespace";
+
+/// Values with which a refused key restricts nothing.
+pub(crate) const UNRESTRICTED: [(&str, &str); 2] = [("userns_mode", "host"), ("memswap_limit", "-1")];
 
 pub const KEYS: &[Key] = &[
     key("version", Text, Silent("all versions are read alike")),
@@ -44,7 +48,7 @@ pub const KEYS: &[Key] = &[
     key("services.*", Map, Done),
     key("services.*.annotations", Pairs, Ignored("no part of Shoal reads annotations; use labels")),
     key("services.*.attach", Text, Ignored("'stack deploy' shows no output of containers")),
-    key("services.*.blkio_config", Any, Ignored(BLOCK_IO)),
+    key("services.*.blkio_config", Any, Refused(UNLIMITED)),
     key("services.*.build", Any, Ignored("images are pulled, not built; build and push this one before the deploy")),
     key("services.*.cap_add", List, Done),
     key("services.*.cap_drop", List, Done),
@@ -166,7 +170,7 @@ pub const KEYS: &[Key] = &[
     key("services.*.mem_limit", Text, Done),
     key("services.*.mem_reservation", Text, Done),
     key("services.*.mem_swappiness", Text, Ignored("the hosts' settings apply")),
-    key("services.*.memswap_limit", Text, Ignored("the memory limit applies, and the hosts' settings for swap")),
+    key("services.*.memswap_limit", Text, Refused(UNLIMITED)),
     key("services.*.models", Any, Refused("run the model as a service, and name it in `environment`")),
     key(
         "services.*.network_mode",
@@ -191,11 +195,7 @@ pub const KEYS: &[Key] = &[
     key("services.*.platform", Text, Ignored("images are pulled for the host's platform; see node.platform.arch")),
     key("services.*.ports", Items(forms::port, forms::published), Done),
     key("services.*.ports.app_protocol", Text, Ignored("nothing depends on it")),
-    key(
-        "services.*.ports.host_ip",
-        Text,
-        Ignored("services have their ports on all addresses of the hosts; use a firewall"),
-    ),
+    key("services.*.ports.host_ip", Text, Done),
     key("services.*.ports.mode", Text, Done),
     key("services.*.ports.name", Text, Done),
     key("services.*.ports.protocol", Text, Done),
@@ -225,7 +225,7 @@ pub const KEYS: &[Key] = &[
     key("services.*.stdin_open", Text, Done),
     key("services.*.stop_grace_period", Text, Done),
     key("services.*.stop_signal", Text, Done),
-    key("services.*.storage_opt", Pairs, Ignored("root file systems have no limit")),
+    key("services.*.storage_opt", Pairs, Refused(UNLIMITED)),
     key("services.*.sysctls", Pairs, Done),
     key("services.*.tmpfs", List, Done),
     key("services.*.tty", Text, Done),
@@ -235,13 +235,17 @@ pub const KEYS: &[Key] = &[
     key("services.*.ulimits.*.soft", Text, Done),
     key("services.*.use_api_socket", Text, Refused("mount the socket under `volumes`")),
     key("services.*.user", Text, Done),
-    key("services.*.userns_mode", Text, Ignored("containers have no user namespaces of their own")),
+    key(
+        "services.*.userns_mode",
+        Text,
+        Refused("containers have no user namespaces of their own; only `host` is accepted"),
+    ),
     key("services.*.uts", Text, Ignored(OWN_NAMESPACE)),
     key("services.*.volumes", Items(forms::mount, forms::target), Done),
     key("services.*.volumes.bind", Map, Done),
     key("services.*.volumes.bind.create_host_path", Text, Done),
     key("services.*.volumes.bind.propagation", Text, Done),
-    key("services.*.volumes.bind.recursive", Text, Ignored("mounts below the directory are always included")),
+    key("services.*.volumes.bind.recursive", Text, Done),
     key("services.*.volumes.bind.selinux", Text, Ignored("Shoal sets no SELinux labels")),
     key("services.*.volumes.consistency", Text, Silent("only old versions of Docker Desktop had it")),
     key("services.*.volumes.image", Any, Refused("copy the files into a volume, or into the service's image")),

@@ -126,7 +126,7 @@ services:
     ulimits: {nproc: 65535, nofile: {soft: 20000, hard: 40000}}
     use_api_socket: true
     user: "1000"
-    userns_mode: host
+    userns_mode: auto
     uts: host
     volumes:
       - {type: volume, source: data, target: /data, read_only: true, volume: {nocopy: true, subpath: a, labels: {a: b}}}

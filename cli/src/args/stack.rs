@@ -15,6 +15,8 @@ pub(crate) enum Stack {
     Diff(Box<Wanted>),
     /// Carry out a plan that 'deploy --plan' has written
     Apply(Apply),
+    /// Go back to the last earlier deploy that has not failed: services, networks, secrets and configs at once
+    Rollback(Rollback),
     /// List stacks
     #[command(visible_alias = "list")]
     Ls(Listing),
@@ -86,6 +88,13 @@ pub(crate) struct Apply {
     pub(crate) wait: service::Wait,
     #[arg(value_name = "PLAN")]
     pub(crate) plan: PathBuf,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Rollback {
+    #[command(flatten)]
+    pub(crate) wait: service::Wait,
+    pub(crate) stack: Name,
 }
 
 #[derive(Debug, Args)]

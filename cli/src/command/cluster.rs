@@ -190,6 +190,7 @@ fn words(info: &view::Info, has_quorum: bool) -> Result<(), Failure> {
         lines.push(("Warning", h.warning.clone()));
     }
     lines.extend(h.conditions.iter().map(|c| ("Condition", format!("{}: {}", c.code, c.message))));
+    lines.extend(h.waiting_tasks.iter().map(|why| ("Waits for a manager", why.clone())));
     if c.as_ref().is_some_and(|c| c.managers == 2) {
         lines.push(("Warning", TWO_MANAGERS.to_owned()));
     }
@@ -253,20 +254,41 @@ struct Versions {
 #[serde(rename_all = "PascalCase")]
 struct Version {
     version: String,
+    /// Tells builds of one version apart. Empty for a daemon of the first two releases.
+    build: String,
+    /// The highest that it knows; 0 for those.
+    feature_level: u32,
+}
+
+impl std::fmt::Display for Version {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { version, build, feature_level } = self;
+        if build.is_empty() {
+            f.pad(version)
+        } else {
+            write!(f, "{version} (build {build}, feature level {feature_level})")
+        }
+    }
 }
 
 pub(super) async fn version(host: &Path, format: &Format) -> Result<(), Failure> {
-    let client = Version { version: shoal_common::VERSION.to_owned() };
+    let client = Version {
+        version: shoal_common::VERSION.to_owned(),
+        build: crate::BUILD.to_owned(),
+        feature_level: shoal_common::Level::KNOWN.0,
+    };
     let answer = async { Ok::<_, Failure>(Client::connect(host).await?.local().status(pb::StatusRequest {}).await?) };
-    let (server, failed) = match answer.await {
-        Ok(status) => (Some(Version { version: status.into_inner().version }), None),
+    let (server, failed) = match answer.await.map(tonic::Response::into_inner) {
+        Ok(pb::StatusReply { version, build, level, .. }) => {
+            (Some(Version { version, build, feature_level: level }), None)
+        }
         // As in Docker: print the client's version, but exit with an error so that scripts notice the missing daemon.
         Err(f) => (None, Some(Failure { exit: Exit::General, ..f })),
     };
     let versions = Versions { client, server };
     show::one(format.format.as_ref(), &versions, || {
-        out::line(format!("Client: {}", versions.client.version))?;
-        versions.server.as_ref().map_or(Ok(()), |s| out::line(format!("Daemon: {}", s.version)))
+        out::line(format!("Client: {}", versions.client))?;
+        versions.server.as_ref().map_or(Ok(()), |s| out::line(format!("Daemon: {s}")))
     })?;
     failed.map_or(Ok(()), Err)
 }

@@ -1,6 +1,7 @@
 //! `stack …`.
 
-use prost::Message as _;
+mod plan;
+
 use shoal_common::Name;
 use shoal_compose::{Diagnostic, Payload, Source, Spanned, Surroundings};
 use shoal_proto::pb;
@@ -49,12 +50,10 @@ pub(super) async fn run(host: &Path, verb: &Stack) -> Result<ExitCode, Failure> 
         Stack::Config(_) => Ok(()),
         Stack::Deploy(a) => return deploy(client, a).await,
         Stack::Diff(a) => return diff(client, wanted(client, a).await?, None).await,
-        Stack::Apply(a) => {
-            let plan = fs::read(&a.plan)
-                .map_err(|error| Failure::usage(format!("cannot read {}: {error}", a.plan.display())))?;
-            let no_plan = |_| Failure::usage(format!("{} is no plan of 'stack deploy --plan'", a.plan.display()));
-            let request = pb::DeployStackRequest::decode(&plan[..]).map_err(no_plan)?;
-            carry_out(client, request, &a.wait).await
+        Stack::Apply(a) => carry_out(client, plan::read(&a.plan)?, &a.wait).await,
+        Stack::Rollback(a) => {
+            let request = pb::RollBackStackRequest { name: a.stack.to_string(), request_id: request_id() };
+            converge(client, client.control().roll_back_stack(request).await?.into_inner(), &a.wait).await
         }
         Stack::Ls(listing) => {
             let stacks = client.control().list_stacks(pb::ListStacksRequest::default()).await?.into_inner().stacks;
@@ -135,7 +134,7 @@ async fn wanted(client: &Client, a: &Wanted) -> Result<pb::DeployStackRequest, F
 /// Shows what the request would change, and writes a plan that does exactly this.
 async fn diff(client: &Client, request: pb::DeployStackRequest, plan: Option<&PathBuf>) -> Result<ExitCode, Failure> {
     let dry = pb::DeployStackRequest { dry_run: true, ..request.clone() };
-    let pb::StackReply { changes, warnings } = client.control().deploy_stack(dry).await?.into_inner();
+    let pb::StackReply { changes, warnings, .. } = client.control().deploy_stack(dry).await?.into_inner();
     out::warnings(&warnings);
     said(&changes)?;
     let is_change = |change: &pb::StackChange| !["kept", "left"].contains(&change.did.as_str());
@@ -144,9 +143,7 @@ async fn diff(client: &Client, request: pb::DeployStackRequest, plan: Option<&Pa
         if request.files.iter().any(|file| file.kind == "secret") {
             out::note(format!("{} contains secrets in clear: keep it safe, and remove it afterwards", file.display()));
         }
-        let plan = pb::DeployStackRequest { expected: changes, ..request };
-        shoal_rt::durable::replace(file, &plan.encode_to_vec())
-            .map_err(|error| Failure::new(Exit::General, format!("cannot write the plan: {error}")))?;
+        plan::write(file, &pb::DeployStackRequest { expected: changes, ..request })?;
     }
     Ok(code)
 }
@@ -188,11 +185,16 @@ async fn pin(client: &Client, request: &mut pb::DeployStackRequest, only_new: bo
     Err(Failure::new(Exit::General, lines.join("\n")))
 }
 
-/// Deploys, and waits until all services of the file run, also those that have not changed.
 async fn carry_out(client: &Client, request: pb::DeployStackRequest, wait: &Wait) -> Result<(), Failure> {
     let request = pb::DeployStackRequest { request_id: request_id(), ..request };
     let dependencies = request.dependencies.clone();
-    let pb::StackReply { changes, warnings } = client.control().deploy_stack(request).await?.into_inner();
+    let reply = client.control().deploy_stack(request).await?.into_inner();
+    converge(client, pb::StackReply { dependencies, ..reply }, wait).await
+}
+
+/// Says what has changed, and waits until all services of the deploy run, also those that have not changed.
+async fn converge(client: &Client, reply: pb::StackReply, wait: &Wait) -> Result<(), Failure> {
+    let pb::StackReply { changes, warnings, dependencies } = reply;
     out::warnings(&warnings);
     said(&changes)?;
     let services = |did: &[&str]| -> BTreeSet<String> {

@@ -152,6 +152,8 @@ impl LocalNode for Local {
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
         let mut reply = pb::StatusReply {
             version: shoal_common::VERSION.to_owned(),
+            build: crate::BUILD.to_owned(),
+            level: shoal_common::Level::KNOWN.0,
             hostname,
             state: "inactive".to_owned(),
             data_dir: self.0.config().data_dir.display().to_string(),
@@ -176,6 +178,7 @@ impl LocalNode for Local {
             reply.generation = agent.generation.0;
             reply.converged_generation = agent.converged_generation.0;
             reply.connected = agent.connected;
+            reply.waiting_tasks = agent.waiting_tasks;
             reply.unconnected = agent.unconnected;
             reply.failed_operations = agent.failed_operations;
             reply.certificate_expires_ms = standing.expires.0;

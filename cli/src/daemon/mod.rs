@@ -7,6 +7,7 @@ mod docker;
 mod elsewhere;
 mod engine;
 mod file;
+mod format;
 mod guests;
 mod joined;
 mod joining;
@@ -72,7 +73,9 @@ pub(crate) fn run(args: &Daemon, socket: &Path) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let for_raft = apart::runtime("raft")?;
     let for_hosts = tokio::runtime::Builder::new_multi_thread().thread_name("hosts").enable_all().build()?;
-    let threads = Threads { raft: for_raft.handle().clone(), hosts: for_hosts.handle().clone() };
+    let for_heartbeats = apart::runtime("heartbeats")?;
+    let [raft, hosts, heartbeats] = [&for_raft, &for_hosts, &for_heartbeats].map(|runtime| runtime.handle().clone());
+    let threads = Threads { raft, hosts, heartbeats };
     let done = runtime.block_on(async {
         let config = Config::read(args, socket)?;
         match args {
@@ -81,7 +84,7 @@ pub(crate) fn run(args: &Daemon, socket: &Path) -> Result<(), Failure> {
             Daemon { .. } => serve(config, threads).await,
         }
     });
-    for runtime in [for_hosts, runtime, for_raft] {
+    for runtime in [for_heartbeats, for_hosts, runtime, for_raft] {
         runtime.shutdown_timeout(Duration::from_secs(1));
     }
     done.map_err(|error| Failure::new(Exit::General, format!("{error:#}")))
@@ -116,6 +119,7 @@ async fn open(config: &Config) -> anyhow::Result<(Host, Flock<File>)> {
     fs::set_permissions(&config.data_dir, Permissions::from_mode(0o700))
         .with_context(|| format!("cannot protect {}", config.data_dir.display()))?;
     let lock = lock(&config.data_dir)?;
+    format::settle(&config.data_dir)?;
     let host = Host::open(HostConfig {
         data_dir: config.data_dir.clone(),
         run_dir: config.run_dir.clone(),

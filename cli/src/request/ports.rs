@@ -9,10 +9,10 @@ use crate::failure::Failure;
 const EXPECTED: &str =
     "[IP:][HOST:]CONTAINER[/tcp|udp|sctp], such as 8000:80, 127.0.0.1:8000:80/udp, 9000-9002:80-82 or 9000-9002:80";
 
-const LONG: &str = "published=PORT,target=PORT[,protocol=tcp|udp|sctp][,mode=ingress|host]";
+const LONG: &str = "published=PORT,target=PORT[,protocol=tcp|udp|sctp][,mode=ingress|host][,host_ip=IP]";
 
-const OF_SERVICE: &str = "[PUBLISHED:]TARGET[/tcp|udp|sctp], such as 8080:80, 5353:53/udp or 9000-9002:80-82, or \
-                          published=PORT,target=PORT[,protocol=tcp|udp|sctp][,mode=ingress|host]";
+const OF_SERVICE: &str = "[IP:][PUBLISHED:]TARGET[/tcp|udp|sctp], such as 8080:80, 5353:53/udp or 9000-9002:80-82, or \
+                          published=PORT,target=PORT[,protocol=tcp|udp|sctp][,mode=ingress|host][,host_ip=IP]";
 
 /// Parses a container's `--publish`: one spec for each port.
 pub(crate) fn published(text: &str) -> Result<Vec<pb::PortSpec>, Failure> {
@@ -22,8 +22,8 @@ pub(crate) fn published(text: &str) -> Result<Vec<pb::PortSpec>, Failure> {
         if p.mode == PublishMode::Ingress.to_string() {
             return Err(bad("expected mode=host or no mode: a container's ports are published on its own host"));
         }
-        let (host_port, container_port, protocol) = (p.published, p.target, p.protocol);
-        return Ok(vec![pb::PortSpec { host_port, container_port, protocol, ..Default::default() }]);
+        let (host_ip, host_port, container_port, protocol) = (p.host_ip, p.published, p.target, p.protocol);
+        return Ok(vec![pb::PortSpec { host_ip, host_port, container_port, protocol, ..Default::default() }]);
     }
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let protocol: Protocol = protocol.parse().map_err(|_| bad(EXPECTED))?;
@@ -63,11 +63,6 @@ pub(crate) fn of_service(text: &str) -> Result<Vec<pb::Publish>, Failure> {
     if !text.contains('=') {
         // Replace the message for containers: it suggests forms that services do not accept.
         let all = published(text).map_err(|_| bad(OF_SERVICE))?;
-        if all.iter().any(|p| !p.host_ip.is_empty()) {
-            return Err(bad(
-                "expected [PUBLISHED:]TARGET[/tcp|udp|sctp]: a service's port is on all addresses of its hosts",
-            ));
-        }
         if all.iter().any(|p| p.host_port_last != 0) {
             return Err(bad("expected as many published ports as targets: a service's port is the same on every host"));
         }
@@ -76,6 +71,8 @@ pub(crate) fn of_service(text: &str) -> Result<Vec<pb::Publish>, Failure> {
             target: p.container_port,
             protocol: p.protocol,
             mode: PublishMode::default().to_string(),
+            host_ip: p.host_ip,
+            relay_port: 0,
         };
         return Ok(all.into_iter().map(publish).collect());
     }
@@ -95,6 +92,7 @@ fn long(text: &str) -> Result<pb::Publish, Failure> {
             Some(("target", value)) => publish.target = port(value)?,
             Some(("protocol", value)) => publish.protocol = value.parse::<Protocol>().map_err(|_| bad())?.to_string(),
             Some(("mode", value)) => publish.mode = value.parse::<PublishMode>().map_err(|_| bad())?.to_string(),
+            Some(("host_ip", value)) => publish.host_ip = value.parse::<IpAddr>().map_err(|_| bad())?.to_string(),
             Some(_) | None => return Err(bad()),
         }
     }

@@ -225,7 +225,8 @@ fn unpublish(spec: &mut pb::ServiceSpec, texts: &[String]) -> Result<(), Failure
         for gone in ports::of_service(text)? {
             let is = |p: &pb::Publish| {
                 let published = [0, p.published].contains(&gone.published);
-                published && (p.target, &p.protocol) == (gone.target, &gone.protocol)
+                let is_there = gone.host_ip.is_empty() || gone.host_ip == p.host_ip;
+                published && is_there && (p.target, &p.protocol) == (gone.target, &gone.protocol)
             };
             let before = spec.publish.len();
             spec.publish.retain(|p| !is(p));

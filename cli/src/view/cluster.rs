@@ -22,6 +22,7 @@ pub(crate) struct Host {
     /// The reason for that state.
     pub(crate) message: String,
     pub(crate) warning: String,
+    pub(crate) waiting_tasks: Vec<String>,
     pub(crate) conditions: Vec<pb::Condition>,
     pub(crate) node: String,
     /// worker, manager, or empty on a host in no cluster.
@@ -52,6 +53,7 @@ impl Info {
             "Error": h.message,
             // Shoal's own fields.
             "Warning": h.warning,
+            "WaitingTasks": h.waiting_tasks,
             "Conditions": super::node::conditions(&h.conditions),
             "Role": h.role,
             "Connected": h.connected,
@@ -113,6 +115,7 @@ impl From<pb::StatusReply> for Host {
             state: s.state,
             message: s.message,
             warning: s.warning,
+            waiting_tasks: s.waiting_tasks,
             conditions: s.conditions,
             node: some_id("node", s.node),
             role: if s.role == 0 { String::new() } else { word::<pb::Role, Role>(s.role) },

@@ -226,50 +226,27 @@ pub(crate) fn inspected(
         },
     });
     tuning::put_all(&mut all["HostConfig"], &container);
-    // Omit what is unknown: a host that is down cannot report the image's settings, or when an ended container started.
-    let words: Vec<&String> = made.command().collect();
-    if let Some((path, args)) = words.split_first().filter(|_| made.is_whole) {
-        (all["Path"], all["Args"]) = (json!(path), json!(args));
+    // A field never comes and goes. What a host that is down cannot tell is empty, as for a container that has never run.
+    let words: Vec<&String> = made.command().filter(|_| made.is_whole).collect();
+    (all["Path"], all["Args"]) =
+        words.split_first().map_or((json!(""), json!([])), |(path, args)| (json!(path), json!(args)));
+    let sidecar = |s: &pb::NamedContainer| json!({ "Name": s.name, "Id": some_id("task", s.id) });
+    all["Sidecars"] = c.sidecars.iter().map(sidecar).collect();
+    all["NetworkSettings"]["SandboxKey"] = json!(running.map_or("", |now| &now.netns));
+    let (started_ms, finished_ms) = match status.phase.as_str() {
+        // Also after a restart: the end of the previous run is no longer known.
+        "running" => (status.since_ms, 0),
+        "created" => (0, 0),
+        _ => (described.map_or(0, |described| described.started_at_ms), status.since_ms),
+    };
+    let state = &mut all["State"];
+    for (key, ms) in [("StartedAt", started_ms), ("FinishedAt", finished_ms)] {
+        state[key] = json!(if ms == 0 { super::NEVER.to_owned() } else { time(ms) });
     }
-    if let Some(described) = described {
-        all["State"]["OOMKilled"] = json!(described.oom_killed);
-    }
-    if !c.sidecars.is_empty() {
-        let sidecar = |s: &pb::NamedContainer| json!({ "Name": s.name, "Id": some_id("task", s.id) });
-        all["Sidecars"] = c.sidecars.iter().map(sidecar).collect();
-    }
-    match running {
-        Some(now) => {
-            all["State"]["Pid"] = json!(now.pid);
-            all["NetworkSettings"]["SandboxKey"] = json!(now.netns);
-        }
-        None if status.phase == "running" => {}
-        None => {
-            all["State"]["Pid"] = json!(0);
-            all["NetworkSettings"]["SandboxKey"] = json!("");
-        }
-    }
-    match status.phase.as_str() {
-        "running" => {
-            all["State"]["StartedAt"] = json!(time(status.since_ms));
-            // Also after a restart: the end of the previous run is no longer known.
-            all["State"]["FinishedAt"] = json!(NEVER);
-        }
-        "created" => (all["State"]["StartedAt"], all["State"]["FinishedAt"]) = (json!(NEVER), json!(NEVER)),
-        _ => {
-            all["State"]["FinishedAt"] = json!(time(status.since_ms));
-            match described.map(|described| described.started_at_ms) {
-                Some(0) => all["State"]["StartedAt"] = json!(NEVER),
-                Some(ms) => all["State"]["StartedAt"] = json!(time(ms)),
-                None => {}
-            }
-        }
-    }
+    state["OOMKilled"] = json!(described.is_some_and(|described| described.oom_killed));
+    state["Pid"] = json!(running.map_or(0, |now| now.pid));
     all
 }
-
-/// Docker's value for a time that does not exist.
-const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// `{"80/tcp": [{"HostIp": "", "HostPort": "8000"}]}`
 fn container_ports(ports: &[pb::PortSpec], host_port: impl Fn(&pb::PortSpec) -> String) -> Value {
@@ -395,14 +372,14 @@ mod tests {
     }
 
     #[test]
-    fn inspect_leaves_out_unknown_fields() {
+    fn inspect_has_every_field_also_if_its_value_is_unknown() {
         let mut other = web();
         other.networks[0].name = "blue".into();
         other.status = Some(pb::RunStatus { phase: "exited".into(), ..Default::default() });
         let created = pb::RunStatus { phase: "created".into(), since_ms: 1_000, ..Default::default() };
         assert_eq!(
             inspected(&pb::Container { status: Some(created), ..web() }, None, None)["State"]["StartedAt"],
-            json!(NEVER)
+            json!(crate::view::NEVER)
         );
         let container = other.spec.as_mut().and_then(|s| s.container.as_mut()).expect("there is one");
         (container.has_entrypoint, container.entrypoint) = (false, Vec::new());
@@ -410,11 +387,11 @@ mod tests {
         assert_eq!(shown["NetworkSettings"]["IPAddress"], json!(""), "that is the default bridge's");
         assert_eq!(shown["NetworkSettings"]["Networks"]["blue"]["IPAddress"], json!("172.17.0.2"));
         assert_eq!((&shown["State"]["Pid"], &shown["NetworkSettings"]["SandboxKey"]), (&json!(0), &json!("")));
-        assert!(inspected(&web(), None, None)["State"].get("Pid").is_none(), "its host did not say");
-        for (part, key) in
-            [(&shown, "Path"), (&shown, "Args"), (&shown["State"], "StartedAt"), (&shown["State"], "OOMKilled")]
-        {
-            assert!(part.get(key).is_none(), "{key}");
-        }
+        assert_eq!((&shown["Path"], &shown["Args"]), (&json!(""), &json!([])));
+        let keys = |shown: &Value| {
+            [shown, &shown["State"]].map(|part| Vec::from_iter(part.as_object().unwrap().keys().cloned()))
+        };
+        let (described, running) = (pb::Description::default(), pb::ContainerStats::default());
+        assert_eq!(keys(&shown), keys(&inspected(&web(), Some(&described), Some(&running))));
     }
 }

@@ -88,3 +88,15 @@ pub(crate) fn ago(epoch_ms: u64, now_ms: u64) -> String {
     let passed = std::time::Duration::from_millis(now_ms.saturating_sub(epoch_ms));
     format!("{} ago", crate::units::approximately(passed))
 }
+
+/// `*:8080->80/tcp`, or with the only address that has the port: `127.0.0.1:8080->80/tcp`.
+fn published(host_ip: &str, port: u32, target: u32, protocol: &str) -> String {
+    match host_ip {
+        "" => format!("*:{port}->{target}/{protocol}"),
+        ip if ip.contains(':') => format!("[{ip}]:{port}->{target}/{protocol}"),
+        ip => format!("{ip}:{port}->{target}/{protocol}"),
+    }
+}
+
+/// Docker's value for a time that does not exist.
+const NEVER: &str = "0001-01-01T00:00:00Z";

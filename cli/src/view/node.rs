@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use shoal_common::{
+    condition::Condition,
     node::{Availability, Liveness, Role},
     service::generic::Offer,
 };
@@ -17,7 +18,8 @@ pub(crate) struct Row {
     #[serde(rename = "ID")]
     pub(crate) id: String,
     pub(crate) hostname: String,
-    /// Unknown, Ready, Down, or Outdated: ready, but too old for the cluster's feature level.
+    /// Unknown, Ready or Down. A host that sends heartbeats but follows no change is Outdated if it is too old for the
+    /// cluster's feature level, and otherwise Stalled.
     pub(crate) status: String,
     /// Active, Pause or Drain.
     pub(crate) availability: String,
@@ -39,11 +41,13 @@ pub(crate) struct Row {
 
 pub(crate) fn row(n: &pb::Node) -> Row {
     let description = n.description.clone().unwrap_or_default();
+    let is_stalled = description.conditions.iter().any(|condition| condition.code == Condition::STALLED);
     Row {
         id: some_id("node", n.id),
         hostname: description.hostname,
         status: match n.liveness() {
             pb::Liveness::Ready if !n.outdated.is_empty() => "Outdated".to_owned(),
+            pb::Liveness::Ready if is_stalled => Condition::STALLED.to_owned(),
             _ => capital(&word::<pb::Liveness, Liveness>(n.liveness)),
         },
         availability: capital(&word::<pb::Availability, Availability>(n.availability)),

@@ -33,7 +33,8 @@ pub(crate) struct Row {
 pub(crate) fn row(s: &pb::Service) -> Row {
     let spec = s.spec.clone().unwrap_or_default();
     let ingress = s.ports.iter().filter(|p| p.mode == PublishMode::Ingress.to_string());
-    let ports: Vec<String> = ingress.map(|p| format!("*:{}->{}/{}", p.published, p.target, p.protocol)).collect();
+    let ports: Vec<String> =
+        ingress.map(|p| super::published(&p.host_ip, p.published, p.target, &p.protocol)).collect();
     let image = spec.container.unwrap_or_default().image;
     Row {
         id: some_id("svc", s.id),
@@ -129,13 +130,11 @@ fn policy(wire: Option<pb::UpdatePolicy>) -> Value {
 /// `Since` is Shoal's own.
 fn update_status(update: &pb::UpdateStatus) -> Value {
     let since = time(update.since_ms);
-    let mut out = json!({
+    let is_complete = matches!(update.state.parse(), Ok(UpdateState::Completed | UpdateState::RollbackCompleted));
+    json!({
         "State": update.state, "StartedAt": time(update.started_ms), "Message": update.message, "Since": since,
-    });
-    if matches!(update.state.parse(), Ok(UpdateState::Completed | UpdateState::RollbackCompleted)) {
-        out["CompletedAt"] = json!(since);
-    }
-    out
+        "CompletedAt": if is_complete { since.as_str() } else { super::NEVER },
+    })
 }
 
 /// Why an update does not go on, or was undone, and when a job runs next, for people.
@@ -165,9 +164,14 @@ pub(crate) fn update_note(s: &pb::Service) -> Option<String> {
 /// `PublishedPort` 0 means any free port of each host.
 fn ports(ports: &[pb::Publish]) -> Vec<Value> {
     let port = |p: &pb::Publish| {
-        json!({
+        let mut port = json!({
             "Protocol": p.protocol, "TargetPort": p.target, "PublishedPort": p.published, "PublishMode": p.mode,
-        })
+        });
+        // Shoal's own fields.
+        if !p.host_ip.is_empty() {
+            (port["HostIp"], port["RelayPort"]) = (json!(p.host_ip), json!(p.relay_port));
+        }
+        port
     };
     ports.iter().map(port).collect()
 }

@@ -31,6 +31,8 @@ pub(crate) struct Row {
     /// The full reason for that state.
     pub(crate) message: String,
     pub(crate) exit_code: Option<i32>,
+    /// Of a task that has failed: how many of its slot have in a row, itself included.
+    pub(crate) failures: u32,
     pub(crate) endpoints: Vec<Endpoint>,
     #[serde(rename = "NodeID")]
     pub(crate) node_id: String,
@@ -63,6 +65,10 @@ pub(crate) fn row(t: &pb::Task, now_ms: u64) -> Row {
         None => (String::new(), (0, 0)),
     };
     let state = word::<pb::TaskState, TaskState>(status.state);
+    let error = match (state.as_str(), status.exit_code) {
+        ("failed", Some(code)) if status.message.is_empty() => format!("ended with exit code {code}"),
+        _ => status.message.clone(),
+    };
     Row {
         id: some_id("task", t.id),
         name: t.name.clone(),
@@ -70,10 +76,8 @@ pub(crate) fn row(t: &pb::Task, now_ms: u64) -> Row {
         node: t.node_name.clone(),
         desired_state: capital(&desired(t)),
         current_state: format!("{} {}", capital(&state), ago(status.since_ms, now_ms)),
-        error: match (state.as_str(), status.exit_code) {
-            ("failed", Some(code)) if status.message.is_empty() => format!("ended with exit code {code}"),
-            _ => status.message.clone(),
-        },
+        error: if t.failures > 1 { format!("{error} ({} failures in a row)", t.failures) } else { error },
+        failures: t.failures,
         ports: ports(t).join(", "),
         state,
         message: status.message,
@@ -98,7 +102,7 @@ fn desired(t: &pb::Task) -> String {
 }
 
 fn ports(t: &pb::Task) -> Vec<String> {
-    t.ports.iter().map(|p| format!("*:{}->{}/{}", p.host_port, p.container_port, p.protocol)).collect()
+    t.ports.iter().map(|p| super::published(&p.host_ip, p.host_port, p.container_port, &p.protocol)).collect()
 }
 
 fn endpoint(e: &pb::Endpoint) -> Endpoint {
@@ -135,6 +139,7 @@ pub(crate) fn inspected(t: &pb::Task) -> Value {
         "NetworksAttachments": t.endpoints.iter().map(attachment).collect::<Vec<_>>(),
         // Shoal's own fields.
         "Name": t.name,
+        "Failures": t.failures,
         "Service": t.service_name,
         "Node": t.node_name,
         "SpecVersion": { "Index": t.spec_version },
@@ -156,6 +161,7 @@ mod tests {
         };
         let port = pb::PortSpec { host_port: 8080, container_port: 80, protocol: "tcp".into(), ..Default::default() };
         pb::Task {
+            failures: 1,
             id: 13,
             name: "web.1".into(),
             service: 12,

@@ -130,7 +130,14 @@ pub(crate) fn check(nodes: &[pb::Node], level: Option<u32>) -> Check {
         });
         names.collect::<Vec<_>>().join(", ")
     };
-    if known > level {
+    let first = names(&|host| host.level == 0);
+    if !first.is_empty() {
+        notes.push(format!(
+            "These hosts run the first release, which cannot work beside later ones: {first}. Upgrade them together, the \
+             managers first, and do not wait for this check in between. Containers run on. A manager migrates its log \
+             when it starts, and cannot go back."
+        ));
+    } else if known > level {
         let old = names(&|host| host.level < known);
         notes.push(match old.as_str() {
             "" => format!("All hosts know feature level {known}, so the leader raises it now."),

@@ -11,6 +11,7 @@ pub struct Threads {
     pub raft: Handle,
     /// For the calls of other hosts, and their streams of assignments.
     pub hosts: Handle,
+    pub heartbeats: Handle,
 }
 
 /// A runtime with one thread, which the kernel calls `name`. Its tasks must leave long steps to other threads. With two,

@@ -53,10 +53,15 @@ pub async fn connect(addr: SocketAddr, expect: Expect, credentials: &Credentials
     connect_for(Purpose::Calls, USUAL, addr, expect, credentials).await
 }
 
-/// The channel of an agent's session. The caller limits how long it waits.
-pub async fn connect_session(addr: SocketAddr, manager: NodeId, credentials: &Credentials) -> Result<Channel, Error> {
+/// A channel of an agent's session. The caller limits how long it waits.
+pub async fn connect_session(
+    purpose: Purpose,
+    addr: SocketAddr,
+    manager: NodeId,
+    credentials: &Credentials,
+) -> Result<Channel, Error> {
     let limits = Limits { connect: SESSION_KEEPALIVE, keepalive: SESSION_KEEPALIVE };
-    connect_for(Purpose::Calls, limits, addr, Expect::Node(manager), credentials).await
+    connect_for(purpose, limits, addr, Expect::Node(manager), credentials).await
 }
 
 /// A channel to another member of the Raft group.
@@ -73,7 +78,7 @@ async fn connect_for(
 ) -> Result<Channel, Error> {
     let credentials = credentials.clone();
     // Raft has one connection to each member, and must not wait for others.
-    let turns = (purpose == Purpose::Calls).then(|| credentials.turns.clone());
+    let turns = (purpose != Purpose::Raft).then(|| credentials.turns.clone());
     channel(addr, expect, limits, turns, move || tls::client(&credentials.current(), purpose)).await
 }
 

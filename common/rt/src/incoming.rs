@@ -77,21 +77,33 @@ pub struct Incoming {
     connections: Connections,
 }
 
+/// The connections for three servers, each on its own threads.
+#[derive(Debug)]
+pub struct Divided {
+    pub calls: Incoming,
+    pub raft: Incoming,
+    pub heartbeats: Incoming,
+}
+
+type Queue = mpsc::Sender<io::Result<Connection>>;
+
 /// The servers that connections go to.
 #[derive(Clone)]
-struct Servers {
-    calls: mpsc::Sender<io::Result<Connection>>,
-    /// With the threads that both run on. If there is none, the other one serves Raft too.
-    raft: Option<(Threads, mpsc::Sender<io::Result<Connection>>)>,
+enum Servers {
+    One(Queue),
+    Divided { threads: Threads, calls: Queue, raft: Queue, heartbeats: Queue },
 }
 
 impl Servers {
     /// This fails if the server has ended. The connection is then closed.
     async fn pass(&self, connection: Connection) {
-        let _ = match &self.raft {
-            Some((threads, raft)) if connection.is_for_raft() => raft.send(connection.moved_to(&threads.raft)).await,
-            Some((threads, _)) => self.calls.send(connection.moved_to(&threads.hosts)).await,
-            None => self.calls.send(Ok(connection)).await,
+        let _ = match self {
+            Self::One(server) => server.send(Ok(connection)).await,
+            Self::Divided { threads, calls, raft, heartbeats } => match connection.purpose() {
+                Purpose::Calls => calls.send(connection.moved_to(&threads.hosts)).await,
+                Purpose::Raft => raft.send(connection.moved_to(&threads.raft)).await,
+                Purpose::Heartbeats => heartbeats.send(connection.moved_to(&threads.heartbeats)).await,
+            },
         };
     }
 }
@@ -100,22 +112,21 @@ impl Incoming {
     /// Accepts on `listener` until `shutdown`. Each handshake uses the certificate that is in force then.
     pub fn new(listener: TcpListener, credentials: Credentials, shutdown: CancellationToken) -> Self {
         let (calls, ready) = mpsc::channel(READY);
-        let connections = start(listener, credentials, shutdown, Servers { calls, raft: None });
+        let connections = start(listener, credentials, shutdown, Servers::One(calls));
         Self { ready, connections }
     }
 
-    /// Like [`Incoming::new`], for two servers on their own threads: one for calls, and one for Raft.
+    /// Like [`Incoming::new`], with a server for each [`Purpose`].
     pub fn divided(
         listener: TcpListener,
         credentials: Credentials,
         shutdown: CancellationToken,
         threads: Threads,
-    ) -> (Self, Self) {
-        let (calls, for_calls) = mpsc::channel(READY);
-        let (raft, for_raft) = mpsc::channel(READY);
-        let servers = Servers { calls, raft: Some((threads, raft)) };
-        let connections = start(listener, credentials, shutdown, servers);
-        (Self { ready: for_calls, connections: connections.clone() }, Self { ready: for_raft, connections })
+    ) -> Divided {
+        let [(calls, for_calls), (raft, for_raft), (heartbeats, for_heartbeats)] = [READY; 3].map(mpsc::channel);
+        let connections = start(listener, credentials, shutdown, Servers::Divided { threads, calls, raft, heartbeats });
+        let of = |ready| Self { ready, connections: connections.clone() };
+        Divided { calls: of(for_calls), raft: of(for_raft), heartbeats: of(for_heartbeats) }
     }
 
     /// All open connections that were accepted here.
@@ -259,10 +270,13 @@ impl Connection {
         Self { stream, peer, closed, _counted: counted }
     }
 
-    /// Only managers have anything to say to the server for Raft.
-    fn is_for_raft(&self) -> bool {
-        Purpose::agreed(self.stream.get_ref().1.alpn_protocol()) == Some(Purpose::Raft)
-            && self.peer.identity.is_some_and(|identity| identity.role == Role::Manager)
+    /// Only managers have anything to say to the server for Raft, and only members send heartbeats.
+    fn purpose(&self) -> Purpose {
+        match (Purpose::agreed(self.stream.get_ref().1.alpn_protocol()), self.peer.identity.map(|peer| peer.role)) {
+            (Some(Purpose::Raft), Some(Role::Manager)) => Purpose::Raft,
+            (Some(Purpose::Heartbeats), Some(_)) => Purpose::Heartbeats,
+            _ => Purpose::Calls,
+        }
     }
 
     /// The same connection, but the runtime of `threads` waits for its data.

@@ -25,20 +25,26 @@ pub enum Purpose {
     Calls,
     /// Messages between members of the Raft group.
     Raft,
+    /// The heartbeats of an agent, which must not wait behind its assignments.
+    Heartbeats,
 }
 
 impl Purpose {
-    /// Both are HTTP/2.
+    /// A server takes the first of these that the client offers.
+    const ALL: [Self; 3] = [Self::Heartbeats, Self::Calls, Self::Raft];
+
+    /// All are HTTP/2.
     fn protocol(self) -> Vec<u8> {
         match self {
             Self::Calls => b"h2".to_vec(),
             Self::Raft => b"shoal-raft".to_vec(),
+            Self::Heartbeats => b"shoal-heartbeats".to_vec(),
         }
     }
 
     /// `None` if the peers have agreed on nothing.
     pub(crate) fn agreed(protocol: Option<&[u8]>) -> Option<Self> {
-        [Self::Calls, Self::Raft].into_iter().find(|purpose| protocol == Some(&purpose.protocol()))
+        Self::ALL.into_iter().find(|purpose| protocol == Some(&purpose.protocol()))
     }
 }
 
@@ -76,7 +82,7 @@ pub fn server(identity: &Identity) -> Result<Arc<ServerConfig>, SetupError> {
         .with_client_cert_verifier(Arc::new(AlsoExpired(verifier)))
         .with_single_cert(chain, identity.key())
         .map_err(setup)?;
-    config.alpn_protocols = vec![Purpose::Calls.protocol(), Purpose::Raft.protocol()];
+    config.alpn_protocols = Purpose::ALL.map(Purpose::protocol).into();
     Ok(Arc::new(config))
 }
 
@@ -146,6 +152,8 @@ pub fn client(identity: &Identity, purpose: Purpose) -> Result<Arc<ClientConfig>
         .with_client_auth_cert(vec![identity.certificate.clone()], identity.key())
         .map_err(setup)?;
     config.alpn_protocols = vec![purpose.protocol()];
+    // Managers of earlier releases take heartbeats as calls.
+    config.alpn_protocols.extend((purpose == Purpose::Heartbeats).then(|| Purpose::Calls.protocol()));
     Ok(Arc::new(config))
 }
 

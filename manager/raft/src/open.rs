@@ -19,6 +19,13 @@ pub async fn create(dir: &Path, owner: Owner) -> Result<Owner, OpenError> {
     create_on(dir, &files, owner).await
 }
 
+/// Brings a store of the first release into today's format, for this owner. Does nothing to any other.
+pub async fn migrate(dir: &Path, owner: Owner) -> Result<(), OpenError> {
+    let path = dir.to_owned();
+    let done = tokio::task::spawn_blocking(move || store::migration::migrate(&path, &owner)).await;
+    done.map_err(std::io::Error::other).and_then(|done| done).map_err(|e| OpenError::of(dir, &e))
+}
+
 /// Like [`create`], with these files.
 pub async fn create_on(dir: &Path, files: &Arc<dyn Files>, owner: Owner) -> Result<Owner, OpenError> {
     on_disk(dir, files, move |files| store::create(files, owner)).await

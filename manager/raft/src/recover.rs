@@ -59,7 +59,7 @@ pub async fn continue_alone<E: Send + 'static>(
 
 /// The state after every entry in the store. The last ones may never have been committed. But nobody is left who could
 /// say so, and they may have been acknowledged.
-fn newest(opened: &Opened, last: Option<LogId>) -> io::Result<State> {
+pub(crate) fn newest(opened: &Opened, last: Option<LogId>) -> io::Result<State> {
     let (mut state, mut next) = match opened.snapshots.current()? {
         Some((meta, data)) => (data.decode()?, meta.last_log_id.map_or(0, |id| id.index + 1)),
         None => (State::default(), 0),

@@ -6,6 +6,7 @@
 //! | `log-N` | the records of the log from number N on (`segments.rs`, `record.rs`) |
 //! | `snapshot-N` | the state up to entry N (`snapshot.rs`) |
 //! | `key` | encrypts the log and the snapshots (`seal.rs`) |
+//! | `sled/`, `db/` | only in a store that was migrated from the first release (`migration.rs`) |
 //! | `*.new` | unfinished files, which are removed when the store is opened |
 //!
 //! A store is created each time that a host becomes a manager (`create`), and opened many times (`open`). Opening never
@@ -17,6 +18,7 @@ use std::{io, sync::Arc};
 
 pub(crate) mod disk;
 mod mark;
+pub(crate) mod migration;
 mod record;
 pub(crate) mod segments;
 #[cfg(test)]
@@ -32,9 +34,6 @@ use disk::Disk;
 use mark::MarkFile;
 use segments::{Known, Segments};
 use writer::Writer;
-
-/// Files of the stores of earlier releases (sled 0.34).
-const OLDER_FORMAT: [&str; 3] = ["blobs", "conf", "db"];
 
 /// The manager that a store belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -186,11 +185,8 @@ pub(crate) fn open(files: &Arc<dyn Files>, owner: &Owner) -> io::Result<Opened> 
 }
 
 fn of_this_format(names: &[String]) -> io::Result<()> {
-    match names.iter().find(|name| OLDER_FORMAT.contains(&name.as_str())) {
-        None => Ok(()),
-        Some(name) => Err(refuse(
-            Code::OlderFormat,
-            format!("the log was written by an earlier release of shoal (it has a file {name}), which kept it in sled"),
-        )),
+    if !migration::is_sled(names) {
+        return Ok(());
     }
+    Err(refuse(Code::OlderFormat, "the log is in sled, as the first release kept it, and was not migrated".to_owned()))
 }

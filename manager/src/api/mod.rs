@@ -8,6 +8,7 @@ mod data;
 mod file;
 mod find;
 pub(crate) mod host;
+mod limits;
 mod logs;
 mod network;
 mod node;
@@ -150,6 +151,10 @@ impl control_server::Control for Control {
 
     async fn deploy_stack(&self, r: Request<pb::DeployStackRequest>) -> Answer<pb::StackReply> {
         answer!(self, stack::deploy, r)
+    }
+
+    async fn roll_back_stack(&self, r: Request<pb::RollBackStackRequest>) -> Answer<pb::StackReply> {
+        answer!(self, stack::roll_back, r)
     }
 
     async fn remove_stack(&self, r: Request<pb::RemoveStackRequest>) -> Answer<pb::StackReply> {

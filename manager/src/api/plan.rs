@@ -127,7 +127,7 @@ pub(super) fn changes(reply: Reply) -> Option<pb::StackReply> {
     let Reply::Stack(changes) = reply else { return None };
     let change =
         |c: StackChange| pb::StackChange { kind: c.kind, name: c.name, did: c.did.to_string(), ..Default::default() };
-    Some(pb::StackReply { changes: changes.into_iter().map(change).collect(), warnings: Vec::new() })
+    Some(pb::StackReply { changes: changes.into_iter().map(change).collect(), ..Default::default() })
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use shoal_proto::{Call, convert::service_spec, pb};
 use shoal_state::{Command, Rejection, Reply, State};
 
 use super::{
-    find,
+    find, limits,
     status::Refusal,
     view, volume,
     write::{By, here, request, reused, write, write_on},
@@ -118,6 +118,7 @@ fn spec(
 ) -> Result<ServiceSpec, Rejection> {
     let spec = asked.ok_or_else(|| Invalid::new("spec", "", "the spec of a service"))?;
     let spec = service_spec(spec, |name| find::network(state, name, on).map(|n| n.id))?;
+    limits::check_count(state, std::iter::once(&spec))?;
     Ok(accepted(state, spec, before)?)
 }
 
@@ -134,6 +135,7 @@ pub(super) fn accepted(
         // The same image has the same platforms, whether or not the client knows them.
         spec.placement.platforms.clone_from(&before.placement.platforms);
     }
+    limits::check_size(state, &spec, before)?;
     schedule::check(&spec)?;
     volume::check(state, &spec, before)?;
     check_spare_place(state, &spec)?;

@@ -14,10 +14,11 @@ use shoal_state::{Command, FileSpec, Rejection, Stack, StackNetwork, StackServic
 use std::cell::RefCell;
 
 use super::{
-    find,
+    find, limits,
     plan::{changes, plan},
     service,
     status::Refusal,
+    volume,
     write::{By, request, reused, write},
 };
 use crate::Manager;
@@ -29,12 +30,13 @@ pub(super) async fn deploy(manager: &Manager, asked: pb::DeployStackRequest) -> 
     let (name, prune, dry_run, expected) = (asked.name.parse()?, asked.prune, asked.dry_run, asked.expected.clone());
     let spec = Box::new(spec(&state, asked, manager.node)?);
     let own = || spec.services.iter().map(|service| &service.spec);
+    limits::check_count(&state, own())?;
     let warnings = own().flat_map(|service| shoal_control::sharing(&state, service, own())).collect();
     let command = Command::DeployStack { name, spec, prune };
     if dry_run || !expected.is_empty() {
         let planned = plan(&state, command.clone(), clock::now())?;
         if dry_run {
-            return Ok(pb::StackReply { changes: planned, warnings });
+            return Ok(pb::StackReply { changes: planned, warnings, ..Default::default() });
         }
         if planned != expected {
             return Err(Refusal::PlanOutdated);
@@ -42,6 +44,24 @@ pub(super) async fn deploy(manager: &Manager, asked: pb::DeployStackRequest) -> 
     }
     let reply = changes(write(manager, request, command).await?).ok_or_else(|| reused(request))?;
     Ok(pb::StackReply { warnings, ..reply })
+}
+
+pub(super) async fn roll_back(manager: &Manager, asked: pb::RollBackStackRequest) -> Result<pb::StackReply, Refusal> {
+    let request = request(&asked.request_id, By::Managers, Call::ControlRollBackStack, &asked)?;
+    let (name, state) = (asked.name.parse()?, manager.consensus.read().await?);
+    let services = &state.deploy_before(&name)?.spec.services;
+    limits::check_count(&state, services.iter().map(|service| &service.spec))?;
+    let mut dependencies = Vec::new();
+    for StackService { spec, after, .. } in services {
+        volume::check(&state, spec, state.find_service(spec.name.as_str()).map(|now| &now.spec))?;
+        dependencies.extend(after.iter().map(|(on, until)| pb::Dependency {
+            service: spec.name.to_string(),
+            on: on.to_string(),
+            until: until.to_string(),
+        }));
+    }
+    let reply = write(manager, request, Command::RollBackStack { name }).await?;
+    Ok(pb::StackReply { dependencies, ..changes(reply).ok_or_else(|| reused(request))? })
 }
 
 pub(super) async fn remove(manager: &Manager, asked: pb::RemoveStackRequest) -> Result<pb::StackReply, Refusal> {

@@ -91,6 +91,7 @@ fn of_rejection(rejection: &Rejection) -> Code {
         Rejection::NameTaken { .. }
         | Rejection::FileExists { .. }
         | Rejection::NotOfStack { .. }
+        | Rejection::NoEarlierDeploy { .. }
         | Rejection::SubnetOverlap { .. }
         | Rejection::UnderlayOverlap { .. }
         | Rejection::AddressTaken { .. }

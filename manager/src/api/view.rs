@@ -240,6 +240,11 @@ pub(super) fn earlier(service: &Service) -> Vec<pb::EarlierSpec> {
 fn wanted(state: &State, service: &Service) -> u32 {
     match service.spec.mode {
         _ if service.waits_for_its_time() => 0,
+        // The slots of its last run, whatever its scale is now.
+        _ if service.rests() => {
+            let of_run = state.tasks_of_service(service.id).filter(|task| task.spec_version == service.spec_version);
+            count(of_run.filter(|t| t.desired == DesiredState::Running).map(|t| t.slot).collect::<BTreeSet<_>>().len())
+        }
         Mode::Replicated { replicas } => replicas,
         Mode::Global => {
             let live: BTreeSet<Slot> =
@@ -266,6 +271,11 @@ fn has_place(node: &Node, spec: &ServiceSpec, live: &BTreeSet<Slot>) -> bool {
 }
 
 pub(super) fn task(state: &State, task: &Task) -> pb::Task {
+    let mut status = task.status.clone();
+    let stall = task.node.and_then(|node| state.nodes.get(&node)?.description.stall());
+    if let Some(stall) = stall.filter(|_| status.state == TaskState::Assigned && status.message.is_empty()) {
+        stall.message().clone_into(&mut status.message);
+    }
     pb::Task {
         id: task.id.0,
         name: task.name(),
@@ -276,7 +286,8 @@ pub(super) fn task(state: &State, task: &Task) -> pb::Task {
         node_name: host_name(state, task.node),
         image: task.spec.container.image.clone(),
         desired: pb::DesiredState::from(task.desired).into(),
-        status: Some(task.status.clone().into()),
+        status: Some(status.into()),
+        failures: task.failures.unwrap_or_default(),
         endpoints: task.endpoints.iter().cloned().map(Into::into).collect(),
         created_ms: task.created.0,
         spec_version: task.spec_version.0,

@@ -125,7 +125,7 @@ pub(super) async fn send(
         drop(turn);
         match next {
             Ok(Some(Message { kind, acknowledge })) => {
-                let message = pb::AssignmentsReply { kind: Some(kind), acknowledge, part: None };
+                let message = pb::AssignmentsReply { kind: Some(kind), acknowledge, ..Default::default() };
                 let bytes = message.encoded_len();
                 let send = || {
                     stream.dealt_with(state.applied, acknowledge);

@@ -30,7 +30,7 @@ pub(super) fn of(state: &State, id: WorkloadId, host: NodeId) -> Result<Vec<pb::
 fn container(state: &State, id: WorkloadId, host: NodeId) -> Option<&ContainerSpec> {
     let mut tasks = state.tasks_of_node(host).filter(|task| task.desired == DesiredState::Running);
     tasks.find_map(|task| match task.id == id {
-        true => Some(&task.spec.container),
+        true => Some(&*task.spec.container),
         false => task.sidecars().find(|(sidecar, _)| *sidecar == id).map(|(_, sidecar)| &sidecar.container),
     })
 }

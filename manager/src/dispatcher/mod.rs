@@ -120,6 +120,11 @@ impl Dispatcher for Dispatch {
         self.alive(&manager, node)?;
         let state = manager.consensus.state().borrow().clone();
         state.admits(&description).map_err(refused)?;
+        let knows = description.level;
+        if knows == Level::FIRST {
+            // It would misread its endpoints.
+            return Err(Status::failed_precondition("the managers run a newer version of Shoal: install it here too"));
+        }
         let (tx, rx) = mpsc::channel(assignments::UNREAD);
         let (seat, open, feed) = (self.seat.clone(), self.streams.open(node, from), self.feed(&manager));
         let held = Held { generation: LogIndex(r.have_generation), digest: r.have_digest };
@@ -130,9 +135,12 @@ impl Dispatcher for Dispatch {
                 never = describe_at_its_level(manager, node, from, description, level) => match never {},
             }
         });
-        let messages = ReceiverStream::new(rx).flat_map(|message| match message {
-            Ok(message) => stream::iter(parts::split(message).map(Ok)).left_stream(),
-            Err(status) => stream::iter([Err(status)]).right_stream(),
+        let too_large = |_| Status::out_of_range("the assignment of this host is too large for its version of Shoal");
+        let messages = ReceiverStream::new(rx).flat_map(move |message| {
+            match message.and_then(|message| parts::split(message, knows).map_err(too_large)) {
+                Ok(parts) => stream::iter(parts.into_iter().map(Ok)).left_stream(),
+                Err(status) => stream::iter([Err(status)]).right_stream(),
+            }
         });
         Ok(Response::new(messages.boxed()))
     }

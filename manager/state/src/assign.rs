@@ -16,6 +16,7 @@ use shoal_common::{
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    sync::Arc,
 };
 
 use crate::state::{Container, Guest, Network, Node, Service, State, Task};
@@ -246,7 +247,18 @@ pub(crate) fn ingress(state: &State, service: &Service) -> IngressAssignment {
         let host = hosts.entry(node.id).or_insert_with(|| ingress_host(node));
         host.tasks += u32::from(serves);
     }
-    IngressAssignment { ports: service.ingress.clone(), hosts }
+    let relays = has_relays(service).then(|| state.nodes.values().flat_map(relay_addresses));
+    IngressAssignment { ports: service.ingress.clone(), hosts, relays: relays.into_iter().flatten().collect() }
+}
+
+pub(crate) fn has_relays(service: &Service) -> bool {
+    service.ingress.iter().any(|port| port.binding.is_some())
+}
+
+/// The addresses from which a host may pass connections on to relay ports.
+pub(crate) fn relay_addresses(node: &Node) -> Vec<IpAddr> {
+    let all = node.description.addresses.iter().copied().chain([node.description.vtep]);
+    all.filter(|ip| !node.left && ip.is_ipv4() == node.description.vtep.is_ipv4()).collect()
 }
 
 /// The addresses at which other hosts reach this node.
@@ -261,9 +273,10 @@ pub(crate) fn ingress_host(node: &Node) -> IngressHost {
 
 /// The container with the devices that the task has got, and with the names of its things in Docker's variables, such as
 /// `DOCKER_RESOURCE_GPU`.
-fn with_things(task: &Task) -> ContainerSpec {
-    let mut container = task.spec.container.clone();
+fn with_things(task: &Task) -> Arc<ContainerSpec> {
+    let mut container = Arc::clone(&task.spec.container);
     for (kind, things) in &task.given {
+        let container = Arc::make_mut(&mut container);
         let names: Vec<&str> = things.iter().map(String::as_str).collect();
         container.env.insert(format!("DOCKER_RESOURCE_{}", kind.to_uppercase().replace('-', "_")), names.join(","));
         let devices = names.into_iter().filter(|name| name.starts_with('/'));
@@ -296,5 +309,6 @@ pub(crate) fn task_assignment(level: Level, task: &Task) -> TaskAssignment {
         ports: task.ports.clone(),
         service_labels: task.spec.labels.clone(),
         copies: task.copies.clone(),
+        resumes: task.resumes,
     }
 }

@@ -18,8 +18,11 @@ impl State {
             Command::ReportStatus { reports } => reports.len() <= CHANGED,
             Command::ReportPulls { reports } => reports.len() <= CHANGED,
             Command::ReportContainers { reports, .. } => reports.len() <= CHANGED,
-            // New content for the files of running tasks changes all of them.
-            Command::UpdateService { spec, .. } => !spec.files().any(FileMount::is_live),
+            // New content for the files of running tasks changes all of them, and so may another restart condition.
+            Command::UpdateService { service, spec, .. } => {
+                let before = self.services.get(service).map(|before| before.spec.restart.condition);
+                !spec.files().any(FileMount::is_live) && before == Some(spec.restart.condition)
+            }
             Command::CreateService { .. }
             | Command::CreateNetwork { .. }
             | Command::RemoveNetwork { .. }

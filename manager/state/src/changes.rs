@@ -7,7 +7,7 @@ use shoal_common::{Level, LogIndex, NetworkId, NodeId, ServiceId, Subnet, Worklo
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
-    assign::{container_assignment, for_templates, ingress_host, known, on_network, task_assignment, tunnel},
+    assign::{self, container_assignment, for_templates, ingress_host, known, on_network, task_assignment, tunnel},
     state::{Claim, Container, Network, Node, Service, State, Task},
     table::{Table, key, sides},
     visible::Visible,
@@ -215,7 +215,7 @@ impl State {
         let [old, new] = sides;
         let is_shown = |task: &&Arc<Task>| task.node.is_some() && !task.status.state.is_terminal();
         let differs = match sides.map(|task| task.filter(is_shown)) {
-            // A projection copies the container's spec, so the usual differences come first.
+            // A projection copies names and addresses, so the usual differences come first.
             [Some(old), Some(new)] => {
                 let usual = |task: &Task| (task.node, task.desired, known(self.level, task));
                 usual(old) != usual(new) || task_assignment(self.level, old) != task_assignment(self.level, new)
@@ -269,6 +269,9 @@ impl State {
         }
         if old.map(ingress_host) != new.map(ingress_host) {
             stale.ingress.extend(tasks().map(|task| task.service));
+        }
+        if old.map(assign::relay_addresses) != new.map(assign::relay_addresses) {
+            stale.ingress.extend(self.publishing().filter(|s| assign::has_relays(s)).map(|service| service.id));
         }
     }
 }

@@ -233,7 +233,8 @@ fn ports(state: &State, found: &mut Vec<String>) {
         let containers = state.containers_of_node(*node).flat_map(|c| c.ports.iter().map(|p| (c.id.to_string(), *p)));
         let tasks = state.tasks_of_node(*node).flat_map(|t| t.ports.iter().map(|p| (t.id.to_string(), *p)));
         let services = state.services.values();
-        let services = services.flat_map(|s| s.ingress.iter().map(|p| (s.id.to_string(), p.on_a_host())));
+        let services =
+            services.flat_map(|s| s.ingress.iter().flat_map(|p| p.on_a_host()).map(|p| (s.id.to_string(), p)));
         let guests = state.guests_of_node(*node);
         let guests = guests.flat_map(|g| g.assigned.ports.iter().map(|p| (g.id.to_string(), *p)));
         let all: Vec<_> = containers.chain(tasks).chain(guests).chain(services).collect();

@@ -237,6 +237,10 @@ pub enum Command {
         /// Removes what the stack no longer has.
         prune: bool,
     },
+    /// `shoal stack rollback`.
+    RollBackStack {
+        name: Name,
+    },
     RemoveStack {
         name: Name,
     },

@@ -15,7 +15,7 @@
 //! - A level is never lowered. A host that does not know it cannot join, and gets no assignments ([`State::admits`]).
 
 use shoal_common::{
-    Level,
+    Level, ServiceId,
     container::Kind,
     node::NodeDescription,
     service::{ContainerSpec, ServiceSpec, UpdatePolicy},
@@ -75,6 +75,7 @@ impl Command {
                 volumes.iter().map(VolumesReport::level).max().unwrap_or_default()
             }
             Command::ChangeData { .. } => Level::KEEPS_DATA,
+            Command::RollBackStack { .. } => Level::KNOWS_FAILURES,
             Command::CreateContainer { spec, .. }
                 if spec.kind != Kind::Container || spec.networking.shared().is_some() =>
             {
@@ -145,6 +146,7 @@ impl Command {
             Command::ChangeData { .. } => "ChangeData",
             Command::ReportPulls { .. } => "ReportPulls",
             Command::DeployStack { .. } => "DeployStack",
+            Command::RollBackStack { .. } => "RollBackStack",
             Command::RemoveStack { .. } => "RemoveStack",
             Command::ReserveAddress { .. } => "ReserveAddress",
             Command::ReleaseAddress { .. } => "ReleaseAddress",
@@ -167,6 +169,7 @@ fn of_service(spec: &ServiceSpec) -> Level {
         && spec.generic.is_empty();
     let own = match is_basic {
         _ if !spec.placement.platforms.is_empty() => Level::PULLS_FIRST,
+        _ if spec.publish.iter().any(|publish| publish.host_ip.is_some()) => Level::BINDS_PORTS,
         true => Level(0),
         false => Level::HAS_GUESTS,
     };
@@ -203,7 +206,14 @@ impl State {
         for manager in self.managers() {
             raised.admits(&manager.description)?;
         }
-        self.level = to;
+        let from = std::mem::replace(&mut self.level, to);
+        if from == Level::FIRST {
+            self.leave_first_level();
+        }
+        if from < Level::RESUMES_TASKS {
+            let services: Vec<ServiceId> = self.services.keys().copied().collect();
+            services.into_iter().for_each(|service| self.settle_resumes(service));
+        }
         Ok(Reply::Done)
     }
 }

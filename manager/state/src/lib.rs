@@ -14,6 +14,7 @@ pub mod check;
 pub mod checkpoint;
 pub mod command;
 pub mod digest;
+mod first_level;
 mod history;
 pub mod ipam;
 mod level;
@@ -34,6 +35,7 @@ pub use command::{
     PullReport, RequestId, StackNetwork, StackService, StackSpec, TaskChange, TaskReport, VolumesReport,
 };
 pub use digest::digest;
+pub use first_level::FirstState;
 pub use history::{Event, Happened, Subject, Workload};
 pub use reply::{Did, Outcome, Rejection, Reply, StackChange};
 pub use specs::TaskSpec;

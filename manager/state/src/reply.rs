@@ -169,6 +169,8 @@ pub enum Rejection {
     MoveOvertaken { volume: String, slot: String },
     #[error("{}", not_of_stack(.kind, .name, .stack, .owner.as_ref()))]
     NotOfStack { kind: String, name: String, stack: Name, owner: Option<Name> },
+    #[error("no earlier deploy of stack {stack} is on record that has not failed; deploy the file that you want")]
+    NoEarlierDeploy { stack: Name },
 }
 
 fn not_of_stack(kind: &str, name: &str, stack: &Name, owner: Option<&Name>) -> String {

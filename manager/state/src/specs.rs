@@ -19,7 +19,7 @@ use crate::{
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TaskSpec {
-    pub container: ContainerSpec,
+    pub container: Arc<ContainerSpec>,
     pub resources: Resources,
     /// Ports on the task's own host.
     pub publish: Vec<Publish>,
@@ -38,13 +38,13 @@ impl TaskSpec {
         self.container.mounts.iter().chain(self.sidecars.iter().flat_map(|sidecar| &sidecar.container.mounts))
     }
 
-    fn of(service: &ServiceSpec) -> Self {
+    fn of(service: &ServiceSpec, has_templates: bool) -> Self {
         Self {
-            container: service.container.clone(),
+            container: service.container.clone().into(),
             resources: service.resources,
             publish: service.published(PublishMode::Host).copied().collect(),
             sidecars: service.sidecars.clone(),
-            labels: match service.container.texts().any(|text| text.contains(".Service.Labels")) {
+            labels: match has_templates && service.container.texts().any(|text| text.contains(".Service.Labels")) {
                 true => service.labels.clone(),
                 false => Labels::new(),
             },
@@ -59,7 +59,7 @@ impl State {
         let mut tasks = self.tasks_by_service.range((service, TaskId(0))..=(service, TaskId(u64::MAX)));
         let newest = tasks.next_back().and_then(|(_, task)| self.tasks.get(task));
         let same = newest.filter(|task| task.spec_version == version);
-        same.map_or_else(|| Arc::new(TaskSpec::of(spec)), |task| Arc::clone(&task.spec))
+        same.map_or_else(|| Arc::new(TaskSpec::of(spec, !self.has_first_rules())), |task| Arc::clone(&task.spec))
     }
 }
 

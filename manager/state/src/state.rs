@@ -1,6 +1,7 @@
 //! The state itself, and functions to search it.
 
 mod claim;
+mod deploy;
 mod network;
 mod pull;
 mod service;
@@ -45,6 +46,7 @@ use crate::{
 };
 
 pub use claim::{Claim, ClaimKey, Data, Hold};
+pub use deploy::{Deploy, Deploys};
 pub use network::{Network, NetworkKey};
 pub use pull::Pull;
 pub use service::{Earlier, Run, Service, UpdateStatus, Vip};
@@ -96,6 +98,9 @@ pub struct State {
     pub files: Table<(FileKind, FileName), Arc<File>>,
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub stacks: Table<Name, Arc<Stack>>,
+    /// What each stack was deployed from. Empty before level 5.
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub deploys: Table<Name, Deploys>,
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub registries: Table<RegistryName, Arc<RegistrySettings>>,
     /// The slots whose next task has a node already, because an update is about to replace their present task.
@@ -127,6 +132,9 @@ pub struct State {
     /// The live task beside it that will replace it, in an update that starts the new task first.
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub(crate) successors: Table<(ServiceId, Slot), TaskId>,
+    /// How many tasks of a slot have failed in a row, and their version. Ended tasks are forgotten, so they cannot tell.
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub(crate) failures: Table<(ServiceId, Slot), (LogIndex, u32)>,
     /// How many places (an endpoint or a VIP) of a network each service and container holds. By name (`service web`),
     /// because ending tasks keep their places when their service is gone.
     pub(crate) holders: Table<(NetworkId, String), u64>,
@@ -251,6 +259,12 @@ pub struct Task {
     /// It has run, and its slot has claimed its volumes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_claimed: bool,
+    /// See [`shoal_common::assignment::TaskAssignment::resumes`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub resumes: bool,
+    /// If it has failed: how many tasks of its slot have in a row, itself included. Not counted before level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failures: Option<u32>,
     pub created: Timestamp,
     /// When it was first reported running.
     pub started: Option<Timestamp>,
@@ -440,6 +454,11 @@ impl State {
     pub(crate) fn task_rows_of_node(&self, node: NodeId) -> impl Iterator<Item = &Arc<Task>> {
         let ids = self.tasks_by_node.range((node, TaskId(0))..=(node, TaskId(u64::MAX)));
         ids.filter_map(|(_, id)| self.tasks.get(id))
+    }
+
+    /// How many slots have a live task.
+    pub fn filled_slots(&self) -> usize {
+        self.slots.len()
     }
 
     pub fn tasks_of_service(&self, service: ServiceId) -> impl Iterator<Item = &Task> {

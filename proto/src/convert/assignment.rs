@@ -4,10 +4,10 @@
 use crate::pb;
 use prost::Message as _;
 use shoal_common::{
-    Generation, Invalid, LogIndex, Mtu, NetworkId, NodeId, ServiceId, Timestamp, WorkloadId,
+    Generation, Invalid, Mtu, NetworkId, NodeId, ServiceId, Timestamp, WorkloadId,
     assignment::{
         Assignment, AssignmentDelta, ContainerAssignment, IngressAssignment, IngressHost, LinkAssignment, MapDelta,
-        NetworkAssignment, NetworkKind, NodeAssignment, ServiceAssignment, TaskAssignment,
+        NetworkAssignment, NetworkKind, NodeAssignment, ServiceAssignment,
     },
     tunnel::Turn,
 };
@@ -24,14 +24,15 @@ use super::{
     endpoints::{endpoints, network_endpoints},
     field::{
         A_SOCKET_ADDRESS, AN_IPV4_ADDRESS, AN_IPV6_ADDRESS, Inside, address, enumerated, gone, id, map, message,
-        millis, not_empty, parsed, port, read, read_unless_empty, required, text,
+        millis, parsed, port, read, read_unless_empty, required, text,
     },
     guest::{guest, guest_entry},
     network::{bridge_options, mtu},
     pull::{pull, pull_entry},
     run::{exposed, published, recorded},
+    tasks::{task_entries, tasks},
     tunnel::{tunnel, tunnel_entry},
-    volume::{claimed, claimed_entries, copies},
+    volume::{claimed, claimed_entries},
 };
 
 impl TryFrom<pb::NodeAssignment> for NodeAssignment {
@@ -184,50 +185,6 @@ fn service_entry(((network, service), s): ((NetworkId, ServiceId), ServiceAssign
     }
 }
 
-fn task(t: pb::TaskAssignment) -> Result<(WorkloadId, Arc<TaskAssignment>), Invalid> {
-    let value = TaskAssignment {
-        service: id("service", t.service, ServiceId)?,
-        service_name: parsed("service_name", &t.service_name)?,
-        slot: message("slot", t.slot)?,
-        name: not_empty("name", t.name, "a task's name such as web.1")?,
-        container: message("container", t.container)?,
-        resources: t.resources.unwrap_or_default().try_into().inside("resources")?,
-        endpoints: t
-            .endpoints
-            .into_iter()
-            .enumerate()
-            .map(|(i, e)| e.try_into().inside(format!("endpoints[{i}]")))
-            .collect::<Result<_, _>>()?,
-        desired: enumerated::<pb::DesiredState, _>("desired", t.desired)?,
-        known: enumerated::<pb::TaskState, _>("known", t.known)?,
-        spec_version: LogIndex(t.spec_version),
-        service_labels: t.service_labels,
-        ports: published("ports", t.ports)?,
-        copies: copies(&t.copies)?,
-    };
-    Ok((id("id", t.id, WorkloadId)?, Arc::new(value)))
-}
-
-fn task_entry((key, t): (WorkloadId, Arc<TaskAssignment>)) -> pb::TaskAssignment {
-    let t = Arc::unwrap_or_clone(t);
-    pb::TaskAssignment {
-        id: key.0,
-        service: t.service.0,
-        service_name: t.service_name.into(),
-        slot: Some(t.slot.into()),
-        name: t.name,
-        container: Some(t.container.into()),
-        resources: Some(t.resources.into()),
-        endpoints: t.endpoints.into_iter().map(Into::into).collect(),
-        desired: pb::DesiredState::from(t.desired).into(),
-        known: pb::TaskState::from(t.known).into(),
-        spec_version: t.spec_version.0,
-        service_labels: t.service_labels,
-        ports: t.ports.into_iter().map(Into::into).collect(),
-        copies: t.copies.into_iter().map(|(volume, copy)| (volume.into(), copy.0)).collect(),
-    }
-}
-
 fn ingress(a: pb::IngressAssignment) -> Result<(ServiceId, Arc<IngressAssignment>), Invalid> {
     let ports = a.ports.into_iter().enumerate();
     let value = IngressAssignment {
@@ -240,6 +197,7 @@ fn ingress(a: pb::IngressAssignment) -> Result<(ServiceId, Arc<IngressAssignment
             };
             Ok((id("node", h.node, NodeId)?, host))
         })?,
+        relays: a.relays.iter().map(|ip| address("relays", ip)).collect::<Result<_, _>>()?,
     };
     Ok((id("service", a.service, ServiceId)?, Arc::new(value)))
 }
@@ -256,6 +214,7 @@ fn ingress_entry((key, a): (ServiceId, Arc<IngressAssignment>)) -> pb::IngressAs
         service: key.0,
         ports: a.ports.into_iter().map(Into::into).collect(),
         hosts: a.hosts.into_iter().map(host).collect(),
+        relays: a.relays.iter().map(ToString::to_string).collect(),
     }
 }
 
@@ -351,7 +310,7 @@ impl TryFrom<pb::Assignment> for Assignment {
                 .map(|(network, rows)| (network, rows.upsert.into()))
                 .collect(),
             services: map("services", a.services, service)?,
-            tasks: map("tasks", a.tasks, task)?,
+            tasks: tasks(a.tasks)?,
             containers: map("containers", a.containers, container)?,
             guests: map("guests", a.guests, guest)?,
             pulls: map("pulls", a.pulls, pull)?,
@@ -376,7 +335,7 @@ impl From<Assignment> for pb::Assignment {
                 })
                 .collect(),
             services: a.services.into_iter().map(service_entry).collect(),
-            tasks: a.tasks.into_iter().map(task_entry).collect(),
+            tasks: task_entries(&a.tasks),
             containers: a.containers.into_iter().map(container_entry).collect(),
             guests: a.guests.into_iter().map(guest_entry).collect(),
             pulls: a.pulls.into_iter().map(pull_entry).collect(),
@@ -404,7 +363,7 @@ impl TryFrom<pb::AssignmentDelta> for AssignmentDelta {
                 remove: gone("services_gone", d.services_gone, service_key)?,
             },
             tasks: MapDelta {
-                upsert: map("tasks", d.tasks, task)?,
+                upsert: tasks(d.tasks)?,
                 remove: gone("tasks_gone", d.tasks_gone, |t| id("id", t, WorkloadId))?,
             },
             containers: MapDelta {
@@ -447,7 +406,7 @@ impl From<AssignmentDelta> for pb::AssignmentDelta {
                 .into_iter()
                 .map(|(n, s)| pb::ServiceKey { network: n.0, service: s.0 })
                 .collect(),
-            tasks: d.tasks.upsert.into_iter().map(task_entry).collect(),
+            tasks: task_entries(&d.tasks.upsert),
             tasks_gone: d.tasks.remove.into_iter().map(|t| t.0).collect(),
             containers: d.containers.upsert.into_iter().map(container_entry).collect(),
             containers_gone: d.containers.remove.into_iter().map(|t| t.0).collect(),

@@ -154,7 +154,7 @@ pub(super) fn text<T: ToString>(value: Option<T>) -> String {
 pub(super) fn map<M, K: Ord + Debug, V>(
     field: &str,
     entries: Vec<M>,
-    read: impl Fn(M) -> Result<(K, V), Invalid>,
+    mut read: impl FnMut(M) -> Result<(K, V), Invalid>,
 ) -> Result<BTreeMap<K, V>, Invalid> {
     let mut out = BTreeMap::new();
     for (i, entry) in entries.into_iter().enumerate() {

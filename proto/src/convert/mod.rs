@@ -23,6 +23,7 @@ mod resources;
 mod run;
 mod service;
 mod task;
+mod tasks;
 mod tuning;
 mod tunnel;
 mod volume;

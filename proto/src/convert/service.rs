@@ -3,7 +3,7 @@
 use crate::pb;
 use shoal_common::{
     Invalid, NetworkId, Reference,
-    port::{IngressPort, Publish, PublishMode},
+    port::{Binding, IngressPort, Publish, PublishMode},
     service::{
         ContainerSpec, EndpointMode, HostAddress, Job, Mode, NetworkAttachment, Resources, RestartPolicy, ServiceSpec,
         Sidecar, UpdatePolicy,
@@ -137,6 +137,7 @@ impl TryFrom<pb::Publish> for Publish {
                 "" => PublishMode::default(),
                 given => parsed("mode", given)?,
             },
+            host_ip: host_ip(&p)?,
         })
     }
 }
@@ -148,8 +149,16 @@ impl From<Publish> for pb::Publish {
             target: p.target.into(),
             protocol: p.protocol.to_string(),
             mode: p.mode.to_string(),
+            host_ip: super::field::text(p.host_ip),
+            relay_port: 0,
         }
     }
+}
+
+/// `0.0.0.0` and `::` are how Docker's users write all addresses.
+fn host_ip(p: &pb::Publish) -> Result<Option<std::net::IpAddr>, Invalid> {
+    let given = (!p.host_ip.is_empty()).then(|| super::field::address("host_ip", &p.host_ip)).transpose()?;
+    Ok(given.filter(|ip| !ip.is_unspecified()))
 }
 
 impl TryFrom<pb::Publish> for IngressPort {
@@ -160,13 +169,20 @@ impl TryFrom<pb::Publish> for IngressPort {
             port: port("published", p.published)?,
             target: port("target", p.target)?,
             protocol: parsed("protocol", &p.protocol)?,
+            binding: match host_ip(&p)? {
+                Some(host_ip) => Some(Binding { host_ip, relay_port: port("relay_port", p.relay_port)? }),
+                None => None,
+            },
         })
     }
 }
 
 impl From<IngressPort> for pb::Publish {
     fn from(p: IngressPort) -> Self {
-        Publish { published: Some(p.port), target: p.target, protocol: p.protocol, mode: PublishMode::Ingress }.into()
+        let IngressPort { port, target, protocol, binding } = p;
+        let publish =
+            Publish { published: Some(port), target, protocol, mode: PublishMode::Ingress, host_ip: p.host_ip() };
+        Self { relay_port: binding.map_or(0, |binding| binding.relay_port.into()), ..publish.into() }
     }
 }
 

@@ -17,7 +17,7 @@ use shoal_proto::{
     pb::{self, dispatcher_client::DispatcherClient},
 };
 use shoal_rt::{
-    Backoff, Identity, Tempo, peer,
+    Backoff, Identity, Tempo, apart, peer,
     tls::{self, Purpose},
 };
 use tokio::{
@@ -85,17 +85,17 @@ impl Host {
     }
 
     fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.held)
     }
 
     async fn run(self: Arc<Self>) {
-        let mut tempo = Tempo::default();
+        let tempo = Arc::new(Mutex::new(Tempo::default()));
         let mut last = None;
         'rounds: loop {
             for (manager, addr) in self.managers(last) {
                 let begun = Instant::now();
                 let ended = tokio::select! {
-                    why = self.session(manager, addr, &mut tempo) => Some(why),
+                    why = self.session(manager, addr, &tempo) => Some(why),
                     () = self.renew.notified() => None,
                 };
                 let was_connected = self.connected.swap(false, Ordering::Relaxed);
@@ -103,12 +103,13 @@ impl Host {
                 let Some(why) = ended else { continue 'rounds };
                 if was_connected {
                     self.common.tally.lost(manager, why);
-                    if tempo.served(begun.elapsed()) {
+                    if lock(&tempo).served(begun.elapsed()) {
                         continue 'rounds;
                     }
                 }
             }
-            sleep(tempo.round_failed()).await;
+            let pause = lock(&tempo).round_failed();
+            sleep(pause).await;
         }
     }
 
@@ -121,21 +122,28 @@ impl Host {
     }
 
     /// Returns why the session has ended.
-    async fn session(&self, manager: NodeId, addr: SocketAddr, tempo: &mut Tempo) -> String {
-        let config = match tls::client(&self.identity, Purpose::Calls) {
-            Ok(config) => config,
-            Err(error) => return error.to_string(),
+    async fn session(self: &Arc<Self>, manager: NodeId, addr: SocketAddr, tempo: &Arc<Mutex<Tempo>>) -> String {
+        let (threads, patience) = (self.common.heartbeats.handle(), lock(tempo).patience());
+        let connecting = async {
+            let for_heartbeats = apart::on(threads, Arc::clone(self).connect(Purpose::Heartbeats, manager, addr));
+            tokio::try_join!(Arc::clone(self).connect(Purpose::Calls, manager, addr), for_heartbeats)
         };
-        let received = Arc::clone(&self.common.tally.bytes);
-        let connecting = wire::connect(self.address, addr, peer::node_name(manager), config, received);
-        let Ok(Ok(channel)) = timeout(tempo.patience(), connecting).await else { return "no connection".to_owned() };
+        let Ok(Ok((channel, for_heartbeats))) = timeout(patience, connecting).await else {
+            return "no connection".to_owned();
+        };
+        let heartbeats = Arc::clone(self).heartbeats(DispatcherClient::new(for_heartbeats), Arc::clone(tempo));
         let client = DispatcherClient::new(channel).max_decoding_message_size(shoal_proto::MAX_ASSIGNMENT_BYTES);
         let (call, ended) = tokio::select! {
             ended = self.assignments(client.clone()) => ("assignments", ended),
-            ended = self.heartbeats(client.clone(), tempo) => ("heartbeat", ended),
+            ended = apart::on(threads, heartbeats) => ("heartbeat", ended),
             ended = self.report(client) => ("report", ended),
         };
         format!("{call}: {}", ended.map_or_else(|status| status.message().to_owned(), |()| "end of stream".to_owned()))
+    }
+
+    async fn connect(self: Arc<Self>, purpose: Purpose, manager: NodeId, addr: SocketAddr) -> anyhow::Result<Channel> {
+        let (config, received) = (tls::client(&self.identity, purpose)?, Arc::clone(&self.common.tally.bytes));
+        wire::connect(self.address, addr, peer::node_name(manager), config, received).await
     }
 
     async fn assignments(&self, mut client: DispatcherClient<Channel>) -> Result<(), Status> {
@@ -145,7 +153,9 @@ impl Host {
         let mut stream = client.assignments(request).await?.into_inner();
         let mut joined = Joined::default();
         while let Some(message) = stream.message().await? {
-            let Some(message) = joined.add(message) else { continue };
+            let Some(message) = joined.add(message).map_err(|error| Status::internal(error.to_string()))? else {
+                continue;
+            };
             if let Err(error) = self.held().take(message.kind, &self.common.changes) {
                 self.common.tally.wrong(&error);
                 return Ok(());
@@ -160,15 +170,21 @@ impl Host {
         Ok(())
     }
 
-    async fn heartbeats(&self, mut client: DispatcherClient<Channel>, tempo: &mut Tempo) -> Result<(), Status> {
+    async fn heartbeats(
+        self: Arc<Self>,
+        mut client: DispatcherClient<Channel>,
+        tempo: Arc<Mutex<Tempo>>,
+    ) -> Result<(), Status> {
         loop {
             let begun = Instant::now();
             let applied_generation = self.held().generation().0;
             let request = pb::HeartbeatRequest { applied_generation, failed_operations: 0 };
-            let answered = deadline(tempo.period() * 2, client.heartbeat(request)).await;
+            let period = lock(&tempo).period();
+            let answered = deadline(period * 2, client.heartbeat(request)).await;
             self.common.tally.heartbeat(begun.elapsed());
-            tempo.follow(Duration::from_millis(answered?.into_inner().period_ms));
-            let _ = timeout_at(begun + tempo.period(), self.owes.notified()).await;
+            lock(&tempo).follow(Duration::from_millis(answered?.into_inner().period_ms));
+            let next = begun + lock(&tempo).period();
+            let _ = timeout_at(next, self.owes.notified()).await;
         }
     }
 
@@ -205,6 +221,10 @@ impl Host {
             }
         }
     }
+}
+
+fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
+    value.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn deadline<T>(limit: Duration, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {

@@ -305,3 +305,41 @@ fn no_connection_is_refused_during_an_update_or_scaling() -> anyhow::Result<()> 
         Ok(())
     })
 }
+
+#[test]
+fn a_port_at_one_address_answers_there_on_every_host_and_nowhere_else() -> anyhow::Result<()> {
+    story(Shape { managers: 1, workers: 2 }, |lab| {
+        lab.import("page")?;
+        let run = |host, line: &str| lab.shoal(host, line.split_whitespace())?.success();
+        run("m1", "network create -d overlay blue")?;
+        let ports =
+            "-p 127.0.0.1:8080:80 -p 172.31.0.102:8081:80 -p published=8082,target=80,mode=host,host_ip=127.0.0.1";
+        run(
+            "m1",
+            &format!("service create --name web --network blue {ports} --constraint node.hostname==w1 page serve"),
+        )?;
+        ensure!(run("m1", "service ls")?.contains("127.0.0.1:8080->80/tcp"));
+        for (host, ..) in HOSTS {
+            ensure!(answers(lab, host, "http://127.0.0.1:8080/")? == "web-1");
+            ensure!(answers(lab, host, "http://172.31.0.102:8081/")? == "web-1");
+        }
+        answers(lab, "w1", "http://127.0.0.1:8082/")?;
+        for (_, v4, v6) in HOSTS {
+            for (ip, port) in [(v4, 8080), (v6, 8080), (v4, 8082), (v6, 8081)] {
+                closed(lab, "m1", &format!("http://{ip}:{port}/"))?;
+            }
+        }
+        closed(lab, "m1", "http://172.31.0.101:8081/")?;
+
+        // The relay port is for the hosts themselves: not for their containers, nor for another address.
+        let relay = lab
+            .shoal("m1", ["service", "inspect", "-f", "{{(index .Endpoint.Ports 0).RelayPort}}", "web"])?
+            .success()?;
+        let url = format!("http://172.31.0.101:{}/", relay.trim());
+        answers(lab, "w2", &url)?;
+        let inside = lab.shoal("w2", ["run", "--rm", "page", "timeout", "2", "wget", "-O-", &url])?;
+        ensure!(!inside.status.success() && !inside.stdout.contains("web-1"), "{inside}");
+        lab.exec("w2", ["ip", "address", "add", "172.31.0.200/24", "dev", "eth0"])?.success()?;
+        lab.exec("w2", ["curl", "-sS", "-m", "2", "--interface", "172.31.0.200", &url])?.failure(7).map(drop)
+    })
+}

@@ -286,3 +286,47 @@ fn t9_a_service_starts_after_what_it_depends_on() -> anyhow::Result<()> {
         Ok(())
     })
 }
+
+const VERSIONS: &str = "
+services:
+  web:
+    image: page
+    command: $COMMAND
+    secrets: [key]
+    volumes: ['cache:/cache']
+    deploy: { restart_policy: { delay: 100ms }, update_config: { monitor: 1s } }
+volumes:
+  cache: { driver_opts: { type: tmpfs, device: tmpfs, o: size=$SIZE } }
+secrets:
+  key: { file: ./key.txt }
+";
+
+#[test]
+fn a_start_that_would_fail_stops_no_task_and_a_broken_stack_is_rolled_back() -> anyhow::Result<()> {
+    story(Shape { managers: 1, workers: 0 }, |lab| {
+        lab.import("page")?;
+        let deploy = |command: &str, size: &str, key: &str| {
+            fs::write(lab.dir("m1")?.join("stack.yml"), VERSIONS.replace("$COMMAND", command).replace("$SIZE", size))?;
+            fs::write(lab.dir("m1")?.join("key.txt"), key)?;
+            stack(lab, &["shop"])
+        };
+        let run = |line: &str| lab.shoal("m1", line.split_whitespace());
+        deploy("idle", "1m", "good")?.success()?;
+        let tasks = run("service ps -q shop_web")?.success()?;
+        let refused = deploy("idle", "2m", "good")?.failure(2)?;
+        ensure!(refused.contains("it has another o"), "{refused}");
+        ensure!(run("service ps -q shop_web")?.success()? == tasks);
+
+        for key in ["bad", "worse"] {
+            deploy("'false'", "1m", key)?.failure(5)?;
+        }
+        eventually("the failures are counted", ENDS_WITHIN, || {
+            let shown = run("service ps --no-trunc shop_web")?.success()?;
+            ensure!(shown.contains("(2 failures in a row)"), "{shown}");
+            Ok(())
+        })?;
+        run("stack rollback shop")?.success()?;
+        ensure!(run("exec shop_web.1 cat /run/secrets/key")?.success()? == "good");
+        run("stack rollback shop")?.failure(4).map(drop)
+    })
+}

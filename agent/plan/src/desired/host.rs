@@ -21,6 +21,7 @@ pub(super) fn namespace(
         ports: ports.host.clone(),
         detours: ports.detours.clone(),
         ingress: ports.ingress.clone(),
+        relay_ports: ports.relay_ports.clone(),
         alive: ports.alive.clone(),
         loopback: ports.loopback.iter().map(ToString::to_string).collect(),
         ..nft::Host::default()
@@ -49,8 +50,9 @@ pub(super) fn namespace(
     }
     // Also while new connections stay here, or the tasks there drain: earlier connections may still lead there.
     let elsewhere = cut.assignment.ingress.values().filter(|ingress| ingress.hosts.keys().any(|on| *on != cut.node.id));
-    host.namespace.relayed =
-        elsewhere.flat_map(|ingress| &ingress.ports).map(|port| (port.protocol, port.port)).collect();
+    let forwarded =
+        elsewhere.flat_map(|ingress| &ingress.ports).filter(|p| !p.host_ip().is_some_and(|ip| ip.is_loopback()));
+    host.namespace.relayed = forwarded.map(|port| (port.protocol, port.port)).collect();
     if !host.namespace.relayed.is_empty() {
         host.namespace.forwards.v4 |= cut.host.vtep.is_ipv4();
         host.namespace.forwards.v6 |= cut.host.vtep.is_ipv6();

@@ -17,7 +17,7 @@ pub(super) struct Settings {
 impl Settings {
     /// By the owner of the namespace. Most have none.
     pub(super) fn of(assignment: &Assignment) -> BTreeMap<WorkloadId, Self> {
-        let tasks = assignment.tasks.iter().map(|(id, task)| (*id, &task.container));
+        let tasks = assignment.tasks.iter().map(|(id, task)| (*id, &*task.container));
         let containers = assignment.containers.iter().map(|(id, container)| (*id, &container.spec.container));
         let mut all: BTreeMap<_, Self> = BTreeMap::new();
         for (id, spec) in tasks.chain(containers) {

@@ -30,6 +30,8 @@ pub struct Host {
     pub detours: BTreeSet<(IpNet, Protocol, SocketAddr)>,
     /// Published ports of services.
     pub ingress: Vec<Balanced>,
+    /// The relay ports of services, each with the addresses of all hosts.
+    pub relay_ports: BTreeMap<(Protocol, u16), Addresses>,
     /// Links over which connections from the host to 127.0.0.1 reach a container.
     pub loopback: BTreeSet<String>,
     /// The address blocks of the sandboxes' uplinks.
@@ -181,6 +183,11 @@ fn forward(of: &Host) -> Vec<Rule> {
         rules.extend(about(bridges(), out));
         rules.push(rule([Match::In(uplinks()), Match::Out(uplinks())], Action::Drop));
     }
+    // A container leaves with this host's address, which the relay ports of the others trust.
+    let relay_ports = of.relay_ports.iter();
+    rules.extend(relay_ports.map(|((transport, port), hosts)| {
+        rule([Match::To(hosts.clone()), Match::Port(*transport, *port)], Action::Drop)
+    }));
     rules
 }
 

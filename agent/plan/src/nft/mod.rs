@@ -247,6 +247,18 @@ pub struct Balanced {
     pub to: Vec<SocketAddr>,
     /// `to` are other hosts. They answer this host, not the client.
     pub elsewhere: bool,
+    pub access: Access,
+}
+
+/// Which connections to a port of a service are translated.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Access {
+    /// Those to any address of this host.
+    Open,
+    /// Those to this one.
+    At(IpAddr),
+    /// Those that come from these hosts.
+    From(Addresses),
 }
 
 /// `local` is as in [`publish`].
@@ -259,13 +271,22 @@ fn balance(ports: &[Balanced], local: bool) -> Vec<Rule> {
             [to] => Action::TranslateTo(to.ip(), to.port()),
             _ => Action::TranslateToEither(of.to.clone()),
         };
+        let from = match &of.access {
+            Access::At(ip) => {
+                rules.extend((local || !ip.is_loopback()).then(|| rule([Match::To([*ip].into()), port()], action())));
+                continue;
+            }
+            Access::From(_) if local => continue,
+            Access::From(hosts) => Some(Match::From(hosts.clone())),
+            Access::Open => None,
+        };
         // A packet to another host cannot have the source address 127.0.0.1.
         if local && is_v4 && !of.elsewhere {
             rules.push(rule([Match::To([Ipv4Addr::LOCALHOST.into()].into()), port()], action()));
         }
         let loopback = if is_v4 { "127.0.0.0/8" } else { "::1/128" };
         let not_loopback = loopback.parse().map(Match::NotToNet);
-        let matches: Vec<Match> = not_loopback.into_iter().chain([Match::ToHere, port()]).collect();
+        let matches: Vec<Match> = not_loopback.into_iter().chain([Match::ToHere, port()]).chain(from).collect();
         rules.push(rule(matches, action()));
     }
     rules

@@ -161,7 +161,7 @@ fn bury(record: &Record, dir: &Dir) -> Result<Exit, Error> {
         })?;
     }
     let oom = cgroup::oom_killed(&record.cgroup);
-    let reason = Some("its supervisor died, or the host was restarted".to_owned());
+    let reason = Some(Exit::LOST.to_owned());
     let exit = Exit { code: 128 + SIGKILL, oom, finished_at_ms: now_ms(), reason };
     // The container has ended, even if that cannot be recorded or cleaned up.
     if let Err(e) = cgroup::remove(&record.cgroup).and_then(|()| dir.write_exit(&exit)) {

@@ -19,9 +19,16 @@ const MARK: &str = "shutdown.json";
 impl Exit {
     /// The reason of a container that was stopped because its host shut down. It is stored, so it must not change.
     pub const SHUTDOWN: &str = "its host was shut down";
+    /// The same for one whose end nobody has seen.
+    pub const LOST: &str = "its supervisor died, or the host was restarted";
 
     pub fn is_by_shutdown(&self) -> bool {
         self.reason.as_deref() == Some(Self::SHUTDOWN)
+    }
+
+    /// Whether its host has ended it, by a shutdown or a power cut, and not its program.
+    pub fn is_by_host(&self) -> bool {
+        self.is_by_shutdown() || self.reason.as_deref() == Some(Self::LOST)
     }
 }
 

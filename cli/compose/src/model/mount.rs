@@ -37,6 +37,7 @@ keys! {
     pub struct BindOptions {
         pub create_host_path: Option<bool>,
         pub propagation: Option<Spanned<String>>,
+        pub recursive: Option<Spanned<String>>,
     }
 
     pub struct VolumeOptions {

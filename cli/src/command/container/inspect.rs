@@ -2,7 +2,8 @@
 
 use serde_json::Value;
 use shoal_proto::pb;
-use std::path::Path;
+use std::{path::Path, time::Duration};
+use tokio::time::timeout;
 
 use crate::{
     args::container::Inspect,
@@ -11,6 +12,9 @@ use crate::{
     failure::{Exit, Failure},
     view,
 };
+
+/// A manager without a quorum still shows its own containers.
+const TASK_PATIENCE: Duration = Duration::from_secs(2);
 
 pub(in crate::command) async fn run(host: &Path, a: &Inspect) -> Result<(), Failure> {
     let client = Client::connect(host).await?;
@@ -65,6 +69,16 @@ async fn running(client: &Client, found: &pb::Container) -> Option<pb::Container
     stats.containers.into_iter().next()
 }
 
+/// Without `--type`, the container of a task has the fields of the task too. Only managers know them.
+async fn as_task(client: &Client, a: &Inspect, found: &pb::Container) -> Option<Value> {
+    if a.kind.is_some() || found.service == 0 {
+        return None;
+    }
+    let request = pb::ListTasksRequest { node: format!("node-{}", found.node), ..Default::default() };
+    let tasks = timeout(TASK_PATIENCE, client.control().list_tasks(request)).await.ok()?.ok()?.into_inner().tasks;
+    tasks.iter().find(|task| task.id == found.id).map(view::task::inspected)
+}
+
 async fn of_kind(client: &Client, a: &Inspect, kind: &str, name: &str) -> Result<Value, Failure> {
     let none = || Failure::new(Exit::NotFound, format!("there is no {kind} {name}"));
     let names = vec![name.to_owned()];
@@ -72,7 +86,12 @@ async fn of_kind(client: &Client, a: &Inspect, kind: &str, name: &str) -> Result
         "container" => {
             let mut found = super::one(client, name, &a.on.node).await?;
             let (described, running) = details(client, &mut found).await;
-            Ok(view::container::inspected(&found, described.as_ref(), running.as_ref()))
+            let mut shown = view::container::inspected(&found, described.as_ref(), running.as_ref());
+            if let (Some(all), Some(Value::Object(of_task))) = (shown.as_object_mut(), as_task(client, a, &found).await)
+            {
+                of_task.into_iter().for_each(|(key, value)| _ = all.entry(key).or_insert(value));
+            }
+            Ok(shown)
         }
         "network" => inspected(client, name, &a.on).await?.into_iter().next().ok_or_else(none),
         "service" => {

@@ -13,11 +13,12 @@ use tonic::Code;
 
 use super::{claims, list, remove, transfer};
 use crate::{
-    args::{system::Nodes, volume::Move},
+    args::{service::Wait, system::Nodes, volume::Move},
     client::{Client, request_id},
     command::nodes::targets,
     failure::{Exit, Failure},
     out,
+    progress::follow::follow_kept,
 };
 
 /// Well within the 30 s after which the managers end a hold.
@@ -25,6 +26,8 @@ const RENEW_EVERY: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How long the old host may take to learn that its copy is no longer claimed.
 const RELEASED_WITHIN: Duration = Duration::from_secs(10);
+/// How long the tasks may take to run on the new host, which may have to pull their images.
+const RESTARTED_WITHIN: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Clone)]
 struct Host {
@@ -186,6 +189,19 @@ impl Moving<'_> {
         for volume in &self.volumes {
             out::line(format!("{} moved from {} to {}", volume.name, self.from.name, self.to.name))?;
             self.remove_old(&volume.name).await;
+        }
+        self.restarted().await
+    }
+
+    /// Waits until the services of the stopped tasks run again. A job runs when it is due.
+    async fn restarted(&self) -> Result<(), Failure> {
+        let all = self.client.control().list_services(pb::ListServicesRequest::default()).await?.into_inner().services;
+        let wait = Wait { detach: false, quiet: true, timeout: Some(RESTARTED_WITHIN) };
+        for service in &all {
+            let Some(spec) = service.spec.as_ref().filter(|spec| spec.job.is_none()) else { continue };
+            if self.slots.iter().any(|slot| slot.rsplit_once('.').is_some_and(|(name, _)| name == spec.name)) {
+                follow_kept(self.client, &spec.name, service, &wait).await?;
+            }
         }
         Ok(())
     }

@@ -52,7 +52,8 @@ impl Cluster {
         };
         let known = access::Known::new(self.seats.clone(), Arc::new(is_manager));
         let threads = self.threads.clone();
-        let (calls, raft) = Incoming::divided(listener, credentials.clone(), tasks.shutdown(), threads);
+        let incoming::Divided { calls, raft, heartbeats } =
+            Incoming::divided(listener, credentials.clone(), tasks.shutdown(), threads);
         let departed = access::close_departed(known.clone(), calls.connections());
         let ended = tasks.shutdown();
         tasks.forever("closing of connections", async move {
@@ -66,6 +67,11 @@ impl Cluster {
             .add_service(dispatcher.clone())
             .serve_with_incoming_shutdown(raft, tasks.shutdown().cancelled_owned());
         serve(&tasks, "server for Raft", apart::on(&self.threads.raft, server));
+        let server = incoming::server()
+            .layer(access::Guard::new(known.clone()))
+            .add_service(dispatcher.clone())
+            .serve_with_incoming_shutdown(heartbeats, tasks.shutdown().cancelled_owned());
+        serve(&tasks, "server for heartbeats", apart::on(&self.threads.heartbeats, server));
         let server = incoming::server()
             .layer(access::Guard::new(known))
             .add_service(dispatcher)

@@ -140,6 +140,17 @@ fn mounted(mount: &Spanned<Mount>, project: &Project) -> Result<pb::Mount, Diagn
             r#type: "bind".to_owned(),
             source: path.value.clone(),
             propagation: options.propagation.as_ref().map(|given| given.value.clone()).unwrap_or_default(),
+            not_recursive: match options.recursive.as_ref().map(|given| (given.value.as_str(), &given.at)) {
+                None | Some(("enabled" | "readonly", _)) => false,
+                Some(("disabled", _)) => true,
+                Some((other, at)) => {
+                    return Err(refused(
+                        at,
+                        format!("`recursive: {other}` is not supported"),
+                        "write enabled, disabled or readonly",
+                    ));
+                }
+            },
             create_source: options.create_host_path.unwrap_or_default(),
             ..same
         },

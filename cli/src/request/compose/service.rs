@@ -55,7 +55,7 @@ pub(super) fn spec(
         rollback: deploy.rollback_config.as_ref().map(|config| policy(Some(config), service, notes)),
         job: is_job.then(|| pb::Job { max_concurrent: 0, schedule: schedule.cloned().unwrap_or_default() }),
         generic: generic(service),
-        publish: service.ports.iter().map(publish).collect::<Result<_, _>>()?,
+        publish: service.ports.iter().map(publish).collect(),
         ..Default::default()
     };
     check(&spec).map_err(|why| refused(&service.at, why.message, "change this service"))?;
@@ -122,12 +122,10 @@ fn networks(service: &Spanned<Service>) -> Result<Vec<pb::NetworkAttachment>, Di
     attached.collect()
 }
 
-fn publish(port: &Spanned<Port>) -> Result<pb::Publish, Diagnostic> {
-    if let Some(ip) = &port.host_ip {
-        let advice = "remove the address, and restrict access with the host's firewall";
-        return Err(refused(&ip.at, "services publish ports on all addresses of a host", advice));
-    }
-    Ok(pb::Publish {
+fn publish(port: &Spanned<Port>) -> pb::Publish {
+    pb::Publish {
+        host_ip: port.host_ip.as_ref().map(|ip| ip.value.to_string()).unwrap_or_default(),
+        relay_port: 0,
         published: port.published.unwrap_or_default().into(),
         target: port.target.into(),
         protocol: port.protocol.to_string(),
@@ -135,7 +133,7 @@ fn publish(port: &Spanned<Port>) -> Result<pb::Publish, Diagnostic> {
             PublishMode::Ingress => String::new(),
             PublishMode::Host => port.mode.to_string(),
         },
-    })
+    }
 }
 
 fn generic(service: &Service) -> String {

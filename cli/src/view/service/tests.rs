@@ -3,7 +3,13 @@ use std::collections::BTreeMap;
 
 fn web() -> pb::Service {
     let map = |key: &str, value: &str| BTreeMap::from([(key.to_owned(), value.to_owned())]);
-    let port = |published, mode: &str| pb::Publish { published, target: 80, protocol: "tcp".into(), mode: mode.into() };
+    let port = |published, mode: &str| pb::Publish {
+        published,
+        target: 80,
+        protocol: "tcp".into(),
+        mode: mode.into(),
+        ..Default::default()
+    };
     let container = pb::ContainerSpec {
         image: "demo:1".into(),
         args: vec!["serve".into()],

@@ -1,17 +1,17 @@
 //! Jobs: their tasks run until they are complete, a limited number at a time.
 
 use shoal_common::{
-    Timestamp,
+    Level, Timestamp,
     service::{Job, Mode},
     task::Slot,
 };
-use shoal_state::{Service, State};
+use shoal_state::{Service, State, TaskChange};
 
 use super::{
     Batch, Want,
     restart::{Refill, refill},
 };
-use crate::{board::Seen, place::Place, scheduler::filter};
+use crate::{board::Seen, draft::Draft, place::Place, scheduler::filter};
 
 /// After a change, all tasks of the former run end. Then all slots run again, also those that were complete.
 pub(super) fn all_old(service: &Service, places: &[Place<'_, '_>]) -> Batch {
@@ -33,13 +33,23 @@ pub(super) fn limit(job: &Job, tasks: &[Seen<'_>], wants: &mut Vec<Want<'_>>) {
     });
 }
 
+/// Records that a job with a schedule has done its run.
+pub(super) fn end_run(service: &Service, state: &State, now: Timestamp, draft: &mut Draft) {
+    let Some(run) = service.last_run.filter(|_| service.is_scheduled() && state.level >= Level::ENDS_RUNS) else {
+        return;
+    };
+    if run_is_over(service, state, now) {
+        draft.push(TaskChange::EndRun { service: service.id, spec_version: run.spec_version });
+    }
+}
+
 /// Whether each slot of the last run is complete or given up. Between two of its tasks, a run has no live one either.
 pub fn run_is_over(service: &Service, state: &State, now: Timestamp) -> bool {
     let mut tasks: Vec<Seen<'_>> = state.tasks_of_service(service.id).map(|task| Seen::of(state, task)).collect();
     if tasks.iter().any(Seen::is_live) {
         return false;
     }
-    if service.waits_for_its_time() {
+    if service.waits_for_its_time() || service.rests() {
         return true;
     }
     tasks.sort_by_key(|seen| (seen.task.slot, seen.task.id));

@@ -63,6 +63,8 @@ struct Slots<'s, 'a> {
     surplus: Vec<(Place<'s, 'a>, String)>,
     /// Should have a task, and have none on record.
     fresh: Vec<Slot>,
+    /// There would be more fresh ones, but the cluster has as many tasks as it may have.
+    are_too_few: bool,
 }
 
 /// Returns whether the service has slots that wait for a node. Whether they get one depends on the room on all nodes.
@@ -213,7 +215,10 @@ fn adapt<'a>(
 
     let kept = slots.filled.iter().chain(&slots.held).chain(slots.vacated.iter().map(|(place, _)| place));
     reaper::clear(service, kept, slots.surplus.iter().map(|(place, _)| place), draft);
-    !wants.is_empty()
+    if wants.is_empty() {
+        job::end_run(service, state, now, draft);
+    }
+    !wants.is_empty() || slots.are_too_few
 }
 
 /// Whether the state accepts a new task in the slot.

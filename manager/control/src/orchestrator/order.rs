@@ -27,6 +27,9 @@ pub(crate) enum Turn {
 }
 
 pub(crate) fn turn(service: &Service, tasks: &[Seen<'_>], state: &State, draft: &mut Draft) -> Turn {
+    if service.rests() {
+        return Turn::Idle;
+    }
     if service.waits_for_its_time() {
         return former(service, tasks).map_or(Turn::Idle, |former| Turn::AsBefore(Box::new(former)));
     }

@@ -23,6 +23,7 @@ use std::{
 
 use shoal_common::{
     NodeId, Timestamp,
+    limits::tasks_max,
     task::{DesiredState, Slot},
 };
 use shoal_state::{Service, State};
@@ -74,11 +75,12 @@ pub(super) fn slots<'s, 'a>(
     }
     let taken: BTreeSet<Slot> =
         if ours.len() < wanted { ours.iter().map(|(_, place)| place.slot()).collect() } else { BTreeSet::new() };
-    slots.fresh = (1..=u32::MAX)
-        .map(Slot::Replica)
-        .filter(|slot| !taken.contains(slot))
-        .take(wanted.saturating_sub(ours.len()))
-        .collect();
+    // The API refuses more tasks than the limit, but the log of an earlier release may ask for millions.
+    let (missing, room) =
+        (wanted.saturating_sub(ours.len()), tasks_max(state.nodes.len()).saturating_sub(state.filled_slots()));
+    slots.are_too_few = missing > room;
+    slots.fresh =
+        (1..=u32::MAX).map(Slot::Replica).filter(|slot| !taken.contains(slot)).take(missing.min(room)).collect();
     slots.filled = ours.into_iter().map(|(_, place)| place).collect();
     slots.filled.sort_by_key(Place::slot);
     slots

@@ -17,6 +17,10 @@ const LONGEST_WITHOUT_IMAGE: Duration = Duration::from_secs(60);
 /// The same for a task whose container cannot be started: for example, its host lacks a path that it mounts. Somebody has to
 /// change that.
 const LONGEST: Duration = Duration::from_secs(300);
+/// The same for a program that fails soon after its start. What it needs, such as its database, may come at any time.
+const LONGEST_AFTER_CRASH: Duration = Duration::from_secs(60);
+/// So many tasks in a row may fail before the pause grows. Services often start before those that they use.
+const CRASHES_FREE: u32 = 3;
 /// The pause that doubles for a service without a delay.
 const SHORTEST: Duration = Duration::from_secs(1);
 
@@ -60,21 +64,25 @@ pub(super) fn refill(service: &Service, place: &Place<'_, '_>, now: Timestamp) -
     if !retry || exhausted(service, policy, place) {
         return Refill::Never;
     }
-    let longest = match newest.task.status.state {
-        TaskState::Rejected => LONGEST_WITHOUT_IMAGE,
-        _ => LONGEST,
+    let unstarted = place.unstarted(service).count();
+    let pause = match (newest.task.status.state, newest.task.failures) {
+        (TaskState::Rejected, _) => pause(policy.delay, unstarted, LONGEST_WITHOUT_IMAGE),
+        // With a limit of attempts, longer pauses could keep them out of its window for ever.
+        (_, Some(failures)) if unstarted == 0 && policy.max_attempts == 0 => {
+            pause(policy.delay, failures.saturating_sub(CRASHES_FREE - 1) as usize, LONGEST_AFTER_CRASH)
+        }
+        _ => pause(policy.delay, unstarted, LONGEST),
     };
-    let pause = pause(policy.delay, place.unstarted(service).count(), longest);
     match due(newest.task.status.since, pause, now) {
         Some(at) => Refill::At(at),
         None => Refill::Now,
     }
 }
 
-/// How long a slot stays empty after this many tasks in a row that could not start. The cause is seldom gone within
-/// seconds, and each attempt costs an image pull and log entries.
-fn pause(delay: Duration, unstarted: usize, longest: Duration) -> Duration {
-    let doublings = u32::try_from(unstarted.saturating_sub(1)).unwrap_or(u32::MAX).min(16);
+/// How long a slot stays empty after this many failures in a row. The cause is seldom gone within seconds, and each
+/// attempt costs an image pull and log entries.
+fn pause(delay: Duration, failures: usize, longest: Duration) -> Duration {
+    let doublings = u32::try_from(failures.saturating_sub(1)).unwrap_or(u32::MAX).min(16);
     match doublings {
         0 => delay,
         _ => delay.max(SHORTEST).saturating_mul(1 << doublings).min(longest).max(delay),

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use shoal_common::{
     NetworkId,
+    limits::TASKS_PER_HOST_MAX,
     network::Driver,
     node::{Availability, Liveness},
     port::Protocol,
@@ -36,6 +37,8 @@ pub(crate) enum Refusal {
     Generic(usize),
     /// `max_replicas_per_node`.
     Full,
+    /// It has as many tasks as any host may have.
+    Crowded,
 }
 
 /// The rules whose result does not change while tasks are placed.
@@ -77,7 +80,9 @@ pub(crate) fn room(board: &Board<'_>, node: &Node, spec: &ServiceSpec) -> Result
     if let Err(kind) = board.choose(node, &spec.generic) {
         return Err(Refusal::Generic(spec.generic.0.keys().take_while(|other| *other != kind).count()));
     }
-    if needs.memory_bytes > left.memory_bytes {
+    if board.live(node.id) >= TASKS_PER_HOST_MAX {
+        Err(Refusal::Crowded)
+    } else if needs.memory_bytes > left.memory_bytes {
         Err(Refusal::Memory)
     } else if needs.nano_cpus > left.nano_cpus {
         Err(Refusal::Cpu)

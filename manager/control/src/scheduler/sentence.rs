@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Write};
 
-use shoal_common::service::Amount;
+use shoal_common::{limits::TASKS_PER_HOST_MAX, service::Amount};
 use shoal_state::Service;
 
 use super::filter::Refusal;
@@ -86,6 +86,7 @@ pub(super) fn clause(refusal: Refusal, tally: Tally, service: &Service) -> Strin
             let kind = service.spec.generic.0.keys().nth(index).map_or("", String::as_str);
             format!("{have} too few {kind} left")
         }
+        Refusal::Crowded => format!("{have} {TASKS_PER_HOST_MAX} tasks, which is the limit for a host"),
         Refusal::Full => format!(
             "{have} {} of its tasks already, which is the most per node",
             service.spec.placement.max_replicas_per_node

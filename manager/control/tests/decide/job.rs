@@ -140,3 +140,29 @@ fn a_run_is_not_over_between_two_of_its_tasks() {
         assert!(is_over(&lab));
     }
 }
+
+#[test]
+fn a_slot_or_a_host_that_is_added_between_two_runs_waits_for_the_next() {
+    for is_global in [false, true] {
+        let (mut lab, job) = lab(2, 0, |spec| {
+            spec.job.as_mut().unwrap().schedule = Some("0 3 * * *".to_owned());
+            spec.mode = if is_global { shoal_common::service::Mode::Global } else { spec.mode };
+        });
+        let run = |lab: &mut Lab| {
+            let before = ended(lab, job, TaskState::Complete);
+            lab.propose(Command::RunJob { service: job, due: lab.now }).unwrap();
+            work(lab, job, TaskState::Complete);
+            ended(lab, job, TaskState::Complete) - before
+        };
+        let first = run(&mut lab);
+        if is_global {
+            lab.add_node(9);
+            lab.ready();
+        } else {
+            lab.scale(job, 3);
+        }
+        lab.settle();
+        assert_eq!(lab.tasks(job).len(), first);
+        assert_eq!(run(&mut lab), first + 1);
+    }
+}

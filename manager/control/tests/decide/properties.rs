@@ -252,6 +252,7 @@ fn check_decision(lab: &Lab) {
                 | TaskChange::NameTask { .. }
                 | TaskChange::Claim { .. }
                 | TaskChange::EndHold { .. }
+                | TaskChange::EndRun { .. }
                 | TaskChange::Begin { .. }
                 | TaskChange::Rebalanced { .. }
                 | TaskChange::Pend { .. }

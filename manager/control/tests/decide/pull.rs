@@ -72,8 +72,13 @@ fn a_task_stops_only_after_the_node_of_its_replacement_has_the_image() {
 fn the_port_and_the_memory_of_the_old_task_count_as_free() {
     let (mut lab, web) = lab(2, 1, |spec| {
         spec.resources.reservations = mib(900);
-        spec.publish =
-            vec![Publish { target: 80, published: Some(80), protocol: Protocol::Tcp, mode: PublishMode::Host }];
+        spec.publish = vec![Publish {
+            target: 80,
+            published: Some(80),
+            protocol: Protocol::Tcp,
+            mode: PublishMode::Host,
+            host_ip: None,
+        }];
     });
     let own = lab.in_slot(web, 1).node.unwrap().0;
     deploy(&mut lab, web);

@@ -197,3 +197,27 @@ fn a_task_that_cannot_start_backs_off_until_max_attempts() {
         assert_eq!(lab.live(web).len(), 0);
     }
 }
+
+#[test]
+fn a_program_that_crashes_again_and_again_rests_longer_until_it_has_run_for_a_while() {
+    let (mut lab, web) = lab(policy(RestartCondition::Any, 0, 0));
+    let crash = |lab: &mut Lab| {
+        let (task, ended) = (lab.in_slot(web, 1).id, lab.now);
+        lab.report(task, TaskState::Failed);
+        let failures = lab.state.tasks[&task].failures;
+        lab.settle_in_time();
+        (failures.unwrap_or_default(), lab.in_slot(web, 1).created.since(ended).as_secs())
+    };
+    let rests: Vec<(u32, u64)> = (0..8).map(|_| crash(&mut lab)).collect();
+    assert_eq!(rests, [(1, 5), (2, 5), (3, 5), (4, 10), (5, 20), (6, 40), (7, 60), (8, 60)]);
+    lab.pass(Duration::from_secs(60));
+    assert_eq!(crash(&mut lab), (1, 5));
+}
+
+#[test]
+fn only_tasks_that_their_service_would_replace_may_resume_after_a_reboot() {
+    let (mut lab, web) = lab(policy(RestartCondition::OnFailure, 0, 0));
+    assert!(lab.in_slot(web, 1).resumes);
+    lab.update(web, |spec| spec.restart.condition = RestartCondition::None);
+    assert!(!lab.in_slot(web, 1).resumes);
+}

@@ -152,7 +152,7 @@ fn a_host_port_is_used_once_on_each_node() {
     let mut lab = Lab::new(3);
     let web = lab.create("web", 4, |spec| {
         let (protocol, mode) = (Default::default(), PublishMode::Host);
-        spec.publish = vec![Publish { published: Some(80), target: 8080, protocol, mode }];
+        spec.publish = vec![Publish { published: Some(80), target: 8080, protocol, mode, host_ip: None }];
     });
     lab.settle();
     assert_eq!(lab.running(web).len(), 3);
@@ -181,4 +181,15 @@ fn t22_each_task_gets_things_of_its_own_and_waits_if_none_is_left() {
     lab.scale(train, 3);
     lab.settle_in_time();
     assert_eq!(lab.running(train).len(), 3);
+}
+
+#[test]
+fn a_host_gets_no_more_tasks_than_its_limit() {
+    let limit = shoal_common::limits::TASKS_PER_HOST_MAX;
+    let mut lab = Lab::new(1);
+    let web = lab.create("web", limit + 1, |_| {});
+    lab.lead_on();
+    let pending: Vec<_> = lab.tasks(web).into_iter().filter(|task| task.node.is_none()).collect();
+    assert_eq!(pending.len(), 1);
+    assert_eq!(pending[0].status.message, "no node fits: 1 node has 2000 tasks, which is the limit for a host");
 }

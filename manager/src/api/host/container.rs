@@ -187,6 +187,8 @@ fn either<'a>(state: &'a State, name: &str, on: NodeId, anywhere: bool) -> Resul
     let elsewhere = || task::find(state, name, None).filter(|_| anywhere);
     match (state.find_container(name, on), task::find(state, name, Some(on))) {
         (Some(container), _) => Ok(Found::Container(container)),
+        // Its slot may have moved to another host since.
+        (None, Some(task)) if task.status.state.is_terminal() => Ok(Found::Task(elsewhere().unwrap_or(task))),
         (None, Some(task)) => Ok(Found::Task(task)),
         (None, None) => elsewhere().map(Found::Task).ok_or_else(|| find::unknown("container", name)),
     }

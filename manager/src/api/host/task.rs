@@ -6,6 +6,7 @@ use shoal_common::{
     container::Phase,
     name::Labels,
     node::Liveness,
+    service::ContainerSpec,
     task::{DesiredState, TaskState},
 };
 use shoal_proto::pb;
@@ -76,7 +77,10 @@ pub(super) fn shown(state: &State, task: &Task) -> pb::Container {
     });
     let spec = pb::RunSpec {
         name: name(task),
-        container: Some(pb::ContainerSpec { labels: labels(task), ..task.spec.container.clone().into() }),
+        container: Some(pb::ContainerSpec {
+            labels: labels(task),
+            ..ContainerSpec::clone(&task.spec.container).into()
+        }),
         resources: Some(task.spec.resources.into()),
         stack: if task.networks.is_empty() { "none" } else { "own" }.to_owned(),
         networks: networks.collect(),

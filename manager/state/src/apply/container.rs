@@ -257,7 +257,8 @@ impl State {
         // start or restart, so such a report is out of date.
         let has_ended =
             heard.phase == Phase::Exited && (heard.start, heard.restarts) == (report.start, report.restarts);
-        if has_ended && !heard.unstarted && matches!(report.phase, Phase::Created | Phase::Running) {
+        let is_late = has_ended && !heard.unstarted && matches!(report.phase, Phase::Created | Phase::Running);
+        if is_late && !self.has_first_rules() {
             return false;
         }
         let goes_on = (report.phase, report.start, report.restarts) == (heard.phase, heard.start, heard.restarts);

@@ -96,7 +96,7 @@ impl State {
     /// Running tasks get the new versions of files that need no new tasks. All tasks of one version have an equal spec.
     pub(super) fn renew_live_files(&mut self, id: ServiceId) {
         let Some(service) = self.services.get(&id).filter(|s| s.spec.files().any(FileMount::is_live)) else { return };
-        let (container, sidecars) = (service.spec.container.clone(), service.spec.sidecars.clone());
+        let (container, sidecars) = (Arc::new(service.spec.container.clone()), service.spec.sidecars.clone());
         let version = service.spec_version;
         let tasks: Vec<TaskId> =
             self.tasks_of_service(id).filter(|task| task.spec_version == version).map(|task| task.id).collect();

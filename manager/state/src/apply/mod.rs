@@ -3,6 +3,7 @@
 mod claim;
 mod cluster;
 mod container;
+mod deploy;
 pub(crate) mod epoch;
 mod file;
 pub(crate) mod guest;
@@ -13,6 +14,7 @@ mod ports;
 mod pull;
 mod registry;
 mod report;
+mod restart;
 mod service;
 mod shared;
 mod stack;
@@ -121,6 +123,7 @@ impl State {
             Command::ChangeData { change } => self.change_data(entry, change),
             Command::ReportPulls { reports } => self.report_pulls(reports),
             Command::DeployStack { name, spec, prune } => self.deploy_stack(entry, name, spec, *prune),
+            Command::RollBackStack { name } => self.roll_back_stack(entry, name),
             Command::RemoveStack { name } => self.remove_stack(entry, name),
             Command::TakeGuest { node, spec } => self.take_guest(entry, *node, spec),
             Command::ReleaseGuests { node, guests } => self.release_guests(*node, guests),

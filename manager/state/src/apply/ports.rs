@@ -3,6 +3,7 @@
 use shoal_common::{
     Invalid, NodeId,
     container::{PortSpec, PublishedPort},
+    port::Binding,
     service::{IngressPort, Protocol, Publish, PublishMode, ServiceSpec},
     task::Endpoint,
 };
@@ -37,6 +38,12 @@ impl Taken {
     fn holder(&self, port: &PublishedPort) -> Option<&str> {
         let same = self.0.get(&(port.protocol, port.host_port)).into_iter().flatten();
         same.into_iter().find(|(other, _)| other.clashes(port)).map(|(_, holder)| holder.as_str())
+    }
+
+    /// A free port of [`Publish::FREE`]: one of those that are `kept` if possible, or else the lowest.
+    fn free(&self, kept: impl Iterator<Item = u16>, at: impl Fn(u16) -> PublishedPort) -> Result<u16, Rejection> {
+        let mut candidates = kept.filter(|port| Publish::FREE.contains(port)).chain(Publish::FREE);
+        candidates.find(|port| self.holder(&at(*port)).is_none()).ok_or(Rejection::IngressExhausted)
     }
 }
 
@@ -73,7 +80,7 @@ impl State {
     /// The host ports that a task gets on this node.
     pub(super) fn task_ports(&self, task: &Task, node: NodeId) -> Result<Vec<PublishedPort>, Rejection> {
         let spec = |publish: &Publish| PortSpec {
-            host_ip: None,
+            host_ip: publish.host_ip,
             host_port: publish.published,
             container_port: publish.target,
             protocol: publish.protocol,
@@ -93,24 +100,31 @@ impl State {
         let who = format!("service {}", service.spec.name);
         let (named, free): (Vec<&Publish>, Vec<&Publish>) =
             service.spec.published(PublishMode::Ingress).partition(|p| p.published.is_some());
-        let mut ports = Vec::new();
+        let mut chosen = Vec::new();
         for publish in named.into_iter().chain(free) {
-            let at = |port| IngressPort { port, target: publish.target, protocol: publish.protocol };
-            let holder = |port: IngressPort| taken.holder(&port.on_a_host());
+            let at = |port| publish_at(publish, publish.host_ip, port);
             let port = match publish.published {
-                Some(port) => match holder(at(port)) {
+                Some(port) => match taken.holder(&at(port)) {
                     Some(holder) => return Err(clash(format!("{port}/{}", publish.protocol), holder, &who)),
-                    None => at(port),
+                    None => port,
                 },
-                None => {
-                    let before = service.ingress.iter().map(|p| p.port).filter(|port| Publish::FREE.contains(port));
-                    let kept = before.map(at).filter(|port| service.ingress.contains(port));
-                    let mut candidates = kept.chain(Publish::FREE.map(at));
-                    candidates.find(|port| holder(*port).is_none()).ok_or(Rejection::IngressExhausted)?
-                }
+                None => taken.free(before(service, publish).map(|port| port.port), at)?,
             };
-            taken.add(port.on_a_host(), who.clone());
-            ports.push(port);
+            taken.add(at(port), who.clone());
+            chosen.push((publish, port));
+        }
+        // After all others, so that no relay port takes one that the user has named.
+        let mut ports = Vec::new();
+        for (publish, port) in chosen {
+            let mut binding = None;
+            if let Some(host_ip) = publish.host_ip {
+                let at = |port| publish_at(publish, None, port);
+                let kept = before(service, publish).filter(|old| old.port == port).filter_map(|old| old.binding);
+                let relay_port = taken.free(kept.map(|old| old.relay_port), at)?;
+                taken.add(at(relay_port), who.clone());
+                binding = Some(Binding { host_ip, relay_port });
+            }
+            ports.push(IngressPort { port, target: publish.target, protocol: publish.protocol, binding });
         }
         Ok(ports)
     }
@@ -144,7 +158,11 @@ impl State {
             tunnels.chain([vxlan]).map(|port| at(port, Protocol::Udp))
         });
         let control = nodes.map(|node| at(node.description.control_addr.port(), Protocol::Tcp));
-        control.chain(data_paths).map(|port| (port, "Shoal itself".to_owned())).collect()
+        control
+            .chain(data_paths)
+            .filter(|_| !self.has_first_rules())
+            .map(|port| (port, "Shoal itself".to_owned()))
+            .collect()
     }
 
     /// The ports, on any host, that an ingress port of this service must not clash with.
@@ -153,10 +171,7 @@ impl State {
         let containers = self.containers.values().flat_map(|c| ports_of_container(c));
         let services = self.services.values().filter(|other| other.id != service.id).map(|other| &other.spec);
         let on_hosts = services.chain([&service.spec]).flat_map(|spec| {
-            let named = spec.published(PublishMode::Host).filter_map(|p| {
-                let port = IngressPort { port: p.published?, target: p.target, protocol: p.protocol };
-                Some(port.on_a_host())
-            });
+            let named = spec.published(PublishMode::Host).filter_map(|p| Some(publish_at(p, p.host_ip, p.published?)));
             named.map(|port| (port, format!("service {}", spec.name)))
         });
         let tasks = self.tasks.values().flat_map(|t| t.ports.iter().map(|p| (*p, format!("task {}", t.name()))));
@@ -164,6 +179,15 @@ impl State {
         let guests = self.guests.values().flat_map(ports_of_guest);
         others.chain(containers).chain(guests).chain(on_hosts).chain(tasks).chain(own).collect()
     }
+}
+
+fn publish_at(publish: &Publish, host_ip: Option<IpAddr>, host_port: u16) -> PublishedPort {
+    PublishedPort { host_ip, host_port, container_port: publish.target, protocol: publish.protocol }
+}
+
+/// The ports that have led to the same target until now.
+fn before(service: &Service, publish: &Publish) -> impl Iterator<Item = IngressPort> {
+    service.ingress.iter().copied().filter(|port| (port.target, port.protocol) == (publish.target, publish.protocol))
 }
 
 fn ports_of_container(container: &Container) -> impl Iterator<Item = (PublishedPort, String)> {
@@ -175,7 +199,11 @@ fn ports_of_guest(guest: &Guest) -> impl Iterator<Item = (PublishedPort, String)
 }
 
 fn ports_of_service(service: &Service) -> impl Iterator<Item = (PublishedPort, String)> {
-    service.ingress.iter().map(|port| (port.on_a_host(), format!("service {}", service.spec.name)))
+    service
+        .ingress
+        .iter()
+        .flat_map(|port| port.on_a_host())
+        .map(|port| (port, format!("service {}", service.spec.name)))
 }
 
 /// The refusal of a port that `who` wants and `holder` has.

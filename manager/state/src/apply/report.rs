@@ -46,6 +46,10 @@ impl State {
             if moves && report.state == TaskState::Running {
                 task.started = task.started.or(Some(entry.at));
             }
-        })
+        });
+        if report.state.is_terminal() {
+            self.count_end(report.task);
+        }
+        true
     }
 }

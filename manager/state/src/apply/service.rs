@@ -103,7 +103,7 @@ impl State {
             }
         }
         if before.spec.forced != spec.forced {
-            service.last_run = Some(Run { due: entry.at, spec_version: service.spec_version });
+            service.last_run = Some(Run { due: entry.at, spec_version: service.spec_version, is_over: false });
         }
         service.version = entry.index;
         service.updated = entry.at;
@@ -114,6 +114,9 @@ impl State {
         }
         self.settle_service(&mut service)?;
         self.services.insert(id, service);
+        if before.spec.restart.condition != spec.restart.condition {
+            self.settle_resumes(id);
+        }
         self.renew_live_files(id);
         self.collect_files();
         Ok(Reply::Service(id, entry.index))
@@ -129,6 +132,7 @@ impl State {
         }
         self.publishing.remove(&id);
         self.trim_claims(&service.spec.name);
+        self.forget_failures(id);
         self.forget_pulls(id);
         let tasks: Vec<TaskId> = self.tasks_of_service(id).map(|t| t.id).collect();
         for task in tasks {
@@ -142,7 +146,7 @@ impl State {
     pub(super) fn run_job(&mut self, entry: Entry, id: ServiceId, due: Timestamp) -> Outcome {
         let service = self.services.get_mut(&id).ok_or_else(|| not_found("service", id))?;
         service.spec_version = entry.index;
-        service.last_run = Some(Run { due, spec_version: entry.index });
+        service.last_run = Some(Run { due, spec_version: entry.index, is_over: false });
         Ok(Reply::Done)
     }
 

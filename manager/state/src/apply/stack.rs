@@ -13,14 +13,20 @@ use super::{Entry, not_found};
 use crate::{
     command::{FileSpec, StackNetwork, StackService, StackSpec},
     reply::{Did, Outcome, Rejection, Reply, StackChange},
-    state::{Stack, State, Task, UpdateStatus},
+    state::{Deploy, Stack, State, Task, UpdateStatus},
 };
 
 impl State {
     /// `prune`: removes what the stack had, and has no more. Otherwise that stays a part of the stack.
     pub(super) fn deploy_stack(&mut self, entry: Entry, name: &Name, spec: &StackSpec, prune: bool) -> Outcome {
+        self.deploy(entry, name, spec, prune.then(Stack::default).as_ref())
+    }
+
+    /// `prune`: the same, except for these members.
+    pub(super) fn deploy(&mut self, entry: Entry, name: &Name, spec: &StackSpec, prune: Option<&Stack>) -> Outcome {
+        let has_failed = self.deploy_has_failed(name);
         let before = self.stacks.get(name).map(|stack| Stack::clone(stack));
-        if self.level >= Level::KEEPS_DATA {
+        if self.level >= Level::HAS_OWNERS {
             self.check_owner(name, before.as_ref().unwrap_or(&Stack::default()), spec)?;
         }
         let mut stack = Stack { created: entry.at, updated: entry.at, ..Stack::default() };
@@ -49,23 +55,24 @@ impl State {
         for service in &spec.services {
             self.order(entry, service);
         }
+        let mut left = Stack::default();
         if let Some(before) = before {
             let gone = before.without(&stack);
-            let did = match prune {
-                true if self.runs(&stack) => Did::Removed,
-                true => Did::Leaving,
-                false => Did::Left,
-            };
-            self.named(&gone).into_iter().for_each(|(kind, name)| note(&kind, name, did));
-            if prune && !gone.is_empty() {
+            let pruned = prune.map(|spared| gone.without(spared)).unwrap_or_default();
+            left = gone.without(&pruned);
+            let did = if prune.is_some() && self.runs(&stack) { Did::Removed } else { Did::Leaving };
+            self.named(&pruned).into_iter().for_each(|(kind, name)| note(&kind, name, did));
+            self.named(&left).into_iter().for_each(|(kind, name)| note(&kind, name, Did::Left));
+            if !pruned.is_empty() {
                 // Refused now if something else needs them.
-                self.clone().remove_members(entry, &gone)?;
+                self.clone().remove_members(entry, &pruned)?;
                 self.pruned.insert(name.clone());
-                stack.leaving = Some(Arc::new(gone.clone()));
+                stack.leaving = Some(Arc::new(pruned));
             }
             stack.add(gone);
             stack.created = before.created;
         }
+        self.record_deploy(name, Deploy { spec: spec.clone(), left, since: entry.at }, has_failed);
         self.stacks.insert(name.clone(), Arc::new(stack));
         Ok(Reply::Stack(changes))
     }
@@ -98,7 +105,7 @@ impl State {
     /// Stacks know their secrets and configs by name. A new one of this name is not theirs.
     pub(super) fn disown_file(&mut self, key: &(FileKind, FileName)) {
         let owners =
-            self.stacks.iter().filter(|(_, stack)| self.level >= Level::KEEPS_DATA && stack.files.contains(key));
+            self.stacks.iter().filter(|(_, stack)| self.level >= Level::HAS_OWNERS && stack.files.contains(key));
         for name in owners.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             let Some(stack) = self.stacks.get_mut(&name).map(Arc::make_mut) else { continue };
             stack.files.remove(key);
@@ -127,6 +134,7 @@ impl State {
 
     pub(super) fn remove_stack(&mut self, entry: Entry, name: &Name) -> Outcome {
         let stack = self.stacks.remove(name).ok_or_else(|| not_found("stack", name))?;
+        self.deploys.remove(name);
         let removed = |(kind, name)| StackChange { kind, name, did: Did::Removed };
         let changes = self.named(&stack).into_iter().map(removed).collect();
         self.remove_members(entry, &stack)?;

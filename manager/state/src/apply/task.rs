@@ -54,6 +54,11 @@ impl State {
                 let service = self.services.get_mut(service).filter(|service| service.version == *version);
                 service.is_some_and(|service| service.rebalances_after.take().is_some())
             }
+            TaskChange::EndRun { service, spec_version } => {
+                let run = self.services.get_mut(service).and_then(|service| service.last_run.as_mut());
+                let run = run.filter(|run| run.spec_version == *spec_version);
+                run.is_some_and(|run| !std::mem::replace(&mut run.is_over, true))
+            }
             TaskChange::Assign { task, node } => self.assign_task(entry, *task, *node),
             TaskChange::Pend { task, why } => {
                 let pending = self.tasks.get(task).filter(|t| t.status.state == TaskState::Pending && t.is_live());
@@ -151,6 +156,8 @@ impl State {
             hostname: None,
             copies: Copies::new(),
             has_claimed: false,
+            resumes: self.resumes(spec),
+            failures: None,
             created: entry.at,
             started: None,
         };

@@ -25,7 +25,7 @@ impl State {
 
     /// Whether its present version has failed: the update to it was stopped, or its tasks have failed and none runs.
     pub(super) fn has_failed(&self, service: &Service) -> bool {
-        if self.level < Level::KEEPS_DATA || service.spec.job.is_some() {
+        if self.level < Level::KNOWS_FAILURES || service.spec.job.is_some() {
             return false;
         }
         let tasks = || self.tasks_of_service(service.id).filter(|task| task.spec_version == service.spec_version);
@@ -116,7 +116,7 @@ impl State {
         let spec = ServiceSpec { labels, mode, forced, ..earlier.spec.clone() };
         let version = service.version;
         self.update_service(entry, id, version, &spec, true).map_err(|refused| refused.to_string())?;
-        let keeps_failures = self.level >= Level::KEEPS_DATA;
+        let keeps_failures = self.level >= Level::KNOWS_FAILURES;
         let replaced = self.services.get_mut(&id).and_then(|service| service.earlier.first_mut());
         if let Some(replaced) = replaced.filter(|replaced| keeps_failures && replaced.version == version) {
             Arc::make_mut(replaced).has_failed = true;

@@ -36,6 +36,8 @@ pub enum TaskChange {
     Begin { service: ServiceId, version: LogIndex },
     /// The tasks of the service are spread evenly, or cannot be. Skipped unless the service is still at `version`.
     Rebalanced { service: ServiceId, version: LogIndex },
+    /// The run of a job with a schedule is over. Skipped unless its last run is still that of `spec_version`.
+    EndRun { service: ServiceId, spec_version: LogIndex },
     /// Gives a pending task its node and addresses. If a network has no free address, it stays `Pending` and says why.
     Assign { task: TaskId, node: NodeId },
     /// Changes the reason why a task is pending.
@@ -56,6 +58,7 @@ impl TaskChange {
             }
             Self::Pull { .. } | Self::NameTask { .. } => Level::PULLS_FIRST,
             Self::Claim { .. } | Self::EndHold { .. } => Level::KEEPS_DATA,
+            Self::EndRun { .. } => Level::ENDS_RUNS,
             Self::Create { .. }
             | Self::Assign { .. }
             | Self::Pend { .. }

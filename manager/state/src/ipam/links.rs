@@ -52,7 +52,7 @@ impl State {
             if kept.contains(&net) {
                 continue;
             }
-            if budget.take(net) {
+            if self.has_first_rules() || budget.take(net) {
                 kept.insert(net);
                 found.clear.push((node, net));
             } else {

@@ -74,7 +74,8 @@ impl State {
                 (None, Some(ip)) => MacAddr::of_v6(ip),
                 (None, None) => continue,
             };
-            let link = u8::try_from(task.endpoints.len()).expect("check_networks limits a service's networks");
+            // Only a service of the first level can have more networks.
+            let link = u8::try_from(task.endpoints.len()).unwrap_or(u8::MAX);
             task.endpoints.push(Endpoint { network: attachment.network, link, mac, v4, v6 });
             self.tasks_by_network.insert((attachment.network, task.id));
         }
@@ -224,7 +225,7 @@ impl State {
 
     /// Checks that a service's networks exist, are named once each, and can be on one host together.
     pub(crate) fn check_networks(&self, spec: &ServiceSpec) -> Result<(), Rejection> {
-        if spec.networks.len() > NETWORKS {
+        if spec.networks.len() > NETWORKS && !self.has_first_rules() {
             let expected = format!("at most {NETWORKS} networks for one service");
             return Err(Invalid::new("network", spec.networks.len(), expected).into());
         }
@@ -253,7 +254,7 @@ impl State {
     pub(crate) fn wants_vip(&self, spec: &ServiceSpec, network: NetworkId) -> bool {
         let is_overlay = || match self.networks.get(&network).map(|n| &n.spec.driver) {
             Some(Driver::Overlay) => true,
-            Some(Driver::Bridge(_) | Driver::Macvlan(_)) | None => false,
+            Some(Driver::Bridge(_) | Driver::Macvlan(_)) | None => self.has_first_rules(),
         };
         match spec.endpoint_mode {
             EndpointMode::Vip => is_overlay() && spec.networks.iter().any(|a| a.network == network),

@@ -80,6 +80,9 @@ pub struct Run {
     pub due: Timestamp,
     /// The version of its tasks.
     pub spec_version: LogIndex,
+    /// Each slot is complete or given up. A slot or a host that is added now waits for the next run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_over: bool,
 }
 
 /// How far the last update has come. Its progress is not recorded: the slots show it.
@@ -120,8 +123,16 @@ impl Earlier {
 impl Service {
     /// Whether it is a job that has not run at this version. A change does not run it: its schedule or its user does.
     pub fn waits_for_its_time(&self) -> bool {
-        let is_scheduled = self.spec.job.as_ref().is_some_and(|job| job.schedule.is_some());
-        is_scheduled && self.last_run.is_none_or(|run| run.spec_version != self.spec_version)
+        self.is_scheduled() && self.last_run.is_none_or(|run| run.spec_version != self.spec_version)
+    }
+
+    /// Whether it is a job between two runs.
+    pub fn rests(&self) -> bool {
+        self.is_scheduled() && self.last_run.is_some_and(|run| run.is_over)
+    }
+
+    pub fn is_scheduled(&self) -> bool {
+        self.spec.job.as_ref().is_some_and(|job| job.schedule.is_some())
     }
 
     /// The spec for a new task of this version. While a new version waits for other services, the earlier ones count too:

@@ -41,7 +41,8 @@ fn ports(n: u32) -> Vec<PortSpec> {
 }
 
 fn publish(n: u32) -> Vec<Publish> {
-    let publish = |published, mode| Publish { published, target: 80, protocol: Default::default(), mode };
+    let publish =
+        |published, mode| Publish { published, target: 80, protocol: Default::default(), mode, host_ip: None };
     match n {
         0 => vec![publish(Some(8000), PublishMode::Ingress)],
         1 => vec![publish(None, PublishMode::Ingress), publish(None, PublishMode::Ingress)],

@@ -11,7 +11,7 @@ use shoal_state::{Command, Outcome, Rejection, Reply, TaskChange, assignment};
 use crate::world::{World, description, network, service};
 
 fn at(published: Option<u16>, mode: PublishMode) -> Publish {
-    Publish { published, target: 80, protocol: Default::default(), mode }
+    Publish { published, target: 80, protocol: Default::default(), mode, host_ip: None }
 }
 
 fn publishing(name: &str, publish: &[Publish]) -> ServiceSpec {
@@ -151,4 +151,28 @@ fn published_ports_need_a_network_that_is_not_internal() {
     let quiet = w.network(quiet);
     let spec = ServiceSpec { publish: vec![at(Some(80), Ingress)], ..service("web", 1, &[quiet]) };
     assert!(matches!(create(&mut w, spec), Err(Rejection::Invalid(why)) if why.field == "publish"));
+}
+
+#[test]
+fn a_port_at_one_address_has_a_relay_port_that_all_hosts_may_use() {
+    let mut w = World::three_nodes();
+    let bound = |ip: &str| Publish { host_ip: ip.parse().ok(), ..at(Some(8080), Ingress) };
+    let web = create(&mut w, publishing("web", &[bound("127.0.0.1"), at(Some(30_000), Ingress)])).unwrap();
+    assert_eq!(shown(&w, web), ["127.0.0.1:8080->80/tcp", "*:30000->80/tcp"]);
+    let relay_port = |w: &World| w.state.services[&web].ingress[0].binding.unwrap().relay_port;
+    assert_eq!(relay_port(&w), 30_001);
+    update(&mut w, web, &[bound("127.0.0.1")]).unwrap();
+    assert_eq!(relay_port(&w), 30_001, "it survives an update");
+
+    create(&mut w, publishing("beside", &[bound("127.0.0.2")])).unwrap();
+    for taken in [bound("127.0.0.1"), at(Some(8080), Ingress), at(Some(30_001), Ingress)] {
+        assert!(matches!(create(&mut w, publishing("other", &[taken])), Err(Rejection::PortTaken { .. })));
+    }
+    let relays = |w: &World| assignment(&w.state, NodeId(1)).unwrap().ingress[&web].relays.clone();
+    let vtep = "192.0.2.77".parse().unwrap();
+    let description = NodeDescription { vtep, ..description("w3") };
+    w.apply(Command::DescribeNode { node: NodeId(3), description }).unwrap();
+    assert!(relays(&w).contains(&vtep));
+    w.apply(Command::LeaveCluster { node: NodeId(3) }).unwrap();
+    assert!(!relays(&w).contains(&vtep));
 }

@@ -190,3 +190,45 @@ fn a_stack_can_be_deployed_again_while_its_old_tasks_end() {
     w.apply(Command::RemoveStack { name: name("shop") }).unwrap();
     assert!(!w.state.networks.contains_key(&id));
 }
+
+#[test]
+fn a_rollback_brings_back_the_last_deploy_that_has_not_failed() {
+    let mut w = World::three_nodes();
+    w.state.level = shoal_common::Level::KNOWN;
+    let roll_back = |w: &mut World| w.apply(Command::RollBackStack { name: name("shop") });
+    let with = |content: &str, more: &str| {
+        let mut spec = shop(content);
+        spec.services.push(on_own(service(more, 0, &[])));
+        spec
+    };
+    let end = |w: &mut World, state| {
+        let db = w.state.find_service("shop_db").unwrap().id;
+        let live = w.state.tasks_of_service(db).filter(|task| task.is_live());
+        let old = live.map(|task| shoal_state::TaskChange::Shutdown { task: task.id, why: String::new() }).collect();
+        w.orchestrate(old);
+        w.orchestrate(vec![w.create(db, 1, Some(2))]);
+        w.report(2, w.task(db, 1), state);
+    };
+    let secret =
+        |w: &World| w.state.files.values().next().unwrap().versions.values().next_back().unwrap().content.0.clone();
+
+    deploy(&mut w, with("one", "shop_left"), false).unwrap();
+    assert!(matches!(roll_back(&mut w), Err(Rejection::NoEarlierDeploy { .. })));
+    for _ in 0..2 {
+        deploy(&mut w, with("good", "shop_pruned"), false).unwrap();
+    }
+    end(&mut w, TaskState::Running);
+    for content in ["bad", "worse"] {
+        deploy(&mut w, with(content, "shop_added"), false).unwrap();
+        end(&mut w, TaskState::Failed);
+    }
+    let pruned = w.state.find_service("shop_pruned").unwrap().id;
+    w.apply(Command::RemoveService { service: pruned }).unwrap();
+
+    let Ok(Reply::Stack(changes)) = roll_back(&mut w) else { panic!("it is refused") };
+    let services = changes.iter().filter(|change| change.kind == "service");
+    let did: Vec<String> = services.map(|change| format!("{} {}", change.name, change.did)).collect();
+    assert_eq!(did, ["shop_db changed", "shop_pruned created", "shop_added leaving", "shop_left left"]);
+    assert_eq!(secret(&w), b"good");
+    assert!(matches!(roll_back(&mut w), Err(Rejection::NoEarlierDeploy { .. })), "all others have failed");
+}

@@ -1,6 +1,8 @@
 //! A rolling upgrade to a build that knows one more feature level, with one more command and one more field in the
 //! assignments, and the way back. `deploy/upgrade.sh` does the same with any two programs.
 
+mod releases;
+
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Context as _, ensure};

@@ -1,0 +1,163 @@
+//! Starts tasks again that a reboot has ended, if no manager answers. With a manager, their services replace them.
+//!
+//! The managers may have given a task up while its host was off, and may be working elsewhere. So a task only resumes if
+//! that cannot give its addresses or its data a second user:
+//!
+//! - The addresses of a bridge are this host's own, and so are its local volumes.
+//! - The managers give up all tasks of a host together. A host that has heard of that drops all VXLAN from this one, unless
+//!   this one still has other endpoints on the network.
+
+use shoal_common::{
+    WorkloadId,
+    assignment::{Assignment, NetworkKind, TaskAssignment},
+    service::{Backing, ContainerSpec, Mount, MountSource},
+    task::{DesiredState, TaskState},
+};
+use shoal_runtime::{ContainerState, Volumes};
+use std::{collections::BTreeMap, time::Duration};
+use tokio::time::Instant;
+
+use super::{Tasks, shared::Sharing, template};
+use crate::containers::Containers;
+
+/// How long a manager has to take the report of a task's end. The managers of a cluster that was off need a moment too.
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The tasks that wait for a manager, each with the reason.
+pub(crate) type Waiting = BTreeMap<WorkloadId, String>;
+
+impl Tasks {
+    /// Notes which tasks are to resume. The pass that follows starts them.
+    pub(super) fn resume(&mut self, assignment: &Assignment, containers: &Containers, sharing: &Sharing, now: Instant) {
+        let (is_alone, volumes) = (!self.line.borrow().connected, self.host.runtime().known_volumes().borrow().clone());
+        let mut waiting = Waiting::new();
+        for (id, task) in &assignment.tasks {
+            let Some(life) = self.lives.get_mut(id) else { continue };
+            let is_down = matches!(containers.get(id), Some(ContainerState::Exited(exit)) if exit.is_by_host())
+                && (task.desired, task.known) == (DesiredState::Running, TaskState::Running)
+                && life.failure.is_none();
+            if !is_down && std::mem::take(&mut life.resumes) {
+                life.ended_at = None;
+            }
+            if !is_down || !is_alone || life.resumes || life.ended_at.is_none_or(|at| now < at + PATIENCE) {
+                continue;
+            }
+            let sidecars = sharing.get(id).into_iter().flatten().filter_map(|id| assignment.containers.get(id));
+            match obstacle(assignment, *id, task, sidecars.map(|sidecar| &sidecar.spec.container), &volumes) {
+                Some(why) => drop(waiting.insert(*id, format!("{}: {why}", task.name))),
+                // If a manager has the report, the task is over.
+                None => {
+                    life.resumes = self.reports.withdraw(*id);
+                    if life.resumes {
+                        tracing::info!(task = task.name, "no manager answers, so this host starts the task again");
+                    }
+                }
+            }
+        }
+        self.waiting.send_if_modified(|known| {
+            for why in waiting.iter().filter(|(id, _)| !known.contains_key(id)).map(|(_, why)| why) {
+                tracing::warn!("a task waits for a manager: {why}");
+            }
+            std::mem::replace(known, waiting) != *known
+        });
+    }
+}
+
+/// Why the task cannot start without a manager.
+fn obstacle<'a>(
+    assignment: &Assignment,
+    id: WorkloadId,
+    task: &TaskAssignment,
+    mut sidecars: impl Iterator<Item = &'a ContainerSpec>,
+    volumes: &Volumes,
+) -> Option<String> {
+    if !task.resumes {
+        return Some("only a manager decides whether it runs again".to_owned());
+    }
+    let filled = match template::filled(id, task, assignment.node.as_ref()?) {
+        Ok(filled) => filled,
+        Err(why) => return Some(why),
+    };
+    let of_container = |container: &ContainerSpec| match container.files.is_empty() {
+        true => container.mounts.iter().find_map(|mount| shared_data(mount, volumes)),
+        false => Some("only managers have its secrets and configs".to_owned()),
+    };
+    of_container(&filled.container)
+        .or_else(|| sidecars.find_map(of_container))
+        .or_else(|| shared_address(assignment, task))
+}
+
+fn shared_data(mount: &Mount, volumes: &Volumes) -> Option<String> {
+    let is_shared = |backing: &Backing| !backing.is_of_one_host() && backing.kind != "tmpfs";
+    let what = match &mount.source {
+        _ if mount.read_only => return None,
+        MountSource::Bind(path) => path.clone(),
+        MountSource::Volume(name) => {
+            let found = volumes.get(name.as_str()).and_then(|about| about.backing.as_ref());
+            found.or(mount.volume.backing.as_ref()).filter(|backing| is_shared(backing))?;
+            format!("volume {name}")
+        }
+        MountSource::Template(name) => format!("volume {name}"),
+        MountSource::Anonymous(_) | MountSource::Tmpfs => return None,
+    };
+    Some(format!("it writes to {what}, which a task on another host may use by now"))
+}
+
+fn shared_address(assignment: &Assignment, task: &TaskAssignment) -> Option<String> {
+    task.endpoints.iter().find_map(|endpoint| {
+        let network = assignment.networks.get(&endpoint.network)?;
+        let containers = assignment.containers.values().flat_map(|container| &container.endpoints);
+        let mut others = containers.chain(assignment.guests.values().map(|guest| &guest.endpoint));
+        let is_fenced = match network.kind {
+            NetworkKind::Bridge(_) => true,
+            NetworkKind::Overlay { .. } => !others.any(|other| other.network == endpoint.network),
+            NetworkKind::Macvlan { .. } => false,
+        };
+        (!is_fenced).then(|| format!("another task may have its address on network {} by now", network.name))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture;
+    use shoal_common::{assignment::ContainerAssignment, network::MacvlanMode};
+    use shoal_runtime::AboutVolume;
+    use std::sync::Arc;
+
+    const TASK: WorkloadId = WorkloadId(1);
+
+    fn why(change: impl FnOnce(&mut Assignment, &mut TaskAssignment)) -> String {
+        let mut assignment = fixture::assignment(1, &[TASK.0]);
+        let mut task = TaskAssignment { resumes: true, ..(*assignment.tasks[&TASK]).clone() };
+        change(&mut assignment, &mut task);
+        let nfs = Backing { kind: "nfs".to_owned(), device: ":/a".to_owned(), options: String::new() };
+        let volumes = [("remote".to_owned(), AboutVolume { backing: Some(nfs), ..Default::default() })].into();
+        obstacle(&assignment, TASK, &task, std::iter::empty(), &volumes).unwrap_or_default()
+    }
+
+    fn with_mount(source: MountSource, read_only: bool) -> String {
+        let (bind, volume, tmpfs) = Default::default();
+        let mount = Mount { source, target: "/d".to_owned(), read_only, bind, volume, tmpfs };
+        why(|_, task| Arc::make_mut(&mut task.container).mounts.push(mount))
+    }
+
+    #[test]
+    fn a_task_resumes_unless_its_data_or_its_address_may_have_another_user() {
+        let volume = |name: &str| MountSource::Volume(name.parse().unwrap());
+        assert_eq!(why(|_, _| {}), "");
+        assert_eq!(with_mount(volume("local"), false), "");
+        assert_eq!(with_mount(volume("remote"), true), "");
+        assert!(with_mount(volume("remote"), false).contains("volume remote"));
+        assert!(with_mount(MountSource::Bind("/mnt".to_owned()), false).contains("/mnt"));
+        assert!(why(|_, task| task.resumes = false).contains("only a manager"));
+
+        let macvlan = NetworkKind::Macvlan { parent: "eth0".parse().unwrap(), mode: MacvlanMode::Bridge };
+        assert!(why(|a, _| a.networks.values_mut().for_each(|n| n.kind = macvlan.clone())).contains("its address"));
+        let with_neighbour = why(|assignment, task| {
+            let neighbour = ContainerAssignment { endpoints: task.endpoints.clone(), ..fixture::container(2) };
+            assignment.containers.insert(WorkloadId(2), Arc::new(neighbour));
+        });
+        assert!(with_neighbour.contains("its address"), "{with_neighbour}");
+    }
+}

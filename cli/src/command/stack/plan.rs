@@ -1,0 +1,49 @@
+//! The file of `stack deploy --plan`: a line with its format, and the request in protobuf.
+
+use prost::Message as _;
+use shoal_proto::pb;
+use std::{fs, path::Path};
+
+use crate::failure::{Exit, Failure};
+
+const MAGIC: &str = "shoal plan ";
+/// Raise it when the request gets a field: an earlier release would drop that without a word. Format 1 has no line.
+const FORMAT: u32 = 2;
+
+pub(super) fn write(path: &Path, request: &pb::DeployStackRequest) -> Result<(), Failure> {
+    let bytes = [format!("{MAGIC}{FORMAT}\n").into_bytes(), request.encode_to_vec()].concat();
+    shoal_rt::durable::replace(path, &bytes)
+        .map_err(|error| Failure::new(Exit::General, format!("cannot write the plan: {error}")))
+}
+
+pub(super) fn read(path: &Path) -> Result<pb::DeployStackRequest, Failure> {
+    let bytes = fs::read(path).map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))?;
+    decode(&bytes).map_err(|why| Failure::usage(format!("{} {why}", path.display())))
+}
+
+fn decode(bytes: &[u8]) -> Result<pb::DeployStackRequest, &'static str> {
+    let encoded = match bytes.strip_prefix(MAGIC.as_bytes()) {
+        Some(rest) => rest
+            .strip_prefix(format!("{FORMAT}\n").as_bytes())
+            .ok_or("is the plan of another version of Shoal: apply it with that version")?,
+        None => bytes,
+    };
+    pb::DeployStackRequest::decode(encoded).map_err(|_| "is no plan of 'stack deploy --plan'")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plan_is_read_as_it_was_written_and_one_of_a_later_format_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, request) =
+            (dir.path().join("plan"), pb::DeployStackRequest { name: "shop".into(), ..Default::default() });
+        write(&path, &request).unwrap();
+        assert_eq!(read(&path), Ok(request));
+        // So the release with format 1 refuses it too.
+        assert!(pb::DeployStackRequest::decode(&fs::read(&path).unwrap()[..]).is_err());
+        assert!(decode(b"shoal plan 3\n").unwrap_err().contains("another version"));
+    }
+}

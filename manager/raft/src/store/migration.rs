@@ -1,0 +1,120 @@
+//! Turns the store of the release 65deef2, a sled database, into one of today's format.
+//!
+//! Vote, snapshot and entries keep their ids. So each manager migrates by itself, and Raft goes on as after a restart.
+//!
+//! The new store is built beside the old one, as `DIR.new`. Two renames finish it: `DIR` becomes `DIR.new/sled`, and
+//! `DIR.new` becomes `DIR`. After a crash before the first, all is done again. After one between them, only the second is.
+
+mod sled;
+
+use shoal_rt::durable;
+use std::{
+    fs::{self, File},
+    io,
+    path::Path,
+    sync::Arc,
+};
+
+use super::{Owner, mark, segments::Pending, writer::Op};
+use crate::{
+    codec,
+    files::{Files, Os},
+};
+use sled::Content;
+
+/// In the new store: the old one, unchanged.
+const KEPT: &str = "sled";
+/// sled's main file. In the new store it is a directory, so that the old program fails there. Otherwise it would begin
+/// an empty log, and vote with it.
+const DATABASE: &str = "db";
+/// sled writes when it opens a database, so it gets a copy.
+const COPY: &str = "copy";
+
+/// Whether these are the files of the first release.
+pub(super) fn is_sled(names: &[String]) -> bool {
+    let has = |name| names.iter().any(|other| other == name);
+    has(DATABASE) && !has(mark::NAME)
+}
+
+/// Whether [`migrate`] has anything to do.
+pub fn is_due(dir: &Path) -> bool {
+    has_old_store(dir) || dir.with_extension("new").join(KEPT).exists()
+}
+
+fn has_old_store(dir: &Path) -> bool {
+    dir.join(DATABASE).is_file() && !dir.join(mark::NAME).exists()
+}
+
+/// Does nothing to a store of today's format. After an error, the old store is as it was. Blocks.
+pub(crate) fn migrate(dir: &Path, owner: &Owner) -> io::Result<()> {
+    let new = dir.with_extension("new");
+    if has_old_store(dir) {
+        build(dir, &new, owner)?;
+        rename(dir, &new.join(KEPT))?;
+    }
+    if new.join(KEPT).exists() {
+        rename(&new, dir)?;
+        tracing::info!(old = %dir.join(KEPT).display(), "migrated the managers' log from sled");
+    }
+    Ok(())
+}
+
+fn build(old: &Path, new: &Path, owner: &Owner) -> io::Result<()> {
+    // An old store is never deleted, also not if the old program has begun another one beside it.
+    if new.join(KEPT).exists() {
+        let why = format!("{} has the log of an interrupted migration: remove {}", new.display(), old.display());
+        return Err(io::Error::new(io::ErrorKind::AlreadyExists, why));
+    }
+    if new.exists() {
+        fs::remove_dir_all(new)?;
+    }
+    let files: Arc<dyn Files> = Arc::new(Os::open(new)?);
+    copy(old, &new.join(COPY))?;
+    let content = Content::read(&new.join(COPY))?;
+    fs::remove_dir_all(new.join(COPY))?;
+    write(&files, owner, content)?;
+    fs::create_dir(new.join(DATABASE))?;
+    files.sync_names()
+}
+
+fn write(files: &Arc<dyn Files>, owner: &Owner, content: Content) -> io::Result<()> {
+    let Content { vote, committed, purged, snapshot, entries } = content;
+    super::create(files, owner.clone())?;
+    let mut store = super::open(files, owner)?;
+    if let Some((meta, state)) = &snapshot {
+        store.snapshots.build(meta, state)?;
+    }
+    let mut ops: Vec<Op> = purged.map(Op::Purge).into_iter().collect();
+    for entry in entries {
+        let id = entry.log_id;
+        let pending = Pending { index: id.index, term: id.leader_id.term, payload: codec::encode(&entry)? };
+        ops.push(Op::Append { entries: vec![pending], last: id });
+    }
+    ops.extend(vote.map(Op::Vote));
+    store.writer.write(ops, committed)?;
+    store.writer.tidy()
+}
+
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        match entry.file_type()?.is_dir() {
+            true => copy(&entry.path(), &to.join(entry.file_name()))?,
+            false => drop(fs::copy(entry.path(), to.join(entry.file_name()))?),
+        }
+    }
+    Ok(())
+}
+
+/// Durably.
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    for dir in [to, from].into_iter().filter_map(Path::parent) {
+        durable::sync(&File::open(dir)?, dir).map_err(durable::Error::into_io)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,25 @@
+//! The last deploys of a stack, for its rollback.
+
+use serde::{Deserialize, Serialize};
+use shoal_common::Timestamp;
+use std::sync::Arc;
+
+use super::Stack;
+use crate::command::StackSpec;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Deploys {
+    pub present: Arc<Deploy>,
+    /// The last other deploy that has not failed.
+    pub before: Option<Arc<Deploy>>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Deploy {
+    pub spec: StackSpec,
+    /// The members that the spec lacked, and that were not pruned. A rollback to this deploy leaves them too.
+    pub left: Stack,
+    pub since: Timestamp,
+}

@@ -1,0 +1,84 @@
+//! The tasks of an assignment. A message contains the container's spec once for all tasks that have it.
+
+use shoal_common::{Invalid, LogIndex, ServiceId, WorkloadId, assignment::TaskAssignment, service::ContainerSpec};
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{
+    field::{Inside, enumerated, id, map, message, not_empty, parsed},
+    run::published,
+    volume::copies,
+};
+use crate::pb;
+
+type Tasks = BTreeMap<WorkloadId, Arc<TaskAssignment>>;
+
+pub(super) fn tasks(entries: Vec<pb::TaskAssignment>) -> Result<Tasks, Invalid> {
+    let mut specs: BTreeMap<u64, Arc<ContainerSpec>> = BTreeMap::new();
+    map("tasks", entries, |mut t| {
+        let container = match t.container_of {
+            0 => Arc::new(message("container", t.container.take())?),
+            other => {
+                let unknown = || Invalid::new("container_of", other, "an earlier task of the same message");
+                Arc::clone(specs.get(&other).ok_or_else(unknown)?)
+            }
+        };
+        specs.insert(t.id, Arc::clone(&container));
+        task(t, container)
+    })
+}
+
+fn task(t: pb::TaskAssignment, container: Arc<ContainerSpec>) -> Result<(WorkloadId, Arc<TaskAssignment>), Invalid> {
+    let value = TaskAssignment {
+        service: id("service", t.service, ServiceId)?,
+        service_name: parsed("service_name", &t.service_name)?,
+        slot: message("slot", t.slot)?,
+        name: not_empty("name", t.name, "a task's name such as web.1")?,
+        container,
+        resources: t.resources.unwrap_or_default().try_into().inside("resources")?,
+        endpoints: t
+            .endpoints
+            .into_iter()
+            .enumerate()
+            .map(|(i, e)| e.try_into().inside(format!("endpoints[{i}]")))
+            .collect::<Result<_, _>>()?,
+        desired: enumerated::<pb::DesiredState, _>("desired", t.desired)?,
+        known: enumerated::<pb::TaskState, _>("known", t.known)?,
+        spec_version: LogIndex(t.spec_version),
+        service_labels: t.service_labels,
+        ports: published("ports", t.ports)?,
+        copies: copies(&t.copies)?,
+        resumes: t.resumes,
+    };
+    Ok((id("id", t.id, WorkloadId)?, Arc::new(value)))
+}
+
+/// Equal tasks give equal entries, whatever they share in memory: the digest of an assignment depends on that.
+pub(super) fn task_entries(tasks: &Tasks) -> Vec<pb::TaskAssignment> {
+    let mut first: BTreeMap<(ServiceId, LogIndex), (WorkloadId, &Arc<ContainerSpec>)> = BTreeMap::new();
+    let entries = tasks.iter().map(|(key, t)| {
+        let (owner, spec) = *first.entry((t.service, t.spec_version)).or_insert((*key, &t.container));
+        entry(*key, t, Some(owner).filter(|owner| owner != key && *spec == t.container))
+    });
+    entries.collect()
+}
+
+fn entry(key: WorkloadId, t: &TaskAssignment, container_of: Option<WorkloadId>) -> pb::TaskAssignment {
+    pb::TaskAssignment {
+        id: key.0,
+        service: t.service.0,
+        service_name: t.service_name.to_string(),
+        slot: Some(t.slot.into()),
+        name: t.name.clone(),
+        container: container_of.is_none().then(|| ContainerSpec::clone(&t.container).into()),
+        container_of: container_of.map_or(0, |other| other.0),
+        resources: Some(t.resources.into()),
+        endpoints: t.endpoints.iter().cloned().map(Into::into).collect(),
+        desired: pb::DesiredState::from(t.desired).into(),
+        known: pb::TaskState::from(t.known).into(),
+        spec_version: t.spec_version.0,
+        service_labels: t.service_labels.clone(),
+        ports: t.ports.iter().copied().map(Into::into).collect(),
+        copies: t.copies.iter().map(|(volume, copy)| (volume.to_string(), copy.0)).collect(),
+        resumes: t.resumes,
+    }
+}

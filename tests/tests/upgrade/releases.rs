@@ -1,0 +1,93 @@
+//! This build keeps what each release has promised. See [`shoal_tests::release`].
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::ensure;
+use serde_json::Value;
+use shoal_tests::{
+    Shape, built,
+    release::{
+        cluster::{self, User},
+        surface,
+    },
+    story_without_cluster,
+};
+
+/// Messages between hosts that ba15643 has changed. So managers refuse the hosts of 65deef2.
+const GIVEN_UP: &[&str] = &[
+    "field Assignment.endpoints ",
+    "field AssignmentDelta.endpoints",
+    "field EndpointAssignment.",
+    "field EndpointKey.",
+    "rpc Raft.AppendEntries(",
+];
+
+fn releases() -> anyhow::Result<Vec<PathBuf>> {
+    let all = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/releases"))?;
+    let all: Vec<PathBuf> = all.map(|entry| Ok(entry?.path())).collect::<anyhow::Result<_>>()?;
+    ensure!(all.len() >= 2, "{all:?}");
+    Ok(all)
+}
+
+fn has_all_of(file: &str, now: &BTreeSet<String>) -> anyhow::Result<()> {
+    for release in releases()? {
+        let promised = fs::read_to_string(release.join(file))?;
+        let is_given_up =
+            |line: &str| release.ends_with("65deef2") && GIVEN_UP.iter().any(|gone| line.starts_with(gone));
+        let lost: Vec<&str> = promised.lines().filter(|line| !now.contains(*line) && !is_given_up(line)).collect();
+        ensure!(promised.lines().count() > 100 && lost.is_empty(), "{} has {lost:#?}", release.display());
+    }
+    Ok(())
+}
+
+#[test]
+fn no_rpc_or_field_of_a_release_is_gone_or_has_changed() -> anyhow::Result<()> {
+    has_all_of("api.txt", &surface::api(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto"))?)
+}
+
+#[test]
+fn no_command_or_flag_of_a_release_is_gone_or_has_changed() -> anyhow::Result<()> {
+    has_all_of("commands.txt", &surface::commands(&built()?)?)
+}
+
+#[test]
+fn the_hosts_of_each_release_start_with_every_object_and_show_every_field() -> anyhow::Result<()> {
+    for release in releases()? {
+        story_without_cluster(cluster::RECORDED, |lab| {
+            let user = User { lab, program: &built()? };
+            user.finds(&cluster::load(lab, &release)?)?;
+            let plan = release.join("plan");
+            if plan.exists() {
+                let file = "exec shop_db.1 /busybox cat /run/secrets/key";
+                ensure!(user.run("m1", file)?.success()? == "hello\n");
+                let said = user.run("m1", &format!("stack apply --detach {}", plan.display()))?;
+                // It names the addresses that were free then, which the tasks after the reboot may have taken.
+                ensure!(said.status.success() || said.status.code() == Some(4), "{said}");
+            }
+            Ok(())
+        })
+        .map_err(|error| error.context(release.display().to_string()))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn the_backup_of_each_release_is_restored() -> anyhow::Result<()> {
+    for release in releases()?.into_iter().filter(|release| release.join("backup").exists()) {
+        story_without_cluster(Shape { managers: 1, workers: 0 }, |lab| {
+            lab.shoal("m1", ["restore".as_ref(), release.join("backup").as_os_str()])?.success()?;
+            let before: cluster::Outputs = serde_json::from_slice(&fs::read(release.join("outputs.json"))?)?;
+            for kind in ["service", "stack", "secret"] {
+                let names = |rows: &[Value]| rows.iter().map(|row| row["Name"].to_string()).collect::<Vec<_>>();
+                let now = lab.shoal("m1", [kind, "ls", "--format", "json"])?.json()?;
+                ensure!(names(&now) == names(&before[&format!("{kind} ls")]), "{now:?}");
+            }
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
