@@ -74,19 +74,29 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// Diagnostics that one load reports. Further ones are dropped.
+/// Errors that one load reports, and as many notes. Further ones are dropped.
 const MAX_DIAGNOSTICS: usize = 1_000;
+/// The longest problem or advice. They repeat names and values, which may have any length.
+const MAX_SENTENCE_BYTES: usize = 1_000;
 /// How much of a value an error repeats.
 const MAX_SHOWN_BYTES: usize = 100;
 
 /// Collects diagnostics, so that one run reports all mistakes.
 #[derive(Debug, Default)]
-pub(crate) struct Report(BTreeSet<Diagnostic>);
+pub(crate) struct Report {
+    errors: BTreeSet<Diagnostic>,
+    /// Apart from the errors, so that many notes cannot hide one.
+    notes: BTreeSet<Diagnostic>,
+}
 
 impl Report {
     pub(crate) fn add(&mut self, diagnostic: Diagnostic) {
-        if self.0.len() < MAX_DIAGNOSTICS {
-            self.0.insert(diagnostic);
+        let all = match diagnostic.severity {
+            Severity::Error => &mut self.errors,
+            Severity::Note => &mut self.notes,
+        };
+        if all.len() < MAX_DIAGNOSTICS {
+            all.insert(diagnostic);
         }
     }
 
@@ -103,13 +113,15 @@ impl Report {
     }
 
     pub(crate) fn has_errors(&self) -> bool {
-        self.0.iter().any(|diagnostic| diagnostic.severity == Severity::Error)
+        !self.errors.is_empty()
     }
 
     /// The diagnostics in the order of their positions. A note that several places deserve is there once.
     pub(crate) fn finish(&mut self) -> Vec<Diagnostic> {
         let mut out: Vec<Diagnostic> = Vec::new();
-        for next in std::mem::take(&mut self.0) {
+        let Self { mut errors, mut notes } = std::mem::take(self);
+        errors.append(&mut notes);
+        for next in errors {
             let same = |d: &&mut Diagnostic| {
                 next.severity == Severity::Note && (&d.problem, &d.advice) == (&next.problem, &next.advice)
             };
@@ -123,8 +135,8 @@ impl Report {
 }
 
 pub(crate) fn error(at: &Position, problem: impl Into<String>, advice: impl Into<String>) -> Diagnostic {
-    let (at, problem, advice) = (at.clone(), problem.into(), advice.into());
-    Diagnostic { at, severity: Severity::Error, problem, advice, more: 0 }
+    let [problem, advice] = [problem.into(), advice.into()].map(|sentence| text::cut(sentence, MAX_SENTENCE_BYTES));
+    Diagnostic { at: at.clone(), severity: Severity::Error, problem, advice, more: 0 }
 }
 
 pub(crate) fn refusal(at: &Position, invalid: Invalid) -> Diagnostic {
