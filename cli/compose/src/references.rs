@@ -1,6 +1,6 @@
 //! What a project mentions has to be in it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     Position, Spanned,
@@ -27,11 +27,9 @@ pub(crate) fn check(project: &Project, report: &mut Report) {
         dependencies(service, &project.services, report);
         mode(service, report);
     }
-    for (name, service) in &project.services {
-        if waits_for(name, name, &project.services, &mut Vec::new()) {
-            let advice = "remove one `depends_on` of the circle";
-            report.error(&service.at, format!("the service {name} depends on itself"), advice);
-        }
+    for name in in_circles(&project.services) {
+        let advice = "remove one `depends_on` of the circle";
+        report.error(&project.services[name].at, format!("the service {name} depends on itself"), advice);
     }
     payloads(&project.secrets, report);
     payloads(&project.configs, report);
@@ -55,21 +53,40 @@ fn dependencies(service: &Service, all: &BTreeMap<String, Spanned<Service>>, rep
     }
 }
 
-/// Whether the service `from` waits for `name`, directly or not.
-fn waits_for<'a>(name: &str, from: &str, all: &'a BTreeMap<String, Spanned<Service>>, seen: &mut Vec<&'a str>) -> bool {
-    let mut todo: Vec<&str> = all.get(from).into_iter().flat_map(|s| s.depends_on.keys()).map(String::as_str).collect();
-    while let Some(next) = todo.pop() {
-        if next == name {
-            return true;
-        }
-        if let Some((key, service)) = all.get_key_value(next)
-            && !seen.contains(&key.as_str())
-        {
-            seen.push(key);
-            todo.extend(service.depends_on.keys().map(String::as_str));
+/// The services that wait for themselves, directly or not. This is Kosaraju's algorithm for strongly connected
+/// components. It does not recurse, because a chain may be as long as the file.
+fn in_circles(all: &BTreeMap<String, Spanned<Service>>) -> BTreeSet<&str> {
+    let awaited = |name: &str| all.get(name).into_iter().flat_map(|s| s.depends_on.keys()).map(String::as_str);
+    let mut waiting: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let (mut seen, mut finished) = (BTreeSet::new(), Vec::new());
+    for start in all.keys().map(String::as_str) {
+        let mut path = Vec::from_iter(seen.insert(start).then(|| (start, awaited(start))));
+        while let Some((name, rest)) = path.last_mut() {
+            let Some(next) = rest.next() else {
+                finished.extend(path.pop().map(|(name, _)| name));
+                continue;
+            };
+            waiting.entry(next).or_default().push(*name);
+            if seen.insert(next) {
+                path.push((next, awaited(next)));
+            }
         }
     }
-    false
+    // In this order, a walk against the edges stays in the component of its start.
+    let mut circles = BTreeSet::new();
+    while let Some(start) = finished.pop() {
+        let mut todo = Vec::from_iter(seen.remove(start).then_some(start));
+        while let Some(name) = todo.pop() {
+            for &other in waiting.get(name).into_iter().flatten() {
+                let is_new = seen.remove(other);
+                if is_new || other == start {
+                    circles.insert(other);
+                }
+                todo.extend(is_new.then_some(other));
+            }
+        }
+    }
+    circles
 }
 
 fn mode(service: &Service, report: &mut Report) {

@@ -1,7 +1,7 @@
 //! The names that a project's objects have in the cluster. They are those of `docker stack deploy`.
 
 use shoal_common::Name;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     Diagnostic, Position, Severity, Spanned,
@@ -30,8 +30,8 @@ impl Project {
     pub fn in_stack(self, stack: &str) -> Result<Stack, Vec<Diagnostic>> {
         let mut report = Report::default();
         let mut project = self;
-        let used = |name: &String| project.services.values().any(|service| service.networks.contains_key(name));
-        let networks = project.networks.iter().filter(|(name, _)| used(name));
+        let used: BTreeSet<&String> = project.services.values().flat_map(|service| service.networks.keys()).collect();
+        let networks = project.networks.iter().filter(|(name, _)| used.contains(name));
         let networks = networks.map(|(name, network)| (name.clone(), network.clone())).collect();
 
         let (network_names, networks) = renamed(networks, stack, named, &mut report);
