@@ -74,7 +74,15 @@ impl Canonical<'_> {
             (Shape::Pairs, Value::Map(map)) => {
                 Value::Map(map.into_iter().map(|(key, node)| (key, self.text_only(rule, node))).collect())
             }
-            (Shape::Hosts, value @ (Value::List(_) | Value::Map(_))) => Value::List(hosts(value, &at)),
+            (Shape::Hosts, value @ (Value::List(_) | Value::Map(_))) => {
+                match self.budget.text(repeated_bytes(&value), &at) {
+                    Ok(()) => Value::List(hosts(value, &at)),
+                    Err(excess) => {
+                        self.report.add(excess);
+                        Value::Null
+                    }
+                }
+            }
             (Shape::Names, Value::List(names)) => {
                 let name = |node: &Node| Some((node.as_text()?.to_owned(), Node::new(Value::Null, &node.at)));
                 Value::Map(names.iter().filter_map(name).collect())
@@ -205,6 +213,12 @@ impl Canonical<'_> {
             self.report.error(&other.at, "`external.name` and `name` are both there", advice);
         }
     }
+}
+
+/// [`hosts`] repeats a name for each of its addresses.
+fn repeated_bytes(value: &Value) -> usize {
+    let Value::Map(map) = value else { return 0 };
+    map.iter().map(|(name, addresses)| name.len() * (addresses.size().values - 1)).sum()
 }
 
 /// `NAME=ADDRESS` for each address.

@@ -7,10 +7,11 @@ use crate::{
     diagnostic::Report,
     interpolate::{Variables, expand},
     limits::Budget,
+    tree::Size,
 };
 
 /// How values are read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Format {
     /// As Docker Compose does: without quotes and comments, and with variables replaced.
     Compose,
@@ -46,6 +47,10 @@ pub(crate) fn entries(
             continue;
         }
         let at = Position { file: file.clone(), line: index + 1, column: line.len() - statement.len() + 1 };
+        if let Err(excess) = budget.spend(Size { values: 1, ..Size::default() }, &at) {
+            report.add(excess);
+            break;
+        }
         let statement = statement.strip_prefix("export ").map_or(statement, str::trim_start);
         let separators: &[char] = if format == Format::Raw { &['='] } else { &['=', ':'] };
         let (name, raw) = match statement.split_once(separators) {

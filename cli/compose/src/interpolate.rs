@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     Position,
     diagnostic::Report,
-    limits::{Budget, MAX_DEPTH},
-    tree::{Node, Size, Value},
+    limits::{Budget, MAX_DEPTH, MAX_TEXT_BYTES},
+    tree::{Node, Value},
 };
 
 pub(crate) type Variables = BTreeMap<String, String>;
@@ -46,10 +46,7 @@ pub(crate) fn expand(
         report.note(at, format!("the variable {name} is not set"), advice);
     }
     match expanded {
-        Ok(expanded) => {
-            let size = Size { values: 0, text_bytes: expanded.len(), depth: 0 };
-            budget.spend(size, at).map_err(|excess| report.add(excess)).ok().map(|()| expanded)
-        }
+        Ok(expanded) => budget.text(expanded.len(), at).map_err(|excess| report.add(excess)).ok().map(|()| expanded),
         Err((problem, advice)) => {
             report.error(at, problem, advice);
             None
@@ -163,10 +160,10 @@ impl<'a> Template<'a> {
     }
 
     fn put(&mut self, value: &str, out: &mut String) -> Result<(), Wrong> {
-        self.room = self
-            .room
-            .checked_sub(value.len())
-            .ok_or_else(|| ("the values of the variables are too long".to_owned(), "use them less often".to_owned()))?;
+        self.room = self.room.checked_sub(value.len()).ok_or_else(|| {
+            let advice = format!("the files may have {} MiB of text; use them less often", MAX_TEXT_BYTES >> 20);
+            ("the values of the variables are too long".to_owned(), advice)
+        })?;
         out.push_str(value);
         Ok(())
     }

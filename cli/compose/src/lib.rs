@@ -43,6 +43,7 @@ use std::{collections::BTreeMap, io};
 
 pub use diagnostic::{Diagnostic, Position, Severity, Spanned};
 pub use keys::KEYS;
+pub use limits::MAX_FILE_BYTES;
 pub use model::*;
 pub use shape::{Key, Verdict};
 pub use stack::{IMAGE_LABEL, NAMESPACE_LABEL, Stack};
@@ -70,7 +71,7 @@ pub struct Surroundings {
     pub profiles: Vec<String>,
 }
 
-/// Reads a file that a stack file mentions.
+/// Reads a file that a stack file mentions. It should fail with `FileTooLarge` after [`MAX_FILE_BYTES`].
 pub type ReadFile<'a> = dyn Fn(&str) -> io::Result<Vec<u8>> + 'a;
 
 #[derive(Debug)]
@@ -92,6 +93,11 @@ impl Loaded {
 pub fn load(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Result<Loaded, Vec<Diagnostic>> {
     let mut loader = Loader::new(around, read, true);
     let mut tree = loader.merged(files);
+    // The tree lacks what did not fit, so further diagnostics would mislead.
+    if let Err(excess) = loader.budget.check() {
+        loader.report.add(excess);
+        return Err(loader.report.finish());
+    }
     normal::activate(&mut tree, around, &mut loader);
     check::check(keys::root(), &mut tree, &mut loader.report);
     normal::normalize(&mut tree, &mut loader);

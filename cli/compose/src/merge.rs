@@ -47,8 +47,8 @@ pub(crate) fn merge(rule: Option<&Rule>, earlier: Node, later: Node) -> Node {
             Value::List(items)
         }
         (_, Value::List(mut items), Value::List(later)) => {
-            let new: Vec<Node> =
-                later.into_iter().filter(|node| !items.iter().any(|i| i.value == node.value)).collect();
+            let present: BTreeSet<&Value> = items.iter().map(|item| &item.value).collect();
+            let new: Vec<Node> = later.into_iter().filter(|node| !present.contains(&node.value)).collect();
             items.extend(new);
             Value::List(items)
         }

@@ -1,9 +1,10 @@
 //! One way to say each thing: profiles, files with variables, and keys that mean the same as others.
 
 use shoal_common::Invalid;
+use std::collections::BTreeSet;
 
 use crate::{
-    Position, Surroundings,
+    Diagnostic, Position, Source, Surroundings,
     dotenv::{self, Format},
     forms,
     sources::Loader,
@@ -46,7 +47,7 @@ pub(crate) fn normalize(tree: &mut Node, loader: &mut Loader<'_>) {
             service.slot("networks.default");
         }
         if let Some(name) = service.take("container_name") {
-            add_alias(service, &name);
+            add_alias(service, &name, loader);
         }
     }
     links(services, loader);
@@ -156,6 +157,10 @@ fn environment(service: &mut Node, loader: &mut Loader<'_>) {
     }
     variables.retain(|name, node| match (&node.value, loader.variables.get(name)) {
         (Value::Null, Some(value)) => {
+            if let Err(excess) = loader.budget.text(value.len(), &node.at) {
+                loader.report.add(excess);
+                return false;
+            }
             node.value = Value::Text { text: value.clone(), plain: false };
             true
         }
@@ -183,16 +188,32 @@ fn label_files(service: &mut Node, loader: &mut Loader<'_>) {
 }
 
 fn variables_of(path: &str, required: bool, format: Format, at: &Position, loader: &mut Loader<'_>) -> Map {
-    let source = if required { loader.source(path, at).map(Some) } else { loader.source_if_there(path, at) };
-    let source = match source {
-        Ok(Some(source)) => source,
-        Ok(None) => return Map::new(),
-        Err(wrong) => {
-            loader.report.add(wrong);
-            return Map::new();
-        }
-    };
-    let entries = dotenv::entries(&source, format, &loader.variables, &mut loader.budget, &mut loader.report);
+    copy_of_file(path, required, format, at, loader).unwrap_or_else(|wrong| {
+        loader.report.add(wrong);
+        Map::new()
+    })
+}
+
+/// A file is read once, and each use of it counts as a copy.
+fn copy_of_file(
+    path: &str,
+    required: bool,
+    format: Format,
+    at: &Position,
+    loader: &mut Loader<'_>,
+) -> Result<Map, Diagnostic> {
+    let key = (path.to_owned(), format);
+    if !loader.variable_files.contains_key(&key) {
+        let source = if required { Some(loader.source(path, at)?) } else { loader.source_if_there(path, at)? };
+        let Some(source) = source else { return Ok(Map::new()) };
+        let variables = Node::new(Value::Map(variables_in(&source, format, loader)), at);
+        loader.variable_files.insert(key.clone(), variables);
+    }
+    Ok(std::mem::take(loader.budget.copy(&loader.variable_files[&key], at)?.keys()))
+}
+
+fn variables_in(source: &Source, format: Format, loader: &mut Loader<'_>) -> Map {
+    let entries = dotenv::entries(source, format, &loader.variables, &mut loader.budget, &mut loader.report);
     if let Some(entry) = entries.iter().find(|entry| entry.depends_on_format && format == Format::Compose) {
         let advice =
             "'docker stack deploy' keeps quotation marks, comments and dollar signs; for that, add `format: raw`";
@@ -212,7 +233,7 @@ fn links(services: &mut Map, loader: &mut Loader<'_>) {
         let text = link.as_text().unwrap_or_default();
         let (name, alias) = text.split_once(':').unwrap_or((text, text));
         match services.get_mut(name) {
-            Some(service) if alias != name => add_alias(service, &Node::text(alias, &link.at)),
+            Some(service) if alias != name => add_alias(service, &Node::text(alias, &link.at), loader),
             Some(_) => {}
             None => {
                 let advice = "the link has no effect; expected a service of this project";
@@ -224,7 +245,7 @@ fn links(services: &mut Map, loader: &mut Loader<'_>) {
 
 /// Removes dependencies on services that are not there. Swarm ignores `depends_on`, so its files can have such.
 fn dependencies(services: &mut Map, loader: &mut Loader<'_>) {
-    let names: Vec<String> = services.keys().cloned().collect();
+    let names: BTreeSet<String> = services.keys().cloned().collect();
     for dependencies in services.values_mut().filter_map(|service| service.keys().get_mut("depends_on")) {
         dependencies.keys().retain(|name, node| {
             if node.get("condition").is_none() {
@@ -259,11 +280,14 @@ fn jobs(services: &mut Map, loader: &mut Loader<'_>) {
 }
 
 /// Gives a service another name in all of its networks.
-fn add_alias(service: &mut Node, alias: &Node) {
+fn add_alias(service: &mut Node, alias: &Node, loader: &mut Loader<'_>) {
     for network in service.slot("networks").keys().values_mut() {
         let aliases = network.slot("aliases").items();
         if !aliases.iter().any(|other| other.as_text() == alias.as_text()) {
-            aliases.push(alias.clone());
+            match loader.budget.copy(alias, &alias.at) {
+                Ok(alias) => aliases.push(alias),
+                Err(excess) => return loader.report.add(excess),
+            }
         }
     }
 }

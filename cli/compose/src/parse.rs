@@ -6,19 +6,13 @@ use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 use crate::{
     Diagnostic, Position, Source,
     diagnostic::error,
-    limits::{Budget, MAX_DEPTH, MAX_FILE_BYTES},
+    limits::{Budget, MAX_DEPTH},
     tree::{Map, Node, Size, Tag, Value},
 };
 
 /// The documents of a file. Most files have one.
 pub(crate) fn documents(source: &Source, budget: &mut Budget) -> Result<Vec<Node>, Diagnostic> {
     let file: Arc<str> = source.name.as_str().into();
-    let start = Position { file: file.clone(), line: 1, column: 1 };
-    budget.spend(Size { text_bytes: source.text.len(), ..Size::default() }, &start)?;
-    if source.text.len() > MAX_FILE_BYTES {
-        let problem = format!("the file has {} bytes", source.text.len());
-        return Err(error(&start, problem, format!("at most {MAX_FILE_BYTES} are read")));
-    }
     let text = source.text.trim_start_matches('\u{feff}');
     let mut reader = Reader { file, events: Parser::new_from_str(text), anchors: BTreeMap::new(), budget };
     let mut documents = Vec::new();
@@ -110,6 +104,7 @@ impl<'a> Reader<'a> {
                 (Event::Scalar(key, style, ..), at) => (key.into_owned(), style == ScalarStyle::Plain, at),
                 (_, at) => return Err(error(&at, "this key is not text", "write it as `KEY: value`")),
             };
+            self.budget.text(key.len(), &at)?;
             let (event, value_at) = self.next()?;
             let mut node = self.node(event, value_at, depth + 1)?;
             node.at = at;
@@ -213,7 +208,7 @@ mod tests {
         let nine = |name: char, of: char| format!("{name}: &{name} [{}]\n", vec![format!("*{of}"); 9].join(","));
         let laughs = "abcdefghi".chars().zip("bcdefghij".chars());
         let bomb = laughs.fold("a: &a [lol,lol,lol]\n".to_owned(), |text, (of, name)| text + &nine(name, of));
-        assert!(parse(&bomb).unwrap_err().contains("more than 100000 values"));
+        assert!(parse(&bomb).unwrap_err().contains("more than 250000 values"));
 
         let long = format!("a: &a {}\nb: [{}]", "x".repeat(500_000), vec!["*a"; 50].join(","));
         assert!(parse(&long).unwrap_err().contains("more than 16 MiB of text"));
@@ -221,7 +216,5 @@ mod tests {
         let deep = |name, inner| format!("{name}: &{name} {}{inner}{}\n", "[".repeat(40), "]".repeat(40));
         assert!(parse(&format!("{}{}", "[".repeat(100), "]".repeat(100))).unwrap_err().contains("nested too deeply"));
         assert!(parse(&(deep("a", "") + &deep("b", "*a"))).unwrap_err().contains("nested too deeply"));
-
-        assert!(parse(&" ".repeat(MAX_FILE_BYTES + 1)).unwrap_err().contains("at most 1048576 are read"));
     }
 }

@@ -1,6 +1,6 @@
 //! Several files to one tree: `-c`, `include` and `extends`.
 
-use std::{collections::BTreeMap, io};
+use std::{collections::BTreeMap, io, rc::Rc};
 
 use crate::{
     Diagnostic, Position, ReadFile, Source, Surroundings,
@@ -10,17 +10,22 @@ use crate::{
     dotenv::{self, Format},
     interpolate::{Variables, interpolate},
     keys,
-    limits::{Budget, MAX_DEPTH},
+    limits::{Budget, MAX_DEPTH, MAX_FILE_BYTES},
     merge::{merge, settle},
     parse,
     tree::{Map, Node, Value},
 };
+
+/// How many services an error suggests.
+const MAX_SHOWN_NAMES: usize = 20;
 
 pub(crate) struct Loader<'a> {
     read: &'a ReadFile<'a>,
     around: &'a Surroundings,
     interpolated: bool,
     pub(crate) variables: Variables,
+    /// The files of `env_file` and `label_file` that have been read, each as a map.
+    pub(crate) variable_files: BTreeMap<(String, Format), Node>,
     pub(crate) budget: Budget,
     pub(crate) report: Report,
 }
@@ -28,16 +33,33 @@ pub(crate) struct Loader<'a> {
 /// What the relative paths and the variables of a file refer to.
 struct Scope {
     directory: Directory,
-    variables: Variables,
+    variables: Rc<Variables>,
 }
+
+/// The services of the files that one document extends, by path. Each file is read once.
+type Bases = BTreeMap<String, Rc<Map>>;
 
 impl<'a> Loader<'a> {
     pub(crate) fn new(around: &'a Surroundings, read: &'a ReadFile<'a>, interpolated: bool) -> Self {
         let (budget, report) = (Budget::default(), Report::default());
         let variables = around.environment.clone();
-        let mut loader = Self { read, around, interpolated, variables, budget, report };
-        loader.variables = loader.with_files(around.environment.clone(), &around.env_files);
+        let mut loader =
+            Self { read, around, interpolated, variables, variable_files: BTreeMap::new(), budget, report };
+        let env_files = loader.admitted(&around.env_files);
+        loader.variables = loader.with_files(around.environment.clone(), env_files);
         loader
+    }
+
+    /// Counts files that the caller has read. Returns none of them if one does not fit.
+    fn admitted<'f>(&mut self, files: &'f [Source]) -> &'f [Source] {
+        for file in files {
+            let start = Position { file: file.name.as_str().into(), line: 1, column: 1 };
+            if let Err(excess) = self.budget.file(file.text.len(), &start) {
+                self.report.add(excess);
+                return &[];
+            }
+        }
+        files
     }
 
     /// The variables, and those of the files that are not among them. Later files take precedence.
@@ -58,8 +80,8 @@ impl<'a> Loader<'a> {
             path: self.around.directory.clone(),
             home: self.around.environment.get("HOME").filter(|home| !home.is_empty()).cloned(),
         };
-        let scope = Scope { directory, variables: self.variables.clone() };
-        let mut open = Vec::new();
+        let scope = Scope { directory, variables: Rc::new(self.variables.clone()) };
+        let (files, mut open) = (self.admitted(files), Vec::new());
         let mut tree = self.files(files, &scope, &mut open).unwrap_or_else(|| Node::new(Value::Null, &start));
         settle(&mut tree);
         tree.keys();
@@ -112,9 +134,9 @@ impl<'a> Loader<'a> {
         if !services.values().any(|service| service.get("extends").is_some()) {
             return;
         }
-        let services = services.clone();
+        let (services, mut bases) = (services.clone(), Bases::new());
         for (name, service) in document.slot("services").keys() {
-            match self.extended(name, service, &services, scope, &mut Vec::new()) {
+            match self.extended(name, service.clone(), &services, scope, &mut bases, &mut Vec::new()) {
                 Ok(extended) => *service = extended,
                 Err(wrong) => {
                     self.report.add(wrong);
@@ -128,12 +150,12 @@ impl<'a> Loader<'a> {
     fn extended(
         &mut self,
         name: &str,
-        service: &Node,
+        mut service: Node,
         services: &Map,
         scope: &Scope,
+        bases: &mut Bases,
         chain: &mut Vec<Position>,
     ) -> Result<Node, Diagnostic> {
-        let mut service = self.budget.copy(service, &service.at)?;
         let Some(mut extends) = service.take("extends") else { return Ok(service) };
         let rule = keys::root().below("services").and_then(|rule| rule.below(name));
         if let Some(rule) = rule.and_then(|rule| rule.below("extends")) {
@@ -143,30 +165,52 @@ impl<'a> Loader<'a> {
         let Some(base) = text("service") else {
             return Err(error(&extends.at, "`extends` names no service", "expected `extends: {service: NAME}`"));
         };
-        if chain.contains(&extends.at) || chain.len() == MAX_DEPTH {
+        if chain.contains(&extends.at) {
             return Err(error(&extends.at, format!("the service {name} extends itself"), "remove one `extends`"));
         }
+        if chain.len() == MAX_DEPTH {
+            let advice = format!("at most {MAX_DEPTH} levels are read");
+            return Err(error(&chain[0], "this chain of `extends` is too deep", advice));
+        }
         chain.push(extends.at.clone());
-        let found = |services: &Map| match services.get(&base) {
-            Some(service) => Ok(service.clone()),
-            None => {
-                let names: Vec<&str> = services.keys().map(String::as_str).collect();
-                let advice = format!("expected one of {}", names.join(", "));
-                Err(error(&extends.at, format!("there is no service {base} to extend"), advice))
-            }
-        };
-        let base = match text("file") {
-            None => self.extended(&base, &found(services)?, services, scope, chain)?,
+        let other = match text("file") {
+            None => None,
             Some(path) => {
-                let file = self.source(&path, &extends.at)?;
-                let scope = Scope { directory: self.directory_of(&path, scope), variables: scope.variables.clone() };
-                let document = self.documents(&file, &scope).into_iter().next();
-                let services = document.as_ref().and_then(|document| document.get("services")?.as_map());
-                let services = services.cloned().unwrap_or_default();
-                self.extended(&base, &found(&services)?, &services, &scope, chain)?
+                let scope =
+                    Scope { directory: self.directory_of(&path, scope), variables: Rc::clone(&scope.variables) };
+                Some((self.services_of(&path, &extends.at, &scope, bases)?, scope))
             }
         };
-        Ok(merge(rule, base, service))
+        let (services, scope) = other.as_ref().map_or((services, scope), |(services, scope)| (services, scope));
+        let Some(found) = services.get(&base) else {
+            let names: Vec<&str> = services.keys().take(MAX_SHOWN_NAMES).map(String::as_str).collect();
+            let more = if services.len() > names.len() { ", …" } else { "" };
+            let advice = format!("expected one of {}{more}", names.join(", "));
+            return Err(error(&extends.at, format!("there is no service {base} to extend"), advice));
+        };
+        let found = self.budget.copy(found, &extends.at)?;
+        Ok(merge(rule, self.extended(&base, found, services, scope, bases, chain)?, service))
+    }
+
+    /// The services of the file that the `extends` at `at` names.
+    fn services_of(
+        &mut self,
+        path: &str,
+        at: &Position,
+        scope: &Scope,
+        bases: &mut Bases,
+    ) -> Result<Rc<Map>, Diagnostic> {
+        if let Some(services) = bases.get(path) {
+            return Ok(Rc::clone(services));
+        }
+        let file = self.source(path, at)?;
+        let document = self.documents(&file, scope).into_iter().next();
+        // If the file did not fit, its services are not missing.
+        self.budget.check()?;
+        let services = document.and_then(|mut document| document.take("services"));
+        let services = Rc::new(services.map(|mut services| std::mem::take(services.keys())).unwrap_or_default());
+        bases.insert(path.to_owned(), Rc::clone(&services));
+        Ok(services)
     }
 
     /// Puts the included files below a document, whose own values take precedence.
@@ -193,23 +237,33 @@ impl<'a> Loader<'a> {
         let Some(first) = paths.first() else {
             return Err(error(&entry.at, "`include` names no file", "expected `include: [FILE]`"));
         };
-        if open.contains(first) || open.len() == MAX_DEPTH {
+        if open.contains(first) {
             return Err(error(&entry.at, format!("{} includes itself", self.shown(first)), "remove one `include`"));
+        }
+        if open.len() == MAX_DEPTH {
+            let advice = format!("at most {MAX_DEPTH} levels are read");
+            return Err(error(&entry.at, "this chain of `include` is too deep", advice));
         }
         let mut directory = self.directory_of(first, scope);
         if let Some(path) = entry.get("project_directory").and_then(Node::as_text) {
             path.clone_into(&mut directory.path);
         }
-        let mut env_files = Vec::new();
-        for path in texts(entry, "env_file") {
-            env_files.push(self.source(&path, &entry.at)?);
-        }
+        let mut env_files = self.sources(&texts(entry, "env_file"), &entry.at)?;
         if env_files.is_empty() {
             let path = directory.resolve(".env");
-            env_files.extend((self.read)(&path).ok().and_then(|bytes| self.utf8(&path, bytes)));
+            match self.bytes(&path, &entry.at)? {
+                Ok(bytes) => env_files.extend(self.utf8(&path, bytes, &entry.at).ok()),
+                Err(wrong) if wrong.kind() == io::ErrorKind::FileTooLarge => {
+                    return Err(self.unreadable(&path, &entry.at, &wrong));
+                }
+                Err(_) => {}
+            }
         }
-        let variables = self.with_files(scope.variables.clone(), &env_files);
-        let files: Vec<Source> = paths.iter().map(|path| self.source(path, &entry.at)).collect::<Result<_, _>>()?;
+        let variables = match env_files.is_empty() {
+            true => Rc::clone(&scope.variables),
+            false => Rc::new(self.with_files(Variables::clone(&scope.variables), &env_files)),
+        };
+        let files = self.sources(&paths, &entry.at)?;
         open.push(first.clone());
         let included = self.files(&files, &Scope { directory, variables }, open);
         open.pop();
@@ -221,27 +275,49 @@ impl<'a> Loader<'a> {
         Directory { path: path.to_owned(), home: scope.directory.home.clone() }
     }
 
+    fn sources(&mut self, paths: &[String], at: &Position) -> Result<Vec<Source>, Diagnostic> {
+        paths.iter().map(|path| self.source(path, at)).collect()
+    }
+
     /// Reads a file that the value at `at` names.
-    pub(crate) fn source(&self, path: &str, at: &Position) -> Result<Source, Diagnostic> {
-        let bytes = (self.read)(path).map_err(|wrong| self.unreadable(path, at, &wrong))?;
-        self.utf8(path, bytes).ok_or_else(|| error(at, format!("{} is not text", self.shown(path)), "expected UTF-8"))
+    pub(crate) fn source(&mut self, path: &str, at: &Position) -> Result<Source, Diagnostic> {
+        let bytes = self.bytes(path, at)?.map_err(|wrong| self.unreadable(path, at, &wrong))?;
+        self.utf8(path, bytes, at)
     }
 
     /// The same; `None` if there is no such file.
-    pub(crate) fn source_if_there(&self, path: &str, at: &Position) -> Result<Option<Source>, Diagnostic> {
-        match (self.read)(path) {
+    pub(crate) fn source_if_there(&mut self, path: &str, at: &Position) -> Result<Option<Source>, Diagnostic> {
+        match self.bytes(path, at)? {
+            Ok(bytes) => self.utf8(path, bytes, at).map(Some),
             Err(wrong) if wrong.kind() == io::ErrorKind::NotFound => Ok(None),
-            Ok(_) | Err(_) => self.source(path, at).map(Some),
+            Err(wrong) => Err(self.unreadable(path, at, &wrong)),
         }
     }
 
+    /// Reads a file and counts its bytes, also if it turns out to be too large. No file is read beyond the budget.
+    fn bytes(&mut self, path: &str, at: &Position) -> Result<io::Result<Vec<u8>>, Diagnostic> {
+        self.budget.check()?;
+        let read = (self.read)(path);
+        let bytes = match &read {
+            Ok(bytes) => bytes.len(),
+            Err(wrong) if wrong.kind() == io::ErrorKind::FileTooLarge => MAX_FILE_BYTES,
+            Err(_) => 0,
+        };
+        self.budget.file(bytes, at).map(|()| read)
+    }
+
     fn unreadable(&self, path: &str, at: &Position, wrong: &io::Error) -> Diagnostic {
-        let advice = "only files of this host are read; check the path";
+        let advice = match wrong.kind() {
+            io::ErrorKind::FileTooLarge => "check the path, or split the file",
+            _ => "only files of this host are read; check the path",
+        };
         error(at, format!("cannot read {}: {wrong}", self.shown(path)), advice)
     }
 
-    fn utf8(&self, path: &str, bytes: Vec<u8>) -> Option<Source> {
-        Some(Source { name: self.shown(path).to_owned(), text: String::from_utf8(bytes).ok()? })
+    fn utf8(&self, path: &str, bytes: Vec<u8>, at: &Position) -> Result<Source, Diagnostic> {
+        let name = self.shown(path).to_owned();
+        let text = String::from_utf8(bytes).map_err(|_| error(at, format!("{name} is not text"), "expected UTF-8"))?;
+        Ok(Source { name, text })
     }
 
     /// The path as a user would write it: relative if it is below the project's directory.

@@ -10,7 +10,7 @@ use crate::Position;
 /// Sorted, so that two runs print the same.
 pub(crate) type Map = BTreeMap<String, Node>;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Node {
     pub(crate) value: Value,
     /// The position of the node's key, or of the node itself in a list.
@@ -18,7 +18,7 @@ pub(crate) struct Node {
     pub(crate) tag: Option<Tag>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Value {
     Null,
     Text {
@@ -31,7 +31,7 @@ pub(crate) enum Value {
 }
 
 /// How a node replaces that of an earlier file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tag {
     /// `!reset`: the key is removed.
     Reset,
@@ -137,7 +137,10 @@ impl Node {
             Value::Null => Size::default(),
             Value::Text { text, .. } => Size { text_bytes: text.len(), ..Size::default() },
             Value::List(items) => items.iter().fold(Size::default(), below),
-            Value::Map(map) => map.values().fold(Size::default(), below),
+            Value::Map(map) => {
+                let keys = Size { text_bytes: map.keys().map(String::len).sum(), ..Size::default() };
+                map.values().fold(keys, below)
+            }
         };
         Size { values: sum.values + 1, depth: sum.depth + 1, ..sum }
     }
