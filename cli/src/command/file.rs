@@ -4,7 +4,7 @@ use shoal_common::file::FileKind;
 use shoal_proto::pb;
 use std::{
     fs,
-    io::{Read as _, stdin},
+    io::{ErrorKind, stdin},
     path::Path,
 };
 
@@ -14,7 +14,7 @@ use crate::{
     client::{Client, request_id},
     failure::Failure,
     out,
-    request::map,
+    request::{file::read_at_most, map},
     view::file::{Row, inspected},
 };
 
@@ -85,12 +85,31 @@ async fn remove(client: &Client, request: pb::RemoveFilesRequest) -> Result<(), 
     client.control().remove_files(request).await?.into_inner().names.iter().try_for_each(out::line)
 }
 
+/// The managers check the exact limit of each kind.
 fn content(file: &Path) -> Result<Vec<u8>, Failure> {
-    let mut content = Vec::new();
+    let [secret, config] = [FileKind::Secret, FileKind::Config].map(FileKind::max_bytes);
     let read = match file == Path::new("-") {
-        true => stdin().read_to_end(&mut content).map(drop),
-        false => fs::read(file).map(|read| content = read),
+        true => read_at_most(stdin(), config),
+        false => fs::File::open(file).and_then(|file| read_at_most(file, config)),
     };
-    read.map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))?;
-    Ok(content)
+    read.map_err(|error| {
+        let why = match error.kind() {
+            ErrorKind::FileTooLarge => {
+                format!("it is too large: a secret may have {secret} bytes, and a config {config}")
+            }
+            _ => error.to_string(),
+        };
+        Failure::usage(format!("cannot read {}: {why}", file.display()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_without_an_end_is_refused() {
+        let said = content(Path::new("/dev/zero")).unwrap_err().message;
+        assert!(said.ends_with("a secret may have 512000 bytes, and a config 1024000"), "{said}");
+    }
 }

@@ -2,12 +2,12 @@
 
 use prost::Message as _;
 use shoal_common::Name;
-use shoal_compose::{Diagnostic, Payload, Source, Spanned, Surroundings};
+use shoal_compose::{Diagnostic, MAX_FILE_BYTES, Payload, Source, Spanned, Surroundings};
 use shoal_proto::pb;
 use std::{
     collections::{BTreeMap, BTreeSet},
     env, fs,
-    io::{self, Read as _, stdin},
+    io::{self, stdin},
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -25,7 +25,10 @@ use crate::{
     failure::{Exit, Failure},
     out,
     progress::follow::{follow, follow_kept},
-    request::compose::deployment,
+    request::{
+        compose::deployment,
+        file::{read_at_most, text_at_most},
+    },
     view::stack::Row,
 };
 
@@ -297,17 +300,16 @@ impl Read {
 }
 
 fn source(path: &Path) -> Result<Source, Failure> {
-    let mut text = String::new();
-    let (name, done) = match path == Path::new("-") {
-        true => ("standard input".to_owned(), stdin().read_to_string(&mut text).map(drop)),
-        false => (path.display().to_string(), fs::read_to_string(path).map(|read| text = read)),
+    let (name, text) = match path == Path::new("-") {
+        true => ("standard input".to_owned(), text_at_most(stdin(), MAX_FILE_BYTES)),
+        false => (path.display().to_string(), fs::File::open(path).and_then(|file| text_at_most(file, MAX_FILE_BYTES))),
     };
-    done.map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
+    let text = text.map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
     Ok(Source { name, text })
 }
 
 fn read(path: &str) -> io::Result<Vec<u8>> {
-    fs::read(path)
+    read_at_most(fs::File::open(path)?, MAX_FILE_BYTES)
 }
 
 fn note(notes: &[Diagnostic]) {
@@ -317,4 +319,16 @@ fn note(notes: &[Diagnostic]) {
 fn failed(diagnostics: Vec<Diagnostic>) -> Failure {
     let lines: Vec<String> = diagnostics.iter().map(ToString::to_string).collect();
     Failure::usage(lines.join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_without_an_end_is_refused() {
+        let said = source(Path::new("/dev/zero")).unwrap_err().message;
+        assert_eq!(said, "cannot read /dev/zero: it is larger than the limit of 4194304 bytes");
+        assert_eq!(read("/dev/zero").unwrap_err().kind(), io::ErrorKind::FileTooLarge);
+    }
 }

@@ -1,14 +1,17 @@
 //! Environment variables: `NAME=VALUE`, `NAME` to copy the variable from this process, and files with such lines.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use shoal_compose::MAX_FILE_BYTES;
+use std::{collections::BTreeMap, fs::File, path::PathBuf};
 
+use super::file::text_at_most;
 use crate::failure::Failure;
 
 /// Reads the files in order, then the flags. The last value wins.
 pub(crate) fn collect(files: &[PathBuf], given: &[String]) -> Result<BTreeMap<String, String>, Failure> {
     let mut out = BTreeMap::new();
     for path in files {
-        let text = std::fs::read_to_string(path)
+        let text = File::open(path)
+            .and_then(|file| text_at_most(file, MAX_FILE_BYTES))
             .map_err(|e| Failure::usage(format!("cannot read the env-file {}: {e}", path.display())))?;
         for line in text.lines().map(str::trim_start).filter(|l| !l.is_empty() && !l.starts_with('#')) {
             add(&mut out, line, here)?;
@@ -51,6 +54,12 @@ mod tests {
         assert_eq!(got, want.into_iter().map(|(k, v)| (k.to_owned(), v.to_owned())).collect());
         assert!(collect(&[], &["=x".into()]).is_err());
         assert!(collect(&[PathBuf::from("/nonexistent/env")], &[]).is_err());
+    }
+
+    #[test]
+    fn a_file_without_an_end_is_refused() {
+        let said = collect(&["/dev/zero".into()], &[]).unwrap_err().message;
+        assert_eq!(said, "cannot read the env-file /dev/zero: it is larger than the limit of 4194304 bytes");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use shoal_common::file::{FileKind, FileMount};
 use shoal_proto::pb;
 use shoal_template::Template;
+use std::io::{self, Read};
 
 use crate::failure::Failure;
 
@@ -29,6 +30,22 @@ pub(super) fn mount(kind: FileKind, text: &str) -> Result<pb::FileMount, Failure
         }
     }
     if file.name.is_empty() { Err(refused(text, "source=NAME is missing")) } else { Ok(file) }
+}
+
+/// Reads to the end, but fails after `max_bytes`: a device or a pipe may never end.
+pub(crate) fn read_at_most(from: impl Read, max_bytes: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    from.take(max_bytes as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > max_bytes {
+        let why = format!("it is larger than the limit of {max_bytes} bytes");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, why));
+    }
+    Ok(bytes)
+}
+
+/// The same for text.
+pub(crate) fn text_at_most(from: impl Read, max_bytes: usize) -> io::Result<String> {
+    io::read_to_string(&read_at_most(from, max_bytes)?[..])
 }
 
 /// Refuses content that is no template.
@@ -70,6 +87,12 @@ pub(super) fn update(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_may_have_exactly_its_limit() {
+        assert_eq!(read_at_most(&b"abc"[..], 3).unwrap(), b"abc");
+        assert_eq!(read_at_most(io::repeat(0), 3).unwrap_err().to_string(), "it is larger than the limit of 3 bytes");
+    }
 
     #[test]
     fn a_mount_is_written_as_in_docker() {
