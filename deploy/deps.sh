@@ -67,6 +67,17 @@ missing_for_test() {
     have git || echo git
 }
 
+# The common beginning of the names of libFuzzer's archives. LLVM's own build of them links with any stable Rust.
+libfuzzer() {
+    compgen -G '/usr/lib/llvm-*/lib/clang/*/lib/linux/libclang_rt.fuzzer_no_main-*.a' | sed -n '$s/_no_main-.*//p'
+}
+
+missing_for_fuzz() {
+    [ -n "$(libfuzzer)" ] || echo libclang-rt-dev
+    have g++ || echo g++
+    have jq || echo jq
+}
+
 rust_is_new_enough() {
     have cargo && have rustc || return 1
     local found
@@ -125,7 +136,8 @@ install_rust() {
     rust_is_new_enough
 }
 
-# deps [build] [lab] [test]: installs what these groups lack; by default, all three. If it cannot, prints why and fails.
+# deps [build] [lab] [test] [fuzz]: installs what these groups lack; by default, the first three. If it cannot, prints why
+# and fails.
 deps() {
     [ $# -gt 0 ] || set -- build lab test
     local group packages

@@ -106,6 +106,9 @@ impl<R: Read> Read for Hashed<R> {
 }
 
 #[cfg(test)]
+mod fuzz;
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::bootstrap::tests::founded_state;

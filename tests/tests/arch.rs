@@ -61,6 +61,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "shoal-tunnel",
         ],
     ),
+    ("shoal-fuzz", &[]),
     // rt for the identities and mutual TLS of simulated hosts (tests/bench).
     ("shoal-tests", &["shoal-common", "shoal-rt", "shoal-state", "shoal-control", "shoal-plan", "shoal-proto"]),
 ];
@@ -119,7 +120,10 @@ fn every_crate_imports_only_what_it_may() {
             wrong.push(format!("{name} is not in MAY_IMPORT"));
             continue;
         };
-        for import in imports(package).intersection(&members).filter(|i| !may.contains(i)) {
+        // The tests of any crate may use the fuzzer.
+        let ships = |name| package.dependencies.iter().any(|d| d.name == name && d.kind != DependencyKind::Development);
+        let is_allowed = |import| may.contains(&import) || (import == "shoal-fuzz" && !ships(import));
+        for import in imports(package).intersection(&members).filter(|import| !is_allowed(**import)) {
             wrong.push(format!("{name} may not import {import}"));
         }
     }

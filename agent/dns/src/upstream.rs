@@ -188,4 +188,6 @@ impl<'a> Exchange<'a> {
 }
 
 #[cfg(test)]
+mod fuzz;
+#[cfg(test)]
 mod tests;

@@ -20,6 +20,8 @@ mod attached;
 pub mod cni;
 pub mod docker;
 mod fields;
+#[cfg(test)]
+mod fuzz;
 mod names;
 pub mod netavark;
 mod ports;

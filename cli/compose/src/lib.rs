@@ -23,6 +23,8 @@ mod diagnostic;
 mod dotenv;
 mod emit;
 mod forms;
+#[cfg(test)]
+mod fuzz;
 mod interpolate;
 mod keys;
 mod limits;

@@ -5,6 +5,8 @@ pub(crate) mod compose;
 pub(crate) mod env;
 mod field;
 pub(crate) mod file;
+#[cfg(test)]
+mod fuzz;
 mod health;
 mod mounts;
 pub(crate) mod name;

@@ -10,6 +10,8 @@ mod compare;
 mod eval;
 mod facts;
 mod functions;
+#[cfg(test)]
+mod fuzz;
 mod header;
 mod lex;
 mod parse;

@@ -2,7 +2,7 @@ use super::*;
 use proptest::prelude::*;
 use serde_json::json;
 
-fn value() -> Value {
+pub(crate) fn value() -> Value {
     json!({
         "ID": "task-7",
         "Name": "web",

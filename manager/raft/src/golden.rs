@@ -72,7 +72,7 @@ fn rendered(level: u32) -> String {
     text + &format!("digest {}\n", digest(&state))
 }
 
-fn bytes(hex: &str) -> Vec<u8> {
+pub(crate) fn bytes(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
 }
 

@@ -16,6 +16,8 @@ use serde::{Deserialize, Serialize};
 use std::{io, sync::Arc};
 
 pub(crate) mod disk;
+#[cfg(test)]
+mod fuzz;
 mod mark;
 mod record;
 pub(crate) mod segments;

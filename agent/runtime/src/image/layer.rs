@@ -122,4 +122,6 @@ fn invalid(why: impl Into<String>) -> io::Error {
 }
 
 #[cfg(test)]
+mod fuzz;
+#[cfg(test)]
 mod tests;

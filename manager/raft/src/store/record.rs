@@ -77,7 +77,7 @@ pub(super) fn write(buffer: &mut Vec<u8>, head: Head, payload: &[u8]) -> std::io
     Ok(())
 }
 
-fn crc_of(record: &[u8]) -> u32 {
+pub(super) fn crc_of(record: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&record[..4]), &record[8..])
 }
 

@@ -24,7 +24,7 @@ use crate::{
     types::{Entry, LogId, Logged, SnapshotMeta, Vote},
 };
 
-fn log_id(term: u64, index: u64) -> LogId {
+pub(super) fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(LeaderId { term, voted_for: 1 }.to_committed(), index)
 }
 
@@ -34,7 +34,7 @@ fn entry(term: u64, index: u64, bytes: usize) -> Entry {
     Entry { log_id: log_id(term, index), payload: EntryPayload::Normal(Logged(Arc::new(proposal))) }
 }
 
-fn append(term: u64, indexes: std::ops::Range<u64>, bytes: usize) -> Op {
+pub(super) fn append(term: u64, indexes: std::ops::Range<u64>, bytes: usize) -> Op {
     let last = log_id(term, indexes.end - 1);
     let entries = indexes
         .map(|index| Pending { index, term, payload: codec::encode(&entry(term, index, bytes)).unwrap() })
@@ -58,9 +58,9 @@ fn created() -> (TempDir, Writer) {
 }
 
 /// Everything that a store contains.
-type Content = (Option<Vote>, Option<LogId>, Vec<(u64, Vec<u8>)>, Option<Vec<u8>>);
+pub(super) type Content = (Option<Vote>, Option<LogId>, Vec<(u64, Vec<u8>)>, Option<Vec<u8>>);
 
-fn content(opened: &Opened) -> io::Result<Content> {
+pub(super) fn content(opened: &Opened) -> io::Result<Content> {
     let mark = opened.writer.mark();
     let places = opened.writer.places();
     let entries = places.bounds().map_or(Ok(Vec::new()), |(first, last)| places.read(first, last + 1))?;
