@@ -71,7 +71,19 @@ pub(crate) fn duration(s: &str) -> Result<Duration, String> {
     if s == "0" {
         return Ok(Duration::ZERO);
     }
-    humantime::parse_duration(s).map_err(|_| "expected a duration such as 500ms, 10s or 1m30s".to_owned())
+    let expected = || "expected a duration such as 500ms, 10s or 1m30s".to_owned();
+    // One unit at a time: humantime 2.4 panics if its own sum overflows by exactly one second.
+    let (mut rest, mut sum) = (s, Duration::ZERO);
+    loop {
+        let unit = rest.find(char::is_alphabetic).ok_or_else(expected)?;
+        let end = rest[unit..].find(|c: char| c.is_ascii_digit()).map_or(rest.len(), |at| unit + at);
+        let part = humantime::parse_duration(&rest[..end]).ok();
+        sum = part.and_then(|part| sum.checked_add(part)).ok_or_else(expected)?;
+        rest = &rest[end..];
+        if rest.is_empty() {
+            return Ok(sum);
+        }
+    }
 }
 
 /// Parses `512m`, `1g`, `1.5GiB`: powers of 1024, as in Docker.
@@ -335,5 +347,13 @@ mod tests {
         assert_eq!(since("1970-01-01T00:00:01Z"), Ok(Since::At { epoch_ms: 1000 }));
         assert_eq!(since("10m"), Ok(Since::Ago(Duration::from_secs(600))));
         assert_eq!(duration("1m30s"), Ok(Duration::from_secs(90)));
+    }
+
+    #[test]
+    fn a_duration_is_the_sum_of_its_parts_and_does_not_overflow() {
+        assert_eq!(duration("1h 1.5m 500ms"), Ok(Duration::from_millis(3_690_500)));
+        for bad in ["", "5", "1m30", "1s0", "s", "-1s", "18446744073709551615s1000ms"] {
+            assert!(duration(bad).is_err(), "{bad}");
+        }
     }
 }
