@@ -129,5 +129,32 @@ fn decode(bytes: &[u8]) -> Option<Mark> {
         return None;
     }
     let body = bytes.get(HEAD_BYTES..)?.get(..word(8)? as usize)?;
-    (crc32c::crc32c(body) == word(12)?).then(|| codec::decode(body).ok())?
+    let mark: Mark = (crc32c::crc32c(body) == word(12)?).then(|| codec::decode(body).ok())??;
+    // No store counts this far, and the next numbers would overflow.
+    (mark.seq < u64::MAX / 2 && mark.purged.is_none_or(|last| last.index < u64::MAX)).then_some(mark)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{store::tests::log_id, suite::owner};
+
+    #[test]
+    fn a_mark_whose_numbers_would_overflow_is_unreadable() {
+        let is_read = |seq, index| {
+            let purged = Some(log_id(1, index));
+            let mark = Mark {
+                seq,
+                owner: owner(),
+                vote: None,
+                acked: None,
+                acked_seq: 0,
+                purged,
+                kept_from: 1,
+                committed: None,
+            };
+            decode(&encode(&mark).unwrap()).is_some()
+        };
+        assert_eq!([is_read(1, 1), is_read(u64::MAX, 1), is_read(1, u64::MAX)], [true, false, false]);
+    }
 }

@@ -254,8 +254,11 @@ impl Segments {
                     if let Some(next) = self.next.filter(|next| head.index != *next) {
                         return Err(damaged(format!("entry {} is where entry {next} should be", head.index)));
                     }
-                    self.next = Some(head.index + 1);
-                    end = end.max(head.index + 1);
+                    let Some(next) = head.index.checked_add(1) else {
+                        return Err(damaged(format!("no entry can have the index {}", head.index)));
+                    };
+                    self.next = Some(next);
+                    end = end.max(next);
                     let place =
                         Place { file: file.clone(), offset: at as u64, bytes: payload, seq: head.seq, term: head.term };
                     self.places.lock().insert(head.index, place);

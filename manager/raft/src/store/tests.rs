@@ -477,3 +477,14 @@ fn a_log_goes_on_behind_a_snapshot_that_was_installed() {
     // A gap is refused when it is written.
     assert!(writer.write(vec![append(2, 104..105, 100)], None).is_err());
 }
+
+#[test]
+fn numbers_that_would_overflow_are_damage() {
+    let (dir, writer) = created();
+    drop(writer);
+    let mut bytes = record::segment_head(1, &owner().incarnation).unwrap().to_vec();
+    let head = record::Head { seq: 1, synced: 0, index: u64::MAX, term: 1, kind: record::Kind::Entry };
+    record::write(&mut bytes, head, b"entry").unwrap();
+    fs::write(dir.path().join("log-00000000000000000001"), bytes).unwrap();
+    assert_eq!(code_of(open_in(dir.path())), Some(Code::Damaged));
+}
