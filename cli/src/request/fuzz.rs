@@ -13,8 +13,9 @@ use crate::{
 
 const GUIDES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/guides");
 
-const VALUES: [&str; 24] = [
+const VALUES: [&str; 25] = [
     "1m30s",
+    "2s1000ms",
     "1.5GiB",
     "0.25",
     "-1",

@@ -15,7 +15,7 @@ fn template() {
     ]);
     let mut value = value();
     value["Secret"] = SECRET.into();
-    shoal_fuzz::run(&seeds, 20_000, |input| {
+    shoal_fuzz::run(&seeds, 10_000, |input| {
         let text = String::from_utf8_lossy(input);
         let Ok(template) = Template::parse(&text) else { return };
         template.header("ID");

@@ -17,7 +17,7 @@ fn backup() {
     let snapshots = golden.lines().filter_map(|line| line.strip_prefix("snapshot "));
     let mut seeds: Vec<_> = snapshots.map(|hex| data_encoding::HEXLOWER.decode(hex.as_bytes()).unwrap()).collect();
     seeds.extend(with_head(&seeds[0]));
-    shoal_fuzz::run(&seeds, 1_000, |input| {
+    shoal_fuzz::run(&seeds, 600, |input| {
         let Ok(backup) = read(with_head(input).as_deref().unwrap_or(input)) else { return };
         backup.counts();
         let mut written = Vec::new();

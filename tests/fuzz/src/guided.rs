@@ -3,14 +3,14 @@
 use std::path::Path;
 
 #[cfg(not(fuzzing))]
-pub(crate) fn run(_: &Path, _: &[&[u8]], _: &mut dyn FnMut(&[u8])) {
+pub(crate) fn run(_: &Path, _: &[Vec<u8>], _: &mut dyn FnMut(&[u8])) {
     panic!("SHOAL_FUZZ_DIR is set, but this build has no libFuzzer: run deploy/fuzz.sh");
 }
 
 /// Runs libFuzzer with the flags in `SHOAL_FUZZ_FLAGS`. It keeps its inputs in `directory`, and ends the process.
 #[cfg(fuzzing)]
 #[allow(unsafe_code, reason = "libFuzzer has only an interface in C")]
-pub(crate) fn run(directory: &Path, seeds: &[&[u8]], mut body: &mut dyn FnMut(&[u8])) {
+pub(crate) fn run(directory: &Path, seeds: &[Vec<u8>], mut body: &mut dyn FnMut(&[u8])) {
     use std::{
         cell::Cell,
         env,

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | by default | the seeds, then random changes of them, which are the same in each run |
 //! | `SHOAL_FUZZ_INPUT=FILE` | that file |
-//! | under `deploy/fuzz.sh` | what libFuzzer derives from the seeds |
+//! | under `deploy/fuzz.sh` | what libFuzzer derives from those of the first row |
 
 #[allow(unexpected_cfgs, reason = "tests/fuzz/rustc.sh sets `fuzzing`")]
 mod guided;
@@ -25,11 +25,13 @@ pub fn run(seeds: &[impl AsRef<[u8]>], rounds: usize, mut body: impl FnMut(&[u8]
     if let Some(file) = env::var_os("SHOAL_FUZZ_INPUT") {
         return body(&fs::read(file).expect("SHOAL_FUZZ_INPUT names a file"));
     }
-    if let Some(directory) = env::var_os("SHOAL_FUZZ_DIR") {
-        return guided::run(Path::new(&directory), &seeds, &mut body);
-    }
     let mut mutator = Mutator::new(&seeds);
-    for input in seeds.iter().map(|seed| seed.to_vec()).chain((0..rounds).map(|_| mutator.input())) {
+    let inputs = seeds.iter().map(|seed| seed.to_vec()).chain((0..rounds).map(|_| mutator.input()));
+    if let Some(directory) = env::var_os("SHOAL_FUZZ_DIR") {
+        // libFuzzer rarely finds the ends of numbers in text, so it starts from the changed seeds too.
+        return guided::run(Path::new(&directory), &inputs.collect::<Vec<_>>(), &mut body);
+    }
+    for input in inputs {
         if panic::catch_unwind(AssertUnwindSafe(|| body(&input))).is_err() {
             panic!("the input was b\"{}\"", input.escape_ascii());
         }

@@ -3,7 +3,10 @@
 /// Bytes that end a range or have a meaning in many formats.
 const EDGES: &[u8] = b"\0\x01\x7f\x80\xff\n\t \"'\\$:,=-./{}[]09";
 /// Text that parsers often mishandle.
-const WORDS: [&str; 8] = ["-1", "65536", "4294967296", "18446744073709551615", "1e999", "é", "\u{1b}[2J", "../"];
+const WORDS: [&str; 5] = ["1e999", "é", "\u{1b}[2J", "../", "\r\n"];
+/// Numbers at the ends of the usual types.
+const NUMBERS: [&str; 8] =
+    ["0", "-1", "255", "65535", "65536", "4294967295", "9223372036854775807", "18446744073709551615"];
 const MAX_CHANGES: usize = 3;
 /// The longest part that one change removes or copies.
 const MAX_PART_BYTES: usize = 32;
@@ -28,14 +31,20 @@ impl<'a> Mutator<'a> {
     }
 
     fn change(&mut self, input: &mut Vec<u8>) {
-        let at = self.below(input.len() + 1);
-        let (removed, new) = match self.below(8) {
+        let mut at = self.below(input.len() + 1);
+        let (removed, new) = match self.below(11) {
             0 => (1, vec![input.get(at).unwrap_or(&0) ^ (1 << self.below(8))]),
             1 => (1, vec![self.pick(EDGES)]),
             2 => (0, vec![self.pick(EDGES)]),
             3 => (self.below(2), self.pick(&WORDS).into()),
             4 => (1 + self.below(MAX_PART_BYTES), Vec::new()),
             5 => (0, self.part()),
+            6 => (8, vec![self.pick(&[0, 0xff]); 8]),
+            // The next number, as a whole.
+            7 | 8 => {
+                at += input[at..].iter().position(u8::is_ascii_digit).unwrap_or(0);
+                (input[at..].iter().take_while(|byte| byte.is_ascii_digit()).count(), self.pick(&NUMBERS).into())
+            }
             // The length stays, and so do the offsets in binary formats.
             _ => {
                 let part = self.part();

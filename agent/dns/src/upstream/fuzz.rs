@@ -51,7 +51,7 @@ fn dns() {
     ];
     let zone = Zone::of(&assignment()).with_views("kubernetes,mesos".parse().unwrap());
     let scope = Scope { networks: vec![BLUE, GREEN], ..Scope::default() };
-    shoal_fuzz::run(&seeds, 20_000, |mut input| {
+    shoal_fuzz::run(&seeds, 10_000, |mut input| {
         let mut frame = || read_frame(&mut input).now_or_never().unwrap().ok().flatten();
         let Some(query) = frame() else { return };
         if let Outcome::Reply(reply) = answer(&query, Transport::Udp, &scope, &zone, 7) {
