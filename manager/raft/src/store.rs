@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 use std::{io, sync::Arc};
 
 pub(crate) mod disk;
+#[cfg(test)]
+mod fuzz;
 mod mark;
 pub(crate) mod migration;
 mod record;
