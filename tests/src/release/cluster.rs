@@ -13,26 +13,23 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(60);
 /// More entries than lie between two snapshots.
 const FILLER_ENTRIES: usize = 5_200;
 
-/// The image has no program, so that a record stays small. Containers mount this machine's.
-const PROGRAM: &str = "--mount type=bind,source=/bin/busybox,target=/busybox,readonly";
-
-/// What every release can make. `@` stands for [`PROGRAM`].
+/// What every release can make.
 const FIRST: &[&str] = &[
     "network create -d overlay --attachable --ipv6 --label tier=front blue",
     "network create -d bridge --subnet 172.28.5.0/24 local",
     "network create -d macvlan --subnet 192.0.2.0/24 -o parent=eth0 lan",
     "node update --label-add disk=ssd w1",
-    "service create --name gone --network blue --stop-grace-period 1s @ tiny /busybox sleep 1d",
+    "service create --name gone --network blue --stop-grace-period 1s tiny /busybox sleep 1d",
     "service rm gone",
-    "service create --name lan --network lan --stop-grace-period 1s @ tiny /busybox sleep 1d",
-    "service create --name web --network blue -p 8080:80 --constraint node.hostname==m1 --stop-grace-period 1s @ \
+    "service create --name lan --network lan --stop-grace-period 1s tiny /busybox sleep 1d",
+    "service create --name web --network blue -p 8080:80 --constraint node.hostname==m1 --stop-grace-period 1s \
      tiny /busybox httpd -f -h /",
     "service update --env-add A=1 web",
-    "service create --name each --mode global --network blue --stop-grace-period 1s @ tiny /busybox sleep 1d",
-    "run -d --name box --restart always --network blue -p 8081:80 -v data:/data @ tiny /busybox sleep 1d",
+    "service create --name each --mode global --network blue --stop-grace-period 1s tiny /busybox sleep 1d",
+    "run -d --name box --restart always --network blue -p 8081:80 -v data:/data tiny /busybox sleep 1d",
     "exec box /busybox cp /hello /data/in-volume",
     "exec box /busybox cp /hello /in-container",
-    "run --name ended --network local @ tiny /busybox cat /hello",
+    "run --name ended --network local tiny /busybox cat /hello",
 ];
 
 const STACK: &str = "
@@ -42,7 +39,7 @@ services:
     command: /busybox sleep 1d
     init: true
     secrets: [key]
-    volumes: ['/bin/busybox:/busybox:ro', 'rows:/rows']
+    volumes: ['rows:/rows']
     deploy: { update_config: { monitor: 0s }, placement: { constraints: [node.hostname==m1] } }
 volumes: { rows: {} }
 secrets: { key: { file: ./hello } }
@@ -86,7 +83,6 @@ pub struct User<'a> {
 
 impl User<'_> {
     pub fn run(self, host: &str, line: &str) -> anyhow::Result<Output> {
-        let line = line.replace('@', PROGRAM);
         self.lab.exec(host, [self.program.as_os_str()].into_iter().chain(line.split_whitespace().map(AsRef::as_ref)))
     }
 
@@ -98,7 +94,7 @@ impl User<'_> {
     fn furnish(self, files: &Path) -> anyhow::Result<()> {
         fs::write(files.join("hello"), "hello\n")?;
         fs::write(files.join("stack.yml"), STACK)?;
-        tar(files, &["-cf", "tiny.tar", "hello"])?;
+        tar(files, &["-chf", "tiny.tar", "hello", "-C", "/bin", "busybox"])?;
         let files = files.display();
         for host in self.lab.hosts() {
             self.run(host, &format!("image import {files}/tiny.tar tiny"))?.success()?;
@@ -207,7 +203,7 @@ pub(super) fn record(program: &Path, dir: &Path) -> anyhow::Result<()> {
     // The same objects as in the snapshot that follows, so that a test can compare the two.
     tar(lab.data("m1")?, &["-cJf", &format!("{out}/early-log.tar.xz"), "raft"])?;
     fill_log(&lab)?;
-    user.run("m1", "run -d --name late --network blue @ tiny /busybox sleep 1d")?.success()?;
+    user.run("m1", "run -d --name late --network blue tiny /busybox sleep 1d")?.success()?;
     fs::write(dir.join("outputs.json"), serde_json::to_string_pretty(&user.outputs()?)? + "\n")?;
     if user.knows("backup")? {
         user.run("m1", &format!("backup -o {out}/backup"))?.success()?;
@@ -216,6 +212,8 @@ pub(super) fn record(program: &Path, dir: &Path) -> anyhow::Result<()> {
     }
     lab.lab(["power-off", "m1", "w1"])?.success()?;
     for host in lab.hosts() {
+        // So that a record stays small, and has no program of others.
+        replace_program(lab.data(host)?, "/dev/null")?;
         tar(lab.data(host)?, &["-cJf", &format!("{out}/{host}.tar.xz"), "."])?;
     }
     lab.down()
@@ -240,6 +238,7 @@ pub fn load(lab: &Lab, dir: &Path) -> anyhow::Result<Outputs> {
         fs::remove_dir_all(data)?;
         fs::create_dir(data)?;
         tar(data, &["-xpf", &format!("{}/{host}.tar.xz", dir.display())])?;
+        replace_program(data, "/bin/busybox")?;
     }
     lab.lab(["start", "m1", "w1"])?.success()?;
     Ok(serde_json::from_slice(&fs::read(dir.join("outputs.json"))?)?)
@@ -270,6 +269,13 @@ pub fn carry_over(old: &Path, new: &Path) -> anyhow::Result<()> {
     };
     upgraded().inspect_err(|_| lab.gone_wrong())?;
     lab.down()
+}
+
+/// Gives the program in a host's image the content of this file.
+fn replace_program(data: &Path, content: &str) -> anyhow::Result<()> {
+    let find = ["-type", "f", "-name", "busybox", "-exec", "cp", content, "{}", ";"];
+    ensure!(Command::new("find").arg(data).args(find).status()?.success());
+    Ok(())
 }
 
 fn tar(dir: &Path, args: &[&str]) -> anyhow::Result<()> {
