@@ -15,6 +15,8 @@ use std::{
     sync::Arc,
 };
 
+use crate::tasks::keeps_network;
+
 pub(crate) type Containers = BTreeMap<WorkloadId, ContainerState>;
 
 /// The runtime's ID of a container is that of its task, such as `task-7`.
@@ -82,7 +84,7 @@ impl Namespaces {
         let sharing = assignment.containers.iter().filter(uses);
         let shared: BTreeSet<WorkloadId> = sharing.filter_map(|(_, c)| c.spec.networking.shared()).collect();
         let wanted = assignment.tasks.iter().filter(|(id, task)| match containers.get(id) {
-            Some(container) => is_alive(container) || shared.contains(id),
+            Some(container) => is_alive(container) || shared.contains(id) || keeps_network(assignment, task, container),
             None => task.desired == DesiredState::Running || shared.contains(id),
         });
         // A standalone container that has ended may be started again.

@@ -55,7 +55,7 @@ use assigned::Assigned;
 use health::{Probed, Watch};
 use life::{Checks, Life, Rest};
 pub(crate) use names::{HOST, Names, Serving};
-pub(crate) use resume::Waiting;
+pub(crate) use resume::{Waiting, keeps_network};
 use step::{Image, Unstarted};
 pub use template::check_templates;
 use work::Outcome;
@@ -80,6 +80,8 @@ pub(crate) struct Tasks {
     line: watch::Receiver<Line>,
     waiting: watch::Sender<Waiting>,
     lives: BTreeMap<WorkloadId, Life>,
+    /// When the last pass began. It has seen the deadlines before that.
+    looked_at: Instant,
     work: JoinSet<(WorkloadId, Outcome)>,
     /// Health checks under way, each with the start of the container that it is about.
     probes: JoinSet<(WorkloadId, u64, Probed)>,
@@ -108,6 +110,7 @@ impl Tasks {
             line,
             waiting: watch::Sender::default(),
             lives: BTreeMap::new(),
+            looked_at: Instant::now(),
             work: JoinSet::new(),
             probes: JoinSet::new(),
             fetches: Arc::new(Semaphore::new(FETCHES)),
@@ -175,7 +178,7 @@ impl Tasks {
         let due = self.lives.values().filter(|life| !life.busy).filter_map(Life::due);
         // Then it may resume, and later its files are deleted.
         let ended = self.lives.values().filter_map(|life| life.ended_at);
-        let after_end = ended.flat_map(|at| [at + resume::PATIENCE, at + KEPT_FOR]).filter(|at| *at > now);
+        let after_end = ended.flat_map(|at| [at + resume::PATIENCE, at + KEPT_FOR]).filter(|at| *at > self.looked_at);
         due.chain(explains).chain(after_end).min()
     }
 
@@ -271,6 +274,7 @@ impl Tasks {
 
     /// Does the next step of each task that has one.
     fn look(&mut self) {
+        self.looked_at = Instant::now();
         let assignment = self.assignment.borrow().clone();
         if assignment.node.is_none() {
             // Without an assignment, running containers are left alone.

@@ -33,9 +33,8 @@ impl Tasks {
         let mut waiting = Waiting::new();
         for (id, task) in &assignment.tasks {
             let Some(life) = self.lives.get_mut(id) else { continue };
-            let is_down = matches!(containers.get(id), Some(ContainerState::Exited(exit)) if exit.is_by_host())
-                && (task.desired, task.known) == (DesiredState::Running, TaskState::Running)
-                && life.failure.is_none();
+            let is_down =
+                containers.get(id).is_some_and(|container| is_down(task, container)) && life.failure.is_none();
             if !is_down && std::mem::take(&mut life.resumes) {
                 life.ended_at = None;
             }
@@ -61,6 +60,17 @@ impl Tasks {
             std::mem::replace(known, waiting) != *known
         });
     }
+}
+
+/// Whether its host has ended it, and the managers have not heard of that.
+fn is_down(task: &TaskAssignment, container: &ContainerState) -> bool {
+    matches!(container, ContainerState::Exited(exit) if exit.is_by_host())
+        && (task.desired, task.known) == (DesiredState::Running, TaskState::Running)
+}
+
+/// Whether a task that has ended may resume as far as its addresses go. Then it keeps its network.
+pub(crate) fn keeps_network(assignment: &Assignment, task: &TaskAssignment, container: &ContainerState) -> bool {
+    task.resumes && is_down(task, container) && shared_address(assignment, task).is_none()
 }
 
 /// Why the task cannot start without a manager.

@@ -274,6 +274,7 @@ mod tests {
         assert_eq!(tasks.wake_at(), None);
         let ended = Instant::now();
         tasks.lives.entry(WorkloadId(1)).or_default().ended_at = Some(ended);
+        tasks.looked_at = ended + KEPT_FOR / 2;
         assert_eq!(tasks.wake_at(), Some(ended + KEPT_FOR));
         assert_eq!(tasks.kept(), [WorkloadId(1)].into());
     }
