@@ -165,8 +165,9 @@ pub(crate) fn port(node: Node, _: &mut Report) -> Result<Vec<Node>, Invalid> {
     let one = |(target, published): (u16, Option<u16>)| {
         let mut port = node.clone();
         *port.slot("target") = Node::text(target.to_string(), &node.at);
-        if let Some(published) = published {
-            *port.slot("published") = Node::text(published.to_string(), &node.at);
+        match published {
+            Some(0) | None => drop(port.take("published")),
+            Some(published) => *port.slot("published") = Node::text(published.to_string(), &node.at),
         }
         port
     };

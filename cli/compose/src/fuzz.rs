@@ -47,10 +47,6 @@ fn compose() {
             Err(all) => return assert!(all.iter().any(|d| d.severity == Severity::Error), "no error says why"),
         };
         let _ = merge(&files, &around, &read);
-        // Not done: the port 0 in a range stays 0, but alone it means any free port.
-        if loaded.project.services.values().flat_map(|service| &service.ports).any(|port| port.published == Some(0)) {
-            return;
-        }
         let written = loaded.to_yaml();
         match load(&[source("written.yaml", &written)], &Surroundings::default(), &read) {
             Ok(again) => assert_eq!(again.project, loaded.project, "{written}"),
