@@ -33,6 +33,8 @@ pub(crate) struct Stage {
     pub(crate) runtime: Runtime,
     /// For the calls of a user, whose program would not wait for the tasks of thousands of simulated hosts.
     user: Runtime,
+    /// The heartbeat of a real host does not wait for the assignments of thousands of others.
+    pub(crate) heartbeats: Runtime,
     pub(crate) managers: Vec<Manager>,
     pub(crate) lab: Lab,
     _first: First,
@@ -52,7 +54,8 @@ impl Stage {
         let first = come_first()?;
         let runtime = runtime_of(lab.init(GATE)?)?;
         let user = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let mut stage = Self { runtime, user, managers: Vec::new(), lab, _first: first };
+        let heartbeats = runtime_of(lab.init(GATE)?)?;
+        let mut stage = Self { runtime, user, heartbeats, managers: Vec::new(), lab, _first: first };
         let nodes = stage.cluster_by(&stage.socket("m1")?).nodes()?;
         let described = nodes.into_iter().filter_map(|node| Some((node.id, node.role, node.description?)));
         for (id, role, host) in described {

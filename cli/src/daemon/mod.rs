@@ -74,6 +74,7 @@ pub(crate) fn run(args: &Daemon, socket: &Path) -> Result<(), Failure> {
     let for_raft = apart::runtime("raft")?;
     let for_hosts = tokio::runtime::Builder::new_multi_thread().thread_name("hosts").enable_all().build()?;
     let for_heartbeats = apart::runtime("heartbeats")?;
+    for_heartbeats.spawn(async { prefer_this_thread() });
     let [raft, hosts, heartbeats] = [&for_raft, &for_hosts, &for_heartbeats].map(|runtime| runtime.handle().clone());
     let threads = Threads { raft, hosts, heartbeats };
     let done = runtime.block_on(async {
@@ -93,6 +94,14 @@ pub(crate) fn run(args: &Daemon, socket: &Path) -> Result<(), Failure> {
 /// Checks a configuration file as the daemon does at its start. Returns what is valid, but does not fit this host.
 pub(crate) fn check(file: &Path) -> Result<Vec<String>, Failure> {
     Config::check(file).map(|config| config.misfits()).map_err(|e| Failure::usage(format!("{e:#}")))
+}
+
+/// A manager that is short of CPU answers heartbeats first. Otherwise its hosts reconnect, which costs it more.
+fn prefer_this_thread() {
+    // On Linux, each thread has its own nice value (setpriority(2)). A lab without root may not lower it.
+    if let Err(error) = rustix::process::setpriority_process(None, -10) {
+        tracing::debug!(%error, "cannot raise the priority of heartbeats");
+    }
 }
 
 /// The daemon's limit of open files: the kernel's default hard limit (`fs.nr_open`). Not higher, because containers

@@ -49,8 +49,7 @@ struct Common {
     managers: BTreeMap<NodeId, SocketAddr>,
     changes: Changes,
     tally: Tally,
-    /// The heartbeat of a real host does not wait for the assignments of thousands of others.
-    heartbeats: &'static tokio::runtime::Runtime,
+    heartbeats: tokio::runtime::Handle,
 }
 
 pub(crate) struct Hosts<'a> {
@@ -72,8 +71,7 @@ impl<'a> Hosts<'a> {
     pub(crate) fn new(stage: &'a Stage) -> anyhow::Result<Self> {
         let token = stage.cluster(stage.leader()?).join_token()?.parse()?;
         let managers = stage.managers.iter().map(|m| (m.node, m.addr)).collect();
-        // A runtime cannot be dropped by a task, and the last host is. Its tasks end with their sessions.
-        let heartbeats = Box::leak(Box::new(shoal_rt::apart::runtime("heartbeats")?));
+        let heartbeats = stage.heartbeats.handle().clone();
         let common = Common { token, managers, changes: Changes::default(), tally: Tally::default(), heartbeats };
         Ok(Self { stage, common: Arc::new(common), hosts: Vec::new() })
     }
