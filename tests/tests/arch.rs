@@ -97,7 +97,7 @@ const IMPURE: &[&str] = &[
 const ONLY_IN: &[(&str, &[&str])] = &[
     ("openraft", &["shoal-raft"]),
     ("crc32c", &["shoal-raft"]),
-    ("sled", &["shoal-agent"]),
+    ("sled", &["shoal-agent", "shoal-raft"]),
     ("rtnetlink", &["shoal-kernel"]),
     ("netlink-packet-route", &["shoal-kernel"]),
     ("boringtun", &["shoal-tunnel"]),

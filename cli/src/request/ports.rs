@@ -184,18 +184,10 @@ mod tests {
         ] {
             assert_eq!(shown(text).unwrap(), ports, "{text}");
         }
-        for text in [
-            "",
-            "127.0.0.1:80:80",
-            "7000-7003:80",
-            "published=80",
-            "target=0",
-            "target=80,mode=x",
-            "target=80,what=1",
-            "80=80",
-        ] {
+        for text in ["", "7000-7003:80", "published=80", "target=0", "target=80,mode=x", "target=80,what=1", "80=80"] {
             assert!(shown(text).unwrap_err().contains("publish"), "{text}");
         }
+        assert_eq!(of_service("127.0.0.1:80:80").unwrap()[0].host_ip, "127.0.0.1");
     }
 
     #[test]

@@ -184,7 +184,7 @@ mod tests {
         let want = json!({
             "ID": "task-13", "Name": "web.1", "Image": "demo:1", "Node": "w1", "DesiredState": "Shutdown",
             "CurrentState": "Failed 5 seconds ago", "Error": "ended with exit code 3", "Ports": "*:8080->80/tcp",
-            "State": "failed", "Message": "", "ExitCode": 3, "NodeID": "node-5", "Service": "web", "Slot": "1",
+            "State": "failed", "Message": "", "ExitCode": 3, "NodeID": "node-5", "Service": "web", "Slot": "1", "Failures": 1,
             "Created": "1970-01-01T00:00:01.000Z",
             "Endpoints": [{ "Network": "net-4", "MacAddress": "02:00:00:00:00:01", "IPv4": "10.0.1.3", "IPv6": "" }],
         });
@@ -208,7 +208,7 @@ mod tests {
             "NetworksAttachments": [
                 { "Network": { "ID": "net-4" }, "Addresses": ["10.0.1.3"], "MacAddress": "02:00:00:00:00:01" },
             ],
-            "Name": "web.1", "Service": "web", "Node": "w1", "SpecVersion": { "Index": 20 },
+            "Name": "web.1", "Service": "web", "Node": "w1", "SpecVersion": { "Index": 20 }, "Failures": 1,
         });
         assert_eq!(inspected(&failed()), want);
     }

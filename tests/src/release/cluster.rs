@@ -58,7 +58,7 @@ const SHOWN: &[(&str, &[&str])] = &[
     ("service inspect web each", &["/ID", "/CreatedAt", "/Version", "/Spec", "/Endpoint"]),
     ("service inspect lan", &["/ID", "/Spec"]),
     ("service ps web", &[]),
-    ("inspect web.1", &["/ServiceID", "/Slot", "/DesiredState", "/Status/State"]),
+    ("inspect web.1", &["/ServiceID", "/Slot", "/DesiredState", "/Status/State", "/State/Status", "/Config/Cmd"]),
     ("ps -a", &[]),
     ("inspect box", &["/Id", "/Created", "/State/Status", "/Mounts", "/NetworkSettings/Networks"]),
     ("inspect ended", &["/Id", "/State/Status", "/State/ExitCode"]),
@@ -159,8 +159,9 @@ fn compare(line: &str, before: &[Value], now: &[Value], same: &[&str]) -> anyhow
     ensure!(!now.is_empty() && (same.is_empty() || before.len() == now.len()), "{before:?} is now {now:?}");
     for (before, now) in pairs {
         differences(before, Some(now), "", false, &mut lost);
-        for at in same {
-            let before = before.pointer(at).with_context(|| format!("the release has no {at}"))?;
+        let known: Vec<_> = same.iter().filter_map(|at| Some((at, before.pointer(at)?))).collect();
+        ensure!(known.is_empty() == same.is_empty(), "the release has none of {same:?}");
+        for (at, before) in known {
             differences(before, now.pointer(at), at, true, &mut lost);
         }
     }

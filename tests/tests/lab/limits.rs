@@ -58,7 +58,7 @@ fn a_host_that_cannot_use_its_assignments_is_not_ready_and_its_tasks_say_why() -
     story(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         // Without this file, a host must not act on any assignment.
-        let mark = "/var/lib/shoal/generation";
+        let mark = &*format!("{}/generation", lab.data("w1")?.display());
         lab.lab(["stop", "w1"])?.success()?;
         lab.exec("w1", ["mount", "--bind", "-o", "ro", mark, mark])?.success()?;
         lab.lab(["start", "w1"])?.success()?;

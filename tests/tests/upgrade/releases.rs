@@ -23,6 +23,7 @@ const GIVEN_UP: &[&str] = &[
     "field AssignmentDelta.endpoints",
     "field EndpointAssignment.",
     "field EndpointKey.",
+    "field HeartbeatRequest.converged_generation ",
     "rpc Raft.AppendEntries(",
 ];
 

@@ -143,7 +143,7 @@ fn inspect_has_dockers_shape_and_our_own_fields() {
         "SpecVersion": { "Index": 20 }, "Running": 2, "Wanted": 3, "Schedule": "", "NextRun": "",
         "UpdateStatus": {
             "State": "paused", "StartedAt": "1970-01-01T00:00:01.000Z", "Since": "1970-01-01T00:00:02.000Z",
-            "Message": "web.1 did not start",
+            "Message": "web.1 did not start", "CompletedAt": "0001-01-01T00:00:00Z",
         },
         "Earlier": [{ "Version": 12, "Until": "1970-01-01T00:00:02.000Z", "Failed": true, "ContainerSpec": {
             "Image": "", "Args": [], "Env": [], "Labels": {}, "StopGracePeriod": 0, "Secrets": [], "Configs": [], "ServicePorts": [],

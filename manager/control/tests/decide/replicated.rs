@@ -77,7 +77,7 @@ fn the_tasks_of_a_removed_service_end_and_are_forgotten() {
 
 #[test]
 fn a_batch_that_was_cut_off_is_continued() {
-    let mut lab = Lab::new(1);
+    let mut lab = Lab::new(2);
     let web = lab.create("web", 2_500, |_| {});
     let first = lab.decide().commands;
     assert_eq!(first.len(), BATCH_CHANGES / ENTRY_CHANGES, "no entry is long");

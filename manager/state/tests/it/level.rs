@@ -58,25 +58,25 @@ fn a_host_gets_the_steps_of_a_start_back_only_at_the_levels_that_expect_them() {
 #[test]
 fn a_level_is_raised_once_every_manager_knows_it_and_none_that_does_not_joins_later() {
     let mut w = World::three_nodes();
-    assert_eq!(w.state.level, Level(0), "that of the first manager");
+    assert_eq!(w.state.level, Level(1), "that of the first manager");
     assert_eq!(w.apply(promote(2)), Ok(Reply::Done));
-    w.apply(describe(1, "m1", 1)).unwrap();
-    assert_eq!(w.state.known_by_all(), Level(0));
-    let raise = Command::RaiseLevel { level: Level(1) };
+    w.apply(describe(1, "m1", 2)).unwrap();
+    assert_eq!(w.state.known_by_all(), Level(1));
+    let raise = Command::RaiseLevel { level: Level(2) };
     assert!(matches!(w.apply(raise.clone()), Err(Rejection::LevelUnknown { node, .. }) if node == "w2"));
-    w.apply(describe(2, "w2", 1)).unwrap();
+    w.apply(describe(2, "w2", 2)).unwrap();
     assert_eq!(w.apply(raise.clone()), Ok(Reply::Done));
-    assert_eq!(w.state.level, Level(1));
+    assert_eq!(w.state.level, Level(2));
     // A repeated or late proposal never lowers the level.
     assert_eq!(w.apply(raise), Ok(Reply::Done));
-    assert_eq!(w.apply(Command::RaiseLevel { level: Level(0) }), Ok(Reply::Done));
-    assert_eq!(w.state.level, Level(1));
+    assert_eq!(w.apply(Command::RaiseLevel { level: Level(1) }), Ok(Reply::Done));
+    assert_eq!(w.state.level, Level(2));
     // w3 runs an older version. It may be in the cluster, but gets no assignments.
-    assert!(w.state.admits(&of("w3", 0)).is_err());
+    assert!(w.state.admits(&of("w3", 1)).is_err());
     assert!(matches!(w.apply(promote(3)), Err(Rejection::LevelUnknown { .. })));
     assert!(matches!(w.apply(register("old", Role::Manager)), Err(Rejection::LevelUnknown { .. })));
     assert!(w.apply(register("old", Role::Worker)).is_ok());
-    w.apply(describe(3, "w3", 1)).unwrap();
+    w.apply(describe(3, "w3", 2)).unwrap();
     assert_eq!(w.apply(promote(3)), Ok(Reply::Done));
 }
 
@@ -84,8 +84,8 @@ fn a_level_is_raised_once_every_manager_knows_it_and_none_that_does_not_joins_la
 fn a_new_cluster_has_the_level_of_its_first_manager() {
     let Command::InitCluster { cluster, .. } = init() else { unreachable!() };
     let mut w = World::default();
-    w.apply(Command::InitCluster { cluster, node: of("m1", 1) }).unwrap();
-    assert_eq!(w.state.level, Level(1));
+    w.apply(Command::InitCluster { cluster, node: of("m1", 2) }).unwrap();
+    assert_eq!(w.state.level, Level(2));
 }
 
 #[test]
