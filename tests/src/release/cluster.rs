@@ -128,7 +128,7 @@ impl User<'_> {
             ensure!(self.run("m1", line)?.success()? == "hello\n", "{line}");
         }
         eventually("the name, the VIP and the port of web answer", SETTLES_WITHIN, || {
-            self.run("m1", "exec box /busybox wget -T 2 -O- http://web/hello")?.success()?;
+            self.run("m1", "exec box /busybox wget -O- http://web/hello")?.success()?;
             self.lab.exec("w1", ["curl", "-sSf", "-m", "2", "http://127.0.0.1:8080/hello"])?.success()
         })?;
         eventually("the cluster is at this build's level", SETTLES_WITHIN, || {
