@@ -26,6 +26,8 @@ use std::{
 
 const PORT: u16 = 80;
 const PUBLISHED: u16 = 8080;
+/// Below the ephemeral ports, of which another connection of the test could have taken any.
+const SOURCE: u16 = 20_000;
 const HERE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 /// TCP repeats its first packet after 1 and 3 s. Conntrack would send it to the old backend for 120 s.
 const AGAIN: Duration = Duration::from_secs(10);
@@ -80,9 +82,11 @@ async fn a_connection_to_a_vip_whose_backend_died_is_led_to_another() {
     let (mut established, ..) = hold(&a, task(11), (v4(VIP), PORT)).unwrap();
     lives(&mut established).unwrap();
     dies(&b, 21);
-    let (waiting, begun) = (connect(&a, task(11), 40_000, (v4(VIP), PORT)), Instant::now());
-    eventually("it is tracked", async || tracked(&a, Ns::Sandbox(BLUE), "--state SYN_SENT").contains("sport=40000"))
-        .await;
+    let (waiting, begun) = (connect(&a, task(11), SOURCE, (v4(VIP), PORT)), Instant::now());
+    eventually("it is tracked", async || {
+        tracked(&a, Ns::Sandbox(BLUE), "--state SYN_SENT").contains(&format!("sport={SOURCE}"))
+    })
+    .await;
 
     let mut after = before.clone().with(12, 1, WEB, &[BLUE]);
     after.members.remove(&21);
@@ -109,9 +113,11 @@ async fn a_stopping_backend_keeps_established_connections_but_not_unanswered_one
         "nft add table inet t; nft add chain inet t in '{ type filter hook input priority 0; }'; \
          nft add rule inet t in tcp flags syn / syn,ack drop",
     );
-    let (waiting, begun) = (connect(&a, task(11), 40_000, (v4(VIP), PORT)), Instant::now());
-    eventually("it is tracked", async || tracked(&a, Ns::Sandbox(BLUE), "--state SYN_SENT").contains("sport=40000"))
-        .await;
+    let (waiting, begun) = (connect(&a, task(11), SOURCE, (v4(VIP), PORT)), Instant::now());
+    eventually("it is tracked", async || {
+        tracked(&a, Ns::Sandbox(BLUE), "--state SYN_SENT").contains(&format!("sport={SOURCE}"))
+    })
+    .await;
     cluster.members.get_mut(&21).unwrap().serving = false;
     let cluster = cluster.with(12, 1, WEB, &[BLUE]);
     converge(&a, &cluster.assignment(1)).await;
@@ -136,7 +142,7 @@ async fn a_published_port_avoids_a_dead_task_and_a_dead_host() {
     assert_eq!(held.len(), 2);
     dies(&a, 12);
     let begun = Instant::now();
-    let waiting: Vec<_> = (0..16).map(|n| connect(&b, Ns::Host, 40_000 + n, (HERE, PUBLISHED))).collect();
+    let waiting: Vec<_> = (0..16).map(|n| connect(&b, Ns::Host, SOURCE + n, (HERE, PUBLISHED))).collect();
     eventually("some are led to the dead", async || {
         tracked(&a, Ns::Host, "--state SYN_SENT").contains("src=240.0.32.11")
             && tracked(&a, Ns::Sandbox(BLUE), "--state SYN_SENT").contains("sport=")
@@ -156,7 +162,7 @@ async fn a_published_port_avoids_a_dead_task_and_a_dead_host() {
     let elsewhere = published(Cluster::default().bridge(BRIDGE), &[1, 9]);
     let [c, d] = Host::pair();
     converge(&c, &elsewhere.assignment(1)).await;
-    let (waiting, begun) = (connect(&d, Ns::Host, 40_000, (HERE, PUBLISHED)), Instant::now());
+    let (waiting, begun) = (connect(&d, Ns::Host, SOURCE, (HERE, PUBLISHED)), Instant::now());
     eventually("it is tracked", async || tracked(&c, Ns::Host, "--state SYN_SENT").contains("src=192.0.2.9")).await;
     let here = published(Cluster::default().with(13, 1, WEB, &[BRIDGE]), &[1]);
     converge(&c, &here.assignment(1)).await;

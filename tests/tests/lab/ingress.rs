@@ -168,13 +168,13 @@ fn udp_clients_of_a_removed_task_move_to_another_one() -> anyhow::Result<()> {
             lab.inside(of("Node")?, of("ID")?, ["sh", "-c", &line])?.success()?;
         }
         for (_, ip, _) in HOSTS {
-            eventually("it answers", SETTLES_WITHIN, || query(lab, "m1", ip, 39_999))?;
+            eventually("it answers", SETTLES_WITHIN, || query(lab, "m1", ip, 19_999))?;
         }
         // On a host with its own task, which sees the client's address.
-        ensure!(query(lab, "w2", "172.31.0.101", 40_000)?.1 == "172.31.0.102", "w1's task sees w2");
+        ensure!(query(lab, "w2", "172.31.0.101", 20_000)?.1 == "172.31.0.102", "w1's task sees w2");
         // Each source port is a flow of its own; some of them reach the second task.
         let mut flows = Vec::new();
-        for port in 40_001..40_041 {
+        for port in 20_001..20_041 {
             flows.push((port, query(lab, "w1", "172.31.0.11", port)?.0));
         }
         let met: BTreeSet<_> = flows.iter().map(|(_, task)| task.clone()).collect();

@@ -8,7 +8,6 @@ use shoal_tests::{Shape, eventually, story};
 const SETTLES_WITHIN: Duration = Duration::from_secs(60);
 
 #[test]
-#[ignore = "has not passed yet: its last steps were never reached"]
 fn safe_tasks_resume_without_a_manager_and_the_others_say_why_they_wait() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;

@@ -56,7 +56,6 @@ fn no_command_or_flag_of_a_release_is_gone_or_has_changed() -> anyhow::Result<()
 }
 
 #[test]
-#[ignore = "has not passed yet: its last steps were never reached"]
 fn the_hosts_of_each_release_start_with_every_object_and_show_every_field() -> anyhow::Result<()> {
     for release in releases()? {
         story_without_cluster(cluster::RECORDED, |lab| {

@@ -36,7 +36,7 @@ pub(super) fn is_sled(names: &[String]) -> bool {
     has(DATABASE) && !has(mark::NAME)
 }
 
-/// Whether [`migrate`] has anything to do.
+/// Whether the store has yet to be migrated, or its migration was interrupted.
 pub fn is_due(dir: &Path) -> bool {
     has_old_store(dir) || dir.with_extension("new").join(KEPT).exists()
 }
