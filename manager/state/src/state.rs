@@ -1,14 +1,18 @@
 //! The state itself, and functions to search it.
 
 mod claim;
+mod container;
 mod deploy;
+mod file;
 mod network;
+mod node;
 mod pull;
 mod service;
+mod task;
 
 use serde::{Deserialize, Serialize};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     net::{Ipv4Addr, Ipv6Addr},
     str::FromStr,
     sync::Arc,
@@ -18,17 +22,14 @@ use ipnet::{Ipv4Net, Ipv6Net};
 use shoal_common::{
     Level, LogIndex, Name, NetworkId, NodeId, ServiceId, TaskId, Timestamp, UnlockKey, Vni, WorkloadId,
     assignment::GuestAssignment,
-    container::{Phase, PublishedPort, RunSpec, RunStatus, Wanted},
-    data::{Copies, SlotName},
-    file::{Content, FileKind, FileName},
-    name::Labels,
-    node::{Availability, Liveness, NodeDescription, Role},
+    file::{FileKind, FileName},
+    node::Role,
     registry::{RegistryName, RegistrySettings},
     service::{
-        HostVolumes, NetworkAttachment, Sidecar,
+        HostVolumes,
         generic::{Given, Need, Offer},
     },
-    task::{DesiredState, Endpoint, Slot, TaskState, TaskStatus},
+    task::Slot,
     tunnel::Turn,
     views::Views,
 };
@@ -39,8 +40,7 @@ use crate::{
     command::{Checkpoint, ClusterSettings, RequestId},
     history::History,
     reply::Outcome,
-    rows::{Row, Rows},
-    specs::TaskSpec,
+    rows::Rows,
     table::{Index, Table},
     visible::Made,
 };
@@ -49,6 +49,10 @@ pub use claim::{Claim, ClaimKey, Data, Hold};
 pub use deploy::{Deploy, Deploys};
 pub use network::{Network, NetworkKey};
 pub use pull::Pull;
+pub use container::Container;
+pub use file::{File, FileVersion};
+pub use node::{Node, NodeKey};
+pub use task::Task;
 pub use service::{Earlier, Run, Service, UpdateStatus, Vip};
 
 /// Everything that the managers agree on. Cloning it is cheap.
@@ -182,165 +186,6 @@ impl KeyTurn {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Node {
-    pub id: NodeId,
-    /// The desired role. The leader adapts Raft's membership to it.
-    pub role: Role,
-    pub availability: Availability,
-    pub liveness: Liveness,
-    pub liveness_since: Timestamp,
-    /// It left the cluster, and stays down until it is removed.
-    pub left: bool,
-    pub description: NodeDescription,
-    pub public_key_sha256: String,
-    pub labels: Labels,
-    pub joined: Timestamp,
-}
-
-impl Node {
-    /// Whether it may get new tasks.
-    pub fn is_schedulable(&self) -> bool {
-        self.availability == Availability::Active && self.liveness == Liveness::Ready
-    }
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum NodeKey {
-    Manager,
-    PublicKey(Arc<str>),
-}
-
-impl Row for Node {
-    type Id = NodeId;
-    type Key = NodeKey;
-
-    fn keys(&self) -> Vec<NodeKey> {
-        let manager = (self.role == Role::Manager).then_some(NodeKey::Manager);
-        manager.into_iter().chain([NodeKey::PublicKey(self.public_key_sha256.as_str().into())]).collect()
-    }
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Task {
-    pub id: TaskId,
-    pub service: ServiceId,
-    /// Kept here because a task can outlive its service.
-    pub service_name: Name,
-    pub slot: Slot,
-    pub node: Option<NodeId>,
-    /// From the service's spec at `spec_version`: an update creates new tasks and does not change old ones.
-    #[serde(skip)]
-    pub spec: Arc<TaskSpec>,
-    /// The containers beside its own, in the order of the spec.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub sidecars: Vec<WorkloadId>,
-    /// The networks of the service. If it has none: the default bridge of the task's host.
-    pub networks: Vec<NetworkAttachment>,
-    pub spec_version: LogIndex,
-    pub desired: DesiredState,
-    pub status: TaskStatus,
-    /// Empty before it is assigned and after it has ended.
-    pub endpoints: Vec<Endpoint>,
-    /// Ports of its host. It holds them for as long as it has endpoints.
-    #[serde(default)]
-    pub ports: Vec<PublishedPort>,
-    /// Things of its host. It holds them until it has ended.
-    #[serde(default, skip_serializing_if = "Given::is_empty")]
-    pub given: Given,
-    /// The value of its hostname, if that is a template.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub hostname: Option<String>,
-    /// The data that its slot had when it got its node.
-    #[serde(default, skip_serializing_if = "Copies::is_empty")]
-    pub copies: Copies,
-    /// It has run, and its slot has claimed its volumes.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_claimed: bool,
-    /// See [`shoal_common::assignment::TaskAssignment::resumes`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub resumes: bool,
-    /// If it has failed: how many tasks of its slot have in a row, itself included. Not counted before level 5.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub failures: Option<u32>,
-    pub created: Timestamp,
-    /// When it was first reported running.
-    pub started: Option<Timestamp>,
-}
-
-impl Task {
-    /// `web.1`, or `web.node-3` of a global service.
-    pub fn name(&self) -> String {
-        format!("{}.{}", self.service_name, self.slot)
-    }
-
-    pub fn slot_name(&self) -> SlotName {
-        SlotName { service: self.service_name.clone(), slot: self.slot }
-    }
-
-    /// Whether a process of it has run. An exit code shows that, even if it was never reported as running.
-    pub fn has_run(&self) -> bool {
-        self.started.is_some() || self.status.exit_code.is_some() || self.status.state == TaskState::Unhealthy
-    }
-
-    /// Its sidecars, each with its id.
-    pub fn sidecars(&self) -> impl Iterator<Item = (WorkloadId, &Sidecar)> {
-        self.sidecars.iter().copied().zip(&self.spec.sidecars)
-    }
-
-    /// Wanted, and not ended: it holds its slot.
-    pub fn is_live(&self) -> bool {
-        self.desired == DesiredState::Running && !self.status.state.is_terminal()
-    }
-
-    /// Whether names and VIPs lead to it.
-    pub fn is_serving(&self) -> bool {
-        self.desired == DesiredState::Running && self.status.state == TaskState::Running
-    }
-
-    /// The host that connections to its published ports go to, and whether new ones do: a task that is shutting down
-    /// only finishes the connections that it has. An orphaned task has none.
-    pub(crate) fn ingress_place(&self) -> Option<(NodeId, bool)> {
-        let is_up = self.status.state >= TaskState::Running && !self.status.state.is_terminal();
-        self.node.filter(|_| is_up).map(|node| (node, self.is_serving()))
-    }
-}
-
-/// A standalone container.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Container {
-    pub id: WorkloadId,
-    pub node: NodeId,
-    /// Contains the networks that it is on now.
-    pub spec: RunSpec,
-    pub wanted: Wanted,
-    /// How many times its user started it.
-    pub start: u64,
-    /// The grace period of the last `stop`, if that had one.
-    pub stop_grace: Option<std::time::Duration>,
-    pub status: RunStatus,
-    /// One for each of its networks, in the same order, for as long as it is on them.
-    pub endpoints: Vec<Endpoint>,
-    /// Held while the container is to run.
-    pub ports: Vec<PublishedPort>,
-    pub created: Timestamp,
-}
-
-impl Container {
-    /// Whether it runs, or is to run.
-    pub(crate) fn is_up(&self) -> bool {
-        self.wanted == Wanted::Running || matches!(self.status.phase, Phase::Running | Phase::Restarting)
-    }
-
-    /// Whether names lead to it.
-    pub fn is_serving(&self) -> bool {
-        self.wanted == Wanted::Running && self.status.phase == Phase::Running && self.status.start == self.start
-    }
-}
-
 /// A link of a container that another runtime has started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -361,40 +206,6 @@ pub struct Lease {
     pub since: Timestamp,
     /// When it ends if it is not renewed.
     pub until: Timestamp,
-}
-
-/// A secret or a config.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct File {
-    pub labels: Labels,
-    /// Those that a service may still need, by number. There is always one.
-    pub versions: BTreeMap<u64, Arc<FileVersion>>,
-    pub created: Timestamp,
-    pub updated: Timestamp,
-}
-
-impl File {
-    /// Whether that is the newest version.
-    pub(crate) fn has(&self, content: &Content, template: bool) -> bool {
-        let newest = self.versions.values().next_back();
-        newest.is_some_and(|newest| (&newest.content, newest.template) == (content, template))
-    }
-
-    /// The number of the newest version.
-    pub fn newest(&self) -> u64 {
-        self.versions.last_key_value().map_or(0, |(number, _)| *number)
-    }
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct FileVersion {
-    pub content: Content,
-    /// The hosts fill in the values of each task.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub template: bool,
-    pub created: Timestamp,
 }
 
 /// What was deployed together. A user may have removed some of it since.

@@ -1,0 +1,48 @@
+//! A host of the cluster.
+
+use serde::{Deserialize, Serialize};
+use shoal_common::{NodeId, Timestamp, name::Labels, node::{Availability, Liveness, NodeDescription, Role}};
+use std::sync::Arc;
+
+use crate::rows::Row;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Node {
+    pub id: NodeId,
+    /// The desired role. The leader adapts Raft's membership to it.
+    pub role: Role,
+    pub availability: Availability,
+    pub liveness: Liveness,
+    pub liveness_since: Timestamp,
+    /// It left the cluster, and stays down until it is removed.
+    pub left: bool,
+    pub description: NodeDescription,
+    pub public_key_sha256: String,
+    pub labels: Labels,
+    pub joined: Timestamp,
+}
+
+impl Node {
+    /// Whether it may get new tasks.
+    pub fn is_schedulable(&self) -> bool {
+        self.availability == Availability::Active && self.liveness == Liveness::Ready
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NodeKey {
+    Manager,
+    PublicKey(Arc<str>),
+}
+
+impl Row for Node {
+    type Id = NodeId;
+    type Key = NodeKey;
+
+    fn keys(&self) -> Vec<NodeKey> {
+        let manager = (self.role == Role::Manager).then_some(NodeKey::Manager);
+        manager.into_iter().chain([NodeKey::PublicKey(self.public_key_sha256.as_str().into())]).collect()
+    }
+}
+

@@ -1,0 +1,95 @@
+//! A task: one attempt to fill a slot of a service.
+
+use serde::{Deserialize, Serialize};
+use shoal_common::{LogIndex, Name, NodeId, ServiceId, TaskId, Timestamp, WorkloadId, container::PublishedPort, data::{Copies, SlotName},
+service::{NetworkAttachment, Sidecar, generic::Given}, task::{DesiredState, Endpoint, Slot, TaskState, TaskStatus}};
+use std::sync::Arc;
+
+use crate::specs::TaskSpec;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Task {
+    pub id: TaskId,
+    pub service: ServiceId,
+    /// Kept here because a task can outlive its service.
+    pub service_name: Name,
+    pub slot: Slot,
+    pub node: Option<NodeId>,
+    /// From the service's spec at `spec_version`: an update creates new tasks and does not change old ones.
+    #[serde(skip)]
+    pub spec: Arc<TaskSpec>,
+    /// The containers beside its own, in the order of the spec.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sidecars: Vec<WorkloadId>,
+    /// The networks of the service. If it has none: the default bridge of the task's host.
+    pub networks: Vec<NetworkAttachment>,
+    pub spec_version: LogIndex,
+    pub desired: DesiredState,
+    pub status: TaskStatus,
+    /// Empty before it is assigned and after it has ended.
+    pub endpoints: Vec<Endpoint>,
+    /// Ports of its host. It holds them for as long as it has endpoints.
+    #[serde(default)]
+    pub ports: Vec<PublishedPort>,
+    /// Things of its host. It holds them until it has ended.
+    #[serde(default, skip_serializing_if = "Given::is_empty")]
+    pub given: Given,
+    /// The value of its hostname, if that is a template.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hostname: Option<String>,
+    /// The data that its slot had when it got its node.
+    #[serde(default, skip_serializing_if = "Copies::is_empty")]
+    pub copies: Copies,
+    /// It has run, and its slot has claimed its volumes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_claimed: bool,
+    /// See [`shoal_common::assignment::TaskAssignment::resumes`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub resumes: bool,
+    /// If it has failed: how many tasks of its slot have in a row, itself included. Not counted before level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failures: Option<u32>,
+    pub created: Timestamp,
+    /// When it was first reported running.
+    pub started: Option<Timestamp>,
+}
+
+impl Task {
+    /// `web.1`, or `web.node-3` of a global service.
+    pub fn name(&self) -> String {
+        format!("{}.{}", self.service_name, self.slot)
+    }
+
+    pub fn slot_name(&self) -> SlotName {
+        SlotName { service: self.service_name.clone(), slot: self.slot }
+    }
+
+    /// Whether a process of it has run. An exit code shows that, even if it was never reported as running.
+    pub fn has_run(&self) -> bool {
+        self.started.is_some() || self.status.exit_code.is_some() || self.status.state == TaskState::Unhealthy
+    }
+
+    /// Its sidecars, each with its id.
+    pub fn sidecars(&self) -> impl Iterator<Item = (WorkloadId, &Sidecar)> {
+        self.sidecars.iter().copied().zip(&self.spec.sidecars)
+    }
+
+    /// Wanted, and not ended: it holds its slot.
+    pub fn is_live(&self) -> bool {
+        self.desired == DesiredState::Running && !self.status.state.is_terminal()
+    }
+
+    /// Whether names and VIPs lead to it.
+    pub fn is_serving(&self) -> bool {
+        self.desired == DesiredState::Running && self.status.state == TaskState::Running
+    }
+
+    /// The host that connections to its published ports go to, and whether new ones do: a task that is shutting down
+    /// only finishes the connections that it has. An orphaned task has none.
+    pub(crate) fn ingress_place(&self) -> Option<(NodeId, bool)> {
+        let is_up = self.status.state >= TaskState::Running && !self.status.state.is_terminal();
+        self.node.filter(|_| is_up).map(|node| (node, self.is_serving()))
+    }
+}
+
