@@ -7,8 +7,8 @@ use shoal_common::{
     service::{Backing, ContainerSpec, MountSource, VolumeName},
 };
 use shoal_proto::pb;
-use shoal_runtime::{ContainerState, Error, Volume, Volumes};
-use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
+use shoal_runtime::{ContainerState, Error, Export, Volume, Volumes};
+use std::{cmp::Reverse, collections::BTreeSet, io::Write, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
@@ -58,6 +58,16 @@ pub(crate) async fn list(host: &Host) -> Result<Vec<pb::HostVolume>, Error> {
 }
 
 impl Host {
+    /// Writes the content of a volume as a tar archive.
+    pub async fn export_volume(&self, volume: &str, export: Export, to: impl Write + Send + 'static) -> Result<(), Error> {
+        self.runtime().export_volume(volume, export, to).await.map_err(|error| match error {
+            Error::VolumeWritten { volume, users } => {
+                Error::VolumeWritten { volume, users: users.iter().map(|id| name(self, id)).collect() }
+            }
+            other => other,
+        })
+    }
+
     /// Fails if replicas would wait for their data after this host has left.
     pub fn check_unclaimed(&self) -> Result<(), String> {
         let assignment = self.assignment();
@@ -79,7 +89,7 @@ impl Host {
 }
 
 /// Refused while anything uses the volume, or will.
-pub(crate) async fn remove(host: &Host, volume: &str) -> Result<(), Error> {
+pub(crate) async fn remove(host: &Host, volume: &str, is_moved: bool) -> Result<(), Error> {
     let assignment = host.assignment();
     let users = assigned(&assignment, volume);
     if !users.is_empty() {
@@ -89,7 +99,11 @@ pub(crate) async fn remove(host: &Host, volume: &str) -> Result<(), Error> {
     for id in found.iter().flat_map(|found| &found.used_by).filter(|id| is_left_over(host, &assignment, id)) {
         host.runtime().remove(id).await?;
     }
-    host.runtime().remove_volume(volume).await.map_err(|error| match error {
+    let removed = match is_moved {
+        true => host.runtime().remove_moved_volume(volume).await,
+        false => host.runtime().remove_volume(volume).await,
+    };
+    removed.map_err(|error| match error {
         Error::VolumeInUse { volume, users } => {
             Error::VolumeInUse { volume, users: users.iter().map(|id| name(host, id)).collect() }
         }

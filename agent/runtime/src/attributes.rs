@@ -28,7 +28,7 @@ pub(crate) struct Attributes {
 
 impl Attributes {
     /// Those of the file at `path`, which has this metadata. Does not follow a symbolic link.
-    pub(crate) fn read(path: &Path, metadata: &Metadata) -> io::Result<Self> {
+    pub(crate) fn read(path: &Path, metadata: &Metadata, kept: Kept) -> io::Result<Self> {
         let mut buffer = vec![0; XATTR_MAX_BYTES];
         let names = match llistxattr(path, &mut buffer[..]) {
             Ok(length) => buffer[..length].to_vec(),
@@ -36,7 +36,7 @@ impl Attributes {
             Err(e) => return Err(e.into()),
         };
         let mut extended = BTreeMap::new();
-        for name in names.split(|byte| *byte == 0).filter(|name| is_kept(name)) {
+        for name in names.split(|byte| *byte == 0).filter(|name| kept.has(name)) {
             let length = lgetxattr(path, name, &mut buffer[..])?;
             extended.insert(name.to_vec(), buffer[..length].to_vec());
         }
@@ -50,15 +50,19 @@ impl Attributes {
 
     /// The owner comes first, because changing it clears the set-user-ID bit and the capabilities of a program. The mode
     /// follows the access control list, which changes it.
-    pub(crate) fn give(&self, path: &Path) -> io::Result<()> {
+    pub(crate) fn give(&self, path: &Path, kept: Kept) -> io::Result<()> {
         if let Some((uid, gid)) = self.owner {
             lchown(path, Some(uid), Some(gid))?;
         }
-        for (name, value) in self.extended.iter().filter(|(name, _)| is_kept(name)) {
+        for (name, value) in self.extended.iter().filter(|(name, _)| kept.has(name)) {
             match lsetxattr(path, name.as_slice(), value, XattrFlags::empty()) {
+                Ok(()) => {}
                 // The file system or this type of file has none, or a user namespace may not set this one.
-                Ok(()) | Err(Errno::OPNOTSUPP | Errno::PERM) => {}
-                Err(e) => return Err(e.into()),
+                Err(Errno::OPNOTSUPP | Errno::PERM) if kept == Kept::ByImages || self.mode.is_none() => {}
+                Err(e) => {
+                    let name = String::from_utf8_lossy(name);
+                    return Err(io::Error::new(e.kind(), format!("cannot set its attribute {name:?}: {e}")));
+                }
             }
         }
         if let Some(mode) = self.mode {
@@ -74,10 +78,30 @@ pub(crate) fn give_time(path: &Path, time: Timespec) -> io::Result<()> {
     Ok(utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
-/// The extended attributes that an image may set: capabilities of programs, access control lists, and user attributes.
-/// The others belong to the kernel or to this host. For example, `trusted.overlay.redirect` or `user.overlay.metacopy`
-/// would make overlayfs show files that are not in the image's layers.
-fn is_kept(name: &[u8]) -> bool {
-    matches!(name, b"security.capability" | b"system.posix_acl_access" | b"system.posix_acl_default")
-        || (name.starts_with(b"user.") && !name.starts_with(b"user.overlay."))
+/// Which extended attributes are read and set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kept {
+    /// Capabilities of programs, access control lists, and user attributes. The others belong to the kernel or to this host.
+    /// For example, `trusted.overlay.redirect` or `user.overlay.metacopy` would make overlayfs show files that are not in the
+    /// image's layers.
+    ByImages,
+    /// All that programs can store. A volume is never a layer, and what it has is somebody's data: if an attribute cannot
+    /// be set, that is an error.
+    ByVolumes,
+}
+
+impl Kept {
+    fn has(self, name: &[u8]) -> bool {
+        let begins = |prefix: &&str| name.starts_with(prefix.as_bytes());
+        let is_any = |prefixes: &[&str]| prefixes.iter().any(begins);
+        match self {
+            _ if matches!(name, b"security.capability" | b"system.posix_acl_access" | b"system.posix_acl_default") => true,
+            Self::ByImages => is_any(&["user."]) && !is_any(&["user.overlay."]),
+            // The kernel's security modules write these for their own host.
+            Self::ByVolumes => {
+                is_any(&["user.", "trusted.", "security."])
+                    && !is_any(&["security.selinux", "security.SMACK64", "security.evm", "security.ima"])
+            }
+        }
+    }
 }

@@ -139,6 +139,8 @@ pub enum Error {
     VolumeExists(String),
     #[error("{} may write to volume {volume} meanwhile: stop that first, or pass --force", .users.join(", "))]
     VolumeWritten { volume: String, users: Vec<String> },
+    #[error("a container may have written to volume {0} since it was copied")]
+    VolumeChanged(String),
     #[error("volume {0} is a file system of its own (--opt); copy that with its own tools")]
     VolumeBacked(String),
     #[error("cannot export volume {volume}")]

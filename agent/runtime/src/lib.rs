@@ -91,7 +91,7 @@ pub use image::{Image, ImageSummary, Images, Reference};
 pub use log::{LogLine, LogStream};
 pub use logs::LogOptions;
 pub use process::boot_id;
-pub use runtime::{ContainerUsage, Runtime};
+pub use runtime::{ContainerUsage, Export, Runtime};
 pub use session::{Session, Stdin, Terminal};
 pub use spec::PIDS_LIMIT_DEFAULT;
 pub use stats::Stats;

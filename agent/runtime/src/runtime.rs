@@ -38,6 +38,7 @@ use crate::{
 };
 
 pub use disk::ContainerUsage;
+pub use volumes::Export;
 use notice::notice;
 
 const SIGKILL: i32 = nix::libc::SIGKILL;
@@ -70,6 +71,8 @@ struct Inner {
     removed_copies: watch::Sender<Vec<CopyId>>,
     /// How many starts each volume was mounted for, by this process.
     mounted: Mutex<BTreeMap<String, u64>>,
+    /// That number, as it was when a volume was last exported for a move.
+    moving: Mutex<BTreeMap<String, u64>>,
     /// Counts changes. Subscribers check the containers again when it changes.
     changes: watch::Sender<u64>,
     noticing: Mutex<Option<tokio::task::AbortHandle>>,
@@ -144,6 +147,7 @@ impl Runtime {
             removed_copies,
             volumes: Mutex::new(watch::Sender::new(Arc::new(volumes))),
             mounted: Mutex::default(),
+            moving: Mutex::default(),
             changes: watch::Sender::new(0),
             noticing: Mutex::default(),
             fatal: shoal_rt::Fatal::default(),

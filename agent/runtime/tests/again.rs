@@ -6,8 +6,8 @@ mod common;
 
 use common::{Host, output, within};
 use shoal_common::service::TmpfsOptions;
-use shoal_runtime::{ContainerConfig, ContainerState, Error, Mount, MountSource, Options, Runtime};
-use std::{fs, path::Path};
+use shoal_runtime::{ContainerConfig, ContainerState, Error, Export, Mount, MountSource, Options, Runtime};
+use std::{fs, io::Read as _, path::Path};
 
 async fn run(runtime: &Runtime, config: ContainerConfig) -> (Vec<String>, i32) {
     let id = config.id.clone();
@@ -203,4 +203,33 @@ async fn a_custom_stop_signal_is_sent() {
     assert_eq!(within(runtime.stop("t1", common::PATIENCE)).await.unwrap().code, 9);
     let options = Options { stop_signal: Some("NOPE".into()), ..Options::default() };
     assert!(matches!(runtime.start(with(host.container("t2", "true"), options)).await, Err(Error::StopSignal(_))));
+}
+
+#[tokio::test]
+async fn a_move_never_deletes_what_a_container_has_written_meanwhile() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let write = async |script: &str| {
+        let options = Options { mounts: vec![volume("data", "/d")], ..Options::default() };
+        assert_eq!(run(&runtime, with(host.container("t1", script), options)).await.1, 0);
+        within(runtime.remove("t1")).await.unwrap();
+    };
+    // More than a pipe holds, so the export waits for its reader.
+    write("head -c 1000000 /dev/urandom >/d/large").await;
+    let (mut reader, writer) = std::io::pipe().unwrap();
+    let exporter = runtime.clone();
+    let exported = tokio::spawn(async move { exporter.export_volume("data", Export::Move, writer).await });
+    let mut reader =
+        tokio::task::spawn_blocking(move || reader.read_exact(&mut [0]).map(|()| reader)).await.unwrap().unwrap();
+    write("echo during >/d/a").await;
+    std::io::copy(&mut reader, &mut std::io::sink()).unwrap();
+    assert!(matches!(exported.await.unwrap(), Err(Error::Export { .. })));
+
+    runtime.export_volume("data", Export::Move, std::io::sink()).await.unwrap();
+    write("echo after >/d/b").await;
+    assert!(matches!(runtime.remove_moved_volume("data").await, Err(Error::VolumeChanged(_))));
+
+    runtime.export_volume("data", Export::Move, std::io::sink()).await.unwrap();
+    runtime.remove_moved_volume("data").await.unwrap();
+    assert!(runtime.volumes().await.unwrap().is_empty() && runtime.removed_copies().borrow().is_empty());
 }

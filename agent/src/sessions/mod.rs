@@ -60,6 +60,7 @@ fn refused(error: Error) -> Status {
     let text = chain(&error);
     match error {
         Error::NoSuchContainer(_) | Error::NoSuchImage(_) | Error::NoSuchVolume(_) => Status::not_found(text),
+        Error::VolumeChanged(_) => Status::aborted(text),
         _ => Status::failed_precondition(text),
     }
 }
@@ -232,7 +233,8 @@ impl node_containers_server::NodeContainers for Sessions {
         request: Request<pb::RemoveVolumeRequest>,
     ) -> Result<Response<pb::RemoveVolumeReply>, Status> {
         self.check(&request)?;
-        volumes::remove(&self.host, &request.into_inner().name).await.map_err(refused)?;
+        let pb::RemoveVolumeRequest { name, is_moved } = request.into_inner();
+        volumes::remove(&self.host, &name, is_moved).await.map_err(refused)?;
         Ok(Response::new(pb::RemoveVolumeReply {}))
     }
 

@@ -216,8 +216,8 @@ pub(crate) struct Stack {
 /// The host on which containers are looked up by name.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct On {
-    /// The containers' host, by name or id (default: the host of the daemon)
-    #[arg(long, default_value = "")]
+    /// The host, by name or id (default: the host of the daemon)
+    #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) node: String,
 }
 

@@ -146,7 +146,7 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
     if u.role.is_some() {
         warn_of_two_managers(client).await;
     }
-    if u.wait { is_empty(client, node).await } else { Ok(()) }
+    if u.wait { super::interrupt::unless_interrupted(is_empty(client, node)).await } else { Ok(()) }
 }
 
 /// Waits until no task is on the node any more. Then says which of them wait for another one.

@@ -72,7 +72,7 @@ async fn list(client: &Client, node: Option<u64>, volumes: Vec<String>) -> Resul
 }
 
 async fn remove(client: &Client, node: Option<u64>, name: &str) -> Result<(), Failure> {
-    client.containers(node).remove_volume(pb::RemoveVolumeRequest { name: name.to_owned() }).await?;
+    client.containers(node).remove_volume(pb::RemoveVolumeRequest { name: name.to_owned(), is_moved: false }).await?;
     Ok(())
 }
 
@@ -154,12 +154,17 @@ async fn prune(client: &Client, p: &Prune) -> Result<(), Failure> {
     }
     let node = node(client, &p.on).await?;
     let (mut failures, mut removed) = (Vec::new(), 0_usize);
+    let missed = if p.all { claims::missed(client).await } else { Vec::new() };
     for volume in list(client, node, Vec::new()).await? {
         let is_wanted = (p.all || volume.anonymous) && p.filter.iter().all(|filter| fits(&volume, filter));
         if !is_wanted || !volume.users.is_empty() {
             continue;
         }
-        match client.containers(node).remove_volume(pb::RemoveVolumeRequest { name: volume.name.clone() }).await {
+        if let Some(pb::Claim { slot, volume, .. }) = missed.iter().find(|claim| claim.volume == volume.name) {
+            out::note(format!("{volume} is kept: {slot} waits for a volume of this name"));
+            continue;
+        }
+        match client.containers(node).remove_volume(pb::RemoveVolumeRequest { name: volume.name.clone(), is_moved: false }).await {
             Ok(_) => {
                 if removed == 0 {
                     out::line("Deleted Volumes:")?;

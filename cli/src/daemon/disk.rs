@@ -13,7 +13,7 @@ use shoal_proto::{
         node_disk_server::{NodeDisk, NodeDiskServer},
     },
 };
-use shoal_runtime::Runtime;
+use shoal_runtime::{Export, Runtime};
 use std::io::{self, BufWriter};
 use tokio_util::io::{ReaderStream, StreamReader, SyncIoBridge};
 use tonic::{Request, Response, Status, Streaming};
@@ -42,11 +42,16 @@ impl NodeDisk for Service {
     type ExportVolumeStream = BoxStream<'static, Result<pb::VolumeChunk, Status>>;
 
     async fn export_volume(&self, request: Request<pb::ExportVolumeRequest>) -> Answer<Self::ExportVolumeStream> {
-        let (runtime, pb::ExportVolumeRequest { name, force }) = (self.runtime().clone(), request.into_inner());
+        let (host, pb::ExportVolumeRequest { name, force, for_move }) = (self.0.host().clone(), request.into_inner());
+        let export = match (for_move, force) {
+            (true, _) => Export::Move,
+            (false, true) => Export::Forced,
+            (false, false) => Export::Consistent,
+        };
         // If the client goes away, the reader is dropped, and the next write fails.
         let (reader, writer) = tokio::io::duplex(2 * CHUNK_BYTES);
         let writer = BufWriter::with_capacity(CHUNK_BYTES, SyncIoBridge::new(writer));
-        let exported = stream::once(async move { runtime.export_volume(&name, force, writer).await });
+        let exported = stream::once(async move { host.export_volume(&name, export, writer).await });
         let failure = exported.filter_map(async |exported| exported.err().map(|e| Err(refused(e))));
         let chunks = ReaderStream::with_capacity(reader, CHUNK_BYTES)
             .map(|data| Ok(pb::VolumeChunk { data: data?.into(), ..Default::default() }));

@@ -30,8 +30,11 @@ pub(super) fn refuse_stack(name: &str, why: impl Fn(String) -> Refusal) -> Resul
 
 pub(super) fn node<'a>(state: &'a State, name: &str) -> Result<&'a Node, Rejection> {
     state.find_node(name).ok_or_else(|| {
-        let bearers: Vec<String> =
-            state.nodes.values().filter(|n| n.description.hostname == name).map(|n| n.id.to_string()).collect();
+        let shown = |node: &Node| match node.left {
+            true => format!("{0} (it has left: 'shoal node rm {0}' removes its entry, and gives up no data)", node.id),
+            false => node.id.to_string(),
+        };
+        let bearers: Vec<String> = state.nodes.values().filter(|n| n.description.hostname == name).map(shown).collect();
         if bearers.is_empty() {
             unknown("node", name)
         } else {

@@ -26,7 +26,6 @@ fn safe_tasks_resume_without_a_manager_and_the_others_say_why_they_wait() -> any
         }
         run("w1", "exec web.1 touch /data/kept")?;
         let tasks = run("m1", "service ps -q web client")?;
-        let (web, client) = (run("m1", "service ps -q web")?, run("m1", "service ps -q client")?);
 
         lab.lab(["power-off", "m1", "w1"])?.success()?;
         lab.lab(["start", "w1"])?.success()?;
@@ -34,9 +33,9 @@ fn safe_tasks_resume_without_a_manager_and_the_others_say_why_they_wait() -> any
             lab.exec("w1", ["curl", "-sSf", "-m", "2", "127.0.0.1:8080"])?.success()
         })?;
         eventually("its name and its VIP answer", SETTLES_WITHIN, || {
-            run("w1", &format!("exec {client} wget -O- http://web/"))
+            run("w1", "exec client.1 wget -O- http://web/")
         })?;
-        run("w1", &format!("exec {web} ls /data/kept"))?;
+        run("w1", "exec web.1 ls /data/kept")?;
         let info = run("w1", "info")?;
         let waiting: Vec<&str> = info.lines().filter_map(|line| line.strip_prefix("Waits for a manager: ")).collect();
         let expected = [

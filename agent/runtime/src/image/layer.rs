@@ -16,6 +16,7 @@ use super::bounds::{Bounds, Unpacked, check_disk};
 use crate::{Error, ids::Ids};
 pub(crate) use entries::EXTENTS_MAX;
 use entries::Entries;
+pub(crate) use pax::escaped;
 use tree::Tree;
 
 /// The most that is decompressed, hashed and written at once.

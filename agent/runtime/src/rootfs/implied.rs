@@ -16,7 +16,7 @@ use std::{
 };
 
 use super::{overlay_attribute, resolve};
-use crate::{attributes::Attributes, ids::Ids};
+use crate::{attributes::{Attributes, Kept}, ids::Ids};
 
 /// The name of the mark among the attributes of overlayfs, which images cannot set and containers do not see.
 const MARK: &str = "shoal.implied";
@@ -49,11 +49,11 @@ pub(super) fn inherit(layers: &[PathBuf], root: &Path, ids: &Ids) -> io::Result<
         // overlayfs shows the attributes of the highest layer that has the directory.
         let Some(highest) = layers.iter().rposition(|layer| is_directory(layer, path)) else { continue };
         let (place, source) = (root.join(path), stack.source(highest, path));
-        let read = |path: &Path| Attributes::read(path, &fs::symlink_metadata(path)?);
+        let read = |path: &Path| Attributes::read(path, &fs::symlink_metadata(path)?, Kept::ByImages);
         let shown = read(&place)?;
         let wanted = Attributes { modified: shown.modified, ..read(&source)? };
         if wanted != shown {
-            wanted.give(&place)?;
+            wanted.give(&place, Kept::ByImages)?;
         }
     }
     Ok(())

@@ -8,10 +8,21 @@ use std::{
 };
 use tokio::sync::watch;
 
-use super::{Entry, Runtime, blocking};
+use super::{Busy, Entry, Runtime, blocking};
 use crate::{
     ContainerState, Error, MountSource, Volume, Volumes, ids::Ids, locked::lock, mounts, record::Record, volumes,
 };
+
+/// What an export of a volume is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Export {
+    /// It fails if a container may have written meanwhile.
+    Consistent,
+    /// Also while containers run with the volume.
+    Forced,
+    /// A consistent one, after which [`Runtime::remove_moved_volume`] may follow.
+    Move,
+}
 
 impl Runtime {
     /// What is recorded about each volume. When a container has started, this contains its volumes.
@@ -30,8 +41,8 @@ impl Runtime {
         blocking("read the id of a volume", move || volumes::copy_of(&dir, &name)).await
     }
 
-    /// Writes the content of a volume as a tar archive. `force`: also while containers run with it.
-    pub async fn export_volume(&self, name: &str, force: bool, to: impl Write + Send + 'static) -> Result<(), Error> {
+    /// Writes the content of a volume as a tar archive.
+    pub async fn export_volume(&self, name: &str, export: Export, to: impl Write + Send + 'static) -> Result<(), Error> {
         let (this, volume) = (self.clone(), name.to_owned());
         blocking("export a volume", move || {
             let about = this.known_volumes().borrow().get(&volume).cloned();
@@ -41,11 +52,16 @@ impl Runtime {
                 Some(_) if path.is_dir() => {}
                 Some(_) | None => return Err(Error::NoSuchVolume(volume)),
             }
-            let users = this.running_with(&volume);
-            if !force && !users.is_empty() {
+            // In this order, no start goes unnoticed.
+            let (mounts, users) = (this.mounts_of(&volume), this.users_now(&volume));
+            if export != Export::Forced && !users.is_empty() {
                 return Err(Error::VolumeWritten { volume, users });
             }
-            volumes::export(&path, to).map_err(|source| Error::Export { volume, source })
+            if export == Export::Move {
+                lock(&this.0.moving).insert(volume.clone(), mounts);
+            }
+            let is_consistent = || export == Export::Forced || this.mounts_of(&volume) == mounts;
+            volumes::export(&path, to, is_consistent).map_err(|source| Error::Export { volume, source })
         })
         .await
     }
@@ -103,6 +119,16 @@ impl Runtime {
 
     /// Removes a volume and its content. Refused while a container mounts it, whether that runs or not.
     pub async fn remove_volume(&self, name: &str) -> Result<(), Error> {
+        self.delete_volume(name, false).await
+    }
+
+    /// The same for the old copy of a move. It does not count as removed by a user: a backup from before the move still
+    /// claims it, and its slot must not start empty. Refused if the new copy may lack something.
+    pub async fn remove_moved_volume(&self, name: &str) -> Result<(), Error> {
+        self.delete_volume(name, true).await
+    }
+
+    async fn delete_volume(&self, name: &str, is_moved: bool) -> Result<(), Error> {
         let (this, name) = (self.clone(), name.to_owned());
         blocking("remove a volume", move || {
             let aside = {
@@ -112,12 +138,17 @@ impl Runtime {
                 if !users.is_empty() {
                     return Err(Error::VolumeInUse { volume: name, users });
                 }
+                let mounts = this.mounts_of(&name);
+                if is_moved && lock(&this.0.moving).get(&name) != Some(&mounts) {
+                    return Err(Error::VolumeChanged(name));
+                }
                 this.with_volumes(|known| {
                     let aside = volumes::remove(&this.volumes_dir(), &name)?;
-                    if let Some(copy) = known.remove(&name).and_then(|about| about.copy) {
+                    if let Some(copy) = known.remove(&name).and_then(|about| about.copy).filter(|_| !is_moved) {
                         this.0.removed_copies.send_modify(|all| volumes::note_removed(&this.volumes_dir(), all, copy));
                     }
                     lock(&this.0.mounted).remove(&name);
+                    lock(&this.0.moving).remove(&name);
                     Ok(aside)
                 })?
             };
@@ -125,6 +156,16 @@ impl Runtime {
             Ok(())
         })
         .await
+    }
+
+    fn mounts_of(&self, volume: &str) -> u64 {
+        lock(&self.0.mounted).get(volume).copied().unwrap_or_default()
+    }
+
+    /// The containers that run with this volume, or are being started again.
+    fn users_now(&self, volume: &str) -> Vec<String> {
+        let may_write = |entry: &Entry| entry.busy == Busy::Starting || !matches!(entry.state, ContainerState::Exited(_));
+        users(&self.containers(), volume, may_write)
     }
 
     pub(super) fn count_mounts(&self, record: &Record) {
@@ -136,7 +177,7 @@ impl Runtime {
     /// has written to them. The task may be tried on another host, and would have to return here if its volumes stayed.
     pub(super) async fn remove_unwritten(&self, volumes: impl Iterator<Item = &String>) {
         for volume in volumes {
-            if lock(&self.0.mounted).get(volume).is_some_and(|times| *times > 1) {
+            if self.mounts_of(volume) > 1 {
                 continue;
             }
             match self.remove_volume(volume).await {

@@ -1,6 +1,6 @@
 //! Writes the content of a volume as a tar archive in the PAX format, which GNU tar reads too.
 //!
-//! It has types, modes, owners, times, hard links, holes and the extended attributes that [`Attributes`] keeps. Sockets are
+//! It has types, modes, owners, times, hard links, holes and the extended attributes of [`Kept::ByVolumes`]. Sockets are
 //! left out: they mean nothing without their process.
 
 use rustix::{
@@ -19,16 +19,20 @@ use std::{
 };
 use tar::{EntryType, Header};
 
-use crate::{attributes::Attributes, image::layer::EXTENTS_MAX};
+use crate::{attributes::{Attributes, Kept}, image::layer::{EXTENTS_MAX, escaped}};
 
 const BLOCK_BYTES: usize = 512;
 /// `PATH_MAX`, less room for the directory of the volume. It also limits the depth of the walk.
 const PATH_MAX_BYTES: usize = 3_500;
 
-/// An archive that is cut short by an error lacks its end, so nobody takes it for a whole one.
-pub(crate) fn export(volume: &Path, to: impl Write) -> io::Result<()> {
+/// An archive that is cut short by an error lacks its end, so nobody takes it for a whole one. The same holds unless it
+/// `is_consistent` after its last file.
+pub(crate) fn export(volume: &Path, to: impl Write, is_consistent: impl FnOnce() -> bool) -> io::Result<()> {
     let mut archive = Archive { to, linked: BTreeMap::new() };
     archive.add(&volume.join("."), Path::new("."))?;
+    if !is_consistent() {
+        return Err(io::Error::other("a container was started with it meanwhile"));
+    }
     archive.to.write_all(&[0; 2 * BLOCK_BYTES])?;
     archive.to.flush()
 }
@@ -71,7 +75,7 @@ impl<W: Write> Archive<W> {
             FileType::BlockDevice => EntryType::Block,
             FileType::Socket | FileType::Unknown => return Ok(None),
         };
-        let mut head = Head::new(name, kind, &metadata, &Attributes::read(place, &metadata)?)?;
+        let mut head = Head::new(name, kind, &metadata, &Attributes::read(place, &metadata, Kept::ByVolumes)?)?;
         if !metadata.is_dir() && metadata.nlink() > 1 {
             match self.linked.entry((metadata.dev(), metadata.ino())) {
                 Entry::Vacant(first) => drop(first.insert(name.to_owned())),
@@ -163,7 +167,7 @@ impl Head {
         let (sign, nanos) = (if nanos < 0 { "-" } else { "" }, nanos.unsigned_abs());
         head.record(b"mtime", format!("{sign}{}.{:09}", nanos / 1_000_000_000, nanos % 1_000_000_000).as_bytes());
         for (key, value) in &attributes.extended {
-            head.record(&[b"SCHILY.xattr.", &key[..]].concat(), value);
+            head.record(&[b"SCHILY.xattr.", &escaped(key)[..]].concat(), value);
         }
         Ok(head)
     }
@@ -241,14 +245,18 @@ mod tests {
         };
         set("ping", "security.capability", &capability);
         set(".", "user.note", b"two\nlines");
+        // Of Docker in a container, and of Samba.
+        for name in ["trusted.overlay.opaque", "user.overlay.opaque", "security.NTACL", "user.a", "user.a=b", "user.%3D"] {
+            set("shared", name, name.as_bytes());
+        }
 
-        export(&from, File::create(host.path().join("all.tar")).unwrap()).unwrap();
+        export(&from, File::create(host.path().join("all.tar")).unwrap(), || true).unwrap();
         sh("tar -xpf all.tar -C theirs --numeric-owner --xattrs --xattrs-include='*'", host.path());
         assert!(sh(WITNESS, &host.path().join("theirs")) == sh(WITNESS, &from));
 
         set("shared", "system.posix_acl_default", &acl);
         let mut archive = Vec::new();
-        export(&from, &mut archive).unwrap();
+        export(&from, &mut archive, || true).unwrap();
         assert!(archive.len() < 1 << 20, "holes take no room");
         unpack_volume(&archive[..], &host.path().join("ours"), &Ids::read().unwrap()).unwrap();
         assert!(sh(WITNESS, &host.path().join("ours")) == sh(WITNESS, &from));
@@ -259,7 +267,7 @@ mod tests {
         let from = tempfile::tempdir().unwrap();
         sh("mkdir d; echo one >d/a; echo two >b", from.path());
         let mut archive = Vec::new();
-        export(from.path(), &mut archive).unwrap();
+        export(from.path(), &mut archive, || true).unwrap();
         for length in (0..=archive.len() - 2 * BLOCK_BYTES).step_by(BLOCK_BYTES / 2) {
             let to = tempfile::tempdir().unwrap();
             assert!(unpack_volume(&archive[..length], to.path(), &Ids::read().unwrap()).is_err(), "{length} bytes");

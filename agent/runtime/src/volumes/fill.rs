@@ -16,7 +16,7 @@ use std::{
 };
 
 use super::aside;
-use crate::{attributes::Attributes, rootfs};
+use crate::{attributes::{Attributes, Kept}, rootfs};
 
 /// The copies of files with several names, by the device and inode of the original.
 type Linked = BTreeMap<(u64, u64), PathBuf>;
@@ -51,7 +51,7 @@ pub(crate) fn fill(dir: &Path, name: &str, rootfs: &Path, target: &Path, mounted
     }
     // Removing it may change the volume's time.
     drop(new);
-    Attributes::read(&image, &fs::metadata(&image)?)?.give(&volume)
+    Attributes::read(&image, &fs::metadata(&image)?, Kept::ByImages)?.give(&volume, Kept::ByImages)
 }
 
 fn copy_below(from: &Path, to: &Path, linked: &mut Linked) -> io::Result<()> {
@@ -86,7 +86,7 @@ fn copy(from: &Path, to: &Path, linked: &mut Linked) -> io::Result<()> {
     if !metadata.is_dir() && metadata.nlink() > 1 {
         linked.insert(inode, to.to_owned());
     }
-    Attributes::read(from, &metadata)?.give(to)
+    Attributes::read(from, &metadata, Kept::ByImages)?.give(to, Kept::ByImages)
 }
 
 /// Holes stay holes. Otherwise a small image could fill the disk.

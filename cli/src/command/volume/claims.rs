@@ -20,6 +20,14 @@ pub(super) async fn list(client: &Client, node: String) -> Result<Vec<pb::Claim>
     }
 }
 
+/// The claims whose data no host reports. None on a worker, or if no manager answers.
+pub(super) async fn missed(client: &Client) -> Vec<pb::Claim> {
+    let answer = tokio::time::timeout(super::HOST_PATIENCE, list(client, String::new())).await;
+    let mut claims = answer.ok().and_then(Result::ok).unwrap_or_default();
+    claims.retain(|claim| claim.used && claim.state == "missing");
+    claims
+}
+
 /// The claims of replicas that wait if this node takes no tasks.
 pub(in crate::command) async fn held_by(client: &Client, node: &str) -> Result<Vec<pb::Claim>, Failure> {
     let mut claims = list(client, node.to_owned()).await?;

@@ -15,7 +15,7 @@ use super::{claims, list, remove, transfer};
 use crate::{
     args::{service::Wait, system::Nodes, volume::Move},
     client::{Client, request_id},
-    command::nodes::targets,
+    command::{interrupt::unless_interrupted, nodes::targets, told},
     failure::{Exit, Failure},
     out,
     progress::follow::follow_kept,
@@ -28,6 +28,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const RELEASED_WITHIN: Duration = Duration::from_secs(10);
 /// How long the tasks may take to run on the new host, which may have to pull their images.
 const RESTARTED_WITHIN: Duration = Duration::from_secs(600);
+const REFUSALS_SHOWN: usize = 5;
 
 #[derive(Debug, Clone)]
 struct Host {
@@ -84,8 +85,11 @@ pub(in crate::command) async fn evacuate(client: &Client, held: &[pb::Claim]) ->
             }
         }
         let names = Vec::from_iter(volumes).join(", ");
-        let why = refusals.first().map_or_else(|| "no other host is ready and active".to_owned(), ToString::to_string);
-        let nowhere = || Err(Failure::new(Exit::General, format!("no host takes volume {names}: {why}")));
+        let mut why = Vec::from_iter(refusals.iter().take(REFUSALS_SHOWN).map(|why| format!("\n  {why}"))).concat();
+        if why.is_empty() {
+            why.push_str(" no other one is ready and active");
+        }
+        let nowhere = || Err(Failure::new(Exit::General, format!("{} is not drained, because no host takes volume {names}:{why}", from.name)));
         moved.unwrap_or_else(nowhere)?;
     }
     Ok(())
@@ -129,7 +133,8 @@ async fn begin<'a>(
 ) -> Result<Moving<'a>, Failure> {
     let refused =
         |volume: &str, why: String| Failure::new(Exit::Conflict, format!("volume {volume} cannot move: {why}"));
-    let volumes = list(client, Some(from.id), Vec::from_iter(names.iter().cloned())).await?;
+    let of_source = |why: Failure| Failure { message: format!("cannot copy from {}: {why}", from.name), ..why };
+    let volumes = list(client, Some(from.id), Vec::from_iter(names.iter().cloned())).await.map_err(of_source)?;
     if let Some(there) = list(client, Some(to.id), Vec::new()).await?.iter().find(|there| names.contains(&there.name)) {
         let why = format!("{} has one of this name already ('shoal volume ls --node {0}' shows who uses it)", to.name);
         return Err(refused(&there.name, why));
@@ -166,9 +171,8 @@ impl Moving<'_> {
     async fn finish(self) -> Result<(), Failure> {
         let mut copies = BTreeMap::new();
         let copied = tokio::select! {
-            copied = self.copy(&mut copies) => copied,
+            copied = unless_interrupted(self.copy(&mut copies)) => copied,
             lost = self.renew() => Err(lost),
-            _ = tokio::signal::ctrl_c() => Err(Failure::new(Exit::General, "interrupted")),
         };
         let switched = match copied {
             Ok(()) => match self.step(Step::Finish, copies.clone()).await {
@@ -188,9 +192,16 @@ impl Moving<'_> {
         }
         for volume in &self.volumes {
             out::line(format!("{} moved from {} to {}", volume.name, self.from.name, self.to.name))?;
-            self.remove_old(&volume.name).await;
         }
-        self.restarted().await
+        unless_interrupted(async {
+            let mut left = Vec::new();
+            for volume in &self.volumes {
+                left.extend(self.remove_old(&volume.name).await.err());
+            }
+            left.extend(self.restarted().await.err());
+            told(left)
+        })
+        .await
     }
 
     /// Waits until the services of the stopped tasks run again. A job runs when it is due.
@@ -242,14 +253,17 @@ impl Moving<'_> {
         }
     }
 
-    async fn remove_old(&self, name: &str) {
-        let begun = Instant::now();
-        while let Err(why) = remove(self.client, Some(self.from.id), name).await {
-            if begun.elapsed() >= RELEASED_WITHIN {
-                return out::note(format!("the old copy of {name} is left on {}: {why}", self.from.name));
+    async fn remove_old(&self, name: &str) -> Result<(), Failure> {
+        let (begun, request) = (Instant::now(), pb::RemoveVolumeRequest { name: name.to_owned(), is_moved: true });
+        while let Err(status) = self.client.containers(Some(self.from.id)).remove_volume(request.clone()).await {
+            if status.code() == Code::Aborted || begun.elapsed() >= RELEASED_WITHIN {
+                let why = Failure::from(status);
+                let message = format!("the old copy of {name} is left on {}: {why}", self.from.name);
+                return Err(Failure { message, ..why });
             }
             sleep(LOOK_EVERY).await;
         }
+        Ok(())
     }
 }
 

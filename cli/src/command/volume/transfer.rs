@@ -15,7 +15,7 @@ use tokio_util::io::ReaderStream;
 use crate::{
     args::volume::{Export, Import},
     client::Client,
-    command::image::{PIECE_BYTES, PIECES_AHEAD, open, unreadable},
+    command::{image::{PIECE_BYTES, PIECES_AHEAD, open, unreadable}, interrupt::unless_interrupted},
     failure::{Exit, Failure},
     out, request, units,
 };
@@ -30,7 +30,8 @@ pub(super) async fn export(client: &Client, node: Option<u64>, a: &Export) -> Re
     let cannot = |e: io::Error| {
         Failure::new(Exit::General, format!("cannot write {}: {e}", path.unwrap_or(Path::new("the archive")).display()))
     };
-    let mut chunks = pin!(read(client, node, &a.volume, a.force).await?);
+    let request = pb::ExportVolumeRequest { name: a.volume.clone(), force: a.force, for_move: false };
+    let mut chunks = pin!(read(client, node, request).await?);
     let mut write = async |to: &mut dyn Write| -> Result<(), Failure> {
         while let Some(data) = chunks.try_next().await? {
             to.write_all(&data).map_err(cannot)?;
@@ -46,7 +47,7 @@ pub(super) async fn export(client: &Client, node: Option<u64>, a: &Export) -> Re
         Some(path) => {
             let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
             let mut file = tempfile::NamedTempFile::new_in(dir).map_err(cannot)?;
-            write(&mut file).await?;
+            unless_interrupted(write(&mut file)).await?;
             file.as_file().sync_all().map_err(cannot)?;
             file.persist(path).map(drop).map_err(|e| cannot(e.error))
         }
@@ -64,17 +65,18 @@ pub(super) async fn import(client: &Client, node: Option<u64>, a: &Import) -> Re
 /// Copies a volume that no container runs with. Returns the id of the new copy.
 pub(super) async fn copy(client: &Client, volume: &pb::HostVolume, from: u64, to: u64) -> Result<u64, Failure> {
     let first = pb::VolumeChunk { name: volume.name.clone(), labels: volume.labels.clone(), data: Vec::new() };
-    write(client, Some(to), first, read(client, Some(from), &volume.name, false).await?).await
+    let request = pb::ExportVolumeRequest { name: volume.name.clone(), force: false, for_move: true };
+    write(client, Some(to), first, read(client, Some(from), request).await?).await
 }
 
 async fn read(
     client: &Client,
     node: Option<u64>,
-    name: &str,
-    force: bool,
+    request: pb::ExportVolumeRequest,
 ) -> Result<impl Stream<Item = Result<Vec<u8>, Failure>> + use<>, Failure> {
-    let chunks = client.disk(node).export_volume(pb::ExportVolumeRequest { name: name.to_owned(), force }).await?;
-    Ok(with_progress(chunks.into_inner().map_ok(|chunk| chunk.data).map_err(Failure::from), format!("copying {name}")))
+    let doing = format!("copying {}", request.name);
+    let chunks = client.disk(node).export_volume(request).await?;
+    Ok(with_progress(chunks.into_inner().map_ok(|chunk| chunk.data).map_err(Failure::from), doing))
 }
 
 /// If `pieces` fails, the archive lacks its end, and the host creates no volume.

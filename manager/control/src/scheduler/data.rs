@@ -128,11 +128,22 @@ impl<'v> Data<'v> {
                     continue;
                 }
             };
+            let instead = self.namesake(data).map_or_else(String::new, |host| {
+                format!(", and starts with the volume of this name on {host}, to which it may have moved")
+            });
             return Err(format!(
-                "waits for volume {volume}: {why}; 'shoal volume abandon {name} {volume}' gives the data up"
+                "waits for volume {volume}: {why}; 'shoal volume abandon {name} {volume}' gives the data up{instead}"
             ));
         }
         Ok(first.map(|data| data.node))
+    }
+
+    /// The only host with a volume of the same name to which no slot of the service returns, if the claimed one is missing.
+    fn namesake(&self, data: &shoal_state::Data) -> Option<&str> {
+        let own = self.is_per_slot.then(|| with_any(&[data.volume.clone()].into(), self.state));
+        let mut nodes = own.as_ref().unwrap_or(&self.free).keys().filter(|node| **node != data.node);
+        let only = nodes.next().filter(|_| nodes.next().is_none() && !self.state.is_present(data))?;
+        Some(&self.state.nodes.get(only)?.description.hostname)
     }
 
     /// The hosts on which a new slot would share the data of another one, although no task shows that.

@@ -1,20 +1,21 @@
-//! Warns of specs whose tasks will write into one directory.
+//! Warns of specs whose tasks will write into one directory, or leave their data behind.
 
 use shoal_common::{
     node::Availability,
     service::{ContainerSpec, Mode, ServiceSpec, UpdateOrder},
 };
 use shoal_state::State;
+use std::collections::BTreeSet;
 
 use super::filter;
 
 /// `others`: the other services that exist, or are deployed with this one.
 pub fn sharing<'a>(state: &State, spec: &ServiceSpec, others: impl Iterator<Item = &'a ServiceSpec>) -> Vec<String> {
+    let (name, mut warnings) = (&spec.name, left_behind(state, spec));
     if !spec.keeps_data() {
-        return Vec::new();
+        return warnings;
     }
     let others: Vec<&ServiceSpec> = others.filter(|other| other.keeps_data()).collect();
-    let (name, mut warnings) = (&spec.name, Vec::new());
     let hosts = || {
         state.nodes.values().filter(|node| {
             !node.left && node.availability == Availability::Active && filter::unmet(node, &spec.placement).is_none()
@@ -51,4 +52,13 @@ pub fn sharing<'a>(state: &State, spec: &ServiceSpec, others: impl Iterator<Item
         }
     }
     warnings
+}
+
+/// A mistyped mount would otherwise be noticed only after the next prune.
+fn left_behind(state: &State, spec: &ServiceSpec) -> Vec<String> {
+    let is_mounted = |source: &str| spec.mounts().any(|mount| mount.kept_source() == Some(source));
+    let used = state.claims_of_service(&spec.name).filter(|claim| claim.data.is_some() && state.is_used(claim));
+    let dropped: BTreeSet<&str> = used.map(|claim| claim.source.as_str()).filter(|source| !is_mounted(source)).collect();
+    let warning = |source| format!("{} no longer keeps its data in volume {source}; 'volume prune --all' would delete it", spec.name);
+    dropped.into_iter().map(warning).collect()
 }

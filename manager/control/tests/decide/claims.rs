@@ -220,6 +220,9 @@ impl History {
         let finish = DataChange::Move { token, from, to, copies: [(volume, new)].into() };
         if self.below(4) > 0 && self.lab.propose(Command::ChangeData { change: finish }).is_ok() {
             self.used.values_mut().filter(|copy| **copy == old).for_each(|copy| *copy = new);
+            if self.below(4) > 0 {
+                self.hosts[host].disk.retain(|_, copy| *copy != old);
+            }
         }
     }
 

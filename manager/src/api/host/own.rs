@@ -61,8 +61,12 @@ fn chosen(own: pb::ListContainersReply, asked: &pb::ListContainersRequest) -> Op
     }
     let find = |typed: &String| {
         let has_name = |c: &&pb::Container| c.spec.as_ref().is_some_and(|spec| spec.name == *typed);
+        let is_of_slot = |c: &&pb::Container| {
+            c.service != 0 && c.spec.as_ref().is_some_and(|spec| spec.name == format!("{typed}.{}", WorkloadId(c.id)))
+        };
+        let of_slot = || own.containers.iter().filter(is_of_slot).max_by_key(|c| (c.wanted == "running", c.id));
         let has_id = |id: WorkloadId| own.containers.iter().find(|c| c.id == id.0);
-        shoal_state::called(typed, || own.containers.iter().find(has_name), has_id).cloned()
+        shoal_state::called(typed, || own.containers.iter().find(has_name).or_else(of_slot), has_id).cloned()
     };
     let containers = asked.containers.iter().map(find).collect::<Option<_>>()?;
     Some(pb::ListContainersReply { containers, known_by: own.known_by })

@@ -57,7 +57,10 @@ impl State {
         }
         let mut left = Stack::default();
         if let Some(before) = before {
-            let gone = before.without(&stack);
+            let mut gone = before.without(&stack);
+            if self.level >= Level::HAS_OWNERS {
+                gone = gone.without(&Stack::used_by(spec));
+            }
             let pruned = prune.map(|spared| gone.without(spared)).unwrap_or_default();
             left = gone.without(&pruned);
             let did = if prune.is_some() && self.runs(&stack) { Did::Removed } else { Did::Leaving };
@@ -275,6 +278,17 @@ impl State {
 }
 
 impl Stack {
+    /// What the services of a spec refer to. A member that the spec uses and no longer defines has become external: the
+    /// stack lets go of it.
+    fn used_by(spec: &StackSpec) -> Self {
+        let files = spec.services.iter().flat_map(|service| service.spec.files());
+        let networks = spec.services.iter().flat_map(|service| &service.networks).filter_map(|(network, _)| match network {
+            StackNetwork::Existing(id) => Some(*id),
+            StackNetwork::Own(_) => None,
+        });
+        Self { files: files.map(|file| (file.kind, file.name.clone())).collect(), networks: networks.collect(), ..Self::default() }
+    }
+
     /// What it has and the other one lacks.
     fn without(&self, other: &Self) -> Self {
         Self {

@@ -79,6 +79,19 @@ fn a_stack_takes_over_nothing_that_it_has_not_created() {
     assert!(w.state.files.contains_key(&(kind, key)));
 }
 
+#[test]
+fn a_stack_lets_go_of_what_its_file_calls_external() {
+    let mut w = World::three_nodes();
+    w.state.level = shoal_common::Level::HAS_OWNERS;
+    deploy(&mut w, shop("one"), false).unwrap();
+    let network = w.state.find_network("shop_default", None).unwrap().id;
+    let mut external = StackSpec { networks: vec![], files: vec![], ..shop("one") };
+    external.services[0].networks[0].0 = StackNetwork::Existing(network);
+    assert_eq!(done(deploy(&mut w, external, true)), ["service shop_db Kept"]);
+    assert_eq!(done(w.apply(Command::RemoveStack { name: name("shop") })), ["service shop_db Removed"]);
+    assert!(w.state.files.len() == 1 && w.state.networks.contains_key(&network));
+}
+
 /// What was done, as words: `secret shop_key Created`.
 fn done(outcome: Outcome) -> Vec<String> {
     match outcome {

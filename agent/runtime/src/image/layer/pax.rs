@@ -48,6 +48,30 @@ impl Records {
     }
 }
 
+/// The name of an extended attribute as GNU tar writes it into a key, which ends at the first `=`. Docker does not.
+pub(crate) fn escaped(name: &[u8]) -> Vec<u8> {
+    let escape = |byte: &u8| match byte {
+        b'%' => b"%25".to_vec(),
+        b'=' => b"%3D".to_vec(),
+        other => vec![*other],
+    };
+    name.iter().flat_map(escape).collect()
+}
+
+pub(super) fn unescaped(mut key: &[u8]) -> Vec<u8> {
+    let mut name = Vec::new();
+    loop {
+        let (byte, rest) = match key {
+            [] => return name,
+            [b'%', b'2', b'5', rest @ ..] => (b'%', rest),
+            [b'%', b'3', b'D', rest @ ..] => (b'=', rest),
+            [byte, rest @ ..] => (*byte, rest),
+        };
+        name.push(byte);
+        key = rest;
+    }
+}
+
 pub(super) fn decimal(digits: &[u8]) -> io::Result<u64> {
     let number = str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok());
     number.ok_or_else(|| invalid("a number in a PAX record is damaged"))

@@ -21,10 +21,10 @@ use std::{
 
 use super::{
     entries::{Entries, Entry, Kind},
-    invalid,
+    invalid, pax,
 };
 use crate::{
-    attributes::{Attributes, give_time},
+    attributes::{Attributes, Kept, give_time},
     ids::Ids,
     rootfs::{self, implied, overlay_attribute},
 };
@@ -71,6 +71,10 @@ impl<'a> Tree<'a> {
         let path = clean(&path)?;
         if self.ids.are_roots_alone() {
             attributes.owner = None;
+        }
+        let kept = if self.of_volume.is_some() { Kept::ByVolumes } else { Kept::ByImages };
+        if kept == Kept::ByVolumes {
+            attributes.extended = attributes.extended.into_iter().map(|(key, value)| (pax::unescaped(&key), value)).collect();
         }
         if let Some(directories) =
             self.of_volume.as_mut().filter(|_| path.as_os_str().is_empty() && kind == Kind::Directory)
@@ -123,14 +127,14 @@ impl<'a> Tree<'a> {
                 }
             }
         }
-        attributes.give(&place)
+        attributes.give(&place, kept)
     }
 
     pub(super) fn finish(self) -> io::Result<()> {
         if let Some(directories) = &self.of_volume {
             // A later entry may have replaced a directory.
             let mut left = directories.iter().filter(|(path, _)| self.times.contains_key(*path));
-            return left.try_for_each(|(path, attributes)| attributes.give(&self.root.join(path)));
+            return left.try_for_each(|(path, attributes)| attributes.give(&self.root.join(path), Kept::ByVolumes));
         }
         implied::mark(self.root, &self.implied, self.ids)?;
         self.times.iter().try_for_each(|(path, time)| give_time(&self.root.join(path), *time))
