@@ -59,7 +59,12 @@ pub(crate) async fn list(host: &Host) -> Result<Vec<pb::HostVolume>, Error> {
 
 impl Host {
     /// Writes the content of a volume as a tar archive.
-    pub async fn export_volume(&self, volume: &str, export: Export, to: impl Write + Send + 'static) -> Result<(), Error> {
+    pub async fn export_volume(
+        &self,
+        volume: &str,
+        export: Export,
+        to: impl Write + Send + 'static,
+    ) -> Result<(), Error> {
         self.runtime().export_volume(volume, export, to).await.map_err(|error| match error {
             Error::VolumeWritten { volume, users } => {
                 Error::VolumeWritten { volume, users: users.iter().map(|id| name(self, id)).collect() }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use crate::pb;
 
-/// What this build's client sends as `UpdateServiceRequest::revision`.
+/// What this build's client sends as the `revision` of an update or a deploy.
 pub const SPEC_REVISION: u32 = 2;
 
 /// The highest field numbers that a revision has.
@@ -45,6 +45,18 @@ impl pb::UpdateServiceRequest {
             complete_service(&mut spec, present(), *known);
         }
         Some(spec)
+    }
+}
+
+impl pb::DeployStackRequest {
+    /// Gives each service all of its `present` spec that the client cannot know. The first release had no stacks.
+    pub fn complete(&mut self, present: impl Fn(&str) -> Option<pb::ServiceSpec>) {
+        let Some(known) = REVISIONS.get(self.revision.max(1) as usize) else { return };
+        for spec in &mut self.services {
+            if let Some(present) = present(&spec.name) {
+                complete_service(spec, present, *known);
+            }
+        }
     }
 }
 
@@ -149,7 +161,16 @@ mod tests {
         let with = |publish: [pb::Publish; 2]| pb::ServiceSpec { publish: publish.into(), ..rich() };
         let request = pb::UpdateServiceRequest { spec: Some(with([at(""), at("")])), version: 7, ..Default::default() };
         let present = with([at("127.0.0.1"), at("::1")]);
-        assert_eq!(request.completed_spec(|| present.clone()), Some(present));
+        assert_eq!(request.completed_spec(|| present.clone()), Some(present.clone()));
+        for (revision, expected) in [(0, &present), (SPEC_REVISION, request.spec.as_ref().unwrap())] {
+            let mut deploy = pb::DeployStackRequest {
+                services: Vec::from_iter(request.spec.clone()),
+                revision,
+                ..Default::default()
+            };
+            deploy.complete(|_| Some(present.clone()));
+            assert_eq!(&deploy.services[0], expected);
+        }
     }
 
     #[test]

@@ -95,7 +95,9 @@ impl Kept {
         let begins = |prefix: &&str| name.starts_with(prefix.as_bytes());
         let is_any = |prefixes: &[&str]| prefixes.iter().any(begins);
         match self {
-            _ if matches!(name, b"security.capability" | b"system.posix_acl_access" | b"system.posix_acl_default") => true,
+            _ if matches!(name, b"security.capability" | b"system.posix_acl_access" | b"system.posix_acl_default") => {
+                true
+            }
             Self::ByImages => is_any(&["user."]) && !is_any(&["user.overlay."]),
             // The kernel's security modules write these for their own host.
             Self::ByVolumes => {

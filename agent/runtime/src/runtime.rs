@@ -38,8 +38,8 @@ use crate::{
 };
 
 pub use disk::ContainerUsage;
-pub use volumes::Export;
 use notice::notice;
+pub use volumes::Export;
 
 const SIGKILL: i32 = nix::libc::SIGKILL;
 

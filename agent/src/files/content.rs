@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 use shoal_common::file::{FileKind, FileMount};
 use shoal_proto::pb::SentFile;
-use shoal_template::Template;
+use shoal_template::{Budget, Template};
 use std::collections::BTreeMap;
 
 /// What a template may refer to. `None` for a container that is no task.
@@ -16,7 +16,7 @@ pub(super) fn filled(
     facts: &Facts,
     env: &BTreeMap<String, String>,
 ) -> Result<Vec<Vec<u8>>, String> {
-    let mut values = None;
+    let (mut values, mut budget) = (None, Budget::of_files());
     let mut contents = Vec::new();
     for (mount, file) in files.iter().zip(&sent) {
         if !file.template {
@@ -27,7 +27,8 @@ pub(super) fn filled(
         let facts = facts.as_ref().ok_or_else(|| failed("only the task's own container can have it".to_owned()))?;
         let values = values.get_or_insert_with(|| with_files(facts, files, &sent, env));
         let text = str::from_utf8(&file.content).map_err(|error| failed(error.to_string()))?;
-        let text = Template::parse(text).and_then(|template| template.render(values)).map_err(failed)?;
+        let text =
+            Template::parse(text).and_then(|template| template.render_within(values, &mut budget)).map_err(failed)?;
         contents.push(text.into_bytes());
     }
     Ok(contents)

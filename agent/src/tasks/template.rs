@@ -5,9 +5,13 @@ use shoal_common::{
     Invalid, WorkloadId,
     assignment::{NodeAssignment, TaskAssignment},
     service::{ContainerSpec, MountSource},
+    text::cut,
 };
-use shoal_template::{Named, TaskFacts, Template};
+use shoal_template::{Budget, Named, TaskFacts, Template};
 use std::sync::Arc;
+
+/// Of a template, in an error.
+const SHOWN_BYTES: usize = 200;
 
 /// The task with the values of its templates. An error names the template.
 pub(super) fn filled(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignment) -> Result<TaskAssignment, String> {
@@ -16,9 +20,10 @@ pub(super) fn filled(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignmen
         return Ok(filled);
     }
     let facts = facts_of(id, task, node);
-    let container = Arc::make_mut(&mut filled.container);
+    names(&task.container).try_for_each(|name| value(name, &facts, &mut Budget::of_name()).map(drop))?;
+    let (container, mut budget) = (Arc::make_mut(&mut filled.container), Budget::of_settings());
     for text in container.texts_mut().filter(|text| ContainerSpec::is_template(text)) {
-        *text = value(text, &facts)?;
+        *text = value(text, &facts, &mut budget)?;
     }
     if container.hostname != task.container.hostname {
         check_hostname(container.hostname.as_deref().unwrap_or_default())?;
@@ -29,6 +34,15 @@ pub(super) fn filled(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignmen
         }
     }
     Ok(filled)
+}
+
+/// The templates that the leader fills in too. A task must not run with a name that is too costly for the leader to know.
+fn names(container: &ContainerSpec) -> impl Iterator<Item = &String> {
+    let volumes = container.mounts.iter().filter_map(|mount| match &mount.source {
+        MountSource::Template(name) => Some(name),
+        MountSource::Volume(_) | MountSource::Anonymous(_) | MountSource::Bind(_) | MountSource::Tmpfs => None,
+    });
+    volumes.chain(&container.hostname).filter(|name| ContainerSpec::is_template(name))
 }
 
 /// The kernel refuses a long name, and a blank would end the name in `/etc/hosts`.
@@ -56,20 +70,41 @@ pub(super) fn facts_of(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignm
 
 /// Finds mistakes in the templates of a service before it has a task. Labels are not known yet.
 pub fn check_templates(container: &ContainerSpec) -> Result<(), String> {
-    let facts = TaskFacts::default().into();
+    let (facts, mut budget) = (TaskFacts::default().into(), Budget::of_settings());
+    let is_known = |text: &&String| !text.contains(".Labels");
+    names(container).filter(is_known).try_for_each(|name| value(name, &facts, &mut Budget::of_name()).map(drop))?;
     let templates = container.texts().filter(|text| ContainerSpec::is_template(text));
-    templates.filter(|text| !text.contains(".Labels")).try_for_each(|text| value(text, &facts).map(drop))
+    templates.filter(is_known).try_for_each(|text| value(text, &facts, &mut budget).map(drop))
 }
 
-fn value(text: &str, facts: &Value) -> Result<String, String> {
-    let value = Template::parse(text).and_then(|template| template.render(facts));
-    value.map_err(|why| format!("the template {text:?} has no value: {why}"))
+fn value(text: &str, facts: &Value, budget: &mut Budget) -> Result<String, String> {
+    let value = Template::parse(text).and_then(|template| template.render_within(facts, budget));
+    let literal = r#"if the braces are meant for the program, write {{"{{"}} for {{"#;
+    value.map_err(|why| format!("the template {:?} has no value: {why}; {literal}", cut(text.to_owned(), SHOWN_BYTES)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::fixture;
+
+    #[test]
+    fn the_settings_of_a_container_share_one_budget_and_a_name_has_a_small_one() {
+        let large = r#"{{$a := "0123456789abcdef"}}{{range split "123456789012" ""}}{{$a = print $a $a}}{{end}}{{$a}}"#;
+        let with = |n| ContainerSpec {
+            env: (0..n).map(|n| (format!("A{n}"), large.to_owned())).collect(),
+            ..Default::default()
+        };
+        assert_eq!(check_templates(&with(1)), Ok(()));
+        assert!(check_templates(&with(100)).unwrap_err().contains("all settings of a container"));
+
+        let slow = r#"{{$l := split "12345678901234567890123456789012" ""}}{{range $l}}{{range $l}}{{end}}{{end}}a"#;
+        let mut task = fixture::task(3);
+        Arc::make_mut(&mut task.container).hostname = Some(slow.to_owned());
+        assert!(check_templates(&task.container).unwrap_err().contains("for a name"));
+        let node = fixture::assignment(1, &[3]).node.unwrap();
+        assert!(filled(WorkloadId(3), &task, &node).unwrap_err().contains("for a name"));
+    }
 
     #[test]
     fn t12_a_template_has_the_values_of_its_task_and_its_host() {

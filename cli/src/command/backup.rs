@@ -12,9 +12,11 @@ use std::{
 use tokio_util::io::ReaderStream;
 
 use super::cluster::invite;
-use crate::{args::cluster, client::Client, failure::Failure, out, units};
+use crate::{args::cluster, client::Client, failure::Failure, out, request::file::read_at_most, units};
 
 const PIECE_BYTES: usize = 256 << 10;
+/// It is held in memory, as the state is.
+const BACKUP_MAX_BYTES: usize = 2 << 30;
 
 pub(super) async fn take(client: &Client, a: &cluster::Backup) -> Result<(), Failure> {
     if a.output == Path::new("-") {
@@ -51,9 +53,18 @@ async fn fetch(client: &Client, mut write: impl FnMut(&[u8]) -> io::Result<()>) 
 
 /// `-` is the standard input.
 fn read(path: &Path) -> Result<Vec<u8>, Failure> {
-    let mut bytes = Vec::new();
-    let read = if path == Path::new("-") { io::stdin().read_to_end(&mut bytes).map(|_| bytes) } else { fs::read(path) };
+    let read = if path == Path::new("-") { whole(io::stdin()) } else { File::open(path).and_then(whole) };
     read.map_err(|e| Failure::usage(format!("cannot read {}: {e}", path.display())))
+}
+
+/// Only the beginning, if that shows that it is no backup.
+fn whole(mut from: impl io::Read) -> io::Result<Vec<u8>> {
+    let mut head = Vec::new();
+    from.by_ref().take(backup::HEAD_BYTES).read_to_end(&mut head)?;
+    match backup::read(&head[..]) {
+        Err(backup::Error::NoBackup) => Ok(head),
+        Ok(_) | Err(_) => read_at_most(head.chain(from), BACKUP_MAX_BYTES),
+    }
 }
 
 fn parse(path: &Path, bytes: &[u8]) -> Result<Backup, Failure> {
@@ -95,4 +106,15 @@ pub(super) async fn restore(host: &Path, a: &cluster::Restore) -> Result<(), Fai
     // The cluster is restored, whether or not this is answered.
     super::volume::claims::note_waiting(&super::volume::claims::held_by(&client, "").await.unwrap_or_default());
     invite(&r)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_without_an_end_is_no_backup() {
+        let path = Path::new("/dev/zero");
+        assert!(parse(path, &read(path).unwrap()).unwrap_err().message.contains("it is no backup"));
+    }
 }

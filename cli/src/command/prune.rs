@@ -182,7 +182,12 @@ impl Host<'_> {
             if !volume.anonymous || !volume.users.is_empty() || !self.filter.fits(volume.created_ms, &volume.labels) {
                 continue;
             }
-            if self.removed(host.remove_volume(pb::RemoveVolumeRequest { name: volume.name.clone(), is_moved: false }).await).is_some() {
+            if self
+                .removed(
+                    host.remove_volume(pb::RemoveVolumeRequest { name: volume.name.clone(), is_moved: false }).await,
+                )
+                .is_some()
+            {
                 let usage = self.usage.volumes.iter().find(|usage| usage.name == volume.name);
                 self.pruned.bytes += usage.map_or(0, |usage| usage.bytes);
                 self.pruned.volumes.push(volume.name);

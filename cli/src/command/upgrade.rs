@@ -47,7 +47,9 @@ fn words(check: &Check) -> Result<(), Failure> {
         (false, _) => Ok(()),
         (true, "") => {
             let first = check.nodes.first().map_or("", |host| &host.hostname);
-            out::line(format!("All hosts run the same version. An upgrade may begin, with {first}."))
+            out::line(format!(
+                "All hosts run the same version, so no upgrade is under way. A new one may begin, with {first}."
+            ))
         }
         (true, next) => out::line(format!("{next} may be upgraded now.")),
     }

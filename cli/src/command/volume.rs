@@ -164,7 +164,11 @@ async fn prune(client: &Client, p: &Prune) -> Result<(), Failure> {
             out::note(format!("{volume} is kept: {slot} waits for a volume of this name"));
             continue;
         }
-        match client.containers(node).remove_volume(pb::RemoveVolumeRequest { name: volume.name.clone(), is_moved: false }).await {
+        match client
+            .containers(node)
+            .remove_volume(pb::RemoveVolumeRequest { name: volume.name.clone(), is_moved: false })
+            .await
+        {
             Ok(_) => {
                 if removed == 0 {
                     out::line("Deleted Volumes:")?;

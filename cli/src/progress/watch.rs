@@ -288,11 +288,15 @@ impl Watch {
         let is_fresh = service.spec_version == service.version;
         let is_well = |t: &&Seen<'_>| t.wanted && t.state == TaskState::Running || t.state == TaskState::Complete;
         let well: BTreeSet<Slot> = tasks.iter().filter(is_well).map(|t| t.slot).collect();
+        let is_busy = |t: &&Seen<'_>| t.wanted && !t.state.is_terminal() || t.state == TaskState::Complete;
+        let busy: BTreeSet<Slot> = tasks.iter().filter(is_busy).map(|t| t.slot).collect();
         for t in failed {
             if self.is_kept && well.contains(&t.slot) {
                 continue;
             }
-            if self.fingerprint.is_none() && !is_fresh && !self.is_kept {
+            // The policy may have given the slot up, and then no new failure will come.
+            let may_be_final = (condition == "none" || attempts > 0) && !busy.contains(&t.slot);
+            if self.fingerprint.is_none() && !is_fresh && !self.is_kept && !may_be_final {
                 self.old_failures.insert(t.task.id);
             } else if !self.old_failures.contains(&t.task.id) {
                 let ended = Ended { name: t.task.name.clone(), why: t.why() };

@@ -22,7 +22,8 @@ pub(crate) fn deployment(
     content: &Content<'_>,
 ) -> Result<(pb::DeployStackRequest, Vec<Diagnostic>), Vec<Diagnostic>> {
     let (project, mut wrong, mut notes) = (&stack.project, Vec::new(), Vec::new());
-    let mut request = pb::DeployStackRequest { name: stack.name.clone(), ..Default::default() };
+    let mut request =
+        pb::DeployStackRequest { name: stack.name.clone(), revision: shoal_proto::SPEC_REVISION, ..Default::default() };
     for (name, network) in project.networks.iter().filter(|(_, network)| !network.external) {
         match network::spec(name, network) {
             Ok(spec) => request.networks.push(spec),

@@ -1,21 +1,43 @@
-//! Limits what one template may take. Daemons evaluate the templates of users, and a short one can double a text without end.
+//! Limits what templates may take. Daemons evaluate the templates of users, and a short one can double a text without end.
 
 use serde_json::Value;
 
 /// The output, and each value on the way. A config has 500 KiB at most, and the JSON of a large network some MiB.
 pub(super) const VALUE_MAX_BYTES: usize = 16 << 20;
-/// All values that are computed or copied. It bounds the time too, because each step counts as a small value.
-const WORK_MAX_BYTES: usize = 256 << 20;
 /// What a value takes besides its text.
 pub(super) const NODE_BYTES: usize = 32;
 const STEP_BYTES: usize = 256;
 
-#[derive(Debug, Default)]
-pub(super) struct Budget {
+/// The bytes of all values that are computed, copied or written. It bounds the time too, because each step counts as a small
+/// value. Templates that one user input can multiply share one.
+#[derive(Debug)]
+pub struct Budget {
+    limit: usize,
     spent: usize,
+    of: &'static str,
 }
 
 impl Budget {
+    /// For one `--format`.
+    pub fn of_output() -> Self {
+        Self { limit: 256 << 20, spent: 0, of: "a template" }
+    }
+
+    /// For all secrets and configs of a container.
+    pub fn of_files() -> Self {
+        Self { limit: 64 << 20, spent: 0, of: "all files of a container" }
+    }
+
+    /// For all settings of a container.
+    pub fn of_settings() -> Self {
+        Self { limit: 8 << 20, spent: 0, of: "all settings of a container" }
+    }
+
+    /// For a hostname, or the name of a volume. The leader computes these for each slot of a service.
+    pub fn of_name() -> Self {
+        Self { limit: 128 << 10, spent: 0, of: "a name" }
+    }
+
     pub(super) fn step(&mut self) -> Result<(), String> {
         self.spend(STEP_BYTES)
     }
@@ -25,13 +47,13 @@ impl Budget {
         self.spend(STEP_BYTES + weight(&value)).map(|()| value)
     }
 
-    fn spend(&mut self, bytes: usize) -> Result<(), String> {
+    pub(super) fn spend(&mut self, bytes: usize) -> Result<(), String> {
         self.spent = self.spent.saturating_add(bytes);
-        if self.spent <= WORK_MAX_BYTES {
+        if self.spent <= self.limit {
             return Ok(());
         }
-        let (steps, mib) = (WORK_MAX_BYTES / STEP_BYTES, WORK_MAX_BYTES >> 20);
-        Err(format!("it takes too long: the limit is {steps} steps, or {mib} MiB of values in all"))
+        let (steps, kib, of) = (self.limit / STEP_BYTES, self.limit >> 10, self.of);
+        Err(format!("it takes too long: the limit is {steps} steps, or {kib} KiB of values, for {of}"))
     }
 }
 

@@ -10,21 +10,20 @@ use super::{
     printf::text,
 };
 
-pub(super) fn render(nodes: &[Node], value: &Value) -> Result<String, String> {
-    let mut scope =
-        Scope { variables: vec![(String::new(), value.clone())], out: String::new(), budget: Budget::default() };
+pub(super) fn render(nodes: &[Node], value: &Value, budget: &mut Budget) -> Result<String, String> {
+    let mut scope = Scope { variables: vec![(String::new(), value.clone())], out: String::new(), budget };
     scope.nodes(nodes, value)?;
     Ok(scope.out)
 }
 
-struct Scope {
+struct Scope<'a> {
     /// Innermost last. The first one is `$`.
     variables: Vec<(String, Value)>,
     out: String,
-    budget: Budget,
+    budget: &'a mut Budget,
 }
 
-impl Scope {
+impl Scope<'_> {
     fn nodes(&mut self, nodes: &[Node], dot: &Value) -> Result<(), String> {
         nodes.iter().try_for_each(|node| self.node(node, dot))
     }
@@ -76,6 +75,7 @@ impl Scope {
 
     fn write(&mut self, text: &str) -> Result<(), String> {
         check_size(self.out.len() + text.len())?;
+        self.budget.spend(text.len())?;
         self.out.push_str(text);
         Ok(())
     }

@@ -220,7 +220,7 @@ fn slice(of: &Value, ends: &[Value]) -> Result<Value, String> {
     };
     let from = ends.first().map_or(Ok(0), position)?;
     let to = ends.get(1).map_or(Ok(whole), position)?;
-    let beyond = || format!("{from} to {to} is out of range: the length is {whole}");
+    let beyond = || "the positions are out of range".to_owned();
     match of {
         Value::Array(items) => items.get(from..to).map(|items| Value::Array(items.to_vec())).ok_or_else(beyond),
         other => text(other).get(from..to).map(Value::from).ok_or_else(beyond),

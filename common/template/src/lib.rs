@@ -19,6 +19,7 @@ mod printf;
 #[cfg(test)]
 mod tests;
 
+pub use budget::Budget;
 pub use facts::{Named, TaskFacts};
 use parse::Node;
 use serde_json::Value;
@@ -40,7 +41,11 @@ impl Template {
     }
 
     pub fn render(&self, value: &Value) -> Result<String, String> {
-        eval::render(&self.nodes, value)
+        self.render_within(value, &mut Budget::of_output())
+    }
+
+    pub fn render_within(&self, value: &Value, budget: &mut Budget) -> Result<String, String> {
+        eval::render(&self.nodes, value, budget)
     }
 
     /// The header of a table, in Docker's words. `id` is the header of the id column, such as `NETWORK ID`.

@@ -119,7 +119,7 @@ impl Verb {
             'd' => wants("a whole number"),
             't' if value.is_boolean() => Ok(value.to_string()),
             't' => wants("true and false"),
-            other => Err(format!("%{other} is not known: there are %s %v %d %q %t %%")),
+            _ => Err("a verb is not known: there are %s %v %d %q %t %%".to_owned()),
         }
     }
 

@@ -131,7 +131,7 @@ fn errors_say_what_is_wrong() {
         ("{{json len .Name}}", "parentheses"),
         ("{{index .Args 3}}", "index: there is no element 3: there are 3"),
         ("{{index .Args -1}}", "not a position"),
-        ("{{slice .Name 2 1}}", "slice: 2 to 1 is out of range: the length is 3"),
+        ("{{slice .Name 2 1}}", "slice: the positions are out of range"),
         ("{{eq .Name 1}}", "types differ"),
         ("{{lt .Name 1}}", "cannot order"),
         ("{{join .Name 1}}", "join: it does not take (a text, a number), but a list"),

@@ -34,7 +34,7 @@ pub enum ProposeError {
     Stopped(String),
     #[error(
         "this needs feature level {needs} of the managers' log, and the cluster is at level {level}: upgrade every \
-         manager to a version of Shoal that knows level {needs} (shoal node ls shows the versions), then try again"
+         host to a version of Shoal that knows level {needs} ('shoal cluster upgrade --check' names the next one), then try again"
     )]
     AboveLevel { needs: Level, level: Level },
 }

@@ -12,6 +12,7 @@ mod limits;
 mod logs;
 mod network;
 mod node;
+mod placement;
 mod plan;
 mod registry;
 mod service;

@@ -3,10 +3,10 @@
 use shoal_common::{Invalid, Level, LogIndex, NodeId, service::ServiceSpec};
 use shoal_control::{check_spare_place, sharing, uneven::steps};
 use shoal_proto::{Call, convert::service_spec, pb};
-use shoal_state::{Command, Rejection, Reply, State};
+use shoal_state::{Command, Rejection, Reply, Service, State};
 
 use super::{
-    find, limits,
+    find, limits, placement,
     status::Refusal,
     view, volume,
     write::{By, here, request, reused, write, write_on},
@@ -43,6 +43,9 @@ pub(super) async fn update(
         let completed = asked.completed_spec(|| service.spec.clone().into());
         let spec = Box::new(spec(state, completed, manager.node, Some(&service.spec))?);
         let rollback = asked.rollback && state.level >= Level::HAS_GUESTS;
+        if rollback && asked.revision == 0 {
+            check_rollback(service, &spec)?;
+        }
         let warnings = warnings(state, &spec, Some(&service.spec));
         Ok((Command::UpdateService { service: service.id, version, spec, rollback }, warnings))
     };
@@ -51,6 +54,15 @@ pub(super) async fn update(
         return Err(reused(request));
     };
     Ok(pb::UpdateServiceReply { id: id.0, version: version.0, warnings })
+}
+
+/// Clients of earlier releases go back to the last version without knowing that it has failed.
+fn check_rollback(service: &Service, to: &ServiceSpec) -> Result<(), Rejection> {
+    let Some(last) = service.earlier.first().filter(|last| last.has_failed && !last.spec.is_other_version(to)) else {
+        return Ok(());
+    };
+    let expected = "a version that has not failed; a newer client of Shoal finds one, or takes this one with --to";
+    Err(Invalid::new("rollback", last.version, expected).into())
 }
 
 pub(super) async fn list(manager: &Manager, asked: pb::ListServicesRequest) -> Result<pb::ListServicesReply, Refusal> {
@@ -138,6 +150,7 @@ pub(super) fn accepted(
     limits::check_size(state, &spec, before)?;
     schedule::check(&spec)?;
     volume::check(state, &spec, before)?;
+    placement::check(state, &spec, before)?;
     check_spare_place(state, &spec)?;
     Ok(spec)
 }

@@ -14,7 +14,7 @@ use shoal_state::{Command, FileSpec, Rejection, Stack, StackNetwork, StackServic
 use std::cell::RefCell;
 
 use super::{
-    find, limits,
+    find, limits, placement,
     plan::{changes, plan},
     service,
     status::Refusal,
@@ -53,7 +53,9 @@ pub(super) async fn roll_back(manager: &Manager, asked: pb::RollBackStackRequest
     limits::check_count(&state, services.iter().map(|service| &service.spec))?;
     let mut dependencies = Vec::new();
     for StackService { spec, after, .. } in services {
-        volume::check(&state, spec, state.find_service(spec.name.as_str()).map(|now| &now.spec))?;
+        let before = state.find_service(spec.name.as_str()).map(|now| &now.spec);
+        volume::check(&state, spec, before)?;
+        placement::check(&state, spec, before)?;
         dependencies.extend(after.iter().map(|(on, until)| pb::Dependency {
             service: spec.name.to_string(),
             on: on.to_string(),
@@ -105,7 +107,8 @@ fn shown(state: &State, name: &Name, stack: &Stack) -> pb::Stack {
     }
 }
 
-fn spec(state: &State, asked: pb::DeployStackRequest, on: NodeId) -> Result<StackSpec, Refusal> {
+fn spec(state: &State, mut asked: pb::DeployStackRequest, on: NodeId) -> Result<StackSpec, Refusal> {
+    asked.complete(|name| state.find_service(name).map(|service| service.spec.clone().into()));
     let mut networks = Vec::new();
     for network in asked.networks {
         networks.push(network_spec(network, |name| Ok::<_, Refusal>(find::node(state, name)?.id))?);

@@ -1,43 +1,15 @@
-//! Specs whose tasks could not start because of their volumes.
+//! Volumes that a service would find with other options than it asks for.
 
 use shoal_common::{
     Invalid, NodeId,
-    task::Slot,
-    service::{Backing, Mode, Mount, MountSource, ServiceSpec, VolumeName},
+    service::{Backing, Mount, MountSource, ServiceSpec, VolumeName},
 };
-use shoal_state::{Data, State};
+use shoal_state::State;
 use std::collections::BTreeSet;
-
-/// Refuses what would stop tasks that cannot be replaced. `before`: the present spec.
-pub(super) fn check(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Result<(), Invalid> {
-    check_options(state, spec, before)?;
-    let is_placed_anew = before.is_some_and(|before| before.placement.constraints != spec.placement.constraints);
-    if is_placed_anew { check_constraints(state, spec) } else { Ok(()) }
-}
-
-/// Refuses constraints that take a running replica away from its data.
-fn check_constraints(state: &State, spec: &ServiceSpec) -> Result<(), Invalid> {
-    let Some(service) = state.find_service(spec.name.as_str()) else { return Ok(()) };
-    let stays = |slot| matches!((slot, spec.mode), (Slot::Replica(n), Mode::Replicated { replicas }) if n <= replicas);
-    for task in state.tasks_of_service(service.id).filter(|task| task.is_serving() && stays(task.slot)) {
-        for Data { volume, node, host, .. } in state.data_of(task.slot_name(), spec) {
-            if state.nodes.get(node).is_some_and(|node| !shoal_control::meets_constraints(node, &spec.placement)) {
-                let expected = format!(
-                    "constraints that {host} meets, which has volume {volume} of {}. To run it elsewhere, first use 'shoal \
-                     volume move' under constraints that both hosts meet, or scale it to 0",
-                    task.name()
-                );
-                let constraints: Vec<String> = spec.placement.constraints.iter().map(ToString::to_string).collect();
-                return Err(Invalid::new("constraint", constraints.join(", "), expected));
-            }
-        }
-    }
-    Ok(())
-}
 
 /// Refuses a new mount whose volume exists with other options on a host that may get a task. That host would refuse to start
 /// the task, after the old one has ended. `before`: the present spec, whose mounts are not checked again.
-fn check_options(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Result<(), Invalid> {
+pub(super) fn check(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Result<(), Invalid> {
     let old: Vec<&Mount> = before.into_iter().flat_map(ServiceSpec::mounts).collect();
     for mount in spec.mounts().filter(|mount| !old.contains(mount)) {
         let (MountSource::Volume(name), Some(wanted)) = (&mount.source, &mount.volume.backing) else { continue };

@@ -210,6 +210,9 @@ impl State {
         if from == Level::FIRST {
             self.leave_first_level();
         }
+        if from < Level::KNOWS_FAILURES && to >= Level::KNOWS_FAILURES {
+            self.note_past_failures();
+        }
         if from < Level::RESUMES_TASKS {
             let services: Vec<ServiceId> = self.services.keys().copied().collect();
             services.into_iter().for_each(|service| self.settle_resumes(service));

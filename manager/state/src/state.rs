@@ -22,6 +22,7 @@ use ipnet::{Ipv4Net, Ipv6Net};
 use shoal_common::{
     Level, LogIndex, Name, NetworkId, NodeId, ServiceId, TaskId, Timestamp, UnlockKey, Vni, WorkloadId,
     assignment::GuestAssignment,
+    data::Copies,
     file::{FileKind, FileName},
     node::Role,
     registry::{RegistryName, RegistrySettings},
@@ -46,14 +47,14 @@ use crate::{
 };
 
 pub use claim::{Claim, ClaimKey, Data, Hold};
-pub use deploy::{Deploy, Deploys};
-pub use network::{Network, NetworkKey};
-pub use pull::Pull;
 pub use container::Container;
+pub use deploy::{Deploy, Deploys};
 pub use file::{File, FileVersion};
+pub use network::{Network, NetworkKey};
 pub use node::{Node, NodeKey};
-pub use task::Task;
+pub use pull::Pull;
 pub use service::{Earlier, Run, Service, UpdateStatus, Vip};
+pub use task::Task;
 
 /// Everything that the managers agree on. Cloning it is cheap.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

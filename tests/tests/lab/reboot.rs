@@ -32,9 +32,7 @@ fn safe_tasks_resume_without_a_manager_and_the_others_say_why_they_wait() -> any
         eventually("web runs again", SETTLES_WITHIN, || {
             lab.exec("w1", ["curl", "-sSf", "-m", "2", "127.0.0.1:8080"])?.success()
         })?;
-        eventually("its name and its VIP answer", SETTLES_WITHIN, || {
-            run("w1", "exec client.1 wget -O- http://web/")
-        })?;
+        eventually("its name and its VIP answer", SETTLES_WITHIN, || run("w1", "exec client.1 wget -O- http://web/"))?;
         run("w1", "exec web.1 ls /data/kept")?;
         let info = run("w1", "info")?;
         let waiting: Vec<&str> = info.lines().filter_map(|line| line.strip_prefix("Waits for a manager: ")).collect();

@@ -127,6 +127,12 @@ fn data_survives_a_prune_moves_a_host_that_leaves_and_a_restore() -> anyhow::Res
         has_data("m1")?;
         let elsewhere = on("m1", "service update --constraint-add node.role==worker db")?;
         ensure!(!elsewhere.status.success() && elsewhere.stderr.contains("has volume data of db.1"), "{elsewhere}");
+        for (change, why) in
+            [("--constraint-add node.hostname==w9", "would stop"), ("--reserve-memory 9000g", "has in all")]
+        {
+            let nowhere = on("m1", &format!("service update {change} db"))?;
+            ensure!(!nowhere.status.success() && nowhere.stderr.contains(why), "{nowhere}");
+        }
         on("m1", "node update --availability drain --move-data m1")?.success()?;
         has_data("w2")?;
         ensure!(on("m1", "volume ls --all-nodes --format {{.Node}}:{{.Users}}")?.success()? == "w2:db.1\n");
@@ -153,7 +159,8 @@ fn after_the_restore_of_a_backup_from_before_a_move_the_task_waits_and_names_the
         let on = |host: &str, line: &str| lab.shoal(host, line.split(' '));
         let backup = lab.dir("m1")?.join("backup").display().to_string();
         on("m1", "volume create --node w1 data")?.success()?;
-        let create = "service create --name db --update-monitor 0s --stop-grace-period 0s --mount src=data,dst=/d page idle";
+        let create =
+            "service create --name db --update-monitor 0s --stop-grace-period 0s --mount src=data,dst=/d page idle";
         on("m1", create)?.success()?;
         exec(lab, "db.1", "echo precious >/d/file")?;
         eventually("db.1 claims it", SETTLES_WITHIN, || {
@@ -166,13 +173,16 @@ fn after_the_restore_of_a_backup_from_before_a_move_the_task_waits_and_names_the
             on(host, "leave --force")?.success()?;
         }
         let invitation = on("m1", &format!("restore {backup}"))?.success()?;
-        let join = invitation.lines().find_map(|line| line.trim().strip_prefix("shoal ")).context("a command to join")?;
+        let join =
+            invitation.lines().find_map(|line| line.trim().strip_prefix("shoal ")).context("a command to join")?;
         on("w1", join)?.success()?;
         says(lab, "db", "starts with the volume of this name on m1")?;
         let pruned = on("m1", "volume prune --all --force")?;
         ensure!(pruned.stderr.contains("data is kept"), "{pruned}");
         on("m1", "volume abandon db.1")?.success()?;
-        ensure!(eventually("db runs", SETTLES_WITHIN, || exec(lab, &running(lab, "db")?.1, "cat /d/file"))? == "precious");
+        ensure!(
+            eventually("db runs", SETTLES_WITHIN, || exec(lab, &running(lab, "db")?.1, "cat /d/file"))? == "precious"
+        );
         let mistyped = on("m1", "service update --detach --mount-add src=dta,dst=/d db")?;
         ensure!(mistyped.stderr.contains("db no longer keeps its data in volume data"), "{mistyped}");
         Ok(())

@@ -16,7 +16,10 @@ use std::{
 };
 
 use super::{overlay_attribute, resolve};
-use crate::{attributes::{Attributes, Kept}, ids::Ids};
+use crate::{
+    attributes::{Attributes, Kept},
+    ids::Ids,
+};
 
 /// The name of the mark among the attributes of overlayfs, which images cannot set and containers do not see.
 const MARK: &str = "shoal.implied";

@@ -42,7 +42,12 @@ impl Runtime {
     }
 
     /// Writes the content of a volume as a tar archive.
-    pub async fn export_volume(&self, name: &str, export: Export, to: impl Write + Send + 'static) -> Result<(), Error> {
+    pub async fn export_volume(
+        &self,
+        name: &str,
+        export: Export,
+        to: impl Write + Send + 'static,
+    ) -> Result<(), Error> {
         let (this, volume) = (self.clone(), name.to_owned());
         blocking("export a volume", move || {
             let about = this.known_volumes().borrow().get(&volume).cloned();
@@ -164,7 +169,8 @@ impl Runtime {
 
     /// The containers that run with this volume, or are being started again.
     fn users_now(&self, volume: &str) -> Vec<String> {
-        let may_write = |entry: &Entry| entry.busy == Busy::Starting || !matches!(entry.state, ContainerState::Exited(_));
+        let may_write =
+            |entry: &Entry| entry.busy == Busy::Starting || !matches!(entry.state, ContainerState::Exited(_));
         users(&self.containers(), volume, may_write)
     }
 

@@ -19,7 +19,10 @@ use std::{
 };
 use tar::{EntryType, Header};
 
-use crate::{attributes::{Attributes, Kept}, image::layer::{EXTENTS_MAX, escaped}};
+use crate::{
+    attributes::{Attributes, Kept},
+    image::layer::{EXTENTS_MAX, escaped},
+};
 
 const BLOCK_BYTES: usize = 512;
 /// `PATH_MAX`, less room for the directory of the volume. It also limits the depth of the walk.
@@ -246,7 +249,9 @@ mod tests {
         set("ping", "security.capability", &capability);
         set(".", "user.note", b"two\nlines");
         // Of Docker in a container, and of Samba.
-        for name in ["trusted.overlay.opaque", "user.overlay.opaque", "security.NTACL", "user.a", "user.a=b", "user.%3D"] {
+        for name in
+            ["trusted.overlay.opaque", "user.overlay.opaque", "security.NTACL", "user.a", "user.a=b", "user.%3D"]
+        {
             set("shared", name, name.as_bytes());
         }
 

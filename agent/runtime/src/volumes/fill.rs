@@ -16,7 +16,10 @@ use std::{
 };
 
 use super::aside;
-use crate::{attributes::{Attributes, Kept}, rootfs};
+use crate::{
+    attributes::{Attributes, Kept},
+    rootfs,
+};
 
 /// The copies of files with several names, by the device and inode of the original.
 type Linked = BTreeMap<(u64, u64), PathBuf>;

@@ -4,11 +4,16 @@ use prost::Message as _;
 use shoal_proto::pb;
 use std::{fs, path::Path};
 
-use crate::failure::{Exit, Failure};
+use crate::{
+    failure::{Exit, Failure},
+    request::file::read_at_most,
+};
 
 const MAGIC: &str = "shoal plan ";
 /// Raise it when the request gets a field: an earlier release would drop that without a word. Format 1 has no line.
 const FORMAT: u32 = 2;
+/// A change has 1 MiB at most. The plan also spells out what it does.
+const PLAN_MAX_BYTES: usize = 32 << 20;
 
 pub(super) fn write(path: &Path, request: &pb::DeployStackRequest) -> Result<(), Failure> {
     let bytes = [format!("{MAGIC}{FORMAT}\n").into_bytes(), request.encode_to_vec()].concat();
@@ -17,7 +22,8 @@ pub(super) fn write(path: &Path, request: &pb::DeployStackRequest) -> Result<(),
 }
 
 pub(super) fn read(path: &Path) -> Result<pb::DeployStackRequest, Failure> {
-    let bytes = fs::read(path).map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))?;
+    let bytes = fs::File::open(path).and_then(|file| read_at_most(file, PLAN_MAX_BYTES));
+    let bytes = bytes.map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))?;
     decode(&bytes).map_err(|why| Failure::usage(format!("{} {why}", path.display())))
 }
 
@@ -34,6 +40,11 @@ fn decode(bytes: &[u8]) -> Result<pb::DeployStackRequest, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_without_an_end_is_no_plan() {
+        assert!(read(Path::new("/dev/zero")).unwrap_err().message.contains("larger than the limit"));
+    }
 
     #[test]
     fn a_plan_is_read_as_it_was_written_and_one_of_a_later_format_is_refused() {

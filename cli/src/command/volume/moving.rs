@@ -89,7 +89,12 @@ pub(in crate::command) async fn evacuate(client: &Client, held: &[pb::Claim]) ->
         if why.is_empty() {
             why.push_str(" no other one is ready and active");
         }
-        let nowhere = || Err(Failure::new(Exit::General, format!("{} is not drained, because no host takes volume {names}:{why}", from.name)));
+        let nowhere = || {
+            Err(Failure::new(
+                Exit::General,
+                format!("{} is not drained, because no host takes volume {names}:{why}", from.name),
+            ))
+        };
         moved.unwrap_or_else(nowhere)?;
     }
     Ok(())

@@ -15,7 +15,10 @@ use tokio_util::io::ReaderStream;
 use crate::{
     args::volume::{Export, Import},
     client::Client,
-    command::{image::{PIECE_BYTES, PIECES_AHEAD, open, unreadable}, interrupt::unless_interrupted},
+    command::{
+        image::{PIECE_BYTES, PIECES_AHEAD, open, unreadable},
+        interrupt::unless_interrupted,
+    },
     failure::{Exit, Failure},
     out, request, units,
 };

@@ -161,6 +161,12 @@ fn failures_before_a_scaling_do_not_count() {
 }
 
 #[test]
+fn a_slot_that_was_given_up_before_the_change_ends_the_wait() {
+    let tasks = vec![task(1, 1, 5, D::Running, S::Failed, "exit code 1")];
+    assert!(matches!(story(8, &[(0, reply(8, 5, 1, "none", tasks))], 0), Verdict::Failing { failures: 1, .. }));
+}
+
+#[test]
 fn a_task_that_cannot_be_placed_ends_the_wait_with_its_reason() {
     let full = |left: u32| {
         let why = format!("no address left in net app ({left} s more)");

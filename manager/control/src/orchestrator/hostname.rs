@@ -2,7 +2,7 @@
 
 use shoal_common::{Level, service::ContainerSpec, text};
 use shoal_state::{Node, State, Task, TaskChange};
-use shoal_template::{Named, TaskFacts, Template};
+use shoal_template::{Budget, Named, TaskFacts, Template};
 
 use crate::{board::Seen, draft::Draft};
 
@@ -18,7 +18,8 @@ pub(super) fn name(tasks: &[Seen<'_>], state: &State, draft: &mut Draft) {
         let template = seen.task.spec.container.hostname.as_ref().filter(|text| ContainerSpec::is_template(text));
         if let (Some(template), Some(node)) = (template, seen.node) {
             // A template without a value fails the task on its host, which says why.
-            let value = Template::parse(template).and_then(|template| template.render(&facts(seen.task, node).into()));
+            let value = Template::parse(template)
+                .and_then(|template| template.render_within(&facts(seen.task, node).into(), &mut Budget::of_name()));
             let hostname = text::cut(value.unwrap_or_default(), HOSTNAME_MAX_BYTES);
             draft.push(TaskChange::NameTask { task: seen.task.id, hostname });
         }

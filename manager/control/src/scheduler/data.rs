@@ -14,7 +14,7 @@ use shoal_common::{
     task::Slot,
 };
 use shoal_state::{Node, Service, State, Task};
-use shoal_template::Template;
+use shoal_template::{Budget, Template};
 
 use super::{
     filter::Refusal,
@@ -226,7 +226,11 @@ fn named<'m>(
             "Service": { "ID": service.to_string(), "Name": slot.service.as_str(), "Labels": labels },
             "Task": { "Name": slot.to_string(), "Slot": slot.slot.to_string() },
         });
-        Template::parse(source).and_then(|template| template.render(&facts)).ok()?.parse().ok()
+        Template::parse(source)
+            .and_then(|template| template.render_within(&facts, &mut Budget::of_name()))
+            .ok()?
+            .parse()
+            .ok()
     };
     let sources = mounts.filter_map(Mount::kept_source);
     sources.filter_map(|source| Some((source.to_owned(), source.parse().ok().or_else(|| filled(source))?))).collect()

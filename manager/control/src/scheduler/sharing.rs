@@ -58,7 +58,10 @@ pub fn sharing<'a>(state: &State, spec: &ServiceSpec, others: impl Iterator<Item
 fn left_behind(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let is_mounted = |source: &str| spec.mounts().any(|mount| mount.kept_source() == Some(source));
     let used = state.claims_of_service(&spec.name).filter(|claim| claim.data.is_some() && state.is_used(claim));
-    let dropped: BTreeSet<&str> = used.map(|claim| claim.source.as_str()).filter(|source| !is_mounted(source)).collect();
-    let warning = |source| format!("{} no longer keeps its data in volume {source}; 'volume prune --all' would delete it", spec.name);
+    let dropped: BTreeSet<&str> =
+        used.map(|claim| claim.source.as_str()).filter(|source| !is_mounted(source)).collect();
+    let warning = |source| {
+        format!("{} no longer keeps its data in volume {source}; 'volume prune --all' would delete it", spec.name)
+    };
     dropped.into_iter().map(warning).collect()
 }

@@ -243,6 +243,35 @@ fn t15_a_failed_update_is_rolled_back_and_healthy_tasks_stay() {
 }
 
 #[test]
+fn a_rollback_is_complete_only_when_its_tasks_run_and_its_cause_is_known_after_an_upgrade() {
+    let mut lab = Lab::new(1);
+    let web = lab.create("web", 1, |spec| spec.update.failure_action = FailureAction::Rollback);
+    lab.settle_in_time();
+    new_image(&mut lab, web);
+    let bad = lab.service(web).spec_version;
+    for _ in 0..20 {
+        lab.lead_on();
+        if lab.update_status(web).0 == U::RollbackCompleted {
+            break;
+        }
+        let new = lab.state.tasks_of_service(web).find(|t| t.is_live() && t.spec_version == bad).map(|t| t.id);
+        new.into_iter().for_each(|task| lab.report(task, TaskState::Failed));
+        if new.is_none() {
+            lab.agents();
+        }
+        lab.pass(Duration::from_secs(1));
+    }
+    assert_eq!((lab.update_status(web).0, lab.running(web).len()), (U::RollbackCompleted, 1));
+
+    lab.state.level = shoal_common::Level::STARTS_QUIETLY;
+    let mut service = lab.service(web).clone();
+    std::sync::Arc::make_mut(&mut service.earlier[0]).has_failed = false;
+    lab.state.services.insert(web, service);
+    lab.lead_on();
+    assert!(lab.service(web).earlier[0].has_failed);
+}
+
+#[test]
 fn a_rollback_is_never_rolled_back() {
     let (mut lab, web) = with(|spec| spec.update.failure_action = FailureAction::Rollback);
     new_image(&mut lab, web);

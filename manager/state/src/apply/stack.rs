@@ -282,11 +282,16 @@ impl Stack {
     /// stack lets go of it.
     fn used_by(spec: &StackSpec) -> Self {
         let files = spec.services.iter().flat_map(|service| service.spec.files());
-        let networks = spec.services.iter().flat_map(|service| &service.networks).filter_map(|(network, _)| match network {
-            StackNetwork::Existing(id) => Some(*id),
-            StackNetwork::Own(_) => None,
-        });
-        Self { files: files.map(|file| (file.kind, file.name.clone())).collect(), networks: networks.collect(), ..Self::default() }
+        let networks =
+            spec.services.iter().flat_map(|service| &service.networks).filter_map(|(network, _)| match network {
+                StackNetwork::Existing(id) => Some(*id),
+                StackNetwork::Own(_) => None,
+            });
+        Self {
+            files: files.map(|file| (file.kind, file.name.clone())).collect(),
+            networks: networks.collect(),
+            ..Self::default()
+        }
     }
 
     /// What it has and the other one lacks.

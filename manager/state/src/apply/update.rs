@@ -124,6 +124,20 @@ impl State {
         Ok(())
     }
 
+    /// Marks the versions that were rolled back before the state kept that. Only an automatic rollback has a reason.
+    pub(crate) fn note_past_failures(&mut self) {
+        let went_back = |service: &&Service| {
+            let update =
+                service.update.as_ref().filter(|update| update.state.is_rollback() && !update.message.is_empty());
+            update.zip(service.earlier.first()).is_some_and(|(update, replaced)| replaced.until == update.started)
+        };
+        for id in self.services.values().filter(went_back).map(|service| service.id).collect::<Vec<_>>() {
+            if let Some(replaced) = self.services.get_mut(&id).and_then(|service| service.earlier.first_mut()) {
+                Arc::make_mut(replaced).has_failed = true;
+            }
+        }
+    }
+
     fn note_step(&mut self, id: ServiceId, state: UpdateState, since: Timestamp, message: String) -> bool {
         let update = self.services.get_mut(&id).and_then(|service| service.update.as_mut());
         let Some(update) = update else { return false };

@@ -1,7 +1,11 @@
 //! A container that belongs to no service.
 
 use serde::{Deserialize, Serialize};
-use shoal_common::{NodeId, Timestamp, WorkloadId, container::{Phase, PublishedPort, RunSpec, RunStatus, Wanted}, task::Endpoint};
+use shoal_common::{
+    NodeId, Timestamp, WorkloadId,
+    container::{Phase, PublishedPort, RunSpec, RunStatus, Wanted},
+    task::Endpoint,
+};
 
 /// A standalone container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,4 +39,3 @@ impl Container {
         self.wanted == Wanted::Running && self.status.phase == Phase::Running && self.status.start == self.start
     }
 }
-

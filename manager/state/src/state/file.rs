@@ -37,4 +37,3 @@ pub struct FileVersion {
     pub template: bool,
     pub created: Timestamp,
 }
-

@@ -1,7 +1,11 @@
 //! A host of the cluster.
 
 use serde::{Deserialize, Serialize};
-use shoal_common::{NodeId, Timestamp, name::Labels, node::{Availability, Liveness, NodeDescription, Role}};
+use shoal_common::{
+    NodeId, Timestamp,
+    name::Labels,
+    node::{Availability, Liveness, NodeDescription, Role},
+};
 use std::sync::Arc;
 
 use crate::rows::Row;
@@ -45,4 +49,3 @@ impl Row for Node {
         manager.into_iter().chain([NodeKey::PublicKey(self.public_key_sha256.as_str().into())]).collect()
     }
 }
-

@@ -1,8 +1,13 @@
 //! A task: one attempt to fill a slot of a service.
 
 use serde::{Deserialize, Serialize};
-use shoal_common::{LogIndex, Name, NodeId, ServiceId, TaskId, Timestamp, WorkloadId, container::PublishedPort, data::{Copies, SlotName},
-service::{NetworkAttachment, Sidecar, generic::Given}, task::{DesiredState, Endpoint, Slot, TaskState, TaskStatus}};
+use shoal_common::{
+    LogIndex, Name, NodeId, ServiceId, TaskId, Timestamp, WorkloadId,
+    container::PublishedPort,
+    data::{Copies, SlotName},
+    service::{NetworkAttachment, Sidecar, generic::Given},
+    task::{DesiredState, Endpoint, Slot, TaskState, TaskStatus},
+};
 use std::sync::Arc;
 
 use crate::specs::TaskSpec;
@@ -92,4 +97,3 @@ impl Task {
         self.node.filter(|_| is_up).map(|node| (node, self.is_serving()))
     }
 }
-

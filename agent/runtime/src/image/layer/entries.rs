@@ -305,5 +305,8 @@ fn path(bytes: Vec<u8>) -> PathBuf {
 }
 
 fn cut() -> io::Error {
-    io::Error::new(io::ErrorKind::UnexpectedEof, "the archive ends in the middle of an entry, or this is no tar archive")
+    io::Error::new(
+        io::ErrorKind::UnexpectedEof,
+        "the archive ends in the middle of an entry, or this is no tar archive",
+    )
 }

@@ -74,7 +74,8 @@ impl<'a> Tree<'a> {
         }
         let kept = if self.of_volume.is_some() { Kept::ByVolumes } else { Kept::ByImages };
         if kept == Kept::ByVolumes {
-            attributes.extended = attributes.extended.into_iter().map(|(key, value)| (pax::unescaped(&key), value)).collect();
+            attributes.extended =
+                attributes.extended.into_iter().map(|(key, value)| (pax::unescaped(&key), value)).collect();
         }
         if let Some(directories) =
             self.of_volume.as_mut().filter(|_| path.as_os_str().is_empty() && kind == Kind::Directory)

@@ -106,6 +106,12 @@ pub(super) fn next_batch<'a>(
             UpdateOrder::StartFirst => batch.succeed.extend(ids),
         }
     }
+    // Its last task was of another version, so it gets a new one whatever the restart policy says.
+    let is_emptied = |place: &Place<'_, '_>| {
+        let last = place.newest().task;
+        place.current().is_none() && last.spec_version != service.spec_version && last.node.is_some()
+    };
+    let is_replacing = is_replacing || places.iter().any(is_emptied);
     if is_under_way && old.is_empty() && !is_replacing && !is_retrying && !seen.is_watching {
         // Even if the policy tolerates these failures, an update that has left old tasks is not complete.
         let (to, failures) = match (unpulled.is_empty(), is_rollback) {
