@@ -294,7 +294,7 @@ fn a_short_template_cannot_take_much_memory_or_time() {
         (doubled(22) + r#"{{split $a ""}}"#, "16 MiB"),
         (doubled(15) + r#"{{join (split $a "") $a}}"#, "16 MiB"),
         (doubled(20) + &"{{$a}}".repeat(17), "16 MiB"),
-        (doubled(20) + &"{{$b := $a}}".repeat(300), "256 MiB"),
+        (doubled(20) + &"{{$b := $a}}".repeat(300), "262144 KiB"),
         (format!("{{{{range {ten}}}}}").repeat(9) + &"{{end}}".repeat(9), "steps"),
     ] {
         let error = render(&template).unwrap_err();

@@ -248,9 +248,9 @@ mod tests {
         };
         set("ping", "security.capability", &capability);
         set(".", "user.note", b"two\nlines");
-        // Of Docker in a container, and of Samba.
+        // Of Docker in a container, and of Samba. Sorted, because ext4 lists them in an order that depends on that.
         for name in
-            ["trusted.overlay.opaque", "user.overlay.opaque", "security.NTACL", "user.a", "user.a=b", "user.%3D"]
+            ["security.NTACL", "trusted.overlay.opaque", "user.%3D", "user.a", "user.a=b", "user.overlay.opaque"]
         {
             set("shared", name, name.as_bytes());
         }
