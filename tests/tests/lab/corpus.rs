@@ -1,5 +1,5 @@
 //! Stack files in the styles of public ones, deployed on a cluster. What the loader says about each is tested in
-//! `cli/compose/tests/corpus.rs`.
+//! `cli/compose/tests/it/corpus.rs`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

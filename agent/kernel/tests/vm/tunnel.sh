@@ -2,7 +2,7 @@
 set -eu
 mkdir -p /t/deps /t/examples
 mv /files/tunnel /t/examples/tunnel
-mv /files/tunnel-* /t/deps/tests
+mv /files/it-* /t/deps/tests
 modprobe -a br_netfilter tun
-/t/deps/tests --test-threads 1
+/t/deps/tests --test-threads 1 tunnel::
 lsmod | grep -w ^wireguard

@@ -1,0 +1,354 @@
+//! Compares our tables in the kernel with those that `nft` writes from the same text: `nft` lists both alike.
+
+use crate::fixture::Host;
+use shoal_common::{MacAddr, Vni};
+use shoal_plan::{
+    Backend, Namespace, Ns, Op, Set, Table, World,
+    nft::{self, Family, Protocol, Vip},
+    plan,
+};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+};
+
+fn v4(n: u32) -> Ipv4Addr {
+    Ipv4Addr::from_bits(0x0a00_0900 + n)
+}
+
+fn v6(n: u32) -> Ipv6Addr {
+    Ipv6Addr::from_bits((0xfd00_0009_u128 << 96) + u128::from(n))
+}
+
+/// A service with its VIPs at `vip`, and this many backends from `first` on.
+fn service(vip: u32, first: u32, backends: u32) -> [Vip; 2] {
+    let all = first..first + backends;
+    let of = |ip: IpAddr, kind, backends| Vip { ip, chain: format!("svc{vip}_{kind}"), backends };
+    [
+        of(v4(vip).into(), 4, all.clone().map(|n| v4(n).into()).collect()),
+        of(v6(vip).into(), 6, all.map(|n| v6(n).into()).collect()),
+    ]
+}
+
+/// All backends are on this host.
+fn written(of: nft::Sandbox) -> Table {
+    let here: BTreeSet<IpAddr> = of.vips.iter().flat_map(|vip| vip.backends.iter()).collect();
+    let leads = here.iter().map(|ip| Backend { ip: *ip, port: None }).collect();
+    nft::sandbox(&nft::Sandbox { here, leads, ..of }, |name, these| nft::one_of(name, these).into())
+}
+
+fn sandbox(services: &[[Vip; 2]], masquerade: bool) -> Table {
+    written(nft::Sandbox { vips: services.concat(), masquerade, ..Default::default() })
+}
+
+fn bridges(these: &[(&str, nft::Bridge)]) -> nft::Host {
+    nft::Host { bridges: these.iter().map(|(name, b)| ((*name).to_owned(), b.clone())).collect(), ..Default::default() }
+}
+
+fn host(peers: &[&str], port: u16, these: &[(&str, nft::Bridge)]) -> Table {
+    nft::host(&nft::Host { vxlan: Some(vxlan(peers, port)), ..bridges(these) })
+}
+
+fn guard(ports: &[nft::Port]) -> Option<Table> {
+    nft::ports(ports, |port| nft::port(port).into())
+}
+
+/// Each peer is on its own network.
+fn vxlan(peers: &[&str], port: u16) -> nft::Vxlan {
+    let vni = |n: u32| Vni::try_from(0x1005 + n).unwrap();
+    let peers = (0..).zip(peers).map(|(n, ip)| (ip.parse::<IpAddr>().unwrap(), vni(n))).collect();
+    nft::Vxlan { port, peers, overlays: true }
+}
+
+async fn write(host: &Host, family: Family, table: &Table) {
+    let (chains, digest) = (table.chains.clone(), table.digest.clone());
+    let op = Op::ReplaceTable { ns: Ns::Host, family, chains, digest, leads: Set::new() };
+    host.kernel.apply(&op).await.unwrap();
+}
+
+/// The rule set as `nft` lists it, one statement per line. Sorts the elements of sets, which come in the order of a
+/// hash table.
+fn listed(host: &Host) -> Vec<String> {
+    let text = host.run(Ns::Host, "nft -nn list ruleset").replace(",\n", ", ");
+    let sorted = |line: &str| match (line.find('{'), line.rfind('}')) {
+        (Some(from), Some(to)) if line.contains("@th,96,32") => {
+            let hex = |ip: Ipv4Addr| format!("{:#x}", ip.to_bits());
+            let number = |text: &str| text.parse().map_or_else(|_| text.to_owned(), hex);
+            let mut elements: Vec<_> = line[from + 1..to]
+                .split(',')
+                .filter_map(|element| element.trim().split_once(" . "))
+                .map(|(ip, vni)| format!("{ip} . {}", number(vni)))
+                .collect();
+            elements.sort_unstable();
+            format!("{}{{ {} }}{}", &line[..from], elements.join(", "), &line[to + 1..])
+        }
+        // nft prints its own values in hex, and ours as addresses.
+        (Some(from), Some(to)) if line.contains("@th,64,128") => {
+            let hex = |ip: Ipv6Addr| format!("{:#x}", ip.to_bits());
+            let number = |text: &str| text.parse().map_or_else(|_| text.to_owned(), hex);
+            let mut elements: Vec<_> = line[from + 1..to]
+                .split(',')
+                .filter_map(|element| element.trim().split_once(" . "))
+                .map(|(link, target)| format!("{link} . {}", number(target)))
+                .collect();
+            elements.sort_unstable();
+            format!("{}{{ {} }}{}", &line[..from], elements.join(", "), &line[to + 1..])
+        }
+        (Some(from), Some(to)) => {
+            let mut elements: Vec<_> = line[from + 1..to].split(',').map(str::trim).collect();
+            elements.sort_unstable();
+            format!("{}{{ {} }}{}", &line[..from], elements.join(", "), &line[to + 1..])
+        }
+        _ => line.trim().to_owned(),
+    };
+    text.lines().map(|line| sorted(line.trim())).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nft_lists_our_tables_like_its_own() {
+    let (ours, nfts) = (Host::new(), Host::new());
+    let open = nft::Bridge {
+        subnets: ["172.20.7.0/24", "172.20.128.0/18", "fd00:70::/60"].iter().map(|s| s.parse().unwrap()).collect(),
+        internal: false,
+        icc: true,
+        masquerade: true,
+    };
+    let shut = nft::Bridge { icc: false, masquerade: false, ..open.clone() };
+    let quiet = nft::Bridge { internal: true, ..open.clone() };
+    let publication = |host_ip: &str, transport, port, to: &str| nft::Publication {
+        host_ip: (!host_ip.is_empty()).then(|| host_ip.parse().unwrap()),
+        transport,
+        port,
+        to: to.parse().unwrap(),
+    };
+    let ports = vec![
+        publication("", Protocol::Tcp, 8080, "10.0.9.11:80"),
+        publication("", Protocol::Udp, 53, "10.0.9.11:5353"),
+        publication("", Protocol::Sctp, 99, "10.0.9.12:99"),
+        publication("192.0.2.1", Protocol::Tcp, 8081, "10.0.9.12:80"),
+        publication("127.0.0.1", Protocol::Tcp, 8082, "10.0.9.12:80"),
+        publication("", Protocol::Tcp, 8080, "[fd00:9::b]:80"),
+        publication("", Protocol::Udp, 53, "[fd00:9::b]:5353"),
+        publication("2001:db8::1", Protocol::Tcp, 8081, "[fd00:9::c]:80"),
+    ];
+    let loopback = |these: &[&str]| these.iter().map(|name| (*name).to_owned()).collect();
+    let balanced = |transport, port, to: &[&str], elsewhere| {
+        let to = to.iter().map(|to| to.parse().unwrap()).collect();
+        nft::Balanced { transport, port, to, elsewhere, access: nft::Access::Open }
+    };
+    let ingress = vec![
+        balanced(Protocol::Tcp, 80, &["10.0.9.11:80"], false),
+        balanced(Protocol::Tcp, 81, &["10.0.9.11:80", "10.0.9.12:81"], false),
+        balanced(Protocol::Udp, 53, &["[fd00:9::b]:53", "[fd00:9::c]:53", "[fd00:9::b]:54"], false),
+        balanced(Protocol::Tcp, 82, &["192.0.2.2:82", "192.0.2.2:82", "192.0.2.3:82"], true),
+        balanced(Protocol::Tcp, 82, &["[2001:db8::2]:82"], true),
+    ];
+    let tables = [
+        nft::host(&nft::Host { ingress: ingress.clone(), ..Default::default() }),
+        nft::host(&nft::Host {
+            ports: ports.clone(),
+            ingress,
+            detours: [
+                ("172.20.9.0/24".parse().unwrap(), Protocol::Tcp, "10.0.9.11:80".parse().unwrap()),
+                ("fd00:72::/64".parse().unwrap(), Protocol::Udp, "[fd00:9::b]:5353".parse().unwrap()),
+            ]
+            .into(),
+            vxlan: Some(vxlan(&["192.0.2.1"], 4789)),
+            ..bridges(&[("shoal0", open.clone())])
+        }),
+        nft::host(&nft::Host {
+            ports: ports.clone(),
+            loopback: loopback(&["shoal0"]),
+            ..bridges(&[("shoal0", open.clone()), ("shb2", shut.clone())])
+        }),
+        nft::host(&nft::Host {
+            ports: ports[..1].to_vec(),
+            vxlan: Some(vxlan(&["192.0.2.1"], 4789)),
+            loopback: loopback(&["shoal0", "shx1005"]),
+            ..bridges(&[("shoal0", open.clone())])
+        }),
+        written(nft::Sandbox { ports: ports[3..].to_vec(), vips: service(2, 10, 3).to_vec(), ..Default::default() }),
+        Table::clone(&nft::task()),
+        host(&["192.0.2.1"], 4789, &[]),
+        host(&["192.0.2.1", "192.0.2.2", "2001:db8::1"], 4790, &[]),
+        host(&["192.0.2.1", "2001:db8::1", "2001:db8::2"], 4790, &[]),
+        host(&[], 4789, &[]),
+        nft::host(&nft::Host {
+            keeps_idle: true,
+            ports: ports.clone(),
+            vxlan: Some(nft::Vxlan { overlays: false, ..vxlan(&[], 4789) }),
+            ..bridges(&[("shoal0", open.clone()), ("shb3", quiet.clone())])
+        }),
+        host(&["192.0.2.1"], 4789, &[("shoal0", open.clone())]),
+        nft::host(&nft::Host {
+            vxlan: None,
+            ..bridges(&[("shb1", open.clone()), ("shb2", shut.clone()), ("shb3", quiet.clone())])
+        }),
+        host(&["192.0.2.1"], 4789, &[("shb2", shut.clone()), ("shb3", quiet.clone())]),
+        sandbox(&[], false),
+        sandbox(&[], true),
+        sandbox(&[service(2, 10, 1)], true),
+        sandbox(&[service(2, 10, 3), service(3, 20, 1), service(4, 0, 0)], true),
+        sandbox(&[service(2, 0, 0), service(3, 0, 0)], false),
+        written(nft::Sandbox { vips: service(2, 10, 2)[..1].to_vec(), ..Default::default() }),
+        written(nft::Sandbox { vips: service(2, 10, 2)[1..].to_vec(), ..Default::default() }),
+        sandbox(&[service(2, 100, 300), service(3, 400, 2)], true),
+    ];
+    let port = |link: &str, last: u8, has_v6, alone| nft::Port {
+        link: link.to_owned(),
+        mac: MacAddr([2, 0x42, 10, 0, 9, last]),
+        v4: (last != 13).then(|| v4(last.into())),
+        v6: Some(v6(last.into())).filter(|_| has_v6),
+        alone,
+        bridge: Some(MacAddr([2, 0x42, 10, 0, 9, last % 2])),
+        published: BTreeSet::new(),
+    };
+    let published =
+        |port: nft::Port, these: &[(Protocol, u16)]| nft::Port { published: these.iter().copied().collect(), ..port };
+    let ports = [
+        vec![port("t11", 11, true, false)],
+        vec![
+            published(port("shpv-0", 11, true, false), &[(Protocol::Tcp, 80), (Protocol::Sctp, 99)]),
+            published(port("shpw-0", 12, true, false), &[(Protocol::Tcp, 80)]),
+            published(port("shpx-0", 14, true, false), &[(Protocol::Udp, 53)]),
+        ],
+        vec![port("shpv-0", 11, true, false), port("shpw-0", 12, false, true), port("shpx-1", 13, true, true)],
+    ];
+    let of_bridges = ports.iter().filter_map(|ports| guard(ports)).map(|table| (Family::Bridge, table));
+    let tables = tables.into_iter().map(|table| (Family::Inet, table)).chain([(Family::Idle, nft::idle())]);
+    for (family, table) in tables.chain(of_bridges) {
+        // Only one table at a time, of whichever family.
+        for other in [Family::Inet, Family::Bridge, Family::Idle] {
+            ours.kernel.apply(&Op::DelTable { ns: Ns::Host, family: other }).await.unwrap();
+        }
+        write(&ours, family, &table).await;
+        let text = nft::text(family, &table.chains);
+        let file = nfts.run_dir().join("table");
+        std::fs::write(&file, format!("flush ruleset\n{text}")).unwrap();
+        nfts.run(Ns::Host, &format!("nft -f {}", file.display()));
+        let (ours, nfts) = (listed(&ours), listed(&nfts));
+        assert!(ours.len() > 3, "{ours:?}");
+        assert_eq!(ours, nfts, "of {text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_table_for_ten_thousand_backends_is_one_transaction_too() {
+    let host = Host::new();
+    write(&host, Family::Inet, &sandbox(&[service(2, 300, 10_000)], true)).await;
+    assert_eq!(host.run(Ns::Host, "nft list ruleset").matches(&format!(": {}", v4(10_299))).count(), 1);
+    write(&host, Family::Inet, &sandbox(&[service(2, 300, 1)], true)).await;
+    assert!(listed(&host).iter().any(|line| line == &format!("dnat ip to {}", v4(300))));
+}
+
+fn world(family: Family, table: &Table) -> World {
+    let tables = [(family, table.clone().into())].into();
+    let host = Namespace { loopback_up: true, tables, ..Namespace::default() };
+    World { namespaces: [(Ns::Host, host.into())].into() }
+}
+
+fn assert_same_rules(here: &Host, there: &Host) {
+    let [mut here, mut there] = [here, there].map(listed);
+    here.sort_unstable();
+    there.sort_unstable();
+    assert_eq!(here, there);
+}
+
+/// One of a thousand backends leaves, another one comes, and a service comes and goes. Only what differs is written.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backend_more_or_less_changes_one_block() {
+    let (changed, written) = (Host::new(), Host::new());
+    let mut before = sandbox(&[service(2, 1000, 1000), service(3, 10, 1)], true);
+    write(&changed, Family::Inet, &before).await;
+    let host = [Ns::Host].into();
+    changed.kernel.observe(&host).await.unwrap();
+    for (services, written_chains) in [
+        (vec![service(2, 1000, 1001), service(3, 10, 1)], 5),
+        (vec![service(2, 1000, 999), service(3, 10, 1)], 5),
+        (vec![service(2, 1000, 999), service(3, 10, 1), service(4, 20, 2)], 3),
+        (vec![service(2, 1000, 999)], 1),
+        (vec![service(2, 1000, 3)], 3),
+    ] {
+        let after = sandbox(&services, true);
+        write(&written, Family::Inet, &after).await;
+        let ops = plan(&world(Family::Inet, &after), &world(Family::Inet, &before), &host);
+        for op in &ops {
+            let Op::ChangeTable { come, .. } = op else { panic!("{op}") };
+            assert!(come.len() <= written_chains, "{op}");
+            changed.kernel.apply(op).await.unwrap();
+        }
+        assert!(!ops.is_empty());
+        assert_same_rules(&changed, &written);
+        before = after;
+    }
+    // Somebody else has written the table since.
+    changed.run(Ns::Host, "nft flush chain inet shoal post");
+    changed.kernel.observe(&host).await.unwrap();
+    let after = sandbox(&[], true);
+    let ops = plan(&world(Family::Inet, &after), &world(Family::Inet, &before), &host);
+    assert_eq!(changed.kernel.apply_all(&ops).await.len(), ops.len());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_service_among_five_hundred_is_one_element_of_each_map() {
+    let table = |services: &[[Vip; 2]]| {
+        nft::sandbox(&nft::Sandbox { vips: services.concat(), ..Default::default() }, |name, these| {
+            nft::one_of(name, these).into()
+        })
+    };
+    let mut services: Vec<_> = (2..502).map(|vip| service(vip, 1000 + vip, 1)).collect();
+    let before = table(&services);
+    // Another service takes over the VIPs of the first.
+    services[0].iter_mut().for_each(|vip| vip.chain.insert_str(0, "new_"));
+    let after = table(&services);
+    let (changed, written, host) = (Host::new(), Host::new(), [Ns::Host].into());
+    write(&changed, Family::Inet, &before).await;
+    write(&written, Family::Inet, &after).await;
+    changed.kernel.observe(&host).await.unwrap();
+
+    let ops = plan(&world(Family::Inet, &after), &world(Family::Inet, &before), &host);
+    let [Op::ChangeTable { gone, come, .. }] = &ops[..] else { panic!("{ops:?}") };
+    let names: Vec<&str> = gone.iter().chain(come).map(|chain| chain.name.as_str()).collect();
+    assert_eq!(names, ["svc2_4", "svc2_6", "new_svc2_4", "new_svc2_6"]);
+    assert!(changed.kernel.apply_all(&ops).await.is_empty());
+    assert_same_rules(&changed, &written);
+}
+
+/// Containers come and go one by one, and a host may have hundreds of ports.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_changed_table_equals_one_that_was_written_whole() {
+    let port = |last: u8, published: &[u16]| nft::Port {
+        link: format!("t{last}"),
+        mac: MacAddr([2, 0x42, 10, 0, 9, last]),
+        v4: Some(v4(last.into())),
+        v6: None,
+        alone: false,
+        bridge: Some(MacAddr([2, 0x42, 10, 0, 9, 1])),
+        published: published.iter().map(|port| (Protocol::Tcp, *port)).collect(),
+    };
+    let before = guard(&[port(11, &[]), port(12, &[]), port(13, &[])]).unwrap();
+    let after = guard(&[port(12, &[80]), port(13, &[]), port(14, &[])]).unwrap();
+    let world = |table: &Table| world(Family::Bridge, table);
+    let (changed, written) = (Host::new(), Host::new());
+    write(&changed, Family::Bridge, &before).await;
+    write(&written, Family::Bridge, &after).await;
+    let host = [Ns::Host].into();
+    let ops = plan(&world(&after), &world(&before), &host);
+    assert!(matches!(&ops[..], [Op::ChangeTable { gone, come, .. }] if gone.len() == 2 && come.len() == 2), "{ops:#?}");
+    // Before the first observation we cannot know that nobody else has changed the table.
+    changed.kernel.observe(&host).await.unwrap();
+    assert!(changed.kernel.apply_all(&ops).await.is_empty());
+    assert_same_rules(&changed, &written);
+    // The table is recognised until somebody else writes to the rule set, and could have changed it.
+    let seen = |host: &Host| {
+        let kernel = host.kernel.clone();
+        async move {
+            kernel.observe(&[Ns::Host].into()).await.unwrap().namespaces[&Ns::Host].tables[&Family::Bridge]
+                .digest
+                .clone()
+        }
+    };
+    assert_eq!(seen(&changed).await, after.digest);
+    changed.run(Ns::Host, "nft delete element bridge shoal links { t14 }");
+    assert_eq!(seen(&changed).await, "");
+}

@@ -1,0 +1,10 @@
+//! Plans for described hosts, without a kernel.
+
+#![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
+
+mod fixture;
+mod golden;
+mod guests;
+mod laws;
+mod listen;
+mod order;

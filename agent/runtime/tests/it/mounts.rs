@@ -1,0 +1,141 @@
+//! The options of mounts, as a container sees them. Needs root, `ip` and a static busybox.
+
+use crate::common::{Host, output, run, says, within};
+use shoal_common::service::{Backing, BindOptions, Propagation, TmpfsOptions, VolumeOptions};
+use shoal_runtime::{ContainerConfig, Error, Mount, MountSource, Options};
+use std::fs;
+
+fn with(host: &Host, id: &str, script: &str, mounts: Vec<Mount>) -> ContainerConfig {
+    ContainerConfig { options: Options { mounts, ..Options::default() }, ..host.container(id, script) }
+}
+
+fn volume(name: &str, target: &str, options: VolumeOptions) -> Mount {
+    Mount { volume: options, ..Mount::new(MountSource::Volume(name.into()), target) }
+}
+
+fn backed(kind: &str, device: &str, options: &str) -> VolumeOptions {
+    let backing = Backing { kind: kind.into(), device: device.into(), options: options.into() };
+    VolumeOptions { backing: Some(backing), ..VolumeOptions::default() }
+}
+
+#[tokio::test]
+async fn a_missing_path_of_the_host_is_named_or_created() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let path = host.dir.path().join("not/there");
+    let mut mount = Mount::new(MountSource::Bind(path.clone()), "/data");
+    let error = runtime.start(with(&host, "t1", "true", vec![mount.clone()])).await.unwrap_err();
+    let text = format!("{} does not exist on this host", path.display());
+    assert!(matches!(error, Error::NoMountSource(_)) && error.to_string().starts_with(&text), "{error}");
+    mount.bind.create_source = true;
+    says(&runtime, with(&host, "t1", "echo hello > /data/file", vec![mount])).await;
+    assert_eq!(fs::read_to_string(path.join("file")).unwrap(), "hello\n");
+}
+
+#[tokio::test]
+async fn a_container_may_get_a_part_of_a_volume_and_nothing_of_its_host() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let whole = |options| vec![volume("v", "/data", options)];
+    let script = "mkdir -p /data/a/b; echo inner > /data/a/b/file; cat /bin/busybox > /data/x; \
+                  /bin/busybox ln -s /etc /data/out";
+    says(&runtime, with(&host, "t1", script, whole(VolumeOptions::default()))).await;
+    let part = |subpath: &str| whole(VolumeOptions { subpath: subpath.into(), ..VolumeOptions::default() });
+    assert_eq!(says(&runtime, with(&host, "t2", "ls /data; cat /data/file", part("a/b"))).await, ["file", "inner"]);
+    assert_eq!(says(&runtime, with(&host, "t3", "cat /data", part("a/b/file"))).await, ["inner"]);
+    // Inside the volume, the link leads to the volume's own /etc.
+    for missing in ["out", "a/none"] {
+        let error = runtime.start(with(&host, "t4", "ls /data", part(missing))).await.unwrap_err().to_string();
+        assert!(error.contains("cannot mount a part of a volume"), "{missing}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn a_volume_can_be_a_file_system_of_its_own() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let shared = host.dir.path().join("shared");
+    fs::create_dir(&shared).unwrap();
+    let bind = || vec![volume("bound", "/etc", backed("none", shared.to_str().unwrap(), "bind"))];
+    let said = says(&runtime, with(&host, "t1", "grep -c web: /etc/passwd; echo x > /etc/new", bind())).await;
+    assert_eq!(said, ["1"], "a new volume has the image's files");
+    assert!(shared.join("new").exists() && shared.join("passwd").exists());
+    let read_only = vec![volume("still", "/data", backed("none", shared.to_str().unwrap(), "bind,ro"))];
+    assert_eq!(
+        says(&runtime, with(&host, "t2", "(echo x > /data/y) 2>/dev/null || cat /data/new", read_only)).await,
+        ["x"]
+    );
+
+    let memory = || vec![volume("memory", "/data", backed("tmpfs", "tmpfs", "size=64k,mode=700"))];
+    runtime.start(with(&host, "t3", "echo shared > /data/file; sleep 1000", memory())).await.unwrap();
+    let script = "until test -e /data/file; do sleep 0.05; done; cat /data/file; mount | grep ' /data ' | grep -c size=64k; \
+                  dd if=/dev/zero of=/data/big bs=1k count=100 2>/dev/null || echo full";
+    assert_eq!(says(&runtime, with(&host, "t4", script, memory())).await, ["shared", "1", "full"]);
+    within(runtime.remove("t3")).await.unwrap();
+
+    let none = vec![volume("gone", "/data", backed("none", "/no/such/path", "bind"))];
+    let error = runtime.start(with(&host, "t5", "true", none)).await.unwrap_err().to_string();
+    assert!(error.contains("cannot mount none /no/such/path for volume gone: No such file"), "{error}");
+    let other = vec![volume("bound", "/data", backed("nfs", "nas:/data", ""))];
+    let error = runtime.start(with(&host, "t6", "true", other)).await.unwrap_err().to_string();
+    assert!(error.starts_with("volume bound exists on this host with other options"), "{error}");
+    let there: Vec<String> = runtime.volumes().await.unwrap().into_iter().map(|volume| volume.name).collect();
+    assert_eq!(there, ["bound", "memory", "still"], "a container that never ran leaves no new volume");
+    for name in there {
+        runtime.remove_volume(&name).await.unwrap();
+    }
+    assert!(shared.join("new").exists(), "only the volume is removed, and not what it shows");
+}
+
+#[tokio::test]
+async fn what_the_host_mounts_later_is_seen_unless_the_mount_is_private() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let dir = host.dir.path().join("outer");
+    fs::create_dir_all(dir.join("inner")).unwrap();
+    // A mount of its own, as on hosts whose root is shared.
+    let (outer, inner) = (dir.to_str().unwrap(), dir.join("inner"));
+    run("mount", &["--bind", outer, outer]);
+    run("mount", &["--make-shared", outer]);
+    let script = "until test -e /data/go; do sleep 0.05; done; ls /data/inner; echo done";
+    for (id, propagation) in [("private", Propagation::Private), ("slave", Propagation::Slave)] {
+        let bind = BindOptions { propagation, ..BindOptions::default() };
+        let mount = Mount { bind, ..Mount::new(MountSource::Bind(dir.clone()), "/data") };
+        runtime.start(with(&host, id, script, vec![mount])).await.unwrap();
+    }
+    run("mount", &["-t", "tmpfs", "later", inner.to_str().unwrap()]);
+    fs::write(inner.join("news"), "").unwrap();
+    fs::write(dir.join("go"), "").unwrap();
+    let mut said = Vec::new();
+    for id in ["private", "slave"] {
+        within(runtime.wait(id)).await.unwrap();
+        said.push(output(&runtime, id).await);
+        runtime.remove(id).await.unwrap();
+    }
+    run("umount", &["-R", outer]);
+    assert_eq!(said, [vec!["done"], vec!["news", "done"]]);
+}
+
+#[tokio::test]
+async fn memory_has_a_mode_an_owner_and_perhaps_programs() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let tmpfs = |target: &str, exec| Mount {
+        tmpfs: TmpfsOptions { mode: Some(0o750), uid: Some(33), gid: Some(34), exec, size_bytes: None },
+        ..Mount::new(MountSource::Tmpfs {}, target)
+    };
+    let script = "ls -ldn /a | grep -c 'drwxr-x---.* 33 *34'; for d in /a /b; do cat /bin/busybox > $d/echo; \
+                  /bin/busybox chmod 755 $d/echo; $d/echo $d 2>/dev/null; done; true";
+    let said = says(&runtime, with(&host, "t1", script, vec![tmpfs("/a", false), tmpfs("/b", true)])).await;
+    assert_eq!(said, ["1", "/b"]);
+}
+
+#[tokio::test]
+async fn a_directory_of_its_own_ends_with_the_container() {
+    let host = Host::new();
+    let runtime = host.open_with_busybox().await;
+    let mut config = host.container("t1", "ls /etc/passwd; echo x > /etc/new; ls /etc/new");
+    config.options = Options { own_volumes: vec!["/etc".into()], read_only: true, ..Options::default() };
+    assert_eq!(says(&runtime, config).await, ["/etc/passwd", "/etc/new"]);
+    assert!(runtime.volumes().await.unwrap().is_empty());
+}

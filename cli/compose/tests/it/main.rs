@@ -1,0 +1,7 @@
+//! Whole stack files and projects.
+
+#![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
+
+mod corpus;
+mod guide;
+mod projects;

@@ -1,0 +1,8 @@
+//! Managers behind their real API.
+
+#![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
+
+mod access;
+mod divergence;
+mod one_manager;
+mod stage;
