@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Measures figures on this machine, which should have nothing else to do. Compare ratios, not absolute values.
 #
-#   deploy/bench.sh                                    the figures of README.md and deploy/guides/tests.md, then every row below
+#   deploy/bench.sh                                    the figures of docs/performance.md, then every row below
 #   deploy/bench.sh ROW[=SIZE,…]… [--peer etcd|swarm]  rows of tests/bench: how the managers scale, with simulated hosts
 #   deploy/bench.sh encrypted [--vm]                   an encrypted overlay beside WireGuard; --vm: under Debian's kernel
 #   deploy/bench.sh pull                               pull and unpack of an image beside containerd, and the peak memory

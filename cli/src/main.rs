@@ -28,7 +28,7 @@ use clap::{CommandFactory as _, FromArgMatches as _};
 use failure::{Exit, Failure};
 use std::{path::Path, process::ExitCode};
 
-/// With it, a busy manager answers more writes than with glibc's allocator: see `tests/bench/RESULTS.md`.
+/// With it, a busy manager answers more writes than with glibc's allocator: see `docs/performance.md`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

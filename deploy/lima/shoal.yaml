@@ -1,4 +1,4 @@
-# A host for Shoal: Debian 12 on a network on which all instances reach each other. See deploy/guides/machines.md.
+# A host for Shoal: Debian 12 on a network on which all instances reach each other. See docs/machines.md.
 #     deploy/package.sh && limactl start --name m1 --mount "$PWD" deploy/lima/shoal.yaml
 # This template was checked against Lima 2.2's source and examples, but never run.
 minimumLimaVersion: 2.0.0

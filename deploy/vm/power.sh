@@ -22,7 +22,7 @@ replicas=6
 # Each page names the version of the service, and the task.
 page='trap "exit 0" TERM; echo "$VERSION $(hostname)" >/www/index.html; httpd -f -p 80 -h /www & wait'
 declare -A tries failures late slowest
-rows=("M3  one manager" "M3  two managers" "M3  all managers" "A5  power cut in a deploy" "A5  reboot in a deploy")
+rows=("power cut of one manager" "power cut of two managers" "power cut of all managers" "power cut in a deploy" "reboot in a deploy")
 try=0 acknowledged=0
 
 # Forms a new cluster of three managers on empty disks. Each machine has a container to ask from.
@@ -142,7 +142,7 @@ count() {
     echo "FAIL  $1: $2"
 }
 
-# attempt ROW HOW HOST…: HOW is `power_off` or `shut_down`. Both faults, M3 and A5, are in one try.
+# attempt ROW HOW HOST…: HOW is `power_off` or `shut_down`. Writes and a deploy are under way in the same try.
 attempt() {
     local row=$1 how=$2 host said deploy change=create lost='' wrong='' since voted
     shift 2
@@ -196,7 +196,7 @@ attempt() {
     echo "$try: $how $* after $moment ms of $change: three vote after $voted s, the service is right after $took s"
     if [ $how = power_off ]; then
         count "$row" "$lost" $voted
-        count "A5  power cut in a deploy" "$wrong" $took
+        count "power cut in a deploy" "$wrong" $took
     else
         count "$row" "${lost:-$wrong}" $took
     fi

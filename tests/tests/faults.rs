@@ -19,15 +19,15 @@ fn harmless(names: &[&str]) {
 
 #[test]
 fn managers_that_lose_their_power_lose_nothing_that_was_acknowledged() {
-    harmless(&["M3-one", "M3-two", "M3-all"]);
+    harmless(&["power-one", "power-two", "power-all"]);
 }
 
 #[test]
 fn managers_that_are_killed_paused_or_cut_off_lose_nothing() {
-    harmless(&["M1", "M7", "M9"]);
+    harmless(&["leader-killed", "leader-paused", "partition"]);
 }
 
 #[test]
 fn full_and_failing_disks_lose_nothing_and_heal() {
-    harmless(&["M5-one", "M6-eio"]);
+    harmless(&["full-follower", "sync-fails"]);
 }

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn t12_a_template_has_the_values_of_its_task_and_its_host() {
+    fn a_template_has_the_values_of_its_task_and_its_host() {
         let mut task = fixture::task(3);
         task.service_labels = [("com.docker.stack.namespace".to_owned(), "shop".to_owned())].into();
         let mut node = fixture::assignment(1, &[3]).node.expect("a node");

@@ -187,7 +187,7 @@ pub const KEYS: &[Key] = &[
     key("services.*.networks.*.ipv6_address", Text, Ignored(VIRTUAL_IP)),
     key("services.*.networks.*.link_local_ips", List, Ignored(ADDRESSES)),
     key("services.*.networks.*.mac_address", Text, Ignored(ADDRESSES)),
-    key("services.*.networks.*.priority", Text, Ignored("gw_priority determines the default route")),
+    key("services.*.networks.*.priority", Text, Ignored("the first network has the default route")),
     key("services.*.oom_kill_disable", Text, Ignored("a memory limit would stop the container for ever")),
     key("services.*.oom_score_adj", Text, Done),
     key("services.*.pid", Text, Ignored(OWN_NAMESPACE)),

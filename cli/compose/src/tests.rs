@@ -67,7 +67,7 @@ fn remove(node: &mut Node, path: &[&str]) -> usize {
 }
 
 #[test]
-fn t1_every_key_has_an_effect_or_is_reported() {
+fn every_key_has_an_effect_or_is_reported() {
     let parts = |path: &'static str| path.split('.').collect::<Vec<_>>();
     let mut wrong = Vec::new();
     for key in KEYS {

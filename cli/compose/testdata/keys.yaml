@@ -1,4 +1,4 @@
-# Every key of the table, each with a value that has an effect. The test `t1_every_key_has_an_effect_or_is_reported` removes
+# Every key of the table, each with a value that has an effect. The test `every_key_has_an_effect_or_is_reported` removes
 # them one by one, and expects another project or other diagnostics.
 version: "3.8"
 name: every

@@ -11,7 +11,7 @@ use crate::{
     units::{self, Words},
 };
 
-const GUIDES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/guides");
+const GUIDES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
 
 const VALUES: [&str; 25] = [
     "1m30s",

@@ -15,7 +15,7 @@ pub struct Threads {
 }
 
 /// A runtime with one thread, which the kernel calls `name`. Its tasks must leave long steps to other threads. With two,
-/// the tasks of one write wake each other across threads, which costs more than their work (`tests/bench/RESULTS.md`).
+/// the tasks of one write wake each other across threads, which costs more than their work (`docs/performance.md`).
 pub fn runtime(name: &str) -> io::Result<Runtime> {
     Builder::new_multi_thread().thread_name(name).worker_threads(1).enable_all().build()
 }

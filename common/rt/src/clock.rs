@@ -1,4 +1,4 @@
-//! The one place that reads the wall clock.
+//! The wall clock, as a [`Timestamp`].
 
 use shoal_common::Timestamp;
 use std::time::SystemTime;

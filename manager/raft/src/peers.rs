@@ -304,7 +304,7 @@ mod tests {
         }
     }
 
-    /// A log that had lost acknowledged entries counted as `Reachable` until the leader changed (B1).
+    /// A log that had lost acknowledged entries counted as `Reachable` until the leader changed.
     #[tokio::test]
     async fn a_member_that_refuses_to_continue_after_an_acknowledged_entry_has_lost_it() {
         use AppendEntriesResponse::{Conflict, Success};

@@ -91,7 +91,7 @@ impl Tally {
 
     pub fn head() -> String {
         format!(
-            "{:<12} {:>6} {:>7} {:>9} {:>6} {:>6} {:>15} {:>15}  {}",
+            "{:<14} {:>6} {:>7} {:>9} {:>6} {:>6} {:>15} {:>15}  {}",
             "row", "tries", "failed", "acked", "lost", "twice", "no writes p50", "/max, traffic", "fault"
         )
     }
@@ -103,7 +103,7 @@ impl Tally {
         let silence = |n: usize| silences.get(n).copied().unwrap_or_default().as_secs_f64();
         let outage = self.tries.iter().map(|t| t.without_traffic).max().unwrap_or_default().as_secs_f64();
         format!(
-            "{:<12} {:>6} {:>7} {:>9} {:>6} {:>6} {:>13.2} s {:>7.2} {:>5.2} s  {}",
+            "{:<14} {:>6} {:>7} {:>9} {:>6} {:>6} {:>13.2} s {:>7.2} {:>5.2} s  {}",
             row.name,
             self.tries.len(),
             self.failed.len(),

@@ -21,7 +21,7 @@ use crate::eventually;
 
 /// How long a temporary fault lasts.
 pub(super) const LASTS: Duration = Duration::from_secs(4);
-/// How long a manager may take to recover once its disk has free space (faults.md, M5).
+/// How long a manager may take to recover once its disk has free space.
 pub(super) const WHOLE_WITHIN: Duration = Duration::from_secs(30);
 /// A new snapshot is written every 5,000 entries.
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(120);
@@ -29,7 +29,7 @@ const SNAPSHOT_WITHIN: Duration = Duration::from_secs(120);
 /// One kind of fault.
 #[derive(Debug, Clone, Copy)]
 pub struct Row {
-    /// The name in the table of faults, such as `M3-all`.
+    /// The name in the table of faults, such as `power-all`.
     pub name: &'static str,
     pub what: &'static str,
     /// Causes the fault, and repairs what does not recover by itself.
@@ -40,82 +40,82 @@ pub struct Row {
 }
 
 pub const ROWS: &[Row] = &[
-    Row { name: "M1", what: "the leader is killed", fault: leader_killed, clients: 64, needs_disks: false },
-    Row { name: "M3-one", what: "power cut of the leader", fault: power_cut_of_one, clients: 16, needs_disks: true },
-    Row { name: "M3-two", what: "power cut of two managers", fault: power_cut_of_two, clients: 16, needs_disks: true },
-    Row { name: "M3-all", what: "power cut of all managers", fault: power_cut_of_all, clients: 16, needs_disks: true },
+    Row { name: "leader-killed", what: "the leader is killed", fault: leader_killed, clients: 64, needs_disks: false },
+    Row { name: "power-one", what: "power cut of the leader", fault: power_cut_of_one, clients: 16, needs_disks: true },
+    Row { name: "power-two", what: "power cut of two managers", fault: power_cut_of_two, clients: 16, needs_disks: true },
+    Row { name: "power-all", what: "power cut of all managers", fault: power_cut_of_all, clients: 16, needs_disks: true },
     Row {
-        name: "M3-again",
+        name: "power-again",
         what: "three power cuts of all managers in a row",
         fault: power_cuts_in_a_row,
         clients: 16,
         needs_disks: true,
     },
     Row {
-        name: "M3-snapshot",
+        name: "power-snapshot",
         what: "power cut of all managers right after a snapshot",
         fault: power_cut_after_a_snapshot,
         clients: 64,
         needs_disks: true,
     },
-    Row { name: "M4", what: "a file of a manager's log is damaged", fault: damage, clients: 4, needs_disks: false },
-    Row { name: "M5-one", what: "a follower's disk is full", fault: follower_full, clients: 8, needs_disks: true },
-    Row { name: "M5-leader", what: "the leader's disk is full", fault: leader_full, clients: 8, needs_disks: true },
-    Row { name: "M6-eio", what: "the leader's disk fails one sync", fault: sync_fails, clients: 8, needs_disks: false },
+    Row { name: "log-damaged", what: "a file of a manager's log is damaged", fault: damage, clients: 4, needs_disks: false },
+    Row { name: "full-follower", what: "a follower's disk is full", fault: follower_full, clients: 8, needs_disks: true },
+    Row { name: "full-leader", what: "the leader's disk is full", fault: leader_full, clients: 8, needs_disks: true },
+    Row { name: "sync-fails", what: "the leader's disk fails one sync", fault: sync_fails, clients: 8, needs_disks: false },
     Row {
-        name: "M6-stall",
+        name: "sync-stalls",
         what: "each sync of the leader takes 1 s",
         fault: sync_stalls,
         clients: 8,
         needs_disks: false,
     },
     Row {
-        name: "M7",
+        name: "leader-paused",
         what: "the leader stands still, then goes on",
         fault: leader_paused,
         clients: 16,
         needs_disks: false,
     },
-    Row { name: "M9", what: "the leader is cut off, then back", fault: partition, clients: 16, needs_disks: false },
+    Row { name: "partition", what: "the leader is cut off, then back", fault: partition, clients: 16, needs_disks: false },
     Row {
-        name: "M11",
+        name: "membership",
         what: "a manager is demoted and promoted, the leader killed",
         fault: membership,
         clients: 8,
         needs_disks: false,
     },
-    Row { name: "A1", what: "a worker's daemon is killed", fault: agent_killed, clients: 4, needs_disks: false },
+    Row { name: "agent-killed", what: "a worker's daemon is killed", fault: agent_killed, clients: 4, needs_disks: false },
     Row {
-        name: "A2",
+        name: "no-managers",
         what: "all daemons are killed, the workers' start alone",
         fault: no_managers,
         clients: 4,
         needs_disks: false,
     },
-    Row { name: "A3", what: "a worker's links and rules are deleted", fault: sabotage, clients: 4, needs_disks: false },
+    Row { name: "sabotage", what: "a worker's links and rules are deleted", fault: sabotage, clients: 4, needs_disks: false },
     Row {
-        name: "A4-lost",
+        name: "kernel-silent",
         what: "a worker's daemon hears of no change in its kernel",
         fault: notifications_lost,
         clients: 4,
         needs_disks: false,
     },
     Row {
-        name: "A4-refused",
+        name: "kernel-refuses",
         what: "a worker's kernel refuses every other send",
         fault: kernel_refuses,
         clients: 4,
         needs_disks: false,
     },
     Row {
-        name: "A4-slow",
+        name: "kernel-slow",
         what: "a worker's kernel answers slowly",
         fault: kernel_slow,
         clients: 4,
         needs_disks: false,
     },
-    Row { name: "A5", what: "a manager's host reboots during a deploy", fault: reboot, clients: 4, needs_disks: false },
-    Row { name: "A6", what: "a /28 is filled and emptied again", fault: exhaustion, clients: 4, needs_disks: false },
+    Row { name: "reboot", what: "a manager's host reboots during a deploy", fault: reboot, clients: 4, needs_disks: false },
+    Row { name: "exhaustion", what: "a /28 is filled and emptied again", fault: exhaustion, clients: 4, needs_disks: false },
 ];
 
 fn leader_killed(stage: &Stage) -> anyhow::Result<()> {

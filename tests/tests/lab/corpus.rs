@@ -121,7 +121,7 @@ fn runs(lab: &Lab, name: &str) -> anyhow::Result<()> {
 }
 
 #[test]
-fn t1_every_stack_file_runs_or_is_refused_with_the_place() -> anyhow::Result<()> {
+fn every_stack_file_runs_or_is_refused_with_the_place() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 1 }, |lab| {
         let dir: PathBuf = lab.dir("m1")?.join("stacks");
         copy(&dir)?;

@@ -89,7 +89,7 @@ fn a_task_that_waits_for_its_health_check_is_a_running_container(lab: &Lab) -> a
 }
 
 #[test]
-fn t34_dockers_command_and_python_sdk_read_the_cluster_and_change_nothing() -> anyhow::Result<()> {
+fn dockers_command_and_python_sdk_read_the_cluster_and_change_nothing() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 1 }, |lab| {
         prepare(lab)?;
         for (line, words) in [
@@ -158,7 +158,7 @@ except docker.errors.APIError as refused:
 
 /// `pkg/provider/docker/pswarm.go` of Traefik 3, and `pkg/snapshot/docker.go` of Portainer.
 #[test]
-fn t34_the_calls_that_traefik_and_portainer_make_in_their_sources_are_answered() -> anyhow::Result<()> {
+fn the_calls_that_traefik_and_portainer_make_in_their_sources_are_answered() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 1 }, |lab| {
         prepare(lab)?;
         // Traefik before 3.6 always speaks 1.24. It connects a VIP and the addresses of tasks with networks by id.
@@ -216,7 +216,7 @@ const LOADER: &str = "/lib64/ld-linux-x86-64.so.2:/lib64/ld-linux-x86-64.so.2:ro
 
 #[test]
 #[ignore = "needs Traefik: deploy/newer.sh"]
-fn t34_traefik_finds_services_by_their_labels() -> anyhow::Result<()> {
+fn traefik_finds_services_by_their_labels() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 1 }, |lab| {
         prepare(lab)?;
         let program = format!("{}:/bin/traefik", newer("traefik")?.display());
@@ -254,7 +254,7 @@ fn events(lab: &Lab, host: &str, from: [&str; 2]) -> anyhow::Result<Vec<Value>> 
 }
 
 #[test]
-fn t27_events_continue_at_any_manager_without_a_gap() -> anyhow::Result<()> {
+fn events_continue_at_any_manager_without_a_gap() -> anyhow::Result<()> {
     story(Shape { managers: 3, workers: 0 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["service", "create", "--name", "web", "--replicas", "2", "page", "serve"])?.success()?;

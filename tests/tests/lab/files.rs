@@ -33,7 +33,7 @@ fn is_on_no_disk(lab: &Lab, text: &str) -> anyhow::Result<()> {
 }
 
 #[test]
-fn t10_a_service_gets_its_secrets_and_the_new_version_of_one() -> anyhow::Result<()> {
+fn a_service_gets_its_secrets_and_the_new_version_of_one() -> anyhow::Result<()> {
     story(SHAPE, |lab| {
         lab.import("page")?;
         put(lab, &["secret", "create", "db.password"], CANARY)?;
@@ -85,7 +85,7 @@ fn t10_a_service_gets_its_secrets_and_the_new_version_of_one() -> anyhow::Result
 const WATCH: &str = "trap 'cat /run/secrets/key; echo' HUP; echo ready; while :; do sleep 0.1; done";
 
 #[test]
-fn t11_a_running_container_gets_a_new_secret_and_then_a_signal() -> anyhow::Result<()> {
+fn a_running_container_gets_a_new_secret_and_then_a_signal() -> anyhow::Result<()> {
     story(SHAPE, |lab| {
         lab.import("page")?;
         put(lab, &["secret", "create", "key"], "one")?;

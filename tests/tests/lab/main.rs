@@ -4,7 +4,7 @@
 mod bare;
 mod corpus;
 mod disk;
-mod document;
+mod docker_networking;
 mod encrypted;
 mod engine;
 mod files;

@@ -20,7 +20,7 @@ const LOOK: &str = "cat /proc/1/comm; ulimit -n; cat /proc/sys/net/core/somaxcon
 const SEEN: &str = "init\n100\n77\n/dev/film\n1\n1\n300\n0 99\n";
 
 #[test]
-fn t24_services_have_the_options_of_run() -> anyhow::Result<()> {
+fn services_have_the_options_of_run() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let look = ["page", "sh", "-c", LOOK];
@@ -43,7 +43,7 @@ fn t24_services_have_the_options_of_run() -> anyhow::Result<()> {
 }
 
 #[test]
-fn t22_a_task_gets_the_device_that_its_host_offers() -> anyhow::Result<()> {
+fn a_task_gets_the_device_that_its_host_offers() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let offer = "node-generic-resource = \"gpu=/dev/fuse,licence=2\"\n";

@@ -69,7 +69,7 @@ fn left(lab: &Lab) -> anyhow::Result<BTreeMap<String, Vec<usize>>> {
 }
 
 #[test]
-fn t5_t7_a_stack_is_deployed_again_and_again_and_leaves_nothing() -> anyhow::Result<()> {
+fn a_stack_is_deployed_again_and_again_and_leaves_nothing() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let dir = lab.dir("m1")?;
@@ -113,7 +113,7 @@ fn t5_t7_a_stack_is_deployed_again_and_again_and_leaves_nothing() -> anyhow::Res
 }
 
 #[test]
-fn t4_a_deploy_that_cannot_work_leaves_the_old_stack() -> anyhow::Result<()> {
+fn a_deploy_that_cannot_work_leaves_the_old_stack() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let dir = lab.dir("m1")?;
@@ -147,7 +147,7 @@ fn t4_a_deploy_that_cannot_work_leaves_the_old_stack() -> anyhow::Result<()> {
 }
 
 #[test]
-fn t3_a_plan_says_what_will_be_chosen_and_is_refused_once_the_stack_has_changed() -> anyhow::Result<()> {
+fn a_plan_says_what_will_be_chosen_and_is_refused_once_the_stack_has_changed() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let dir = lab.dir("m1")?;
@@ -189,7 +189,7 @@ const KILLS: [(&str, u64); 6] =
     [("client", 20), ("client", 60), ("leader", 60), ("client", 100), ("client", 140), ("leader", 100)];
 
 #[test]
-fn t4_a_killed_client_or_leader_leaves_the_old_stack_or_the_new_one() -> anyhow::Result<()> {
+fn a_killed_client_or_leader_leaves_the_old_stack_or_the_new_one() -> anyhow::Result<()> {
     story(Shape { managers: 3, workers: 0 }, |lab| {
         lab.import("page")?;
         let shoal = built()?;
@@ -270,7 +270,7 @@ volumes:
 "#;
 
 #[test]
-fn t9_a_service_starts_after_what_it_depends_on() -> anyhow::Result<()> {
+fn a_service_starts_after_what_it_depends_on() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let dir = lab.dir("m1")?;

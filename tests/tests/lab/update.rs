@@ -36,7 +36,7 @@ fn inspected(lab: &Lab) -> anyhow::Result<Value> {
 }
 
 #[test]
-fn t13_a_broken_update_pauses_with_one_batch_down_and_says_why() -> anyhow::Result<()> {
+fn a_broken_update_pauses_with_one_batch_down_and_says_why() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 1 }, |lab| {
         web(lab, &["--replicas", "4"])?;
         let before = running(lab)?;
@@ -144,7 +144,7 @@ fn a_job_runs_until_it_is_complete_and_again_only_after_a_change() -> anyhow::Re
 }
 
 #[test]
-fn t17_a_job_with_a_schedule_runs_when_it_is_due() -> anyhow::Result<()> {
+fn a_job_with_a_schedule_runs_when_it_is_due() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let create = ["service", "create", "--name", "web", "--mode", "replicated-job", "--schedule"];
@@ -162,7 +162,7 @@ fn t17_a_job_with_a_schedule_runs_when_it_is_due() -> anyhow::Result<()> {
 }
 
 #[test]
-fn t20_t21_no_request_fails_while_tasks_move_to_a_new_host_and_off_a_drained_one() -> anyhow::Result<()> {
+fn no_request_fails_while_tasks_move_to_a_new_host_and_off_a_drained_one() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 2 }, |lab| {
         lab.shoal("m1", ["node", "update", "--availability", "pause", "w2"])?.success()?;
         web(lab, &["-p", "8080:80", "--replicas", "4", "-e", "LINGER=1"])?;

@@ -226,7 +226,7 @@ fn volumes_are_created_listed_and_removed_on_each_host() -> anyhow::Result<()> {
 }
 
 #[test]
-fn t23_a_missing_path_of_a_host_is_one_clear_error_and_may_be_created() -> anyhow::Result<()> {
+fn a_missing_path_of_a_host_is_one_clear_error_and_may_be_created() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let path = lab.dir("m1")?.join("not/there");

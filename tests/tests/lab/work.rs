@@ -75,7 +75,7 @@ while [ ! -e "$0" ]; do curl -sS --fail --max-time 3 -o /dev/null "$1" || exit 1
 
 /// The service is reached by its VIP, by the names of its tasks, and by its published port on every host.
 #[test]
-fn t25_a_command_runs_in_one_task_of_a_service_or_in_all_and_any_manager_takes_it() -> anyhow::Result<()> {
+fn a_command_runs_in_one_task_of_a_service_or_in_all_and_any_manager_takes_it() -> anyhow::Result<()> {
     story(Shape { managers: 2, workers: 1 }, |lab| {
         lab.import("page")?;
         create(lab, &["--name", "web", "--mode", "global", "page", "idle"])?;
@@ -103,7 +103,7 @@ fn t25_a_command_runs_in_one_task_of_a_service_or_in_all_and_any_manager_takes_i
 }
 
 #[test]
-fn t29_an_image_without_a_known_digest_is_refused_unless_the_user_accepts_that() -> anyhow::Result<()> {
+fn an_image_without_a_known_digest_is_refused_unless_the_user_accepts_that() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 0 }, |lab| {
         // Nothing listens there.
         let image = "127.0.0.1:1/web:2";

@@ -128,7 +128,7 @@ mod tests {
     use std::{fs, os::unix::fs::PermissionsExt as _};
 
     #[tokio::test]
-    async fn t28_a_helper_is_asked_for_the_login_and_its_reason_is_kept() {
+    async fn a_helper_is_asked_for_the_login_and_its_reason_is_kept() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("helper");
         let script = r#"#!/bin/sh

@@ -55,7 +55,7 @@ fn expected(file: &Source) -> BTreeSet<String> {
 }
 
 #[test]
-fn t1_every_stack_file_loads_or_is_refused_as_it_says() {
+fn every_stack_file_loads_or_is_refused_as_it_says() {
     let mut wrong = Vec::new();
     let projects = projects();
     assert!(projects.len() >= 60, "there are {}", projects.len());
@@ -156,7 +156,7 @@ const COUNTED: &[&str] = &[
 ];
 
 #[test]
-fn t1_the_stack_files_use_what_public_ones_use() {
+fn the_stack_files_use_what_public_ones_use() {
     let texts: Vec<String> = projects().into_iter().flatten().map(|file| file.text).collect();
     let missing: Vec<_> = COUNTED.iter().filter(|part| !texts.iter().any(|text| text.contains(**part))).collect();
     assert!(missing.is_empty(), "{missing:?}");

@@ -5,7 +5,7 @@
 use shoal_compose::{KEYS, Verdict};
 use std::{collections::BTreeMap, fmt::Write as _, fs};
 
-const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/guides/compose.md");
+const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/compose.md");
 
 /// One row for all keys with the same verdict and reason.
 fn rows(title: &str, of: impl Fn(Verdict) -> Option<&'static str>) -> String {

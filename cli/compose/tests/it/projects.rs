@@ -79,7 +79,7 @@ fn values_are_typed() {
 }
 
 #[test]
-fn t2_variables_come_from_the_environment_and_then_from_files() {
+fn variables_come_from_the_environment_and_then_from_files() {
     let text = "services: {web: {image: '$OUTER ${A:-${B}} $C', environment: [OUTER, A=$$]}}";
     let env_files = vec![source(".env", "OUTER=file\nB=first\nC=$B"), source("more.env", "B=second")];
     let around = Surroundings { env_files, ..surroundings() };

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, fmt::Write as _, fs};
 use super::{super::Cli, VERBS, flags};
 
 const DOCKER: &str = include_str!("../../../testdata/docker.txt");
-const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/guides/docker.md");
+const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/docker.md");
 
 /// Groups of Docker's commands that Shoal has elsewhere.
 fn moved(command: &str) -> &str {

@@ -168,7 +168,7 @@ fn a_task_goes_where_most_of_its_volumes_are_and_waits_for_room() {
 }
 
 #[test]
-fn t12_a_volume_may_be_named_after_its_slot_and_the_slot_returns_to_it() {
+fn a_volume_may_be_named_after_its_slot_and_the_slot_returns_to_it() {
     let mut lab = Lab::new(3);
     let create = |lab: &mut Lab| {
         let mut data = mount("data");

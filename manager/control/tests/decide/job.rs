@@ -100,7 +100,7 @@ fn a_global_job_runs_once_on_every_node_also_on_later_ones() {
 }
 
 #[test]
-fn t17_a_job_with_a_schedule_runs_only_when_it_is_due_or_its_user_says_so() {
+fn a_job_with_a_schedule_runs_only_when_it_is_due_or_its_user_says_so() {
     let schedule = Some("0 3 * * *".to_owned());
     let (mut lab, job) = lab(2, 0, |spec| spec.job = Some(Job { max_concurrent: 0, schedule }));
     let complete = |lab: &Lab| ended(lab, job, TaskState::Complete);

@@ -23,7 +23,7 @@ fn extremes(lab: &mut Lab, service: ServiceId) -> (usize, usize) {
 }
 
 #[test]
-fn t21_tasks_leave_a_drained_node_as_in_an_update() {
+fn tasks_leave_a_drained_node_as_in_an_update() {
     for (order, parallelism, least) in [
         (UpdateOrder::StopFirst, 1, 5),
         (UpdateOrder::StopFirst, 2, 4),
@@ -67,7 +67,7 @@ fn spread(lab: &mut Lab, service: ServiceId) {
 }
 
 #[test]
-fn t20_a_new_node_gets_its_share_when_the_user_asks_and_every_task_stays_in_service() {
+fn a_new_node_gets_its_share_when_the_user_asks_and_every_task_stays_in_service() {
     let mut lab = Lab::new(3);
     let web = lab.create("web", 12, |_| {});
     lab.settle();
@@ -83,7 +83,7 @@ fn t20_a_new_node_gets_its_share_when_the_user_asks_and_every_task_stays_in_serv
 }
 
 #[test]
-fn t20_a_service_may_spread_itself_whenever_a_node_becomes_available() {
+fn a_service_may_spread_itself_whenever_a_node_becomes_available() {
     let mut lab = Lab::new(3);
     let web = lab.create("web", 12, |spec| spec.placement.rebalances = true);
     lab.settle();

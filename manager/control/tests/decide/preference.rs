@@ -32,7 +32,7 @@ fn are(shares: &[(&str, usize)]) -> Vec<(String, usize)> {
 }
 
 #[test]
-fn t19_each_value_gets_an_equal_share_and_unlabelled_nodes_get_none() {
+fn each_value_gets_an_equal_share_and_unlabelled_nodes_get_none() {
     let (mut lab, web) = lab(|_| {}, 6);
     assert_eq!(zones(&lab, web), are(&[("a", 2), ("b", 2), ("c", 2)]));
     lab.scale(web, 9);
@@ -45,7 +45,7 @@ fn t19_each_value_gets_an_equal_share_and_unlabelled_nodes_get_none() {
 }
 
 #[test]
-fn t19_what_a_zone_cannot_take_goes_to_the_others_and_to_unlabelled_nodes_last() {
+fn what_a_zone_cannot_take_goes_to_the_others_and_to_unlabelled_nodes_last() {
     let (mut lab, web) = lab(|spec| spec.resources.reservations = mib(500), 10);
     assert_eq!(zones(&lab, web), are(&[("a", 6), ("b", 2), ("c", 2)]));
     lab.scale(web, 12);

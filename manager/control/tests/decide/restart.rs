@@ -86,7 +86,7 @@ fn a_time_from_a_leader_whose_clock_was_far_ahead_is_not_waited_for() {
 }
 
 #[test]
-fn t18_after_max_attempts_a_task_is_given_up_until_the_service_is_updated() {
+fn after_max_attempts_a_task_is_given_up_until_the_service_is_updated() {
     let (mut lab, web) = lab(policy(RestartCondition::Any, 7, 0));
     for _ in 0..8 {
         assert_eq!(lab.running(web).len(), 1);

@@ -164,7 +164,7 @@ fn a_host_port_is_used_once_on_each_node() {
 }
 
 #[test]
-fn t22_each_task_gets_things_of_its_own_and_waits_if_none_is_left() {
+fn each_task_gets_things_of_its_own_and_waits_if_none_is_left() {
     let mut lab = Lab::new(3);
     for (node, offer) in [(1, "gpu=/dev/nvidia0,gpu=/dev/nvidia1"), (2, "gpu=/dev/nvidia0")] {
         let description = lab.state.nodes[&NodeId(node)].description.clone();

@@ -104,7 +104,7 @@ fn a_failing_update_stands_still_and_the_rest_goes_on_serving() {
 }
 
 #[test]
-fn t13_a_paused_update_says_why_and_waits_for_the_user() {
+fn a_paused_update_says_why_and_waits_for_the_user() {
     let (mut lab, web) = lab(3, 1, Duration::ZERO);
     new_image(&mut lab, web);
     assert_eq!(lab.update_status(web), (U::Updating, ""));
@@ -222,7 +222,7 @@ fn tasks_that_fail_within_the_monitor_time_take_no_more_than_one_batch_down() {
 }
 
 #[test]
-fn t15_a_failed_update_is_rolled_back_and_healthy_tasks_stay() {
+fn a_failed_update_is_rolled_back_and_healthy_tasks_stay() {
     for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
         let (mut lab, web) = with(|spec| {
             spec.update.failure_action = FailureAction::Rollback;
@@ -345,7 +345,7 @@ fn a_tolerated_failure_does_not_stop_an_update() {
 }
 
 #[test]
-fn t16_a_check_that_can_only_fail_later_lengthens_the_watch() {
+fn a_check_that_can_only_fail_later_lengthens_the_watch() {
     let (mut lab, web) = with(|spec| {
         spec.container.health.interval = Some(Duration::from_secs(4));
         spec.container.health.retries = Some(3);
@@ -370,7 +370,7 @@ fn t16_a_check_that_can_only_fail_later_lengthens_the_watch() {
 }
 
 #[test]
-fn t14_start_first_is_refused_where_no_place_is_left() {
+fn start_first_is_refused_where_no_place_is_left() {
     let lab = Lab::new(3);
     let refused = |replicas, most, order| {
         let mut spec = crate::lab::spec("web", replicas);

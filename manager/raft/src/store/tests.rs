@@ -1,4 +1,4 @@
-//! How a store reacts when its files were changed from outside (faults.md, M3 to M6).
+//! How a store reacts when its files were changed from outside.
 
 use futures::future::BoxFuture;
 use openraft::{EntryPayload, impls::leader_id_std::LeaderId, vote::RaftLeaderId as _};
@@ -103,7 +103,7 @@ fn used(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|b| *b != 0).map_or(0, |last| last + 1)
 }
 
-/// Row M4: at every 512 bytes a flipped bit, the end of the file, or a block of zeros.
+/// At every 512 bytes a flipped bit, the end of the file, or a block of zeros.
 #[test]
 fn damage_is_refused_or_harmless_and_never_loses_a_vote_or_an_entry() {
     let whole = story();
@@ -198,7 +198,7 @@ fn a_log_counts_as_acknowledged_once_a_member_has_started_with_it() {
     assert_eq!(code_of(open_in(dir.path())), Some(Code::Behind));
 }
 
-/// Row M3: of an unacknowledged write, any subset of the sectors may be on the disk.
+/// Of an unacknowledged write, any subset of the sectors may be on the disk.
 #[test]
 fn a_torn_end_is_cut_off_and_the_log_goes_on_behind_it() {
     let (dir, mut writer) = created();
@@ -316,7 +316,7 @@ impl File for FaultyFile {
     }
 }
 
-/// Row M6: the kernel reports a failed write-back once, to the first caller that syncs.
+/// The kernel reports a failed write-back once, to the first caller that syncs.
 #[tokio::test]
 async fn after_a_failed_sync_in_any_thread_nothing_is_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
@@ -344,7 +344,7 @@ async fn after_a_failed_sync_in_any_thread_nothing_is_acknowledged() {
     assert!(error.to_string().contains("EIO"), "{error}");
 }
 
-/// Row M5: a write with allocated space succeeds, and one without fails completely.
+/// A write with allocated space succeeds, and one without fails completely.
 #[test]
 fn a_full_disk_keeps_acknowledged_entries_and_writes_resume_with_space() {
     let dir = tempfile::tempdir().unwrap();
@@ -377,7 +377,7 @@ fn a_full_disk_keeps_acknowledged_entries_and_writes_resume_with_space() {
     assert_eq!((vote, entries.len() as u64), (Some(Vote::new(1, 1)), acknowledged + 9));
 }
 
-/// After the truncation the cache was empty, and that was taken for "complete" (audit A7).
+/// After the truncation the cache was empty, and that was taken for "complete".
 #[tokio::test]
 async fn entries_are_read_after_a_truncation_of_more_than_the_cache() {
     use openraft::{

@@ -35,7 +35,7 @@ async fn all(stage: &Stage, subject: &str, tail: Option<u32>) -> Vec<String> {
 
 /// Ids are assigned in order: m1 is 1, w2 is 2, blue 3, web 4, and its tasks follow.
 #[tokio::test]
-async fn t26_lines_of_all_hosts_are_ordered_by_time_and_an_unreachable_host_is_reported_once() {
+async fn lines_of_all_hosts_are_ordered_by_time_and_an_unreachable_host_is_reported_once() {
     let stage = Stage::set().await;
     stage.show_own(Written::from([(6, lines(&[1, 4, 9])), (7, lines(&[2]))]));
     let w2 = stage.worker_with_logs("w2", Written::from([(8, lines(&[3, 5]))])).await;

@@ -67,7 +67,7 @@ fn versions(w: &World) -> Vec<u64> {
 }
 
 #[test]
-fn t10_a_new_content_reaches_only_the_services_that_use_it() {
+fn a_new_content_reaches_only_the_services_that_use_it() {
     let mut w = World::with_files();
     assert!(matches!(
         w.apply(Command::CreateService { spec: Box::new(with_secret("early")) }),
@@ -87,7 +87,7 @@ fn t10_a_new_content_reaches_only_the_services_that_use_it() {
 }
 
 #[test]
-fn t10_a_rollback_finds_the_old_content_and_what_nobody_can_need_is_forgotten() {
+fn a_rollback_finds_the_old_content_and_what_nobody_can_need_is_forgotten() {
     let mut w = World::with_files();
     create(&mut w, "one").unwrap();
     let db = create_service(&mut w, with_secret("db"));
@@ -108,7 +108,7 @@ fn t10_a_rollback_finds_the_old_content_and_what_nobody_can_need_is_forgotten() 
 }
 
 #[test]
-fn t11_a_running_task_gets_a_new_version_if_its_service_says_so() {
+fn a_running_task_gets_a_new_version_if_its_service_says_so() {
     let mut w = World::with_files();
     create(&mut w, "one").unwrap();
     let mut spec = with_secret("db");

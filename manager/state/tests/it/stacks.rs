@@ -127,7 +127,7 @@ fn a_deploy_that_fails_leaves_the_old_stack() {
 }
 
 #[test]
-fn t6_what_is_no_longer_in_the_file_goes_with_prune_only_and_once_the_rest_runs() {
+fn what_is_no_longer_in_the_file_goes_with_prune_only_and_once_the_rest_runs() {
     let mut w = World::with_files();
     let mut both = shop("one");
     both.services.push(on_own(service("shop_web", 1, &[])));
@@ -169,7 +169,7 @@ fn t6_what_is_no_longer_in_the_file_goes_with_prune_only_and_once_the_rest_runs(
 }
 
 #[test]
-fn t8_a_changed_network_needs_no_users() {
+fn a_changed_network_needs_no_users() {
     let mut w = World::with_files();
     deploy(&mut w, shop("one"), false).unwrap();
     let mut other = shop("one");

@@ -18,7 +18,7 @@ fn restart(lab: &Lab, hosts: &[&str]) -> anyhow::Result<()> {
 }
 
 #[test]
-fn t30_a_locked_manager_needs_the_key_after_a_start_and_gives_it_to_the_others() -> anyhow::Result<()> {
+fn a_locked_manager_needs_the_key_after_a_start_and_gives_it_to_the_others() -> anyhow::Result<()> {
     story(Shape { managers: 3, workers: 0 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["service", "create", "--name", "web", "-p", "8080:80", "page", "serve"])?.success()?;

@@ -28,7 +28,7 @@ fn logged_in(password: &str, settings: RegistrySettings) -> Access {
 }
 
 #[tokio::test]
-async fn t28_t29_a_private_image_needs_a_login_and_gets_the_digest_of_its_registry() {
+async fn a_private_image_needs_a_login_and_gets_the_digest_of_its_registry() {
     let content = Content::of_one_image(&[]);
     let (mock, (_host, images)) = (Mock::start(move |r| private(&content, r, BASIC)).await, store().await);
     let name = mock.image("team/app:latest");

@@ -9,7 +9,6 @@ use std::time::Instant;
 fn a_container_is_on_two_networks_at_once_and_joins_and_leaves_while_it_runs() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
-        // In the order of the document.
         lab.shoal("m1", ["network", "create", "net1"])?.success()?;
         lab.shoal("m1", ["network", "create", "net2"])?.success()?;
         lab.shoal("m1", ["create", "-i", "--net", "net1", "--name", "cont1", "page", "sh"])?.success()?;

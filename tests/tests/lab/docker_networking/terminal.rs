@@ -38,7 +38,6 @@ fn has_size(terminal: &mut Terminal, size: &str) -> anyhow::Result<()> {
 fn a_shell_in_a_terminal_can_be_detached_and_attached_again() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
-        // The document's own command line.
         let line = "run --name test-container -it --hostname=test-con.example.com --dns=8.8.8.8 page sh";
         let mut terminal = at_terminal(lab, &line.split(' ').collect::<Vec<_>>())?;
         terminal.until("# ")?;

@@ -1,5 +1,5 @@
-//! Follows a document about Docker's container networking, section by section: runs its command lines with `shoal`
-//! instead of `docker`, and checks the results with independent tools.
+//! Docker's container networking: runs its usual command lines with `shoal` instead of `docker`, and checks the results with
+//! independent tools.
 
 mod containers;
 mod discovery;

@@ -103,7 +103,7 @@ fn inspect_merges_the_settings_of_image_and_user() -> anyhow::Result<()> {
 }
 
 #[test]
-fn t15_a_service_is_started_again_and_goes_back_to_an_earlier_version() -> anyhow::Result<()> {
+fn a_service_is_started_again_and_goes_back_to_an_earlier_version() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let flags = ["--add-host", "nas:192.0.2.9", "--dns-search", "example.org", "--read-only", "-e", "COLOUR=blue"];

@@ -2,6 +2,8 @@
 //! dependency between crates is a design decision, which is made by changing these tables.
 #![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
 
+mod docs;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,

@@ -56,7 +56,7 @@ const SERVER: &str = r#"
     }
 "#;
 
-/// The document's example: `docker run --name test-container -it --hostname=test-con.example.com --dns=8.8.8.8 …`.
+/// For example: `docker run --name test-container -it --hostname=test-con.example.com --dns=8.8.8.8 …`.
 #[test]
 fn a_container_asks_the_dns_server_that_it_was_given() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 0 }, |lab| {
