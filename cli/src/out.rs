@@ -1,7 +1,8 @@
 //! The only module that writes to the terminal. Results go to stdout, everything else to stderr.
 //!
 //! Names, messages and logs come from other hosts and from containers, so a terminal gets them made safe by [`inert`].
-//! A file or another program gets them unchanged, and so does a terminal that is attached to a process.
+//! Tables, plans, notes and errors are for people, who may read them in the log of a pipeline: they are always made safe. Other
+//! results reach a file or a program unchanged, and so does the output of an attached process.
 
 use comfy_table::{ContentArrangement, Table, presets};
 use owo_colors::{OwoColorize as _, Stream};
@@ -15,6 +16,15 @@ pub(crate) fn line(text: impl AsRef<str>) -> Result<(), Failure> {
     let mut line = shown(io::stdout().is_terminal(), text.as_ref());
     line.push('\n');
     settle(io::stdout().lock().write_all(line.as_bytes()))
+}
+
+/// Prints a line of a plan or a list. It stays one line, whatever its text has.
+pub(crate) fn row(text: impl AsRef<str>) -> Result<(), Failure> {
+    line(one_line(text.as_ref()))
+}
+
+fn one_line(text: &str) -> String {
+    inert::text(&text.replace(['\n', '\r'], " "))
 }
 
 fn shown(on_a_terminal: bool, text: &str) -> String {
@@ -82,8 +92,7 @@ fn table_text(header: &[&str], rows: Vec<Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(header.to_vec());
-    // A cell with line breaks would look like several rows.
-    table.add_rows(rows.into_iter().map(|r| r.into_iter().map(|c| c.replace(['\n', '\r'], " ")).collect::<Vec<_>>()));
+    table.add_rows(rows.into_iter().map(|r| r.iter().map(|c| one_line(c)).collect::<Vec<_>>()));
     for column in table.column_iter_mut() {
         column.set_padding((0, 3));
     }
@@ -93,7 +102,7 @@ fn table_text(header: &[&str], rows: Vec<Vec<String>>) -> String {
 /// Prints a remark to stderr.
 pub(crate) fn note(text: impl AsRef<str>) {
     // An error is ignored: if stderr is closed, there is nowhere to report it.
-    let text = shown(io::stderr().is_terminal(), text.as_ref());
+    let text = inert::text(text.as_ref());
     let _ = writeln!(io::stderr().lock(), "{text}");
 }
 
@@ -104,7 +113,7 @@ pub(crate) fn warnings(warnings: &[String]) {
 /// Prints the error that ends a command.
 pub(crate) fn error(message: &str) {
     let word = "error:".if_supports_color(Stream::Stderr, |t| t.red()).to_string();
-    let message = shown(io::stderr().is_terminal(), message);
+    let message = inert::text(message);
     let _ = writeln!(io::stderr().lock(), "{word} {message}");
 }
 
@@ -117,9 +126,9 @@ mod tests {
         let long = "no address left in net app (254 of 254; 31 held by stopped tasks for 4 s more)".repeat(4);
         let rows = vec![
             vec!["svc-1".to_owned(), "web".to_owned(), long.clone()],
-            vec!["svc-12".into(), "a".into(), "x\ny".into()],
+            vec!["svc-12".into(), "a".into(), "x\ny\x1b".into()],
         ];
-        let want = format!("ID       NAME   ERROR\nsvc-1    web    {long}\nsvc-12   a      x y");
+        let want = format!("ID       NAME   ERROR\nsvc-1    web    {long}\nsvc-12   a      x y\\u{{1b}}");
         assert_eq!(table_text(&["ID", "NAME", "ERROR"], rows), want);
     }
 }

@@ -21,10 +21,8 @@ pub(super) fn filled(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignmen
     }
     let facts = facts_of(id, task, node);
     names(&task.container).try_for_each(|name| value(name, &facts, &mut Budget::of_name()).map(drop))?;
-    let (container, mut budget) = (Arc::make_mut(&mut filled.container), Budget::of_settings());
-    for text in container.texts_mut().filter(|text| ContainerSpec::is_template(text)) {
-        *text = value(text, &facts, &mut budget)?;
-    }
+    let container = Arc::make_mut(&mut filled.container);
+    fill(container, &facts, |_| true)?;
     if container.hostname != task.container.hostname {
         check_hostname(container.hostname.as_deref().unwrap_or_default())?;
     }
@@ -34,6 +32,22 @@ pub(super) fn filled(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignmen
         }
     }
     Ok(filled)
+}
+
+/// Replaces the templates that are `wanted`.
+///
+/// Swarm has none in commands and labels, so programs such as Traefik find their own there. These stay as they are: they have no
+/// value here, and name nothing that Shoal has.
+fn fill(container: &mut ContainerSpec, facts: &Value, is_wanted: impl Fn(&str) -> bool) -> Result<(), String> {
+    let mut budget = Budget::of_settings();
+    for (text, is_for_program) in container.texts_mut().filter(|(text, _)| ContainerSpec::is_template(text) && is_wanted(text)) {
+        match value(text, facts, &mut budget) {
+            Ok(value) => *text = value,
+            Err(_) if is_for_program && ![".Node.", ".Service.", ".Task."].iter().any(|name| text.contains(name)) => {}
+            Err(why) => return Err(why),
+        }
+    }
+    Ok(())
 }
 
 /// The templates that the leader fills in too. A task must not run with a name that is too costly for the leader to know.
@@ -70,11 +84,10 @@ pub(super) fn facts_of(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignm
 
 /// Finds mistakes in the templates of a service before it has a task. Labels are not known yet.
 pub fn check_templates(container: &ContainerSpec) -> Result<(), String> {
-    let (facts, mut budget) = (TaskFacts::default().into(), Budget::of_settings());
-    let is_known = |text: &&String| !text.contains(".Labels");
-    names(container).filter(is_known).try_for_each(|name| value(name, &facts, &mut Budget::of_name()).map(drop))?;
-    let templates = container.texts().filter(|text| ContainerSpec::is_template(text));
-    templates.filter(is_known).try_for_each(|text| value(text, &facts, &mut budget).map(drop))
+    let facts = TaskFacts::default().into();
+    let is_known = |text: &str| !text.contains(".Labels");
+    names(container).filter(|name| is_known(name)).try_for_each(|name| value(name, &facts, &mut Budget::of_name()).map(drop))?;
+    fill(&mut container.clone(), &facts, is_known)
 }
 
 fn value(text: &str, facts: &Value, budget: &mut Budget) -> Result<String, String> {
@@ -87,6 +100,21 @@ fn value(text: &str, facts: &Value, budget: &mut Budget) -> Result<String, Strin
 mod tests {
     use super::*;
     use crate::fixture;
+
+    #[test]
+    fn braces_in_a_command_or_a_label_stay_unless_they_are_shoals() {
+        let node = fixture::assignment(1, &[3]).node.unwrap();
+        let with_word = |word: &str| {
+            let mut task = fixture::task(3);
+            Arc::make_mut(&mut task.container).args = vec![word.to_owned()];
+            filled(WorkloadId(3), &task, &node).map(|task| task.container.args.concat())
+        };
+        for word in ["{{upstreams 80}}", "--format={{.Names}}", "Host(`{{ normalize .Name }}`)"] {
+            assert_eq!(with_word(word).unwrap(), word);
+        }
+        assert_eq!(with_word("{{.Task.Name}}").unwrap(), "web.3");
+        assert!(with_word("{{.Task.Nmae}}").is_err());
+    }
 
     #[test]
     fn the_settings_of_a_container_share_one_budget_and_a_name_has_a_small_one() {

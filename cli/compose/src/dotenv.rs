@@ -52,7 +52,9 @@ pub(crate) fn entries(
             break;
         }
         let statement = statement.strip_prefix("export ").map_or(statement, str::trim_start);
-        let separators: &[char] = if format == Format::Raw { &['='] } else { &['=', ':'] };
+        // `NAME: value` is Compose's, and `Section:Key=value` is how .NET names its settings.
+        let has_colons = statement.split_once('=').is_some_and(|(name, _)| !name.trim_end().contains(char::is_whitespace));
+        let separators: &[char] = if format == Format::Raw || has_colons { &['='] } else { &['=', ':'] };
         let (name, raw) = match statement.split_once(separators) {
             Some((name, raw)) => (name.trim_end(), Some(raw)),
             None => (statement.trim_end(), None),
@@ -69,7 +71,7 @@ pub(crate) fn entries(
             None => None,
             Some(raw) if format == Format::Raw => Some(raw.to_owned()),
             Some(raw) => {
-                let Some((text, expands)) = unquoted(raw.trim_start(), &mut lines) else {
+                let Some((text, expands)) = unquoted(raw, &mut lines) else {
                     report.error(&at, format!("the value of {name} has no closing quotation mark"), "add it");
                     break;
                 };
@@ -90,18 +92,24 @@ pub(crate) fn entries(
 
 /// A value without quotation marks and comments, and whether it may contain variables. In quotation marks it may go on
 /// in further lines. `None`: the closing one is missing.
-fn unquoted<'a>(first: &str, lines: &mut impl Iterator<Item = (usize, &'a str)>) -> Option<(String, bool)> {
+fn unquoted<'a>(raw: &str, lines: &mut impl Iterator<Item = (usize, &'a str)>) -> Option<(String, bool)> {
+    let first = raw.trim_start();
     let Some(quote) = first.chars().next().filter(|c| matches!(c, '"' | '\'')) else {
-        let end = if first.starts_with('#') { 0 } else { first.find(" #").unwrap_or(first.len()) };
-        return Some((first[..end].trim_end().to_owned(), true));
+        let end = raw.find(" #").unwrap_or(raw.len());
+        return Some((raw[..end].trim().to_owned(), true));
     };
     let mut out = String::new();
-    let mut line = first[1..].to_owned();
+    let (mut line, mut written) = (first[1..].to_owned(), first.to_owned());
     loop {
         let mut chars = line.chars();
         while let Some(c) = chars.next() {
             match c {
-                _ if c == quote => return Some((out, quote == '"')),
+                _ if c == quote => {
+                    let rest = chars.as_str().trim_start();
+                    // Compose refuses `"-a" "-b"`, and Swarm keeps it as it is.
+                    let is_whole = rest.is_empty() || rest.starts_with('#');
+                    return Some(if is_whole { (out, quote == '"') } else { (written, false) });
+                }
                 '\\' => match (quote, chars.next()) {
                     (_, Some(next)) if next == quote => out.push(next),
                     ('"', Some('n')) => out.push('\n'),
@@ -120,6 +128,7 @@ fn unquoted<'a>(first: &str, lines: &mut impl Iterator<Item = (usize, &'a str)>)
         }
         out.push('\n');
         lines.next()?.1.clone_into(&mut line);
+        written.extend(["\n", &line]);
     }
 }
 
@@ -155,6 +164,21 @@ mod tests {
         ];
         let want: Vec<_> = want.into_iter().map(|(name, value)| (name.to_owned(), value.map(str::to_owned))).collect();
         assert_eq!((found, said), (want, String::new()));
+    }
+
+    #[test]
+    fn no_part_of_a_value_is_lost() {
+        for (line, name, value) in [
+            ("COLOR=#00ff00", "COLOR", "#00ff00"),
+            ("EMPTY= # a comment", "EMPTY", ""),
+            ("Logging:Level=Debug", "Logging:Level", "Debug"),
+            ("URL: http://a/?b=c", "URL", "http://a/?b=c"),
+            (r#"OPTS="-a" "-b""#, "OPTS", r#""-a" "-b""#),
+            (r#"TITLE="Shop" # a comment"#, "TITLE", "Shop"),
+            ("PASSWORD=pa$!word$", "PASSWORD", "pa$!word$"),
+        ] {
+            assert_eq!(read(line, Format::Compose), (vec![(name.to_owned(), Some(value.to_owned()))], String::new()));
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Variables in values: `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME:?error}`, `${NAME:+replacement}`, each also
-//! without its colon, and `$$` for a dollar sign. Defaults may contain variables.
+//! without its colon, and `$$` for a dollar sign. Defaults may contain variables. A dollar sign that no name or brace
+//! follows is text.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -103,7 +104,11 @@ impl<'a> Template<'a> {
                 return Ok(());
             }
             Some('{') => self.next().is_some(),
-            Some(_) | None => false,
+            Some(c) if c.is_ascii_alphabetic() || c == '_' => false,
+            Some(_) | None => {
+                out.push('$');
+                return Ok(());
+            }
         };
         let name = self.name()?;
         let value = self.variables.get(name);
@@ -196,6 +201,8 @@ mod tests {
             ("$A-${B}", "a-b"),
             ("$_x1.$A.", "x.a."),
             ("$$A $${A}", "$A ${A}"),
+            ("^/a$ $(date) $1 5$", "^/a$ $(date) $1 5$"),
+            ("${NONE:-$2y$05$1}", "$2y$05$1"),
             ("${EMPTY:-d}${EMPTY-d}", "d"),
             ("${NONE:-d}${NONE-d}", "dd"),
             ("${A:-d}${A-d}", "aa"),
@@ -228,9 +235,7 @@ mod tests {
         for (text, said) in [
             ("${NONE:?set it to $A}", "the variable NONE is required: set it to a"),
             ("${EMPTY:?}", "the variable EMPTY is required: set it"),
-            ("cost: 5$", "no variable follows the dollar sign: write $$"),
-            ("$(date)", "no variable follows the dollar sign: write $$"),
-            ("$1", "no variable follows the dollar sign: write $$"),
+            ("${1}", "no variable follows the dollar sign: write $$"),
             ("${A", "the variable A is not written as ${A}"),
             ("${A:-b", "${A is not closed: add a }"),
             ("${A/x/y}", "the variable A is not written as ${A}"),

@@ -22,9 +22,11 @@ mod check;
 mod diagnostic;
 mod dotenv;
 mod emit;
+mod encoding;
 mod forms;
 #[cfg(test)]
 mod fuzz;
+mod indent;
 mod interpolate;
 mod keys;
 mod limits;
@@ -44,6 +46,7 @@ mod tree;
 use std::{collections::BTreeMap, io};
 
 pub use diagnostic::{Diagnostic, Position, Severity, Spanned};
+pub use encoding::text;
 pub use keys::KEYS;
 pub use limits::MAX_FILE_BYTES;
 pub use model::*;
@@ -69,7 +72,7 @@ pub struct Surroundings {
     pub environment: BTreeMap<String, String>,
     /// `.env`, or the files of `--env-file`. Later ones take precedence.
     pub env_files: Vec<Source>,
-    /// `--profile`, or the names in `COMPOSE_PROFILES`; `*` means all.
+    /// `--profile`; `*` means all. Without any, the variable `COMPOSE_PROFILES` names them.
     pub profiles: Vec<String>,
 }
 

@@ -26,7 +26,10 @@ pub(crate) fn activate(tree: &mut Node, around: &Surroundings, loader: &mut Load
     let at = list.at.clone();
     let services = list.keys();
     let there_were = !services.is_empty();
-    services.retain(|_, service| is_active(service, &around.profiles));
+    let named = loader.variables.get("COMPOSE_PROFILES").filter(|_| around.profiles.is_empty());
+    let named = named.into_iter().flat_map(|all| all.split(',')).map(|name| name.trim().to_owned());
+    let profiles: Vec<String> = around.profiles.iter().cloned().chain(named).collect();
+    services.retain(|_, service| is_active(service, &profiles));
     if there_were && services.is_empty() {
         loader.report.error(&at, "no service has an active profile", "name one with --profile");
     }
@@ -214,7 +217,7 @@ fn copy_of_file(
 
 fn variables_in(source: &Source, format: Format, loader: &mut Loader<'_>) -> Map {
     let entries = dotenv::entries(source, format, &loader.variables, &mut loader.budget, &mut loader.report);
-    if let Some(entry) = entries.iter().find(|entry| entry.depends_on_format && format == Format::Compose) {
+    for entry in entries.iter().filter(|entry| entry.depends_on_format && format == Format::Compose) {
         let advice =
             "'docker stack deploy' keeps quotation marks, comments and dollar signs; for that, add `format: raw`";
         loader.report.note(&entry.at, format!("{} is read as Docker Compose does", entry.name), advice);

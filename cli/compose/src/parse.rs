@@ -6,6 +6,7 @@ use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 use crate::{
     Diagnostic, Position, Source,
     diagnostic::error,
+    indent,
     limits::{Budget, MAX_DEPTH},
     tree::{Map, Node, Size, Tag, Value},
 };
@@ -13,8 +14,8 @@ use crate::{
 /// The documents of a file. Most files have one.
 pub(crate) fn documents(source: &Source, budget: &mut Budget) -> Result<Vec<Node>, Diagnostic> {
     let file: Arc<str> = source.name.as_str().into();
-    let text = source.text.trim_start_matches('\u{feff}');
-    let mut reader = Reader { file, events: Parser::new_from_str(text), anchors: BTreeMap::new(), budget };
+    let text = indent::mended(source.text.trim_start_matches('\u{feff}'));
+    let mut reader = Reader { file, events: Parser::new_from_str(&text), anchors: BTreeMap::new(), budget };
     let mut documents = Vec::new();
     loop {
         match reader.next()? {
@@ -176,6 +177,16 @@ mod tests {
         let node = parse("{a: 80:80, b: 0440, c: 3.10, d: no, e: 1e3, f: TRUE, g: '', h: ~}").unwrap();
         let texts: Vec<_> = node.as_map().unwrap().values().map(|node| node.as_text().unwrap_or("-")).collect();
         assert_eq!(texts, ["80:80", "0440", "3.10", "no", "1e3", "true", "", "-"]);
+    }
+
+    #[test]
+    fn brackets_and_quotes_may_go_on_in_any_column() {
+        let text = "a:\n  b: [\n    1,\n2,\n  ]\n  c: \"x \\\" \ny\"\n  d: 'it''s\n so'\n  e: {\nf: 3 }\n";
+        let node = parse(text).unwrap();
+        let get = |path| node.get(path).and_then(Node::as_text).unwrap();
+        assert_eq!(["a.c", "a.d", "a.e.f"].map(get), ["x \" y", "it's so", "3"]);
+        assert!(matches!(&node.get("a.b").unwrap().value, Value::List(items) if items.len() == 2));
+        assert!(parse("a:\n  b: [1,\n  c: 2\nd: 3\n").unwrap_err().starts_with("f:3:3: this is not YAML"));
     }
 
     #[test]

@@ -252,7 +252,7 @@ impl<'a> Loader<'a> {
         if env_files.is_empty() {
             let path = directory.resolve(".env");
             match self.bytes(&path, &entry.at)? {
-                Ok(bytes) => env_files.extend(self.utf8(&path, bytes, &entry.at).ok()),
+                Ok(bytes) => env_files.extend(self.decoded(&path, bytes, &entry.at).ok()),
                 Err(wrong) if wrong.kind() == io::ErrorKind::FileTooLarge => {
                     return Err(self.unreadable(&path, &entry.at, &wrong));
                 }
@@ -282,13 +282,13 @@ impl<'a> Loader<'a> {
     /// Reads a file that the value at `at` names.
     pub(crate) fn source(&mut self, path: &str, at: &Position) -> Result<Source, Diagnostic> {
         let bytes = self.bytes(path, at)?.map_err(|wrong| self.unreadable(path, at, &wrong))?;
-        self.utf8(path, bytes, at)
+        self.decoded(path, bytes, at)
     }
 
     /// The same; `None` if there is no such file.
     pub(crate) fn source_if_there(&mut self, path: &str, at: &Position) -> Result<Option<Source>, Diagnostic> {
         match self.bytes(path, at)? {
-            Ok(bytes) => self.utf8(path, bytes, at).map(Some),
+            Ok(bytes) => self.decoded(path, bytes, at).map(Some),
             Err(wrong) if wrong.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(wrong) => Err(self.unreadable(path, at, &wrong)),
         }
@@ -314,9 +314,9 @@ impl<'a> Loader<'a> {
         error(at, format!("cannot read {}: {wrong}", self.shown(path)), advice)
     }
 
-    fn utf8(&self, path: &str, bytes: Vec<u8>, at: &Position) -> Result<Source, Diagnostic> {
+    fn decoded(&self, path: &str, bytes: Vec<u8>, at: &Position) -> Result<Source, Diagnostic> {
         let name = self.shown(path).to_owned();
-        let text = String::from_utf8(bytes).map_err(|_| error(at, format!("{name} is not text"), "expected UTF-8"))?;
+        let text = crate::text(bytes).map_err(|_| error(at, format!("{name} is not text"), "expected UTF-8 or UTF-16"))?;
         Ok(Source { name, text })
     }
 

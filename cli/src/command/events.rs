@@ -36,7 +36,7 @@ pub(super) async fn run(client: &Client, a: &Events) -> Result<(), Failure> {
             out::note("the managers do not know all of the earlier events any more");
         }
         for event in message.events.iter().filter(|event| is_wanted(&filters, event)) {
-            show::one(a.format.as_ref(), &shown(event), || out::line(line(event)))?;
+            show::one(a.format.as_ref(), &shown(event), || out::row(line(event)))?;
         }
     }
 }

@@ -1,14 +1,12 @@
 //! `stack …`.
 
+mod files;
 mod plan;
 
 use shoal_common::Name;
-use shoal_compose::{Diagnostic, MAX_FILE_BYTES, Payload, Source, Spanned, Surroundings};
 use shoal_proto::pb;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    env, fs,
-    io::{self, stdin},
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -20,39 +18,31 @@ use super::{
 use crate::{
     args::{
         service::{Logs, Wait},
-        stack::{Deploy, Files, One, Stack, Wanted},
+        stack::{Deploy, One, Stack, Wanted},
     },
     client::{Client, request_id},
     failure::{Exit, Failure},
     out,
     progress::follow::{follow, follow_kept},
-    request::{
-        compose::deployment,
-        file::{read_at_most, text_at_most},
-    },
     view::stack::Row,
 };
+use files::StackFiles;
 
-/// Variables for the stack file, beside it.
-const DOT_ENV: &str = ".env";
 /// The exit status of a dry run that found changes.
 const CHANGES: u8 = 2;
 
 pub(super) async fn run(host: &Path, verb: &Stack) -> Result<ExitCode, Failure> {
     // These need no daemon.
     if let Stack::Config(a) = verb {
-        let files = Read::new(&a.files)?;
-        let text = match a.skip_interpolation {
-            true => shoal_compose::merge(&files.sources, &files.around, &read).map_err(failed)?,
-            false => files.load(a.files.strict)?.to_yaml(),
-        };
+        let files = StackFiles::read(&a.files)?;
+        let text = if a.skip_interpolation { files.merged()? } else { files.checked()? };
         return out::line(text.trim_end()).map(|()| ExitCode::SUCCESS);
     }
     let client = &Client::connect(host).await?;
     match verb {
         Stack::Config(_) => Ok(()),
         Stack::Deploy(a) => return deploy(client, a).await,
-        Stack::Diff(a) => return diff(client, wanted(client, a).await?, None).await,
+        Stack::Diff(a) => return dry_run(client, a).await,
         Stack::Apply(a) => carry_out(client, plan::read(&a.plan)?, &a.wait).await,
         Stack::Rollback(a) => {
             let request = pb::RollBackStackRequest { name: a.stack.to_string(), request_id: request_id() };
@@ -109,24 +99,24 @@ async fn services(client: &Client, stack: &Name) -> Result<Vec<String>, Failure>
 }
 
 async fn deploy(client: &Client, a: &Deploy) -> Result<ExitCode, Failure> {
-    let request = wanted(client, &a.wanted).await?;
     if a.dry_run {
-        return diff(client, request, None).await;
+        return dry_run(client, &a.wanted).await;
     }
+    let request = wanted(client, &a.wanted).await?;
     match &a.plan {
         Some(plan) => diff(client, request, Some(plan)).await.map(|_| ExitCode::SUCCESS),
         None => carry_out(client, request, &a.wait).await.map(|()| ExitCode::SUCCESS),
     }
 }
 
+/// Its status 2 means that there are changes, so a file that is refused gives 1.
+async fn dry_run(client: &Client, a: &Wanted) -> Result<ExitCode, Failure> {
+    let answer = async { diff(client, wanted(client, a).await?, None).await }.await;
+    answer.map_err(|why| if why.exit == Exit::Usage { Failure { exit: Exit::General, ..why } } else { why })
+}
+
 async fn wanted(client: &Client, a: &Wanted) -> Result<pb::DeployStackRequest, Failure> {
-    let files = Read::new(&a.files)?;
-    let project = files.load(a.files.strict)?.project;
-    let stack = project.in_stack(a.stack.as_str()).map_err(failed)?;
-    note(&stack.notes);
-    let content = |file: &Spanned<Payload>| file.read(&file.at, &files.around.environment, &read);
-    let (request, notes) = deployment(&stack, &content).map_err(failed)?;
-    note(&notes);
+    let request = StackFiles::read(&a.files)?.request(&a.stack)?;
     let mut request = pb::DeployStackRequest { prune: a.prune, ..request };
     if a.resolve_image != "never" {
         pin(client, &mut request, a.resolve_image == "changed").await?;
@@ -254,83 +244,7 @@ fn said(changes: &[pb::StackChange]) -> Result<(), Failure> {
             _ => "",
         };
         out::line(format!("{} {} {}{more}", change.kind, change.name, change.did))?;
-        change.details.iter().try_for_each(|detail| out::line(format!("    {detail}")))?;
+        change.details.iter().try_for_each(|detail| out::row(format!("    {detail}")))?;
     }
     Ok(())
-}
-
-/// The stack files, and what surrounds them.
-struct Read {
-    sources: Vec<Source>,
-    around: Surroundings,
-}
-
-impl Read {
-    fn new(files: &Files) -> Result<Self, Failure> {
-        let sources: Vec<Source> = files.compose_file.iter().map(|path| source(path)).collect::<Result<_, _>>()?;
-        let first = files.compose_file.first().map_or(Path::new("-"), PathBuf::as_path);
-        let directory = if first == Path::new("-") { Path::new("") } else { first.parent().unwrap_or(Path::new("")) };
-        let directory = std::path::absolute(if directory.as_os_str().is_empty() { Path::new(".") } else { directory })?;
-        let beside = directory.join(DOT_ENV);
-        let env_files = match files.env_file.as_slice() {
-            [] if beside.is_file() => {
-                out::note(format!("variables come from {} too", beside.display()));
-                vec![source(&beside)?]
-            }
-            given => given.iter().map(|path| source(path)).collect::<Result<_, _>>()?,
-        };
-        let environment: BTreeMap<String, String> = env::vars_os()
-            .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
-            .collect();
-        let named = environment.get("COMPOSE_PROFILES").map(String::as_str).unwrap_or_default();
-        let profiles = match files.profile.as_slice() {
-            [] => named.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect(),
-            given => given.to_vec(),
-        };
-        let directory = directory.to_string_lossy().into_owned();
-        Ok(Self { sources, around: Surroundings { directory, environment, env_files, profiles } })
-    }
-
-    fn load(&self, strict: bool) -> Result<shoal_compose::Loaded, Failure> {
-        let loaded = shoal_compose::load(&self.sources, &self.around, &read).map_err(failed)?;
-        if strict && !loaded.notes.is_empty() {
-            return Err(failed(loaded.notes));
-        }
-        note(&loaded.notes);
-        Ok(loaded)
-    }
-}
-
-fn source(path: &Path) -> Result<Source, Failure> {
-    let (name, text) = match path == Path::new("-") {
-        true => ("standard input".to_owned(), text_at_most(stdin(), MAX_FILE_BYTES)),
-        false => (path.display().to_string(), fs::File::open(path).and_then(|file| text_at_most(file, MAX_FILE_BYTES))),
-    };
-    let text = text.map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
-    Ok(Source { name, text })
-}
-
-fn read(path: &str) -> io::Result<Vec<u8>> {
-    read_at_most(fs::File::open(path)?, MAX_FILE_BYTES)
-}
-
-fn note(notes: &[Diagnostic]) {
-    notes.iter().for_each(|note| out::note(note.to_string()));
-}
-
-fn failed(diagnostics: Vec<Diagnostic>) -> Failure {
-    let lines: Vec<String> = diagnostics.iter().map(ToString::to_string).collect();
-    Failure::usage(lines.join("\n"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_file_without_an_end_is_refused() {
-        let said = source(Path::new("/dev/zero")).unwrap_err().message;
-        assert_eq!(said, "cannot read /dev/zero: it is larger than the limit of 4194304 bytes");
-        assert_eq!(read("/dev/zero").unwrap_err().kind(), io::ErrorKind::FileTooLarge);
-    }
 }

@@ -45,7 +45,7 @@ pub(crate) fn read_at_most(from: impl Read, max_bytes: usize) -> io::Result<Vec<
 
 /// The same for text.
 pub(crate) fn text_at_most(from: impl Read, max_bytes: usize) -> io::Result<String> {
-    io::read_to_string(&read_at_most(from, max_bytes)?[..])
+    shoal_compose::text(read_at_most(from, max_bytes)?)
 }
 
 /// Refuses content that is no template.

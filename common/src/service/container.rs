@@ -153,14 +153,16 @@ impl ContainerSpec {
         words.chain(env.values()).chain(hostname).chain(labels.values()).chain(mounts.flatten())
     }
 
-    pub fn texts_mut(&mut self) -> impl Iterator<Item = &mut String> {
+    /// Each with whether it is a word of the command, or a label.
+    pub fn texts_mut(&mut self) -> impl Iterator<Item = (&mut String, bool)> {
         let Self { entrypoint, args, env, hostname, labels, mounts, .. } = self;
         let mounts = mounts.iter_mut().flat_map(|mount| match &mut mount.source {
             MountSource::Bind(path) | MountSource::Template(path) => [Some(path), Some(&mut mount.target)],
             _ => [None, Some(&mut mount.target)],
         });
-        let words = entrypoint.iter_mut().flatten().chain(args);
-        words.chain(env.values_mut()).chain(hostname).chain(labels.values_mut()).chain(mounts.flatten())
+        let for_program = entrypoint.iter_mut().flatten().chain(args).chain(labels.values_mut());
+        let settings = env.values_mut().chain(hostname).chain(mounts.flatten());
+        settings.map(|text| (text, false)).chain(for_program.map(|text| (text, true)))
     }
 
     /// `HOST_NAME_MAX` of Linux.

@@ -3,4 +3,4 @@ services:
     image: traefik
     deploy:
       labels:
-        users: admin:$1$q8eZFHjF  #~ 9: no variable follows the dollar sign
+        users: admin:$1$q8eZFHjF  #~ 9: the variable q8eZFHjF is not set

@@ -7,7 +7,7 @@ use shoal_common::{
 use shoal_compose::{Diagnostic, Mode, Port, Project, Service, Severity, Spanned, UpdateConfig};
 use shoal_proto::pb::{self, service_spec};
 
-use super::{container, refused};
+use super::{container, refused, texts};
 use crate::request::{field::millis, service::check};
 
 pub(super) fn spec(
@@ -45,7 +45,7 @@ pub(super) fn spec(
         resources: Some(resources(service)),
         restart: Some(restart.into()),
         placement: Some(pb::Placement {
-            constraints: deploy.placement.constraints.iter().map(|c| spaced(&c.value)).collect(),
+            constraints: texts(&deploy.placement.constraints),
             max_replicas_per_node: deploy.placement.max_replicas_per_node.unwrap_or_default(),
             preferences: deploy.placement.preferences.iter().map(|p| format!("spread={}", p.spread.value)).collect(),
             rebalances: deploy.placement.rebalances,
@@ -87,11 +87,6 @@ fn policy(
     }
 }
 
-/// Swarm accepts blanks around the operator.
-fn spaced(constraint: &str) -> String {
-    constraint.split_whitespace().collect()
-}
-
 /// A job without `replicas` has one task.
 fn mode(service: &Spanned<Service>) -> Result<service_spec::Mode, Diagnostic> {
     let deploy = &service.deploy;
@@ -116,7 +111,8 @@ fn networks(service: &Spanned<Service>) -> Result<Vec<pb::NetworkAttachment>, Di
             let advice = "use an overlay network, and publish ports with `mode: host`";
             return Err(refused(&attachment.at, format!("a service cannot use network {network}"), advice));
         }
-        let aliases = attachment.aliases.iter().map(|alias| alias.value.clone()).collect();
+        // DNS ignores case.
+        let aliases = attachment.aliases.iter().map(|alias| alias.to_ascii_lowercase()).collect();
         Ok(pb::NetworkAttachment { network: network.clone(), aliases })
     });
     attached.collect()

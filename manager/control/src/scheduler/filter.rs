@@ -96,7 +96,7 @@ pub(crate) fn unmet(node: &Node, placement: &Placement) -> Option<usize> {
     placement.constraints.iter().position(|constraint| !holds(constraint, node))
 }
 
-/// If a node lacks the label, its value differs from every other.
+/// If a node lacks the label, its value differs from every other. As in Swarm, case does not count.
 fn holds(constraint: &Constraint, node: &Node) -> bool {
     let value = match constraint.key {
         ConstraintKey::PlatformArch => arch(&constraint.value),
@@ -106,8 +106,12 @@ fn holds(constraint: &Constraint, node: &Node) -> bool {
         | ConstraintKey::PlatformOs
         | ConstraintKey::Label(_) => &constraint.value,
     };
-    let same = value_of(&constraint.key, node).is_some_and(|own| own == value);
+    let same = value_of(&constraint.key, node).is_some_and(|own| lower(&own).eq(lower(value)));
     same == constraint.equal
+}
+
+fn lower(text: &str) -> impl Iterator<Item = char> {
+    text.chars().flat_map(char::to_lowercase)
 }
 
 /// `None` if the node lacks the label.

@@ -193,3 +193,16 @@ fn a_host_gets_no_more_tasks_than_its_limit() {
     assert_eq!(pending.len(), 1);
     assert_eq!(pending[0].status.message, "no node fits: 1 node has 2000 tasks, which is the limit for a host");
 }
+
+#[test]
+fn a_constraint_ignores_case_and_keeps_blanks() {
+    let mut lab = Lab::new(3);
+    lab.label(2, "site", "New York");
+    lab.label(3, "site", "NewYork");
+    for (name, constraint, node) in [("a", "node.labels.site == new york", 2), ("b", "node.role == Manager", 1)] {
+        let service = lab.create(name, 2, |spec| spec.placement.constraints = vec![constraint.parse().unwrap()]);
+        lab.settle_in_time();
+        let nodes: Vec<_> = lab.running(service).iter().map(|task| task.node.unwrap().0).collect();
+        assert_eq!(nodes, [node, node], "{constraint}");
+    }
+}

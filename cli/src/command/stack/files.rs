@@ -1,0 +1,154 @@
+//! Reads stack files. `stack config`, `diff` and `deploy` check them in the same way.
+
+use shoal_common::Name;
+use shoal_compose::{Diagnostic, Loaded, MAX_FILE_BYTES, Payload, Severity, Source, Spanned, Surroundings};
+use shoal_proto::pb;
+use std::{collections::BTreeMap, env, fs, io::{self, stdin}, path::{Path, PathBuf}};
+
+use crate::{
+    args::stack::Files,
+    failure::Failure,
+    out,
+    request::{compose::{Content, deployment}, file::{read_at_most, text_at_most}},
+};
+
+/// Variables for the stack file, beside it.
+const DOT_ENV: &str = ".env";
+/// The name under which a file is checked if its stack has none yet.
+const ANY_STACK: &str = "stack";
+
+/// The stack files, and what surrounds them.
+pub(super) struct StackFiles {
+    sources: Vec<Source>,
+    around: Surroundings,
+    /// Notes count as errors.
+    is_strict: bool,
+}
+
+impl StackFiles {
+    pub(super) fn read(files: &Files) -> Result<Self, Failure> {
+        let sources: Vec<Source> = files.compose_file.iter().map(|path| source(path)).collect::<Result<_, _>>()?;
+        let first = files.compose_file.first().map_or(Path::new("-"), PathBuf::as_path);
+        let directory = if first == Path::new("-") { Path::new("") } else { first.parent().unwrap_or(Path::new("")) };
+        let directory = std::path::absolute(if directory.as_os_str().is_empty() { Path::new(".") } else { directory })?;
+        let beside = directory.join(DOT_ENV);
+        let env_files = match files.env_file.as_slice() {
+            [] if beside.is_file() => {
+                out::note(format!("variables come from {} too", beside.display()));
+                vec![source(&beside)?]
+            }
+            given => given.iter().map(|path| source(path)).collect::<Result<_, _>>()?,
+        };
+        let environment: BTreeMap<String, String> = env::vars_os()
+            .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
+            .collect();
+        let directory = directory.to_string_lossy().into_owned();
+        let around = Surroundings { directory, environment, env_files, profiles: files.profile.clone() };
+        Ok(Self { sources, around, is_strict: files.strict })
+    }
+
+    /// As one file, with its variables as they are.
+    pub(super) fn merged(&self) -> Result<String, Failure> {
+        shoal_compose::merge(&self.sources, &self.around, &read).map_err(failed)
+    }
+
+    /// As one file, if a deploy would take it. The content of secrets and configs may be elsewhere until then.
+    pub(super) fn checked(&self) -> Result<String, Failure> {
+        let (loaded, _) = self.load(ANY_STACK, &|file| Ok(self.content(file).unwrap_or_default()))?;
+        Ok(loaded.to_yaml())
+    }
+
+    pub(super) fn request(&self, stack: &Name) -> Result<pb::DeployStackRequest, Failure> {
+        Ok(self.load(stack.as_str(), &|file| self.content(file))?.1)
+    }
+
+    fn content(&self, file: &Spanned<Payload>) -> Result<Vec<u8>, Diagnostic> {
+        file.read(&file.at, &self.around.environment, &read)
+    }
+
+    fn load(&self, stack: &str, content: &Content<'_>) -> Result<(Loaded, pb::DeployStackRequest), Failure> {
+        let loaded = shoal_compose::load(&self.sources, &self.around, &read).map_err(failed)?;
+        self.note(&loaded.notes)?;
+        let stack = loaded.project.clone().in_stack(stack).map_err(failed)?;
+        self.note(&stack.notes)?;
+        let (request, notes) = deployment(&stack, content).map_err(failed)?;
+        self.note(&notes)?;
+        Ok((loaded, request))
+    }
+
+    fn note(&self, notes: &[Diagnostic]) -> Result<(), Failure> {
+        if self.is_strict && !notes.is_empty() {
+            return Err(failure(notes));
+        }
+        notes.iter().for_each(|note| out::note(note.to_string()));
+        Ok(())
+    }
+}
+
+fn source(path: &Path) -> Result<Source, Failure> {
+    let (name, text) = match path == Path::new("-") {
+        true => ("standard input".to_owned(), text_at_most(stdin(), MAX_FILE_BYTES)),
+        false => (path.display().to_string(), fs::File::open(path).and_then(|file| text_at_most(file, MAX_FILE_BYTES))),
+    };
+    let text = text.map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
+    Ok(Source { name, text })
+}
+
+fn read(path: &str) -> io::Result<Vec<u8>> {
+    read_at_most(fs::File::open(path)?, MAX_FILE_BYTES)
+}
+
+/// Prints the notes first, so that the word "error" stands before an error.
+fn failed(diagnostics: Vec<Diagnostic>) -> Failure {
+    let (notes, errors): (Vec<_>, Vec<_>) = diagnostics.into_iter().partition(|one| one.severity == Severity::Note);
+    notes.iter().for_each(|note| out::note(note.to_string()));
+    failure(&errors)
+}
+
+fn failure(diagnostics: &[Diagnostic]) -> Failure {
+    Failure::usage(diagnostics.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `service`: the further keys of a service, on line 4.
+    fn files(service: &str, is_strict: bool) -> StackFiles {
+        let text = format!("services:\n  app:\n    image: bb\n    {service}\n");
+        StackFiles { sources: vec![Source { name: "f".to_owned(), text }], around: Surroundings::default(), is_strict }
+    }
+
+    #[test]
+    fn config_and_deploy_give_the_same_verdict() {
+        for (service, is_strict, refusal) in [
+            ("logging: {driver: fluentd}", false, ""),
+            ("logging: {driver: fluentd}", true, "f:4:5: the log driver fluentd is not supported"),
+            ("deploy: {mode: global, replicas: 2}", false, "f:4:28: a global service has one task on every host"),
+            ("restart: always\n    runtime: other", false, "f:5:5: "),
+            ("command: [echo, '{{ normalize .Name }}']\n    labels: {to: '{{upstreams 80}}'}", false, ""),
+            ("container_name: ShopDB", false, ""),
+        ] {
+            let files = files(service, is_strict);
+            for failure in [files.checked().err(), files.request(&"shop".parse().unwrap()).err()] {
+                let said = failure.map(|failure| failure.message).unwrap_or_default();
+                assert!(said.starts_with(refusal) && said.is_empty() == refusal.is_empty(), "{service}: {said}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_constraint_keeps_its_blanks() {
+        let files = files("deploy: {placement: {constraints: [node.labels.site != New York]}}", false);
+        let spec = files.request(&"shop".parse().unwrap()).unwrap().services.remove(0);
+        let constraint: shoal_common::service::Constraint = spec.placement.unwrap().constraints[0].parse().unwrap();
+        assert_eq!(constraint.value, "New York");
+    }
+
+    #[test]
+    fn a_file_without_an_end_is_refused() {
+        let said = source(Path::new("/dev/zero")).unwrap_err().message;
+        assert_eq!(said, "cannot read /dev/zero: it is larger than the limit of 4194304 bytes");
+        assert_eq!(read("/dev/zero").unwrap_err().kind(), io::ErrorKind::FileTooLarge);
+    }
+}
