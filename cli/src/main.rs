@@ -83,7 +83,7 @@ fn main() -> ExitCode {
 }
 
 fn parse() -> Result<Cli, clap::Error> {
-    Cli::from_arg_matches(&args::with_negatives(Cli::command()).try_get_matches()?)
+    Cli::from_arg_matches(&args::help::grouped(args::with_negatives(Cli::command())).try_get_matches()?)
 }
 
 fn check(file: &Path) -> Result<(), Failure> {

@@ -40,7 +40,9 @@ pub(super) fn filled(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignmen
 /// value here, and name nothing that Shoal has.
 fn fill(container: &mut ContainerSpec, facts: &Value, is_wanted: impl Fn(&str) -> bool) -> Result<(), String> {
     let mut budget = Budget::of_settings();
-    for (text, is_for_program) in container.texts_mut().filter(|(text, _)| ContainerSpec::is_template(text) && is_wanted(text)) {
+    for (text, is_for_program) in
+        container.texts_mut().filter(|(text, _)| ContainerSpec::is_template(text) && is_wanted(text))
+    {
         match value(text, facts, &mut budget) {
             Ok(value) => *text = value,
             Err(_) if is_for_program && ![".Node.", ".Service.", ".Task."].iter().any(|name| text.contains(name)) => {}
@@ -86,7 +88,9 @@ pub(super) fn facts_of(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignm
 pub fn check_templates(container: &ContainerSpec) -> Result<(), String> {
     let facts = TaskFacts::default().into();
     let is_known = |text: &str| !text.contains(".Labels");
-    names(container).filter(|name| is_known(name)).try_for_each(|name| value(name, &facts, &mut Budget::of_name()).map(drop))?;
+    names(container)
+        .filter(|name| is_known(name))
+        .try_for_each(|name| value(name, &facts, &mut Budget::of_name()).map(drop))?;
     fill(&mut container.clone(), &facts, is_known)
 }
 

@@ -53,7 +53,8 @@ pub(crate) fn entries(
         }
         let statement = statement.strip_prefix("export ").map_or(statement, str::trim_start);
         // `NAME: value` is Compose's, and `Section:Key=value` is how .NET names its settings.
-        let has_colons = statement.split_once('=').is_some_and(|(name, _)| !name.trim_end().contains(char::is_whitespace));
+        let has_colons =
+            statement.split_once('=').is_some_and(|(name, _)| !name.trim_end().contains(char::is_whitespace));
         let separators: &[char] = if format == Format::Raw || has_colons { &['='] } else { &['=', ':'] };
         let (name, raw) = match statement.split_once(separators) {
             Some((name, raw)) => (name.trim_end(), Some(raw)),

@@ -170,6 +170,9 @@ pub(crate) struct Create {
     /// When to pull the image: missing, always or never
     #[arg(long, default_value = "missing", value_parser = ["missing", "always", "never"])]
     pub(crate) pull: String,
+    /// Say nothing about the pull
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
     /// Create the container on this host, by name or id (default: the host of the daemon)
     #[arg(long, default_value = "")]
     pub(crate) node: String,

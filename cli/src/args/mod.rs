@@ -8,6 +8,7 @@ pub(crate) mod daemon;
 pub(crate) mod events;
 pub(crate) mod file;
 pub(crate) mod health;
+pub(crate) mod help;
 pub(crate) mod image;
 pub(crate) mod ipam;
 pub(crate) mod lab;
@@ -156,6 +157,16 @@ pub(crate) enum Command {
     /// Manage the images of hosts
     #[command(subcommand)]
     Image(image::Image),
+    /// List images
+    Images(image::Ls),
+    /// Pull an image from its registry
+    Pull(image::Pull),
+    /// Load images from an archive ('docker save' or OCI)
+    Load(image::Load),
+    /// Create an image from a tar archive of a root file system
+    Import(image::Import),
+    /// Remove images
+    Rmi(image::Rm),
     /// Show and free the disk space of hosts
     #[command(subcommand)]
     System(system::System),

@@ -58,6 +58,9 @@ pub(crate) struct Settings {
     /// Do not ask the registry for the image's digest: hosts may then run different versions of one tag
     #[arg(long)]
     pub(crate) no_resolve_image: bool,
+    /// Accepted for Docker's sake: 'shoal login' gives all hosts the login
+    #[arg(long, hide = true)]
+    pub(crate) with_registry_auth: bool,
     /// What the service's name resolves to: vip (one virtual address) or dnsrr (the tasks' addresses)
     #[arg(long)]
     pub(crate) endpoint_mode: Option<EndpointMode>,
@@ -236,6 +239,9 @@ pub(crate) struct Create {
 
 #[derive(Debug, Args)]
 pub(crate) struct Update {
+    /// Go back to the last version, as 'service rollback' does
+    #[arg(long, conflicts_with_all = ["image", "network_rm"])]
+    pub(crate) rollback: bool,
     /// Image, such as nginx:1.27 or registry:5000/team/app
     #[arg(long)]
     pub(crate) image: Option<String>,

@@ -7,12 +7,10 @@ const CSI: &str = "volumes of CSI plugins are not supported: use NFS or CIFS wit
 
 /// Docker's flags, with what to use instead.
 const FLAGS: &[(&str, &str)] = &[
-    ("--rollback", "use 'shoal service rollback'"),
     ("--isolation", "Windows containers are not supported"),
     ("--credential-spec", "Windows containers are not supported"),
     ("--memory-swap", "swap limits are not supported yet: see --limit-memory"),
     ("--memory-swappiness", "swap limits are not supported yet: see --limit-memory"),
-    ("--with-registry-auth", "not needed: 'shoal login' gives all hosts the login"),
     ("--filter", "filters are not supported yet: use --format json and jq"),
     ("-f", "filters are not supported yet: use --format json and jq"),
     ("--no-resolve", "--format json shows ids beside names"),
@@ -95,8 +93,6 @@ const RUN_FLAGS: &[(&str, &str)] = &[
     ("--memory-reservation", "soft limits are not supported: see --memory"),
     ("--oom-kill-disable", "disabling the OOM killer is not supported: see --memory"),
     ("--pid", "shared PID namespaces are not supported: each container has its own"),
-    ("-q", "not needed: pulling an image prints no progress bar"),
-    ("--quiet", "not needed: pulling an image prints no progress bar"),
     ("--runtime", "other runtimes are not supported: Shoal has its own"),
     ("--storage-opt", "limits of root file systems are not supported"),
     ("--use-api-socket", "mount the socket of 'shoal daemon --docker-api' with --volume"),
@@ -131,13 +127,8 @@ const FLAGS_OF: &[(&str, &[(&str, &str)])] = &[
 
 /// Docker's commands that Shoal does not support yet.
 const VERBS: &[(&str, &str)] = &[
-    ("images", "use 'shoal image ls'"),
     // Of images.
     ("inspect", "not supported here: see 'shoal image ls --format json'"),
-    ("pull", "use 'shoal image pull'"),
-    ("load", "use 'shoal image load'"),
-    ("import", "use 'shoal image import'"),
-    ("rmi", "use 'shoal image rm'"),
     ("push", "pushing images is not supported yet"),
     ("build", "building images is not supported yet: build elsewhere, then pull the image or use 'shoal image load'"),
     ("save", "saving images is not supported yet"),
@@ -220,7 +211,6 @@ mod tests {
     #[test]
     fn unsupported_docker_flags_and_commands_are_explained() {
         for (line, part) in [
-            ("shoal service update --rollback web", "shoal service rollback"),
             ("shoal image ls --filter reference=x", "jq"),
             ("shoal run --memory-swap 1g busybox", "see --memory"),
             ("shoal service create --memory-swap 1g nginx", "see --limit-memory"),

@@ -52,14 +52,7 @@ pub(super) async fn run(host: &Path, verb: &Service) -> Result<(), Failure> {
         }
         Service::Scale(s) => scale(&Client::connect(host).await?, s).await,
         Service::Update(u) => update(&Client::connect(host).await?, u).await,
-        Service::Rollback(r) => {
-            let client = Client::connect(host).await?;
-            let to = r.to;
-            let back = |spec: &mut _, found: &pb::Service| request::service::roll_back(spec, &found.earlier, to);
-            let (name, reply) = change(&client, &r.service, true, back).await?;
-            out::line(&r.service)?;
-            wait_for(&client, &name, reply.id, reply.version, &r.wait).await
-        }
+        Service::Rollback(r) => roll_back(&Client::connect(host).await?, &r.service, r.to, &r.wait).await,
         Service::Rebalance(r) => rebalance(&Client::connect(host).await?, r).await,
         Service::Logs(l) => logs::run(host, l).await,
         Service::Rm(rm) => {
@@ -164,7 +157,24 @@ async fn change(
     }
 }
 
+async fn roll_back(client: &Client, service: &str, to: Option<u64>, wait: &Wait) -> Result<(), Failure> {
+    let back = |spec: &mut _, found: &pb::Service| request::service::roll_back(spec, &found.earlier, to);
+    let (name, reply) = change(client, service, true, back).await?;
+    out::line(service)?;
+    wait_for(client, &name, reply.id, reply.version, wait).await
+}
+
 async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
+    if u.rollback {
+        for present in list(client, std::slice::from_ref(&u.service)).await?.into_iter().filter_map(|s| s.spec) {
+            let mut changed = present.clone();
+            request::service::update(&mut changed, u, &[])?;
+            if changed != present {
+                return Err(Failure::usage("--rollback cannot be combined with other changes"));
+            }
+        }
+        return roll_back(client, &u.service, None, &u.wait).await;
+    }
     warn_of_hostname(u.settings.hostname.as_deref());
     // The spec has networks by id; the user may have typed names.
     let networks_gone: Vec<String> = match u.network_rm.as_slice() {

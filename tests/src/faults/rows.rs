@@ -42,8 +42,20 @@ pub struct Row {
 pub const ROWS: &[Row] = &[
     Row { name: "leader-killed", what: "the leader is killed", fault: leader_killed, clients: 64, needs_disks: false },
     Row { name: "power-one", what: "power cut of the leader", fault: power_cut_of_one, clients: 16, needs_disks: true },
-    Row { name: "power-two", what: "power cut of two managers", fault: power_cut_of_two, clients: 16, needs_disks: true },
-    Row { name: "power-all", what: "power cut of all managers", fault: power_cut_of_all, clients: 16, needs_disks: true },
+    Row {
+        name: "power-two",
+        what: "power cut of two managers",
+        fault: power_cut_of_two,
+        clients: 16,
+        needs_disks: true,
+    },
+    Row {
+        name: "power-all",
+        what: "power cut of all managers",
+        fault: power_cut_of_all,
+        clients: 16,
+        needs_disks: true,
+    },
     Row {
         name: "power-again",
         what: "three power cuts of all managers in a row",
@@ -58,10 +70,28 @@ pub const ROWS: &[Row] = &[
         clients: 64,
         needs_disks: true,
     },
-    Row { name: "log-damaged", what: "a file of a manager's log is damaged", fault: damage, clients: 4, needs_disks: false },
-    Row { name: "full-follower", what: "a follower's disk is full", fault: follower_full, clients: 8, needs_disks: true },
+    Row {
+        name: "log-damaged",
+        what: "a file of a manager's log is damaged",
+        fault: damage,
+        clients: 4,
+        needs_disks: false,
+    },
+    Row {
+        name: "full-follower",
+        what: "a follower's disk is full",
+        fault: follower_full,
+        clients: 8,
+        needs_disks: true,
+    },
     Row { name: "full-leader", what: "the leader's disk is full", fault: leader_full, clients: 8, needs_disks: true },
-    Row { name: "sync-fails", what: "the leader's disk fails one sync", fault: sync_fails, clients: 8, needs_disks: false },
+    Row {
+        name: "sync-fails",
+        what: "the leader's disk fails one sync",
+        fault: sync_fails,
+        clients: 8,
+        needs_disks: false,
+    },
     Row {
         name: "sync-stalls",
         what: "each sync of the leader takes 1 s",
@@ -76,7 +106,13 @@ pub const ROWS: &[Row] = &[
         clients: 16,
         needs_disks: false,
     },
-    Row { name: "partition", what: "the leader is cut off, then back", fault: partition, clients: 16, needs_disks: false },
+    Row {
+        name: "partition",
+        what: "the leader is cut off, then back",
+        fault: partition,
+        clients: 16,
+        needs_disks: false,
+    },
     Row {
         name: "membership",
         what: "a manager is demoted and promoted, the leader killed",
@@ -84,7 +120,13 @@ pub const ROWS: &[Row] = &[
         clients: 8,
         needs_disks: false,
     },
-    Row { name: "agent-killed", what: "a worker's daemon is killed", fault: agent_killed, clients: 4, needs_disks: false },
+    Row {
+        name: "agent-killed",
+        what: "a worker's daemon is killed",
+        fault: agent_killed,
+        clients: 4,
+        needs_disks: false,
+    },
     Row {
         name: "no-managers",
         what: "all daemons are killed, the workers' start alone",
@@ -92,7 +134,13 @@ pub const ROWS: &[Row] = &[
         clients: 4,
         needs_disks: false,
     },
-    Row { name: "sabotage", what: "a worker's links and rules are deleted", fault: sabotage, clients: 4, needs_disks: false },
+    Row {
+        name: "sabotage",
+        what: "a worker's links and rules are deleted",
+        fault: sabotage,
+        clients: 4,
+        needs_disks: false,
+    },
     Row {
         name: "kernel-silent",
         what: "a worker's daemon hears of no change in its kernel",
@@ -114,8 +162,20 @@ pub const ROWS: &[Row] = &[
         clients: 4,
         needs_disks: false,
     },
-    Row { name: "reboot", what: "a manager's host reboots during a deploy", fault: reboot, clients: 4, needs_disks: false },
-    Row { name: "exhaustion", what: "a /28 is filled and emptied again", fault: exhaustion, clients: 4, needs_disks: false },
+    Row {
+        name: "reboot",
+        what: "a manager's host reboots during a deploy",
+        fault: reboot,
+        clients: 4,
+        needs_disks: false,
+    },
+    Row {
+        name: "exhaustion",
+        what: "a /28 is filled and emptied again",
+        fault: exhaustion,
+        clients: 4,
+        needs_disks: false,
+    },
 ];
 
 fn leader_killed(stage: &Stage) -> anyhow::Result<()> {

@@ -58,7 +58,7 @@ pub fn commands(program: &Path) -> anyhow::Result<BTreeSet<String>> {
             // Descriptions that have a line of their own are indented further.
             match line.len() - entry.len() {
                 0 if !entry.is_empty() => section = entry,
-                2 if section == "Commands:" => {
+                2 if section.to_lowercase().ends_with("commands:") => {
                     let name = entry.split(' ').next().context("a command has a name")?;
                     lines.extend([name].into_iter().chain(aliases(entry)).map(|name| format!("{command} {name}")));
                     open.extend((name != "help").then(|| [&words[..], &[name.to_owned()]].concat()));

@@ -54,7 +54,8 @@ fn every_source_that_a_page_names_exists() {
     for (page, text) in pages() {
         let words = text.split(['`', ' ', '\n']).map(|word| word.trim_start_matches("./"));
         let is_source = |word: &&str| {
-            TOP.iter().any(|top| word.starts_with(top)) && [".rs", ".sh", ".proto"].iter().any(|end| word.ends_with(end))
+            TOP.iter().any(|top| word.starts_with(top))
+                && [".rs", ".sh", ".proto"].iter().any(|end| word.ends_with(end))
         };
         let missing = words.filter(is_source).filter(|path| !root().join(path).exists());
         wrong.extend(missing.map(|path| format!("{}: {path}", page.display())));

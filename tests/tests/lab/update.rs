@@ -193,3 +193,21 @@ fn no_request_fails_while_tasks_move_to_a_new_host_and_off_a_drained_one() -> an
         })
     })
 }
+
+#[test]
+fn a_script_for_docker_runs_as_it_is() -> anyhow::Result<()> {
+    story(Shape { managers: 1, workers: 0 }, |lab| {
+        lab.import("page")?;
+        let run = |line: &str| lab.shoal("m1", line.split(' '));
+        ensure!(run("images")?.success()?.contains("page"));
+        run("run -q --rm page true")?.success()?;
+        run("service create --with-registry-auth --name web --update-monitor 0s --stop-grace-period 0s -e A=1 page idle")?
+            .success()?;
+        run("service update --with-registry-auth --env-add A=2 web")?.success()?;
+        ensure!(run("service update --rollback --env-add B=1 web")?.failure(2)?.contains("other changes"));
+        run("service update --rollback web")?.success()?;
+        ensure!(lab.shoal("m1", ["exec", "web.1", "sh", "-c", "echo $A"])?.success()? == "1\n");
+        ensure!(run("rmi none")?.failure(3)?.contains("none"));
+        Ok(())
+    })
+}

@@ -165,11 +165,13 @@ async fn image(client: &Client, a: &Create) -> Result<pb::InspectImageReply, Fai
         match inspect().await {
             Ok(found) => return Ok(found.into_inner()),
             Err(s) if s.code() == Code::NotFound && a.pull == "missing" => {
-                out::note(format!("Unable to find image '{}' locally", a.image));
+                if !a.quiet {
+                    out::note(format!("Unable to find image '{}' locally", a.image));
+                }
             }
             Err(s) => return Err(s.into()),
         }
     }
-    pull(client, &a.image, Shown::Notes).await?;
+    pull(client, &a.image, if a.quiet { Shown::Nothing } else { Shown::Notes }).await?;
     Ok(inspect().await?.into_inner())
 }

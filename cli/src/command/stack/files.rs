@@ -3,13 +3,21 @@
 use shoal_common::Name;
 use shoal_compose::{Diagnostic, Loaded, MAX_FILE_BYTES, Payload, Severity, Source, Spanned, Surroundings};
 use shoal_proto::pb;
-use std::{collections::BTreeMap, env, fs, io::{self, stdin}, path::{Path, PathBuf}};
+use std::{
+    collections::BTreeMap,
+    env, fs,
+    io::{self, stdin},
+    path::{Path, PathBuf},
+};
 
 use crate::{
     args::stack::Files,
     failure::Failure,
     out,
-    request::{compose::{Content, deployment}, file::{read_at_most, text_at_most}},
+    request::{
+        compose::{Content, deployment},
+        file::{read_at_most, text_at_most},
+    },
 };
 
 /// Variables for the stack file, beside it.
