@@ -175,7 +175,7 @@ pub const KEYS: &[Key] = &[
     key(
         "services.*.network_mode",
         Text,
-        Differs("host and none are networks of that name; other modes have no effect"),
+        Differs("services cannot use host, none or the network of another one; other modes have no effect"),
     ),
     key("services.*.networks", Names, Done),
     key("services.*.networks.*", Map, Done),

@@ -252,7 +252,7 @@ mod tests {
         for name in
             ["security.NTACL", "trusted.overlay.opaque", "user.%3D", "user.a", "user.a=b", "user.overlay.opaque"]
         {
-            set("shared", name, name.as_bytes());
+            set("shared/plain", name, name.as_bytes());
         }
 
         export(&from, File::create(host.path().join("all.tar")).unwrap(), || true).unwrap();

@@ -132,7 +132,8 @@ mod tests {
         for (service, is_strict, refusal) in [
             ("logging: {driver: fluentd}", false, ""),
             ("logging: {driver: fluentd}", true, "f:4:5: the log driver fluentd is not supported"),
-            ("deploy: {mode: global, replicas: 2}", false, "f:4:28: a global service has one task on every host"),
+            ("deploy: {mode: global, replicas: 2}", false, "f:4:28: a global service has no"),
+            ("network_mode: host", false, "f:4:5: a service cannot use network host"),
             ("restart: always\n    runtime: other", false, "f:5:5: "),
             ("command: [echo, '{{ normalize .Name }}']\n    labels: {to: '{{upstreams 80}}'}", false, ""),
             ("container_name: ShopDB", false, ""),
