@@ -120,6 +120,11 @@ impl User<'_> {
 
     /// Waits until the cluster has all that a release has shown, and checks that it works.
     pub fn finds(self, before: &Outputs) -> anyhow::Result<()> {
+        eventually("the cluster is at this build's level", SETTLES_WITHIN, || {
+            let check = self.run("m1", "cluster upgrade --check --format json")?.json::<Value>()?.remove(0);
+            ensure!(check["Level"] == check["Nodes"][0]["Level"], "{check}");
+            Ok(())
+        })?;
         for (line, same) in SHOWN {
             let Some(before) = before.get(*line) else { continue };
             eventually(line, SETTLES_WITHIN, || compare(line, before, &self.json(line)?, same))?;
@@ -131,11 +136,6 @@ impl User<'_> {
             self.run("m1", "exec box /busybox wget -O- http://web/hello")?.success()?;
             self.lab.exec("w1", ["curl", "-sSf", "-m", "2", "http://127.0.0.1:8080/hello"])?.success()
         })?;
-        eventually("the cluster is at this build's level", SETTLES_WITHIN, || {
-            let check = self.run("m1", "cluster upgrade --check --format json")?.json::<Value>()?.remove(0);
-            ensure!(check["Level"] == check["Nodes"][0]["Level"], "{check}");
-            Ok(())
-        })?;
         let vips = &self.json("service inspect lan")?[0]["Endpoint"]["VirtualIPs"];
         ensure!(vips == &Value::Array(Vec::new()), "a VIP on a macvlan network leads nowhere: {vips}");
         for host in self.lab.hosts() {
@@ -146,8 +146,13 @@ impl User<'_> {
     }
 }
 
-/// Fields whose type ba15643 has changed. It is the later promise.
-const CHANGED: &[(&str, &str)] = &[("inspect web.1", "/Node")];
+const CHANGED: &[(&str, &str)] = &[
+    // ba15643 has changed its type, and is the later promise.
+    ("inspect web.1", "/Node"),
+    // A service of 65deef2 gives up its VIP on a macvlan network.
+    ("network inspect blue local lan", "/Services/lan"),
+    ("network inspect blue local lan", "/IPAM/Config/Used"),
+];
 
 /// Each row has the fields of before, with the same types, and the same values at these places.
 fn compare(line: &str, before: &[Value], now: &[Value], same: &[&str]) -> anyhow::Result<()> {
