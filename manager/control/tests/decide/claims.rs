@@ -1,7 +1,7 @@
 //! The law of data: a slot that had data never starts on other data, or on none, unless a user said so.
 //!
 //! Hosts with disks of their own follow the real state and scheduler through seeded histories. `SHOAL_TEST_HISTORIES` sets
-//! their number.
+//! their number, and `SHOAL_TEST_FIRST_SEED` the first one.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,6 +24,9 @@ use crate::{
 
 const HOSTS: usize = 4;
 const STEPS: usize = 60;
+/// Seeds that have shown a fault. They always run.
+const FOUND_FAULTS: [u64; 1] = [479];
+const REPORTS_MAX: usize = 10;
 const SERVICES: [&str; 4] = ["db", "dump", "shard", "agent"];
 
 /// The copy that each slot has used last.
@@ -55,6 +58,8 @@ struct History {
     random: u64,
     /// Starts of slots that had data.
     returns: usize,
+    /// What has happened, for the report of a failure.
+    steps: Vec<String>,
 }
 
 impl History {
@@ -62,12 +67,13 @@ impl History {
     fn run(seed: u64, planted: Option<Planted>) -> Result<usize, String> {
         let hosts = (1..=HOSTS as u64).map(|n| Host { node: Some(NodeId(n)), ..Host::default() }).collect();
         let lab = Lab::new(HOSTS as u64);
-        let mut history = Self { lab, hosts, used: Used::new(), backup: None, planted, random: seed, returns: 0 };
+        let mut history =
+            Self { lab, hosts, used: Used::new(), backup: None, planted, random: seed, returns: 0, steps: Vec::new() };
         for _ in 0..STEPS {
             history.happen();
             for _ in 0..history.below(4) {
                 history.lab.lead();
-                history.agents()?;
+                history.agents().map_err(|broken| format!("{broken}\n{}", history.steps.join("\n")))?;
             }
         }
         assert_eq!(violations(&history.lab.state), Vec::<String>::new());
@@ -94,7 +100,9 @@ impl History {
         let (name, host, replicas) = (SERVICES[self.below(4)], 1 + self.below(HOSTS - 1), self.below(4) as u32);
         let service = self.lab.state.find_service(name).map(|service| service.id);
         let volume: VolumeName = ["data", "data", "shard-1", "shard-2"][self.below(4)].parse().unwrap();
-        match (self.below(24), service, self.hosts[host].node) {
+        let (kind, node) = (self.below(24), self.hosts[host].node);
+        self.steps.push(format!("{kind}: {name} {service:?} ×{replicas}, host {host} {node:?}, {volume}"));
+        match (kind, service, node) {
             (0..=7, None, _) => self.create(name, replicas.max(1)),
             (0..=1, Some(id), _) if name != "agent" => self.lab.scale(id, replicas),
             (2..=4, Some(id), _) => self.lab.update(id, |spec| spec.forced += 1),
@@ -289,6 +297,7 @@ impl History {
             return Ok(TaskState::Failed);
         }
         let copy = *disk.entry(volume.clone()).or_insert(new);
+        self.steps.push(format!("    {} starts on host {host} with {copy}", task.name()));
         match self.used.insert((task.slot_name(), volume), copy) {
             Some(before) if before == copy => self.returns += 1,
             // A user has removed it, which a backup may not know.
@@ -308,9 +317,19 @@ fn volume_of(task: &Task) -> VolumeName {
 #[test]
 #[allow(clippy::disallowed_methods, reason = "it chooses only how many seeds run")]
 fn a_slot_that_had_data_starts_on_no_other() {
-    let histories: u64 = std::env::var("SHOAL_TEST_HISTORIES").map_or(200, |number| number.parse().unwrap());
-    let run = |seed| History::run(seed, None).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
-    let returns: usize = (0..histories).map(run).sum();
+    let number = |name, default: u64| std::env::var(name).map_or(default, |number| number.parse().unwrap());
+    let (first, histories) = (number("SHOAL_TEST_FIRST_SEED", 0), number("SHOAL_TEST_HISTORIES", 200));
+    let (mut returns, mut broken) = (0, Vec::new());
+    for seed in FOUND_FAULTS.into_iter().chain(first..first + histories) {
+        match History::run(seed, None) {
+            Ok(more) => returns += more,
+            Err(how) => broken.push(format!("seed {seed}: {how}")),
+        }
+        if broken.len() == REPORTS_MAX {
+            break;
+        }
+    }
+    assert!(broken.is_empty(), "{}", broken.join("\n\n"));
     assert!(returns as u64 > 3 * histories, "slots returned to their data only {returns} times");
 }
 

@@ -1,6 +1,6 @@
 //! The volumes of hosts. They belong to their hosts; the state only knows where they are.
 
-use shoal_common::{NodeId, data::Copies, node::Liveness};
+use shoal_common::{NodeId, data::Copies, node::Liveness, task::Slot};
 use std::sync::Arc;
 
 use crate::{
@@ -55,7 +55,8 @@ impl State {
         }
     }
 
-    /// The node has left, or is being removed. Replicas go on waiting for their data; slots of global services end with it.
+    /// The node has left, or is being removed. Its own slots of global services end with it. All others go on waiting for
+    /// their data.
     pub(super) fn forget_volumes_of(&mut self, node: NodeId) {
         self.volumes.remove(&node);
         self.copies.remove(&node);
@@ -63,7 +64,7 @@ impl State {
             let has_it = |copies: &Copies| {
                 data.as_ref().is_some_and(|d| d.copy.is_some() && copies.get(&d.volume) == d.copy.as_ref())
             };
-            if of.is_global() {
+            if of.slot == Slot::Node(node) {
                 self.claims.remove(&id);
             } else if let Some(other) = self.copies.iter().find(|(_, copies)| has_it(copies)).map(|(other, _)| *other) {
                 self.change_claim(id, |state, data| (data.node, data.host) = (other, state.hostname(other)));
