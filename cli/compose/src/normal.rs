@@ -124,7 +124,7 @@ fn network_mode(service: &mut Node, loader: &mut Loader<'_>) -> Option<String> {
     let node = service.take("network_mode")?;
     match node.as_text().unwrap_or_default() {
         mode @ ("host" | "none") if service.get("networks").is_none() => {
-            service.slot("networks").slot(mode);
+            service.slot("networks").slot(mode).at = node.at.clone();
             Some(mode.to_owned())
         }
         mode if mode.starts_with("service:") || mode.starts_with("container:") => {

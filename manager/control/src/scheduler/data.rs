@@ -105,8 +105,18 @@ impl<'v> Data<'v> {
         }
     }
 
+    /// A slot of a global service cannot follow its data to another host.
+    pub(crate) fn check_is_on(&self, slot: Slot, node: NodeId) -> Result<(), String> {
+        let elsewhere = self.claimed(slot)?.filter(|has| *has != node).and_then(|has| self.state.nodes.get(&has));
+        let Some(host) = elsewhere.map(|other| &other.description.hostname) else { return Ok(()) };
+        Err(format!(
+            "waits for its data, which is on host {host}; 'shoal volume abandon {}' gives it up",
+            self.name(slot)
+        ))
+    }
+
     /// The host that has all data that the slot has claimed. `None` if it has claimed none.
-    pub(crate) fn claimed(&self, slot: Slot) -> Result<Option<NodeId>, String> {
+    fn claimed(&self, slot: Slot) -> Result<Option<NodeId>, String> {
         let name = self.name(slot);
         let mut first: Option<&shoal_state::Data> = None;
         for data in self.state.data_of(name.clone(), &self.service.spec) {

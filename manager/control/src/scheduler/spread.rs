@@ -91,7 +91,7 @@ impl<'b, 'a> Spread<'b, 'a> {
                     Ok(node)
                 }
             },
-            Slot::Node(node) => self.data.claimed(slot).and_then(|_| self.only(node)),
+            Slot::Node(node) => self.data.check_is_on(slot, node).and_then(|()| self.only(node)),
         }
     }
 

@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    panic::{AssertUnwindSafe, catch_unwind},
     time::Duration,
 };
 
@@ -69,19 +70,25 @@ impl History {
         let lab = Lab::new(HOSTS as u64);
         let mut history =
             Self { lab, hosts, used: Used::new(), backup: None, planted, random: seed, returns: 0, steps: Vec::new() };
+        let lived =
+            catch_unwind(AssertUnwindSafe(|| history.live())).unwrap_or_else(|_| Err("it has panicked".to_owned()));
+        lived.map_err(|broken| format!("{broken}\n{}", history.steps.join("\n")))
+    }
+
+    fn live(&mut self) -> Result<usize, String> {
         for _ in 0..STEPS {
-            history.happen();
-            for _ in 0..history.below(4) {
-                history.lab.lead();
-                history.agents().map_err(|broken| format!("{broken}\n{}", history.steps.join("\n")))?;
+            self.happen();
+            for _ in 0..self.below(4) {
+                self.lab.lead();
+                self.agents()?;
             }
         }
-        assert_eq!(violations(&history.lab.state), Vec::<String>::new());
-        history.lab.lead_on();
-        for task in history.lab.state.tasks.values().filter(|task| task.is_live() && task.node.is_none()) {
+        assert_eq!(violations(&self.lab.state), Vec::<String>::new());
+        self.lab.lead_on();
+        for task in self.lab.state.tasks.values().filter(|task| task.is_live() && task.node.is_none()) {
             assert!(!task.status.message.is_empty(), "{} waits and does not say why", task.name());
         }
-        Ok(history.returns)
+        Ok(self.returns)
     }
 
     /// SplitMix64.
