@@ -64,12 +64,15 @@ struct History {
 }
 
 impl History {
-    /// Returns how often a slot returned to its data, or how the law was broken.
-    fn run(seed: u64, planted: Option<Planted>) -> Result<usize, String> {
+    fn new(seed: u64, planted: Option<Planted>) -> Self {
         let hosts = (1..=HOSTS as u64).map(|n| Host { node: Some(NodeId(n)), ..Host::default() }).collect();
         let lab = Lab::new(HOSTS as u64);
-        let mut history =
-            Self { lab, hosts, used: Used::new(), backup: None, planted, random: seed, returns: 0, steps: Vec::new() };
+        Self { lab, hosts, used: Used::new(), backup: None, planted, random: seed, returns: 0, steps: Vec::new() }
+    }
+
+    /// Returns how often a slot returned to its data, or how the law was broken.
+    fn run(seed: u64, planted: Option<Planted>) -> Result<usize, String> {
+        let mut history = Self::new(seed, planted);
         let lived =
             catch_unwind(AssertUnwindSafe(|| history.live())).unwrap_or_else(|_| Err("it has panicked".to_owned()));
         lived.map_err(|broken| format!("{broken}\n{}", history.steps.join("\n")))
@@ -175,7 +178,10 @@ impl History {
     }
 
     fn join(&mut self, host: usize) {
-        let unique = 100 + self.random() % 60_000;
+        // With the key of another node, the host would be that node.
+        let is_free =
+            |n: &u64, state: &State| state.nodes.values().all(|node| node.description.hostname != format!("host-{n}"));
+        let unique = (100 + self.random() % 60_000..).find(|n| is_free(n, &self.lab.state)).unwrap();
         let node = self.lab.add_node(unique);
         self.lab.liveness(node.0, Liveness::Ready);
         self.hosts[host].node = Some(node);
@@ -345,4 +351,19 @@ fn the_law_notices_planted_faults() {
     for planted in [Planted::ClaimsEndWithTheirService, Planted::ClaimsEndWithTheirNode, Planted::HostsCheckNothing] {
         assert!((0..200).any(|seed| History::run(seed, Some(planted)).is_err()), "{planted:?}");
     }
+}
+
+#[test]
+fn a_global_task_whose_disk_is_in_another_host_waits() {
+    let mut history = History::new(0, None);
+    history.create("agent", 1);
+    history.lab.lead_on();
+    history.agents().unwrap();
+    history.hosts[2].disk = std::mem::take(&mut history.hosts[1].disk);
+    history.report(1);
+    history.report(2);
+    history.end_tasks(1);
+    history.lab.lead_on();
+    let task = history.lab.state.tasks.values().find(|task| task.is_live() && task.name() == "agent.node-2").unwrap();
+    assert!(task.status.message.starts_with("waits for its data, which is on host host-3"), "{}", task.status.message);
 }
