@@ -78,9 +78,8 @@ fn complete_service(spec: &mut pb::ServiceSpec, mut present: pb::ServiceSpec, kn
     }
     // Each is used once: two ports may differ in nothing but their addresses.
     for publish in &mut spec.publish {
-        let is_same = |other: &pb::Publish| only(other, |number| number <= known.publish) == publish.encode_to_vec();
-        if let Some(same) = present.publish.iter().position(is_same) {
-            *publish = present.publish.remove(same);
+        if let Some(same) = present.publish.iter().position(|other| port(other) == port(publish)) {
+            complete(publish, &present.publish.remove(same), known.publish);
         }
     }
     for (policy, present) in [(&mut spec.update, present.update), (&mut spec.rollback, present.rollback)] {
@@ -88,6 +87,12 @@ fn complete_service(spec: &mut pb::ServiceSpec, mut present: pb::ServiceSpec, kn
             complete(policy, &present, known.update);
         }
     }
+}
+
+/// What identifies a port, however a client spells its defaults. It keeps its address when its mode or target changes.
+fn port(publish: &pb::Publish) -> (u32, Option<u32>, &str) {
+    let protocol = if publish.protocol.is_empty() { "tcp" } else { &publish.protocol };
+    (publish.published, (publish.published == 0).then_some(publish.target), protocol)
 }
 
 fn complete_container(container: &mut pb::ContainerSpec, present: &pb::ContainerSpec, known: Known) {
@@ -171,6 +176,11 @@ mod tests {
             deploy.complete(|_| Some(present.clone()));
             assert_eq!(&deploy.services[0], expected);
         }
+        // Managers spell the defaults out, and a stack file's request does not.
+        let spelled = |ip| pb::Publish { protocol: "tcp".into(), mode: "ingress".into(), ..at(ip) };
+        let mut deploy = pb::DeployStackRequest { services: Vec::from_iter(request.spec), ..Default::default() };
+        deploy.complete(|_| Some(with([spelled("127.0.0.1"), spelled("::1")])));
+        assert_eq!(deploy.services, [present]);
     }
 
     #[test]
