@@ -91,7 +91,7 @@ fn stage(lab: &Lab) -> anyhow::Result<()> {
 /// Requests a page without pause for this time, and returns how often. Fails at the first error.
 fn requests(lab: &Lab, from: &Task, url: &str, seconds: u32) -> anyhow::Result<u32> {
     let script = format!(
-        "end=$(($(date +%s) + {seconds})); n=0; while [ $(date +%s) -lt $end ]; do \
+        "end=$(($(date +%s) + {seconds})); n=0; while [ $n = 0 ] || [ $(date +%s) -lt $end ]; do \
          curl -sS --fail --max-time 3 {url} >/dev/null || exit 1; n=$((n+1)); done; echo $n"
     );
     Ok(lab.inside(&from.node, &from.id, ["sh", "-c", &script])?.success()?.trim().parse()?)
