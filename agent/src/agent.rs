@@ -17,16 +17,14 @@ use std::{
 use tokio::sync::watch;
 
 use crate::{
-    Guests, Host, containers,
-    converged::Converged,
-    departures::Departures,
+    Guests, Host,
+    api::listing,
+    containers,
     files::{self, Files},
     guests::GuestNames,
-    known, pulls,
-    reconcile::Reconciler,
-    registries,
-    report::Reports,
-    session::{Found, Line, Session},
+    network::{progress::Converged, reconcile::Reconciler},
+    pulls, registries,
+    session::{Found, Line, Session, departures::Departures, report::Reports},
     surroundings::{self, Surroundings},
     tasks::{Tasks, Waiting},
 };
@@ -192,7 +190,7 @@ impl Agent {
     /// The containers of this host, as the host itself knows them.
     pub fn containers(&self) -> Option<pb::ListContainersReply> {
         let assignment = self.assignment.borrow().clone();
-        known::containers(&self.hostname, &assignment, &self.reports.runs(), &containers::of(self.host.runtime()))
+        listing::containers(&self.hostname, &assignment, &self.reports.runs(), &containers::of(self.host.runtime()))
     }
 
     /// The manager that this host has a session with.

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     Host,
-    converged::Converged,
+    network::progress::Converged,
     resolver::Place,
     tasks::{HOST, Names, Serving},
 };

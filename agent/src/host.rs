@@ -27,12 +27,12 @@ use std::{
 use tokio::sync::watch;
 
 use crate::{
-    check::Checks,
+    api::containers::Waiting,
     files,
-    memory::{self, Memory},
+    network::check::Checks,
     resolver::{self, Client},
-    sessions::Waiting,
     shutdown,
+    store::{self, Memory},
 };
 
 /// How long the containers of a leaving host have between the stop signal and SIGKILL.
@@ -91,7 +91,7 @@ pub enum Error {
     #[error("this host's hostname cannot be used")]
     Hostname(#[source] Invalid),
     #[error("cannot delete the stored assignment")]
-    Forget(#[from] memory::Error),
+    Forget(#[from] store::Error),
     #[error("not everything could be removed from this host: {}", .0.join("; "))]
     NotCleared(Vec<String>),
     #[error("not every container could be stopped: {}", .0.join("; "))]

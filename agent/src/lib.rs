@@ -4,7 +4,7 @@
 //! loops. Each is level-triggered: whatever has happened, it looks at the present state and does the next thing.
 //!
 //! - `session` gets assignments from one manager at a time, and sends it heartbeats and reports (`report`).
-//! - `reconcile` brings the kernel's networking to what the assignment asks for, and repairs it.
+//! - `network` brings the kernel's networking to what the assignment asks for, and repairs it.
 //! - `tasks` does the same for the containers.
 //! - `guests` does what containers of other runtimes need besides their network.
 //! - `resolver` keeps the process running that answers DNS queries, and sends it what has changed.
@@ -19,42 +19,30 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod agent;
-mod check;
+mod api;
 mod containers;
-mod converged;
-mod departures;
 mod disk;
 mod files;
 #[cfg(test)]
 mod fixture;
 mod guests;
 mod host;
-mod known;
-mod logs;
-mod memory;
-mod ports;
+mod network;
 mod pulls;
-mod reconcile;
 mod registries;
-mod removal;
-mod report;
 pub mod resolver;
-mod scope;
 mod session;
-mod sessions;
-mod settle;
 mod shutdown;
-mod stall;
+mod store;
 mod surroundings;
 mod tasks;
-mod tunnels;
 mod volumes;
 
 pub use agent::{Agent, AgentStatus, Membership};
+pub use api::containers::{Sessions, containers_service, local_containers_service};
+pub use api::logs::{Logs, logs_service};
 pub use disk::{Disk, Marks, created_ms};
 pub use guests::Guests;
 pub use host::{Error, Host, HostConfig};
-pub use logs::{Logs, logs_service};
-pub use sessions::{Sessions, containers_service, local_containers_service};
 pub use shoal_kernel::load_br_netfilter;
 pub use tasks::check_templates;

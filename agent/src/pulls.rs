@@ -17,7 +17,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::report::Reports;
+use crate::session::report::Reports;
 
 /// Pulls at once. More would only share the same disk and network.
 const AT_ONCE: usize = 4;

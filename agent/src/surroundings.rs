@@ -15,7 +15,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{Host, converged::Converged};
+use crate::{Host, network::progress::Converged};
 
 /// Conditions cost one system call.
 const CONDITIONS_EVERY: Duration = Duration::from_secs(2);

@@ -4,26 +4,18 @@
 
 pub mod access;
 pub mod api;
-pub mod authority;
-pub mod backup;
-pub mod bootstrap;
 pub mod ca;
 pub mod checkpoint;
-mod claims;
 pub mod dispatcher;
-pub mod epoch;
 pub mod leader;
-pub mod lock;
+pub mod membership;
 mod others;
 mod peer;
 mod propose;
-mod quorum;
 mod schedule;
-pub mod seat;
-mod stepping;
 
 pub use dispatcher::Heard;
-pub use seat::{Fault, Manager, NO_CLUSTER, Seat, seat};
+pub use membership::handle::{Fault, Manager, ManagerHandle, NO_CLUSTER, handle};
 pub use shoal_raft::{OpenError, lock::unlock, space::Level};
 pub use shoal_state::Encryption;
 

@@ -16,7 +16,7 @@ use super::{
     shared::{End, Tie},
     step::{Image, Unstarted},
 };
-use crate::converged::Failure;
+use crate::network::progress::Failure;
 
 /// How long wiring a task's network may fail before the task fails. Another host may do better.
 const WIRE_PATIENCE: Duration = Duration::from_secs(20);

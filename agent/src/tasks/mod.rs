@@ -45,11 +45,9 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     Host,
     containers::{self, Containers},
-    converged::Converged,
-    departures::Departures,
     files::Files,
-    report::Reports,
-    session::Line,
+    network::progress::Converged,
+    session::{Line, departures::Departures, report::Reports},
 };
 use assigned::Assigned;
 use health::{Probed, Watch};

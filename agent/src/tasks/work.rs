@@ -16,7 +16,7 @@ use super::{
     FETCHES, STARTS, Tasks, assigned::Assigned, config, doing::Doing, links, names::Serving, step::Unstarted, template,
     volumes,
 };
-use crate::{containers, files::Facts, pulls, resolver::Place, sessions::Waiter};
+use crate::{api::containers::Waiter, containers, files::Facts, pulls, resolver::Place};
 
 /// The result of a step.
 #[derive(Debug)]
@@ -216,7 +216,9 @@ impl Tasks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Host, HostConfig, converged::Converged, files::Files, report::Reports, tasks::KEPT_FOR};
+    use crate::{
+        Host, HostConfig, files::Files, network::progress::Converged, session::report::Reports, tasks::KEPT_FOR,
+    };
     use shoal_common::assignment::Assignment;
     use std::{path::PathBuf, sync::Arc};
     use tempfile::TempDir;

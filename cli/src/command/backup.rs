@@ -1,7 +1,7 @@
 //! `backup` and `restore`.
 
 use futures::{StreamExt as _, stream};
-use shoal_manager::backup::{self, Backup};
+use shoal_manager::membership::backup::{self, Backup};
 use shoal_proto::pb;
 use std::{
     fs::{self, File},

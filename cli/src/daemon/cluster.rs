@@ -11,7 +11,7 @@ use shoal_common::{
     Invalid, NodeId, Timestamp,
     node::{Availability, NodeDescription, Role},
 };
-use shoal_manager::{Encryption, Fault, Heard, Level, Manager, NO_CLUSTER, Seat, bootstrap};
+use shoal_manager::{Encryption, Fault, Heard, Level, Manager, ManagerHandle, NO_CLUSTER, membership::bootstrap};
 use shoal_proto::pb::{self};
 use shoal_rt::{
     Credentials, Fatal, Identity, JoinToken,
@@ -57,8 +57,8 @@ pub(crate) struct Cluster {
     config: Config,
     host: Host,
     disk: Disk,
-    seat: watch::Sender<Option<Manager>>,
-    seats: Seat,
+    handle: watch::Sender<Option<Manager>>,
+    handles: ManagerHandle,
     heard: Heard,
     fatal: Fatal,
     threads: Threads,
@@ -93,15 +93,15 @@ pub(crate) struct Standing {
 
 impl Cluster {
     pub(crate) fn new(config: Config, host: Host, fatal: Fatal, threads: Threads) -> Self {
-        let (seat, seats) = shoal_manager::seat();
+        let (handle, handles) = shoal_manager::handle();
         let (heard, active) = (Heard::default(), Mutex::new(None));
         let joined = config.joined();
         let disk = Disk::new(host.clone(), config.image_marks, move || joined.try_exists().unwrap_or(true));
-        Self { config, host, disk, seat, seats, heard, fatal, threads, active }
+        Self { config, host, disk, handle, handles, heard, fatal, threads, active }
     }
 
-    pub(crate) fn seats(&self) -> Seat {
-        self.seats.clone()
+    pub(crate) fn handles(&self) -> ManagerHandle {
+        self.handles.clone()
     }
 
     pub(crate) fn host(&self) -> &Host {
@@ -120,9 +120,9 @@ impl Cluster {
     /// too.
     pub(crate) async fn settle(&self, role: Option<Role>) {
         if role == Some(Role::Manager) {
-            let _ = tokio::time::timeout(SEAT_LIMIT, self.seats.settled()).await;
+            let _ = tokio::time::timeout(SEAT_LIMIT, self.handles.settled()).await;
         }
-        self.seats.set_known();
+        self.handles.set_known();
     }
 
     /// Restores the membership at a start of the daemon. Returns the host's role, or `None` if it is in no cluster.
@@ -162,7 +162,7 @@ impl Cluster {
                     self.config.raft_dir().display(),
                 );
                 tracing::error!(why, "this host has lost its identity");
-                self.seats.set_fault(Some(Fault { why, lasting: true }));
+                self.handles.set_fault(Some(Fault { why, lasting: true }));
                 return Ok(None);
             }
         };
@@ -239,7 +239,7 @@ impl Cluster {
         let credentials = founded.manager.credentials.clone();
         *active = Some(self.activate(credentials, joined, description, listener, Some(founded.manager)));
         // The next command may need this manager.
-        self.seats.settled().await;
+        self.handles.settled().await;
         Ok(Initialised { node, worker_token: founded.worker_token, manager_token: founded.manager_token, control_addr })
     }
 
@@ -247,7 +247,7 @@ impl Cluster {
         let (credentials, agent) = {
             let active = self.active.lock().await;
             let Some(present) = active.as_ref() else {
-                return match self.seats.fault() {
+                return match self.handles.fault() {
                     None => Err(Status::failed_precondition("this host is in no cluster")),
                     Some(fault) if !force => Err(Status::failed_precondition(fault.why)),
                     Some(_) => self.give_up().await,
@@ -268,7 +268,7 @@ impl Cluster {
             self.host().check_unclaimed().map_err(Status::failed_precondition)?;
         }
         if !removed {
-            if let Ok(manager) = self.seats.manager()
+            if let Ok(manager) = self.handles.manager()
                 && manager.may_step_down().await?
             {
                 self.step_down(&manager, &credentials).await;
@@ -308,14 +308,14 @@ impl Cluster {
             let leaving = Joined { stage: Stage::Leaving, seated: None, ..joined };
             leaving.store(&self.config.joined()).map_err(|e| text(&e))?;
         }
-        self.seats.set_member(false);
+        self.handles.set_member(false);
         // Remove the identity first. A crash after it leaves a host in no cluster, not a second copy of a node.
         durable::remove(&self.config.identity()).map_err(|e| text(&e))?;
         remove_dir(&self.config.raft_dir()).map_err(|e| text(&e))?;
         self.host.clear().await.map_err(|e| text(&e))?;
         durable::remove(&self.config.joined()).map_err(|e| text(&e))?;
         // It was about the log that is gone.
-        self.seats.set_fault(None);
+        self.handles.set_fault(None);
         Ok(())
     }
 
@@ -341,7 +341,7 @@ impl Cluster {
     }
 
     fn not_yet_in(&self, active: Option<&Active>) -> Result<(), Status> {
-        match (active, self.seats.fault()) {
+        match (active, self.handles.fault()) {
             (None, None) => Ok(()),
             (None, Some(fault)) => Err(Status::failed_precondition(fault.why)),
             (Some(active), _) => Err(Status::failed_precondition(format!(
@@ -368,7 +368,7 @@ impl Cluster {
 
     /// What somebody should know of this manager before it becomes a fault, or an empty text.
     pub(crate) fn warning(&self) -> String {
-        let Ok(manager) = self.seats.manager() else { return String::new() };
+        let Ok(manager) = self.handles.manager() else { return String::new() };
         if !manager.consensus.is_led() {
             let applied = manager.consensus.state().borrow().applied;
             return format!(
@@ -405,7 +405,7 @@ impl Cluster {
         if self.standing().await.is_some_and(|standing| standing.node == node) {
             return Ok(None);
         }
-        let manager = self.seats.manager()?;
+        let manager = self.handles.manager()?;
         let addr = manager.consensus.state().borrow().nodes.get(&node).map(|n| n.description.control_addr);
         let addr = addr.ok_or_else(|| Status::not_found(format!("there is no {node}")))?;
         let why = |why| Status::unavailable(format!("{node} cannot be reached: {why}"));

@@ -8,7 +8,7 @@ use tokio::{
 };
 
 use super::config::Config;
-use crate::guest::docker::{Seat, VERB};
+use crate::guest::docker::{PluginLease, VERB};
 
 /// The first and the longest pause between the end of one process and the start of the next.
 const RESTART: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
@@ -18,7 +18,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(60);
 /// Starts a plugin, which replaces that of an earlier daemon. Ends the plugin if the configuration has none. Never ends.
 pub(super) async fn keep(config: Config) {
     let Some(plugin) = &config.docker_plugin else {
-        Seat::of(&config.run_dir).clear();
+        PluginLease::of(&config.run_dir).clear();
         return std::future::pending().await;
     };
     let start = || -> io::Result<Child> {

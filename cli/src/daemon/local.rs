@@ -4,7 +4,7 @@ use futures::{Stream, StreamExt as _};
 use ipnet::Ipv4Net;
 use shoal_agent::created_ms;
 use shoal_common::{Invalid, UnlockKey, node::Availability, service::Placement};
-use shoal_manager::{Encryption, backup};
+use shoal_manager::{Encryption, membership::backup};
 use shoal_proto::pb::{self, local_node_server::LocalNode, node_disk_server::NodeDisk as _};
 use shoal_rt::{JoinToken, tasks};
 use shoal_runtime::{
@@ -164,7 +164,7 @@ impl LocalNode for Local {
         };
         if let Some(standing) = self.0.standing().await {
             let agent = standing.agent;
-            let fault = self.0.seats().fault();
+            let fault = self.0.handles().fault();
             (reply.state, reply.message) = if let Some(fault) = fault {
                 ("active".to_owned(), fault.why)
             } else if agent.removed {
@@ -184,7 +184,7 @@ impl LocalNode for Local {
             reply.certificate_expires_ms = standing.expires.0;
             reply.conditions = agent.conditions.into_iter().map(Into::into).collect();
             reply.warning = self.0.warning();
-        } else if let Some(fault) = self.0.seats().fault() {
+        } else if let Some(fault) = self.0.handles().fault() {
             (reply.state, reply.message) = ("error".to_owned(), fault.why);
         }
         Ok(Response::new(reply))

@@ -52,7 +52,7 @@ use tonic::transport::Server;
 use crate::{
     args::daemon::Daemon,
     failure::{Exit, Failure},
-    guest::docker::Seat,
+    guest::docker::PluginLease,
 };
 use cluster::Cluster;
 use config::Config;
@@ -146,7 +146,7 @@ async fn open(config: &Config) -> anyhow::Result<(Host, Flock<File>)> {
 /// Ends all containers, and removes what Shoal made in the kernel, without asking any manager.
 async fn clear(config: &Config) -> anyhow::Result<()> {
     let (host, _lock) = open(config).await?;
-    Seat::of(&config.run_dir).clear();
+    PluginLease::of(&config.run_dir).clear();
     Ok(host.clear().await?)
 }
 
@@ -166,24 +166,24 @@ async fn serve(config: Config, threads: Threads) -> anyhow::Result<()> {
     let role = cluster.resume().await?;
 
     let listener = listen(&config.socket)?;
-    let beyond: shoal_manager::api::Beyond = {
+    let beyond: shoal_manager::api::ManagerDialer = {
         let cluster = Arc::clone(&cluster);
         Arc::new(move || {
             let cluster = Arc::clone(&cluster);
             Box::pin(async move { cluster.to_a_manager().await })
         })
     };
-    let own: shoal_manager::api::Own = {
+    let own: shoal_manager::api::LocalContainers = {
         let cluster = Arc::clone(&cluster);
         Arc::new(move || {
             let cluster = Arc::clone(&cluster);
             Box::pin(async move { cluster.own_containers().await })
         })
     };
-    let managers = shoal_manager::api::local(cluster.seats(), beyond, own);
+    let managers = shoal_manager::api::local(cluster.handles(), beyond, own);
     let desk = Desk::new(Arc::clone(&cluster), managers.clone(), &config.socket);
     let server = Server::builder()
-        .add_service(shoal_manager::api::service(cluster.seats()))
+        .add_service(shoal_manager::api::service(cluster.handles()))
         .add_service(managers)
         .add_service(GuestsServer::new(desk.clone()))
         .add_service(Elsewhere::new(

@@ -4,7 +4,10 @@
 use anyhow::Context;
 use shoal_agent::Agent;
 use shoal_common::{LogIndex, NodeId, Timestamp, node::Role};
-use shoal_manager::{Fault, Heard, Manager, OpenError, Seat, bootstrap, ca, checkpoint, epoch, leader, lock};
+use shoal_manager::{
+    Fault, Heard, Manager, ManagerHandle, OpenError, ca, checkpoint, leader,
+    membership::{bootstrap, epoch, lock},
+};
 use shoal_proto::pb::{self, certificate_authority_client::CertificateAuthorityClient};
 use shoal_rt::{Backoff, Credentials, Expect, Identity, Tasks, apart, clock, durable};
 use std::{net::SocketAddr, time::Duration};
@@ -28,7 +31,7 @@ const END_LIMIT: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     /// Become a manager: open the Raft log.
-    Seat,
+    ManagerHandle,
     /// Stop being a manager, and remove the log.
     Unseat,
     Renew,
@@ -43,7 +46,7 @@ fn next(wanted: Option<Role>, certified: Role, seated: bool, faulty: bool, old: 
         (_, true) if removed => Step::Unseat,
         _ if removed => Step::Rest,
         (Role::Manager, false) if faulty && wanted == Some(Role::Worker) => Step::Renew,
-        (Role::Manager, false) => Step::Seat,
+        (Role::Manager, false) => Step::ManagerHandle,
         (Role::Worker, true) => Step::Unseat,
         _ if old || wanted.is_some_and(|w| w != certified) => Step::Renew,
         _ => Step::Rest,
@@ -65,8 +68,8 @@ pub(crate) struct Keeper {
     pub(crate) config: Config,
     pub(crate) credentials: Credentials,
     pub(crate) agent: Agent,
-    pub(crate) seat: watch::Sender<Option<Manager>>,
-    pub(crate) seats: Seat,
+    pub(crate) handle: watch::Sender<Option<Manager>>,
+    pub(crate) handles: ManagerHandle,
     pub(crate) heard: Heard,
     pub(crate) raft_threads: Handle,
     pub(crate) tasks: Tasks,
@@ -79,23 +82,23 @@ impl Keeper {
         let (lost, mut losses) = mpsc::channel(1);
         let mut leading: Option<Tasks> = opened.map(|manager| self.sit(manager, &lost));
         let mut assigned = self.agent.node();
-        let mut unlocks = self.seats.unlocks();
+        let mut unlocks = self.handles.unlocks();
         let mut backoff = Backoff::new(RETRY.0, RETRY.1);
         loop {
             let wanted = assigned.borrow_and_update().as_ref().map(|n| n.role);
             let identity = self.credentials.current();
             // A worker with a log: its demotion was interrupted.
-            let faulty = self.seats.fault().is_some();
+            let faulty = self.handles.fault().is_some();
             let left = identity.role == Role::Worker && (faulty || self.config.raft_dir().exists());
             let seated = leading.is_some() || left;
             let removed = self.agent.status().removed;
             let step = next(wanted, identity.role, seated, faulty, is_old(&identity, clock::now()), removed);
-            self.seats.set_opening(matches!(step, Step::Seat));
+            self.handles.set_opening(matches!(step, Step::ManagerHandle));
             let done = match step {
                 Step::Rest => Ok(()),
-                Step::Seat => match self.open_unlocked().await {
+                Step::ManagerHandle => match self.open_unlocked().await {
                     Ok(manager) => {
-                        self.seats.set_fault(None);
+                        self.handles.set_fault(None);
                         leading = Some(self.sit(manager, &lost));
                         Ok(())
                     }
@@ -116,7 +119,7 @@ impl Keeper {
                     continue;
                 }
                 // `fault` has logged the error.
-                (Step::Seat, Err(_)) => backoff.delay(),
+                (Step::ManagerHandle, Err(_)) => backoff.delay(),
                 (_, Err(error)) => {
                     tracing::warn!(error = format!("{error:#}"), ?step, "cannot change this host's role yet");
                     backoff.delay()
@@ -138,7 +141,7 @@ impl Keeper {
         }
         if let Some(leading) = leading {
             leading.end(END_LIMIT).await;
-            let manager = self.seat.send_replace(None);
+            let manager = self.handle.send_replace(None);
             if let Some(manager) = manager {
                 manager.consensus.shutdown().await;
             }
@@ -205,9 +208,9 @@ impl Keeper {
             format!("{error:#}; retrying every {} s", RETRY.1.as_secs())
         };
         let fault = Fault { why, lasting: lasting || retired || locked };
-        if self.seats.fault().as_ref() != Some(&fault) {
+        if self.handles.fault().as_ref() != Some(&fault) {
             tracing::error!(why = fault.why, "this host cannot be a manager");
-            self.seats.set_fault(Some(fault));
+            self.handles.set_fault(Some(fault));
         }
         Err(error)
     }
@@ -250,7 +253,7 @@ impl Keeper {
             let _ = lost.send(Fault { why, lasting: true }).await;
             ended.cancelled().await;
         });
-        self.seat.send_replace(Some(manager));
+        self.handle.send_replace(Some(manager));
         tracing::info!("this host is a manager");
         leading
     }
@@ -258,14 +261,14 @@ impl Keeper {
     /// The manager has stopped. The agent continues, and the host becomes a manager again once that is possible.
     async fn seat_lost(&self, fault: Fault) {
         tracing::error!(why = fault.why, "this host cannot be a manager any more");
-        self.seats.set_fault(Some(fault));
-        if let Some(manager) = self.seat.send_replace(None) {
+        self.handles.set_fault(Some(fault));
+        if let Some(manager) = self.handle.send_replace(None) {
             manager.consensus.shutdown().await;
         }
     }
 
     async fn stand_up(&self) -> anyhow::Result<()> {
-        let manager = self.seat.send_replace(None);
+        let manager = self.handle.send_replace(None);
         // Forget the store first: if a crash follows, a later promotion starts with a new log.
         let path = self.config.joined();
         if let Some(joined) = Joined::find(&path)?.filter(|joined| joined.seated.is_some()) {
@@ -284,14 +287,14 @@ impl Keeper {
             }
             None => {}
         }
-        self.seats.set_fault(None);
+        self.handles.set_fault(None);
         tracing::info!("this host is no longer a manager");
         Ok(())
     }
 
     async fn renew(&self) -> anyhow::Result<()> {
         if self.credentials.current().expires <= clock::now()
-            && let Some(renewed) = self.seats.manager().ok().and_then(|manager| bootstrap::renewed(&manager))
+            && let Some(renewed) = self.handles.manager().ok().and_then(|manager| bootstrap::renewed(&manager))
         {
             return self.keep(renewed?);
         }
@@ -368,12 +371,12 @@ mod tests {
             (Some(Manager), Manager, true, false, Step::Rest),
             // Promoted: first the certificate, then the log.
             (Some(Manager), Worker, false, false, Step::Renew),
-            (Some(Manager), Manager, false, false, Step::Seat),
+            (Some(Manager), Manager, false, false, Step::ManagerHandle),
             // Demoted: it stays a manager until it has a worker's certificate.
             (Some(Worker), Manager, true, false, Step::Renew),
             (Some(Worker), Worker, true, false, Step::Unseat),
             // A restarted manager that has heard nothing yet.
-            (None, Manager, false, false, Step::Seat),
+            (None, Manager, false, false, Step::ManagerHandle),
             (None, Worker, false, true, Step::Renew),
             (Some(Manager), Manager, true, true, Step::Renew),
         ] {
@@ -384,7 +387,7 @@ mod tests {
             );
         }
         // It cannot open its log. It retries until it is demoted, and then gets a worker's certificate.
-        assert_eq!(next(Some(Manager), Manager, false, true, true, false), Step::Seat);
+        assert_eq!(next(Some(Manager), Manager, false, true, true, false), Step::ManagerHandle);
         assert_eq!(next(Some(Worker), Manager, false, true, false, false), Step::Renew);
     }
 }

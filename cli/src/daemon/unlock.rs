@@ -22,8 +22,8 @@ const PRINTS_WITHIN: Duration = Duration::from_secs(30);
 impl Cluster {
     /// Waits until this host is a manager, or cannot be one for another reason.
     pub(crate) async fn unlock(&self, key: UnlockKey) -> Result<(), Status> {
-        let seats = self.seats();
-        if seats.manager().is_ok() {
+        let handles = self.handles();
+        if handles.manager().is_ok() {
             return Err(Status::failed_precondition("this manager is not locked"));
         }
         let (dir, with) = (self.config().raft_dir(), key.clone());
@@ -35,10 +35,10 @@ impl Cluster {
             ));
         }
         let attempt = async || {
-            seats.set_fault(None);
-            seats.set_unlocked(key.clone());
-            seats.settled().await;
-            seats.manager().map(drop)
+            handles.set_fault(None);
+            handles.set_unlocked(key.clone());
+            handles.settled().await;
+            handles.manager().map(drop)
         };
         // The first fault may be that of a try that began before the key was known.
         if attempt().await.is_ok() { Ok(()) } else { attempt().await }

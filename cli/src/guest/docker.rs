@@ -45,9 +45,9 @@ const LOOK: Duration = Duration::from_secs(1);
 
 /// Says which plugin serves Docker on this host: the one that has written the file last.
 #[derive(Debug)]
-pub(crate) struct Seat(PathBuf);
+pub(crate) struct PluginLease(PathBuf);
 
-impl Seat {
+impl PluginLease {
     pub(crate) fn of(run_dir: &Path) -> Self {
         Self(run_dir.join("docker-plugin"))
     }
@@ -61,7 +61,7 @@ impl Seat {
         }
     }
 
-    /// Returns when another plugin has taken the seat, or a daemon has cleared it.
+    /// Returns when another plugin has taken the lease, or a daemon has cleared it.
     async fn hold(&self) {
         let name = format!("{:016x}", rand::random::<u64>());
         while let Err(error) = fs::write(&self.0, &name) {
@@ -74,7 +74,7 @@ impl Seat {
     }
 }
 
-/// Answers Docker until another plugin takes the seat.
+/// Answers Docker until another plugin takes the lease.
 pub(crate) fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
     let mut next = || args.next().map(PathBuf::from);
     let (Some(daemon), Some(socket), Some(run_dir), Some(data_dir), None) = (next(), next(), next(), next(), next())
@@ -98,10 +98,10 @@ pub(crate) fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
         };
         let listener = http::listen("Docker", || http::unix(&socket)).await;
         let file = identity(&socket);
-        let seat = Seat::of(&run_dir);
+        let lease = PluginLease::of(&run_dir);
         tokio::select! {
             () = http::serve("Docker", listener, answer) => {}
-            () = seat.hold() => {}
+            () = lease.hold() => {}
         }
         let _all_done = under_way.write().await;
         if identity(&socket) == file {

@@ -15,7 +15,7 @@ use shoal_rt::PeerIdentity;
 use std::{fmt, sync::Arc};
 use tonic::Status;
 
-use crate::{Seat, refused, removed};
+use crate::{ManagerHandle, refused, removed};
 
 pub use close::close_departed;
 pub use guard::{Guard, Guarded};
@@ -26,13 +26,13 @@ pub type Told = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 /// What this host knows about the members of the cluster.
 #[derive(Clone)]
 pub struct Known {
-    seat: Seat,
+    handle: ManagerHandle,
     told: Told,
 }
 
 impl fmt::Debug for Known {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Known").field("seat", &self.seat).finish_non_exhaustive()
+        f.debug_struct("Known").field("handle", &self.handle).finish_non_exhaustive()
     }
 }
 
@@ -57,12 +57,12 @@ enum Verdict {
 }
 
 impl Known {
-    pub fn new(seat: Seat, told: Told) -> Self {
-        Self { seat, told }
+    pub fn new(handle: ManagerHandle, told: Told) -> Self {
+        Self { handle, told }
     }
 
     fn standing(&self, node: NodeId) -> Standing {
-        let Ok(manager) = self.seat.manager() else {
+        let Ok(manager) = self.handle.manager() else {
             return if (self.told)(node) { Standing::Manager } else { Standing::Worker };
         };
         let states = manager.consensus.state();
@@ -77,7 +77,7 @@ impl Known {
 
     /// The standing in the leader's state. A host that is not a manager uses its last assignment.
     async fn confirmed(&self, node: NodeId) -> Result<Standing, Status> {
-        let Ok(manager) = self.seat.manager() else { return Ok(self.standing(node)) };
+        let Ok(manager) = self.handle.manager() else { return Ok(self.standing(node)) };
         let state = manager.consensus.read().await.map_err(refused)?;
         Ok(match state.nodes.get(&node).map(|n| n.role) {
             Some(Role::Manager) => Standing::Manager,
@@ -88,7 +88,7 @@ impl Known {
 
     /// Whether the node is a voter or a learner. A demoted manager is one until it has left the group.
     fn is_member(&self, node: NodeId) -> bool {
-        let Ok(manager) = self.seat.manager() else { return false };
+        let Ok(manager) = self.handle.manager() else { return false };
         let leadership = manager.consensus.leadership();
         let leadership = leadership.borrow();
         leadership.voters.contains(&node) || leadership.learners.contains(&node)

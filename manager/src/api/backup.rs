@@ -7,7 +7,7 @@ use tokio_util::io::{ReaderStream, SyncIoBridge};
 use tonic::Status;
 
 use super::status::Refusal;
-use crate::{Manager, backup};
+use crate::{Manager, membership::backup};
 
 pub(super) type Pieces = BoxStream<'static, Result<pb::BackupReply, Status>>;
 

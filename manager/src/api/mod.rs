@@ -33,29 +33,29 @@ use shoal_proto::{
 };
 use tonic::{Request, Response, Status};
 
-use crate::{Manager, Seat};
+use crate::{Manager, ManagerHandle};
 use asker::Asker;
 
-pub use host::{Beyond, HostControl, Own, for_hosts, local};
+pub use host::{HostControl, LocalContainers, ManagerDialer, for_hosts, local};
 
 /// Served on the local socket of every host. A host that is not a manager refuses all calls.
-pub fn service(seat: Seat) -> control_server::ControlServer<Control> {
-    control_server::ControlServer::new(Control { seat })
+pub fn service(handle: ManagerHandle) -> control_server::ControlServer<Control> {
+    control_server::ControlServer::new(Control { handle })
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 #[derive(Debug)]
 pub struct Control {
-    seat: Seat,
+    handle: ManagerHandle,
 }
 
 macro_rules! answer {
     ($self:ident, $call:path) => {
-        Ok(Response::new($call(&$self.seat.manager_once_known().await?).await?))
+        Ok(Response::new($call(&$self.handle.manager_once_known().await?).await?))
     };
     ($self:ident, $call:path, $request:ident) => {
-        Ok(Response::new($call(&$self.seat.manager_once_known().await?, $request.into_inner()).await?))
+        Ok(Response::new($call(&$self.handle.manager_once_known().await?, $request.into_inner()).await?))
     };
 }
 
@@ -104,17 +104,17 @@ impl control_server::Control for Control {
     }
 
     async fn create_network(&self, r: Request<pb::CreateNetworkRequest>) -> Answer<pb::CreateNetworkReply> {
-        let manager = self.seat.manager_once_known().await?;
+        let manager = self.handle.manager_once_known().await?;
         Ok(Response::new(network::create(&manager, users_of(&manager), r.into_inner()).await?))
     }
 
     async fn list_networks(&self, r: Request<pb::ListNetworksRequest>) -> Answer<pb::ListNetworksReply> {
-        let manager = self.seat.manager_once_known().await?;
+        let manager = self.handle.manager_once_known().await?;
         Ok(Response::new(network::list(&manager, users_of(&manager), r.into_inner()).await?))
     }
 
     async fn remove_network(&self, r: Request<pb::RemoveNetworkRequest>) -> Answer<pb::RemoveNetworkReply> {
-        let manager = self.seat.manager_once_known().await?;
+        let manager = self.handle.manager_once_known().await?;
         Ok(Response::new(network::remove(&manager, users_of(&manager), r.into_inner()).await?))
     }
 

@@ -13,7 +13,7 @@ use super::{
     view,
     write::{By, request, write},
 };
-use crate::{Manager, quorum};
+use crate::{Manager, membership::quorum};
 
 pub(super) async fn list(manager: &Manager, asked: pb::ListNodesRequest) -> Result<pb::ListNodesReply, Refusal> {
     let state = manager.consensus.read().await?;

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::streams::Streams;
-use crate::Seat;
+use crate::ManagerHandle;
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// Streams that are ended in each period. Each one costs a handshake.
@@ -15,12 +15,12 @@ const AT_ONCE: usize = 5;
 /// clusters need no balancing.
 const SLACK: usize = 10;
 
-pub(super) async fn run(seat: Seat, streams: Arc<Streams>) {
+pub(super) async fn run(handle: ManagerHandle, streams: Arc<Streams>) {
     let mut period = interval(PERIOD);
     period.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         period.tick().await;
-        let Ok(manager) = seat.manager() else { continue };
+        let Ok(manager) = handle.manager() else { continue };
         let state = manager.consensus.state().borrow().clone();
         if let Some(most) = most(&state) {
             streams.pass_on(streams.len().saturating_sub(most).min(AT_ONCE));

@@ -46,7 +46,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::{
-    Manager, Seat, claims,
+    Manager, ManagerHandle,
+    ca::addresses,
     others::Others,
     peer,
     propose::{propose, propose_once},
@@ -67,7 +68,7 @@ const LEVEL_CHECK: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub struct Dispatch {
-    seat: Seat,
+    handle: ManagerHandle,
     heard: Heard,
     reports: Reports,
     intake: Intake,
@@ -77,16 +78,16 @@ pub struct Dispatch {
     others: Others,
 }
 
-pub fn service(seat: Seat, heard: Heard, tasks: &Tasks) -> DispatcherServer<Dispatch> {
-    let reports = Reports::new(seat.clone(), tasks);
+pub fn service(handle: ManagerHandle, heard: Heard, tasks: &Tasks) -> DispatcherServer<Dispatch> {
+    let reports = Reports::new(handle.clone(), tasks);
     // The limits of requests are in `shoal_proto::access`. This one is for responses, which contain assignments.
     let (intake, feed, others) = Default::default();
     let streams = Arc::<Streams>::default();
-    let (shutdown, balancing) = (tasks.shutdown(), balance::run(seat.clone(), Arc::clone(&streams)));
+    let (shutdown, balancing) = (tasks.shutdown(), balance::run(handle.clone(), Arc::clone(&streams)));
     tasks.forever("balance of agents", async move {
         shutdown.run_until_cancelled(balancing).await;
     });
-    DispatcherServer::new(Dispatch { seat, heard, reports, intake, streams, feed, others })
+    DispatcherServer::new(Dispatch { handle, heard, reports, intake, streams, feed, others })
         .max_encoding_message_size(MAX_ASSIGNMENT_BYTES)
 }
 
@@ -98,7 +99,7 @@ impl Dispatcher for Dispatch {
         &self,
         request: Request<pb::AssignmentsRequest>,
     ) -> Result<Response<Self::AssignmentsStream>, Status> {
-        let manager = self.seat.manager()?;
+        let manager = self.handle.manager()?;
         let node = peer::node(&request)?.node;
         let from = peer::address(&request)?;
         let r = request.into_inner();
@@ -126,12 +127,12 @@ impl Dispatcher for Dispatch {
             return Err(Status::failed_precondition("the managers run a newer version of Shoal: install it here too"));
         }
         let (tx, rx) = mpsc::channel(assignments::UNREAD);
-        let (seat, open, feed) = (self.seat.clone(), self.streams.open(node, from), self.feed(&manager));
+        let (handle, open, feed) = (self.handle.clone(), self.streams.open(node, from), self.feed(&manager));
         let held = Held { generation: LogIndex(r.have_generation), digest: r.have_digest };
         let (sent, level) = (Sent::new(held, state.applied), state.level);
         tasks::detached("assignments of one agent", async move {
             tokio::select! {
-                () = assignments::send(open, place, sent, feed, seat.vacated(), tx) => {}
+                () = assignments::send(open, place, sent, feed, handle.vacated(), tx) => {}
                 never = describe_at_its_level(manager, node, from, description, level) => match never {},
             }
         });
@@ -146,7 +147,7 @@ impl Dispatcher for Dispatch {
     }
 
     async fn heartbeat(&self, request: Request<pb::HeartbeatRequest>) -> Result<Response<pb::HeartbeatReply>, Status> {
-        let manager = self.seat.manager()?;
+        let manager = self.handle.manager()?;
         let node = peer::node(&request)?.node;
         let known = |state: &State| state.nodes.contains_key(&node);
         let (known_here, nodes) = {
@@ -168,7 +169,7 @@ impl Dispatcher for Dispatch {
         &self,
         request: Request<pb::ReportStatusRequest>,
     ) -> Result<Response<pb::ReportStatusReply>, Status> {
-        let manager = self.seat.manager()?;
+        let manager = self.handle.manager()?;
         let node = peer::node(&request)?.node;
         let _turn = self.intake.begin(node).await?;
         let state = manager.consensus.state().borrow().clone();
@@ -180,7 +181,7 @@ impl Dispatcher for Dispatch {
     }
 
     async fn leave(&self, request: Request<pb::DepartureRequest>) -> Result<Response<pb::DepartureReply>, Status> {
-        let manager = self.seat.manager()?;
+        let manager = self.handle.manager()?;
         let node = peer::node(&request)?.node;
         let gone = request.into_inner().gone;
         if gone && is_half_a_member(&manager, node) {
@@ -196,7 +197,7 @@ impl Dispatcher for Dispatch {
         &self,
         request: Request<pb::AwaitDepartureRequest>,
     ) -> Result<Response<pb::AwaitDepartureReply>, Status> {
-        self.departed(&self.seat.manager()?, LogIndex(request.into_inner().index)).await;
+        self.departed(&self.handle.manager()?, LogIndex(request.into_inner().index)).await;
         Ok(Response::new(pb::AwaitDepartureReply {}))
     }
 
@@ -204,7 +205,7 @@ impl Dispatcher for Dispatch {
         &self,
         request: Request<pb::AwaitDepartureRequest>,
     ) -> Result<Response<pb::AwaitDepartureReply>, Status> {
-        self.departed_here(&self.seat.manager()?, LogIndex(request.into_inner().index)).await;
+        self.departed_here(&self.handle.manager()?, LogIndex(request.into_inner().index)).await;
         Ok(Response::new(pb::AwaitDepartureReply {}))
     }
 
@@ -212,7 +213,7 @@ impl Dispatcher for Dispatch {
         &self,
         request: Request<pb::RelayHeartbeatsRequest>,
     ) -> Result<Response<pb::RelayHeartbeatsReply>, Status> {
-        let manager = self.seat.manager()?;
+        let manager = self.handle.manager()?;
         let relaying = peer::manager(&request)?.node;
         if !manager.consensus.leadership().borrow().is_self {
             return Err(Status::failed_precondition("this manager does not lead"));
@@ -228,7 +229,7 @@ impl Dispatcher for Dispatch {
     }
 
     async fn get_files(&self, request: Request<pb::GetFilesRequest>) -> Result<Response<pb::GetFilesReply>, Status> {
-        let manager = self.seat.manager()?;
+        let manager = self.handle.manager()?;
         let node = peer::node(&request)?.node;
         let task = TaskId(request.into_inner().task);
         let here = manager.consensus.state().borrow().clone();
@@ -241,7 +242,7 @@ impl Dispatcher for Dispatch {
     }
 
     async fn get_login(&self, request: Request<pb::GetLoginRequest>) -> Result<Response<pb::GetLoginReply>, Status> {
-        let manager = self.seat.manager()?;
+        let manager = self.handle.manager()?;
         // A pull may follow a login at once, and this member may be behind. But pulls also go on without a quorum.
         let newest = timeout(READ_PATIENCE, manager.consensus.read()).await.ok().and_then(Result::ok);
         let state = newest.unwrap_or_else(|| manager.consensus.state().borrow().clone());
@@ -253,7 +254,7 @@ impl Dispatcher for Dispatch {
         request: Request<pb::FindNeededImagesRequest>,
     ) -> Result<Response<pb::FindNeededImagesReply>, Status> {
         // A member that is behind would not know the newest versions.
-        let state = self.seat.manager()?.consensus.read().await.map_err(refused)?;
+        let state = self.handle.manager()?.consensus.read().await.map_err(refused)?;
         Ok(Response::new(pb::FindNeededImagesReply { ids: images::needed(&state, request.into_inner().images) }))
     }
 
@@ -261,13 +262,13 @@ impl Dispatcher for Dispatch {
         &self,
         _: Request<pb::OfferedUnlockKeyRequest>,
     ) -> Result<Response<pb::OfferedUnlockKeyReply>, Status> {
-        let key = self.seat.offered_key().map(|key| key.to_string()).unwrap_or_default();
+        let key = self.handle.offered_key().map(|key| key.to_string()).unwrap_or_default();
         Ok(Response::new(pb::OfferedUnlockKeyReply { key }))
     }
 
     async fn get_epoch(&self, request: Request<pb::GetEpochRequest>) -> Result<Response<pb::GetEpochReply>, Status> {
         let node = peer::node(&request)?.node;
-        let state = self.seat.manager()?.consensus.state().borrow().clone();
+        let state = self.handle.manager()?.consensus.state().borrow().clone();
         let (epoch, is_member) = (state.applied.epoch().0, state.nodes.contains_key(&node));
         Ok(Response::new(pb::GetEpochReply { epoch, is_member }))
     }
@@ -354,7 +355,7 @@ async fn describe(
         Some(true) => Ok(()),
         Some(false) => {
             let state = manager.consensus.state().borrow().clone();
-            claims::check(&state, Some(node), from.ip(), &description).map_err(refused)?;
+            addresses::check(&state, Some(node), from.ip(), &description).map_err(refused)?;
             let command = Command::DescribeNode { node, description };
             propose(manager, command).await?;
             let state = manager.consensus.state().borrow().clone();

@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
 use super::intake::Rows;
-use crate::{Seat, propose::propose};
+use crate::{ManagerHandle, propose::propose};
 
 /// Reports that arrive within this time share a log entry.
 const WINDOW: Duration = Duration::from_millis(10);
@@ -28,11 +28,11 @@ type Done = oneshot::Sender<Result<(), Status>>;
 pub(super) struct Reports(mpsc::Sender<(Rows, Done)>);
 
 impl Reports {
-    pub(super) fn new(seat: Seat, tasks: &Tasks) -> Self {
+    pub(super) fn new(handle: ManagerHandle, tasks: &Tasks) -> Self {
         let (tx, rx) = mpsc::channel(WAITING);
         let shutdown = tasks.shutdown();
         tasks.forever("folding of reports", async move {
-            shutdown.run_until_cancelled(fold(seat, rx)).await;
+            shutdown.run_until_cancelled(fold(handle, rx)).await;
         });
         Self(tx)
     }
@@ -46,7 +46,7 @@ impl Reports {
     }
 }
 
-async fn fold(seat: Seat, mut queue: mpsc::Receiver<(Rows, Done)>) {
+async fn fold(handle: ManagerHandle, mut queue: mpsc::Receiver<(Rows, Done)>) {
     while let Some((mut rows, done)) = queue.recv().await {
         let mut waiting = vec![done];
         tokio::time::sleep(WINDOW).await;
@@ -59,7 +59,7 @@ async fn fold(seat: Seat, mut queue: mpsc::Receiver<(Rows, Done)>) {
             rows.volumes.extend(more.volumes);
             waiting.push(done);
         }
-        let outcome = write(&seat, rows).await;
+        let outcome = write(&handle, rows).await;
         for done in waiting {
             // This fails if the agent has disconnected. It then repeats the report.
             let _ = done.send(outcome.clone());
@@ -79,8 +79,8 @@ fn bytes(rows: &Rows) -> usize {
     tasks.chain(containers).chain(volumes).chain(pulls).sum()
 }
 
-async fn write(seat: &Seat, rows: Rows) -> Result<(), Status> {
-    let manager = seat.manager()?;
+async fn write(handle: &ManagerHandle, rows: Rows) -> Result<(), Status> {
+    let manager = handle.manager()?;
     // Volumes come before the tasks that created them: a task that is replaced has to find its data.
     if !(rows.containers.is_empty() && rows.volumes.is_empty()) {
         propose(&manager, Command::ReportContainers { reports: rows.containers, volumes: rows.volumes }).await?;

@@ -1,14 +1,16 @@
 //! Every call with every kind of certificate.
 
+use shoal_manager::{
+    access,
+    ca::{self, Ca, service},
+    membership::bootstrap,
+};
+
 use crate::stage::{Stage, asking};
 #[allow(dead_code, reason = "each of the test programs uses a part of it")]
 use shoal_common::{
     NodeId, Timestamp,
     node::{Liveness, Role},
-};
-use shoal_manager::{
-    access, authority, bootstrap,
-    ca::{self, Ca},
 };
 use shoal_proto::{
     Call, Who,
@@ -170,8 +172,8 @@ async fn a_worker_answers_its_managers_only() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     let incoming = Incoming::new(listener, worker.clone(), CancellationToken::new());
-    let known = access::Known::new(shoal_manager::seat().1, Arc::new(|node| node == NodeId(1)));
-    let nothing = authority::service(shoal_manager::seat().1);
+    let known = access::Known::new(shoal_manager::handle().1, Arc::new(|node| node == NodeId(1)));
+    let nothing = service::service(shoal_manager::handle().1);
     let server = incoming::server().layer(access::Guard::new(known)).add_service(nothing);
     tokio::spawn(server.serve_with_incoming(incoming));
 

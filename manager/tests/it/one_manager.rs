@@ -1,12 +1,13 @@
 //! A manager on loopback: hosts join, get certificates, receive their tasks and report on them.
 
+use shoal_manager::ca::{self, service};
+
 use crate::stage::{Stage, asking};
 #[allow(dead_code, reason = "each of the test programs uses a part of it")]
 use shoal_common::{
     NodeId,
     node::{Liveness, Role},
 };
-use shoal_manager::{authority, ca};
 use shoal_proto::pb::{self, assignments_reply::Kind, certificate_authority_client::CertificateAuthorityClient};
 use shoal_rt::{Expect, Incoming, JoinToken, connect::connect_joiner};
 use shoal_state::{Command, State};
@@ -130,7 +131,7 @@ async fn a_workers_certificate_does_not_pass_for_a_manager() {
     let _stops = shutdown.clone().drop_guard();
     let incoming = Incoming::new(listener, worker.clone(), shutdown);
     tokio::spawn(
-        Server::builder().add_service(authority::service(shoal_manager::seat().1)).serve_with_incoming(incoming),
+        Server::builder().add_service(service::service(shoal_manager::handle().1)).serve_with_incoming(incoming),
     );
     assert!(shoal_rt::connect(addr, Expect::AnyManager, &worker).await.is_err());
     assert!(shoal_rt::connect(addr, Expect::Node(worker.current().node), &worker).await.is_ok());

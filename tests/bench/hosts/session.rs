@@ -1,5 +1,5 @@
 //! A simulated host's session with a manager, with the same calls, timeouts and choice of managers as in
-//! `agent/src/session.rs`. Change both together, or the benchmark measures something that does not exist.
+//! `agent/src/session/mod.rs`. Change both together, or the benchmark measures something that does not exist.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},

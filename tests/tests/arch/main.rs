@@ -296,7 +296,7 @@ const MAY_SPAWN: &[(&str, &str)] = &[
     ("agent/src/resolver/ports/mod.rs", "the resolver's process: one published port"),
     ("agent/src/resolver/ports/relay.rs", "the resolver's process: one connection"),
     ("agent/src/resolver/server.rs", "the resolver's process: one client"),
-    ("agent/src/sessions/process.rs", "one session of one client"),
+    ("agent/src/api/containers/process.rs", "one session of one client"),
     ("common/rt/src/incoming.rs", "the stream of connections ends with it, and so does the server, which has an owner"),
     ("common/rt/src/tasks.rs", "the owner"),
     ("manager/raft/src/failure.rs", "the owner in this crate: `Failure::own` reports a panic"),

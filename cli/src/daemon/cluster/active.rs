@@ -2,7 +2,7 @@
 
 use shoal_agent::{Agent, Membership};
 use shoal_common::{NodeId, node::NodeDescription};
-use shoal_manager::{Manager, access, authority, dispatcher};
+use shoal_manager::{Manager, access, ca::service, dispatcher};
 use shoal_rt::{Credentials, Incoming, Tasks, apart, incoming, tasks::Outcome};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::net::TcpListener;
@@ -39,7 +39,7 @@ impl Cluster {
         listener: TcpListener,
         opened: Option<Manager>,
     ) -> Active {
-        self.seats.set_member(true);
+        self.handles.set_member(true);
         let tasks = Tasks::new(self.fatal.clone());
         let membership =
             Membership { credentials: credentials.clone(), description, managers: joined.managers.clone() };
@@ -50,7 +50,7 @@ impl Cluster {
             Some(told) => told.managers.contains_key(&node),
             None => first.contains_key(&node),
         };
-        let known = access::Known::new(self.seats.clone(), Arc::new(is_manager));
+        let known = access::Known::new(self.handles.clone(), Arc::new(is_manager));
         let threads = self.threads.clone();
         let incoming::Divided { calls, raft, heartbeats } =
             Incoming::divided(listener, credentials.clone(), tasks.shutdown(), threads);
@@ -59,10 +59,10 @@ impl Cluster {
         tasks.forever("closing of connections", async move {
             ended.run_until_cancelled(departed).await;
         });
-        let dispatcher = dispatcher::service(self.seats.clone(), self.heard.clone(), &tasks);
+        let dispatcher = dispatcher::service(self.handles.clone(), self.heard.clone(), &tasks);
         let server = incoming::server()
             .layer(access::Guard::new(known.clone()))
-            .add_service(self.seats.raft_service())
+            .add_service(self.handles.raft_service())
             // For the heartbeats that other managers relay.
             .add_service(dispatcher.clone())
             .serve_with_incoming_shutdown(raft, tasks.shutdown().cancelled_owned());
@@ -75,8 +75,8 @@ impl Cluster {
         let server = incoming::server()
             .layer(access::Guard::new(known))
             .add_service(dispatcher)
-            .add_service(authority::service(self.seats.clone()))
-            .add_service(shoal_manager::api::for_hosts(self.seats.clone()))
+            .add_service(service::service(self.handles.clone()))
+            .add_service(shoal_manager::api::for_hosts(self.handles.clone()))
             .add_service(shoal_agent::logs_service(self.host.clone()))
             .add_service(shoal_agent::containers_service(self.host.clone()))
             .add_service(disk::service(self.disk.clone()))
@@ -86,8 +86,8 @@ impl Cluster {
             config: self.config.clone(),
             credentials: credentials.clone(),
             agent: agent.clone(),
-            seat: self.seat.clone(),
-            seats: self.seats.clone(),
+            handle: self.handle.clone(),
+            handles: self.handles.clone(),
             heard: self.heard.clone(),
             raft_threads: self.threads.raft.clone(),
             tasks: tasks.clone(),

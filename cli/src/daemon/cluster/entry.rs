@@ -76,7 +76,7 @@ impl Cluster {
         let present = self.activate(Credentials::new(identity), joined, description, listener, None);
         if who.1 == Role::Manager && !self.is_heard().await {
             let (credentials, agent) = (present.credentials.clone(), present.agent.clone());
-            let seated = self.seats.manager();
+            let seated = self.handles.manager();
             present.end().await;
             // Now nobody can reach it any more. If the leader just has, this host may be a voter that the others need.
             if seated.is_ok_and(|manager| manager.consensus.leadership().borrow().has_members()) {
@@ -99,8 +99,8 @@ impl Cluster {
     /// Waits until the leader has reached this new manager. Only the leader can write the first entry of its log.
     async fn is_heard(&self) -> bool {
         let heard = async {
-            let mut seat = self.seat.subscribe();
-            let seated = seat.wait_for(Option::is_some).await.ok().and_then(|seat| seat.clone());
+            let mut handle = self.handle.subscribe();
+            let seated = handle.wait_for(Option::is_some).await.ok().and_then(|handle| handle.clone());
             let Some(manager) = seated else { return };
             let mut leadership = manager.consensus.leadership();
             // An error means that the Raft member has ended: the leader cannot reach it any more.

@@ -6,9 +6,11 @@ use shoal_common::{
 };
 use shoal_manager::{
     NO_CLUSTER,
-    backup::Backup,
-    bootstrap::{self, Restoring},
-    epoch::{self, Survey},
+    membership::{
+        backup::Backup,
+        bootstrap::{self, Restoring},
+        epoch::{self, Survey},
+    },
 };
 use shoal_rt::{Credentials, apart, incoming};
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
@@ -36,7 +38,7 @@ impl Cluster {
         let mut active = self.active.lock().await;
         let refused = |why: String| Err(Status::failed_precondition(why));
         let Some(present) = active.as_ref() else {
-            return refused(self.seats.fault().map_or_else(|| NO_CLUSTER.to_owned(), |fault| fault.why));
+            return refused(self.handles.fault().map_or_else(|| NO_CLUSTER.to_owned(), |fault| fault.why));
         };
         let credentials = present.credentials.clone();
         let (node, role) = (credentials.current().node, credentials.current().role);
@@ -58,7 +60,7 @@ impl Cluster {
         others.remove(&node);
         let (survey, has_quorum) = tokio::join!(epoch::survey(&credentials, others.clone()), self.has_quorum());
         let present_epoch = LogIndex(present.agent.status().generation.0).epoch();
-        may_continue(&others, &survey, self.seats.manager().is_ok(), present_epoch)
+        may_continue(&others, &survey, self.handles.manager().is_ok(), present_epoch)
             .map_err(Status::failed_precondition)?;
         if has_quorum {
             return refused(format!("the managers have a quorum, {NOTHING_TO_RECOVER}"));
@@ -92,7 +94,7 @@ impl Cluster {
                 return Err(failed(error));
             }
         }
-        self.seats.settled().await;
+        self.handles.settled().await;
         let [worker_token, manager_token] = alone?;
         let (workers, removed): (BTreeMap<_, _>, BTreeMap<_, _>) =
             others.into_iter().partition(|(other, _)| survey.answering.contains(other));
@@ -103,7 +105,7 @@ impl Cluster {
 
     /// Asks Raft. A host whose demotion is not complete still votes, although it is no manager in the state.
     async fn has_quorum(&self) -> bool {
-        let Ok(manager) = self.seats.manager() else { return false };
+        let Ok(manager) = self.handles.manager() else { return false };
         timeout(READ_WITHIN, manager.consensus.read()).await.is_ok_and(|read| read.is_ok())
     }
 

@@ -30,21 +30,21 @@ use std::{
 use tonic::{Request, Response, Status, transport::Channel};
 
 use super::asker::Asker;
-use crate::{Manager, Seat, peer};
+use crate::{Manager, ManagerHandle, peer};
 
-pub use own::Own;
+pub use own::LocalContainers;
 
 /// Connects to some manager, for a host that is not one.
-pub type Beyond = Arc<dyn Fn() -> BoxFuture<'static, Result<Channel, Status>> + Send + Sync>;
+pub type ManagerDialer = Arc<dyn Fn() -> BoxFuture<'static, Result<Channel, Status>> + Send + Sync>;
 
 /// The service for the host's own users.
-pub fn local(seat: Seat, beyond: Beyond, own: Own) -> HostControlServer<HostControl> {
-    sized(HostControl { seat, local: Some(Local { beyond, own, silent: AtomicBool::new(false) }) })
+pub fn local(handle: ManagerHandle, beyond: ManagerDialer, own: LocalContainers) -> HostControlServer<HostControl> {
+    sized(HostControl { handle, local: Some(Local { beyond, own, silent: AtomicBool::new(false) }) })
 }
 
 /// The service for other hosts, which are identified by their certificates.
-pub fn for_hosts(seat: Seat) -> HostControlServer<HostControl> {
-    sized(HostControl { seat, local: None })
+pub fn for_hosts(handle: ManagerHandle) -> HostControlServer<HostControl> {
+    sized(HostControl { handle, local: None })
 }
 
 fn sized(service: HostControl) -> HostControlServer<HostControl> {
@@ -54,14 +54,14 @@ fn sized(service: HostControl) -> HostControlServer<HostControl> {
 }
 
 pub struct HostControl {
-    seat: Seat,
+    handle: ManagerHandle,
     /// Set if it serves the host's own users.
     local: Option<Local>,
 }
 
 struct Local {
-    beyond: Beyond,
-    own: Own,
+    beyond: ManagerDialer,
+    own: LocalContainers,
     /// The managers did not answer the last request in time.
     silent: AtomicBool,
 }
@@ -75,14 +75,14 @@ impl std::fmt::Debug for HostControl {
 /// Where a request is answered.
 enum Place {
     Here(Manager, Asker),
-    Beyond(HostControlClient<Channel>),
+    Forwarded(HostControlClient<Channel>),
 }
 
 impl HostControl {
     async fn place<T>(&self, request: &Request<T>) -> Result<Place, Status> {
         let seated = match &self.local {
-            Some(_) => self.seat.manager_once_known().await,
-            None => self.seat.manager(),
+            Some(_) => self.handle.manager_once_known().await,
+            None => self.handle.manager(),
         };
         match (seated, &self.local) {
             (Ok(manager), Some(_)) => {
@@ -102,7 +102,7 @@ impl HostControl {
                 let client = HostControlClient::new((local.beyond)().await?)
                     .max_decoding_message_size(MAX_MESSAGE_BYTES)
                     .max_encoding_message_size(MAX_MESSAGE_BYTES);
-                Ok(Place::Beyond(client))
+                Ok(Place::Forwarded(client))
             }
             (Err(status), None) => Err(status),
         }
@@ -113,7 +113,7 @@ macro_rules! answer {
     ($self:ident, $request:ident, $method:ident, $call:path) => {
         match $self.place(&$request).await? {
             Place::Here(manager, asker) => Ok(Response::new($call(&manager, asker, $request.into_inner()).await?)),
-            Place::Beyond(mut client) => client.$method($request.into_inner()).await.map_err(passed_on),
+            Place::Forwarded(mut client) => client.$method($request.into_inner()).await.map_err(passed_on),
         }
     };
 }
@@ -176,7 +176,7 @@ impl host_control_server::HostControl for HostControl {
     async fn watch_events(&self, r: Request<pb::WatchEventsRequest>) -> Answer<events::Events> {
         let events = match self.place(&r).await? {
             Place::Here(manager, asker) => events::watch(&manager, asker, r.into_inner()).await?,
-            Place::Beyond(mut client) => {
+            Place::Forwarded(mut client) => {
                 let events = client.watch_events(r.into_inner()).await.map_err(passed_on)?.into_inner();
                 events.map_err(passed_on).boxed()
             }

@@ -17,7 +17,7 @@ use tonic::{Code, Response};
 use super::Answer;
 
 /// Everything that the host knows about its containers without asking a manager. `None` if it never had an assignment.
-pub type Own = Arc<dyn Fn() -> BoxFuture<'static, Option<pb::ListContainersReply>> + Send + Sync>;
+pub type LocalContainers = Arc<dyn Fn() -> BoxFuture<'static, Option<pb::ListContainersReply>> + Send + Sync>;
 
 /// How long managers may take to answer before the host lists its containers itself: about as long as an election.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -30,7 +30,7 @@ const LESS_PATIENCE: Duration = Duration::from_millis(500);
 pub(super) async fn unless_answered(
     answer: impl Future<Output = Answer<pb::ListContainersReply>>,
     asked: &pb::ListContainersRequest,
-    own: &Own,
+    own: &LocalContainers,
     silent: &AtomicBool,
 ) -> Answer<pb::ListContainersReply> {
     let mut answer = pin!(answer);
@@ -127,7 +127,7 @@ mod tests {
         knows: bool,
         silent: &AtomicBool,
     ) -> (Result<String, Code>, Duration) {
-        let own: Own = Arc::new(move || Box::pin(ready(knows.then(known))));
+        let own: LocalContainers = Arc::new(move || Box::pin(ready(knows.then(known))));
         let begun = Instant::now();
         let told = unless_answered(answer, asked, &own, silent).await;
         (told.map(|r| r.into_inner().known_by).map_err(|s| s.code()), begun.elapsed())

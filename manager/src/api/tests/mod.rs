@@ -18,11 +18,11 @@ use super::{
 
 #[tokio::test]
 async fn a_host_that_is_not_a_manager_says_so() {
-    let (_fills, seat) = crate::seat();
-    seat.set_known();
-    let control = super::Control { seat };
+    let (_fills, handle) = crate::handle();
+    handle.set_known();
+    let control = super::Control { handle };
     for (is_member, why) in [(false, "this host is in no cluster"), (true, "this host is not a manager")] {
-        control.seat.set_member(is_member);
+        control.handle.set_member(is_member);
         let refused = control.list_tasks(Request::new(pb::ListTasksRequest::default())).await.unwrap_err();
         assert_eq!(refused.code(), Code::FailedPrecondition);
         assert!(refused.message().starts_with(why), "{refused}");
@@ -32,14 +32,14 @@ async fn a_host_that_is_not_a_manager_says_so() {
 #[tokio::test]
 async fn a_call_waits_while_the_daemon_still_reads_its_log() {
     for fault in [None, Some("E-LOG-DAMAGED: it cannot be read")] {
-        let (_fills, seat) = crate::seat();
-        seat.set_member(true);
-        let control = super::Control { seat: seat.clone() };
+        let (_fills, handle) = crate::handle();
+        handle.set_member(true);
+        let control = super::Control { handle: handle.clone() };
         let mut answer = control.list_tasks(Request::new(pb::ListTasksRequest::default()));
         assert!(futures::poll!(&mut answer).is_pending(), "it is not known yet what this host is");
         match fault {
-            None => seat.set_known(),
-            Some(why) => seat.set_fault(Some(crate::Fault { why: why.to_owned(), lasting: true })),
+            None => handle.set_known(),
+            Some(why) => handle.set_fault(Some(crate::Fault { why: why.to_owned(), lasting: true })),
         }
         let refused = answer.await.unwrap_err();
         assert!(refused.message().contains(fault.unwrap_or("this host is not a manager")), "{refused}");

@@ -18,8 +18,8 @@ use tonic::{Code, Request, Response, Status};
 use crate::{
     Manager,
     api::Control,
-    bootstrap::{self, Founding},
     ca::{self, Ca},
+    membership::bootstrap::{self, Founding},
 };
 
 /// The lines of each task.
@@ -52,11 +52,11 @@ impl Stage {
             availability: Availability::Active,
         };
         let manager = bootstrap::found(dir.path(), founding).await.unwrap().manager;
-        let (seated, seat) = crate::seat();
+        let (seated, handle) = crate::handle();
         seated.send_replace(Some(manager.clone()));
         let shutdown = CancellationToken::new();
         let stage = Stage {
-            control: Control { seat },
+            control: Control { handle },
             manager,
             addr,
             listener: std::sync::Mutex::new(Some(listener)),

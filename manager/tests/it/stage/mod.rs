@@ -6,9 +6,10 @@ use shoal_common::{
     service::Amount,
 };
 use shoal_manager::{
-    Heard, Manager, access, api, authority,
-    bootstrap::{self, Founding},
-    ca, dispatcher, leader,
+    Heard, Manager, access, api,
+    ca::{self, service},
+    dispatcher, leader,
+    membership::bootstrap::{self, Founding},
 };
 use shoal_proto::pb::{
     self, certificate_authority_client::CertificateAuthorityClient, dispatcher_client::DispatcherClient,
@@ -49,21 +50,21 @@ impl Stage {
             availability: Availability::Active,
         };
         let founded = bootstrap::found(dir.path(), founding).await.unwrap();
-        let (seat, seats) = shoal_manager::seat();
+        let (handle, handles) = shoal_manager::handle();
         let tasks = Tasks::new(Fatal::default());
         let shutdown = tasks.shutdown();
         let heard = Heard::default();
-        seat.send_replace(Some(founded.manager.clone()));
+        handle.send_replace(Some(founded.manager.clone()));
         let incoming = Incoming::new(listener, founded.manager.credentials.clone(), shutdown.clone());
         let connections = incoming.connections();
-        let known = access::Known::new(seats.clone(), Arc::new(|_| false));
+        let known = access::Known::new(handles.clone(), Arc::new(|_| false));
         tokio::spawn(access::close_departed(known.clone(), connections.clone()));
         let server = incoming::server()
             .layer(access::Guard::new(known))
-            .add_service(seats.raft_service())
-            .add_service(authority::service(seats.clone()))
-            .add_service(api::for_hosts(seats.clone()))
-            .add_service(dispatcher::service(seats, heard.clone(), &tasks))
+            .add_service(handles.raft_service())
+            .add_service(service::service(handles.clone()))
+            .add_service(api::for_hosts(handles.clone()))
+            .add_service(dispatcher::service(handles, heard.clone(), &tasks))
             .serve_with_incoming_shutdown(incoming, shutdown.clone().cancelled_owned());
         tokio::spawn(server);
         tasks.forever("leader", leader::run(founded.manager.clone(), heard, tasks.clone()));
@@ -73,7 +74,7 @@ impl Stage {
             connections,
             worker_token: founded.worker_token,
             manager_token: founded.manager_token,
-            _seat: seat,
+            _seat: handle,
             _stops: shutdown.drop_guard(),
             _dir: dir,
         }

@@ -6,7 +6,8 @@ use shoal_state::{Command, Proposal, RequestId};
 
 use tonic::Status;
 
-use crate::{Manager, quorum, refused};
+use super::quorum;
+use crate::{Manager, refused};
 
 impl Manager {
     /// Whether there are other managers that can demote this one. Refuses if they would lose their quorum.

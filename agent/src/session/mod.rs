@@ -1,5 +1,10 @@
 //! The agent's session with the managers: with one of them at a time, and with the next one when that fails.
 
+pub(crate) mod departures;
+mod removal;
+pub(crate) mod report;
+pub(crate) mod stall;
+
 use rand::seq::SliceRandom;
 use shoal_common::{
     Generation, Mtu, NodeId,
@@ -24,8 +29,12 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, transport::Channel};
 
 use crate::{
-    converged::Converged, departures::Departures, files::Manager, memory::Memory, removal::Removal, report::Reports,
-    stall::Stall, surroundings::Surroundings, volumes::VolumesTold,
+    files::Manager,
+    network::progress::Converged,
+    session::{departures::Departures, removal::Removal, report::Reports, stall::Stall},
+    store::Memory,
+    surroundings::Surroundings,
+    volumes::VolumesTold,
 };
 
 /// How long a manager may take to say that no host sends to a task any more.

@@ -4,7 +4,8 @@ use shoal_common::{NodeId, node::Liveness};
 use shoal_state::State;
 use std::collections::BTreeMap;
 
-use crate::{Manager, api::status::Refusal, epoch};
+use super::epoch;
+use crate::{Manager, api::status::Refusal};
 
 /// What is wrong with each manager that cannot be relied on now. `state` has just been read, so this manager knows which
 /// others the leader cannot reach. It also asks the rest, because the leader needs seconds to notice a loss.

@@ -9,7 +9,8 @@ use shoal_kernel::OpError;
 use shoal_plan::{Ns, Trouble};
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{containers, tunnels};
+use super::tunnels;
+use crate::containers;
 
 /// The result of the reconciler's last pass.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

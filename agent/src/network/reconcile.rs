@@ -32,16 +32,17 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+use super::{
+    check::Check,
+    debounce::Settle,
+    ports::Ports,
+    progress::{Converged, Failure},
+    scope, tunnels,
+};
 use crate::{
     Host,
-    check::Check,
     containers::{self, Namespaces},
-    converged::{Converged, Failure},
-    ports::Ports,
-    scope,
     session::Found,
-    settle::Settle,
-    tunnels,
 };
 
 /// How often everything is observed. This finds what the kernel does not report: changed sysctls, and lost

@@ -23,13 +23,8 @@ use std::{
 use tokio::net::TcpStream;
 use tonic::{Request, Response, Status};
 
-use crate::{
-    Manager, Seat,
-    ca::{self, Ca},
-    claims, peer,
-    propose::propose_once,
-    refused, removed,
-};
+use super::{Ca, addresses as claims};
+use crate::{Manager, ManagerHandle, ca, peer, propose::propose_once, refused, removed};
 
 /// How many wrong secrets an address may send before it has to wait. A secret has 128 bits, so this only protects the
 /// log and the managers' time. A caller with the right secret never waits.
@@ -42,12 +37,12 @@ const REACH_LIMIT: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub struct Authority {
-    seat: Seat,
+    seat: ManagerHandle,
     wrong: Mutex<Buckets<IpAddr>>,
     asked: Mutex<Buckets<()>>,
 }
 
-pub fn service(seat: Seat) -> CertificateAuthorityServer<Authority> {
+pub fn service(seat: ManagerHandle) -> CertificateAuthorityServer<Authority> {
     let (wrong, asked) = (Mutex::new(Buckets::new(WRONG)), Mutex::new(Buckets::new(ASKED)));
     CertificateAuthorityServer::new(Authority { seat, wrong, asked })
 }

@@ -8,8 +8,8 @@ use shoal_plan::Ns;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Reconciler;
-use crate::{
-    converged::{Converged, needs},
+use crate::network::{
+    progress::{Converged, needs},
     tunnels,
 };
 

@@ -16,11 +16,11 @@ use std::{
 };
 use tonic::{Status, transport::Channel};
 
+use super::{backup::Backup, epoch};
 use crate::{
     Manager,
-    backup::Backup,
     ca::{self, Ca},
-    epoch, refused,
+    refused,
 };
 
 /// Node ids come from the log, which begins with this one.
@@ -334,8 +334,8 @@ pub(crate) mod tests {
     async fn a_restored_cluster_keeps_its_tokens_and_has_a_new_manager() {
         let state = founded_state();
         let mut bytes = Vec::new();
-        crate::backup::write(&state, clock::now(), &mut bytes).unwrap();
-        let backup = crate::backup::read(&bytes[..]).unwrap();
+        crate::membership::backup::write(&state, clock::now(), &mut bytes).unwrap();
+        let backup = crate::membership::backup::read(&bytes[..]).unwrap();
         let restoring = Restoring::new(backup, founding().description, Availability::Active).unwrap();
         let node = restoring.node;
         assert_ne!(node, FIRST);

@@ -16,7 +16,8 @@ use shoal_rt::Peer;
 use shoal_runtime::{ContainerState, Error, ExecConfig};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::{Host, containers, logs, volumes};
+use super::logs;
+use crate::{Host, containers, volumes};
 
 pub(crate) use waiting::{Waiter, Waiting};
 

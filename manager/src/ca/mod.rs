@@ -3,6 +3,9 @@
 //! Only the public key of a signing request is used. The names in a certificate are decided here (see
 //! [`shoal_rt::peer`]).
 
+pub(crate) mod addresses;
+pub mod service;
+
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, SerialNumber,

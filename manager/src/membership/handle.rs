@@ -33,7 +33,7 @@ pub struct Manager {
 
 /// Every service of the manager has one, so that the server never has to restart.
 #[derive(Debug, Clone)]
-pub struct Seat {
+pub struct ManagerHandle {
     manager: watch::Receiver<Option<Manager>>,
     fault: Arc<watch::Sender<Option<Fault>>>,
     /// Whether the daemon has determined what this host is. At its start it has to read its files first.
@@ -55,10 +55,10 @@ pub struct Fault {
     pub lasting: bool,
 }
 
-/// An empty seat, and the sender that fills it. Whether it stays empty is unknown until [`Seat::set_known`].
-pub fn seat() -> (watch::Sender<Option<Manager>>, Seat) {
+/// An empty seat, and the sender that fills it. Whether it stays empty is unknown until [`ManagerHandle::set_known`].
+pub fn handle() -> (watch::Sender<Option<Manager>>, ManagerHandle) {
     let (tx, rx) = watch::channel(None);
-    let seat = Seat {
+    let seat = ManagerHandle {
         manager: rx,
         fault: Arc::new(watch::Sender::new(None)),
         known: Arc::new(watch::Sender::new(false)),
@@ -69,7 +69,7 @@ pub fn seat() -> (watch::Sender<Option<Manager>>, Seat) {
     (tx, seat)
 }
 
-impl Seat {
+impl ManagerHandle {
     /// The Raft service for other managers. On a host that is not a manager, it answers `UNAVAILABLE`.
     pub fn raft_service(&self) -> RaftServer<shoal_raft::Server> {
         let seat = self.clone();
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn a_manager_that_reads_its_log_does_not_ask_to_be_promoted() {
-        let (_empty, seat) = seat();
+        let (_empty, seat) = handle();
         seat.set_member(true);
         for (is_opening, advice) in [(true, "try again"), (false, "shoal node promote")] {
             seat.set_opening(is_opening);

@@ -111,7 +111,7 @@ mod fuzz;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bootstrap::tests::founded_state;
+    use crate::membership::bootstrap::tests::founded_state;
 
     #[test]
     fn a_backup_is_read_as_it_was_written_and_no_changed_byte_goes_unnoticed() {

@@ -9,7 +9,10 @@ use shoal_plan::{HostFacts, Ns, Op, link_of, plan};
 use std::collections::BTreeSet;
 
 use super::{Due, Reconciler};
-use crate::{check::Checked, containers, tunnels};
+use crate::{
+    containers,
+    network::{check::Checked, tunnels},
+};
 
 impl Reconciler {
     /// The differences between the kernel and the desired world that concern one network.
