@@ -1,9 +1,10 @@
 //! Pulls the images that an update is about to need on this host, and reports when they are here.
 
 use shoal_common::{WorkloadId, assignment::Assignment, chain, pull::PullStatus};
+use shoal_image::Error;
+use shoal_image::Images;
 use shoal_proto::convert::{PullReport, Report};
 use shoal_rt::tasks::caught;
-use shoal_runtime::{Error, image::Images};
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::pin,

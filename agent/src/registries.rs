@@ -1,8 +1,8 @@
 //! The logins and settings of registries. A host asks a manager before each pull, and keeps them in memory only.
 
 use shoal_common::registry::RegistrySettings;
+use shoal_image::{Access, Credentials, Registries};
 use shoal_proto::pb;
-use shoal_runtime::image::{Access, Credentials, Registries};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},

@@ -6,8 +6,8 @@ use shoal_common::{
     condition::{Condition, Effect},
     node::NodeDescription,
 };
+use shoal_image::Space;
 use shoal_plan::{Trouble, TroubleKind};
-use shoal_runtime::image::Space;
 use std::time::Duration;
 use tokio::{
     sync::watch,

@@ -4,6 +4,7 @@
 //! The daemon loads the profile and notes it in the container's record. Each new process of the container enters it.
 
 use rustix::fs::{PROC_SUPER_MAGIC, fstatfs};
+use shoal_rt::mutex::lock;
 use std::{
     fs::{self, File},
     io::{self, Write as _},
@@ -11,8 +12,6 @@ use std::{
     process::{Command, Stdio},
     sync::Mutex,
 };
-
-use crate::locked::lock;
 
 const NAME: &str = "shoal-default";
 const PROFILE: &str = include_str!("apparmor.profile");

@@ -44,13 +44,6 @@ pub(crate) fn container(dir: &Path, container: &Path, why: &str) -> Result<SetAs
     Ok(SetAside { path, why: why.to_owned() })
 }
 
-/// Moves a file to `dir`.
-pub(crate) fn file(dir: &Path, file: &Path, why: &str) -> Result<PathBuf, Error> {
-    let path = durable::set_aside_in(file, dir).map_err(Error::Durable)?;
-    tracing::error!(from = %file.display(), to = %path.display(), why, "a file cannot be read: it was set aside");
-    Ok(path)
-}
-
 /// Renames a file within its directory.
 pub(crate) fn in_place(file: &Path, why: &str) -> Result<(), Error> {
     let path = durable::set_aside(file).map_err(Error::Durable)?;

@@ -9,10 +9,10 @@ use crate::Fault;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("cannot log in at {registry}: {reason}")]
-    Login { registry: String, reason: String },
-    #[error("docker-credential-{helper} gave no login: {reason}")]
-    Helper { helper: String, reason: String },
+    #[error(transparent)]
+    Image(#[from] shoal_image::Error),
+    #[error(transparent)]
+    Json(#[from] shoal_rt::json::Error),
     #[error("cannot {doing} {path}")]
     File {
         doing: &'static str,
@@ -22,39 +22,6 @@ pub enum Error {
     },
     #[error(transparent)]
     Durable(shoal_rt::durable::Error),
-    #[error("{path} is damaged: it cannot be read as {what}")]
-    Garbled {
-        what: &'static str,
-        path: PathBuf,
-        #[source]
-        source: serde_json::Error,
-    },
-    #[error(transparent)]
-    Reference(#[from] shoal_common::Invalid),
-    #[error("image {image} could not be pulled: {reason}")]
-    Pull { image: String, reason: String, is_transient: bool },
-    #[error("{0}")]
-    RegistrySettings(String),
-    #[error("image {0} is not on this host")]
-    NoSuchImage(String),
-    #[error("image {image} is in use by container {container}; remove the container first")]
-    ImageInUse { image: String, container: String },
-    #[error("this archive is not an image: {0}")]
-    NotAnImage(String),
-    #[error("layer {layer} does not match its digest: expected {expected}, got {got}")]
-    Digest { layer: String, expected: String, got: String },
-    #[error("cannot unpack {entry} of layer {layer}")]
-    Unpack {
-        layer: String,
-        entry: String,
-        #[source]
-        source: io::Error,
-    },
-    #[error(
-        "--change {0:?} is not accepted: expected CMD, ENTRYPOINT, ENV, WORKDIR, USER, EXPOSE, VOLUME, LABEL or \
-         STOPSIGNAL"
-    )]
-    Change(String),
     #[error(
         "{0:?} cannot be the id of a container: 1 to 63 of a-z, A-Z, 0-9, '-', '_' and '.', not beginning with '.'"
     )]
@@ -158,11 +125,6 @@ impl Error {
             Error::Start { fault, .. } | Error::Exec { fault, .. } => *fault,
             _ => Fault::Other,
         }
-    }
-
-    /// Whether this is a failed pull that may succeed later by itself: the registry was overloaded or out of reach.
-    pub fn is_transient(&self) -> bool {
-        matches!(self, Error::Pull { is_transient: true, .. })
     }
 
     pub(crate) fn file(doing: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Error {

@@ -15,6 +15,8 @@ use rustix::{
 };
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use shoal_image::ids::Ids;
+use shoal_rt::json;
 use std::{
     collections::BTreeMap,
     fs,
@@ -33,9 +35,7 @@ use crate::{
     failure::{Failure, os, silence},
     filter::Filter,
     frame::Frame,
-    ids::Ids,
     init::{self, Parent},
-    json,
     payload::{Confined, Payload, Streams},
     process,
     pump::{Pump, Slow},
@@ -125,13 +125,15 @@ fn is_parent_exposed(dir: &Path) -> bool {
 }
 
 fn request(dir: &Path) -> Result<Request, Failure> {
-    json::read(&dir.join(REQUEST), "a request to run a process in a container")?
+    json::read(&dir.join(REQUEST), "a request to run a process in a container")
+        .map_err(crate::Error::from)?
         .ok_or_else(|| Failure::NoRecord(dir.display().to_string()))
 }
 
 /// The specification that the container was started with.
 fn written(container: &Dir) -> Result<serde_json::Value, Failure> {
-    json::read(&container.at("config.json"), "a container's specification")?
+    json::read(&container.at("config.json"), "a container's specification")
+        .map_err(crate::Error::from)?
         .ok_or_else(|| Failure::NoRecord(container.path().display().to_string()))
 }
 

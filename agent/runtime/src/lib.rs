@@ -17,7 +17,6 @@
 //! - **While a container is being restarted, it counts as ended until `exit.json` is removed.** That happens after
 //!   everything is set up, and before the first process runs. So an end is final only if the lock is free.
 //! - **A slow client cannot stall a container**: one that reads nothing for a second is disconnected.
-//! - **An image is listed only when all its layers are complete and on disk.**
 //! - **Unreadable files are set aside and reported, never deleted** ([`SetAside`]).
 //!
 //! Known limits:
@@ -34,13 +33,11 @@
 //!   hangs up. A client that detaches announces this, and then the process continues.
 //! - A client that reads a log more slowly than it is rotated misses lines, and gets a notice with their number.
 //! - A supervisor stays in the daemon's own cgroup: under systemd the unit needs `KillMode=process`.
-//! - Compressed layers are deleted after unpacking, so an image cannot be pushed from here.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod apparmor;
 mod aside;
-mod attributes;
 mod capabilities;
 mod cgroup;
 mod client;
@@ -54,14 +51,11 @@ mod failure;
 mod filter;
 mod frame;
 mod hosts;
-mod ids;
-pub mod image;
 mod init;
-mod json;
 mod limits;
-mod locked;
 mod log;
 mod logs;
+mod merge;
 mod mounts;
 mod payload;
 mod process;
@@ -77,7 +71,6 @@ mod stats;
 mod stop;
 mod supervise;
 mod sysctl;
-mod usage;
 mod user;
 mod volumes;
 
@@ -87,12 +80,12 @@ pub use config::{
 };
 pub use error::Error;
 pub use exec::ExecConfig;
-pub use image::{Image, ImageSummary, Images, Reference};
 pub use log::{LogLine, LogStream};
 pub use logs::LogOptions;
 pub use process::boot_id;
 pub use runtime::{ContainerUsage, Export, Runtime};
 pub use session::{Session, Stdin, Terminal};
+pub use shoal_image::{Image, ImageSummary, Images, Reference};
 pub use spec::PIDS_LIMIT_DEFAULT;
 pub use stats::Stats;
 pub use supervise::supervise;

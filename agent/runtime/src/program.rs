@@ -45,7 +45,7 @@ pub(crate) fn find(name: &str, path: Option<&str>) -> Result<PathBuf, Unrunnable
 pub(crate) fn not_started(name: &str, error: &io::Error) -> Unrunnable {
     let mut refused = refusal(name, error);
     if error.raw_os_error() == Some(nix::libc::ENOEXEC) {
-        let platform = crate::image::platform::architecture();
+        let platform = shoal_image::platform::architecture();
         refused.reason += &format!("; is the image built for this host's platform, linux/{platform}?");
     }
     refused

@@ -3,7 +3,7 @@
 use rustix::{fs::FallocateFlags, io::Errno};
 use serde::{Deserialize, Serialize};
 use shoal_common::{health::Probe, name::Labels, service::Resources};
-use shoal_rt::durable;
+use shoal_rt::{durable, json};
 use std::{
     fs, io,
     os::unix::fs::FileExt as _,
@@ -14,7 +14,6 @@ use std::{
 use crate::{
     Error, aside,
     config::{Exit, Options},
-    json,
 };
 
 /// The record of a container, in its directory.
@@ -109,11 +108,11 @@ impl Dir {
     }
 
     pub(crate) fn record(&self) -> Result<Option<Record>, Error> {
-        json::read(&self.at(RECORD), "a container")
+        Ok(json::read(&self.at(RECORD), "a container")?)
     }
 
     pub(crate) fn write_record(&self, record: &Record) -> Result<(), Error> {
-        json::write(&self.at(RECORD), record)
+        Ok(json::write(&self.at(RECORD), record)?)
     }
 
     /// Whether the directory is empty because its creation was interrupted.
@@ -133,7 +132,7 @@ impl Dir {
     }
 
     pub(crate) fn write_started(&self, started: &Started) -> Result<(), Error> {
-        json::write(&self.at("state.json"), started)
+        Ok(json::write(&self.at("state.json"), started)?)
     }
 
     /// `None` also if the file is unreadable: the container has still ended.
@@ -167,7 +166,7 @@ impl Dir {
             return Ok(());
         }
         let _ = fs::remove_file(self.at(EXIT_RESERVE));
-        written
+        Ok(written?)
     }
 
     /// Writes in place, so that no new space is needed.
@@ -184,10 +183,10 @@ impl Dir {
 }
 
 /// Renames an unreadable file in its directory. From then on, it counts as absent.
-fn readable<T>(read: Result<Option<T>, Error>) -> Result<Option<T>, Error> {
+fn readable<T>(read: Result<Option<T>, json::Error>) -> Result<Option<T>, Error> {
     match read {
-        Err(Error::Garbled { path, source, .. }) => aside::in_place(&path, &source.to_string()).map(|()| None),
-        read => read,
+        Err(json::Error::Garbled { path, source, .. }) => aside::in_place(&path, &source.to_string()).map(|()| None),
+        read => Ok(read?),
     }
 }
 

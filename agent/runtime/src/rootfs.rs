@@ -1,11 +1,14 @@
 //! The root file system of a container: overlayfs with the image's layers and one writable directory.
 
-pub(crate) mod implied;
-
 use rustix::{
     fs::{CWD, Mode, OFlags, ResolveFlags, openat2},
     io::Errno,
     mount::{MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_change},
+};
+use shoal_image::{
+    ids::Ids,
+    implied,
+    paths::{create_directory, make_directory, remove},
 };
 use std::{
     collections::BTreeSet,
@@ -15,15 +18,12 @@ use std::{
     io::{self, Read},
     os::{
         fd::{AsRawFd as _, OwnedFd},
-        unix::fs::{MetadataExt as _, PermissionsExt as _},
+        unix::fs::PermissionsExt as _,
     },
-    path::{Component, Path, PathBuf},
+    path::{Path, PathBuf},
 };
 
-use crate::{
-    ids::Ids,
-    record::{Dir, Record},
-};
+use crate::record::{Dir, Record};
 
 /// `/etc/passwd` of a normal image is much smaller. This protects our memory from other images.
 const SMALL_FILE_MAX_BYTES: u64 = 1 << 20;
@@ -38,9 +38,6 @@ const OWN_FILES: [&str; 4] = ["etc/hosts", "etc/hostname", "etc/resolv.conf", ".
 /// The kernel reads one page of mount options, with the final NUL, and stacks this many lower layers (`OVL_MAX_STACK`).
 const OPTIONS_MAX_BYTES: usize = 4095;
 const LOWER_MAX: usize = 500;
-
-/// Symbolic links in one path, as in the kernel.
-const LINKS_MAX: usize = 40;
 
 /// Creates a layer with the mount points that every container needs. If an image lacks one of them, it would otherwise
 /// be created in each container's writable directory, which costs time at every start.
@@ -112,7 +109,7 @@ pub(crate) fn mount_overlay(record: &Record, dir: &Dir, ids: &Ids) -> io::Result
     let lower = lower(&record.layers)?;
     let mut others = format!("upperdir={},workdir={}", escape(&dir.at("upper"))?, escape(&dir.at("work"))?);
     if !ids.are_all() {
-        // See `overlay_attribute`.
+        // See `Ids::overlay_attribute`.
         others.push_str(",userxattr");
     }
     // With short relative names, 128 layers fit into the options. More are named by descriptors.
@@ -167,12 +164,6 @@ pub(crate) fn unmount(dir: &Dir) -> io::Result<()> {
     Ok(rustix::mount::unmount(dir.at("rootfs"), UnmountFlags::DETACH)?)
 }
 
-/// The full name of an attribute of overlayfs. `trusted` attributes need root on the host. In a user namespace, overlayfs
-/// uses `user` attributes if a mount option says so.
-pub(crate) fn overlay_attribute(ids: &Ids, name: &str) -> String {
-    format!("{}.overlay.{name}", if ids.are_all() { "trusted" } else { "user" })
-}
-
 fn mount_with(dir: &Dir, flags: MountFlags, options: &str) -> io::Result<()> {
     let options = CString::new(options).map_err(|e| io::Error::new(io::ErrorKind::InvalidInput, e))?;
     mount("overlay", dir.at("rootfs"), "overlay", flags, options.as_c_str())?;
@@ -206,57 +197,6 @@ pub(crate) fn read_small(root: &Path, path: &str) -> io::Result<String> {
     let mut bytes = Vec::new();
     file.take(SMALL_FILE_MAX_BYTES).read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
-}
-
-/// Creates a directory and its parents inside `root`, unless they exist, and returns where it is. See [`resolve`].
-pub(crate) fn make_directory(root: &Path, path: &Path) -> io::Result<PathBuf> {
-    let mut place = root.to_owned();
-    for name in &resolve(root, path)? {
-        place.push(name);
-        match fs::symlink_metadata(&place) {
-            Ok(there) if there.is_dir() => {}
-            Ok(_) => return Err(Errno::NOTDIR.into()),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => create_directory(&place)?,
-            Err(e) => return Err(e),
-        }
-    }
-    Ok(place)
-}
-
-/// Creates a directory with the mode 755, whatever the umask is. It keeps the set-group-ID bit of its parent.
-pub(crate) fn create_directory(place: &Path) -> io::Result<()> {
-    fs::create_dir(place)?;
-    fs::set_permissions(place, Permissions::from_mode(0o755 | fs::metadata(place)?.mode() & 0o2000))
-}
-
-/// Removes a file of any type.
-pub(crate) fn remove(place: &Path) -> io::Result<()> {
-    if fs::symlink_metadata(place)?.is_dir() { fs::remove_dir_all(place) } else { fs::remove_file(place) }
-}
-
-/// Where a path leads for a process with this root: a relative path without symbolic links, which need not exist. Only for
-/// trees that no other process changes meanwhile. In others, use [`open_inside`].
-pub(crate) fn resolve(root: &Path, path: &Path) -> io::Result<PathBuf> {
-    let (mut done, mut todo, mut links) = (PathBuf::new(), path.to_owned(), 0);
-    loop {
-        let mut components = todo.components();
-        let Some(first) = components.next() else { return Ok(done) };
-        let mut rest = components.as_path().to_owned();
-        match first {
-            Component::RootDir | Component::Prefix(_) => done.clear(),
-            Component::CurDir => {}
-            Component::ParentDir => drop(done.pop()),
-            Component::Normal(name) => match fs::read_link(root.join(&done).join(name)) {
-                Ok(_) if links == LINKS_MAX => return Err(Errno::LOOP.into()),
-                Ok(target) => (rest, links) = (target.join(rest), links + 1),
-                Err(e) if matches!(Errno::from_io_error(&e), Some(Errno::INVAL | Errno::NOENT | Errno::NOTDIR)) => {
-                    done.push(name);
-                }
-                Err(e) => return Err(e),
-            },
-        }
-        todo = rest;
-    }
 }
 
 /// Opens a path inside `root`. Symbolic links cannot lead outside.

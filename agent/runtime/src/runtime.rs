@@ -11,8 +11,9 @@ mod start;
 mod volumes;
 
 use futures::stream::BoxStream;
-use shoal_common::data::CopyId;
-use shoal_common::name::Labels;
+use shoal_common::{data::CopyId, name::Labels};
+use shoal_image::ids::Ids;
+use shoal_rt::mutex::lock;
 use std::{
     collections::BTreeMap,
     fs,
@@ -26,12 +27,10 @@ use std::{
 use tokio::sync::watch;
 
 use crate::{
-    ContainerState, ContainerStatus, Error, Images, LogLine, LogOptions, RuntimeConfig, SetAside, cgroup,
-    cgroup::Cgroups,
+    ContainerState, ContainerStatus, Error, Images, LogLine, LogOptions, RuntimeConfig, SetAside,
+    cgroup::{self, Cgroups},
     config::Exit,
     exits::{Exits, Locks},
-    ids::Ids,
-    locked::lock,
     logs, process,
     record::{Dir, Record},
     volumes::Volumes,
@@ -128,7 +127,9 @@ impl Runtime {
         fs::set_permissions(&attach, fs::Permissions::from_mode(0o700)).map_err(Error::file("protect", &attach))?;
         let ids = Ids::read().map_err(Error::file("read", "/proc/self/uid_map"))?;
         let aside = config.data_dir.join("set-aside").join("images");
-        let images = Images::open(config.data_dir.join("images"), &aside, ids)?;
+        let store = config.data_dir.join("images");
+        crate::rootfs::make_mount_points(&store).map_err(Error::file("create mount points in", &store))?;
+        let images = Images::open(store, &aside, ids)?;
         let volumes = crate::volumes::open(&config.data_dir.join("volumes"))?;
         let removed_copies = watch::Sender::new(crate::volumes::removed(&config.data_dir.join("volumes")));
         let cgroups = Cgroups::of_host();
@@ -224,7 +225,7 @@ impl Runtime {
 
     /// The image that a container was created from, even if its name now belongs to another image.
     pub fn image_of(&self, id: &str) -> Result<crate::Image, Error> {
-        self.0.images.image(&self.record(id)?.image_id)
+        Ok(self.0.images.image(&self.record(id)?.image_id)?)
     }
 
     /// Changes when the state of a container has changed; then call `list`. Several changes may be merged into one.

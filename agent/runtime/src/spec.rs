@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use shoal_common::service::Resources;
+use shoal_image::ids::Ids;
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -9,7 +10,6 @@ use crate::{
     Error, capabilities,
     cgroup::{self, Cgroups},
     devices::{self, Node},
-    ids::Ids,
     mounts,
     record::{Dir, Record},
     user::User,

@@ -11,6 +11,7 @@ use nix::errno::Errno;
 use rustix::process::{PidfdFlags, pidfd_open};
 use serde::{Deserialize, Serialize};
 use shoal_common::service::ContainerSpec;
+use shoal_image::ids::Ids;
 use std::{
     fs::{self, File},
     io::{self, Write},
@@ -34,7 +35,6 @@ use crate::{
     failure::{Failure, os, silence},
     filter::Filter,
     hosts,
-    ids::Ids,
     init::{self, Parent},
     log::{self, Log},
     mounts,
@@ -182,7 +182,7 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
     let read = |path| rootfs::read_small(&root, path).map_err(os("read the image's users"));
     let (group, tuning) = (read("/etc/group")?, &record.options.tuning);
     let user = user::resolve(&record.user, &read("/etc/passwd")?, &group)?.also_in(&tuning.groups, &group)?.on(&ids)?;
-    rootfs::make_directory(&root, &record.cwd).map_err(os("create the working directory"))?;
+    shoal_image::paths::make_directory(&root, &record.cwd).map_err(os("create the working directory"))?;
     mounts::attach(record, dir)?;
     write_files(record, dir)?;
 

@@ -1,6 +1,6 @@
 //! The user that a container runs as: `USER[:GROUP]`, as numbers, or as names from the image's own files.
 
-use crate::ids::Ids;
+use shoal_image::ids::Ids;
 
 /// Numeric IDs, as the kernel uses them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -4,7 +4,6 @@
 //! together with the directory. Releases before level 3 did not write it. `.removed` lists the copies that users have
 //! removed lately, so that the managers can tell them from lost ones.
 
-mod archive;
 mod backing;
 mod fill;
 
@@ -14,18 +13,19 @@ use shoal_common::{
     name::Labels,
     service::{Backing, VolumeName, VolumeOptions},
 };
-use shoal_rt::durable;
+use shoal_image::{ids::Ids, layer};
+use shoal_rt::{durable, json};
 use std::{
     collections::BTreeMap,
     fs, io,
     path::{Path, PathBuf},
 };
 
-use crate::{Error, ids::Ids, image::layer, json, record::now_ms};
+use crate::{Error, record::now_ms};
 
-pub(crate) use archive::export;
 pub(crate) use backing::{attach, mount_shared, unmount_shared};
 pub(crate) use fill::fill;
+pub(crate) use shoal_image::layer::pack_volume as export;
 
 /// Where a new volume is filled before its content is moved into place, and where volumes go to be deleted.
 const ASIDE: &str = ".aside";

@@ -7,8 +7,9 @@ mod plan;
 mod usage;
 
 use shoal_common::{assignment::Assignment, chain};
+use shoal_image::StoredImage;
 use shoal_proto::pb;
-use shoal_runtime::{Error, Reference, image::StoredImage};
+use shoal_runtime::{Reference};
 use std::{
     convert::identity,
     sync::{Arc, Mutex, PoisonError},
@@ -201,6 +202,6 @@ pub fn created_ms(created: Option<&str>) -> u64 {
     since.map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX))
 }
 
-fn failed(error: Error) -> Status {
+fn failed(error: impl std::error::Error) -> Status {
     Status::failed_precondition(chain(&error))
 }

@@ -1,8 +1,8 @@
 //! Which images go. These functions decide from values alone.
 
 use shoal_common::name::Labels;
+use shoal_image::{Space, StoredImage};
 use shoal_proto::pb;
-use shoal_runtime::image::{Space, StoredImage};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How full the disk may be, in percent.

@@ -9,7 +9,8 @@ use shoal_common::{
     task::{Endpoint, default_hostname},
 };
 use shoal_dns::ResolvConf;
-use shoal_runtime::{ContainerConfig, Options, image::RunConfig};
+use shoal_image::RunConfig;
+use shoal_runtime::{ContainerConfig, Options};
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, slice};
 
 use super::links;

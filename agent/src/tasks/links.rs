@@ -2,7 +2,8 @@
 //! the linked container, including those of its image (`DB_NAME`, `DB_PORT_5432_TCP_ADDR`, `DB_ENV_PGDATA`).
 
 use shoal_common::{Name, assignment::LinkAssignment, chain, port::ExposedPort};
-use shoal_runtime::{Images, image::RunConfig};
+use shoal_image::RunConfig;
+use shoal_runtime::Images;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The linked container in `/etc/hosts`: its alias, its hostname and its name.

@@ -1,8 +1,8 @@
 //! `registry …`. The managers keep the settings, and give them to hosts that pull an image.
 
 use shoal_common::{chain, registry::RegistrySettings};
+use shoal_image::check_settings;
 use shoal_proto::pb;
-use shoal_runtime::image::check_settings;
 use std::{fs::File, io::Read as _, path::Path};
 
 use super::{each, show};

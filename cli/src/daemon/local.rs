@@ -4,13 +4,11 @@ use futures::{Stream, StreamExt as _};
 use ipnet::Ipv4Net;
 use shoal_agent::created_ms;
 use shoal_common::{Invalid, UnlockKey, node::Availability, service::Placement};
+use shoal_image::{Credentials, Login};
 use shoal_manager::{Encryption, membership::backup};
 use shoal_proto::pb::{self, local_node_server::LocalNode, node_disk_server::NodeDisk as _};
 use shoal_rt::{JoinToken, tasks};
-use shoal_runtime::{
-    ContainerState, Error, Image, Images,
-    image::{Credentials, Login},
-};
+use shoal_runtime::{ContainerState, Error, Image, Images};
 use std::{io, pin::Pin, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 use tokio_util::io::{StreamReader, SyncIoBridge};
@@ -291,11 +289,12 @@ pub(super) fn shown(image: &Image, references: Vec<String>) -> pb::Image {
     }
 }
 
-pub(super) fn refused(error: Error) -> Status {
+pub(super) fn refused(error: impl Into<Error>) -> Status {
+    let error = error.into();
     let code = match &error {
-        Error::Reference(_) | Error::VolumeName(_) => Code::InvalidArgument,
+        Error::Image(shoal_image::Error::Reference(_)) | Error::VolumeName(_) => Code::InvalidArgument,
         Error::VolumeExists(_) => Code::AlreadyExists,
-        Error::NoSuchImage(_) | Error::NoSuchVolume(_) => Code::NotFound,
+        Error::Image(shoal_image::Error::NoSuchImage(_)) | Error::NoSuchVolume(_) => Code::NotFound,
         _ => Code::FailedPrecondition,
     };
     Status::new(code, format!("{:#}", anyhow::Error::new(error)))

@@ -11,6 +11,8 @@ pub mod connections;
 pub mod durable;
 pub mod identity;
 pub mod incoming;
+pub mod json;
+pub mod mutex;
 pub mod paced;
 pub mod peer;
 pub mod removed;

@@ -1,12 +1,12 @@
 //! Adopts what an earlier daemon left: containers that are running, have ended, were being removed, or are unreadable.
 
 use shoal_common::chain;
+use shoal_rt::mutex::lock;
 use std::{fs, io::ErrorKind, path::PathBuf, sync::Arc};
 
 use super::{Entry, Runtime, remove_all, used};
 use crate::{
     Error, aside, cgroup,
-    locked::lock,
     record::{Dir, RECORD, Record},
 };
 
@@ -124,8 +124,12 @@ fn readable(dir: &Dir, name: &str) -> Result<Option<Record>, Unreadable> {
             Ok(false) => Err(Damaged(format!("its {RECORD} is missing"))),
             Err(e) => Err(ForNow(format!("its directory cannot be read: {e}"))),
         },
-        Err(Error::Garbled { source, .. }) => Err(Damaged(format!("its {RECORD} is damaged: {source}"))),
-        Err(Error::Durable(e)) if matches!(e.kind(), ErrorKind::NotADirectory | ErrorKind::IsADirectory) => {
+        Err(Error::Json(shoal_rt::json::Error::Garbled { source, .. })) => {
+            Err(Damaged(format!("its {RECORD} is damaged: {source}")))
+        }
+        Err(Error::Json(shoal_rt::json::Error::Durable(e)))
+            if matches!(e.kind(), ErrorKind::NotADirectory | ErrorKind::IsADirectory) =>
+        {
             Err(Damaged(chain(&e)))
         }
         Err(e) => Err(ForNow(chain(&e))),

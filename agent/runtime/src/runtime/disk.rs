@@ -1,9 +1,10 @@
 //! What takes the disk of this host, and the removal of images that nothing needs.
 
+use shoal_image::{StoredImage, usage};
 use std::{collections::BTreeMap, fs};
 
 use super::{Runtime, blocking, used};
-use crate::{ContainerStatus, Error, Volume, image::StoredImage, log, usage};
+use crate::{ContainerStatus, Error, Volume, log};
 
 /// The disk space of one container, without its image and its named volumes.
 #[derive(Debug, Clone)]
@@ -23,7 +24,7 @@ impl Runtime {
             for entry in this.containers().values() {
                 *containers.entry(entry.record.image_id.clone()).or_default() += 1;
             }
-            this.0.images.inventory(&containers)
+            Ok(this.0.images.inventory(&containers)?)
         })
         .await
     }

@@ -1,13 +1,14 @@
 //! Clients that attach to a container, and exec processes.
 
 use bytes::BytesMut;
+use shoal_rt::json;
 use std::{fs, io, os::fd::OwnedFd, process::Stdio};
 use tokio::{net::UnixStream, process::Command};
 
 use super::{Runtime, START_PATIENCE, blocking};
 use crate::{
-    ContainerConfig, ContainerStatus, Error, ExecConfig, Fault, Session, Stats, ends, exec, frame::Frame, json,
-    session, stats,
+    ContainerConfig, ContainerStatus, Error, ExecConfig, Fault, Session, Stats, ends, exec, frame::Frame, session,
+    stats,
 };
 
 impl Runtime {

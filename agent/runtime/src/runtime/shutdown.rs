@@ -2,13 +2,13 @@
 //! signal has not done its work.
 
 use shoal_common::chain;
+use shoal_rt::json;
 use std::time::Duration;
 
 use super::{Runtime, blocking};
 use crate::{
     Error,
     config::Exit,
-    json,
     record::{Dir, Started},
 };
 
@@ -36,7 +36,8 @@ impl Runtime {
     /// Like [`Self::stop`], but the reason of the exit is [`Exit::SHUTDOWN`], also for later daemons.
     pub async fn stop_for_shutdown(&self, id: &str, grace: Duration) -> Result<Exit, Error> {
         let dir = self.dir(&self.record(id)?.id);
-        let mark = move || dir.started()?.map_or(Ok(()), |started| json::write(&dir.at(MARK), &started.started_at_ms));
+        let mark =
+            move || dir.started()?.map_or(Ok(()), |started| Ok(json::write(&dir.at(MARK), &started.started_at_ms)?));
         if let Err(error) = blocking("record a shutdown", mark).await {
             tracing::warn!(container = id, error = chain(&error), "cannot record why a container is stopped");
         }

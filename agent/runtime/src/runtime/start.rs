@@ -13,7 +13,7 @@ use super::{Busy, Entry, KILL_PATIENCE, Runtime, START_PATIENCE, blocking};
 use crate::{
     ContainerConfig, ContainerState, ContainerStatus, Error, Fault, Image, apparmor, capabilities, cgroup,
     cgroup::Cgroups,
-    image::Place,
+    merge::{self, Origin},
     mounts,
     record::{Dir, Record, now_ms},
     supervise::Report,
@@ -116,14 +116,16 @@ impl Runtime {
         capabilities::chosen(&[], &config.options, 0)?;
         let apparmor = apparmor::choose(config.options.tuning.apparmor.as_deref(), config.options.privileged)
             .map_err(|reason| Error::Start { container: config.id.clone(), reason, fault: Fault::Other })?;
-        let place = Place {
+        let origin = Origin {
+            image_id: &image.id,
+            layers: &image.layers,
             layers_dir: self.0.images.layers_dir(),
             cgroup: self.cgroup(&config.id),
             volumes_dir: self.volumes_dir(),
             attach: self.attach_dir().join(&config.id),
             created_at_ms: earlier.as_ref().map_or_else(now_ms, |earlier| earlier.created_at_ms),
         };
-        let record = Arc::new(Record { apparmor, ..image.record(config, place)? });
+        let record = Arc::new(Record { apparmor, ..merge::record(&image.config, config, origin)? });
         let dir = self.dir(&record.id);
         let lock;
         {
@@ -136,7 +138,7 @@ impl Runtime {
                 (None, Some(_)) => return Err(Error::NoSuchContainer(record.id.clone())),
             };
             if !present && !self.0.images.has(&record.image_id) {
-                return Err(Error::NoSuchImage(record.image.clone()));
+                return Err(shoal_image::Error::NoSuchImage(record.image.clone()).into());
             }
             let path = self.0.locks.path(&record.id);
             lock = self.0.locks.take(&record.id).map_err(Error::file("lock", path))?;

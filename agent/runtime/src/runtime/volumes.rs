@@ -1,6 +1,8 @@
 //! The volumes of this host, and the containers that use them.
 
 use shoal_common::{data::CopyId, name::Labels, service::VolumeOptions};
+use shoal_image::ids::Ids;
+use shoal_rt::mutex::lock;
 use std::{
     collections::BTreeMap,
     io::{Read, Write},
@@ -9,9 +11,7 @@ use std::{
 use tokio::sync::watch;
 
 use super::{Busy, Entry, Runtime, blocking};
-use crate::{
-    ContainerState, Error, MountSource, Volume, Volumes, ids::Ids, locked::lock, mounts, record::Record, volumes,
-};
+use crate::{ContainerState, Error, MountSource, Volume, Volumes, mounts, record::Record, volumes};
 
 /// What an export of a volume is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,6 +4,7 @@ use rustix::{
     fs::{CWD, FileType, FlockOperation, Mode, OFlags, SeekFrom, flock, mknodat, seek},
     io::Errno,
 };
+use shoal_image::attributes::{Attributes, Kept};
 use std::{
     collections::BTreeMap,
     fs::{self, File},
@@ -16,10 +17,7 @@ use std::{
 };
 
 use super::aside;
-use crate::{
-    attributes::{Attributes, Kept},
-    rootfs,
-};
+use crate::rootfs;
 
 /// The copies of files with several names, by the device and inode of the original.
 type Linked = BTreeMap<(u64, u64), PathBuf>;

@@ -187,7 +187,7 @@ async fn an_image_in_use_is_not_removed() {
     let runtime = host.open_with_busybox().await;
     run(&runtime, host.container("t1", "true")).await;
     assert!(
-        matches!(runtime.remove_image("busybox").await, Err(Error::ImageInUse { container, .. }) if container == "t1")
+        matches!(runtime.remove_image("busybox").await, Err(Error::Image(shoal_image::Error::ImageInUse { container, .. })) if container == "t1")
     );
     runtime.remove("t1").await.unwrap();
     runtime.remove_image("busybox").await.unwrap();

@@ -2,7 +2,7 @@
 
 use crate::common::{Host, busybox, root_owned, within};
 use sha2::{Digest, Sha256};
-use shoal_runtime::{Error, Runtime};
+use shoal_runtime::Runtime;
 use std::{
     collections::BTreeMap,
     io::{Cursor, Write},
@@ -147,7 +147,7 @@ async fn an_oci_layout_is_loaded_and_a_damaged_one_refused() {
     let host = Host::new();
     let runtime = host.open().await;
     let refused = runtime.images().load(Cursor::new(oci(&layers(), true))).await;
-    assert!(matches!(refused, Err(Error::Digest { .. })), "{refused:?}");
+    assert!(matches!(refused, Err(shoal_image::Error::Digest { .. })), "{refused:?}");
     assert!(runtime.images().ls().await.unwrap().is_empty());
 
     runtime.images().load(Cursor::new(oci(&layers(), false))).await.unwrap();
@@ -266,7 +266,7 @@ async fn an_image_is_pulled_once_from_a_registry_on_loopback() {
     assert_eq!(asked.load(Ordering::SeqCst), asked_once, "an image on this host is not requested again");
 
     let absent = runtime.images().ensure(&format!("127.0.0.1:{port}/team/none")).await;
-    assert!(matches!(absent, Err(Error::Pull { .. })), "{absent:?}");
+    assert!(matches!(absent, Err(shoal_image::Error::Pull { .. })), "{absent:?}");
 }
 
 #[tokio::test]
@@ -335,5 +335,5 @@ async fn inspect_shows_how_an_image_is_run() {
     );
     assert_eq!(run.exposed_ports.unwrap().into_keys().collect::<Vec<_>>(), ["53/udp", "80/tcp"]);
     assert_eq!(run.volumes.unwrap().into_keys().collect::<Vec<_>>(), ["/data"]);
-    assert!(matches!(runtime.images().inspect("none"), Err(Error::NoSuchImage(_))));
+    assert!(matches!(runtime.images().inspect("none"), Err(shoal_image::Error::NoSuchImage(_))));
 }

@@ -1,8 +1,9 @@
 //! What only this host knows about its containers.
 
 use shoal_common::{WorkloadId, assignment::Assignment, health::Health, task::TaskState};
+use shoal_image::Images;
 use shoal_proto::pb;
-use shoal_runtime::{ContainerState, Error, Image, Runtime, image::Images};
+use shoal_runtime::{ContainerState, Error, Image, Runtime};
 
 use crate::containers;
 
@@ -10,10 +11,10 @@ pub(super) fn container(runtime: &Runtime, assignment: &Assignment, asked: pb::A
     let pb::Asked { container, image: reference, with_settings } = asked;
     let id = containers::id(WorkloadId(container));
     let made_from = match runtime.image_of(&id) {
-        Err(Error::NoSuchContainer(_)) => runtime.images().inspect(&reference),
-        found => found,
+        Err(Error::NoSuchContainer(_)) => runtime.images().inspect(&reference).ok(),
+        found => found.ok(),
     };
-    let image = made_from.ok().map(|made_from| image(runtime.images(), made_from, reference));
+    let image = made_from.map(|made_from| image(runtime.images(), made_from, reference));
     let Ok(status) = runtime.status(&id) else { return pb::Description { container, image, ..Default::default() } };
     let running = matches!(status.state, ContainerState::Running { .. });
     let task = assignment.tasks.get(&WorkloadId(container)).filter(|_| running && status.probe.is_some());

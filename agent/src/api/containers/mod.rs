@@ -57,10 +57,13 @@ impl Sessions {
     }
 }
 
-fn refused(error: Error) -> Status {
+fn refused(error: impl Into<Error>) -> Status {
+    let error = error.into();
     let text = chain(&error);
     match error {
-        Error::NoSuchContainer(_) | Error::NoSuchImage(_) | Error::NoSuchVolume(_) => Status::not_found(text),
+        Error::NoSuchContainer(_) | Error::Image(shoal_image::Error::NoSuchImage(_)) | Error::NoSuchVolume(_) => {
+            Status::not_found(text)
+        }
         Error::VolumeChanged(_) => Status::aborted(text),
         _ => Status::failed_precondition(text),
     }

@@ -1,10 +1,7 @@
 //! Logins, tokens, mirrors and proxies: who gets to see which secret.
 
 use shoal_common::registry::RegistrySettings;
-use shoal_runtime::{
-    Error,
-    image::{Access, Registries},
-};
+use shoal_image::{Access, Registries};
 
 use super::{
     configure, fails, login,
@@ -34,7 +31,7 @@ async fn a_private_image_needs_a_login_and_gets_the_digest_of_its_registry() {
     let name = mock.image("team/app:latest");
     assert!(!fails(&images, &name, &["401", &format!("shoal login {}", mock.host)]).await);
     within(images.check_login(&mock.host, login("pw"))).await.unwrap();
-    assert!(matches!(within(images.check_login(&mock.host, login("no"))).await, Err(Error::Login { .. })));
+    assert!(matches!(within(images.check_login(&mock.host, login("no"))).await, Err(shoal_image::Error::Login { .. })));
     configure(&images, [(&mock.host, logged_in("pw", RegistrySettings::default()))]);
     let pinned = within(images.pinned(&name)).await.unwrap();
     assert!(pinned.reference.starts_with(&format!("{name}@sha256:")), "{pinned:?}");

@@ -2,10 +2,8 @@
 
 use futures::future::join_all;
 use sha2::{Digest, Sha256};
-use shoal_runtime::{
-    Images,
-    image::{Access, Progress},
-};
+use shoal_image::{Access, Progress};
+use shoal_runtime::Images;
 use std::time::Duration;
 use tokio::sync::watch;
 

@@ -1,7 +1,7 @@
 //! Which image a name stands for.
 
 use serde_json::{Value, json};
-use shoal_runtime::image::Pinned;
+use shoal_image::Pinned;
 
 use super::{
     fails,

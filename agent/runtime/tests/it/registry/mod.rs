@@ -6,10 +6,8 @@ mod manifests;
 mod mock;
 mod real;
 
-use shoal_runtime::{
-    Images,
-    image::{Access, Login, Registries},
-};
+use shoal_image::{Access, Login, Registries};
+use shoal_runtime::Images;
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::common::{Host, within};

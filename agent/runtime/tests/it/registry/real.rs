@@ -1,7 +1,7 @@
 //! Debian's `docker-registry`, with certificates from `openssl` and an image that `skopeo` has pushed.
 
 use shoal_common::registry::{ClientCertificate, RegistrySettings};
-use shoal_runtime::image::{Access, check_settings};
+use shoal_image::{Access, check_settings};
 use std::{
     fs,
     net::TcpStream,

@@ -1,0 +1,109 @@
+//! What a file has besides its name, type and content. Layers, root file systems and volumes all set it here, because
+//! only one order of the calls keeps all of it.
+
+use rustix::{
+    fs::{AtFlags, CWD, Timespec, Timestamps, XattrFlags, lgetxattr, llistxattr, lsetxattr, utimensat},
+    io::Errno,
+};
+use std::{
+    collections::BTreeMap,
+    fs::{self, Metadata, Permissions},
+    io,
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown},
+    path::Path,
+};
+
+/// The kernel's limit for a value, and for the list of names: xattr(7).
+const XATTR_MAX_BYTES: usize = 64 << 10;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Attributes {
+    /// User and group. `None` leaves them as they are.
+    pub owner: Option<(u32, u32)>,
+    /// `None` for a symbolic link, which has no mode: chmod(2) would change the file that it leads to.
+    pub mode: Option<u32>,
+    pub modified: Timespec,
+    pub extended: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+impl Attributes {
+    /// Those of the file at `path`, which has this metadata. Does not follow a symbolic link.
+    pub fn read(path: &Path, metadata: &Metadata, kept: Kept) -> io::Result<Self> {
+        let mut buffer = vec![0; XATTR_MAX_BYTES];
+        let names = match llistxattr(path, &mut buffer[..]) {
+            Ok(length) => buffer[..length].to_vec(),
+            Err(Errno::OPNOTSUPP) => Vec::new(),
+            Err(e) => return Err(e.into()),
+        };
+        let mut extended = BTreeMap::new();
+        for name in names.split(|byte| *byte == 0).filter(|name| kept.has(name)) {
+            let length = lgetxattr(path, name, &mut buffer[..])?;
+            extended.insert(name.to_vec(), buffer[..length].to_vec());
+        }
+        Ok(Self {
+            owner: Some((metadata.uid(), metadata.gid())),
+            mode: (!metadata.is_symlink()).then(|| metadata.mode() & 0o7777),
+            modified: Timespec { tv_sec: metadata.mtime(), tv_nsec: metadata.mtime_nsec() },
+            extended,
+        })
+    }
+
+    /// The owner comes first, because changing it clears the set-user-ID bit and the capabilities of a program. The mode
+    /// follows the access control list, which changes it.
+    pub fn give(&self, path: &Path, kept: Kept) -> io::Result<()> {
+        if let Some((uid, gid)) = self.owner {
+            lchown(path, Some(uid), Some(gid))?;
+        }
+        for (name, value) in self.extended.iter().filter(|(name, _)| kept.has(name)) {
+            match lsetxattr(path, name.as_slice(), value, XattrFlags::empty()) {
+                Ok(()) => {}
+                // The file system or this type of file has none, or a user namespace may not set this one.
+                Err(Errno::OPNOTSUPP | Errno::PERM) if kept == Kept::ByImages || self.mode.is_none() => {}
+                Err(e) => {
+                    let name = String::from_utf8_lossy(name);
+                    return Err(io::Error::new(e.kind(), format!("cannot set its attribute {name:?}: {e}")));
+                }
+            }
+        }
+        if let Some(mode) = self.mode {
+            fs::set_permissions(path, Permissions::from_mode(mode))?;
+        }
+        give_time(path, self.modified)
+    }
+}
+
+/// Does not follow a symbolic link.
+pub fn give_time(path: &Path, time: Timespec) -> io::Result<()> {
+    let times = Timestamps { last_access: time, last_modification: time };
+    Ok(utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
+}
+
+/// Which extended attributes are read and set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kept {
+    /// Capabilities of programs, access control lists, and user attributes. The others belong to the kernel or to this host.
+    /// For example, `trusted.overlay.redirect` or `user.overlay.metacopy` would make overlayfs show files that are not in the
+    /// image's layers.
+    ByImages,
+    /// All that programs can store. A volume is never a layer, and what it has is somebody's data: if an attribute cannot
+    /// be set, that is an error.
+    ByVolumes,
+}
+
+impl Kept {
+    fn has(self, name: &[u8]) -> bool {
+        let begins = |prefix: &&str| name.starts_with(prefix.as_bytes());
+        let is_any = |prefixes: &[&str]| prefixes.iter().any(begins);
+        match self {
+            _ if matches!(name, b"security.capability" | b"system.posix_acl_access" | b"system.posix_acl_default") => {
+                true
+            }
+            Self::ByImages => is_any(&["user."]) && !is_any(&["user.overlay."]),
+            // The kernel's security modules write these for their own host.
+            Self::ByVolumes => {
+                is_any(&["user.", "trusted.", "security."])
+                    && !is_any(&["security.selinux", "security.SMACK64", "security.evm", "security.ima"])
+            }
+        }
+    }
+}

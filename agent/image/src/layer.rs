@@ -1,0 +1,131 @@
+//! Unpacks one layer: an untrusted archive becomes a directory that overlayfs can stack on others. The result depends on
+//! no other layer. No name or link in an archive may lead out of the directory.
+
+mod entries;
+mod pack;
+mod pax;
+mod tree;
+
+use crate::Error;
+use sha2::{Digest, Sha256};
+use std::{
+    cell::RefCell,
+    io::{self, BufReader, Read},
+    path::Path,
+};
+
+use crate::{
+    bounds::{Bounds, Unpacked, check_disk},
+    ids::Ids,
+};
+use entries::Entries;
+pub use pack::pack_volume;
+use tree::Tree;
+
+/// The most that is decompressed, hashed and written at once.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// Decompresses an archive. Its first bytes tell whether it is gzip, zstd or uncompressed.
+pub(crate) fn decompress<'a>(archive: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    let mut archive = BufReader::with_capacity(64 << 10, archive);
+    let mut magic = [0_u8; 4];
+    let mut got = 0;
+    while got < magic.len() {
+        match archive.read(&mut magic[got..])? {
+            0 => break,
+            n => got += n,
+        }
+    }
+    let whole = io::Cursor::new(magic[..got].to_vec()).chain(archive);
+    Ok(match magic {
+        [0x1f, 0x8b, ..] => Box::new(flate2::read::MultiGzDecoder::new(whole)),
+        // A frame of zstd, or one that its decoder skips (RFC 8878).
+        [0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18] => {
+            Box::new(zstd::stream::read::Decoder::new(whole)?)
+        }
+        _ => Box::new(whole),
+    })
+}
+
+/// Hashes everything that is read through it.
+pub(crate) struct Hashing<R> {
+    inner: R,
+    sha256: Sha256,
+}
+
+impl<R: Read> Hashing<R> {
+    pub(crate) fn new(inner: R) -> Self {
+        Self { inner, sha256: Sha256::new() }
+    }
+
+    /// Reads to the end and returns the digest of everything.
+    pub(crate) fn finish(mut self) -> io::Result<String> {
+        io::copy(&mut self, &mut io::sink())?;
+        Ok(name(self.sha256))
+    }
+}
+
+impl<R: Read> Read for Hashing<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let n = self.inner.read(buffer)?;
+        self.sha256.update(&buffer[..n]);
+        Ok(n)
+    }
+}
+
+/// `sha256:…`
+pub(crate) fn digest(bytes: &[u8]) -> String {
+    name(Sha256::new_with_prefix(bytes))
+}
+
+fn name(sha256: Sha256) -> String {
+    format!("sha256:{}", data_encoding::HEXLOWER.encode(&sha256.finalize()))
+}
+
+/// Unpacks into `root`, which must be empty. Returns the digest of the uncompressed archive.
+pub(crate) fn unpack(archive: impl Read, root: &Path, layer: &str, ids: &Ids) -> Result<String, Error> {
+    let fail = |entry: &str, source| Error::Unpack { layer: layer.to_owned(), entry: entry.to_owned(), source };
+    check_disk(root).map_err(|e| fail("the beginning", e))?;
+    let bounds = RefCell::new(Bounds::new(root));
+    let packed = bounds.borrow().packed(archive);
+    let inner = decompress(packed).map_err(|e| fail("the beginning", e))?;
+    let mut hashing = Hashing::new(Unpacked { inner, bounds: &bounds });
+    let mut entries = Entries::new(BufReader::with_capacity(PIECE_BYTES, &mut hashing));
+    let mut tree = Tree::new(root, ids);
+    while let Some(entry) = entries.next().map_err(|e| fail("a damaged entry", e))? {
+        let path = entry.path.clone();
+        let added = tree.add(entry, &mut entries, &mut || bounds.borrow_mut().file());
+        added.map_err(|e| fail(&path.display().to_string(), e))?;
+    }
+    tree.finish().and_then(|()| hashing.finish()).map_err(|e| fail("the end", e))
+}
+
+/// Unpacks the content of a volume into `root`, which must be empty. Only the free space limits it, and no name has a
+/// special meaning. Unlike a layer, it has no digest, so the archive must have its end.
+pub fn unpack_volume(archive: impl Read, root: &Path, ids: &Ids) -> io::Result<()> {
+    check_disk(root)?;
+    let bounds = RefCell::new(Bounds::of_disk(root));
+    let mut unpacked = Unpacked { inner: decompress(archive)?, bounds: &bounds };
+    let mut entries = Entries::new(BufReader::with_capacity(PIECE_BYTES, &mut unpacked));
+    let mut tree = Tree::of_volume(root, ids);
+    while let Some(entry) = entries.next()? {
+        let path = entry.path.clone();
+        let added = tree.add(entry, &mut entries, &mut || Ok(()));
+        added.map_err(|e| io::Error::new(e.kind(), format!("{path:?}: {e}")))?;
+    }
+    if !entries.has_end() {
+        return Err(invalid("the archive is cut off"));
+    }
+    // The checksum of a compressed archive comes last.
+    io::copy(&mut unpacked, &mut io::sink())?;
+    tree.finish()
+}
+
+fn invalid(why: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why.into())
+}
+
+#[cfg(test)]
+mod fuzz;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,247 @@
+//! The directory of a layer or of a volume while it is written. Nothing else changes it meanwhile.
+//!
+//! Archives mark a removed file with a file called `.wh.NAME`. overlayfs uses character devices 0/0, and an attribute on
+//! directories. Symbolic links are followed as the container would follow them, so none leads out of the directory.
+
+use rustix::{
+    fs::{CWD, FileType, Mode, Timespec, XattrFlags, lsetxattr, mknodat},
+    io::Errno,
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ffi::OsStr,
+    fs::{self, File, Metadata},
+    io::{self, BufRead},
+    os::unix::{
+        ffi::OsStrExt as _,
+        fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _, symlink},
+    },
+    path::{Component, Path, PathBuf},
+};
+
+use super::{
+    entries::{Entries, Entry, Kind},
+    invalid, pax,
+};
+use crate::{
+    attributes::{Attributes, Kept, give_time},
+    ids::Ids,
+    implied, paths,
+};
+
+const WHITEOUT: &[u8] = b".wh.";
+/// Other files of aufs, where this format comes from. They have no meaning here.
+const AUFS: &[u8] = b".wh..wh.";
+const OPAQUE: &[u8] = b".wh..wh..opq";
+
+/// All paths in it are relative to `root`, and have no symbolic link before their last name.
+#[derive(Debug)]
+pub(super) struct Tree<'a> {
+    root: &'a Path,
+    ids: &'a Ids,
+    /// Directories with an entry. They get their times at the end, because each new file in one changes its time.
+    times: BTreeMap<PathBuf, Timespec>,
+    /// Directories without an entry.
+    implied: BTreeSet<PathBuf>,
+    /// The parent of the last entry as the archive names it, and where that is. The next entry mostly has the same.
+    last_parent: Option<(PathBuf, PathBuf)>,
+    /// Only of a volume: the attributes of its directories. They come last, because new files would inherit a default access
+    /// control list.
+    of_volume: Option<BTreeMap<PathBuf, Attributes>>,
+}
+
+impl<'a> Tree<'a> {
+    pub(super) fn new(root: &'a Path, ids: &'a Ids) -> Self {
+        Self { root, ids, times: BTreeMap::new(), implied: BTreeSet::new(), last_parent: None, of_volume: None }
+    }
+
+    pub(super) fn of_volume(root: &'a Path, ids: &'a Ids) -> Self {
+        Self { of_volume: Some(BTreeMap::new()), ..Self::new(root, ids) }
+    }
+
+    /// Adds the entry that `archive` has just returned. `count` is called for each file that this creates.
+    pub(super) fn add(
+        &mut self,
+        entry: Entry,
+        archive: &mut Entries<impl BufRead>,
+        count: &mut impl FnMut() -> io::Result<()>,
+    ) -> io::Result<()> {
+        count()?;
+        let Entry { path, kind, mut attributes } = entry;
+        let path = clean(&path)?;
+        if self.ids.are_roots_alone() {
+            attributes.owner = None;
+        }
+        let kept = if self.of_volume.is_some() { Kept::ByVolumes } else { Kept::ByImages };
+        if kept == Kept::ByVolumes {
+            attributes.extended =
+                attributes.extended.into_iter().map(|(key, value)| (pax::unescaped(&key), value)).collect();
+        }
+        if let Some(directories) =
+            self.of_volume.as_mut().filter(|_| path.as_os_str().is_empty() && kind == Kind::Directory)
+        {
+            self.times.insert(path.clone(), attributes.modified);
+            directories.insert(path, attributes);
+            return Ok(());
+        }
+        // The root of every container has the same owner and mode, as with containerd.
+        let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
+        let parent = self.directory(parent, count)?;
+        match name.as_bytes() {
+            _ if self.of_volume.is_some() => {}
+            OPAQUE => return self.flag(&parent, "opaque", b"y"),
+            name if name.starts_with(AUFS) => return Ok(()),
+            name if name.starts_with(WHITEOUT) => return self.white_out(&parent, &name[WHITEOUT.len()..]),
+            _ => {}
+        }
+        let path = parent.join(name);
+        let place = self.root.join(&path);
+        match kind {
+            Kind::Directory => {
+                if !fs::symlink_metadata(&place).is_ok_and(|there| there.is_dir()) {
+                    self.create(&path, |place| fs::create_dir(place))?;
+                }
+                self.implied.remove(&path);
+                self.times.insert(path.clone(), attributes.modified);
+                if let Some(directories) = &mut self.of_volume {
+                    directories.insert(path, attributes);
+                    return Ok(());
+                }
+            }
+            Kind::File(content) => {
+                let file =
+                    self.create(&path, |place| File::options().write(true).create_new(true).mode(0o600).open(place))?;
+                archive.copy(&content, &file)?;
+            }
+            Kind::Symlink(target) => self.create(&path, |place| symlink(&target, place))?,
+            Kind::HardLink(target) => {
+                self.link(&path, &target)?;
+                if fs::symlink_metadata(&place)?.is_symlink() {
+                    attributes.mode = None;
+                }
+            }
+            Kind::Node(kind, device) => {
+                match self.create(&path, |place| Ok(mknodat(CWD, place, kind, Mode::empty(), device)?)) {
+                    // Only root on the host may create devices.
+                    Err(e) if Errno::from_io_error(&e) == Some(Errno::PERM) => return Ok(()),
+                    created => created?,
+                }
+            }
+        }
+        attributes.give(&place, kept)
+    }
+
+    pub(super) fn finish(self) -> io::Result<()> {
+        if let Some(directories) = &self.of_volume {
+            // A later entry may have replaced a directory.
+            let mut left = directories.iter().filter(|(path, _)| self.times.contains_key(*path));
+            return left.try_for_each(|(path, attributes)| attributes.give(&self.root.join(path), Kept::ByVolumes));
+        }
+        implied::mark(self.root, &self.implied, self.ids)?;
+        self.times.iter().try_for_each(|(path, time)| give_time(&self.root.join(path), *time))
+    }
+
+    /// Where a directory is. Creates it and its parents if the archive has had no entries for them.
+    fn directory(&mut self, named: &Path, count: &mut impl FnMut() -> io::Result<()>) -> io::Result<PathBuf> {
+        if let Some((_, path)) = self.last_parent.as_ref().filter(|(last, _)| last == named) {
+            return Ok(path.clone());
+        }
+        let mut path = PathBuf::new();
+        for name in &paths::resolve(self.root, named)? {
+            path.push(name);
+            match fs::symlink_metadata(self.root.join(&path)) {
+                Ok(there) if there.is_dir() => {}
+                // The layer has removed what was there, and puts new files in its place.
+                Ok(there) if is_whiteout(&there) && self.of_volume.is_none() => {
+                    self.create(&path, paths::create_directory)?;
+                    self.flag(&path, "opaque", b"y")?;
+                }
+                Ok(_) => return Err(Errno::NOTDIR.into()),
+                Err(e) if e.kind() == io::ErrorKind::NotFound => {
+                    count()?;
+                    paths::create_directory(&self.root.join(&path))?;
+                    self.implied.insert(path.clone());
+                }
+                Err(e) => return Err(e),
+            }
+        }
+        self.last_parent = Some((named.to_owned(), path.clone()));
+        Ok(path)
+    }
+
+    /// Creates a file in place of whatever an earlier entry has created there.
+    fn create<T>(&mut self, path: &Path, create: impl Fn(&Path) -> io::Result<T>) -> io::Result<T> {
+        let place = self.root.join(path);
+        match create(&place) {
+            Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
+            created => return created,
+        }
+        paths::remove(&place)?;
+        self.last_parent = None;
+        let from = path.to_owned()..;
+        let below = self.times.range(from.clone()).map(|(below, _)| below).take_while(|below| below.starts_with(path));
+        let implied = self.implied.range(from).take_while(|below| below.starts_with(path));
+        for below in below.chain(implied).cloned().collect::<Vec<_>>() {
+            self.times.remove(&below);
+            self.implied.remove(&below);
+        }
+        create(&place)
+    }
+
+    fn link(&mut self, path: &Path, named: &Path) -> io::Result<()> {
+        let target = clean(named)?;
+        let parent = paths::resolve(self.root, target.parent().unwrap_or(&target))?;
+        let target = parent.join(target.file_name().unwrap_or_default());
+        let place = self.root.join(&target);
+        if !fs::symlink_metadata(&place).is_ok_and(|there| !there.is_dir() && !is_whiteout(&there)) {
+            return Err(invalid(format!(
+                "it is a hard link to {named:?}, which is not an earlier file of the same layer"
+            )));
+        }
+        // GNU tar writes a link to itself for a file that it was given twice.
+        if target == path { Ok(()) } else { self.create(path, |new| fs::hard_link(&place, new)) }
+    }
+
+    /// Hides a file of the lower layers. What this layer has under the name stays (image-spec, layer.md).
+    fn white_out(&mut self, parent: &Path, name: &[u8]) -> io::Result<()> {
+        if matches!(name, b"" | b"." | b"..") {
+            return Err(invalid("a whiteout without a name"));
+        }
+        let path = parent.join(OsStr::from_bytes(name));
+        let place = self.root.join(&path);
+        match mknodat(CWD, &place, FileType::CharacterDevice, Mode::empty(), 0) {
+            Ok(()) => {
+                // If no lower layer has the directory, overlayfs lists its whiteouts as files, unless it has an origin.
+                // Without extended attributes, the whiteout still does its job.
+                let _ = self.flag(parent, "origin", b"");
+                Ok(())
+            }
+            Err(Errno::EXIST) if fs::symlink_metadata(&place)?.is_dir() => self.flag(&path, "opaque", b"y"),
+            Err(Errno::EXIST) => Ok(()),
+            Err(e) => Err(e.into()),
+        }
+    }
+
+    /// Sets an attribute of overlayfs.
+    fn flag(&self, directory: &Path, name: &str, value: &[u8]) -> io::Result<()> {
+        Ok(lsetxattr(self.root.join(directory), self.ids.overlay_attribute(name), value, XattrFlags::empty())?)
+    }
+}
+
+fn is_whiteout(file: &Metadata) -> bool {
+    file.file_type().is_char_device() && file.rdev() == 0
+}
+
+/// The path from the root, without `.` and `..`.
+fn clean(path: &Path) -> io::Result<PathBuf> {
+    let mut clean = PathBuf::new();
+    for component in path.components() {
+        match component {
+            Component::Normal(name) => clean.push(name),
+            Component::CurDir | Component::RootDir => {}
+            Component::ParentDir if clean.pop() => {}
+            Component::ParentDir | Component::Prefix(_) => return Err(invalid("the name leads out of the layer")),
+        }
+    }
+    Ok(clean)
+}

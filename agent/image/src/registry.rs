@@ -1,0 +1,152 @@
+//! Pulls images from registries.
+
+mod cache;
+mod catalog;
+mod layers;
+
+use crate::Error;
+use shoal_common::{Platform, Reference};
+use shoal_rt::mutex::lock;
+use std::{
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use crate::{
+    flights::Flights,
+    login::{Login, Registries},
+    remote::{Failure, Holds, Remote},
+    store::{Image, Images, blocking},
+};
+use cache::Cache;
+use catalog::{Catalog, Chosen};
+pub use layers::Progress;
+use layers::{Layers, Meter};
+
+/// How long a deploy waits for the platforms of an image whose digest it has. It can go on without them.
+const PLATFORMS_WITHIN: Duration = Duration::from_secs(7);
+
+/// An image as all hosts will see it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Pinned {
+    pub reference: String,
+    /// What it was built for, sorted. Empty if that is unknown.
+    pub platforms: Vec<Platform>,
+}
+
+/// What the pulls of one store share.
+#[derive(Debug)]
+pub(super) struct Pulls {
+    registries: Mutex<Registries>,
+    /// By the canonical name of the image.
+    flights: Flights<Meter, Result<Image, Failure>>,
+    layers: Layers,
+    holds: Arc<Holds>,
+    cache: Cache,
+    tmp: PathBuf,
+}
+
+impl Pulls {
+    pub(super) fn new(store: &Path) -> Self {
+        Self {
+            registries: Mutex::default(),
+            flights: Flights::default(),
+            layers: Layers::default(),
+            holds: Arc::default(),
+            cache: Cache(store.join("manifests")),
+            tmp: store.join("tmp"),
+        }
+    }
+
+    fn registries(&self) -> Registries {
+        lock(&self.registries).clone()
+    }
+
+    async fn remote(&self, image: &Reference) -> Result<Remote, Failure> {
+        Remote::open(image, &self.registries(), &self.holds).await
+    }
+}
+
+impl Images {
+    /// From now on, pulls use these logins and settings.
+    pub fn use_registries(&self, registries: Registries) {
+        *lock(&self.pulls().registries) = registries;
+    }
+
+    /// Returns the image. Pulls it only if it is not on this host.
+    pub async fn ensure(&self, reference: &str) -> Result<Image, Error> {
+        match self.resolve(reference)? {
+            Some(image) => Ok(image),
+            None => self.pull(reference).await,
+        }
+    }
+
+    /// Pulls what the registry currently has under this name. Callers that overlap share one pull and its result. It is
+    /// cancelled when the last of them is.
+    pub async fn pull(&self, reference: &str) -> Result<Image, Error> {
+        let image: Reference = reference.parse()?;
+        let start = |meter| pull(self.clone(), image.clone(), meter);
+        let (_, pulled) = self.pulls().flights.join(&image.canonical(), Meter::default(), start);
+        pulled.await.map_err(|failure| failed(image.to_string(), &failure))
+    }
+
+    /// `None` unless this image is being pulled.
+    pub fn progress(&self, reference: &str) -> Option<Progress> {
+        let name = reference.parse::<Reference>().ok()?.canonical();
+        self.pulls().flights.state(&name).map(|meter| meter.read())
+    }
+
+    /// Fails if the registry does not accept the login.
+    pub async fn check_login(&self, registry: &str, login: Login) -> Result<(), Error> {
+        let any = format!("{registry}/any").parse::<Reference>()?;
+        let checked = Remote::check(any.host(), login, &self.pulls().registries()).await;
+        checked.map_err(|failure| Error::Login { registry: registry.to_owned(), reason: failure.to_string() })
+    }
+
+    /// The image with the digest that its registry has now, so that all hosts run the same. An image that was loaded into
+    /// this host has none. A reference that has a digest stays as it is, also if the registry is away.
+    pub async fn pinned(&self, reference: &str) -> Result<Pinned, Error> {
+        let image: Reference = reference.parse()?;
+        if let Some(loaded) = self.resolve(reference)?.filter(|image| !self.pulled_mark(&image.id).exists()) {
+            let platform = Platform::new(&loaded.config.os, &loaded.config.architecture, "");
+            return Ok(Pinned { reference: reference.to_owned(), platforms: platform.into_iter().collect() });
+        }
+        let failed = |failure| failed(reference.to_owned(), &failure);
+        let remote = match self.pulls().remote(&image).await {
+            Ok(remote) => remote,
+            Err(_) if image.digest().is_some() => {
+                return Ok(Pinned { reference: reference.to_owned(), platforms: vec![] });
+            }
+            Err(failure) => return Err(failed(failure)),
+        };
+        let catalog = Catalog { remote: &remote, cache: &self.pulls().cache };
+        let digest = catalog.digest(&image).await.map_err(failed)?;
+        let platforms = tokio::time::timeout(PLATFORMS_WITHIN, catalog.platforms(&digest)).await;
+        let platforms = platforms.unwrap_or_else(|_| Err(Failure::passing("the registry is too slow")));
+        let platforms = platforms.unwrap_or_else(|failure| {
+            tracing::warn!(%image, %failure, "the platforms of an image are unknown");
+            Vec::new()
+        });
+        let reference = if image.digest().is_some() { reference.to_owned() } else { format!("{reference}@{digest}") };
+        Ok(Pinned { reference, platforms })
+    }
+}
+
+async fn pull(images: Images, image: Reference, meter: Arc<Meter>) -> Result<Image, Failure> {
+    let remote = Arc::new(images.pulls().remote(&image).await?);
+    let catalog = Catalog { remote: &remote, cache: &images.pulls().cache };
+    let Chosen { config, layers } = catalog.choose(&catalog.digest(&image).await?).await?;
+    let incoming = images.incoming();
+    let repository = format!("{}/{}", image.host(), image.repository());
+    layers::fetch(&images, (&repository, &remote), layers, &meter).await?;
+    let add = blocking("add an image", move || {
+        let _incoming = incoming;
+        images.add_image(&[image], &config)
+    });
+    Ok(add.await?)
+}
+
+fn failed(image: String, failure: &Failure) -> Error {
+    Error::Pull { image, reason: failure.to_string(), is_transient: failure.is_transient() }
+}

@@ -1,0 +1,89 @@
+//! A layer on its way from a registry: in a file without a name, and hashed as it arrives.
+
+use crate::Error;
+use bytes::Bytes;
+use sha2::{Digest as _, Sha256};
+use std::{
+    fs::File,
+    os::unix::fs::FileExt as _,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use crate::{bounds::check_disk, store::blocking};
+
+/// Bytes that are gathered in memory for one write.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// The beginning of a blob. A call that is cancelled leaves it as it was, so another pull can continue it.
+#[derive(Debug)]
+pub(crate) struct Spool {
+    file: Arc<File>,
+    /// Where the file is, for errors.
+    dir: PathBuf,
+    /// Of the bytes in the file.
+    sha256: Sha256,
+    written: u64,
+    batch: Vec<u8>,
+    /// Shows [`Self::len`] to others.
+    meter: Arc<AtomicU64>,
+}
+
+impl Spool {
+    pub(crate) fn new(dir: &Path) -> Result<Self, Error> {
+        let file = Arc::new(tempfile::tempfile_in(dir).map_err(Error::file("create a file in", dir))?);
+        Ok(Self { file, dir: dir.to_owned(), sha256: Sha256::new(), written: 0, batch: vec![], meter: Arc::default() })
+    }
+
+    pub(crate) fn report_to(&mut self, meter: Arc<AtomicU64>) {
+        meter.store(self.len(), Ordering::Relaxed);
+        self.meter = meter;
+    }
+
+    pub(crate) fn len(&self) -> u64 {
+        self.written + self.batch.len() as u64
+    }
+
+    pub(super) async fn append(&mut self, piece: &Bytes) -> Result<(), Error> {
+        self.batch.extend_from_slice(piece);
+        self.meter.store(self.len(), Ordering::Relaxed);
+        if self.batch.len() >= BATCH_BYTES { self.write().await } else { Ok(()) }
+    }
+
+    /// The digest of all that was appended.
+    pub(super) async fn digest(&mut self) -> Result<String, Error> {
+        self.write().await?;
+        Ok(format!("sha256:{}", data_encoding::HEXLOWER.encode(&self.sha256.clone().finalize())))
+    }
+
+    /// Forgets the content. It takes a new file, which no write of a cancelled call can reach.
+    pub(super) fn clear(&mut self) -> Result<(), Error> {
+        let meter = Arc::clone(&self.meter);
+        *self = Self::new(&self.dir)?;
+        self.report_to(meter);
+        Ok(())
+    }
+
+    /// For reading from the start.
+    pub(crate) fn into_file(self) -> Arc<File> {
+        self.file
+    }
+
+    async fn write(&mut self) -> Result<(), Error> {
+        let (file, dir, at, mut sha256) = (Arc::clone(&self.file), self.dir.clone(), self.written, self.sha256.clone());
+        let mut batch = std::mem::take(&mut self.batch);
+        let write = blocking("write a layer", move || {
+            let written = check_disk(&dir).and_then(|()| file.write_all_at(&batch, at));
+            written.map_err(Error::file("write a layer in", dir))?;
+            sha256.update(&batch);
+            let end = at + batch.len() as u64;
+            batch.clear();
+            Ok((sha256, end, batch))
+        });
+        (self.sha256, self.written, self.batch) = write.await?;
+        Ok(())
+    }
+}
