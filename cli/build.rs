@@ -10,7 +10,7 @@ use std::{
 use sha2::{Digest as _, Sha256};
 
 /// The folders with crates of the program, from the repository's root.
-const CRATES: &[&str] = &["agent", "cli", "common", "manager", "proto"];
+const CRATES: &[&str] = &["agent", "cli", "common", "daemon", "manager", "proto"];
 
 fn main() -> io::Result<()> {
     let root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default()).join("..");

@@ -87,6 +87,13 @@ impl From<std::io::Error> for Failure {
     }
 }
 
+impl From<shoal_client::Error> for Failure {
+    fn from(e: shoal_client::Error) -> Self {
+        let is_forbidden = matches!(e, shoal_client::Error::Forbidden(_));
+        Self::new(if is_forbidden { Exit::NotAllowed } else { Exit::NoManager }, e.to_string())
+    }
+}
+
 impl From<Status> for Failure {
     fn from(s: Status) -> Self {
         // An error has a source if the call reached no server or its connection broke. A server's own answer has none.

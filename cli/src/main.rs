@@ -6,22 +6,16 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod args;
-mod client;
 mod command;
-mod daemon;
-mod events;
 mod failure;
-mod filters;
-mod guest;
-mod http;
 mod inert;
 mod lab;
 mod manual;
 mod out;
 mod progress;
 mod request;
+mod table;
 mod units;
-mod view;
 
 use args::{Cli, unbuilt};
 use clap::{CommandFactory as _, FromArgMatches as _};
@@ -36,7 +30,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const BUILD: &str = env!("SHOAL_BUILD");
 
 fn main() -> ExitCode {
-    if let Some(code) = guest::answer() {
+    if let Some(code) = shoal_daemon::plugin::answer() {
         return code;
     }
     let mut argv = std::env::args_os().skip(1);
@@ -60,7 +54,7 @@ fn main() -> ExitCode {
             };
         }
         Some(verb) if verb == shoal_tunnel::VERB => return shoal_tunnel::main(argv),
-        Some(verb) if verb == guest::docker::VERB => return guest::docker::main(argv),
+        Some(verb) if verb == shoal_daemon::plugin::docker::VERB => return shoal_daemon::plugin::docker::main(argv),
         Some(verb) if verb == manual::VERB => return manual::main(argv),
         Some(verb) if verb == lab::init::VERB => return lab::init::main(argv),
         Some(verb) if verb == lab::enter::VERB => return lab::enter::main(argv),
@@ -74,7 +68,8 @@ fn main() -> ExitCode {
         return lab::run(lab).unwrap_or_else(|f| end(&f));
     }
     if let args::Command::Daemon(args) = &cli.command {
-        return daemon::run(args, &cli.host).map_or_else(|f| end(&f), |()| ExitCode::SUCCESS);
+        return shoal_daemon::run(args, &cli.host, BUILD)
+            .map_or_else(|e| end(&Failure::new(Exit::General, format!("{e:#}"))), |()| ExitCode::SUCCESS);
     }
     if let args::Command::Config(args::file::Config::Check { file }) = &cli.command {
         return check(file).map_or_else(|f| end(&f), |()| ExitCode::SUCCESS);
@@ -87,7 +82,7 @@ fn parse() -> Result<Cli, clap::Error> {
 }
 
 fn check(file: &Path) -> Result<(), Failure> {
-    for misfit in daemon::check(file)? {
+    for misfit in shoal_daemon::check(file).map_err(|e| Failure::usage(format!("{e:#}")))? {
         out::note(format!("warning: {misfit}"));
     }
     out::line(format!("{} is valid", file.display()))

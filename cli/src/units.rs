@@ -1,10 +1,9 @@
 //! Parses and formats the small values of the command line.
 
-use ipnet::IpNet;
-use shoal_common::{Mtu, Timestamp, port::Protocol, service::Resources};
+pub(crate) use shoal_common::parse::{bytes, cpus, duration, ip, subnet};
+use shoal_common::{Timestamp, port::Protocol, service::Resources};
 use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    path::PathBuf,
+    net::{Ipv4Addr, Ipv6Addr},
     time::Duration,
 };
 
@@ -12,6 +11,12 @@ use std::{
 pub(crate) struct KeyValue {
     pub(crate) key: String,
     pub(crate) value: String,
+}
+
+impl From<&KeyValue> for (String, String) {
+    fn from(pair: &KeyValue) -> Self {
+        (pair.key.clone(), pair.value.clone())
+    }
 }
 
 pub(crate) fn key_value(s: &str) -> Result<KeyValue, String> {
@@ -27,10 +32,6 @@ pub(crate) fn setting(s: &str) -> Result<KeyValue, String> {
     if s.contains('=') { key_value(s) } else { Err("expected NAME=VALUE".to_owned()) }
 }
 
-pub(crate) fn ip(s: &str) -> Result<IpAddr, String> {
-    s.parse().map_err(|_| "expected an IP address such as 10.0.1.3 or fd00::3".to_owned())
-}
-
 pub(crate) fn ip4(s: &str) -> Result<Ipv4Addr, String> {
     s.parse().map_err(|_| "expected an IPv4 address such as 10.0.1.3".to_owned())
 }
@@ -39,98 +40,12 @@ pub(crate) fn ip6(s: &str) -> Result<Ipv6Addr, String> {
     s.parse().map_err(|_| "expected an IPv6 address such as fd00::3".to_owned())
 }
 
-pub(crate) fn ip_port(s: &str) -> Result<SocketAddr, String> {
-    s.parse().map_err(|_| "expected IP:PORT such as 0.0.0.0:2377 or [::]:2377".to_owned())
-}
-
-pub(crate) fn data_path_port(s: &str) -> Result<u16, String> {
-    let port = s.parse().ok().filter(|port| (1024..=49151).contains(port));
-    port.ok_or_else(|| "expected a port from 1024 to 49151".to_owned())
-}
-
-pub(crate) fn mtu(s: &str) -> Result<Mtu, String> {
-    let mtu = s.parse::<u32>().ok().and_then(|bytes| Mtu::try_from(bytes).ok());
-    mtu.ok_or_else(|| "expected a number of bytes from 1280 to 65535".to_owned())
-}
-
-pub(crate) fn subnet(s: &str) -> Result<IpNet, String> {
-    s.parse().map_err(|_| "expected a subnet such as 10.0.1.0/24 or fd00::/64".to_owned())
-}
-
-/// Parses `unix:///run/shoal/docker.sock`, or the path alone.
-pub(crate) fn unix_socket(s: &str) -> Result<PathBuf, String> {
-    let path = s.strip_prefix("unix://").unwrap_or(s);
-    if path.starts_with('/') && !path.ends_with('/') {
-        return Ok(path.into());
-    }
-    Err("expected the path of a socket, such as unix:///run/shoal/docker.sock".to_owned())
-}
-
-/// Parses `10s`, `1m30s`, `500ms`, or a bare 0.
-pub(crate) fn duration(s: &str) -> Result<Duration, String> {
-    if s == "0" {
-        return Ok(Duration::ZERO);
-    }
-    let expected = || "expected a duration such as 500ms, 10s or 1m30s".to_owned();
-    // One unit at a time: humantime 2.4 panics if its own sum overflows by exactly one second.
-    let (mut rest, mut sum) = (s, Duration::ZERO);
-    loop {
-        let unit = rest.find(char::is_alphabetic).ok_or_else(expected)?;
-        let end = rest[unit..].find(|c: char| c.is_ascii_digit()).map_or(rest.len(), |at| unit + at);
-        let part = humantime::parse_duration(&rest[..end]).ok();
-        sum = part.and_then(|part| sum.checked_add(part)).ok_or_else(expected)?;
-        rest = &rest[end..];
-        if rest.is_empty() {
-            return Ok(sum);
-        }
-    }
-}
-
-/// Parses `512m`, `1g`, `1.5GiB`: powers of 1024, as in Docker.
-pub(crate) fn bytes(s: &str) -> Result<u64, String> {
-    let expected = || "expected a number of bytes such as 512m or 1g".to_owned();
-    let digits = s.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(s.len());
-    let (number, unit) = s.split_at(digits);
-    let shift = match unit.trim().to_ascii_lowercase().as_str() {
-        "" | "b" => 0,
-        "k" | "kb" | "kib" => 10,
-        "m" | "mb" | "mib" => 20,
-        "g" | "gb" | "gib" => 30,
-        "t" | "tb" | "tib" => 40,
-        _ => return Err(expected()),
-    };
-    scaled(number, 1 << shift).ok_or_else(expected)
-}
-
 /// Parses a limit of processes. As in Docker, 0 and -1 mean no limit.
 pub(crate) fn pids(s: &str) -> Result<u64, String> {
     match s {
         "0" | "-1" => Ok(Resources::PIDS_UNLIMITED),
         _ => s.parse().map_err(|_| "expected a number of processes such as 200, or -1 for no limit".to_owned()),
     }
-}
-
-/// Parses a number of cores, such as `0.5`, into billionths of a core.
-pub(crate) fn cpus(s: &str) -> Result<u64, String> {
-    scaled(s, 1_000_000_000).ok_or_else(|| "expected a number of cores such as 0.5 or 2".to_owned())
-}
-
-/// A decimal number times `unit`, computed in integers so that nothing is rounded.
-fn scaled(number: &str, unit: u64) -> Option<u64> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    if whole.is_empty() || fraction.len() > 9 {
-        return None;
-    }
-    let whole: u64 = whole.parse().ok()?;
-    let part = match fraction {
-        "" => 0,
-        f => {
-            let n: u64 = f.parse().ok()?;
-            let denominator = 10u128.pow(u32::try_from(f.len()).ok()?);
-            u64::try_from(u128::from(n) * u128::from(unit) / denominator).ok()?
-        }
-    };
-    whole.checked_mul(unit)?.checked_add(part)
 }
 
 /// The value of a service's `--network`.
@@ -243,69 +158,9 @@ pub(crate) fn since(s: &str) -> Result<Since, String> {
     Ok(Since::At { epoch_ms: u64::try_from(since_epoch.as_millis()).map_err(|_| expected.to_owned())? })
 }
 
-/// Formats a duration as Docker rounds it: `5 minutes`.
-pub(crate) fn approximately(d: Duration) -> String {
-    let s = d.as_secs();
-    let many = |n: u64, unit: &str| if n == 1 { format!("1 {unit}") } else { format!("{n} {unit}s") };
-    match s {
-        0 => "less than a second".to_owned(),
-        1..=59 => many(s, "second"),
-        60..=3_599 => many(s / 60, "minute"),
-        3_600..=172_799 => many(s / 3_600, "hour"),
-        172_800..=1_209_599 => many(s / 86_400, "day"),
-        _ => many(s / 604_800, "week"),
-    }
-}
-
-/// Formats a size in powers of 1000, as `docker image ls` does: `1.5MB`.
-pub(crate) fn size(bytes: u64) -> String {
-    let mut unit = 1;
-    for name in ["B", "kB", "MB", "GB", "TB"] {
-        if bytes < unit * 1000 || name == "TB" {
-            let tenths = u128::from(bytes) * 10 / u128::from(unit);
-            return match (unit, tenths % 10) {
-                (1, _) | (_, 0) => format!("{}{name}", tenths / 10),
-                (_, tenth) => format!("{}.{tenth}{name}", tenths / 10),
-            };
-        }
-        unit *= 1000;
-    }
-    format!("{bytes}B")
-}
-
-/// Formats a time as `2026-01-31T13:00:00.123Z`.
-pub(crate) fn rfc3339(epoch_ms: u64) -> String {
-    // RFC 3339 ends with the year 9999, and humantime refuses later times.
-    let shown = Duration::from_millis(epoch_ms.min(253_402_300_799_999));
-    humantime::format_rfc3339_millis(std::time::UNIX_EPOCH + shown).to_string()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn amounts_are_read_exactly() {
-        for (text, want) in [("512m", 512 << 20), ("1g", 1 << 30), ("1.5GiB", 3 << 29), ("100", 100), ("64kb", 65536)] {
-            assert_eq!(bytes(text), Ok(want), "{text}");
-        }
-        for (text, want) in [("0.5", 500_000_000), ("2", 2_000_000_000), ("0.000000001", 1)] {
-            assert_eq!(cpus(text), Ok(want), "{text}");
-        }
-        for bad in ["", "m", "1x", "-1", "1..2", ".5", "99999999999999999999g"] {
-            assert!(bytes(bad).is_err() && cpus(bad).is_err(), "{bad}");
-        }
-    }
-
-    #[test]
-    fn a_socket_has_an_absolute_path() {
-        for given in ["unix:///run/docker.sock", "/run/docker.sock"] {
-            assert_eq!(unix_socket(given), Ok("/run/docker.sock".into()));
-        }
-        for bad in ["tcp://0.0.0.0:2375", "unix://docker.sock", "docker.sock", "", "/run/"] {
-            assert!(unix_socket(bad).is_err(), "{bad}");
-        }
-    }
 
     #[test]
     fn a_command_in_one_word_is_split_as_a_shell_would() {
@@ -338,22 +193,9 @@ mod tests {
     }
 
     #[test]
-    fn times_and_sizes_are_shown_as_docker_shows_them() {
-        assert_eq!(approximately(Duration::from_secs(61)), "1 minute");
-        assert_eq!(approximately(Duration::from_secs(86_400)), "24 hours");
-        assert_eq!(size(999), "999B");
-        assert_eq!(size(4_290_000), "4.2MB");
-        assert_eq!(rfc3339(0), "1970-01-01T00:00:00.000Z");
+    fn a_time_is_a_date_or_a_duration_ago() {
         assert_eq!(since("1970-01-01T00:00:01Z"), Ok(Since::At { epoch_ms: 1000 }));
         assert_eq!(since("10m"), Ok(Since::Ago(Duration::from_secs(600))));
         assert_eq!(duration("1m30s"), Ok(Duration::from_secs(90)));
-    }
-
-    #[test]
-    fn a_duration_is_the_sum_of_its_parts_and_does_not_overflow() {
-        assert_eq!(duration("1h 1.5m 500ms"), Ok(Duration::from_millis(3_690_500)));
-        for bad in ["", "5", "1m30", "1s0", "s", "-1s", "18446744073709551615s1000ms"] {
-            assert!(duration(bad).is_err(), "{bad}");
-        }
     }
 }

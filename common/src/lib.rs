@@ -20,6 +20,7 @@ pub mod name;
 pub mod net;
 pub mod network;
 pub mod node;
+pub mod parse;
 mod platform;
 pub mod port;
 pub mod pull;

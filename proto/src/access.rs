@@ -1,4 +1,4 @@
-//! Which hosts may make which call.
+//! Which hosts and which users may make which call.
 //!
 //! [`Call`] is generated from the `.proto` files, and [`Call::who`] has no wildcard arm: a new call without a row does
 //! not compile. The layer before the router of the server for other hosts enforces the table, so no handler can forget
@@ -6,7 +6,7 @@
 
 include!(concat!(env!("OUT_DIR"), "/calls.rs"));
 
-/// Who may make a call from another host. The host's own socket serves its owner, root, without this table.
+/// Who may make a call from another host. For users, see [`Permission`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Who {
     /// Nobody: only the host's own socket serves it.
@@ -24,6 +24,36 @@ pub enum Who {
     /// A node with a manager's certificate that was not removed. A member of the Raft group that is behind may not know
     /// its leader yet, so Raft itself decides about the rest.
     Member,
+}
+
+/// What a user may do. Each includes those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Permission {
+    /// Lists, details, events and logs. No secret, token or key.
+    View,
+    /// Changes what runs, and enters it.
+    Deploy,
+    /// Hosts, keys, backups and the settings of the cluster.
+    Admin,
+}
+
+/// On whose behalf a host's own services are called. Each such request carries it as an extension.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum User {
+    /// The owner of the local socket.
+    Root,
+    /// A client of Docker's API.
+    Viewer,
+}
+
+impl User {
+    pub fn may(self, call: Call) -> bool {
+        let granted = match self {
+            User::Root => Permission::Admin,
+            User::Viewer => Permission::View,
+        };
+        call.permission().is_some_and(|needed| needed <= granted)
+    }
 }
 
 impl Call {
@@ -151,6 +181,125 @@ impl Call {
         }
     }
 
+    /// What a user needs for this call. `None`: only hosts make it.
+    pub const fn permission(self) -> Option<Permission> {
+        match self {
+            Call::CertificateAuthorityJoin
+            | Call::CertificateAuthorityRenew
+            | Call::DispatcherAssignments
+            | Call::DispatcherHeartbeat
+            | Call::DispatcherReportStatus
+            | Call::DispatcherLeave
+            | Call::DispatcherAwaitDeparture
+            | Call::DispatcherAwaitDepartureHere
+            | Call::DispatcherRelayHeartbeats
+            | Call::DispatcherGetEpoch
+            | Call::DispatcherGetFiles
+            | Call::DispatcherGetLogin
+            | Call::DispatcherFindNeededImages
+            | Call::DispatcherOfferedUnlockKey
+            | Call::RaftAppendEntries
+            | Call::RaftVote
+            | Call::RaftPreVote
+            | Call::RaftInstallSnapshot
+            | Call::RaftTransferLeader
+            | Call::RaftPropose
+            | Call::RaftReadIndex
+            | Call::NodeLogsTaskLogs => None,
+
+            Call::HostControlCreateContainer
+            | Call::HostControlStartContainer
+            | Call::HostControlStopContainer
+            | Call::HostControlRemoveContainer
+            | Call::HostControlRenameContainer
+            | Call::HostControlConnectContainer
+            | Call::HostControlDisconnectContainer
+            | Call::HostControlReserveAddress
+            | Call::HostControlReleaseAddress
+            | Call::HostControlCreateHostNetwork
+            | Call::HostControlRemoveHostNetwork
+            | Call::NodeContainersExec
+            | Call::NodeContainersAttach
+            | Call::NodeContainersSignal
+            | Call::NodeContainersCreateVolume
+            | Call::NodeContainersRemoveVolume
+            | Call::NodeDiskPruneImages
+            | Call::NodeDiskLoadImage
+            | Call::NodeDiskRemoveImage
+            | Call::NodeDiskExportVolume
+            | Call::NodeDiskImportVolume
+            | Call::ControlCreateNetwork
+            | Call::ControlRemoveNetwork
+            | Call::ControlCreateService
+            | Call::ControlUpdateService
+            | Call::ControlRebalanceServices
+            | Call::ControlRemoveService
+            | Call::ControlCreateFile
+            | Call::ControlUpdateFile
+            | Call::ControlRemoveFiles
+            | Call::ControlAbandonData
+            | Call::ControlMoveData
+            | Call::ControlDeployStack
+            | Call::ControlRollBackStack
+            | Call::ControlRemoveStack
+            | Call::LocalNodePullImage
+            | Call::LocalNodeLoadImage
+            | Call::LocalNodeImportImage
+            | Call::LocalNodeRemoveImage
+            | Call::LocalNodePinImage => Some(Permission::Deploy),
+
+            Call::HostControlListContainers
+            | Call::HostControlAwaitContainer
+            | Call::HostControlWatchEvents
+            | Call::HostControlListLeases
+            | Call::HostControlListHostNetworks
+            | Call::NodeContainersContainerLogs
+            | Call::NodeContainersStats
+            | Call::NodeContainersDescribeContainers
+            | Call::NodeContainersInspectImage
+            | Call::NodeContainersCheckNetwork
+            | Call::NodeContainersListVolumes
+            | Call::NodeDiskGetDiskUsage
+            | Call::NodeDiskListImages
+            | Call::ControlGetCluster
+            | Call::ControlListNodes
+            | Call::ControlListNetworks
+            | Call::ControlListServices
+            | Call::ControlWatchService
+            | Call::ControlListTasks
+            | Call::ControlServiceLogs
+            | Call::ControlListFiles
+            | Call::ControlListRegistries
+            | Call::ControlListClaims
+            | Call::ControlListStacks
+            | Call::LocalNodeStatus
+            | Call::LocalNodeGetPullProgress
+            | Call::LocalNodeListImages => Some(Permission::View),
+
+            Call::HostControlTakeGuest
+            | Call::HostControlReleaseGuests
+            | Call::ControlUpdateCluster
+            | Call::ControlGetJoinToken
+            | Call::ControlBackup
+            | Call::ControlUpdateNode
+            | Call::ControlRemoveNode
+            | Call::ControlGetUnlockKey
+            | Call::ControlSetRegistry
+            | Call::ControlRemoveRegistry
+            | Call::GuestsAttach
+            | Call::GuestsDetach
+            | Call::GuestsCheck
+            | Call::GuestsGetReadiness
+            | Call::LocalNodeInit
+            | Call::LocalNodeContinueAlone
+            | Call::LocalNodeRestore
+            | Call::LocalNodeJoinCluster
+            | Call::LocalNodeLeave
+            | Call::LocalNodeUnlock
+            | Call::LocalNodeCheckLogin => Some(Permission::Admin),
+        }
+    }
+
     /// The largest request from another host, in bytes. `None`: a stream, whose messages have the limit of their
     /// service.
     pub const fn request_bytes(self) -> Option<usize> {
@@ -185,6 +334,21 @@ mod tests {
         }
         for other in ["", "/", "/shoal.v1.Raft/", "/shoal.v1.Raft/Vote/", "shoal.v1.Raft/Vote"] {
             assert_eq!(Call::of_path(other), None, "{other:?}");
+        }
+    }
+
+    #[test]
+    fn root_may_make_every_local_call_and_a_viewer_changes_nothing() {
+        for call in Call::ALL {
+            assert!(call.who() != Who::Local || User::Root.may(*call), "{call:?}");
+            let method = call.path().rsplit('/').next().unwrap_or_default();
+            let changes = ["Create", "Update", "Remove", "Set", "Start", "Stop", "Exec", "Attach", "Import", "Export"];
+            assert!(!User::Viewer.may(*call) || !changes.iter().any(|verb| method.starts_with(verb)), "{call:?}");
+        }
+        for call in
+            [Call::ControlBackup, Call::ControlGetJoinToken, Call::ControlGetUnlockKey, Call::DispatcherGetFiles]
+        {
+            assert!(!User::Viewer.may(call), "{call:?}");
         }
     }
 

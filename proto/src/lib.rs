@@ -7,7 +7,7 @@ mod limits;
 pub mod parts;
 mod revision;
 
-pub use access::{Call, Who};
+pub use access::{Call, Permission, User, Who};
 pub use limits::{MAX_ASSIGNMENT_BYTES, MAX_MESSAGE_BYTES};
 pub use revision::SPEC_REVISION;
 

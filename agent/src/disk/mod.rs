@@ -9,7 +9,7 @@ mod usage;
 use shoal_common::{assignment::Assignment, chain};
 use shoal_image::StoredImage;
 use shoal_proto::pb;
-use shoal_runtime::{Reference};
+use shoal_runtime::Reference;
 use std::{
     convert::identity,
     sync::{Arc, Mutex, PoisonError},

@@ -1,7 +1,7 @@
 //! Trees to typed values. A mistake is reported, and the rest is read nevertheless.
 
 use shoal_common::{
-    Invalid,
+    Invalid, parse,
     port::{Protocol, PublishMode},
     service::{EndpointMode, FailureAction, FailureRatio, HostAddress, RestartCondition, UpdateOrder},
 };
@@ -164,8 +164,8 @@ macro_rules! scalars {
         impl Read for $type {
             fn read(node: Node, key: &str, report: &mut Report) -> Option<Self> {
                 let text = text(&node, key, report)?;
-                let parse: fn(&str) -> Option<Self> = $parse;
-                let value = parse(text.trim());
+                let read: fn(&str) -> Option<Self> = $parse;
+ let value = read(text.trim());
                 if value.is_none() {
                     report.invalid(&node.at, Invalid::new(key, text, $expected));
                 }
@@ -187,9 +187,9 @@ scalars! {
     i64, "a whole number", None, |s| s.parse().ok();
     bool, "true or false", Some(false), boolean;
     IpAddr, "an IP address such as 10.0.1.3 or fd00::3", None, |s| s.parse().ok();
-    Duration, "a duration such as 500ms, 10s or 1m30s", None, duration;
-    Bytes, "a size such as 512m or 1g", None, bytes;
-    Billionths, "a decimal number such as 0.5", None, |s| scaled(s, 1_000_000_000).map(Billionths);
+    Duration, "a duration such as 500ms, 10s or 1m30s", None, |s| parse::duration(s).ok();
+    Bytes, "a size such as 512m or 1g", None, |s| parse::bytes(s).ok().map(Bytes);
+    Billionths, "a decimal number such as 0.5", None, |s| parse::cpus(s).ok().map(Billionths);
 }
 
 /// A size in bytes.
@@ -207,53 +207,6 @@ fn boolean(s: &str) -> Option<bool> {
         "false" | "no" | "off" | "n" => Some(false),
         _ => None,
     }
-}
-
-/// `1h30m`, `1.5s`, as Go writes durations.
-fn duration(s: &str) -> Option<Duration> {
-    let mut rest = if s == "0" { "0s" } else { s };
-    let mut nanos = 0_u64;
-    while !rest.is_empty() {
-        let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
-        let (unit, after) = after.split_at(after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len()));
-        let unit_nanos = match unit {
-            "ns" => 1,
-            "us" | "µs" => 1_000,
-            "ms" => 1_000_000,
-            "s" => 1_000_000_000,
-            "m" => 60_000_000_000,
-            "h" => 3_600_000_000_000,
-            "d" => 86_400_000_000_000,
-            "w" => 604_800_000_000_000,
-            _ => return None,
-        };
-        nanos = nanos.checked_add(scaled(number, unit_nanos)?)?;
-        rest = after;
-    }
-    Some(Duration::from_nanos(nanos))
-}
-
-/// Powers of 1024, as in Docker.
-fn bytes(s: &str) -> Option<Bytes> {
-    let (number, unit) = s.split_at(s.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(s.len()));
-    let shift = match unit.trim().to_ascii_lowercase().as_str() {
-        "" | "b" => 0,
-        "k" | "kb" | "kib" => 10,
-        "m" | "mb" | "mib" => 20,
-        "g" | "gb" | "gib" => 30,
-        "t" | "tb" | "tib" => 40,
-        _ => return None,
-    };
-    scaled(number, 1 << shift).map(Bytes)
-}
-
-/// A decimal number times `unit`, in integers. What is smaller than 1 is cut off.
-fn scaled(number: &str, unit: u64) -> Option<u64> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let digits = format!("{whole}{fraction}");
-    let value: u128 = digits.parse().ok()?;
-    let denominator = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    u64::try_from(value.checked_mul(u128::from(unit))? / denominator).ok()
 }
 
 impl Read for String {

@@ -3,8 +3,8 @@
 use clap::Args;
 
 use crate::{
+    table::Form,
     units::{KeyValue, Since, key_value, since},
-    view::Form,
 };
 
 #[derive(Debug, Clone, Args)]

@@ -1,9 +1,10 @@
 //! `secret …` and `config …`.
 
 use clap::{Args, Subcommand};
+use shoal_daemon::DEFAULT_CONFIG;
 use std::path::PathBuf;
 
-use super::{Format, Rows, daemon::DEFAULT_CONFIG};
+use super::{Format, Rows};
 use crate::units::{KeyValue, key_value};
 
 #[derive(Debug, Subcommand)]

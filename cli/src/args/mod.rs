@@ -4,7 +4,6 @@
 
 pub(crate) mod cluster;
 pub(crate) mod container;
-pub(crate) mod daemon;
 pub(crate) mod events;
 pub(crate) mod file;
 pub(crate) mod health;
@@ -26,12 +25,10 @@ pub(crate) mod unbuilt;
 pub(crate) mod volume;
 
 use clap::{Args, Parser, Subcommand};
+use shoal_client::DEFAULT_SOCKET;
 use std::{any::TypeId, path::PathBuf, time::Duration};
 
-use crate::view::Form;
-
-/// The daemon's default socket.
-pub(crate) const DEFAULT_SOCKET: &str = "/run/shoal/shoal.sock";
+use crate::table::Form;
 
 #[derive(Debug, Parser)]
 #[command(name = "shoal", version = shoal_common::VERSION, about = "Containers and networks over many hosts", propagate_version = false)]
@@ -54,7 +51,7 @@ pub(crate) struct Cli {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run the daemon of this host
-    Daemon(daemon::Daemon),
+    Daemon(shoal_daemon::Daemon),
     /// Create a cluster with this host as its first manager
     Init(cluster::Init),
     /// Join this host to a cluster
@@ -185,8 +182,8 @@ pub(crate) struct Rows {
 }
 
 impl Rows {
-    pub(crate) fn filters(&self) -> crate::filters::Filters {
-        self.filter.iter().collect()
+    pub(crate) fn filters(&self) -> shoal_docker::filters::Filters {
+        self.filter.iter().map(Into::into).collect()
     }
 }
 

@@ -4,8 +4,8 @@ use clap::{Args, Subcommand};
 
 use super::{Format, events::Events};
 use crate::{
+    table::Form,
     units::{KeyValue, key_value},
-    view::Form,
 };
 
 #[derive(Debug, Subcommand)]

@@ -1,6 +1,7 @@
 //! `backup` and `restore`.
 
 use futures::{StreamExt as _, stream};
+use shoal_client::Client;
 use shoal_manager::membership::backup::{self, Backup};
 use shoal_proto::pb;
 use std::{
@@ -12,7 +13,7 @@ use std::{
 use tokio_util::io::ReaderStream;
 
 use super::cluster::invite;
-use crate::{args::cluster, client::Client, failure::Failure, out, request::file::read_at_most, units};
+use crate::{args::cluster, failure::Failure, out, request::file::read_at_most};
 
 const PIECE_BYTES: usize = 256 << 10;
 /// It is held in memory, as the state is.
@@ -77,7 +78,7 @@ fn summary(backup: &Backup) -> String {
     format!(
         "Cluster: {}\nTaken: {}\nIndex: {}\nDigest: sha256:{}\nNodes: {nodes}\nNetworks: {networks}\nServices: {services}",
         head.cluster,
-        units::rfc3339(head.taken.0),
+        shoal_docker::text::rfc3339(head.taken.0),
         head.index,
         head.sha256
     )

@@ -1,10 +1,10 @@
 //! Warns of published ports of services on encrypted networks. A host without a task passes connections to such a port on
 //! to another host, outside of any overlay.
 
+use shoal_client::Client;
 use shoal_proto::pb;
 
-use super::network;
-use crate::{args::container::On, client::Client, failure::Failure, out};
+use crate::{failure::Failure, out};
 
 /// For services that were just written. The write has succeeded, so a failure only costs the warning.
 pub(super) async fn warn(client: &Client, services: Vec<String>) {
@@ -24,7 +24,7 @@ async fn warnings(client: &Client, services: Vec<String>) -> Result<Vec<String>,
             continue;
         }
         let names: Vec<String> = spec.networks.into_iter().map(|attachment| attachment.network).collect();
-        let mut networks = network::list(client, &names, &On::default()).await?.into_iter().filter_map(|n| n.spec);
+        let mut networks = shoal_client::networks::list(client, &names, "").await?.into_iter().filter_map(|n| n.spec);
         warnings.extend(networks.find(pb::NetworkSpec::encrypted).map(|network| {
             format!(
                 "network {} is encrypted, but connections to the published ports of {} travel between hosts in clear: \

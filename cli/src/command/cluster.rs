@@ -1,6 +1,7 @@
 //! `init`, `join`, `join-token`, `leave`, `info`, `version`.
 
 use serde::Serialize;
+use shoal_client::Client;
 use shoal_common::node::Role;
 use shoal_proto::{convert::enumerated, pb};
 use std::{
@@ -15,9 +16,8 @@ use crate::{
         Format,
         cluster::{Init, Join, JoinToken, Leave, UnlockKey, Update},
     },
-    client::Client,
     failure::{Exit, Failure},
-    out, view,
+    out,
 };
 
 pub(super) async fn init(client: &Client, a: &Init) -> Result<(), Failure> {
@@ -160,11 +160,11 @@ pub(super) async fn leave(client: &Client, a: &Leave) -> Result<(), Failure> {
 }
 
 pub(super) async fn info(client: &Client, format: &Format) -> Result<(), Failure> {
-    let host = view::Host::from(client.local().status(pb::StatusRequest {}).await?.into_inner());
+    let host = shoal_docker::cluster::Host::from(client.local().status(pb::StatusRequest {}).await?.into_inner());
     let mut has_quorum = true;
     let cluster = if host.role == "manager" && host.message.is_empty() {
         match client.control().get_cluster(pb::GetClusterRequest {}).await {
-            Ok(reply) => Some(view::Cluster::from(reply.into_inner())),
+            Ok(reply) => Some(shoal_docker::cluster::Cluster::from(reply.into_inner())),
             Err(status) => {
                 has_quorum = status.code() != Code::Unavailable;
                 // A manager without a quorum can still show its own state.
@@ -175,11 +175,11 @@ pub(super) async fn info(client: &Client, format: &Format) -> Result<(), Failure
     } else {
         None
     };
-    let info = view::Info { host, cluster };
+    let info = shoal_docker::cluster::Info { host, cluster };
     show::one(format.format.as_ref(), &info.shown(), || words(&info, has_quorum))
 }
 
-fn words(info: &view::Info, has_quorum: bool) -> Result<(), Failure> {
+fn words(info: &shoal_docker::cluster::Info, has_quorum: bool) -> Result<(), Failure> {
     let (h, c) = (&info.host, &info.cluster);
     let mut lines: Vec<(&str, String)> = vec![
         ("Host", h.hostname.clone()),

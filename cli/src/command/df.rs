@@ -1,7 +1,9 @@
 //! `system df`.
 
 use serde::Serialize;
+use shoal_client::Client;
 use shoal_proto::pb;
+use shoal_rt::clock::now;
 
 use super::{
     nodes::{Target, on_each, targets},
@@ -9,11 +11,9 @@ use super::{
 };
 use crate::{
     args::system::Df,
-    client::Client,
     failure::Failure,
     out,
-    progress::follow::now,
-    view::{
+    table::{
         disk::{self, Details},
         value,
     },

@@ -1,23 +1,23 @@
 //! `events`.
 
 use futures::TryStreamExt as _;
+use shoal_client::{Client, events::follow};
+use shoal_docker::{
+    event::{line, shown},
+    filters::{
+        Filters,
+        event::{check, is_wanted},
+    },
+};
 use shoal_proto::pb;
+use shoal_rt::clock::now;
 use std::pin::pin;
 
 use super::show;
-use crate::{
-    args::events::Events,
-    client::Client,
-    events::{check, follow, is_wanted},
-    failure::Failure,
-    filters::Filters,
-    out,
-    progress::follow::now,
-    view::event::{line, shown},
-};
+use crate::{args::events::Events, failure::Failure, out};
 
 pub(super) async fn run(client: &Client, a: &Events) -> Result<(), Failure> {
-    let filters: Filters = a.filter.iter().collect();
+    let filters: Filters = a.filter.iter().map(Into::into).collect();
     check(&filters)?;
     let now = now();
     let asked = pb::WatchEventsRequest {

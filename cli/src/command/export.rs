@@ -1,5 +1,6 @@
 //! `network export`: what another container runtime of this host needs to use one of Shoal's networks.
 
+use shoal_client::DEFAULT_SOCKET;
 use shoal_guest::cni;
 use shoal_proto::pb;
 use std::{
@@ -8,11 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{
-    args::{DEFAULT_SOCKET, network::Export},
-    failure::Failure,
-    out,
-};
+use crate::{args::network::Export, failure::Failure, out};
 
 /// Where runtimes look for networks.
 const CNI_NETWORKS: &str = "/etc/cni/net.d";

@@ -1,6 +1,8 @@
 //! `secret …` and `config …`.
 
+use shoal_client::{Client, request_id};
 use shoal_common::file::FileKind;
+use shoal_docker::secret::{Row, inspected};
 use shoal_proto::pb;
 use std::{
     fs,
@@ -11,11 +13,9 @@ use std::{
 use super::{inspect_each, show};
 use crate::{
     args::file::{File, Update},
-    client::{Client, request_id},
     failure::Failure,
     out,
     request::{file::read_at_most, map},
-    view::file::{Row, inspected},
 };
 
 pub(super) async fn run(client: &Client, kind: FileKind, verb: &File) -> Result<(), Failure> {

@@ -1,6 +1,9 @@
 //! `image …`. Archives are streamed in chunks, from a file or from stdin, and never held in memory as a whole.
 
+use shoal_client::Client;
+use shoal_docker::image::{Row, rows};
 use shoal_proto::pb;
+use shoal_rt::clock::now;
 use std::{
     io,
     os::fd::AsRawFd as _,
@@ -19,14 +22,9 @@ use super::{
 };
 use crate::{
     args::image::{Image, Import, Load, Ls, Rm},
-    client::Client,
     failure::{Exit, Failure},
     out,
-    progress::{
-        follow::now,
-        pull::{Shown, pull},
-    },
-    view::image::{Row, rows},
+    progress::pull::{Shown, pull},
 };
 
 /// Size of one chunk; gRPC servers refuse messages of 4 MiB.

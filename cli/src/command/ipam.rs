@@ -1,14 +1,14 @@
 //! `ipam …`: addresses for containers and machines that are not Shoal's.
 
+use shoal_client::Client;
 use shoal_proto::pb;
 
 use super::{each, show};
 use crate::{
     args::ipam::{Ipam, Renew},
-    client::Client,
     failure::Failure,
     out,
-    view::lease::Row,
+    table::lease::Row,
 };
 
 pub(super) async fn run(client: &Client, verb: &Ipam) -> Result<(), Failure> {

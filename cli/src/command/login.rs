@@ -1,6 +1,7 @@
 //! `login` and `logout`. The managers keep the logins, and give them to hosts that pull an image.
 
 use serde_json::json;
+use shoal_client::{Client, request_id};
 use shoal_common::file::FileKind;
 use shoal_proto::pb;
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _, stdin};
@@ -9,7 +10,6 @@ use tonic::Code;
 use super::registry::name;
 use crate::{
     args::login::{Login, Logout},
-    client::{Client, request_id},
     failure::Failure,
     out,
 };

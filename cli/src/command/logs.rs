@@ -1,18 +1,17 @@
 //! `service logs`: each container's stdout goes to stdout and its stderr to stderr, with the task's name before each
 //! line.
 
+use shoal_client::Client;
+use shoal_docker::{task::row, text::rfc3339};
 use shoal_proto::pb;
+use shoal_rt::clock::now;
 use std::{path::Path, time::Duration};
 
 use super::log_output::{Line, LogOutput};
 use crate::{
     args::service::{Lines, Logs},
-    client::Client,
     failure::Failure,
     out,
-    progress::follow::now,
-    units::rfc3339,
-    view::task::row,
 };
 
 /// After this time without a line, print which tasks have not started.

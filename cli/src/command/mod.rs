@@ -3,7 +3,7 @@
 mod backup;
 mod clear_ports;
 mod cluster;
-pub(crate) mod container;
+mod container;
 mod df;
 mod events;
 mod export;
@@ -14,10 +14,9 @@ mod ipam;
 mod log_output;
 mod login;
 mod logs;
-pub(crate) mod network;
+mod network;
 mod node;
 mod nodes;
-mod pin;
 mod pod;
 mod prune;
 mod registry;
@@ -28,6 +27,8 @@ mod tasks;
 mod upgrade;
 mod volume;
 
+use shoal_client::Client;
+
 use crate::{
     args::{
         Cli, Command,
@@ -37,13 +38,12 @@ use crate::{
         image::Image,
         system::System,
     },
-    client::Client,
     failure::Failure,
     out,
-    view::Form,
+    table::Form,
 };
 use futures::{StreamExt as _, stream};
-use serde_json::Value;
+use serde::Serialize;
 use shoal_common::file::FileKind;
 use std::{
     io::{IsTerminal as _, Write as _},
@@ -119,6 +119,14 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Failure> {
     .map(|()| ExitCode::SUCCESS)
 }
 
+/// The image as all hosts will run it.
+async fn pinned(client: &Client, image: &str) -> Result<shoal_client::pin::Pinned, Failure> {
+    let pinned = shoal_client::pin::pinned(client, image).await;
+    let pinned = pinned.map_err(|unknown| Failure::new(crate::failure::Exit::General, unknown.to_string()))?;
+    pinned.note.iter().for_each(out::note);
+    Ok(pinned)
+}
+
 /// Runs `act` for each name, also after a failure. Prints all errors and returns the first.
 async fn each<T: AsRef<str>, F>(names: &[T], mut act: impl FnMut(String) -> F) -> Result<(), Failure>
 where
@@ -153,18 +161,18 @@ where
 }
 
 /// Like [`each`], but prints what was found before the errors.
-async fn inspect_each<F>(
+async fn inspect_each<T: Serialize, F>(
     form: Option<&Form>,
     names: &[String],
     mut find: impl FnMut(String) -> F,
 ) -> Result<(), Failure>
 where
-    F: Future<Output = Result<Vec<Value>, Failure>>,
+    F: Future<Output = Result<Vec<T>, Failure>>,
 {
     let (mut all, mut failures) = (Vec::new(), Vec::new());
     for name in names {
         match find(name.clone()).await {
-            Ok(found) => all.extend(found),
+            Ok(found) => all.extend(found.iter().map(crate::table::value)),
             Err(f) => failures.push(f),
         }
     }

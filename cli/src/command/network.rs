@@ -1,5 +1,14 @@
 //! `network …`.
 
+use shoal_client::{
+    Client,
+    networks::{checked, list},
+    request_id,
+};
+use shoal_docker::{
+    filters::network::{fits, has_label, is_predefined, truth},
+    network::{Heard, PREDEFINED, inspected as shown, predefined, row},
+};
 use shoal_proto::pb;
 use std::{path::Path, time::Duration};
 
@@ -9,22 +18,14 @@ use crate::{
         container::{Connect, Disconnect, On},
         network::{Ls, Network, Prune},
     },
-    client::{Client, request_id},
     failure::Failure,
     out, request,
+    table::value,
     units::KeyValue,
-    view::network::{Heard, inspected as shown, predefined, row},
 };
 
 /// After this time, `network rm` says what it is waiting for.
 const SILENT: Duration = Duration::from_secs(1);
-/// How long to wait for one host's report on its kernel.
-const CHECK_LIMIT: Duration = Duration::from_secs(5);
-
-/// The networks besides the default bridge that every host has: name and driver. Managers do not know them, because
-/// they have no addresses.
-pub(crate) const PREDEFINED: [(&str, &str); 2] = [("host", "host"), ("none", "null")];
-
 pub(super) async fn run(host: &Path, verb: &Network) -> Result<(), Failure> {
     // Check the arguments first, so that a mistake is reported even if no daemon answers.
     let created = match verb {
@@ -43,7 +44,7 @@ pub(super) async fn run(host: &Path, verb: &Network) -> Result<(), Failure> {
             out::line(format!("net-{id}"))
         }
         Network::Export(e) => {
-            let found = list(client, std::slice::from_ref(&e.network), &On::default()).await?;
+            let found = list(client, std::slice::from_ref(&e.network), "").await?;
             export::run(found.into_iter().next().unwrap_or_default(), host, e)
         }
         Network::Ls(a) => ls(client, a).await,
@@ -86,39 +87,19 @@ pub(super) async fn run(host: &Path, verb: &Network) -> Result<(), Failure> {
 
 pub(super) async fn inspected(client: &Client, name: &str, on: &On) -> Result<Vec<serde_json::Value>, Failure> {
     if let Some((name, driver)) = PREDEFINED.iter().find(|(known, _)| *known == name) {
-        return Ok(vec![shown(&predefined(name, driver), &Heard::new())]);
+        return Ok(vec![value(&shown(&predefined(name, driver), &Heard::new()))]);
     }
     let mut all = Vec::new();
-    for network in list(client, &[name.to_owned()], on).await? {
+    for network in list(client, &[name.to_owned()], &on.node).await? {
         let heard = checked(client, &network).await;
-        all.push(shown(&network, &heard));
+        all.push(value(&shown(&network, &heard)));
     }
     Ok(all)
 }
 
-/// Asks each host of a network whether its kernel is configured as it should be.
-async fn checked(client: &Client, network: &pb::Network) -> Heard {
-    let asked = network.hosts.iter().map(|host| async move {
-        let request = pb::CheckNetworkRequest { network: network.id };
-        let mut line = client.containers(Some(host.node));
-        let said = match tokio::time::timeout(CHECK_LIMIT, line.check_network(request)).await {
-            Ok(Ok(said)) => Ok(said.into_inner()),
-            Ok(Err(status)) => Err(status.message().to_owned()),
-            Err(_) => Err(format!("no answer within {} s", CHECK_LIMIT.as_secs())),
-        };
-        (host.name.clone(), said)
-    });
-    futures::future::join_all(asked).await.into_iter().collect()
-}
-
-pub(super) async fn list(client: &Client, names: &[String], on: &On) -> Result<Vec<pb::Network>, Failure> {
-    let request = pb::ListNetworksRequest { networks: names.to_vec(), node: on.node.clone() };
-    Ok(client.hosts().list_host_networks(request).await?.into_inner().networks)
-}
-
 async fn ls(client: &Client, a: &Ls) -> Result<(), Failure> {
     a.rows.filter.iter().try_for_each(check)?;
-    let mut networks = list(client, &[], &a.on).await?;
+    let mut networks = list(client, &[], &a.on.node).await?;
     networks.extend(PREDEFINED.map(|(name, driver)| predefined(name, driver)));
     for KeyValue { key, value } in &a.rows.filter {
         networks.retain(|n| fits(n, key, value));
@@ -152,41 +133,6 @@ fn check(filter: &KeyValue) -> Result<(), Failure> {
     Err(Failure::usage(format!("filter: \"{}={}\" is not accepted: {known}", filter.key, filter.value)))
 }
 
-pub(crate) fn fits(n: &pb::Network, key: &str, value: &str) -> bool {
-    let row = row(n);
-    match key {
-        "driver" => row.driver == value,
-        "name" => row.name.contains(value),
-        "id" => row.id.starts_with(value),
-        "scope" => row.scope == value || n.scope == value,
-        "label" => n.spec.as_ref().is_some_and(|s| has_label(&s.labels, value)),
-        "dangling" => truth(value) == Some(!is_predefined(n) && n.users.is_empty()),
-        "type" => (value == "builtin") == is_predefined(n),
-        _ => false,
-    }
-}
-
-fn truth(text: &str) -> Option<bool> {
-    match text {
-        "true" | "1" => Some(true),
-        "false" | "0" => Some(false),
-        _ => None,
-    }
-}
-
-fn is_predefined(n: &pb::Network) -> bool {
-    let is_default = |spec: &pb::NetworkSpec| spec.bridge.as_ref().is_some_and(|b| b.is_default);
-    n.id == 0 || n.spec.as_ref().is_some_and(is_default)
-}
-
-/// Tests a filter of the form `KEY` or `KEY=VALUE`.
-pub(super) fn has_label(labels: &std::collections::BTreeMap<String, String>, wanted: &str) -> bool {
-    match wanted.split_once('=') {
-        Some((key, value)) => labels.get(key).is_some_and(|v| v == value),
-        None => labels.contains_key(wanted),
-    }
-}
-
 async fn connect(client: &Client, c: &Connect, wish: Option<pb::Attachment>) -> Result<(), Failure> {
     let container = pb::ContainerRef { container: c.container.clone(), node: c.on.node.clone() };
     let request =
@@ -215,9 +161,8 @@ async fn prune(client: &Client, p: &Prune) -> Result<(), Failure> {
     if !confirmed(p.force, "all unused networks")? {
         return Ok(());
     }
-    let on = On::default();
     let (mut failures, mut removed) = (Vec::new(), 0_usize);
-    for network in list(client, &[], &on).await? {
+    for network in list(client, &[], "").await? {
         let spec = network.spec.clone().unwrap_or_default();
         let labelled = p.filter.iter().all(|f| has_label(&spec.labels, &f.value));
         if is_predefined(&network) || !network.users.is_empty() || !labelled {

@@ -1,6 +1,11 @@
 //! `node …`.
 
+use shoal_client::{Client, request_id};
 use shoal_common::node::Availability;
+use shoal_docker::{
+    node::{inspected, row as node_row},
+    task::row,
+};
 use shoal_proto::pb;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,11 +19,12 @@ use super::{
     volume::{claims, moving},
 };
 use crate::{
-    args::{Rows, node::Node, node::Update},
-    client::{Client, request_id},
+    args::{
+        Rows,
+        node::{Node, Update},
+    },
     failure::Failure,
     out,
-    view::{node::inspected, node::row as node_row, task::row},
 };
 
 pub(super) async fn run(host: &Path, verb: &Node) -> Result<(), Failure> {

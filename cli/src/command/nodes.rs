@@ -1,12 +1,12 @@
 //! Commands that run on several hosts. One that fails does not stop the others.
 
 use futures::{StreamExt as _, stream};
+use shoal_client::Client;
 use shoal_proto::pb;
 
 use super::{cluster::resolve_self, told};
 use crate::{
     args::system::Nodes,
-    client::Client,
     failure::{Exit, Failure},
     out,
 };

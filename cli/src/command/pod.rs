@@ -1,20 +1,20 @@
 //! `pod …`: containers that share one network stack.
 
 use futures::future::try_join_all;
+use shoal_client::{Client, request_id};
+use shoal_docker::pod::{Row, inspected, row};
 use shoal_proto::pb;
+use shoal_rt::clock::now;
 
 use super::{
-    container::{could_start, logs, of_type, reference, until},
+    container::{could_start, listed, logs, of_type, reference, until},
     each_at_once, inspect_each, show,
 };
 use crate::{
     args::{container::On, pod::Pod},
-    client::{Client, request_id},
     failure::{Exit, Failure},
     out,
-    progress::follow::now,
     request::stack,
-    view::pod::{Row, inspected, row},
 };
 
 const KIND: &str = "pod";
@@ -30,7 +30,7 @@ pub(super) async fn run(client: &Client, verb: &Pod) -> Result<(), Failure> {
         Pod::Ls(a) => {
             let node = a.on.node.clone();
             let request = pb::ListContainersRequest { containers: Vec::new(), node, all_nodes: a.all_nodes };
-            let all = client.list_containers(request).await?;
+            let all = listed(client, request).await?;
             let pods = all.iter().rev().filter(|c| c.spec.as_ref().is_some_and(|spec| spec.kind == KIND));
             let rows: Vec<Row> = pods.map(|pod| row(pod, &members(pod, &all), now().0)).collect();
             if a.listing.quiet {
@@ -122,7 +122,7 @@ async fn find(client: &Client, name: &str, on: &On) -> Result<(pb::Container, Ve
     let pod = of_type(client, name, &on.node, KIND).await?;
     let node = format!("node-{}", pod.node);
     let request = pb::ListContainersRequest { containers: Vec::new(), node, all_nodes: false };
-    let all = client.list_containers(request).await?;
+    let all = listed(client, request).await?;
     let members = members(&pod, &all);
     Ok((pod, members))
 }

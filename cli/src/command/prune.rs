@@ -1,14 +1,16 @@
 //! `image prune` and `system prune`.
 
+use shoal_client::{Client, request_id};
 use shoal_common::Timestamp;
+use shoal_docker::filters::network::has_label;
 use shoal_proto::pb;
+use shoal_rt::clock::now;
 use std::collections::BTreeMap;
 use tonic::Code;
 
 use super::{
     confirmed,
     container::until,
-    network::{self, has_label},
     nodes::{Target, on_each, targets},
 };
 use crate::{
@@ -16,10 +18,8 @@ use crate::{
         image,
         system::{self, Nodes},
     },
-    client::{Client, request_id},
     failure::Failure,
     out,
-    progress::follow::now,
     units::{self, KeyValue},
 };
 
@@ -137,7 +137,7 @@ struct Host<'a> {
 impl Host<'_> {
     async fn containers(&mut self) -> Result<(), Failure> {
         let request = pb::ListContainersRequest { node: self.target.reference(), ..Default::default() };
-        for container in self.client.list_containers(request).await? {
+        for container in super::container::listed(self.client, request).await? {
             let spec = container.spec.clone().unwrap_or_default();
             let labels = spec.container.unwrap_or_default().labels;
             if !is_stopped(&container) || !self.filter.fits(container.created_ms, &labels) {
@@ -162,7 +162,7 @@ impl Host<'_> {
             let spec = found.spec.clone().unwrap_or_default();
             let is_ours = of_cluster || found.scope == "local";
             if !is_ours
-                || !network::fits(&found, "dangling", "true")
+                || !shoal_docker::filters::network::fits(&found, "dangling", "true")
                 || !self.filter.fits(found.created_ms, &spec.labels)
             {
                 continue;
@@ -240,7 +240,9 @@ fn show(target: &Target, pruned: Pruned, is_dry: bool) -> Result<(), Failure> {
         out::line(target.says(format_args!("{deleted} {kind}:")))?;
         lines.iter().try_for_each(|line| out::line(target.says(line)))?;
     }
-    out::line(target.says(format_args!("Total {reclaimed} space: {}", units::size(pruned.bytes + freed_bytes))))?;
+    out::line(
+        target.says(format_args!("Total {reclaimed} space: {}", shoal_docker::text::size(pruned.bytes + freed_bytes))),
+    )?;
     for (kept, why) in [(kept_loaded, "loaded or imported"), (kept_needed, "needed by services or their rollbacks")] {
         if kept > 0 {
             out::note(target.says(format_args!("images kept, {why}: {kept} ('shoal image rm' removes them)")));

@@ -1,5 +1,6 @@
 //! `registry …`. The managers keep the settings, and give them to hosts that pull an image.
 
+use shoal_client::{Client, request_id};
 use shoal_common::{chain, registry::RegistrySettings};
 use shoal_image::check_settings;
 use shoal_proto::pb;
@@ -8,10 +9,9 @@ use std::{fs::File, io::Read as _, path::Path};
 use super::{each, show};
 use crate::{
     args::registry::{Registry, Set},
-    client::{Client, request_id},
     failure::Failure,
     out,
-    view::registry::Row,
+    table::registry::Row,
 };
 
 pub(super) async fn run(client: &Client, verb: &Registry) -> Result<(), Failure> {

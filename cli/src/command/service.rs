@@ -1,29 +1,26 @@
 //! `service …`.
 
+use shoal_client::{
+    Client,
+    pin::{Pinned, same},
+    request_id,
+    services::{self, list},
+};
+use shoal_docker::service::{inspected, row, update_note};
 use shoal_proto::pb;
 use std::{cell::Cell, collections::BTreeSet, path::Path};
 
-use super::{
-    clear_ports, each, inspect_each, logs, network,
-    pin::{Pinned, pinned, same},
-    show, tasks,
-};
+use super::{clear_ports, each, inspect_each, logs, pinned, show, tasks};
 use crate::{
     args::{
         Rows,
         service::{Create, Rebalance, Scale, Service, Update, Wait},
     },
-    client::{Client, request_id},
-    failure::{Exit, Failure},
+    failure::Failure,
     out,
     progress::follow::follow,
     request,
-    view::service::{inspected, row, update_note},
 };
-
-/// If somebody else changes the service between our read and our write, the change is repeated on the new version, this
-/// many times at most.
-const MAX_ATTEMPTS: u32 = 3;
 
 pub(super) async fn run(host: &Path, verb: &Service) -> Result<(), Failure> {
     match verb {
@@ -104,11 +101,6 @@ async fn wait_for(client: &Client, name: &str, id: u64, version: u64, wait: &Wai
     if wait.detach { Ok(()) } else { follow(client, name, id, version, wait).await }
 }
 
-async fn list(client: &Client, names: &[String]) -> Result<Vec<pb::Service>, Failure> {
-    let request = pb::ListServicesRequest { services: names.to_vec() };
-    Ok(client.control().list_services(request).await?.into_inner().services)
-}
-
 /// `names`: empty means all.
 pub(super) async fn ls(client: &Client, names: &[String], wanted: &Rows) -> Result<(), Failure> {
     let mut services = list(client, names).await?;
@@ -123,42 +115,20 @@ pub(super) async fn ls(client: &Client, names: &[String], wanted: &Rows) -> Resu
     })
 }
 
-/// Reads the service, changes its spec, and writes it back if nobody else has changed it since.
+/// Like [`services::change`], and prints the warnings.
 async fn change(
     client: &Client,
     service: &str,
     rollback: bool,
     alter: impl Fn(&mut pb::ServiceSpec, &pb::Service) -> Result<(), Failure>,
 ) -> Result<(String, pb::UpdateServiceReply), Failure> {
-    let mut attempt = 1;
-    loop {
-        let found = list(client, &[service.to_owned()]).await?.into_iter().next();
-        let gone = || Failure::new(Exit::NotFound, format!("there is no service {service}"));
-        let found = found.ok_or_else(gone)?;
-        let mut spec = found.spec.clone().ok_or_else(gone)?;
-        alter(&mut spec, &found)?;
-        let name = spec.name.clone();
-        let request = pb::UpdateServiceRequest {
-            service: format!("svc-{}", found.id),
-            version: found.version,
-            spec: Some(spec),
-            request_id: request_id(),
-            rollback,
-            revision: shoal_proto::SPEC_REVISION,
-        };
-        match client.control().update_service(request).await {
-            Ok(reply) => {
-                out::warnings(&reply.get_ref().warnings);
-                return Ok((name, reply.into_inner()));
-            }
-            Err(s) if s.code() == tonic::Code::Aborted && attempt < MAX_ATTEMPTS => attempt += 1,
-            Err(s) => return Err(s.into()),
-        }
-    }
+    let changed = services::change(client, service, rollback, alter).await?;
+    out::warnings(&changed.1.warnings);
+    Ok(changed)
 }
 
 async fn roll_back(client: &Client, service: &str, to: Option<u64>, wait: &Wait) -> Result<(), Failure> {
-    let back = |spec: &mut _, found: &pb::Service| request::service::roll_back(spec, &found.earlier, to);
+    let back = |spec: &mut _, found: &pb::Service| Ok(services::roll_back(spec, &found.earlier, to)?);
     let (name, reply) = change(client, service, true, back).await?;
     out::line(service)?;
     wait_for(client, &name, reply.id, reply.version, wait).await
@@ -179,7 +149,7 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
     // The spec has networks by id; the user may have typed names.
     let networks_gone: Vec<String> = match u.network_rm.as_slice() {
         [] => vec![],
-        names => network::list(client, names, &crate::args::container::On::default())
+        names => shoal_client::networks::list(client, names, "")
             .await?
             .into_iter()
             .map(|n| format!("net-{}", n.id))

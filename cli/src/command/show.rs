@@ -7,7 +7,7 @@ use shoal_template::Template;
 use crate::{
     failure::Failure,
     out,
-    view::{Form, value},
+    table::{Form, value},
 };
 
 /// Prints the rows of a listing; `table` prints them if no format is given. `id` is the header of the id column, as in

@@ -3,6 +3,11 @@
 mod files;
 mod plan;
 
+use shoal_client::{
+    Client,
+    pin::{Pinned, same},
+    request_id,
+};
 use shoal_common::Name;
 use shoal_proto::pb;
 use std::{
@@ -11,20 +16,16 @@ use std::{
     process::ExitCode,
 };
 
-use super::{
-    pin::{Pinned, pinned, same},
-    service, show, tasks,
-};
+use super::{pinned, service, show, tasks};
 use crate::{
     args::{
         service::{Logs, Wait},
         stack::{Deploy, One, Stack, Wanted},
     },
-    client::{Client, request_id},
     failure::{Exit, Failure},
     out,
     progress::follow::{follow, follow_kept},
-    view::stack::Row,
+    table::stack::Row,
 };
 use files::StackFiles;
 

@@ -1,18 +1,14 @@
 //! The task list of `service ps` and `node ps`: sorted by slot, each slot's newest task first, its earlier ones below.
 
+use shoal_client::Client;
+use shoal_docker::task::{Row, row};
 use shoal_proto::pb;
+use shoal_rt::clock::now;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::sleep;
 
 use super::show;
-use crate::{
-    args::Rows,
-    client::Client,
-    failure::Failure,
-    out,
-    progress::follow::now,
-    view::task::{Row, row},
-};
+use crate::{args::Rows, failure::Failure, out};
 
 /// The pause between two looks at tasks that end.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(300);

@@ -1,14 +1,14 @@
 //! `cluster upgrade --check`.
 
+use shoal_client::Client;
 use shoal_proto::pb;
 
 use super::show;
 use crate::{
     args::cluster::Upgrade,
-    client::Client,
     failure::{Exit, Failure},
     out,
-    view::upgrade::{Check, check},
+    table::upgrade::{Check, check},
 };
 
 pub(super) async fn run(client: &Client, a: &Upgrade) -> Result<(), Failure> {

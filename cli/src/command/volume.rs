@@ -5,6 +5,8 @@ pub(super) mod moving;
 mod transfer;
 
 use futures::future::join_all;
+use shoal_client::Client;
+use shoal_docker::volume::{Row, inspected, row};
 use shoal_proto::pb;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -16,11 +18,9 @@ use crate::{
         container::On,
         volume::{Create, Ls, Prune, Volume},
     },
-    client::Client,
     failure::{Exit, Failure},
     out,
     units::KeyValue,
-    view::volume::{Row, inspected, row},
 };
 
 /// How long to wait for one host if all are asked.

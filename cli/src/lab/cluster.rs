@@ -1,6 +1,8 @@
 //! Forms a cluster from a lab's hosts, by running `init`, `join-token`, `join` and `node ls` as a user would.
 
 use shoal_common::node::Role;
+use shoal_daemon::DEFAULT_PORT;
+use shoal_docker::node::Row;
 use std::{
     env,
     io::Read,
@@ -11,11 +13,7 @@ use std::{
 };
 
 use super::{layout::Layout, name::HostName, state::State};
-use crate::{
-    daemon::DEFAULT_PORT,
-    failure::{Exit, Failure},
-    view::node::Row,
-};
+use crate::failure::{Exit, Failure};
 
 /// How long one command may take.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
@@ -133,7 +131,7 @@ fn gather(pipe: Option<impl Read + Send + 'static>) -> thread::JoinHandle<Vec<u8
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::{self, node::row};
+    use shoal_docker::node::row;
     use shoal_proto::pb;
 
     #[test]
@@ -142,7 +140,7 @@ mod tests {
         let line = |host: &str, liveness: pb::Liveness, role: pb::Role, raft: &str| {
             let description = Some(pb::NodeDescription { hostname: host.into(), ..Default::default() });
             let (liveness, role, raft) = (liveness.into(), role.into(), raft.into());
-            view::value(&row(&pb::Node { description, liveness, role, raft, ..Default::default() })).to_string()
+            crate::table::value(&row(&pb::Node { description, liveness, role, raft, ..Default::default() })).to_string()
         };
         let (ready, manager, worker) = (pb::Liveness::Ready, pb::Role::Manager, pb::Role::Worker);
         let m1 = line("m1", ready, manager, "leader");

@@ -1,24 +1,22 @@
 //! Waits until services have converged, or cannot converge.
 
-use shoal_common::Timestamp;
+use shoal_client::{
+    Client,
+    convergence::{Verdict, Watch},
+};
 use shoal_proto::pb;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use shoal_rt::clock::now;
+use std::time::Duration;
 
-use super::{Verdict, Watch, show::Show};
+use super::show::Show;
 use crate::{
     args::service::Wait,
-    client::Client,
     failure::{Exit, Failure},
 };
 
 /// How often to reopen a stream that the manager ended, because it stepped down or its daemon restarted.
 const MAX_RECONNECTS: u32 = 20;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
-
-pub(crate) fn now() -> Timestamp {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
-}
 
 /// `version` is the service's version after the change to wait for.
 pub(crate) async fn follow(client: &Client, name: &str, id: u64, version: u64, wait: &Wait) -> Result<(), Failure> {

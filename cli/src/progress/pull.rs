@@ -1,6 +1,7 @@
 //! Pulls an image and shows how many bytes have arrived. Writes to stderr.
 
 use indicatif::{ProgressBar, ProgressStyle};
+use shoal_client::Client;
 use shoal_proto::pb;
 use std::{
     convert::Infallible,
@@ -9,7 +10,7 @@ use std::{
 };
 use tokio::time::sleep;
 
-use crate::{client::Client, failure::Failure, inert, out, units};
+use crate::{failure::Failure, inert, out};
 
 const REDRAW_EVERY: Duration = Duration::from_millis(200);
 const NOTE_EVERY: Duration = Duration::from_secs(3);
@@ -51,7 +52,7 @@ async fn show(client: &Client, reference: &str, shown: Shown) -> Infallible {
 }
 
 fn line(reference: &str, progress: pb::PullProgress, elapsed: Duration) -> String {
-    let (done, total) = (units::size(progress.done_bytes), units::size(progress.total_bytes));
+    let (done, total) = (shoal_docker::text::size(progress.done_bytes), shoal_docker::text::size(progress.total_bytes));
     let bytes = match progress.total_bytes {
         0 => String::new(),
         all if progress.done_bytes < all => format!("{done} of {total}, "),

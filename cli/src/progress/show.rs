@@ -2,14 +2,14 @@
 //! that scripts can capture the id from stdout.
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
+use shoal_client::convergence::{Summary, TaskLine};
 use shoal_common::{Timestamp, task::TaskState};
 use std::{
     collections::BTreeMap,
     io::{IsTerminal as _, stderr},
 };
 
-use super::watch::{Summary, TaskLine};
-use crate::{inert, out, units};
+use crate::{inert, out};
 
 /// With more tasks than this, show one line per reason instead of one per task.
 const MAX_TASK_LINES: usize = 20;
@@ -37,7 +37,7 @@ impl Show {
             Self::Lines { last } => {
                 let text = lines(s, false);
                 for line in text.iter().filter(|l| !last.contains(l)) {
-                    out::note(format!("{} {line}", units::rfc3339(now.0)));
+                    out::note(format!("{} {line}", shoal_docker::text::rfc3339(now.0)));
                 }
                 *last = text;
             }

@@ -111,7 +111,7 @@ fn values() {
     shoal_fuzz::run(&VALUES, 5_000, |input| {
         let text = &*String::from_utf8_lossy(input);
         let _ = (units::duration(text), units::seconds(text), units::since(text), units::cpus(text), units::pids(text));
-        let _ = (units::subnet(text), units::mtu(text), units::ip_port(text), units::unix_socket(text));
+        let _ = units::subnet(text);
         let _ = (units::attachment(text), units::port(text), units::setting(text), units::key_value(text));
         let _ = (ports::of_service(text), ports::exposed(text), run::port_and_protocol(text));
         let _ = (file::mount(FileKind::Secret, text), stack::extra_host(text), stack::link(text), units::words(text));
@@ -120,7 +120,7 @@ fn values() {
         let _ = (mounts::all(&one, &[], &[], 7), mounts::all(&[], &one, &[], 7), mounts::all(&[], &[], &one, 7));
         if let Ok(bytes) = units::bytes(text) {
             assert_eq!(units::bytes(&format!("{bytes}b")), Ok(bytes));
-            units::size(bytes);
+            shoal_docker::text::size(bytes);
         }
         if let Ok(ports) = ports::published(text) {
             assert!((1..=usize::from(u16::MAX)).contains(&ports.len()), "{} ports", ports.len());

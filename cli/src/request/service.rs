@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     args::service::{Create, Rebalancing, Settings, Update},
-    failure::{Exit, Failure},
+    failure::Failure,
     units::{Attachment, Port},
 };
 
@@ -235,33 +235,6 @@ fn unpublish(spec: &mut pb::ServiceSpec, texts: &[String]) -> Result<(), Failure
             }
         }
     }
-    Ok(())
-}
-
-/// The spec of an earlier version, with the present labels and number of replicas.
-pub(crate) fn roll_back(
-    now: &mut pb::ServiceSpec,
-    earlier: &[pb::EarlierSpec],
-    to: Option<u64>,
-) -> Result<(), Failure> {
-    let none = || {
-        let versions: Vec<String> = earlier.iter().map(|e| e.version.to_string()).collect();
-        let why = match (versions.is_empty(), to) {
-            (false, Some(to)) => format!("no earlier version {to}: it has {}", versions.join(", ")),
-            (false, None) => format!("no earlier version that has run: --to names one of {}", versions.join(", ")),
-            (true, _) => "no earlier version".to_owned(),
-        };
-        Failure::new(Exit::Conflict, format!("service {} has {why}", now.name))
-    };
-    let found = earlier.iter().find(|e| to.map_or(!e.failed, |to| e.version == to)).and_then(|e| e.spec.clone());
-    let found =
-        pb::ServiceSpec { labels: now.labels.clone(), mode: now.mode, forced: now.forced, ..found.ok_or_else(none)? };
-    if to.is_none() && found == *now && earlier.first().is_some_and(|replaced| replaced.failed) {
-        let why =
-            "has the last version that ran already; --to names another one, and 'shoal service inspect' lists them";
-        return Err(Failure::new(Exit::Conflict, format!("service {} {why}", now.name)));
-    }
-    *now = found;
     Ok(())
 }
 

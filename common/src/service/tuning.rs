@@ -209,7 +209,7 @@ impl LogPolicy {
             match key.as_str() {
                 _ if none => return Err(wrong("no options for the driver none")),
                 "max-size" => {
-                    let bytes = size(value).filter(|bytes| *bytes >= Self::LEAST_BYTES);
+                    let bytes = crate::parse::bytes(value).ok().filter(|bytes| *bytes >= Self::LEAST_BYTES);
                     policy.file_bytes = bytes.ok_or_else(|| wrong("a size of at least 64k, such as 10m"))?;
                 }
                 "max-file" => {
@@ -228,20 +228,6 @@ impl LogPolicy {
         let set = set.into_iter().filter(|(_, n)| *n > 0);
         (if self.none { "none" } else { "" }, set.map(|(key, n)| (key.to_owned(), n.to_string())).collect())
     }
-}
-
-/// `10m`, in powers of 1024, as Docker reads it.
-fn size(text: &str) -> Option<u64> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let shift = match unit.to_ascii_lowercase().as_str() {
-        "" | "b" => 0,
-        "k" | "kb" => 10,
-        "m" | "mb" => 20,
-        "g" | "gb" => 30,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(1 << shift)
 }
 
 #[cfg(test)]

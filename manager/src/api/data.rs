@@ -9,9 +9,10 @@ use shoal_state::{Claim, Command, Data, DataChange, State};
 use std::collections::BTreeSet;
 
 use super::{
+    caller::Caller,
     find,
     status::Refusal,
-    write::{By, request, write},
+    write::{request, write},
 };
 use crate::Manager;
 
@@ -43,16 +44,24 @@ fn shown(state: &State, claim: &Claim, data: &Data) -> pb::Claim {
     }
 }
 
-pub(super) async fn abandon(manager: &Manager, asked: pb::AbandonDataRequest) -> Result<pb::AbandonDataReply, Refusal> {
-    let request = request(&asked.request_id, By::Managers, Call::ControlAbandonData, &asked)?;
+pub(super) async fn abandon(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::AbandonDataRequest,
+) -> Result<pb::AbandonDataReply, Refusal> {
+    let request = request(&asked.request_id, caller, Call::ControlAbandonData, &asked)?;
     let volume = (!asked.volume.is_empty()).then(|| asked.volume.parse()).transpose()?;
     write(manager, request, Command::ChangeData { change: DataChange::Abandon { slot: asked.slot.parse()?, volume } })
         .await?;
     Ok(pb::AbandonDataReply {})
 }
 
-pub(super) async fn step(manager: &Manager, asked: pb::MoveDataRequest) -> Result<pb::MoveDataReply, Refusal> {
-    let request = request(&asked.request_id, By::Managers, Call::ControlMoveData, &asked)?;
+pub(super) async fn step(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::MoveDataRequest,
+) -> Result<pb::MoveDataReply, Refusal> {
+    let request = request(&asked.request_id, caller, Call::ControlMoveData, &asked)?;
     let (token, from, to) = (asked.token, NodeId(asked.from), NodeId(asked.to));
     let volumes = asked.volumes.iter().map(|name| name.parse()).collect::<Result<BTreeSet<VolumeName>, _>>()?;
     let hold = |renews| DataChange::Hold { token, node: from, volumes: volumes.clone(), renews };

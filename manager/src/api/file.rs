@@ -8,14 +8,19 @@ use shoal_proto::{Call, pb};
 use shoal_state::{Command, File, Reply, State};
 
 use super::{
+    caller::Caller,
     find,
     status::Refusal,
-    write::{By, here, request, reused, write, write_on},
+    write::{here, request, reused, write, write_on},
 };
 use crate::Manager;
 
-pub(super) async fn create(manager: &Manager, asked: pb::CreateFileRequest) -> Result<pb::CreateFileReply, Refusal> {
-    let request = request(&asked.request_id, By::Managers, Call::ControlCreateFile, &asked)?;
+pub(super) async fn create(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::CreateFileRequest,
+) -> Result<pb::CreateFileReply, Refusal> {
+    let request = request(&asked.request_id, caller, Call::ControlCreateFile, &asked)?;
     let pb::CreateFileRequest { kind, name, labels, content, template, request_id: _ } = asked;
     let (kind, name, content) = (kind.parse()?, name.parse()?, Content(content));
     let command = Command::CreateFile { kind, name, labels, content, template };
@@ -23,8 +28,12 @@ pub(super) async fn create(manager: &Manager, asked: pb::CreateFileRequest) -> R
     Ok(pb::CreateFileReply {})
 }
 
-pub(super) async fn update(manager: &Manager, asked: pb::UpdateFileRequest) -> Result<pb::UpdateFileReply, Refusal> {
-    let request = request(&asked.request_id, By::Managers, Call::ControlUpdateFile, &asked)?;
+pub(super) async fn update(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::UpdateFileRequest,
+) -> Result<pb::UpdateFileReply, Refusal> {
+    let request = request(&asked.request_id, caller, Call::ControlUpdateFile, &asked)?;
     let pb::UpdateFileRequest { kind, name, labels_add, labels_remove, content, request_id: _ } = asked;
     let (kind, name) = (kind.parse()?, name.parse()?);
     let command = Command::UpdateFile { kind, name, labels_add, labels_remove, content: content.map(Content) };
@@ -68,8 +77,12 @@ fn shown(file: &File, shows_content: bool) -> pb::File {
     }
 }
 
-pub(super) async fn remove(manager: &Manager, asked: pb::RemoveFilesRequest) -> Result<pb::RemoveFilesReply, Refusal> {
-    let request = request(&asked.request_id, By::Managers, Call::ControlRemoveFiles, &asked)?;
+pub(super) async fn remove(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::RemoveFilesRequest,
+) -> Result<pb::RemoveFilesReply, Refusal> {
+    let request = request(&asked.request_id, caller, Call::ControlRemoveFiles, &asked)?;
     let kind: FileKind = asked.kind.parse()?;
     let make = |state: &State| {
         let unused = || {

@@ -1,8 +1,8 @@
 //! The `Control` service, for the users of managers. There is one file for each noun; `status` maps refusals to gRPC
 //! statuses.
 
-mod asker;
 mod backup;
+mod caller;
 mod cluster;
 mod data;
 mod file;
@@ -26,15 +26,14 @@ mod volume;
 mod watch;
 mod write;
 
-use shoal_common::node::Role;
 use shoal_proto::{
     MAX_MESSAGE_BYTES,
     pb::{self, control_server},
 };
 use tonic::{Request, Response, Status};
 
-use crate::{Manager, ManagerHandle};
-use asker::Asker;
+use crate::ManagerHandle;
+use caller::Caller;
 
 pub use host::{HostControl, LocalContainers, ManagerDialer, for_hosts, local};
 
@@ -54,13 +53,14 @@ macro_rules! answer {
     ($self:ident, $call:path) => {
         Ok(Response::new($call(&$self.handle.manager_once_known().await?).await?))
     };
+    ($self:ident, $call:path, for caller of $request:ident) => {{
+        let manager = $self.handle.manager_once_known().await?;
+        let caller = Caller::user(&manager, &$request);
+        Ok(Response::new($call(&manager, caller, $request.into_inner()).await?))
+    }};
     ($self:ident, $call:path, $request:ident) => {
         Ok(Response::new($call(&$self.handle.manager_once_known().await?, $request.into_inner()).await?))
     };
-}
-
-fn users_of(manager: &Manager) -> Asker {
-    Asker { node: manager.node, role: Role::Manager }
 }
 
 type Answer<T> = Result<Response<T>, Status>;
@@ -96,34 +96,31 @@ impl control_server::Control for Control {
     }
 
     async fn update_node(&self, r: Request<pb::UpdateNodeRequest>) -> Answer<pb::UpdateNodeReply> {
-        answer!(self, node::update, r)
+        answer!(self, node::update, for caller of r)
     }
 
     async fn remove_node(&self, r: Request<pb::RemoveNodeRequest>) -> Answer<pb::RemoveNodeReply> {
-        answer!(self, node::remove, r)
+        answer!(self, node::remove, for caller of r)
     }
 
     async fn create_network(&self, r: Request<pb::CreateNetworkRequest>) -> Answer<pb::CreateNetworkReply> {
-        let manager = self.handle.manager_once_known().await?;
-        Ok(Response::new(network::create(&manager, users_of(&manager), r.into_inner()).await?))
+        answer!(self, network::create, for caller of r)
     }
 
     async fn list_networks(&self, r: Request<pb::ListNetworksRequest>) -> Answer<pb::ListNetworksReply> {
-        let manager = self.handle.manager_once_known().await?;
-        Ok(Response::new(network::list(&manager, users_of(&manager), r.into_inner()).await?))
+        answer!(self, network::list, for caller of r)
     }
 
     async fn remove_network(&self, r: Request<pb::RemoveNetworkRequest>) -> Answer<pb::RemoveNetworkReply> {
-        let manager = self.handle.manager_once_known().await?;
-        Ok(Response::new(network::remove(&manager, users_of(&manager), r.into_inner()).await?))
+        answer!(self, network::remove, for caller of r)
     }
 
     async fn create_service(&self, r: Request<pb::CreateServiceRequest>) -> Answer<pb::CreateServiceReply> {
-        answer!(self, service::create, r)
+        answer!(self, service::create, for caller of r)
     }
 
     async fn update_service(&self, r: Request<pb::UpdateServiceRequest>) -> Answer<pb::UpdateServiceReply> {
-        answer!(self, service::update, r)
+        answer!(self, service::update, for caller of r)
     }
 
     async fn list_services(&self, r: Request<pb::ListServicesRequest>) -> Answer<pb::ListServicesReply> {
@@ -131,11 +128,11 @@ impl control_server::Control for Control {
     }
 
     async fn remove_service(&self, r: Request<pb::RemoveServiceRequest>) -> Answer<pb::RemoveServiceReply> {
-        answer!(self, service::remove, r)
+        answer!(self, service::remove, for caller of r)
     }
 
     async fn rebalance_services(&self, r: Request<pb::RebalanceServicesRequest>) -> Answer<pb::RebalanceServicesReply> {
-        answer!(self, service::rebalance, r)
+        answer!(self, service::rebalance, for caller of r)
     }
 
     async fn watch_service(&self, r: Request<pb::WatchServiceRequest>) -> Answer<watch::Changes> {
@@ -151,15 +148,15 @@ impl control_server::Control for Control {
     }
 
     async fn deploy_stack(&self, r: Request<pb::DeployStackRequest>) -> Answer<pb::StackReply> {
-        answer!(self, stack::deploy, r)
+        answer!(self, stack::deploy, for caller of r)
     }
 
     async fn roll_back_stack(&self, r: Request<pb::RollBackStackRequest>) -> Answer<pb::StackReply> {
-        answer!(self, stack::roll_back, r)
+        answer!(self, stack::roll_back, for caller of r)
     }
 
     async fn remove_stack(&self, r: Request<pb::RemoveStackRequest>) -> Answer<pb::StackReply> {
-        answer!(self, stack::remove, r)
+        answer!(self, stack::remove, for caller of r)
     }
 
     async fn list_stacks(&self, r: Request<pb::ListStacksRequest>) -> Answer<pb::ListStacksReply> {
@@ -167,7 +164,7 @@ impl control_server::Control for Control {
     }
 
     async fn set_registry(&self, r: Request<pb::SetRegistryRequest>) -> Answer<pb::SetRegistryReply> {
-        answer!(self, registry::set, r)
+        answer!(self, registry::set, for caller of r)
     }
 
     async fn list_registries(&self, _: Request<pb::ListRegistriesRequest>) -> Answer<pb::ListRegistriesReply> {
@@ -175,7 +172,7 @@ impl control_server::Control for Control {
     }
 
     async fn remove_registry(&self, r: Request<pb::RemoveRegistryRequest>) -> Answer<pb::RemoveRegistryReply> {
-        answer!(self, registry::remove, r)
+        answer!(self, registry::remove, for caller of r)
     }
 
     async fn list_claims(&self, r: Request<pb::ListClaimsRequest>) -> Answer<pb::ListClaimsReply> {
@@ -183,19 +180,19 @@ impl control_server::Control for Control {
     }
 
     async fn abandon_data(&self, r: Request<pb::AbandonDataRequest>) -> Answer<pb::AbandonDataReply> {
-        answer!(self, data::abandon, r)
+        answer!(self, data::abandon, for caller of r)
     }
 
     async fn move_data(&self, r: Request<pb::MoveDataRequest>) -> Answer<pb::MoveDataReply> {
-        answer!(self, data::step, r)
+        answer!(self, data::step, for caller of r)
     }
 
     async fn create_file(&self, r: Request<pb::CreateFileRequest>) -> Answer<pb::CreateFileReply> {
-        answer!(self, file::create, r)
+        answer!(self, file::create, for caller of r)
     }
 
     async fn update_file(&self, r: Request<pb::UpdateFileRequest>) -> Answer<pb::UpdateFileReply> {
-        answer!(self, file::update, r)
+        answer!(self, file::update, for caller of r)
     }
 
     async fn list_files(&self, r: Request<pb::ListFilesRequest>) -> Answer<pb::ListFilesReply> {
@@ -203,6 +200,6 @@ impl control_server::Control for Control {
     }
 
     async fn remove_files(&self, r: Request<pb::RemoveFilesRequest>) -> Answer<pb::RemoveFilesReply> {
-        answer!(self, file::remove, r)
+        answer!(self, file::remove, for caller of r)
     }
 }

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, time::Duration};
 use tokio::time::timeout;
 
 use super::{
-    asker::Asker,
+    caller::Caller,
     find,
     status::Refusal,
     view,
@@ -22,21 +22,21 @@ const ENDING_LIMIT: Duration = Duration::from_secs(20);
 
 pub(super) async fn create(
     manager: &Manager,
-    asker: Asker,
+    caller: Caller,
     asked: pb::CreateNetworkRequest,
 ) -> Result<pb::CreateNetworkReply, Refusal> {
-    let request = request(&asked.request_id, asker.by(), Call::ControlCreateNetwork, &asked)?;
+    let request = request(&asked.request_id, caller, Call::ControlCreateNetwork, &asked)?;
     let spec = asked.spec.ok_or_else(|| Invalid::new("spec", "", "the spec of a network"))?;
     let make = |state: &State| {
-        let spec: NetworkSpec = network_spec(spec.clone(), |name| asker.node(state, name))?;
+        let spec: NetworkSpec = network_spec(spec.clone(), |name| caller.node(state, name))?;
         match spec.driver.node() {
-            Some(node) => asker.may(node)?,
-            None if asker.role == Role::Manager => {}
+            Some(node) => caller.may(node)?,
+            None if caller.role == Role::Manager => {}
             None => return Err(Refusal::ManagersOnly(format!("a network of driver {}", spec.driver))),
         }
-        let own = state.networks.local_to(asker.node).count();
-        if asker.role == Role::Worker && own >= NETWORKS {
-            let node = asker.node;
+        let own = state.networks.local_to(caller.node).count();
+        if caller.role == Role::Worker && own >= NETWORKS {
+            let node = caller.node;
             let told = format!("{node} already has {NETWORKS} networks, and cannot create more itself");
             return Err(Refusal::TooMuch(told));
         }
@@ -52,14 +52,14 @@ pub(super) async fn create(
 
 pub(super) async fn list(
     manager: &Manager,
-    asker: Asker,
+    caller: Caller,
     asked: pb::ListNetworksRequest,
 ) -> Result<pb::ListNetworksReply, Refusal> {
     let state = manager.consensus.read().await?;
-    let node = asker.node(&state, &asked.node)?;
+    let node = caller.node(&state, &asked.node)?;
     let here = state.networks.values().filter(|n| n.spec.driver.node().is_none_or(|on| on == node));
     let networks = find::each_or_all(&asked.networks, here, |name| find::network(&state, name, node))?;
-    let ids: BTreeSet<_> = networks.iter().map(|n| n.id).filter(|id| sees_users(&state, asker, *id)).collect();
+    let ids: BTreeSet<_> = networks.iter().map(|n| n.id).filter(|id| sees_users(&state, caller, *id)).collect();
     let users = view::users(&state, &ids);
     let networks =
         networks.into_iter().map(|n| view::network(&state, n, users.get(&n.id).cloned().unwrap_or_default())).collect();
@@ -68,29 +68,29 @@ pub(super) async fn list(
 
 /// Names and addresses on a network are visible to managers and to hosts that are on it, whose assignments contain them
 /// anyway. Other workers see only that the network exists.
-fn sees_users(state: &State, asker: Asker, network: NetworkId) -> bool {
+fn sees_users(state: &State, caller: Caller, network: NetworkId) -> bool {
     let is_here = |endpoints: &[Endpoint]| endpoints.iter().any(|e| e.network == network);
-    match asker.role {
+    match caller.role {
         Role::Manager => true,
         Role::Worker => {
-            state.tasks_of_node(asker.node).any(|t| is_here(&t.endpoints))
-                || state.containers_of_node(asker.node).any(|c| is_here(&c.endpoints))
-                || state.guests_of_node(asker.node).any(|guest| guest.assigned.endpoint.network == network)
+            state.tasks_of_node(caller.node).any(|t| is_here(&t.endpoints))
+                || state.containers_of_node(caller.node).any(|c| is_here(&c.endpoints))
+                || state.guests_of_node(caller.node).any(|guest| guest.assigned.endpoint.network == network)
         }
     }
 }
 
 pub(super) async fn remove(
     manager: &Manager,
-    asker: Asker,
+    caller: Caller,
     asked: pb::RemoveNetworkRequest,
 ) -> Result<pb::RemoveNetworkReply, Refusal> {
     find::refuse_stack(&asked.network, |network| Rejection::PredefinedNetwork { network }.into())?;
     let find = |state: &State| {
-        let network = find::network(state, &asked.network, asker.node(state, &asked.node)?)?;
+        let network = find::network(state, &asked.network, caller.node(state, &asked.node)?)?;
         match network.spec.driver.node() {
-            Some(node) => asker.may(node)?,
-            None if asker.role == Role::Manager => {}
+            Some(node) => caller.may(node)?,
+            None if caller.role == Role::Manager => {}
             None => return Err(Refusal::ManagersOnly(format!("network {}", network.name()))),
         }
         Ok(network.id)

@@ -8,10 +8,11 @@ use shoal_proto::{Call, convert::enumerated_unless_unspecified, pb};
 use shoal_state::Command;
 
 use super::{
+    caller::Caller,
     find,
     status::Refusal,
     view,
-    write::{By, request, write},
+    write::{request, write},
 };
 use crate::{Manager, membership::quorum};
 
@@ -31,14 +32,18 @@ pub(super) async fn list(manager: &Manager, asked: pb::ListNodesRequest) -> Resu
     Ok(pb::ListNodesReply { nodes })
 }
 
-pub(super) async fn update(manager: &Manager, asked: pb::UpdateNodeRequest) -> Result<pb::UpdateNodeReply, Refusal> {
+pub(super) async fn update(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::UpdateNodeRequest,
+) -> Result<pb::UpdateNodeReply, Refusal> {
     let availability =
         enumerated_unless_unspecified::<pb::Availability, Availability>("availability", asked.availability)?;
     let role = enumerated_unless_unspecified::<pb::Role, Role>("role", asked.role)?;
     if let Some(value) = asked.labels_add.get("") {
         return Err(Invalid::new("labels_add", format!("={value}"), "labels that have a key").into());
     }
-    let request = request(&asked.request_id, By::Managers, Call::ControlUpdateNode, &asked)?;
+    let request = request(&asked.request_id, caller, Call::ControlUpdateNode, &asked)?;
     let state = manager.consensus.read().await?;
     let node = find::node(&state, &asked.node)?.id;
     if role == Some(Role::Worker) && state.is_manager(node) {
@@ -62,8 +67,12 @@ pub(super) async fn update(manager: &Manager, asked: pb::UpdateNodeRequest) -> R
     Ok(pb::UpdateNodeReply {})
 }
 
-pub(super) async fn remove(manager: &Manager, asked: pb::RemoveNodeRequest) -> Result<pb::RemoveNodeReply, Refusal> {
-    let request = request(&asked.request_id, By::Managers, Call::ControlRemoveNode, &asked)?;
+pub(super) async fn remove(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::RemoveNodeRequest,
+) -> Result<pb::RemoveNodeReply, Refusal> {
+    let request = request(&asked.request_id, caller, Call::ControlRemoveNode, &asked)?;
     let node = find::node(&*manager.consensus.read().await?, &asked.node)?.id;
     write(manager, request, Command::RemoveNode { node, force: asked.force }).await?;
     Ok(pb::RemoveNodeReply {})

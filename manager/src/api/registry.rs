@@ -6,13 +6,18 @@ use shoal_state::Command;
 use std::collections::BTreeMap;
 
 use super::{
+    caller::Caller,
     status::Refusal,
-    write::{By, request, write},
+    write::{request, write},
 };
 use crate::Manager;
 
-pub(super) async fn set(manager: &Manager, asked: pb::SetRegistryRequest) -> Result<pb::SetRegistryReply, Refusal> {
-    let request = request(&asked.request_id, By::Managers, Call::ControlSetRegistry, &asked)?;
+pub(super) async fn set(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::SetRegistryRequest,
+) -> Result<pb::SetRegistryReply, Refusal> {
+    let request = request(&asked.request_id, caller, Call::ControlSetRegistry, &asked)?;
     let settings = Box::new(asked.settings.unwrap_or_default().try_into()?);
     write(manager, request, Command::SetRegistry { name: asked.name.parse()?, settings }).await?;
     Ok(pb::SetRegistryReply {})
@@ -34,9 +39,10 @@ pub(super) async fn list(manager: &Manager) -> Result<pb::ListRegistriesReply, R
 
 pub(super) async fn remove(
     manager: &Manager,
+    caller: Caller,
     asked: pb::RemoveRegistryRequest,
 ) -> Result<pb::RemoveRegistryReply, Refusal> {
-    let request = request(&asked.request_id, By::Managers, Call::ControlRemoveRegistry, &asked)?;
+    let request = request(&asked.request_id, caller, Call::ControlRemoveRegistry, &asked)?;
     write(manager, request, Command::RemoveRegistry { name: asked.name.parse()? }).await?;
     Ok(pb::RemoveRegistryReply {})
 }

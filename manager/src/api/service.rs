@@ -6,10 +6,11 @@ use shoal_proto::{Call, convert::service_spec, pb};
 use shoal_state::{Command, Rejection, Reply, Service, State};
 
 use super::{
+    caller::Caller,
     find, limits, placement,
     status::Refusal,
     view, volume,
-    write::{By, here, request, reused, write, write_on},
+    write::{here, request, reused, write, write_on},
 };
 use crate::{Manager, schedule};
 
@@ -18,9 +19,10 @@ const ANY_VERSION_TRIES: u32 = 5;
 
 pub(super) async fn create(
     manager: &Manager,
+    caller: Caller,
     asked: pb::CreateServiceRequest,
 ) -> Result<pb::CreateServiceReply, Refusal> {
-    let request = request(&asked.request_id, By::Managers, Call::ControlCreateService, &asked)?;
+    let request = request(&asked.request_id, caller, Call::ControlCreateService, &asked)?;
     let make = |state: &State| {
         let spec = Box::new(spec(state, asked.spec.clone(), manager.node, None)?);
         let warnings = warnings(state, &spec, None);
@@ -34,9 +36,10 @@ pub(super) async fn create(
 
 pub(super) async fn update(
     manager: &Manager,
+    caller: Caller,
     asked: pb::UpdateServiceRequest,
 ) -> Result<pb::UpdateServiceReply, Refusal> {
-    let request = request(&asked.request_id, By::Managers, Call::ControlUpdateService, &asked)?;
+    let request = request(&asked.request_id, caller, Call::ControlUpdateService, &asked)?;
     let make = |state: &State| {
         let service = find::service(state, &asked.service)?;
         let version = if asked.version == 0 { service.version } else { LogIndex(asked.version) };
@@ -77,9 +80,10 @@ pub(super) async fn list(manager: &Manager, asked: pb::ListServicesRequest) -> R
 
 pub(super) async fn remove(
     manager: &Manager,
+    caller: Caller,
     asked: pb::RemoveServiceRequest,
 ) -> Result<pb::RemoveServiceReply, Refusal> {
-    let request = request(&asked.request_id, By::Managers, Call::ControlRemoveService, &asked)?;
+    let request = request(&asked.request_id, caller, Call::ControlRemoveService, &asked)?;
     let make = |state: &State| {
         let service = find::service(state, &asked.service)?.id;
         Ok((Command::RemoveService { service }, service))
@@ -91,9 +95,10 @@ pub(super) async fn remove(
 /// Answers which tasks move if nothing else happens meanwhile.
 pub(super) async fn rebalance(
     manager: &Manager,
+    caller: Caller,
     asked: pb::RebalanceServicesRequest,
 ) -> Result<pb::RebalanceServicesReply, Refusal> {
-    let request = request(&asked.request_id, By::Managers, Call::ControlRebalanceServices, &asked)?;
+    let request = request(&asked.request_id, caller, Call::ControlRebalanceServices, &asked)?;
     let state = manager.consensus.read().await?;
     let services = find::each_or_all(&asked.services, state.services.values(), |name| find::service(&state, name))?;
     let hostname = |node| state.nodes.get(&node).map_or_else(String::new, |node| node.description.hostname.clone());

@@ -14,18 +14,23 @@ use shoal_state::{Command, FileSpec, Rejection, Stack, StackNetwork, StackServic
 use std::cell::RefCell;
 
 use super::{
+    caller::Caller,
     find, limits, placement,
     plan::{changes, plan},
     service,
     status::Refusal,
     volume,
-    write::{By, request, reused, write},
+    write::{request, reused, write},
 };
 use crate::Manager;
 
 /// Names of networks are resolved in the newest state, because the request may refer to networks that were just created.
-pub(super) async fn deploy(manager: &Manager, asked: pb::DeployStackRequest) -> Result<pb::StackReply, Refusal> {
-    let request = request(&asked.request_id, By::Managers, Call::ControlDeployStack, &asked)?;
+pub(super) async fn deploy(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::DeployStackRequest,
+) -> Result<pb::StackReply, Refusal> {
+    let request = request(&asked.request_id, caller, Call::ControlDeployStack, &asked)?;
     let state = manager.consensus.read().await?;
     let (name, prune, dry_run, expected) = (asked.name.parse()?, asked.prune, asked.dry_run, asked.expected.clone());
     let spec = Box::new(spec(&state, asked, manager.node)?);
@@ -46,8 +51,12 @@ pub(super) async fn deploy(manager: &Manager, asked: pb::DeployStackRequest) -> 
     Ok(pb::StackReply { warnings, ..reply })
 }
 
-pub(super) async fn roll_back(manager: &Manager, asked: pb::RollBackStackRequest) -> Result<pb::StackReply, Refusal> {
-    let request = request(&asked.request_id, By::Managers, Call::ControlRollBackStack, &asked)?;
+pub(super) async fn roll_back(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::RollBackStackRequest,
+) -> Result<pb::StackReply, Refusal> {
+    let request = request(&asked.request_id, caller, Call::ControlRollBackStack, &asked)?;
     let (name, state) = (asked.name.parse()?, manager.consensus.read().await?);
     let services = &state.deploy_before(&name)?.spec.services;
     limits::check_count(&state, services.iter().map(|service| &service.spec))?;
@@ -66,8 +75,12 @@ pub(super) async fn roll_back(manager: &Manager, asked: pb::RollBackStackRequest
     Ok(pb::StackReply { dependencies, ..changes(reply).ok_or_else(|| reused(request))? })
 }
 
-pub(super) async fn remove(manager: &Manager, asked: pb::RemoveStackRequest) -> Result<pb::StackReply, Refusal> {
-    let request = request(&asked.request_id, By::Managers, Call::ControlRemoveStack, &asked)?;
+pub(super) async fn remove(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::RemoveStackRequest,
+) -> Result<pb::StackReply, Refusal> {
+    let request = request(&asked.request_id, caller, Call::ControlRemoveStack, &asked)?;
     let reply = write(manager, request, Command::RemoveStack { name: asked.name.parse()? }).await?;
     changes(reply).ok_or_else(|| reused(request))
 }

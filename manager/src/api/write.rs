@@ -1,14 +1,14 @@
 //! Turns a user's request into a log entry.
 
 use sha2::{Digest as _, Sha256};
-use shoal_common::{Invalid, NodeId};
+use shoal_common::{Invalid, node::Role};
 use shoal_proto::Call;
 use shoal_rt::clock;
 use shoal_state::{Command, Proposal, Rejection, Reply, RequestId, State};
 
 use std::sync::Arc;
 
-use super::status::Refusal;
+use super::{caller::Caller, status::Refusal};
 use crate::Manager;
 
 /// Returns once the change is committed and applied.
@@ -65,18 +65,15 @@ pub(super) fn new_request() -> RequestId {
     RequestId(rand::random())
 }
 
-/// The callers that share request ids.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum By {
-    /// The users of all managers.
-    Managers,
-    /// The users of one host that is not a manager.
-    Host(NodeId),
-}
-
 /// The client's request id, or a new one if it sent none. Its hash also covers the caller and the request, so that a
 /// reused id with another request does not get the old answer.
-pub(super) fn request(text: &str, by: By, call: Call, asked: &impl prost::Message) -> Result<RequestId, Invalid> {
+pub(super) fn request(
+    text: &str,
+    caller: Caller,
+    call: Call,
+    asked: &impl prost::Message,
+) -> Result<RequestId, Invalid> {
+    tracing::debug!(?call, node = %caller.node, user = ?caller.user, "a change is requested");
     if text.is_empty() {
         return Ok(new_request());
     }
@@ -86,10 +83,8 @@ pub(super) fn request(text: &str, by: By, call: Call, asked: &impl prost::Messag
     }
     let id = u128::from_str_radix(text, 16).map_err(|_| bad())?;
     let mut sum = Sha256::new_with_prefix(id.to_be_bytes());
-    sum.update(match by {
-        By::Managers => [0; 8],
-        By::Host(NodeId(node)) => node.to_be_bytes(),
-    });
+    // The users of all managers share their ids, so that a retry may go to another manager.
+    sum.update(if caller.role == Role::Manager { 0 } else { caller.node.0 }.to_be_bytes());
     sum.update(call.path());
     sum.update(asked.encode_to_vec());
     let id = sum.finalize().iter().take(16).fold(0, |id, byte| id << 8 | u128::from(*byte));
@@ -105,12 +100,19 @@ pub(super) fn reused(request: RequestId) -> Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_common::NodeId;
     use shoal_proto::pb;
 
     #[test]
     fn a_request_id_is_32_hex_digits_and_drawn_if_there_is_none() {
-        let request =
-            |text: &str| request(text, By::Managers, Call::ControlRemoveNode, &pb::RemoveNodeRequest::default());
+        let request = |text: &str| {
+            request(
+                text,
+                Caller::host(NodeId(1), Role::Manager),
+                Call::ControlRemoveNode,
+                &pb::RemoveNodeRequest::default(),
+            )
+        };
         assert_eq!(request("000000000000000000000000000000fF"), request("000000000000000000000000000000Ff"));
         assert_ne!(request("").unwrap(), request("").unwrap());
         for bad in ["1", "+0000000000000000000000000000001", "0000000000000000000000000000000g", &"0".repeat(33)] {
@@ -124,17 +126,17 @@ mod tests {
             let asked = pb::RemoveNodeRequest { node: node.to_owned(), ..Default::default() };
             request(&"1".repeat(32), by, call, &asked).unwrap()
         };
-        let (call, host) = (Call::ControlRemoveNode, By::Host(NodeId(3)));
-        let first = ask(By::Managers, call, "w1");
-        assert_eq!(ask(By::Managers, call, "w1"), first);
+        let (call, host) = (Call::ControlRemoveNode, Caller::host(NodeId(3), Role::Worker));
+        let first = ask(Caller::host(NodeId(1), Role::Manager), call, "w1");
+        assert_eq!(ask(Caller::host(NodeId(1), Role::Manager), call, "w1"), first);
         for other in [
-            ask(By::Managers, call, "w2"),
+            ask(Caller::host(NodeId(1), Role::Manager), call, "w2"),
             ask(host, call, "w1"),
-            ask(By::Managers, Call::ControlUpdateNode, "w1"),
-            ask(By::Host(NodeId(4)), call, "w1"),
+            ask(Caller::host(NodeId(1), Role::Manager), Call::ControlUpdateNode, "w1"),
+            ask(Caller::host(NodeId(4), Role::Worker), call, "w1"),
         ] {
             assert_ne!(other, first);
         }
-        assert_ne!(ask(host, call, "w1"), ask(By::Host(NodeId(4)), call, "w1"));
+        assert_ne!(ask(host, call, "w1"), ask(Caller::host(NodeId(4), Role::Worker), call, "w1"));
     }
 }

@@ -312,7 +312,7 @@ const SPAWNS: [&str; 6] =
 fn no_loop_of_the_daemon_runs_without_an_owner() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let mut found = BTreeSet::new();
-    let mut dirs: Vec<_> = ["agent", "cli/src/daemon", "common", "manager"].iter().map(|dir| root.join(dir)).collect();
+    let mut dirs: Vec<_> = ["agent", "daemon/src", "common", "manager"].iter().map(|dir| root.join(dir)).collect();
     while let Some(dir) = dirs.pop() {
         for entry in fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()) {
             let name = entry.file_name().and_then(|name| name.to_str()).unwrap_or_default();

@@ -1,14 +1,14 @@
 //! `exec`: runs a command in a container, in one task of a service, or in all of them.
 
 use futures::future::join_all;
+use shoal_client::{Client, containers::phase};
 use shoal_common::TaskId;
 use shoal_proto::pb;
 use std::{collections::BTreeMap, process::ExitCode};
 
-use super::{CONTAINER, of_type, one, part, phase, session, terminal};
+use super::{CONTAINER, of_type, one, part, session, terminal};
 use crate::{
     args::container::Exec,
-    client::Client,
     command::told,
     failure::{Exit, Failure},
     out, request,

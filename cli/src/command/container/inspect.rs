@@ -1,16 +1,16 @@
 //! `inspect`: shows the object that has the name, whatever its kind.
 
 use serde_json::Value;
+use shoal_client::{Client, containers::details};
 use shoal_proto::pb;
 use std::{path::Path, time::Duration};
 use tokio::time::timeout;
 
 use crate::{
     args::container::Inspect,
-    client::Client,
     command::{inspect_each, network::inspected},
     failure::{Exit, Failure},
-    view,
+    table::value,
 };
 
 /// A manager without a quorum still shows its own containers.
@@ -48,27 +48,6 @@ async fn find(client: &Client, a: &Inspect, name: &str) -> Result<Value, Failure
     })
 }
 
-/// What only its host knows of a container, and its present process.
-pub(crate) async fn details(
-    client: &Client,
-    found: &mut pb::Container,
-) -> (Option<pb::Description>, Option<pb::ContainerStats>) {
-    let listed = found.clone();
-    let (mut described, running) =
-        tokio::join!(super::descriptions(client, std::slice::from_mut(found)), running(client, &listed));
-    (described.remove(&listed.id), running)
-}
-
-/// Asks the host for the processes and memory of a running container.
-async fn running(client: &Client, found: &pb::Container) -> Option<pb::ContainerStats> {
-    if super::phase(found) != "running" || found.host_down {
-        return None;
-    }
-    let request = pb::StatsRequest { containers: vec![found.id] };
-    let stats = client.containers(Some(found.node)).stats(request).await.ok()?.into_inner();
-    stats.containers.into_iter().next()
-}
-
 /// Without `--type`, the container of a task has the fields of the task too. Only managers know them.
 async fn as_task(client: &Client, a: &Inspect, found: &pb::Container) -> Option<Value> {
     if a.kind.is_some() || found.service == 0 {
@@ -76,7 +55,7 @@ async fn as_task(client: &Client, a: &Inspect, found: &pb::Container) -> Option<
     }
     let request = pb::ListTasksRequest { node: format!("node-{}", found.node), ..Default::default() };
     let tasks = timeout(TASK_PATIENCE, client.control().list_tasks(request)).await.ok()?.ok()?.into_inner().tasks;
-    tasks.iter().find(|task| task.id == found.id).map(view::task::inspected)
+    tasks.iter().find(|task| task.id == found.id).map(|found| value(&shoal_docker::task::inspected(found)))
 }
 
 async fn of_kind(client: &Client, a: &Inspect, kind: &str, name: &str) -> Result<Value, Failure> {
@@ -86,7 +65,7 @@ async fn of_kind(client: &Client, a: &Inspect, kind: &str, name: &str) -> Result
         "container" => {
             let mut found = super::one(client, name, &a.on.node).await?;
             let (described, running) = details(client, &mut found).await;
-            let mut shown = view::container::inspected(&found, described.as_ref(), running.as_ref());
+            let mut shown = value(&shoal_docker::container::inspected(&found, described.as_ref(), running.as_ref()));
             if let (Some(all), Some(Value::Object(of_task))) = (shown.as_object_mut(), as_task(client, a, &found).await)
             {
                 of_task.into_iter().for_each(|(key, value)| _ = all.entry(key).or_insert(value));
@@ -97,17 +76,17 @@ async fn of_kind(client: &Client, a: &Inspect, kind: &str, name: &str) -> Result
         "service" => {
             let request = pb::ListServicesRequest { services: names };
             let found = client.control().list_services(request).await?.into_inner().services;
-            found.first().map(view::service::inspected).ok_or_else(none)
+            found.first().map(|found| value(&shoal_docker::service::inspected(found))).ok_or_else(none)
         }
         "node" => {
             let request = pb::ListNodesRequest { nodes: names, ..Default::default() };
             let found = client.control().list_nodes(request).await?.into_inner().nodes;
-            found.first().map(view::node::inspected).ok_or_else(none)
+            found.first().map(|found| value(&shoal_docker::node::inspected(found))).ok_or_else(none)
         }
         _ => {
             let found = client.control().list_tasks(pb::ListTasksRequest::default()).await?.into_inner().tasks;
             let task = found.iter().find(|t| t.name == name || format!("task-{}", t.id) == name);
-            task.map(view::task::inspected).ok_or_else(none)
+            task.map(|found| value(&shoal_docker::task::inspected(found))).ok_or_else(none)
         }
     }
 }

@@ -1,27 +1,24 @@
 //! `ps` and `stats`.
 
 use serde_json::{Value, json};
-use shoal_proto::pb;
-
-use super::{correct_phases, descriptions};
-use crate::{
-    args::container::Ps,
-    client::Client,
-    command::{network::has_label, show},
-    failure::Failure,
-    out,
-    progress::follow::now,
-    units::KeyValue,
-    view::{
-        Form,
-        container::{Row, row},
-    },
+use shoal_client::{
+    Client,
+    containers::{correct_phases, descriptions},
 };
+use shoal_docker::{
+    container::{Row, row},
+    filters::network::has_label,
+};
+use shoal_proto::pb;
+use shoal_rt::clock::now;
+
+use super::listed;
+use crate::{args::container::Ps, command::show, failure::Failure, out, table::Form, units::KeyValue};
 
 pub(super) async fn ps(client: &Client, a: &Ps) -> Result<(), Failure> {
     a.rows.filter.iter().try_for_each(check)?;
     let request = pb::ListContainersRequest { containers: Vec::new(), node: a.on.node.clone(), all_nodes: a.all_nodes };
-    let mut found = client.list_containers(request).await?;
+    let mut found = listed(client, request).await?;
     found.retain(|c| c.spec.as_ref().is_none_or(|spec| spec.kind != "pod"));
     let described = descriptions(client, &mut found).await;
     // Newest first, as in Docker.
@@ -114,7 +111,7 @@ pub(super) async fn of_host(
     node: &str,
 ) -> Result<Vec<(pb::Container, bool)>, Failure> {
     let request = pb::ListContainersRequest { containers: names.to_vec(), node: node.to_owned(), all_nodes: false };
-    let mut found = client.list_containers(request).await?;
+    let mut found = listed(client, request).await?;
     correct_phases(client, &mut found).await;
     let runs = |c: &pb::Container| c.status.as_ref().is_some_and(|s| s.phase == "running");
     Ok(found.into_iter().map(|c| (c.clone(), runs(&c))).filter(|(_, runs)| *runs || !names.is_empty()).collect())

@@ -1,17 +1,18 @@
 //! `logs`, and `pod logs`.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream, stream::BoxStream};
+use shoal_client::{Client, containers::phase};
+use shoal_docker::text::rfc3339;
 use shoal_proto::pb;
+use shoal_rt::clock::now;
 use tonic::Status;
 
-use super::{CONTAINER, of_type, part, phase};
+use super::{CONTAINER, of_type, part};
 use crate::{
     args::container::Logs,
-    client::Client,
     command::log_output::{Line, LogOutput},
     failure::{Exit, Failure},
-    progress::follow::now,
-    units::{Since, rfc3339},
+    units::Since,
 };
 
 /// Which lines to show, and how.

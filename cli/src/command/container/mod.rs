@@ -1,6 +1,5 @@
 //! Commands for standalone containers.
 
-mod describe;
 mod exec;
 mod inspect;
 mod list;
@@ -9,20 +8,22 @@ mod run;
 mod session;
 mod terminal;
 
+use shoal_client::{
+    Client,
+    containers::{correct_phases, phase},
+    request_id,
+};
 use shoal_proto::pb;
-use std::{path::Path, process::ExitCode, time::Duration};
+use std::{path::Path, process::ExitCode, sync::Once, time::Duration};
 use tokio::time::sleep;
 
 use super::each_at_once;
 use crate::{
     args::container::{Container, Inspect, Kill, Named, One, Port, Ps, Rename, Rm, Start, Stats, Stop},
-    client::{Client, request_id},
     failure::{Exit, Failure},
-    out, request, view,
+    out, request,
 };
 
-pub(crate) use describe::{correct_phases, descriptions};
-pub(crate) use inspect::details;
 pub(super) use inspect::run as inspect_any;
 
 /// How long to wait for a `--rm` container to disappear, so that its name and ports are free when the command returns.
@@ -81,11 +82,24 @@ pub(super) fn reference(container: &str, node: &str) -> Option<pb::ContainerRef>
     Some(pb::ContainerRef { container: container.to_owned(), node: node.to_owned() })
 }
 
+/// The containers as the managers know them. If no manager answers, the host answers from its own records, and a
+/// note says so once.
+pub(super) async fn listed(client: &Client, asked: pb::ListContainersRequest) -> Result<Vec<pb::Container>, Failure> {
+    static SAID: Once = Once::new();
+    let reply = client.hosts().list_containers(asked).await?.into_inner();
+    if !reply.known_by.is_empty() {
+        SAID.call_once(|| {
+            out::note(format!("no manager answers: this is what host {} knows itself", reply.known_by));
+        });
+    }
+    Ok(reply.containers)
+}
+
 /// Returns one container by name or id.
 pub(super) async fn one(client: &Client, name: &str, node: &str) -> Result<pb::Container, Failure> {
     let request =
         pb::ListContainersRequest { containers: vec![name.to_owned()], node: node.to_owned(), all_nodes: false };
-    let mut found = client.list_containers(request).await?;
+    let mut found = listed(client, request).await?;
     correct_phases(client, &mut found).await;
     found.into_iter().next().ok_or_else(|| Failure::new(Exit::NotFound, format!("there is no container {name}")))
 }
@@ -119,10 +133,6 @@ fn part(of: &pb::Container, sidecar: Option<&String>) -> Result<u64, Failure> {
         let of = of.spec.as_ref().map_or("", |spec| spec.name.as_str());
         Failure::new(Exit::NotFound, format!("{of} has no sidecar {name}: {has}"))
     })
-}
-
-fn phase(container: &pb::Container) -> &str {
-    container.status.as_ref().map_or("", |status| status.phase.as_str())
 }
 
 pub(super) async fn until(
@@ -292,7 +302,7 @@ async fn port(client: &Client, a: &Port) -> Result<(), Failure> {
     let ports = one(client, &a.container, &a.on.node).await?.ports;
     let mut found = false;
     for p in &ports {
-        for at in view::container::hosts(p) {
+        for at in shoal_docker::container::hosts(p) {
             match &wanted {
                 None => out::line(format!("{}/{} -> {at}", p.container_port, p.protocol))?,
                 Some((port, protocol)) if (*port, protocol) == (p.container_port, &p.protocol) => {

@@ -1,6 +1,7 @@
 //! `run` and `create`.
 
 use futures::future::{Either, select};
+use shoal_client::{Client, request_id};
 use shoal_proto::pb;
 use std::{path::Path, pin::pin, process::ExitCode};
 use tonic::Code;
@@ -14,7 +15,6 @@ use super::{
 };
 use crate::{
     args::container::{Create, Run},
-    client::{Client, request_id},
     failure::Failure,
     out,
     progress::pull::{Shown, pull},

@@ -1,6 +1,7 @@
 //! Connects this terminal to a process in a container: forwards input, prints output, and returns the exit code.
 
 use futures::StreamExt as _;
+use shoal_client::Client;
 use shoal_proto::pb;
 use std::{
     io::{self, IsTerminal as _},
@@ -19,7 +20,6 @@ use tonic::Streaming;
 
 use super::terminal::{Keys, Pressed, Raw, size, sizes};
 use crate::{
-    client::Client,
     failure::{Exit, Failure},
     out,
 };

@@ -1,15 +1,15 @@
 //! The data that tasks return to.
 
+use shoal_client::{Client, request_id};
+use shoal_docker::volume::{Claim, claim};
 use shoal_proto::pb;
 use tonic::Code;
 
 use crate::{
     args::volume::{Abandon, Claims},
-    client::{Client, request_id},
     command::{cluster::resolve_self, show},
     failure::Failure,
     out,
-    view::volume::{Claim, claim},
 };
 
 /// `node`: empty for all. A daemon of an earlier release has none.

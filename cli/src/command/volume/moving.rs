@@ -3,6 +3,7 @@
 //! One entry of the log switches the tasks to the new copies. Until then the old ones count, and the tasks are only held
 //! for as long as this process renews that. So it may end at any moment.
 
+use shoal_client::{Client, request_id};
 use shoal_proto::pb::{self, move_data_request::Step};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +15,6 @@ use tonic::Code;
 use super::{claims, list, remove, transfer};
 use crate::{
     args::{service::Wait, system::Nodes, volume::Move},
-    client::{Client, request_id},
     command::{interrupt::unless_interrupted, nodes::targets, told},
     failure::{Exit, Failure},
     out,

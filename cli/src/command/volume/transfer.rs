@@ -1,6 +1,7 @@
 //! The content of volumes on its way from and to hosts. It is streamed, and never held in memory as a whole.
 
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use shoal_client::Client;
 use shoal_proto::pb;
 use std::{
     io::{self, Write},
@@ -14,13 +15,12 @@ use tokio_util::io::ReaderStream;
 
 use crate::{
     args::volume::{Export, Import},
-    client::Client,
     command::{
         image::{PIECE_BYTES, PIECES_AHEAD, open, unreadable},
         interrupt::unless_interrupted,
     },
     failure::{Exit, Failure},
-    out, request, units,
+    out, request,
 };
 
 const NOTE_EVERY: Duration = Duration::from_secs(3);
@@ -118,7 +118,7 @@ fn with_progress<S: Stream<Item = Result<Vec<u8>, Failure>>>(pieces: S, doing: S
     pieces.inspect_ok(move |data| {
         bytes += data.len() as u64;
         if noted.elapsed() >= NOTE_EVERY {
-            out::note(format!("{doing}: {} so far", units::size(bytes)));
+            out::note(format!("{doing}: {} so far", shoal_docker::text::size(bytes)));
             noted = Instant::now();
         }
     })

@@ -304,36 +304,3 @@ fn an_update_changes_single_limits_settings_devices_and_groups() {
         assert!(updated(before.clone(), flags).is_err(), "{flags}");
     }
 }
-
-#[test]
-fn a_rollback_keeps_labels_and_replicas() {
-    let version = |n: u64, image: &str| {
-        let spec = created(&format!("--name web --replicas 1 {image}")).expect("accepted");
-        pb::EarlierSpec { spec: Some(spec), version: n, until_ms: 0, failed: false }
-    };
-    let earlier = [version(9, "web:2"), version(5, "web:1")];
-    let back = |to| {
-        let mut spec = created("--name web --replicas 7 -l a=b web:3").expect("accepted");
-        roll_back(&mut spec, &earlier, to).map(|()| spec)
-    };
-    for (to, image) in [(None, "web:2"), (Some(5), "web:1")] {
-        let want = created(&format!("--name web --replicas 7 -l a=b {image}"));
-        assert_eq!(back(to), want);
-    }
-    assert!(back(Some(4)).expect_err("there is none").message.ends_with("it has 9, 5"));
-}
-
-#[test]
-fn a_rollback_goes_to_a_version_that_has_failed_only_if_it_is_named() {
-    let spec = |image: &str| {
-        let container = Some(pb::ContainerSpec { image: image.to_owned(), ..Default::default() });
-        pb::ServiceSpec { container, ..Default::default() }
-    };
-    let earlier = [(3, "bad", true), (2, "good", false), (1, "old", false)]
-        .map(|(version, image, failed)| pb::EarlierSpec { spec: Some(spec(image)), version, until_ms: 0, failed });
-    for (now, to, then) in [("worse", None, Some("good")), ("good", None, None), ("good", Some(3), Some("bad"))] {
-        let mut now = spec(now);
-        assert_eq!(roll_back(&mut now, &earlier, to).ok().map(|()| now), then.map(spec));
-    }
-    assert!(roll_back(&mut spec("worse"), &earlier[..1], None).unwrap_err().message.contains("that has run"));
-}

@@ -13,7 +13,7 @@ use super::task;
 use crate::{
     Manager,
     api::{
-        asker::Asker,
+        caller::Caller,
         find,
         status::Refusal,
         view,
@@ -26,13 +26,13 @@ pub(super) const CONTAINERS: usize = 2000;
 
 pub(super) async fn create(
     manager: &Manager,
-    asker: Asker,
+    caller: Caller,
     asked: pb::CreateContainerRequest,
 ) -> Result<pb::ContainerReply, Refusal> {
-    let request = request(&asked.request_id, asker.by(), Call::HostControlCreateContainer, &asked)?;
+    let request = request(&asked.request_id, caller, Call::HostControlCreateContainer, &asked)?;
     let state = manager.consensus.read().await?;
-    let node = asker.node(&state, &asked.node)?;
-    if asker.role == Role::Worker && state.containers_of_node(node).count() >= CONTAINERS {
+    let node = caller.node(&state, &asked.node)?;
+    if caller.role == Role::Worker && state.containers_of_node(node).count() >= CONTAINERS {
         return Err(Refusal::TooMuch(format!(
             "{node} already has {CONTAINERS} containers, and cannot create more itself"
         )));
@@ -41,7 +41,7 @@ pub(super) async fn create(
     let network = |name: &str| find::network(&state, name, node).map(|n| n.id);
     let container = |name: &str| {
         let found = either(&state, name, node, false)?;
-        asker.may(found.node()).map(|()| found.id())
+        caller.may(found.node()).map(|()| found.id())
     };
     let spec = Box::new(run_spec(spec, |name| network(name).map_err(Refusal::from), container)?);
     reply(manager, request, Command::CreateContainer { node, spec }).await
@@ -49,21 +49,21 @@ pub(super) async fn create(
 
 pub(super) async fn start(
     manager: &Manager,
-    asker: Asker,
+    caller: Caller,
     asked: pb::StartContainerRequest,
 ) -> Result<pb::ContainerReply, Refusal> {
-    let request = request(&asked.request_id, asker.by(), Call::HostControlStartContainer, &asked)?;
-    let container = by_hand(manager, asker, asked.container, "started").await?.0;
+    let request = request(&asked.request_id, caller, Call::HostControlStartContainer, &asked)?;
+    let container = by_hand(manager, caller, asked.container, "started").await?.0;
     reply(manager, request, Command::StartContainer { container, again: asked.again }).await
 }
 
 pub(super) async fn stop(
     manager: &Manager,
-    asker: Asker,
+    caller: Caller,
     asked: pb::StopContainerRequest,
 ) -> Result<pb::ContainerReply, Refusal> {
-    let request = request(&asked.request_id, asker.by(), Call::HostControlStopContainer, &asked)?;
-    let container = match (named(manager, asker, asked.container).await?, asked.grace_ms) {
+    let request = request(&asked.request_id, caller, Call::HostControlStopContainer, &asked)?;
+    let container = match (named(manager, caller, asked.container).await?, asked.grace_ms) {
         (Named::Container(id, _), _) => id,
         (Named::Task(id, _), None) => return task::stop(manager, id).await,
         (Named::Task(task, service), Some(_)) => {
@@ -76,11 +76,11 @@ pub(super) async fn stop(
 
 pub(super) async fn remove(
     manager: &Manager,
-    asker: Asker,
+    caller: Caller,
     asked: pb::RemoveContainerRequest,
 ) -> Result<pb::ContainerReply, Refusal> {
-    let request = request(&asked.request_id, asker.by(), Call::HostControlRemoveContainer, &asked)?;
-    let container = match named(manager, asker, asked.container).await? {
+    let request = request(&asked.request_id, caller, Call::HostControlRemoveContainer, &asked)?;
+    let container = match named(manager, caller, asked.container).await? {
         Named::Container(id, _) => id,
         Named::Task(id, _) => return task::remove(manager, id, asked.force).await,
     };
@@ -90,22 +90,22 @@ pub(super) async fn remove(
 
 pub(super) async fn rename(
     manager: &Manager,
-    asker: Asker,
+    caller: Caller,
     asked: pb::RenameContainerRequest,
 ) -> Result<pb::ContainerReply, Refusal> {
-    let request = request(&asked.request_id, asker.by(), Call::HostControlRenameContainer, &asked)?;
-    let container = by_hand(manager, asker, asked.container, "renamed").await?.0;
+    let request = request(&asked.request_id, caller, Call::HostControlRenameContainer, &asked)?;
+    let container = by_hand(manager, caller, asked.container, "renamed").await?.0;
     let name = asked.name.parse().map_err(|e: Invalid| e.at("name"))?;
     reply(manager, request, Command::RenameContainer { container, name }).await
 }
 
 pub(super) async fn connect(
     manager: &Manager,
-    asker: Asker,
+    caller: Caller,
     asked: pb::ConnectContainerRequest,
 ) -> Result<pb::ContainerReply, Refusal> {
-    let request = request(&asked.request_id, asker.by(), Call::HostControlConnectContainer, &asked)?;
-    let (container, node) = by_hand(manager, asker, asked.container, "connected to a network").await?;
+    let request = request(&asked.request_id, caller, Call::HostControlConnectContainer, &asked)?;
+    let (container, node) = by_hand(manager, caller, asked.container, "connected to a network").await?;
     let wish = asked.attachment.ok_or_else(|| Invalid::new("attachment", "", "the network to connect to"))?;
     find::refuse_stack(&wish.network, Refusal::StackJoined)?;
     let state = manager.consensus.read().await?;
@@ -115,11 +115,11 @@ pub(super) async fn connect(
 
 pub(super) async fn disconnect(
     manager: &Manager,
-    asker: Asker,
+    caller: Caller,
     asked: pb::DisconnectContainerRequest,
 ) -> Result<pb::ContainerReply, Refusal> {
-    let request = request(&asked.request_id, asker.by(), Call::HostControlDisconnectContainer, &asked)?;
-    let (container, node) = by_hand(manager, asker, asked.container, "disconnected from a network").await?;
+    let request = request(&asked.request_id, caller, Call::HostControlDisconnectContainer, &asked)?;
+    let (container, node) = by_hand(manager, caller, asked.container, "disconnected from a network").await?;
     find::refuse_stack(&asked.network, Refusal::StackLeft)?;
     let network = find::network(&*manager.consensus.read().await?, &asked.network, node)?.id;
     reply(manager, request, Command::DisconnectContainer { container, network }).await
@@ -127,12 +127,12 @@ pub(super) async fn disconnect(
 
 pub(super) async fn list(
     manager: &Manager,
-    asker: Asker,
+    caller: Caller,
     asked: pb::ListContainersRequest,
 ) -> Result<pb::ListContainersReply, Refusal> {
     let state = manager.consensus.read().await?;
-    let node = asker.node(&state, &asked.node)?;
-    let anywhere = is_anywhere(asker, &asked.node);
+    let node = caller.node(&state, &asked.node)?;
+    let anywhere = is_anywhere(caller, &asked.node);
     let found: Vec<Found> = if !asked.containers.is_empty() {
         asked.containers.iter().map(|name| either(&state, name, node, anywhere)).collect::<Result<_, _>>()?
     } else if asked.all_nodes {
@@ -144,7 +144,7 @@ pub(super) async fn list(
         containers.chain(state.tasks_of_node(node).map(Found::Task)).collect()
     };
     for one in &found {
-        asker.may(one.node())?;
+        caller.may(one.node())?;
     }
     Ok(pb::ListContainersReply {
         containers: found.into_iter().map(|one| one.shown(&state)).collect(),
@@ -195,8 +195,8 @@ fn either<'a>(state: &'a State, name: &str, on: NodeId, anywhere: bool) -> Resul
 }
 
 /// Whether a request concerns the tasks of all hosts. The names of tasks are unique in the cluster.
-fn is_anywhere(asker: Asker, node: &str) -> bool {
-    asker.role == Role::Manager && node.is_empty()
+fn is_anywhere(caller: Caller, node: &str) -> bool {
+    caller.role == Role::Manager && node.is_empty()
 }
 
 /// A container with its host, or a task with its service.
@@ -205,12 +205,12 @@ enum Named {
     Task(WorkloadId, Name),
 }
 
-async fn named(manager: &Manager, asker: Asker, asked: Option<pb::ContainerRef>) -> Result<Named, Refusal> {
+async fn named(manager: &Manager, caller: Caller, asked: Option<pb::ContainerRef>) -> Result<Named, Refusal> {
     let asked = asked.ok_or_else(|| Invalid::new("container", "", "the name or id of a container"))?;
     let state: std::sync::Arc<State> = manager.consensus.read().await?;
-    let node = asker.node(&state, &asked.node)?;
-    let found = either(&state, &asked.container, node, is_anywhere(asker, &asked.node))?;
-    asker.may(found.node())?;
+    let node = caller.node(&state, &asked.node)?;
+    let found = either(&state, &asked.container, node, is_anywhere(caller, &asked.node))?;
+    caller.may(found.node())?;
     Ok(match found {
         Found::Container(container) => Named::Container(container.id, container.node),
         Found::Task(task) => Named::Task(task.id, task.service_name.clone()),
@@ -220,11 +220,11 @@ async fn named(manager: &Manager, asker: Asker, asked: Option<pb::ContainerRef>)
 /// Like [`named`], for operations that a task of a service does not have.
 async fn by_hand(
     manager: &Manager,
-    asker: Asker,
+    caller: Caller,
     asked: Option<pb::ContainerRef>,
     what: &'static str,
 ) -> Result<(WorkloadId, NodeId), Refusal> {
-    match named(manager, asker, asked).await? {
+    match named(manager, caller, asked).await? {
         Named::Container(id, node) => Ok((id, node)),
         Named::Task(task, service) => Err(Refusal::TaskOfService { task, service, what }),
     }

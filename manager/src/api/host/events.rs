@@ -13,14 +13,14 @@ use tonic::Status;
 use super::task;
 use crate::{
     Manager,
-    api::{asker::Asker, status::Refusal},
+    api::{caller::Caller, status::Refusal},
     refused,
 };
 
 pub(super) type Events = BoxStream<'static, Result<pb::WatchEventsReply, Status>>;
 
 struct Watch {
-    asker: Asker,
+    caller: Caller,
     consensus: Consensus,
     states: watch::Receiver<Arc<State>>,
     /// The events of all entries up to this one were sent.
@@ -33,11 +33,11 @@ struct Watch {
     ends: bool,
 }
 
-pub(super) async fn watch(manager: &Manager, asker: Asker, asked: pb::WatchEventsRequest) -> Result<Events, Refusal> {
+pub(super) async fn watch(manager: &Manager, caller: Caller, asked: pb::WatchEventsRequest) -> Result<Events, Refusal> {
     // What the caller has changed before is not missed.
     let state = manager.consensus.read().await?;
     let watch = Watch {
-        asker,
+        caller,
         consensus: manager.consensus.clone(),
         states: manager.consensus.state(),
         told: match (asked.after, asked.since_ms) {
@@ -89,7 +89,7 @@ impl Watch {
             happened.at >= self.since && self.until.is_none_or(|until| happened.at <= until)
         };
         let events = happened.iter().filter(is_wanted).flat_map(|happened| {
-            let visible = happened.events().into_iter().filter(|event| sees(self.asker, event));
+            let visible = happened.events().into_iter().filter(|event| sees(self.caller, event));
             visible.map(|event| shown(happened, event))
         });
         let reaches_back = happened.first().is_some_and(|oldest| oldest.at < self.since);
@@ -103,8 +103,8 @@ impl Watch {
     }
 }
 
-fn sees(asker: Asker, event: &Event) -> bool {
-    asker.role == Role::Manager || event.host == Some(asker.node)
+fn sees(caller: Caller, event: &Event) -> bool {
+    caller.role == Role::Manager || event.host == Some(caller.node)
 }
 
 fn shown(happened: &Happened, event: Event) -> pb::Event {

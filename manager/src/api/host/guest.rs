@@ -8,7 +8,7 @@ use super::container::CONTAINERS;
 use crate::{
     Manager,
     api::{
-        asker::Asker,
+        caller::Caller,
         find,
         status::Refusal,
         write::{here, new_request, reused, write, write_on},
@@ -17,10 +17,10 @@ use crate::{
 
 pub(super) async fn take(
     manager: &Manager,
-    asker: Asker,
+    caller: Caller,
     asked: pb::TakeGuestRequest,
 ) -> Result<pb::TakeGuestReply, Refusal> {
-    let (node, request) = (asker.node, new_request());
+    let (node, request) = (caller.node, new_request());
     let spec = asked.spec.ok_or_else(|| Invalid::new("spec", "", "the spec of a guest"))?;
     let make = |state: &State| {
         if state.guests_of_node(node).count() >= CONTAINERS {
@@ -40,10 +40,10 @@ pub(super) async fn take(
 
 pub(super) async fn release(
     manager: &Manager,
-    asker: Asker,
+    caller: Caller,
     asked: pb::ReleaseGuestsRequest,
 ) -> Result<pb::ReleaseGuestsReply, Refusal> {
-    let node = asker.node;
+    let node = caller.node;
     let mut guests: Vec<WorkloadId> = asked.ids.iter().copied().map(WorkloadId).collect();
     if !asked.container.is_empty() {
         guests.extend(named(&*manager.consensus.read().await?, node, &asked));

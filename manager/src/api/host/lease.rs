@@ -9,7 +9,7 @@ use std::{net::IpAddr, time::Duration};
 use crate::{
     Manager,
     api::{
-        asker::Asker,
+        caller::Caller,
         find,
         status::Refusal,
         write::{new_request, write},
@@ -26,11 +26,11 @@ const LEASES: usize = 20_000;
 
 pub(super) async fn reserve(
     manager: &Manager,
-    asker: Asker,
+    caller: Caller,
     asked: pb::ReserveAddressRequest,
 ) -> Result<pb::Lease, Refusal> {
     let state = manager.consensus.read().await?;
-    let network = network(&state, asker, &asked.network)?;
+    let network = network(&state, caller, &asked.network)?;
     let lease = spec(&asked)?;
     let key = lease.key.clone();
     let is_new = state.leases_of(network.id).all(|(other, _)| other != key);
@@ -46,22 +46,22 @@ pub(super) async fn reserve(
 
 pub(super) async fn release(
     manager: &Manager,
-    asker: Asker,
+    caller: Caller,
     asked: pb::ReleaseAddressRequest,
 ) -> Result<pb::ReleaseAddressReply, Refusal> {
     let state = manager.consensus.read().await?;
-    let network = network(&state, asker, &asked.network)?.id;
+    let network = network(&state, caller, &asked.network)?.id;
     write(manager, new_request(), Command::ReleaseAddress { network, key: asked.key }).await?;
     Ok(pb::ReleaseAddressReply {})
 }
 
 pub(super) async fn list(
     manager: &Manager,
-    asker: Asker,
+    caller: Caller,
     asked: pb::ListLeasesRequest,
 ) -> Result<pb::ListLeasesReply, Refusal> {
     let state = manager.consensus.read().await?;
-    let network = network(&state, asker, &asked.network)?;
+    let network = network(&state, caller, &asked.network)?;
     let now = shoal_rt::clock::now();
     // An ended lease stays in the state until the next entry of the log.
     let leases = state.leases_of(network.id).filter(|(_, lease)| lease.until > now);
@@ -69,12 +69,12 @@ pub(super) async fn list(
 }
 
 /// A worker may lease addresses of its own bridges and of networks that containers of any host may join.
-fn network<'a>(state: &'a State, asker: Asker, name: &str) -> Result<&'a Network, Refusal> {
-    let network = find::network(state, name, asker.node)?;
+fn network<'a>(state: &'a State, caller: Caller, name: &str) -> Result<&'a Network, Refusal> {
+    let network = find::network(state, name, caller.node)?;
     if let Some(on) = network.spec.driver.node() {
-        asker.may(on)?;
+        caller.may(on)?;
     }
-    if asker.role == Role::Worker && !network.spec.attachable && network.spec.driver.node().is_none() {
+    if caller.role == Role::Worker && !network.spec.attachable && network.spec.driver.node().is_none() {
         return Err(Refusal::ManagersOnly(format!("network {name}, which is not attachable,")));
     }
     Ok(network)

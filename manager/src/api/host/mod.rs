@@ -29,7 +29,7 @@ use std::{
 };
 use tonic::{Request, Response, Status, transport::Channel};
 
-use super::asker::Asker;
+use super::caller::Caller;
 use crate::{Manager, ManagerHandle, peer};
 
 pub use own::LocalContainers;
@@ -74,7 +74,7 @@ impl std::fmt::Debug for HostControl {
 
 /// Where a request is answered.
 enum Place {
-    Here(Manager, Asker),
+    Here(Manager, Caller),
     Forwarded(HostControlClient<Channel>),
 }
 
@@ -86,8 +86,8 @@ impl HostControl {
         };
         match (seated, &self.local) {
             (Ok(manager), Some(_)) => {
-                let asker = Asker { node: manager.node, role: Role::Manager };
-                Ok(Place::Here(manager, asker))
+                let caller = Caller::user(&manager, request);
+                Ok(Place::Here(manager, caller))
             }
             (Ok(manager), None) => {
                 let identity = peer::node(request)?;
@@ -96,7 +96,7 @@ impl HostControl {
                     true => identity.role,
                     false => Role::Worker,
                 };
-                Ok(Place::Here(manager, Asker { node: identity.node, role }))
+                Ok(Place::Here(manager, Caller::host(identity.node, role)))
             }
             (Err(_), Some(local)) => {
                 let client = HostControlClient::new((local.beyond)().await?)
@@ -112,7 +112,7 @@ impl HostControl {
 macro_rules! answer {
     ($self:ident, $request:ident, $method:ident, $call:path) => {
         match $self.place(&$request).await? {
-            Place::Here(manager, asker) => Ok(Response::new($call(&manager, asker, $request.into_inner()).await?)),
+            Place::Here(manager, caller) => Ok(Response::new($call(&manager, caller, $request.into_inner()).await?)),
             Place::Forwarded(mut client) => client.$method($request.into_inner()).await.map_err(passed_on),
         }
     };
@@ -175,7 +175,7 @@ impl host_control_server::HostControl for HostControl {
 
     async fn watch_events(&self, r: Request<pb::WatchEventsRequest>) -> Answer<events::Events> {
         let events = match self.place(&r).await? {
-            Place::Here(manager, asker) => events::watch(&manager, asker, r.into_inner()).await?,
+            Place::Here(manager, caller) => events::watch(&manager, caller, r.into_inner()).await?,
             Place::Forwarded(mut client) => {
                 let events = client.watch_events(r.into_inner()).await.map_err(passed_on)?.into_inner();
                 events.map_err(passed_on).boxed()

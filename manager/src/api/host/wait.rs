@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::task;
 use crate::{
     Manager,
-    api::{asker::Asker, status::Refusal, view},
+    api::{caller::Caller, status::Refusal, view},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl Goal {
 
 pub(super) async fn until(
     manager: &Manager,
-    asker: Asker,
+    caller: Caller,
     asked: pb::AwaitContainerRequest,
 ) -> Result<pb::AwaitContainerReply, Refusal> {
     let goal = match asked.until.as_str() {
@@ -73,7 +73,7 @@ pub(super) async fn until(
         state.containers.get(&id).map(|container| container.node).or_else(of_task)
     };
     if let Some(node) = host(&state) {
-        asker.may(node)?;
+        caller.may(node)?;
     }
     let mut states = manager.consensus.state();
     let is_reached = |state: &State| goal.is_reached(state, id);

@@ -1,0 +1,20 @@
+//! The rows of listings that Docker's API has no part in. The others are in `shoal-docker`.
+//!
+//! `lab ls` does not exist in Docker; its names are in snake_case.
+
+pub(crate) mod disk;
+mod form;
+pub(crate) mod lease;
+pub(crate) mod registry;
+pub(crate) mod stack;
+pub(crate) mod upgrade;
+
+pub(crate) use form::Form;
+
+use serde::Serialize;
+use serde_json::Value;
+
+/// The value that templates and JSON output use.
+pub(crate) fn value(of: &impl Serialize) -> Value {
+    serde_json::to_value(of).expect("rows are structs of text and numbers")
+}

@@ -1,0 +1,157 @@
+//! Completes the managers' list of containers with what only their hosts know.
+//!
+//! The managers know tasks, not their containers: a task counts as starting until its first health check has passed, and
+//! its templates have no values yet.
+
+use futures::future::join_all;
+use shoal_common::service::ContainerSpec;
+use shoal_proto::pb;
+use std::{collections::BTreeMap, time::Duration};
+use tokio::time::timeout;
+
+use crate::Client;
+
+/// How long to wait for one host's details. Its containers are then listed without them.
+const HOST_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Asks all reachable hosts at once, and corrects the tasks among the containers.
+pub async fn descriptions(client: &Client, of: &mut [pb::Container]) -> BTreeMap<u64, pb::Description> {
+    let mut by_node: BTreeMap<u64, Vec<pb::Asked>> = BTreeMap::new();
+    for container in of.iter().filter(|c| !c.host_down) {
+        let spec = container.spec.clone().and_then(|s| s.container).unwrap_or_default();
+        let with_settings = container.service != 0 && has_templates(&spec);
+        let asked = pb::Asked { container: container.id, image: spec.image, with_settings };
+        by_node.entry(container.node).or_default().push(asked);
+    }
+    let asked = by_node.into_iter().map(|(node, containers)| async move {
+        let request = pb::DescribeContainersRequest { containers };
+        timeout(HOST_PATIENCE, client.containers(Some(node)).describe_containers(request)).await
+    });
+    // For a host that does not answer, the list shows what the managers know.
+    let answers = join_all(asked).await.into_iter().flatten().flatten();
+    let described: BTreeMap<_, _> = answers.flat_map(|a| a.into_inner().containers).map(|d| (d.container, d)).collect();
+    for task in of.iter_mut().filter(|container| container.service != 0) {
+        if let Some(description) = described.get(&task.id) {
+            correct(task, description);
+        }
+    }
+    described
+}
+
+pub fn phase(container: &pb::Container) -> &str {
+    container.status.as_ref().map_or("", |status| status.phase.as_str())
+}
+
+/// What only its host knows of a container, and its present process.
+pub async fn details(
+    client: &Client,
+    found: &mut pb::Container,
+) -> (Option<pb::Description>, Option<pb::ContainerStats>) {
+    let listed = found.clone();
+    let (mut described, running) =
+        tokio::join!(descriptions(client, std::slice::from_mut(found)), running(client, &listed));
+    (described.remove(&listed.id), running)
+}
+
+/// Asks the host for the processes and memory of a running container.
+async fn running(client: &Client, found: &pb::Container) -> Option<pb::ContainerStats> {
+    if phase(found) != "running" || found.host_down {
+        return None;
+    }
+    let request = pb::StatsRequest { containers: vec![found.id] };
+    let stats = client.containers(Some(found.node)).stats(request).await.ok()?.into_inner();
+    stats.containers.into_iter().next()
+}
+
+/// Corrects the phases of tasks. It asks no host unless one of them is starting.
+pub async fn correct_phases(client: &Client, of: &mut [pb::Container]) {
+    if of.iter().any(|container| container.service != 0 && container.node != 0 && phase(container) == "created") {
+        descriptions(client, of).await;
+    }
+}
+
+fn has_templates(spec: &pb::ContainerSpec) -> bool {
+    let words = spec.entrypoint.iter().chain(&spec.args);
+    words
+        .chain(spec.env.values())
+        .chain(spec.labels.values())
+        .chain(&spec.hostname)
+        .any(|t| ContainerSpec::is_template(t))
+}
+
+fn correct(task: &mut pb::Container, described: &pb::Description) {
+    if let Some(status) = task.status.as_mut().filter(|status| described.running && status.phase != "exited") {
+        if status.phase == "created" {
+            // The message says what the task waits for, and would be shown as the output of a failed check.
+            (status.phase, status.message) = ("running".to_owned(), String::new());
+        }
+        status.since_ms = described.started_at_ms;
+        if status.health.is_empty() {
+            status.health.clone_from(&described.task_health);
+        }
+    }
+    let spec = task.spec.as_mut().and_then(|spec| spec.container.as_mut());
+    if let (Some(spec), Some(settings)) = (spec, &described.settings) {
+        fill(spec, settings);
+    }
+}
+
+/// Replaces each template by the value that the container has got.
+fn fill(spec: &mut pb::ContainerSpec, got: &pb::StartedWith) {
+    let env: BTreeMap<&str, &str> = got.env.iter().filter_map(|entry| entry.split_once('=')).collect();
+    let words = got.args.iter().map(String::as_str);
+    let labels = spec.labels.iter_mut().filter_map(|(key, text)| Some((text, got.labels.get(key)?.as_str())));
+    let texts = labels
+        .chain(spec.env.iter_mut().filter_map(|(key, text)| Some((text, *env.get(key.as_str())?))))
+        .chain(spec.hostname.iter_mut().zip([got.hostname.as_str()]))
+        .chain(spec.entrypoint.iter_mut().zip(words.clone()))
+        // The image's entrypoint may come before them.
+        .chain(spec.args.iter_mut().rev().zip(words.rev()));
+    for (text, value) in texts.filter(|(text, _)| ContainerSpec::is_template(text)) {
+        value.clone_into(text);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_task_is_shown_as_its_container_is() {
+        for (phase, health, running, shown) in [
+            ("created", "", true, ("running", "starting", 5)),
+            ("created", "", false, ("created", "", 9)),
+            ("running", "unhealthy", true, ("running", "unhealthy", 5)),
+            ("exited", "", true, ("exited", "", 9)),
+        ] {
+            let status =
+                pb::RunStatus { phase: phase.into(), health: health.into(), since_ms: 9, ..Default::default() };
+            let mut task = pb::Container { status: Some(status), ..Default::default() };
+            let task_health = "starting".to_owned();
+            correct(&mut task, &pb::Description { running, started_at_ms: 5, task_health, ..Default::default() });
+            let status = task.status.unwrap();
+            assert_eq!((status.phase.as_str(), status.health.as_str(), status.since_ms), shown);
+        }
+    }
+
+    #[test]
+    fn templates_get_the_values_that_the_container_has() {
+        let spec = |value: &str| pb::ContainerSpec {
+            labels: [("l".to_owned(), value.to_owned()), ("plain".to_owned(), "as given".to_owned())].into(),
+            env: [("E".to_owned(), value.to_owned())].into(),
+            hostname: Some(value.to_owned()),
+            args: vec![value.to_owned(), "last".to_owned()],
+            ..Default::default()
+        };
+        let got = pb::StartedWith {
+            labels: [("l".to_owned(), "w=1".to_owned()), ("shoal.task.name".to_owned(), "web.1".to_owned())].into(),
+            hostname: "w=1".to_owned(),
+            args: ["/entry", "w=1", "last"].map(str::to_owned).into(),
+            env: ["PATH=/bin", "E=w=1"].map(str::to_owned).into(),
+        };
+        let mut shown = spec("{{.Node.Hostname}}");
+        assert!(has_templates(&shown));
+        fill(&mut shown, &got);
+        assert_eq!(shown, spec("w=1"));
+    }
+}

@@ -1,0 +1,419 @@
+//! Decides how far a service has come, from the messages of `WatchService`.
+//!
+//! A service has converged once all of this has held for a while: every wanted slot has a task of the current spec
+//! version that runs (or has completed, if the restart policy lets it end); no task of an older version is alive; no
+//! task is surplus. A job has converged when all its tasks have completed. If there are new tasks, the while is the
+//! service's monitor time. The managers watch the tasks of an update themselves, and say when it is complete.
+
+use shoal_common::{
+    Timestamp,
+    service::{UpdatePolicy, UpdateState},
+    task::TaskState,
+};
+use shoal_proto::{convert::enumerated, pb};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+/// How long a service must stay whole if it has no new tasks, or if the managers have watched them.
+pub const SETTLE: Duration = Duration::from_secs(1);
+/// If tasks are pending with a reason and nothing changes for this long, the service cannot be placed for now.
+pub const STUCK: Duration = Duration::from_secs(10);
+/// Failed tasks in one slot after which the service counts as failing.
+pub const FAILURES: usize = 3;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    /// Ask again after the next message, or after this time.
+    Waiting {
+        again: Duration,
+    },
+    Converged,
+    /// Tasks of one slot fail repeatedly.
+    Failing {
+        task: String,
+        failures: usize,
+        why: String,
+    },
+    /// Tasks are pending and nothing changes. Holds their reasons.
+    Stuck {
+        why: Vec<String>,
+    },
+    /// The managers have stopped the update.
+    Paused {
+        why: String,
+        is_rollback: bool,
+    },
+    /// The managers have undone the change.
+    RolledBack {
+        why: String,
+    },
+    /// The service was removed in the meantime.
+    Removed,
+    /// The user's `--timeout` has passed.
+    TimedOut,
+}
+
+/// The state to draw.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Summary {
+    pub name: String,
+    pub done: u32,
+    pub wanted: u32,
+    /// Old tasks that have not ended yet.
+    pub leaving: u32,
+    pub tasks: Vec<TaskLine>,
+    /// What the update waits for, if the tasks do not show it.
+    pub update: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TaskLine {
+    pub name: String,
+    pub node: String,
+    pub state: TaskState,
+    /// Why the task waits, or why its predecessor failed.
+    pub message: String,
+}
+
+#[derive(Debug, Clone)]
+pub struct Watch {
+    /// The version to wait for. Messages about an older version are ignored.
+    at_least: u64,
+    started: Timestamp,
+    timeout: Option<Duration>,
+    moved: Timestamp,
+    /// Everything whose change counts as progress. Messages do not count: some contain a countdown.
+    fingerprint: Option<BTreeSet<(u64, i32, i32)>>,
+    /// Failures from before the change.
+    old_failures: BTreeSet<u64>,
+    failures: BTreeMap<Slot, BTreeMap<u64, Ended>>,
+    whole_since: Option<Timestamp>,
+    /// How long the service must stay whole.
+    settle: Duration,
+    /// The tasks that run.
+    running: BTreeSet<u64>,
+    /// Those that did so before the change.
+    unchanged: Option<BTreeSet<u64>>,
+    update: Option<Update>,
+    /// The change to wait for is a rollback itself.
+    rolls_back: bool,
+    /// There was no change: the service has to run as it is.
+    is_kept: bool,
+    removed: bool,
+    summary: Summary,
+    waiting: Vec<String>,
+    under_way: bool,
+    enough_failures: usize,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Slot {
+    Replica(u32),
+    Node(u64),
+}
+
+/// How far the managers have come with the update.
+#[derive(Debug, Clone)]
+struct Update {
+    state: UpdateState,
+    why: String,
+}
+
+#[derive(Debug, Clone)]
+struct Ended {
+    name: String,
+    why: String,
+}
+
+impl Watch {
+    pub fn new(version: u64, timeout: Option<Duration>, now: Timestamp) -> Self {
+        Self {
+            at_least: version,
+            started: now,
+            timeout,
+            moved: now,
+            fingerprint: None,
+            old_failures: BTreeSet::new(),
+            failures: BTreeMap::new(),
+            whole_since: None,
+            settle: SETTLE,
+            running: BTreeSet::new(),
+            unchanged: None,
+            update: None,
+            rolls_back: false,
+            is_kept: false,
+            removed: false,
+            summary: Summary::default(),
+            waiting: vec![],
+            under_way: true,
+            enough_failures: FAILURES,
+        }
+    }
+
+    /// For a service that a deploy has left as it was. The time that its tasks have run already counts, and so do their
+    /// failures.
+    pub fn kept(self) -> Self {
+        Self { is_kept: true, ..self }
+    }
+
+    pub fn summary(&self) -> &Summary {
+        &self.summary
+    }
+
+    pub fn observe(&mut self, said: &pb::WatchServiceReply, now: Timestamp) {
+        let Some(service) = &said.service else {
+            self.removed = true;
+            return;
+        };
+        if service.version < self.at_least {
+            return;
+        }
+        let tasks: Vec<Seen<'_>> = said.tasks.iter().filter_map(Seen::of).collect();
+        self.note_failures(service, &tasks);
+
+        let current = |t: &&Seen<'_>| t.task.spec_version == service.spec_version;
+        let mut latest: BTreeMap<Slot, &Seen<'_>> = BTreeMap::new();
+        for t in tasks.iter().filter(current).filter(|t| t.wanted || t.state == TaskState::Complete) {
+            let newest = latest.entry(t.slot).or_insert(t);
+            if t.task.id > newest.task.id {
+                *newest = t;
+            }
+        }
+        let ends_well = restart(service) != "any";
+        let is_job = service.spec.as_ref().is_some_and(|spec| spec.job.is_some());
+        let done = latest.values().filter(|t| match t.state {
+            TaskState::Running => !is_job,
+            TaskState::Complete => ends_well,
+            _ => false,
+        });
+        let done = count(done.count());
+        let live_current = count(tasks.iter().filter(current).filter(|t| t.wanted && !t.state.is_terminal()).count());
+        let stays = |t: &&Seen<'_>| t.wanted && current(t);
+        let leaving = count(tasks.iter().filter(|t| !(t.state.is_terminal() || stays(t))).count());
+        self.note_update(service);
+        let updates = self.update.as_ref().is_some_and(|update| update.state.is_under_way());
+        let whole = done >= service.wanted
+            && live_current <= service.wanted
+            && leaving == 0
+            && !updates
+            && !service.is_rebalancing;
+        let running = latest.values().filter(|t| t.state == TaskState::Running).map(|t| t.task.id).collect();
+        let same = running == self.running;
+        let begun = match self.is_kept {
+            true => latest.values().map(|t| t.since()).max().unwrap_or_default().min(now),
+            false => now,
+        };
+        self.whole_since = whole.then(|| self.whole_since.filter(|_| same).unwrap_or(begun));
+        self.running = running;
+        self.settle = self.settle(service, &tasks);
+
+        let pending: Vec<&&Seen<'_>> =
+            latest.values().filter(|t| t.state == TaskState::Pending && !t.message().is_empty()).collect();
+        self.waiting = pending.iter().map(|t| format!("{}: {}", t.task.name, t.message())).collect();
+        self.under_way = leaving > 0
+            || !service.waits_for.is_empty()
+            || latest.values().any(|t| {
+                matches!(t.state, TaskState::Assigned | TaskState::Preparing | TaskState::Starting)
+                    || (t.state == TaskState::Pending && t.message().is_empty())
+            });
+
+        let fingerprint = Some(said.tasks.iter().map(|t| (t.id, state_number(t), t.desired)).collect());
+        if fingerprint != self.fingerprint {
+            self.fingerprint = fingerprint;
+            self.moved = now;
+        }
+        self.summary = Summary {
+            name: service.spec.as_ref().map(|s| s.name.clone()).unwrap_or_default(),
+            done: done.min(service.wanted),
+            wanted: service.wanted,
+            leaving,
+            tasks: latest.values().map(|t| self.line(t)).collect(),
+            update: match service.waits_for.as_str() {
+                why if !why.is_empty() && self.waiting.is_empty() => why.to_owned(),
+                _ => self.update_line(leaving > 0 || done < service.wanted),
+            },
+        };
+    }
+
+    fn note_update(&mut self, service: &pb::Service) {
+        // A state that this version does not know is ignored.
+        let read =
+            |update: &pb::UpdateStatus| Some(Update { state: update.state.parse().ok()?, why: update.message.clone() });
+        self.update = service.update.as_ref().and_then(read);
+        if service.version == self.at_least {
+            self.rolls_back = self.update.as_ref().is_some_and(|update| update.state.is_rollback());
+        }
+    }
+
+    fn settle(&mut self, service: &pb::Service, tasks: &[Seen<'_>]) -> Duration {
+        let is_watched = service.update.as_ref().is_some_and(|update| update.started_ms >= service.updated_ms);
+        let is_older = |t: &&Seen<'_>| t.state == TaskState::Running && t.task.created_ms < service.updated_ms;
+        let unchanged =
+            self.unchanged.get_or_insert_with(|| tasks.iter().filter(is_older).map(|t| t.task.id).collect());
+        if !self.is_kept && (is_watched || self.running.is_subset(unchanged)) {
+            return SETTLE;
+        }
+        let monitor = service.spec.as_ref().and_then(|spec| spec.update.as_ref()).and_then(|update| update.monitor_ms);
+        monitor.map_or(UpdatePolicy::default().monitor, Duration::from_millis).max(SETTLE)
+    }
+
+    /// `is_visible`: the tasks show what is missing.
+    fn update_line(&self, is_visible: bool) -> String {
+        match &self.update {
+            Some(Update { state: UpdateState::RollbackStarted, why }) if !self.rolls_back => {
+                format!("the update has failed and is rolled back: {why}")
+            }
+            Some(update) if update.state.is_under_way() && !is_visible => {
+                "the new tasks run, and are watched for failures".to_owned()
+            }
+            Some(_) | None => String::new(),
+        }
+    }
+
+    /// Counts failures here, because the managers forget ended tasks after a while.
+    fn note_failures(&mut self, service: &pb::Service, tasks: &[Seen<'_>]) {
+        let policy = service.spec.as_ref().and_then(|s| s.restart.as_ref());
+        let (condition, attempts) = policy.map_or(("any", 0), |p| (p.condition.as_str(), p.max_attempts));
+        self.enough_failures = match (condition, attempts) {
+            ("none", _) => 1,
+            (_, 0) => FAILURES,
+            (_, n) => FAILURES.min(usize::try_from(n).unwrap_or(FAILURES).saturating_add(1)),
+        };
+        let failed = tasks.iter().filter(|t| {
+            t.task.spec_version == service.spec_version && matches!(t.state, TaskState::Failed | TaskState::Rejected)
+        });
+        // Scaling creates no new spec version. Failures from before it say nothing about it.
+        let is_fresh = service.spec_version == service.version;
+        let is_well = |t: &&Seen<'_>| t.wanted && t.state == TaskState::Running || t.state == TaskState::Complete;
+        let well: BTreeSet<Slot> = tasks.iter().filter(is_well).map(|t| t.slot).collect();
+        let is_busy = |t: &&Seen<'_>| t.wanted && !t.state.is_terminal() || t.state == TaskState::Complete;
+        let busy: BTreeSet<Slot> = tasks.iter().filter(is_busy).map(|t| t.slot).collect();
+        for t in failed {
+            if self.is_kept && well.contains(&t.slot) {
+                continue;
+            }
+            // The policy may have given the slot up, and then no new failure will come.
+            let may_be_final = (condition == "none" || attempts > 0) && !busy.contains(&t.slot);
+            if self.fingerprint.is_none() && !is_fresh && !self.is_kept && !may_be_final {
+                self.old_failures.insert(t.task.id);
+            } else if !self.old_failures.contains(&t.task.id) {
+                let ended = Ended { name: t.task.name.clone(), why: t.why() };
+                self.failures.entry(t.slot).or_default().insert(t.task.id, ended);
+            }
+        }
+    }
+
+    fn line(&self, t: &Seen<'_>) -> TaskLine {
+        let mut message = t.message().to_owned();
+        if message.is_empty()
+            && let Some((_, before)) = self.failures.get(&t.slot).and_then(|f| f.last_key_value())
+            && t.state != TaskState::Running
+        {
+            message = format!("the previous task failed: {}", before.why);
+        }
+        TaskLine { name: t.task.name.clone(), node: t.task.node_name.clone(), state: t.state, message }
+    }
+
+    pub fn verdict(&self, now: Timestamp) -> Verdict {
+        if self.removed {
+            return Verdict::Removed;
+        }
+        let left = |since: Timestamp, limit: Duration| limit.saturating_sub(now.since(since));
+        match &self.update {
+            Some(Update { state, why }) if state.is_rollback() && !state.is_under_way() && !self.rolls_back => {
+                return Verdict::RolledBack { why: why.clone() };
+            }
+            Some(Update { state, why }) if state.is_paused() => {
+                return Verdict::Paused { why: why.clone(), is_rollback: state.is_rollback() };
+            }
+            Some(_) | None => {}
+        }
+        if let Some(since) = self.whole_since
+            && left(since, self.settle).is_zero()
+        {
+            return Verdict::Converged;
+        }
+        // While all tasks run, earlier failures do not matter: the start may have taken several attempts.
+        if self.whole_since.is_none()
+            && let Some((failures, (_, last))) = self
+                .failures
+                .values()
+                .filter(|f| f.len() >= self.enough_failures)
+                .find_map(|f| Some((f.len(), f.last_key_value()?)))
+        {
+            return Verdict::Failing { task: last.name.clone(), failures, why: last.why.clone() };
+        }
+        let mut again = match self.whole_since {
+            Some(since) => left(since, self.settle),
+            None => STUCK,
+        };
+        if !self.waiting.is_empty() && !self.under_way {
+            let patience = left(self.moved, STUCK);
+            if patience.is_zero() {
+                return Verdict::Stuck { why: self.waiting.clone() };
+            }
+            again = again.min(patience);
+        }
+        if let Some(timeout) = self.timeout {
+            let patience = left(self.started, timeout);
+            if patience.is_zero() {
+                return Verdict::TimedOut;
+            }
+            again = again.min(patience);
+        }
+        Verdict::Waiting { again }
+    }
+}
+
+/// A task with its enums parsed. A task in a state that this version does not know is ignored.
+#[derive(Debug)]
+struct Seen<'a> {
+    task: &'a pb::Task,
+    slot: Slot,
+    state: TaskState,
+    wanted: bool,
+}
+
+impl<'a> Seen<'a> {
+    fn of(task: &'a pb::Task) -> Option<Self> {
+        let slot = match task.slot?.slot? {
+            pb::slot::Slot::Replica(n) => Slot::Replica(n),
+            pb::slot::Slot::Node(n) => Slot::Node(n),
+        };
+        let state = enumerated::<pb::TaskState, _>("state", task.status.as_ref()?.state).ok()?;
+        Some(Self { task, slot, state, wanted: task.desired == i32::from(pb::DesiredState::Running) })
+    }
+
+    fn message(&self) -> &'a str {
+        self.task.status.as_ref().map_or("", |s| &s.message)
+    }
+
+    fn since(&self) -> Timestamp {
+        Timestamp(self.task.status.as_ref().map_or(0, |s| s.since_ms))
+    }
+
+    fn why(&self) -> String {
+        match (self.message(), self.task.status.as_ref().and_then(|s| s.exit_code)) {
+            ("", Some(code)) => format!("ended with exit code {code}"),
+            ("", None) => format!("{}", self.state),
+            (message, _) => message.to_owned(),
+        }
+    }
+}
+
+fn restart(service: &pb::Service) -> &str {
+    service.spec.as_ref().and_then(|s| s.restart.as_ref()).map_or("any", |r| &r.condition)
+}
+
+fn state_number(t: &pb::Task) -> i32 {
+    t.status.as_ref().map_or(0, |s| s.state)
+}
+
+fn count(n: usize) -> u32 {
+    u32::try_from(n).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,62 @@
+//! Events of the cluster, for `shoal events` and for Docker's clients.
+
+use futures::{Stream, stream};
+use shoal_proto::pb;
+use std::{error::Error as _, time::Duration};
+use tokio::time::sleep;
+use tonic::{Code, Status, Streaming};
+
+use crate::Client;
+
+/// Between the end of a connection and the next one.
+const AGAIN: Duration = Duration::from_secs(1);
+
+struct Follow {
+    client: Client,
+    asked: pb::WatchEventsRequest,
+    messages: Option<Streaming<pb::WatchEventsReply>>,
+}
+
+/// Follows the events also over the end of a daemon or a manager: it continues with the entry of the log behind the last
+/// one that it has seen, at any manager. Nothing is missed or repeated.
+pub async fn follow(
+    client: &Client,
+    asked: pb::WatchEventsRequest,
+) -> Result<impl Stream<Item = Result<pb::WatchEventsReply, Status>> + Send + 'static, Status> {
+    let messages = client.hosts().watch_events(asked).await?.into_inner();
+    let follow = Follow { client: client.clone(), asked, messages: Some(messages) };
+    Ok(stream::try_unfold(follow, |mut follow| async move {
+        let next = follow.next().await?;
+        Ok(next.map(|message| (message, follow)))
+    }))
+}
+
+impl Follow {
+    async fn next(&mut self) -> Result<Option<pb::WatchEventsReply>, Status> {
+        loop {
+            let next = match &mut self.messages {
+                Some(messages) => messages.message().await,
+                None => {
+                    sleep(AGAIN).await;
+                    match self.client.hosts().watch_events(self.asked).await {
+                        Ok(reply) => {
+                            self.messages = Some(reply.into_inner());
+                            continue;
+                        }
+                        Err(status) => Err(status),
+                    }
+                }
+            };
+            match next {
+                Ok(Some(message)) => {
+                    self.asked.after = message.index;
+                    return Ok(Some(message));
+                }
+                Ok(None) => return Ok(None),
+                // The daemon has gone, or the manager, or the quorum.
+                Err(status) if status.code() == Code::Unavailable || status.source().is_some() => self.messages = None,
+                Err(status) => return Err(status),
+            }
+        }
+    }
+}

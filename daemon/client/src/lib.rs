@@ -1,0 +1,161 @@
+//! The client of a daemon: its calls, and the work that takes several of them. It prints nothing: notes and warnings are
+//! returned. The commands use it, and so do Docker's API and the plugins of other runtimes.
+
+pub mod containers;
+pub mod convergence;
+pub mod events;
+pub mod images;
+pub mod networks;
+pub mod pin;
+pub mod services;
+
+use futures::TryFutureExt as _;
+use hyper_util::rt::TokioIo;
+use shoal_proto::{
+    MAX_MESSAGE_BYTES,
+    pb::{
+        control_client::ControlClient, guests_client::GuestsClient, host_control_client::HostControlClient,
+        local_node_client::LocalNodeClient, node_containers_client::NodeContainersClient,
+        node_disk_client::NodeDiskClient,
+    },
+};
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::UnixStream,
+};
+use tonic::{
+    Request, Status,
+    service::{Interceptor, interceptor::InterceptedService},
+    transport::{self, Channel, Endpoint, Uri},
+};
+
+/// The daemon's default socket.
+pub const DEFAULT_SOCKET: &str = "/run/shoal/shoal.sock";
+
+#[derive(Debug, Clone)]
+pub struct Client {
+    channel: Channel,
+}
+
+/// Why there is no connection. A call that fails returns a [`Status`].
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("this user may not open {0}: run the command as root")]
+    Forbidden(PathBuf),
+    #[error("no shoal daemon answers at {0}: start one with 'shoal daemon' (or set SHOAL_HOST)")]
+    NoDaemon(PathBuf),
+    #[error("no shoal daemon answers at {0}: {1}")]
+    Socket(PathBuf, io::Error),
+    #[error("the program that listens at {0} is not a shoal daemon: {1}")]
+    OtherProgram(PathBuf, transport::Error),
+}
+
+impl Client {
+    pub async fn connect(socket: &Path) -> Result<Self, Error> {
+        let path = socket.to_owned();
+        // Connect to the socket here first: tonic would hide the cause if the socket refuses.
+        let mut first = match UnixStream::connect(socket).await {
+            Ok(stream) => Some(stream),
+            Err(e) if e.kind() == io::ErrorKind::PermissionDenied => return Err(Error::Forbidden(path)),
+            Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => {
+                return Err(Error::NoDaemon(path));
+            }
+            Err(e) => return Err(Error::Socket(path, e)),
+        };
+        let dial = move || {
+            let (first, path) = (first.take(), path.clone());
+            async move {
+                match first {
+                    Some(stream) => Ok(stream),
+                    None => UnixStream::connect(path).await,
+                }
+            }
+        };
+        Self::over(dial).await.map_err(|e| Error::OtherProgram(socket.to_owned(), e))
+    }
+
+    /// Talks to a daemon over any stream of bytes. `dial` is called again if one breaks.
+    pub async fn over<F, S>(mut dial: impl FnMut() -> F + Send + 'static) -> Result<Self, transport::Error>
+    where
+        F: Future<Output = io::Result<S>> + Send + 'static,
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    {
+        let connector = tower::service_fn(move |_: Uri| dial().map_ok(TokioIo::new));
+        Ok(Self { channel: Endpoint::from_static("http://shoal.local").connect_with_connector(connector).await? })
+    }
+
+    pub fn control(&self) -> ControlClient<Channel> {
+        ControlClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
+    }
+
+    pub fn hosts(&self) -> HostControlClient<Channel> {
+        HostControlClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
+    }
+
+    /// The containers of the daemon's host, or of the given node.
+    pub fn containers(&self, node: Option<u64>) -> NodeContainersClient<InterceptedService<Channel, OnNode>> {
+        NodeContainersClient::with_interceptor(self.channel.clone(), OnNode(node))
+    }
+
+    /// The images and the disk of the daemon's host, or of the given node.
+    pub fn disk(&self, node: Option<u64>) -> NodeDiskClient<InterceptedService<Channel, OnNode>> {
+        NodeDiskClient::with_interceptor(self.channel.clone(), OnNode(node))
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+    }
+
+    pub fn guests(&self) -> GuestsClient<Channel> {
+        GuestsClient::new(self.channel.clone())
+    }
+
+    pub fn local(&self) -> LocalNodeClient<Channel> {
+        LocalNodeClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
+    }
+}
+
+/// Metadata key for calls to a host's containers: the id of the node, if it is not the daemon's host.
+pub const ON_NODE: &str = "shoal-on-node";
+
+/// Adds [`ON_NODE`] to each call.
+#[derive(Debug, Clone, Copy)]
+pub struct OnNode(Option<u64>);
+
+impl Interceptor for OnNode {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(node) = self.0 {
+            request.metadata_mut().insert(ON_NODE, node.into());
+        }
+        Ok(request)
+    }
+}
+
+/// Created once for each user request, so that the managers recognize a retry.
+pub fn request_id() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_missing_daemon_is_reported_with_how_to_start_it() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let socket = dir.path().join("no.sock");
+        let f = Client::connect(&socket).await.expect_err("nobody listens");
+        let want = format!(
+            "no shoal daemon answers at {}: start one with 'shoal daemon' (or set SHOAL_HOST)",
+            socket.display()
+        );
+        assert_eq!(f.to_string(), want);
+    }
+
+    #[test]
+    fn a_request_id_is_32_hex_digits_and_never_the_same() {
+        let (a, b) = (request_id(), request_id());
+        assert!(a.len() == 32 && a.chars().all(|c| c.is_ascii_hexdigit()) && a != b);
+    }
+}

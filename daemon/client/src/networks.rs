@@ -1,0 +1,34 @@
+//! Networks, and what their hosts say about them.
+
+use shoal_proto::pb;
+use std::{collections::BTreeMap, time::Duration};
+use tonic::Status;
+
+use crate::Client;
+
+/// How long to wait for one host's report on its kernel.
+const CHECK_LIMIT: Duration = Duration::from_secs(5);
+
+/// Asks each host of a network whether its kernel is configured as it should be.
+pub async fn checked(
+    client: &Client,
+    network: &pb::Network,
+) -> BTreeMap<String, Result<pb::CheckNetworkReply, String>> {
+    let asked = network.hosts.iter().map(|host| async move {
+        let request = pb::CheckNetworkRequest { network: network.id };
+        let mut line = client.containers(Some(host.node));
+        let said = match tokio::time::timeout(CHECK_LIMIT, line.check_network(request)).await {
+            Ok(Ok(said)) => Ok(said.into_inner()),
+            Ok(Err(status)) => Err(status.message().to_owned()),
+            Err(_) => Err(format!("no answer within {} s", CHECK_LIMIT.as_secs())),
+        };
+        (host.name.clone(), said)
+    });
+    futures::future::join_all(asked).await.into_iter().collect()
+}
+
+/// Those of the cluster and of one host. `names`: empty means all. `node`: empty means the daemon's own.
+pub async fn list(client: &Client, names: &[String], node: &str) -> Result<Vec<pb::Network>, Status> {
+    let request = pb::ListNetworksRequest { networks: names.to_vec(), node: node.to_owned() };
+    Ok(client.hosts().list_host_networks(request).await?.into_inner().networks)
+}

@@ -1,0 +1,289 @@
+//! The output of `info`: this host, and its cluster if this host is a manager.
+
+use serde::Serialize;
+use shoal_common::node::Role;
+use shoal_proto::pb;
+
+use crate::{
+    node::{NodeCondition, conditions},
+    text::{host, some_id, time, word},
+};
+
+#[derive(Debug)]
+pub struct Info {
+    pub host: Host,
+    /// `None` on a host that is not a manager.
+    pub cluster: Option<Cluster>,
+}
+
+#[derive(Debug)]
+pub struct Host {
+    pub version: String,
+    pub hostname: String,
+    /// inactive, joining, active or error.
+    pub state: String,
+    /// The reason for that state.
+    pub message: String,
+    pub warning: String,
+    pub waiting_tasks: Vec<String>,
+    pub conditions: Vec<pb::Condition>,
+    pub node: String,
+    /// worker, manager, or empty on a host in no cluster.
+    pub role: String,
+    pub advertise_addr: String,
+    pub data_dir: String,
+    pub generation: u64,
+    pub converged_generation: u64,
+    pub failed_operations: u32,
+    pub containers: u32,
+    pub containers_running: u32,
+    pub images: u32,
+    pub connected: bool,
+    pub unconnected: String,
+    pub certificate_expires: String,
+}
+
+/// The output of `info`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct SystemInfo {
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub name: String,
+    pub server_version: String,
+    pub containers: u32,
+    pub containers_running: u32,
+    pub containers_stopped: u32,
+    pub images: u32,
+    pub docker_root_dir: String,
+    pub swarm: SwarmInfo,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct SwarmInfo {
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    pub node_addr: String,
+    pub local_node_state: String,
+    pub control_available: bool,
+    pub error: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nodes: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub managers: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterInfo>,
+    // Shoal's own fields.
+    pub warning: String,
+    pub waiting_tasks: Vec<String>,
+    pub conditions: Vec<NodeCondition>,
+    pub role: String,
+    pub connected: bool,
+    pub unconnected: String,
+    pub generation: u64,
+    pub converged_generation: u64,
+    pub failed_operations: u32,
+    pub certificate_expires: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ClusterInfo {
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub created_at: String,
+    pub default_addr_pool: Vec<String>,
+    pub subnet_size: u32,
+    pub data_path_port: u32,
+    // Shoal's own fields.
+    pub leader: String,
+    pub term: u64,
+    pub applied: u64,
+    pub voters: Vec<String>,
+    pub level: Option<u32>,
+    #[serde(rename = "ULAPrefix")]
+    pub ula_prefix: String,
+    #[serde(rename = "CADigest")]
+    pub ca_digest: String,
+    pub encrypted: bool,
+    pub key_life_seconds: u64,
+    pub keys_since: String,
+    pub names: String,
+    pub auto_lock_managers: bool,
+}
+
+impl Info {
+    pub fn shown(&self) -> SystemInfo {
+        let (h, c) = (&self.host, self.cluster.as_ref());
+        SystemInfo {
+            id: h.node.clone(),
+            name: h.hostname.clone(),
+            server_version: h.version.clone(),
+            containers: h.containers,
+            containers_running: h.containers_running,
+            containers_stopped: h.containers.saturating_sub(h.containers_running),
+            images: h.images,
+            docker_root_dir: h.data_dir.clone(),
+            swarm: SwarmInfo {
+                node_id: h.node.clone(),
+                node_addr: host(&h.advertise_addr).to_owned(),
+                // Docker calls it pending.
+                local_node_state: if h.state == "joining" { "pending" } else { &h.state }.to_owned(),
+                control_available: c.is_some(),
+                error: h.message.clone(),
+                nodes: c.map(|c| c.nodes),
+                managers: c.map(|c| c.managers),
+                cluster: c.map(Cluster::shown),
+                warning: h.warning.clone(),
+                waiting_tasks: h.waiting_tasks.clone(),
+                conditions: conditions(&h.conditions),
+                role: h.role.clone(),
+                connected: h.connected,
+                unconnected: h.unconnected.clone(),
+                generation: h.generation,
+                converged_generation: h.converged_generation,
+                failed_operations: h.failed_operations,
+                certificate_expires: h.certificate_expires.clone(),
+            },
+        }
+    }
+}
+
+impl Cluster {
+    pub fn shown(&self) -> ClusterInfo {
+        ClusterInfo {
+            id: self.id.clone(),
+            created_at: self.created.clone(),
+            default_addr_pool: self.address_pools.clone(),
+            subnet_size: self.subnet_prefix_len,
+            data_path_port: self.data_path_port,
+            leader: self.leader.clone(),
+            term: self.term,
+            applied: self.applied,
+            voters: self.voters.clone(),
+            level: self.level,
+            ula_prefix: self.ula_prefix.clone(),
+            ca_digest: self.ca_sha256.clone(),
+            encrypted: self.encrypted,
+            key_life_seconds: self.key_life_ms / 1000,
+            keys_since: self.keys_since.clone(),
+            names: self.names.clone(),
+            auto_lock_managers: self.autolock,
+        }
+    }
+}
+
+impl From<pb::StatusReply> for Host {
+    fn from(s: pb::StatusReply) -> Self {
+        Self {
+            version: s.version,
+            hostname: s.hostname,
+            state: s.state,
+            message: s.message,
+            warning: s.warning,
+            waiting_tasks: s.waiting_tasks,
+            conditions: s.conditions,
+            node: some_id("node", s.node),
+            role: if s.role == 0 { String::new() } else { word::<pb::Role, Role>(s.role) },
+            advertise_addr: s.advertise_addr,
+            data_dir: s.data_dir,
+            generation: s.generation,
+            converged_generation: s.converged_generation,
+            failed_operations: s.failed_operations,
+            containers: s.containers,
+            containers_running: s.containers_running,
+            images: s.images,
+            connected: s.connected,
+            unconnected: s.unconnected,
+            certificate_expires: time(s.certificate_expires_ms),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub struct Cluster {
+    pub id: String,
+    pub created: String,
+    /// Empty if there is no leader.
+    pub leader: String,
+    pub term: u64,
+    pub applied: u64,
+    pub nodes: u32,
+    pub managers: u32,
+    pub voters: Vec<String>,
+    /// The feature level; `None` if the managers are too old to say it.
+    pub level: Option<u32>,
+    pub address_pools: Vec<String>,
+    pub subnet_prefix_len: u32,
+    pub ula_prefix: String,
+    pub data_path_port: u32,
+    pub ca_sha256: String,
+    /// Whether overlays are encrypted if their users do not say.
+    pub encrypted: bool,
+    pub key_life_ms: u64,
+    /// Empty if no overlay was ever encrypted.
+    pub keys_since: String,
+    /// Other schemas in which resolvers show names.
+    pub names: String,
+    /// Whether managers need an unlock key after each start.
+    pub autolock: bool,
+}
+
+impl From<pb::GetClusterReply> for Cluster {
+    fn from(c: pb::GetClusterReply) -> Self {
+        Self {
+            id: c.id,
+            created: time(c.created_ms),
+            leader: some_id("node", c.leader),
+            term: c.term,
+            applied: c.applied,
+            nodes: c.nodes,
+            managers: c.managers,
+            level: c.level,
+            voters: c.voters.into_iter().map(|n| some_id("node", n)).collect(),
+            address_pools: c.address_pools,
+            subnet_prefix_len: c.subnet_prefix_len,
+            ula_prefix: c.ula_prefix,
+            data_path_port: c.data_path_port,
+            ca_sha256: c.ca_sha256,
+            names: c.names,
+            autolock: c.autolock,
+            encrypted: c.encrypted,
+            key_life_ms: c.key_life_ms,
+            keys_since: if c.keys_since_ms == 0 { String::new() } else { time(c.keys_since_ms) },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn it_has_dockers_shape_with_and_without_a_manager() {
+        let host = pb::StatusReply {
+            hostname: "m1".into(),
+            state: "joining".into(),
+            node: 1,
+            advertise_addr: "172.31.0.11:2377".into(),
+            containers: 3,
+            containers_running: 2,
+            ..Default::default()
+        };
+        let alone = json!(Info { host: host.clone().into(), cluster: None }.shown());
+        assert_eq!(
+            (&alone["Name"], &alone["ContainersStopped"], &alone["ID"]),
+            (&json!("m1"), &json!(1), &json!("node-1"))
+        );
+        assert_eq!(alone["Swarm"]["LocalNodeState"], "pending");
+        assert_eq!(alone["Swarm"]["NodeAddr"], "172.31.0.11");
+        assert_eq!(alone["Swarm"]["ControlAvailable"], false);
+        assert_eq!(alone["Swarm"].get("Cluster"), None);
+        let cluster = pb::GetClusterReply { id: "c".into(), nodes: 5, managers: 3, ..Default::default() };
+        let led = json!(Info { host: host.into(), cluster: Some(cluster.into()) }.shown());
+        assert_eq!(led["Swarm"]["ControlAvailable"], true);
+        assert_eq!((&led["Swarm"]["Nodes"], &led["Swarm"]["Cluster"]["ID"]), (&json!(5), &json!("c")));
+    }
+}

@@ -1,0 +1,501 @@
+//! The output of `inspect` for a container.
+
+use ipnet::IpNet;
+use serde::Serialize;
+use shoal_common::network::BridgeOptions;
+use shoal_proto::pb;
+use std::{collections::BTreeMap, net::IpAddr};
+
+use super::{health, network_mode};
+use crate::{
+    Empty, Labels,
+    merged::Merged,
+    set_of,
+    text::{NEVER, nanos, some_id, time},
+    tuning::HostTuning,
+};
+
+/// A field never comes and goes. What a host that is down cannot tell is empty, as for a container that has never run.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Container {
+    pub id: String,
+    pub name: String,
+    pub created: String,
+    pub path: String,
+    pub args: Vec<String>,
+    pub node: NodeRef,
+    pub image: String,
+    pub restart_count: u32,
+    pub state: State,
+    pub config: Config,
+    pub host_config: HostConfig,
+    pub mounts: Vec<MountPoint>,
+    pub network_settings: NetworkSettings,
+    // Shoal's own fields.
+    pub sidecars: Vec<SidecarRef>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NodeRef {
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub name: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct SidecarRef {
+    pub id: String,
+    pub name: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct State {
+    pub status: String,
+    pub running: bool,
+    pub paused: bool,
+    pub restarting: bool,
+    #[serde(rename = "OOMKilled")]
+    pub oom_killed: bool,
+    pub pid: i32,
+    pub exit_code: i32,
+    pub error: String,
+    pub started_at: String,
+    pub finished_at: String,
+    pub health: Health,
+    // Shoal's own fields.
+    pub since: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Health {
+    pub status: String,
+    /// The output that made the container unhealthy. Docker keeps the last five, but managers receive only changes.
+    pub log: Vec<HealthResult>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct HealthResult {
+    pub output: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Config {
+    pub hostname: String,
+    pub user: String,
+    pub tty: bool,
+    pub open_stdin: bool,
+    pub env: Vec<String>,
+    pub cmd: Vec<String>,
+    pub entrypoint: Vec<String>,
+    pub image: String,
+    pub exposed_ports: BTreeMap<String, Empty>,
+    pub working_dir: String,
+    pub labels: Labels,
+    pub healthcheck: HealthConfig,
+    pub stop_signal: String,
+    pub stop_timeout: u64,
+}
+
+/// Durations are nanoseconds. 0 means the image's own value.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct HealthConfig {
+    pub test: Vec<String>,
+    pub interval: u64,
+    pub timeout: u64,
+    pub start_period: u64,
+    pub start_interval: u64,
+    pub retries: u32,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct HostConfig {
+    pub network_mode: String,
+    pub restart_policy: RestartPolicy,
+    pub port_bindings: PortMap,
+    pub auto_remove: bool,
+    pub binds: Vec<String>,
+    pub dns: Vec<String>,
+    pub dns_search: Vec<String>,
+    pub dns_options: Vec<String>,
+    pub extra_hosts: Vec<String>,
+    pub cap_add: Vec<String>,
+    pub cap_drop: Vec<String>,
+    pub privileged: bool,
+    pub readonly_rootfs: bool,
+    pub nano_cpus: u64,
+    pub memory: u64,
+    pub links: Vec<String>,
+    #[serde(flatten)]
+    pub tuning: HostTuning,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct RestartPolicy {
+    pub name: String,
+    pub maximum_retry_count: u32,
+}
+
+/// By the port of the container: `80/tcp`.
+pub type PortMap = BTreeMap<String, Vec<PortBinding>>;
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct PortBinding {
+    pub host_ip: String,
+    pub host_port: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct MountPoint {
+    pub r#type: String,
+    pub source: String,
+    pub destination: String,
+    #[serde(rename = "RW")]
+    pub rw: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NetworkSettings {
+    pub sandbox_key: String,
+    pub ports: PortMap,
+    /// This and the next three are those of the default bridge.
+    #[serde(rename = "IPAddress")]
+    pub ip_address: String,
+    pub gateway: String,
+    pub mac_address: String,
+    #[serde(rename = "GlobalIPv6Address")]
+    pub global_ipv6_address: String,
+    pub networks: BTreeMap<String, EndpointSettings>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct EndpointSettings {
+    #[serde(rename = "NetworkID")]
+    pub network_id: String,
+    #[serde(rename = "IPAddress")]
+    pub ip_address: String,
+    #[serde(rename = "IPPrefixLen")]
+    pub ip_prefix_len: u8,
+    pub gateway: String,
+    #[serde(rename = "GlobalIPv6Address")]
+    pub global_ipv6_address: String,
+    #[serde(rename = "GlobalIPv6PrefixLen")]
+    pub global_ipv6_prefix_len: u8,
+    #[serde(rename = "IPv6Gateway")]
+    pub ipv6_gateway: String,
+    pub mac_address: String,
+    pub aliases: Vec<String>,
+    pub links: Vec<String>,
+    pub gw_priority: i32,
+    // Shoal's own fields.
+    pub link: String,
+}
+
+/// `described`: what only the container's host knows; `running`: its current process.
+pub fn inspected(
+    c: &pb::Container,
+    described: Option<&pb::Description>,
+    running: Option<&pb::ContainerStats>,
+) -> Container {
+    let spec = c.spec.clone().unwrap_or_default();
+    let status = c.status.clone().unwrap_or_default();
+    let container = spec.container.clone().unwrap_or_default();
+    let merged = Merged::of(&container, described.and_then(|d| d.image.as_ref()));
+    let mut words = merged.command().filter(|_| merged.is_whole).cloned();
+    let (path, args) = (words.next().unwrap_or_default(), words.collect());
+    let networks = networks(c, &spec);
+    let default = networks.get(BridgeOptions::DEFAULT_NAME).cloned().unwrap_or_default();
+    let mount = |m: &pb::Mount| MountPoint {
+        r#type: m.r#type.clone(),
+        source: m.source.clone(),
+        destination: m.target.clone(),
+        rw: !m.read_only,
+    };
+    Container {
+        id: some_id("task", c.id),
+        name: format!("/{}", spec.name),
+        created: time(c.created_ms),
+        path,
+        args,
+        node: NodeRef { id: some_id("node", c.node), name: c.node_name.clone() },
+        image: container.image.clone(),
+        restart_count: status.restarts,
+        state: state(&status, described, running),
+        host_config: host_config(c, &spec, &container),
+        mounts: container.mounts.iter().map(mount).collect(),
+        config: Config {
+            hostname: container.hostname.unwrap_or(spec.name),
+            user: merged.user,
+            tty: container.tty,
+            open_stdin: container.stdin,
+            env: merged.env,
+            cmd: merged.cmd,
+            entrypoint: merged.entrypoint,
+            image: container.image,
+            exposed_ports: set_of(&merged.exposed_ports),
+            working_dir: merged.workdir,
+            labels: merged.labels,
+            healthcheck: (&merged.health).into(),
+            stop_signal: merged.stop_signal,
+            stop_timeout: container.stop_grace_ms / 1000,
+        },
+        network_settings: NetworkSettings {
+            sandbox_key: running.map(|now| now.netns.clone()).unwrap_or_default(),
+            ports: port_map(&c.ports, |p| p.host_port.to_string()),
+            ip_address: default.ip_address,
+            gateway: default.gateway,
+            mac_address: default.mac_address,
+            global_ipv6_address: default.global_ipv6_address,
+            networks,
+        },
+        sidecars: c.sidecars.iter().map(|s| SidecarRef { id: some_id("task", s.id), name: s.name.clone() }).collect(),
+    }
+}
+
+fn state(status: &pb::RunStatus, described: Option<&pb::Description>, running: Option<&pb::ContainerStats>) -> State {
+    let (started_ms, finished_ms) = match status.phase.as_str() {
+        // Also after a restart: the end of the previous run is no longer known.
+        "running" => (status.since_ms, 0),
+        "created" => (0, 0),
+        _ => (described.map_or(0, |described| described.started_at_ms), status.since_ms),
+    };
+    let [started_at, finished_at] =
+        [started_ms, finished_ms].map(|ms| if ms == 0 { NEVER.to_owned() } else { time(ms) });
+    let runs = status.phase == "running";
+    // While a container runs, the message is about its health check.
+    let (error, output) = if runs { ("", &*status.message) } else { (&*status.message, "") };
+    let log = (!output.is_empty()).then(|| HealthResult { output: output.to_owned() });
+    State {
+        status: status.phase.clone(),
+        running: runs,
+        paused: false,
+        restarting: status.phase == "restarting",
+        oom_killed: described.is_some_and(|described| described.oom_killed),
+        pid: running.map_or(0, |now| now.pid),
+        exit_code: status.exit_code.unwrap_or(0),
+        error: error.to_owned(),
+        started_at,
+        finished_at,
+        health: Health { status: health(status).to_owned(), log: log.into_iter().collect() },
+        since: time(status.since_ms),
+    }
+}
+
+fn host_config(c: &pb::Container, spec: &pb::RunSpec, container: &pb::ContainerSpec) -> HostConfig {
+    let (restart, most) = spec.restart.split_once(':').unwrap_or((&spec.restart, "0"));
+    let limits = spec.resources.unwrap_or_default().limits.unwrap_or_default();
+    let bind = |m: &pb::Mount| format!("{}:{}{}", m.source, m.target, if m.read_only { ":ro" } else { "" });
+    HostConfig {
+        network_mode: network_mode(c, spec),
+        restart_policy: RestartPolicy { name: restart.to_owned(), maximum_retry_count: most.parse().unwrap_or(0) },
+        port_bindings: port_map(&spec.ports, |p| match (p.host_port, p.host_port_last) {
+            (0, _) => String::new(),
+            (port, 0) => port.to_string(),
+            (first, last) => format!("{first}-{last}"),
+        }),
+        auto_remove: spec.auto_remove,
+        binds: container.mounts.iter().filter(|m| m.r#type == "bind").map(bind).collect(),
+        dns: container.dns_servers.clone(),
+        dns_search: container.dns_search.clone(),
+        dns_options: container.dns_options.clone(),
+        extra_hosts: container.extra_hosts.iter().map(|h| format!("{}:{}", h.name, h.address)).collect(),
+        cap_add: container.cap_add.clone(),
+        cap_drop: container.cap_drop.clone(),
+        privileged: container.privileged,
+        readonly_rootfs: container.read_only,
+        nano_cpus: limits.nano_cpus,
+        memory: limits.memory_bytes,
+        links: spec.links.iter().map(|l| format!("/{}:/{}/{}", l.container, spec.name, l.alias)).collect(),
+        tuning: container.into(),
+    }
+}
+
+fn networks(c: &pb::Container, spec: &pb::RunSpec) -> BTreeMap<String, EndpointSettings> {
+    let mut networks = BTreeMap::new();
+    for (n, endpoint) in c.endpoints.iter().enumerate() {
+        let wish = spec.networks.get(n).cloned().unwrap_or_default();
+        let attached = c.networks.get(n).cloned().unwrap_or_default();
+        let (ip_prefix_len, gateway) = way_out(&attached, &endpoint.v4);
+        let (global_ipv6_prefix_len, ipv6_gateway) = way_out(&attached, &endpoint.v6);
+        let settings = EndpointSettings {
+            network_id: some_id("net", endpoint.network),
+            ip_address: endpoint.v4.clone(),
+            ip_prefix_len,
+            gateway,
+            global_ipv6_address: endpoint.v6.clone(),
+            global_ipv6_prefix_len,
+            ipv6_gateway,
+            mac_address: endpoint.mac.clone(),
+            aliases: wish.aliases,
+            links: wish.links.iter().map(|l| format!("{}:{}", l.container, l.alias)).collect(),
+            gw_priority: wish.gw_priority,
+            link: format!("eth{}", endpoint.link),
+        };
+        networks.insert(attached.name, settings);
+    }
+    if matches!(spec.stack.as_str(), "host" | "none") {
+        networks.insert(spec.stack.clone(), EndpointSettings::default());
+    }
+    networks
+}
+
+fn port_map(ports: &[pb::PortSpec], host_port: impl Fn(&pb::PortSpec) -> String) -> PortMap {
+    let mut all = PortMap::new();
+    for p in ports {
+        let bound = PortBinding { host_ip: p.host_ip.clone(), host_port: host_port(p) };
+        all.entry(format!("{}/{}", p.container_port, p.protocol)).or_default().push(bound);
+    }
+    all
+}
+
+impl From<&pb::HealthCheck> for HealthConfig {
+    fn from(check: &pb::HealthCheck) -> Self {
+        Self {
+            test: check.test.clone(),
+            interval: nanos(check.interval_ms),
+            timeout: nanos(check.timeout_ms),
+            start_period: nanos(check.start_period_ms),
+            start_interval: nanos(check.start_interval_ms),
+            retries: check.retries,
+        }
+    }
+}
+
+/// The prefix length and the gateway of the address's subnet; 0 and empty if there is no address.
+fn way_out(attached: &pb::Attached, address: &str) -> (u8, String) {
+    let Ok(address) = address.parse::<IpAddr>() else { return (0, String::new()) };
+    let mut subnets = attached.subnets.iter().filter_map(|s| Some((s.subnet.parse::<IpNet>().ok()?, s)));
+    let found = subnets.find(|(net, _)| net.contains(&address));
+    found.map(|(net, subnet)| (net.prefix_len(), subnet.gateway.clone())).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    fn inspected(
+        c: &pb::Container,
+        described: Option<&pb::Description>,
+        running: Option<&pb::ContainerStats>,
+    ) -> Value {
+        json!(super::inspected(c, described, running))
+    }
+
+    fn web() -> pb::Container {
+        let port = |host_port, container_port, host_port_last| pb::PortSpec {
+            host_port,
+            container_port,
+            protocol: "tcp".into(),
+            host_port_last,
+            ..Default::default()
+        };
+        let container = pb::ContainerSpec {
+            entrypoint: vec!["/bin/sh".into(), "-c".into()],
+            has_entrypoint: true,
+            args: vec!["serve".into()],
+            ..Default::default()
+        };
+        let spec = pb::RunSpec {
+            name: "web".into(),
+            container: Some(container),
+            stack: "own".into(),
+            ports: vec![port(8000, 80, 0), port(0, 81, 0), port(7000, 80, 7003)],
+            ..Default::default()
+        };
+        let subnet = pb::Subnet { subnet: "172.17.0.0/16".into(), gateway: "172.17.0.1".into(), ..Default::default() };
+        pb::Container {
+            id: 9,
+            spec: Some(spec),
+            status: Some(pb::RunStatus { phase: "running".into(), since_ms: 1_000, ..Default::default() }),
+            endpoints: vec![pb::Endpoint {
+                network: 2,
+                v4: "172.17.0.2".into(),
+                mac: "02:42:ac:11:00:02".into(),
+                ..Default::default()
+            }],
+            networks: vec![pb::Attached { name: "bridge".into(), subnets: vec![subnet] }],
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn inspect_has_fields_where_docker_has_them() {
+        let shown = inspected(&web(), None, None);
+        let settings = &shown["NetworkSettings"];
+        assert_eq!((&settings["IPAddress"], &settings["Gateway"]), (&json!("172.17.0.2"), &json!("172.17.0.1")));
+        let others = (&settings["MacAddress"], &settings["GlobalIPv6Address"]);
+        assert_eq!(others, (&json!("02:42:ac:11:00:02"), &json!("")));
+        assert_eq!(shown["State"]["StartedAt"], json!("1970-01-01T00:00:01.000Z"));
+        assert_eq!((&shown["Path"], &shown["Args"]), (&json!("/bin/sh"), &json!(["-c", "serve"])));
+        let wished = json!({
+            "80/tcp": [{ "HostIp": "", "HostPort": "8000" }, { "HostIp": "", "HostPort": "7000-7003" }],
+            "81/tcp": [{ "HostIp": "", "HostPort": "" }],
+        });
+        assert_eq!(shown["HostConfig"]["PortBindings"], wished);
+    }
+
+    #[test]
+    fn inspect_shows_what_only_the_host_knows() {
+        let mut other = web();
+        let container = other.spec.as_mut().and_then(|s| s.container.as_mut()).expect("there is one");
+        (container.has_entrypoint, container.entrypoint) = (false, Vec::new());
+        let image = pb::InspectImageReply {
+            entrypoint: vec!["/entry".into()],
+            cmd: vec!["default".into()],
+            exposed_ports: vec!["80/tcp".into()],
+            ..Default::default()
+        };
+        let described = pb::Description {
+            container: 9,
+            image: Some(image),
+            oom_killed: true,
+            started_at_ms: 2_000,
+            ..Default::default()
+        };
+        let shown = inspected(&other, Some(&described), None);
+        assert_eq!((&shown["Path"], &shown["Args"]), (&json!("/entry"), &json!(["serve"])));
+        assert_eq!(shown["Config"]["ExposedPorts"], json!({ "80/tcp": {} }));
+        assert_eq!(shown["State"]["OOMKilled"], json!(true));
+        assert_eq!(crate::container::row(&other, Some(&described), 0).command, "/entry serve");
+        other.status = Some(pb::RunStatus { phase: "exited".into(), ..Default::default() });
+        assert_eq!(inspected(&other, Some(&described), None)["State"]["StartedAt"], json!("1970-01-01T00:00:02.000Z"));
+    }
+
+    #[test]
+    fn inspect_has_every_field_also_if_its_value_is_unknown() {
+        let mut other = web();
+        other.networks[0].name = "blue".into();
+        other.status = Some(pb::RunStatus { phase: "exited".into(), ..Default::default() });
+        let created = pb::RunStatus { phase: "created".into(), since_ms: 1_000, ..Default::default() };
+        assert_eq!(
+            inspected(&pb::Container { status: Some(created), ..web() }, None, None)["State"]["StartedAt"],
+            json!(crate::text::NEVER)
+        );
+        let container = other.spec.as_mut().and_then(|s| s.container.as_mut()).expect("there is one");
+        (container.has_entrypoint, container.entrypoint) = (false, Vec::new());
+        let shown = inspected(&other, None, None);
+        assert_eq!(shown["NetworkSettings"]["IPAddress"], json!(""), "that is the default bridge's");
+        assert_eq!(shown["NetworkSettings"]["Networks"]["blue"]["IPAddress"], json!("172.17.0.2"));
+        assert_eq!((&shown["State"]["Pid"], &shown["NetworkSettings"]["SandboxKey"]), (&json!(0), &json!("")));
+        assert_eq!((&shown["Path"], &shown["Args"]), (&json!(""), &json!([])));
+        let keys = |shown: &Value| {
+            [shown, &shown["State"]].map(|part| Vec::from_iter(part.as_object().unwrap().keys().cloned()))
+        };
+        let (described, running) = (pb::Description::default(), pb::ContainerStats::default());
+        assert_eq!(keys(&shown), keys(&inspected(&web(), Some(&described), Some(&running))));
+    }
+}

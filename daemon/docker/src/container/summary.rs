@@ -1,0 +1,110 @@
+//! An element of the list of containers in Docker's API.
+
+use serde::Serialize;
+use shoal_proto::pb;
+use std::collections::BTreeMap;
+
+use super::{EndpointSettings, MountPoint, hosts, inspected, row};
+use crate::Labels;
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Summary {
+    pub id: String,
+    pub names: Vec<String>,
+    pub image: String,
+    #[serde(rename = "ImageID")]
+    pub image_id: String,
+    pub command: String,
+    pub created: u64,
+    pub ports: Vec<Port>,
+    pub labels: Labels,
+    pub state: String,
+    pub status: String,
+    pub host_config: SummaryHostConfig,
+    pub network_settings: SummaryNetworks,
+    pub mounts: Vec<MountPoint>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct SummaryHostConfig {
+    pub network_mode: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct SummaryNetworks {
+    pub networks: BTreeMap<String, EndpointSettings>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Port {
+    #[serde(rename = "IP")]
+    pub ip: String,
+    pub private_port: u32,
+    pub public_port: u32,
+    pub r#type: String,
+}
+
+/// `described`: what only the container's host knows.
+pub fn summary(c: &pb::Container, described: Option<&pb::Description>, now_ms: u64) -> Summary {
+    let row = row(c, described, now_ms);
+    let whole = inspected(c, described, None);
+    let image = described.and_then(|described| described.image.as_ref()?.image.as_ref());
+    Summary {
+        id: row.id,
+        names: vec![whole.name],
+        image: row.image,
+        image_id: image.map(|image| image.id.clone()).unwrap_or_default(),
+        command: row.command,
+        created: c.created_ms / 1000,
+        ports: c.ports.iter().flat_map(ports).collect(),
+        labels: row.labels,
+        state: row.state,
+        status: row.status,
+        host_config: SummaryHostConfig { network_mode: whole.host_config.network_mode },
+        network_settings: SummaryNetworks { networks: whole.network_settings.networks },
+        mounts: whole.mounts,
+    }
+}
+
+/// One for each address of the host.
+fn ports(port: &pb::PortSpec) -> Vec<Port> {
+    let at = |host: String| {
+        let ip = crate::text::host(&host).to_owned();
+        Port { ip, private_port: port.container_port, public_port: port.host_port, r#type: port.protocol.clone() }
+    };
+    hosts(port).into_iter().map(at).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn it_has_the_fields_that_dockers_clients_read() {
+        let port = pb::PortSpec { host_port: 8000, container_port: 80, protocol: "tcp".into(), ..Default::default() };
+        let spec = pb::RunSpec { name: "web".into(), stack: "host".into(), ..Default::default() };
+        let status = pb::RunStatus { phase: "running".into(), since_ms: 1_000, ..Default::default() };
+        let web = pb::Container {
+            id: 9,
+            spec: Some(spec),
+            status: Some(status),
+            ports: vec![port],
+            created_ms: 5_500,
+            ..Default::default()
+        };
+        let shown = json!(summary(&web, None, 11_000));
+        assert_eq!((&shown["Names"], &shown["Created"]), (&json!(["/web"]), &json!(5)));
+        assert_eq!((&shown["State"], &shown["Status"]), (&json!("running"), &json!("Up 10 seconds")));
+        let ports = json!([
+            { "IP": "0.0.0.0", "PrivatePort": 80, "PublicPort": 8000, "Type": "tcp" },
+            { "IP": "::", "PrivatePort": 80, "PublicPort": 8000, "Type": "tcp" },
+        ]);
+        assert_eq!(shown["Ports"], ports);
+        assert_eq!(shown["HostConfig"]["NetworkMode"], "host");
+    }
+}

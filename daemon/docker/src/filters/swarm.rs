@@ -1,0 +1,107 @@
+//! Docker's filters for what managers know: nodes, services, tasks, secrets and configs.
+
+use shoal_common::Invalid;
+use shoal_proto::pb;
+use std::collections::BTreeMap;
+
+use super::Filters;
+use crate::{node, service, task};
+
+impl Filters {
+    pub fn nodes(&self, found: &mut Vec<pb::Node>) -> Result<(), Invalid> {
+        self.allow(&["id", "label", "membership", "name", "node.label", "role"])?;
+        found.retain(|found| {
+            let row = node::row(found);
+            self.begins("id", &[&row.id])
+                && self.begins("name", &[&row.hostname])
+                && self.is("role", &[&row.role])
+                && self.is("membership", &["accepted"])
+                && self.labels("node.label", &found.labels)
+                // These are labels of Docker Engine.
+                && self.labels("label", &BTreeMap::new())
+        });
+        Ok(())
+    }
+
+    pub fn services(&self, found: &mut Vec<pb::Service>) -> Result<(), Invalid> {
+        self.allow(&["id", "label", "mode", "name", "runtime"])?;
+        found.retain(|found| {
+            let row = service::row(found);
+            self.begins("id", &[&row.id])
+                && self.begins("name", &[&row.name])
+                && self.is("mode", &[&row.mode])
+                && self.is("runtime", &["container"])
+                && found.spec.as_ref().is_some_and(|spec| self.labels("label", &spec.labels))
+        });
+        Ok(())
+    }
+
+    /// A task has the labels of its service, so these are needed for `label` and `_up-to-date`.
+    pub fn tasks(&self, found: &mut Vec<pb::Task>, services: &[pb::Service]) -> Result<(), Invalid> {
+        self.allow(&["_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service"])?;
+        let services: BTreeMap<u64, &pb::Service> = services.iter().map(|service| (service.id, service)).collect();
+        found.retain(|found| {
+            let (row, service) = (task::row(found, 0), services.get(&found.service));
+            let labels = service.and_then(|service| service.spec.as_ref()).map(|spec| &spec.labels);
+            let is_up_to_date = service.is_some_and(|service| service.spec_version == found.spec_version);
+            self.begins("id", &[&row.id])
+                && self.begins("name", &[&row.name])
+                && self.is("node", &[&row.node, &row.node_id])
+                && self.is("service", &[&row.service, &format!("svc-{}", found.service)])
+                && self.is("desired-state", &[&row.desired_state.to_lowercase()])
+                && self.is("runtime", &["container"])
+                && (!self.has("_up-to-date") || is_up_to_date)
+                && self.labels("label", labels.unwrap_or(&BTreeMap::new()))
+        });
+        Ok(())
+    }
+
+    pub fn files(&self, found: &mut Vec<pb::File>) -> Result<(), Invalid> {
+        self.allow(&["id", "label", "name", "names"])?;
+        found.retain(|found| {
+            self.begins("id", &[&found.name])
+                && self.begins("name", &[&found.name])
+                && self.is("names", &[&found.name])
+                && self.labels("label", &found.labels)
+        });
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tasks_are_found_as_dockers_clients_ask_for_them() {
+        let task = pb::Task {
+            id: 7,
+            name: "web.1".into(),
+            service: 3,
+            service_name: "web".into(),
+            node: 2,
+            node_name: "w1".into(),
+            desired: pb::DesiredState::Running.into(),
+            spec_version: 9,
+            ..Default::default()
+        };
+        let labels = [("com.docker.stack.namespace".to_owned(), "shop".to_owned())].into();
+        let spec = pb::ServiceSpec { labels, ..Default::default() };
+        let service = pb::Service { id: 3, spec: Some(spec), spec_version: 9, ..Default::default() };
+        for (filters, is_it) in [
+            (r#"{"service":{"svc-3":true},"desired-state":{"running":true}}"#, true),
+            (r#"{"service":{"web":true}}"#, true),
+            (r#"{"service":{"svc-30":true}}"#, false),
+            (r#"{"desired-state":{"shutdown":true}}"#, false),
+            (r#"{"node":["node-2"]}"#, true),
+            (r#"{"node":["m1","w1"]}"#, true),
+            (r#"{"label":["com.docker.stack.namespace=shop"]}"#, true),
+            (r#"{"label":["com.docker.stack.namespace=other"]}"#, false),
+            (r#"{"_up-to-date":["true"]}"#, true),
+        ] {
+            let mut found = vec![task.clone()];
+            Filters::parse(filters).unwrap().tasks(&mut found, std::slice::from_ref(&service)).unwrap();
+            assert_eq!(found.len() == 1, is_it, "{filters}");
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! Images on this host.
+
+use serde::Serialize;
+use shoal_proto::pb;
+use std::collections::BTreeMap;
+
+use crate::{
+    Empty, Labels,
+    container::HealthConfig,
+    set_of,
+    text::{ago, size, time},
+};
+
+/// A row of `image ls`. An image has one row for each of its names.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Row {
+    pub repository: String,
+    pub tag: String,
+    pub digest: String,
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub created_at: String,
+    pub created_since: String,
+    pub size: String,
+    /// Empty unless the user has named hosts.
+    pub node: String,
+}
+
+pub const NONE: &str = "<none>";
+
+/// Ids are cut to twelve digits unless `is_whole` is set.
+pub fn rows(i: &pb::Image, is_whole: bool, now_ms: u64) -> Vec<Row> {
+    let short = i.id.strip_prefix("sha256:").and_then(|id| id.get(..12)).filter(|_| !is_whole);
+    let (created_at, created_since) = match i.created_ms {
+        0 => ("N/A".to_owned(), "N/A".to_owned()),
+        ms => (time(ms), ago(ms, now_ms)),
+    };
+    let names: Vec<(&str, &str, &str)> = match i.references.as_slice() {
+        [] => vec![(NONE, NONE, NONE)],
+        references => references.iter().map(|r| split(r)).collect(),
+    };
+    let row = |(repository, tag, digest): (&str, &str, &str)| Row {
+        repository: repository.to_owned(),
+        tag: tag.to_owned(),
+        digest: digest.to_owned(),
+        id: short.unwrap_or(&i.id).to_owned(),
+        created_at: created_at.clone(),
+        created_since: created_since.clone(),
+        size: size(i.size_bytes),
+        node: String::new(),
+    };
+    names.into_iter().map(row).collect()
+}
+
+/// Repository, tag and digest. A colon before the last slash belongs to the registry's port.
+fn split(reference: &str) -> (&str, &str, &str) {
+    if let Some((repository, digest)) = reference.split_once('@') {
+        return (repository, NONE, digest);
+    }
+    match reference.rsplit_once(':') {
+        Some((repository, tag)) if !tag.contains('/') => (repository, tag, NONE),
+        Some(_) | None => (reference, "latest", NONE),
+    }
+}
+
+/// An image with all of its names.
+#[derive(Debug, Clone)]
+pub struct Named {
+    pub id: String,
+    pub references: Vec<String>,
+    size_bytes: u64,
+    created_ms: u64,
+}
+
+impl Named {
+    /// A host lists each name of an image by itself.
+    pub fn all(listed: Vec<pb::Image>) -> Vec<Self> {
+        let mut all = BTreeMap::new();
+        for pb::Image { id, references, size_bytes, created_ms } in listed {
+            let new = Self { id: id.clone(), references: Vec::new(), size_bytes, created_ms };
+            all.entry(id).or_insert(new).references.extend(references);
+        }
+        all.into_values().collect()
+    }
+
+    pub fn reference(&self) -> &str {
+        self.references.first().unwrap_or(&self.id)
+    }
+
+    /// Names with a tag, and those with a digest.
+    fn names(&self) -> [Vec<String>; 2] {
+        let (tagged, digested) = self.references.iter().map(|r| split(r)).partition::<Vec<_>, _>(|(.., d)| *d == NONE);
+        let tagged = tagged.into_iter().map(|(repository, tag, _)| format!("{repository}:{tag}"));
+        [
+            tagged.collect(),
+            digested.into_iter().map(|(repository, _, digest)| format!("{repository}@{digest}")).collect(),
+        ]
+    }
+}
+
+/// An element of the list of images in Docker's API.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Summary {
+    pub id: String,
+    pub parent_id: String,
+    pub repo_tags: Vec<String>,
+    pub repo_digests: Vec<String>,
+    pub created: u64,
+    pub size: u64,
+    /// -1, as in Docker: this and the next are not computed.
+    pub shared_size: i64,
+    pub containers: i64,
+    pub labels: Labels,
+}
+
+/// The output of `image inspect`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Image {
+    pub id: String,
+    pub repo_tags: Vec<String>,
+    pub repo_digests: Vec<String>,
+    pub created: String,
+    pub size: u64,
+    pub os: &'static str,
+    pub architecture: String,
+    pub config: Config,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Config {
+    pub entrypoint: Vec<String>,
+    pub cmd: Vec<String>,
+    pub env: Vec<String>,
+    pub user: String,
+    pub working_dir: String,
+    pub exposed_ports: BTreeMap<String, Empty>,
+    pub volumes: BTreeMap<String, Empty>,
+    pub labels: Labels,
+    pub stop_signal: String,
+    pub healthcheck: Option<HealthConfig>,
+}
+
+pub fn summary(image: &Named, settings: &pb::InspectImageReply) -> Summary {
+    let [repo_tags, repo_digests] = image.names();
+    Summary {
+        id: image.id.clone(),
+        parent_id: String::new(),
+        repo_tags,
+        repo_digests,
+        created: image.created_ms / 1000,
+        size: image.size_bytes,
+        shared_size: -1,
+        containers: -1,
+        labels: settings.labels.clone(),
+    }
+}
+
+pub fn inspected(image: &Named, settings: pb::InspectImageReply) -> Image {
+    let [repo_tags, repo_digests] = image.names();
+    Image {
+        id: image.id.clone(),
+        repo_tags,
+        repo_digests,
+        created: time(image.created_ms),
+        size: image.size_bytes,
+        os: "linux",
+        architecture: crate::system::architecture().to_owned(),
+        config: Config {
+            exposed_ports: set_of(&settings.exposed_ports),
+            volumes: set_of(&settings.volumes),
+            healthcheck: settings.health.as_ref().map(Into::into),
+            entrypoint: settings.entrypoint,
+            cmd: settings.cmd,
+            env: settings.env,
+            user: settings.user,
+            working_dir: settings.workdir,
+            labels: settings.labels,
+            stop_signal: settings.stop_signal,
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_reference_is_split_at_its_tag_and_not_at_its_port() {
+        assert_eq!(split("nginx:1.27"), ("nginx", "1.27", NONE));
+        assert_eq!(split("registry:5000/team/app:v2"), ("registry:5000/team/app", "v2", NONE));
+        assert_eq!(split("registry:5000/team/app"), ("registry:5000/team/app", "latest", NONE));
+        assert_eq!(split("web@sha256:abc"), ("web", NONE, "sha256:abc"));
+    }
+
+    #[test]
+    fn each_name_has_a_row_with_dockers_names() {
+        let image = pb::Image {
+            id: "sha256:0123456789abcdef".into(),
+            references: vec!["demo:1".into(), "demo:2".into()],
+            size_bytes: 5_000_000,
+            created_ms: 1_000,
+        };
+        let shown: Vec<_> = rows(&image, false, 61_000).iter().map(|row| json!(row)).collect();
+        let want = |tag: &str| {
+            json!({
+                "Repository": "demo", "Tag": tag, "Digest": "<none>", "ID": "0123456789ab",
+                "CreatedAt": "1970-01-01T00:00:01.000Z", "CreatedSince": ago(1_000, 61_000),
+                "Size": size(5_000_000), "Node": "",
+            })
+        };
+        assert_eq!(shown, [want("1"), want("2")]);
+        assert_eq!(rows(&image, true, 0)[0].id, image.id);
+        let nameless = pb::Image { references: vec![], ..image };
+        assert_eq!(rows(&nameless, false, 0)[0].repository, "<none>");
+    }
+}

@@ -1,0 +1,64 @@
+//! Docker's JSON as types, and Docker's filters. The commands and the API both show these, and this crate does no I/O.
+//!
+//! Rows of listings have Docker's column names, and `inspect` has the shape of Docker's API, so that scripts and
+//! templates for Docker work. Docker's values are text in rows and lower case in `inspect`; durations are nanoseconds.
+//! Shoal's own fields are also in PascalCase. Ids are text (`svc-12`), times are RFC 3339 (empty: never). Field names may
+//! be added but never change.
+
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+pub mod cluster;
+pub mod container;
+pub mod event;
+pub mod filters;
+pub mod image;
+mod merged;
+pub mod mount;
+pub mod network;
+pub mod node;
+pub mod pod;
+pub mod secret;
+pub mod service;
+pub mod system;
+pub mod task;
+pub mod text;
+pub mod tuning;
+pub mod volume;
+
+use serde::Serialize;
+use shoal_common::name::Labels;
+use std::collections::BTreeMap;
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Version {
+    pub index: u64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Driver {
+    pub name: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Platform {
+    pub architecture: String,
+    #[serde(rename = "OS")]
+    pub os: String,
+}
+
+/// `{}`
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
+pub struct Empty {}
+
+/// A set, as Go writes it.
+fn set_of(names: &[String]) -> BTreeMap<String, Empty> {
+    names.iter().map(|name| (name.clone(), Empty {})).collect()
+}
+
+/// Go leaves such fields out.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

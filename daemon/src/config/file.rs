@@ -1,0 +1,61 @@
+//! The daemon's configuration file. The parser of a flag also parses the setting of the same name, so both accept the
+//! same, and refuse the rest with the same words.
+
+use anyhow::{Context as _, anyhow};
+use clap::{Args as _, Command, FromArgMatches as _};
+use shoal_common::Invalid;
+use std::{collections::BTreeMap, error::Error as _};
+use toml::{Spanned, Value};
+
+use super::flags::Settings;
+
+/// The one setting that is no flag of `shoal daemon`, but of every command.
+const SOCKET: &str = "socket";
+
+pub(super) fn parse(text: &str) -> anyhow::Result<Settings> {
+    let file: BTreeMap<String, Spanned<Value>> = toml::from_str(text)?;
+    let parser = Settings::augment_args(Command::new("settings").no_binary_name(true));
+    let mut settings = Settings::default();
+    for (name, value) in file {
+        let line = 1 + text.bytes().take(value.span().start).filter(|byte| *byte == b'\n').count();
+        let value = match value.into_inner() {
+            Value::String(text) => text,
+            other => other.to_string(),
+        };
+        if value.is_empty() {
+            return Err(anyhow!("line {line}: {name}: it is empty; expected a value, or no such line"));
+        }
+        if name == SOCKET {
+            settings.socket = Some(value.into());
+            continue;
+        }
+        parser
+            .clone()
+            .try_get_matches_from([format!("--{name}={value}")])
+            .and_then(|mut matches| settings.update_from_arg_matches_mut(&mut matches))
+            .map_err(|e| refusal(&parser, &name, &value, &e))
+            .with_context(|| format!("line {line}"))?;
+    }
+    Ok(settings)
+}
+
+/// The number of the line that sets `name`.
+pub(super) fn line_of(text: &str, name: &str) -> usize {
+    1 + text.lines().take_while(|line| line.split('=').next().is_none_or(|set| set.trim() != name)).count()
+}
+
+fn refusal(parser: &Command, name: &str, value: &str, e: &clap::Error) -> anyhow::Error {
+    let flag = parser.get_arguments().find(|flag| flag.get_long() == Some(name));
+    match (flag, e.source()) {
+        (None, _) => {
+            let mut names: Vec<_> = parser.get_arguments().filter_map(|flag| flag.get_long()).chain([SOCKET]).collect();
+            names.sort_unstable();
+            anyhow!("{name}: there is no such setting; expected one of {}", names.join(", "))
+        }
+        (Some(_), Some(why)) => Invalid::new(name, value, why.to_string()).into(),
+        (Some(flag), None) => {
+            let accepted: Vec<_> = flag.get_possible_values().iter().map(|value| value.get_name().to_owned()).collect();
+            Invalid::new(name, value, format!("expected {}", accepted.join(" or "))).into()
+        }
+    }
+}

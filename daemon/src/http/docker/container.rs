@@ -1,0 +1,133 @@
+//! The containers of this host, with those of its tasks.
+
+use shoal_client::containers::{correct_phases, descriptions, details};
+use shoal_docker::{
+    container::{self, Row, inspected, summary},
+    filters::Filters,
+};
+use shoal_proto::pb;
+use shoal_rt::clock::now;
+use std::cmp::Reverse;
+
+use super::{Answer, Engine, query::Query, refusal::Refusal};
+
+const FILTERS: [&str; 12] = [
+    "ancestor", "before", "exited", "health", "id", "is-task", "label", "name", "network", "since", "status", "volume",
+];
+
+impl Engine {
+    pub(super) async fn containers(&self, query: &Query) -> Answer<Vec<container::Summary>> {
+        let filters = Filters::parse(query.text("filters"))?;
+        filters.allow(&FILTERS)?;
+        let found = self.client.hosts().list_containers(pb::ListContainersRequest::default()).await?;
+        let mut found = found.into_inner().containers;
+        found.retain(|container| !is_pod(container));
+        found.sort_by_key(|container| Reverse(container.id));
+        let described = descriptions(&self.client, &mut found).await;
+        let limit = query.text("limit").parse().ok().filter(|limit| *limit > 0);
+        let all = query.is_set("all") || limit.is_some() || filters.has("status");
+        let now = now().0;
+        let called = |name: &str| found.iter().find(|c| name_of(c) == name || format!("task-{}", c.id) == name);
+        let wanted = found.iter().filter(|container| {
+            let row = container::row(container, described.get(&container.id), now);
+            (all || matches!(row.state.as_str(), "running" | "restarting"))
+                && is_wanted(&filters, container, &row)
+                && filters.any("before", |name| called(name).is_some_and(|other| container.id < other.id))
+                && filters.any("since", |name| called(name).is_some_and(|other| container.id > other.id))
+        });
+        let shown = wanted.map(|container| summary(container, described.get(&container.id), now));
+        Ok(shown.take(limit.unwrap_or(usize::MAX)).collect())
+    }
+
+    pub(super) async fn container(&self, name: &str) -> Answer<container::Container> {
+        let mut found = self.one_container(name).await?;
+        let (described, running) = details(&self.client, &mut found).await;
+        let mut shown = inspected(&found, described.as_ref(), running.as_ref());
+        // Docker has the reference in `Config`, and the id here.
+        if let Some(image) = described.and_then(|described| described.image?.image) {
+            shown.image = image.id;
+        }
+        Ok(shown)
+    }
+
+    /// By name, one of this host. By id, also one of another host if this is a manager.
+    pub(super) async fn one_container(&self, name: &str) -> Answer<pb::Container> {
+        let request = pb::ListContainersRequest { containers: vec![name.to_owned()], ..Default::default() };
+        let found = self.client.hosts().list_containers(request).await;
+        let mut found = found.map_err(|status| Refusal::from(status).about("container", name))?.into_inner().containers;
+        correct_phases(&self.client, &mut found).await;
+        found.into_iter().find(|found| !is_pod(found)).ok_or_else(|| Refusal::missing("container", name))
+    }
+}
+
+fn name_of(container: &pb::Container) -> &str {
+    container.spec.as_ref().map_or("", |spec| &spec.name)
+}
+
+fn is_pod(container: &pb::Container) -> bool {
+    container.spec.as_ref().is_some_and(|spec| spec.kind == "pod")
+}
+
+fn is_wanted(filters: &Filters, container: &pb::Container, row: &Row) -> bool {
+    let image = row.image.as_str();
+    let repository = image.split('@').next().unwrap_or(image);
+    let repository = repository.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(repository, |(r, _)| r);
+    let networks: Vec<String> =
+        container.endpoints.iter().map(|endpoint| format!("net-{}", endpoint.network)).collect();
+    let networks: Vec<&str> = row.networks.split(',').chain(networks.iter().map(String::as_str)).collect();
+    let mounts = container.spec.iter().filter_map(|spec| spec.container.as_ref()).flat_map(|c| &c.mounts);
+    let mounts: Vec<&str> = mounts.flat_map(|mount| [mount.source.as_str(), mount.target.as_str()]).collect();
+    let ended = container.status.as_ref().filter(|status| status.phase == "exited");
+    let code = ended.and_then(|status| status.exit_code).map(|code| code.to_string());
+    filters.begins("id", &[&row.id])
+        // Docker's names begin with a slash, and patterns may have it or not.
+        && (filters.matches("name", &row.names) || filters.matches("name", &format!("/{}", row.names)))
+        && filters.is("status", &[&row.state])
+        && filters.is("health", &[&row.health])
+        && filters.is("exited", &[code.as_deref().unwrap_or_default()])
+        && filters.is("is-task", &[if container.service == 0 { "false" } else { "true" }])
+        && filters.is("ancestor", &[image, repository])
+        && filters.is("network", &networks)
+        && filters.is("volume", &mounts)
+        && filters.labels("label", &row.labels)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn containers_are_found_as_dockers_clients_ask_for_them() {
+        let of = pb::ContainerSpec {
+            image: "registry:5000/pg:16".into(),
+            labels: [("tier".to_owned(), "data".to_owned())].into(),
+            mounts: vec![pb::Mount { source: "db".into(), target: "/data".into(), ..Default::default() }],
+            ..Default::default()
+        };
+        let spec = pb::RunSpec { name: "db".into(), stack: "own".into(), container: Some(of), ..Default::default() };
+        let db = pb::Container {
+            id: 7,
+            spec: Some(spec),
+            status: Some(pb::RunStatus { phase: "exited".into(), exit_code: Some(3), ..Default::default() }),
+            endpoints: vec![pb::Endpoint { network: 4, ..Default::default() }],
+            networks: vec![pb::Attached { name: "blue".into(), ..Default::default() }],
+            ..Default::default()
+        };
+        for (filters, is_it) in [
+            (r#"{"name":["^/db$"]}"#, true),
+            (r#"{"name":["^d"]}"#, true),
+            (r#"{"name":["^b"]}"#, false),
+            (r#"{"status":["exited"],"exited":["3"]}"#, true),
+            (r#"{"exited":["0"]}"#, false),
+            (r#"{"ancestor":["registry:5000/pg"]}"#, true),
+            (r#"{"network":["blue"]}"#, true),
+            (r#"{"network":["net-4"]}"#, true),
+            (r#"{"volume":["/data"]}"#, true),
+            (r#"{"is-task":["true"]}"#, false),
+            (r#"{"label":["tier=data"],"health":["none"]}"#, true),
+        ] {
+            let row = container::row(&db, None, 0);
+            assert_eq!(is_wanted(&Filters::parse(filters).unwrap(), &db, &row), is_it, "{filters}");
+        }
+    }
+}

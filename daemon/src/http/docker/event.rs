@@ -1,0 +1,62 @@
+//! The stream of events.
+
+use axum::response::Response;
+use futures::{StreamExt as _, future::ready, stream};
+use shoal_client::events::follow;
+use shoal_docker::{
+    event::shown,
+    filters::{
+        Filters,
+        event::{check, is_wanted},
+    },
+};
+use shoal_proto::pb;
+use tonic::codegen::Bytes;
+
+use super::{Answer, Engine, log::time, query::Query};
+use crate::http;
+
+impl Engine {
+    pub(super) async fn events(&self, query: &Query) -> Answer<Response> {
+        let filters = Filters::parse(query.text("filters"))?;
+        check(&filters)?;
+        let asked = pb::WatchEventsRequest {
+            after: 0,
+            since_ms: time("since", query.text("since"))?,
+            until_ms: time("until", query.text("until"))?,
+        };
+        let host = self.status().await?.node;
+        let messages = follow(&self.client, asked).await?;
+        // An error ends the stream, and clients connect again.
+        let events = messages.filter_map(|message| ready(message.ok())).flat_map(|m| stream::iter(m.events));
+        let lines = events.filter_map(move |event| {
+            let is_wanted = belongs(&event, host) && is_wanted(&filters, &event);
+            ready(is_wanted.then(|| Bytes::from(serde_json::to_string(&shown(&event)).unwrap_or_default() + "\n")))
+        });
+        Ok(http::streamed("application/json", lines))
+    }
+}
+
+/// Docker's clients expect the containers and local networks of one host, and all objects of the cluster.
+fn belongs(event: &pb::Event, host: u64) -> bool {
+    event.kind == "task" || event.node == 0 || event.node == host
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn containers_of_other_hosts_are_left_out_and_tasks_are_not() {
+        for (kind, node, is_shown) in [
+            ("container", 2, true),
+            ("container", 3, false),
+            ("task", 3, true),
+            ("node", 0, true),
+            ("network", 3, false),
+        ] {
+            let event = pb::Event { kind: kind.into(), node, ..Default::default() };
+            assert_eq!(belongs(&event, 2), is_shown, "{kind} {node}");
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! This host: what a client asks first.
+
+use axum::response::{IntoResponse as _, Response};
+use shoal_docker::{
+    system::{Component, Details, HostInfo, Named, Plugins, SystemVersion, architecture},
+    text::rfc3339,
+};
+use shoal_proto::pb;
+use shoal_rt::clock::now;
+use std::{fs, thread};
+use tonic::Code;
+
+use super::{Answer, Engine, route::Version};
+
+impl Engine {
+    pub(super) async fn status(&self) -> Answer<pb::StatusReply> {
+        Ok(self.client.local().status(pb::StatusRequest {}).await?.into_inner())
+    }
+
+    pub(super) async fn ping(&self) -> Answer<Response> {
+        let headers =
+            [("cache-control", "no-cache, no-store, must-revalidate"), ("swarm", swarm(&self.status().await?))];
+        Ok((headers, "OK").into_response())
+    }
+
+    pub(super) fn version(&self) -> SystemVersion {
+        let details = Details {
+            api_version: Version::NEWEST.to_string(),
+            min_api_version: Version::OLDEST.to_string(),
+            os: "linux",
+            arch: architecture(),
+            kernel_version: kernel(),
+            experimental: None,
+        };
+        let version = shoal_common::VERSION;
+        let engine =
+            Component { name: "Engine", version, details: Details { experimental: Some("false"), ..details.clone() } };
+        SystemVersion { platform: Named { name: "Shoal" }, components: vec![engine], version, details }
+    }
+
+    pub(super) async fn info(&self) -> Answer<HostInfo> {
+        let status = self.status().await?;
+        let cluster = match self.client.control().get_cluster(pb::GetClusterRequest {}).await {
+            Ok(reply) => Some(shoal_docker::cluster::Cluster::from(reply.into_inner())),
+            // This host is no manager, or the managers have no quorum.
+            Err(status) if matches!(status.code(), Code::FailedPrecondition | Code::Unavailable) => None,
+            Err(status) => return Err(status.into()),
+        };
+        Ok(HostInfo {
+            info: shoal_docker::cluster::Info { host: status.into(), cluster }.shown(),
+            cpus: thread::available_parallelism().map_or(1, usize::from),
+            mem_total: memory_bytes(&read("/proc/meminfo")),
+            kernel_version: kernel(),
+            operating_system: operating_system(&read("/etc/os-release")).to_owned(),
+            os_type: "linux",
+            architecture: std::env::consts::ARCH,
+            system_time: rfc3339(now().0),
+            driver: "overlayfs",
+            plugins: Plugins {
+                volume: &["local"],
+                network: &["bridge", "host", "macvlan", "null", "overlay"],
+                log: &[],
+                authorization: &[],
+            },
+            live_restore_enabled: true,
+            warnings: Vec::new(),
+        })
+    }
+}
+
+/// The part of this host in its cluster, as Docker's command reads it.
+fn swarm(status: &pb::StatusReply) -> &'static str {
+    match (status.state.as_str(), status.role()) {
+        ("active", pb::Role::Manager) => "active/manager",
+        ("active", _) => "active/worker",
+        ("joining", _) => "pending",
+        ("error", _) => "error",
+        (_, _) => "inactive",
+    }
+}
+
+/// Empty if the file cannot be read: clients only show it.
+fn read(path: &str) -> String {
+    fs::read_to_string(path).unwrap_or_default()
+}
+
+fn kernel() -> String {
+    read("/proc/sys/kernel/osrelease").trim().to_owned()
+}
+
+fn memory_bytes(meminfo: &str) -> u64 {
+    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"));
+    let kib: Option<u64> = total.and_then(|total| total.trim().trim_end_matches(" kB").parse().ok());
+    kib.unwrap_or(0) * 1024
+}
+
+fn operating_system(os_release: &str) -> &str {
+    let name = os_release.lines().find_map(|line| line.strip_prefix("PRETTY_NAME="));
+    name.map_or("Linux", |name| name.trim_matches('"'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn facts_of_the_host_are_read_from_its_files() {
+        assert_eq!(memory_bytes("MemFree: 1 kB\nMemTotal:       16384 kB\n"), 16 << 20);
+        assert_eq!(operating_system("ID=debian\nPRETTY_NAME=\"Debian GNU/Linux 12\"\n"), "Debian GNU/Linux 12");
+        assert_eq!((memory_bytes(""), operating_system("")), (0, "Linux"));
+    }
+
+    #[test]
+    fn a_client_learns_whether_this_is_a_manager() {
+        let status = |state: &str, role: pb::Role| pb::StatusReply {
+            state: state.into(),
+            role: role.into(),
+            ..Default::default()
+        };
+        for (state, role, word) in [
+            ("active", pb::Role::Manager, "active/manager"),
+            ("active", pb::Role::Worker, "active/worker"),
+            ("inactive", pb::Role::Unspecified, "inactive"),
+            ("joining", pb::Role::Unspecified, "pending"),
+        ] {
+            assert_eq!(swarm(&status(state, role)), word);
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! Logs, in Docker's stream format.
+
+use axum::{http::StatusCode, response::Response};
+use futures::{Stream, StreamExt as _, future::ready, stream, stream::BoxStream};
+use shoal_common::Invalid;
+use shoal_docker::text::rfc3339;
+use shoal_proto::pb;
+use tonic::{Status, codegen::Bytes};
+
+use super::{Answer, Engine, query::Query, refusal::Refusal, route::Version};
+use crate::http;
+
+/// Which lines a client wants, and how.
+#[derive(Debug, Clone, Copy)]
+struct Wanted {
+    stdout: bool,
+    stderr: bool,
+    follow: bool,
+    tail: Option<u32>,
+    since_ms: u64,
+    until_ms: u64,
+    timestamps: bool,
+    details: bool,
+    /// With a terminal there is one stream only, which has no frames.
+    tty: bool,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Line {
+    time_ms: u64,
+    stderr: bool,
+    text: Vec<u8>,
+    /// No newline followed it.
+    partial: bool,
+    /// `KEY=VALUE,…`
+    details: String,
+}
+
+impl Wanted {
+    fn of(query: &Query, tty: bool) -> Answer<Self> {
+        let wanted = Self {
+            stdout: query.is_set("stdout"),
+            stderr: query.is_set("stderr"),
+            follow: query.is_set("follow"),
+            tail: query.text("tail").parse().ok(),
+            since_ms: time("since", query.text("since"))?,
+            until_ms: time("until", query.text("until"))?,
+            timestamps: query.is_set("timestamps"),
+            details: query.is_set("details"),
+            tty,
+        };
+        if !wanted.stdout && !wanted.stderr {
+            let message = "choose at least one stream: stdout=1 or stderr=1";
+            return Err(Refusal::new(StatusCode::BAD_REQUEST, message));
+        }
+        Ok(wanted)
+    }
+
+    fn reply(self, lines: impl Stream<Item = Line> + Send + 'static, version: Version) -> Response {
+        let content_type = match self.tty || version < Version::NAMES_STREAMS {
+            true => "application/vnd.docker.raw-stream",
+            false => "application/vnd.docker.multiplexed-stream",
+        };
+        let lines = lines.take_while(move |line| ready(self.until_ms == 0 || line.time_ms <= self.until_ms));
+        http::streamed(content_type, lines.filter_map(move |line| ready(self.framed(&line))))
+    }
+
+    /// `None` if the client does not want the line's stream.
+    fn framed(self, line: &Line) -> Option<Bytes> {
+        let is_wanted = self.tty || if line.stderr { self.stderr } else { self.stdout };
+        if !is_wanted {
+            return None;
+        }
+        let mut text = Vec::new();
+        if self.timestamps {
+            text.extend_from_slice(format!("{} ", rfc3339(line.time_ms)).as_bytes());
+        }
+        if self.details {
+            text.extend_from_slice(format!("{} ", line.details).as_bytes());
+        }
+        text.extend_from_slice(&line.text);
+        if !line.partial && !text.ends_with(b"\n") {
+            text.push(b'\n');
+        }
+        if self.tty {
+            return Some(text.into());
+        }
+        let mut frame = vec![if line.stderr { 2 } else { 1 }, 0, 0, 0];
+        frame.extend_from_slice(&u32::try_from(text.len()).ok()?.to_be_bytes());
+        frame.extend(text);
+        Some(frame.into())
+    }
+}
+
+/// Docker's clients send seconds since 1970, with a fraction.
+pub(super) fn time(name: &str, text: &str) -> Result<u64, Invalid> {
+    let refused = || Invalid::new(name, text, "seconds since 1970, such as 1767225600.5");
+    let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
+    if text.is_empty() {
+        return Ok(0);
+    }
+    let seconds: u64 = seconds.parse().map_err(|_| refused())?;
+    let millis: u64 = format!("{fraction:0<3}").get(..3).and_then(|millis| millis.parse().ok()).ok_or_else(refused)?;
+    Ok(seconds.saturating_mul(1000).saturating_add(millis))
+}
+
+/// As Docker does, reports an error that comes later as a line.
+fn lines<T: Send + 'static>(
+    of: impl Stream<Item = Result<T, Status>> + Send + 'static,
+    line: impl Fn(T) -> Line + Send + 'static,
+) -> BoxStream<'static, Line> {
+    let failed = |status: Status| Line {
+        stderr: true,
+        text: format!("Error grabbing logs: {}", status.message()).into_bytes(),
+        ..Line::default()
+    };
+    of.map(move |next| next.map_or_else(failed, &line)).boxed()
+}
+
+impl Engine {
+    pub(super) async fn container_logs(&self, name: &str, query: &Query, version: Version) -> Answer<Response> {
+        let found = self.one_container(name).await?;
+        let tty = found.spec.as_ref().and_then(|spec| spec.container.as_ref()).is_some_and(|c| c.tty);
+        let wanted = Wanted::of(query, tty)?;
+        let has_run = found.status.as_ref().is_some_and(|status| status.phase != "created");
+        if !has_run && !wanted.follow {
+            return Ok(wanted.reply(stream::empty(), version));
+        }
+        let Wanted { follow, tail, since_ms, .. } = wanted;
+        let request = pb::TaskLogsRequest { task: found.id, follow, tail, since_ms };
+        let replies = self.client.containers(Some(found.node)).container_logs(request).await?.into_inner();
+        let line = |reply: pb::TaskLogsReply| Line {
+            time_ms: reply.time_ms,
+            stderr: reply.stderr,
+            text: reply.line,
+            partial: reply.partial,
+            details: String::new(),
+        };
+        Ok(wanted.reply(lines(replies, line), version))
+    }
+
+    pub(super) async fn task_logs(&self, name: &str, query: &Query, version: Version) -> Answer<Response> {
+        self.service_logs(&format!("svc-{}", self.one_task(name).await?.service), name, query, version).await
+    }
+
+    /// `name` is the service again, or one of its tasks.
+    pub(super) async fn service_logs(
+        &self,
+        service: &str,
+        name: &str,
+        query: &Query,
+        version: Version,
+    ) -> Answer<Response> {
+        let service = self.one_service(service).await?;
+        let tty = service.spec.as_ref().and_then(|spec| spec.container.as_ref()).is_some_and(|c| c.tty);
+        let wanted = Wanted::of(query, tty)?;
+        let Wanted { follow, tail, since_ms, .. } = wanted;
+        let request =
+            pb::ServiceLogsRequest { service: name.to_owned(), follow, tail, since_ms, sidecar: String::new() };
+        let replies = self.client.control().service_logs(request).await?.into_inner();
+        let line = move |reply: pb::ServiceLogsReply| {
+            let is_gap = !reply.gap.is_empty();
+            let gap = || format!("shoal: lines of node {} are missing: {}", reply.node, reply.gap).into_bytes();
+            Line {
+                // Docker's command asks for these, and replaces them by names.
+                details: format!(
+                    "com.docker.swarm.node.id=node-{},com.docker.swarm.service.id=svc-{},com.docker.swarm.task.id=task-{}",
+                    reply.node_id, service.id, reply.task_id
+                ),
+                time_ms: reply.time_ms,
+                stderr: reply.stderr || is_gap,
+                partial: reply.partial,
+                text: if is_gap { gap() } else { reply.line },
+            }
+        };
+        Ok(wanted.reply(lines(replies, line), version))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn wanted(query: &str, tty: bool) -> Answer<Wanted> {
+        Wanted::of(&Query::of(&format!("/x?{query}").parse().unwrap()), tty)
+    }
+
+    #[test]
+    fn lines_are_framed_as_dockers_clients_read_them() {
+        let line =
+            |stderr, text: &str| Line { stderr, text: text.into(), details: "a=1".into(), time_ms: 1, partial: false };
+        for (query, tty, line, frame) in [
+            ("stdout=1", false, line(false, "hi\n"), Some("\x01\0\0\0\0\0\0\x03hi\n")),
+            ("stdout=1&stderr=1", false, line(true, "hi"), Some("\x02\0\0\0\0\0\0\x03hi\n")),
+            ("stdout=1", false, Line { partial: true, ..line(false, "hi") }, Some("\x01\0\0\0\0\0\0\x02hi")),
+            ("stdout=1", false, line(true, "hi"), None),
+            ("stdout=1", true, line(true, "hi"), Some("hi\n")),
+            ("stdout=1&timestamps=1&details=true", true, line(false, "hi"), Some("1970-01-01T00:00:00.001Z a=1 hi\n")),
+        ] {
+            assert_eq!(wanted(query, tty).unwrap().framed(&line).as_deref(), frame.map(str::as_bytes), "{query}");
+        }
+        assert_eq!(wanted("follow=1", false).unwrap_err().status, StatusCode::BAD_REQUEST);
+        assert_eq!(wanted("stdout=1&tail=all", false).unwrap().tail, None);
+        assert_eq!(wanted("stdout=1&tail=5", false).unwrap().tail, Some(5));
+    }
+
+    #[test]
+    fn times_are_seconds_with_a_fraction() {
+        for (text, ms) in [("", 0), ("12", 12_000), ("12.5", 12_500), ("1767225600.000000001", 1_767_225_600_000)] {
+            assert_eq!(time("since", text), Ok(ms), "{text}");
+        }
+        for bad in ["yesterday", "-1", "1.x"] {
+            assert!(time("since", bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Docker's API, read only: for edge proxies, dashboards and Docker's own clients.
+//!
+//! Each answer comes from the daemon's own services, called in this process as a user who may only view. So a host answers
+//! what its commands answer: a worker knows its own containers and networks only.
+
+mod container;
+mod event;
+mod host;
+mod image;
+mod log;
+mod network;
+mod node;
+mod query;
+mod refusal;
+mod route;
+mod service;
+
+use shoal_client::Client;
+use std::{
+    io,
+    os::unix::net::UnixStream as StdUnixStream,
+    path::{Path, PathBuf},
+};
+use tokio::net::UnixListener;
+
+use crate::http;
+use refusal::Refusal;
+
+const CLIENTS: &str = "clients of Docker's API";
+
+type Answer<T> = Result<T, Refusal>;
+
+/// Never ends.
+pub(crate) async fn serve(client: Client, at: PathBuf) {
+    http::serve(CLIENTS, http::listen(CLIENTS, || open(&at)).await, route::router(Engine { client })).await;
+}
+
+/// Does not take the socket of a running Docker Engine.
+fn open(at: &Path) -> io::Result<UnixListener> {
+    if StdUnixStream::connect(at).is_ok() {
+        let why = format!("docker-api: another program answers at {}", at.display());
+        return Err(io::Error::new(io::ErrorKind::AddrInUse, why));
+    }
+    http::unix(at)
+}
+
+#[derive(Clone)]
+struct Engine {
+    client: Client,
+}

@@ -1,0 +1,63 @@
+//! Errors, with Docker's statuses and in its shape.
+
+use axum::{
+    http::StatusCode,
+    response::{IntoResponse, Response},
+};
+use shoal_common::Invalid;
+use shoal_docker::system::ErrorResponse;
+use tonic::{Code, Status};
+
+use crate::http;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Refusal {
+    pub(super) status: StatusCode,
+    pub(super) message: String,
+}
+
+impl Refusal {
+    pub(super) fn new(status: StatusCode, message: impl Into<String>) -> Self {
+        Self { status, message: message.into() }
+    }
+
+    /// Clients look for Docker's sentence. `what` is a container, a service and so on.
+    pub(super) fn missing(what: &str, name: &str) -> Self {
+        Self::new(StatusCode::NOT_FOUND, format!("No such {what}: {name}"))
+    }
+
+    /// Says what is missing in Docker's words.
+    pub(super) fn about(self, what: &str, name: &str) -> Self {
+        if self.status == StatusCode::NOT_FOUND { Self::missing(what, name) } else { self }
+    }
+}
+
+impl IntoResponse for Refusal {
+    fn into_response(self) -> Response {
+        http::json(self.status, &ErrorResponse { message: self.message })
+    }
+}
+
+impl From<Invalid> for Refusal {
+    fn from(invalid: Invalid) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, invalid.to_string())
+    }
+}
+
+impl From<Status> for Refusal {
+    fn from(status: Status) -> Self {
+        let message = status.message();
+        match status.code() {
+            Code::NotFound => Self::new(StatusCode::NOT_FOUND, message),
+            Code::InvalidArgument => Self::new(StatusCode::BAD_REQUEST, message),
+            Code::PermissionDenied => Self::new(StatusCode::FORBIDDEN, message),
+            // Reading fails with this only on a host that is not a manager. Clients look for Docker's first sentence.
+            Code::FailedPrecondition => Self::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("This node is not a swarm manager. Shoal says: {message}"),
+            ),
+            Code::Unavailable | Code::DeadlineExceeded => Self::new(StatusCode::SERVICE_UNAVAILABLE, message),
+            _ => Self::new(StatusCode::INTERNAL_SERVER_ERROR, message),
+        }
+    }
+}

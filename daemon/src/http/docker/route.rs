@@ -1,0 +1,211 @@
+//! The paths of Docker's API that are served, and its versions.
+
+use axum::{
+    Extension, Router,
+    extract::{Path, Request, State},
+    http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header},
+    middleware::{self, Next},
+    response::{IntoResponse as _, Response},
+    routing::{MethodRouter, any, get},
+};
+use serde::Serialize;
+use shoal_common::file::FileKind;
+use std::{fmt, str::FromStr};
+
+use super::{Answer, Engine, query::Query, refusal::Refusal};
+use crate::http;
+
+/// A version of the API: `1.44`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Version(pub(super) u16, pub(super) u16);
+
+impl Version {
+    /// Docker's own clients need 1.40 or later, and speak any version that the server names.
+    pub(super) const NEWEST: Self = Self(1, 44);
+    /// Older releases of Traefik always speak this version.
+    pub(super) const OLDEST: Self = Self(1, 24);
+    /// From this version on, the type of a log's body says whether its streams are multiplexed.
+    pub(super) const NAMES_STREAMS: Self = Self(1, 42);
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.0, self.1)
+    }
+}
+
+impl FromStr for Version {
+    type Err = ();
+
+    fn from_str(s: &str) -> Result<Self, ()> {
+        let (major, minor) = s.split_once('.').ok_or(())?;
+        Ok(Self(major.parse().map_err(|_| ())?, minor.parse().map_err(|_| ())?))
+    }
+}
+
+pub(super) fn router(engine: Engine) -> Router {
+    type Of = State<Engine>;
+    type Name = Path<String>;
+    let routes = Router::new()
+        .route("/_ping", get(async |e: Of| e.ping().await))
+        .route("/version", get(async |e: Of| json(Ok(e.version()))))
+        .route("/info", get(async |e: Of| json(e.info().await)))
+        .route("/swarm", get(async |e: Of| json(e.swarm().await)))
+        .route("/events", get(async |e: Of, q: Query| e.events(&q).await))
+        .route("/containers/json", get(async |e: Of, q: Query| json(e.containers(&q).await)))
+        .route("/containers/{name}/json", get(async |e: Of, name: Name| json(e.container(&name).await)))
+        .route(
+            "/containers/{name}/logs",
+            get(async |e: Of, name: Name, q: Query, Extension(v)| e.container_logs(&name, &q, v).await),
+        )
+        .route("/images/json", get(async |e: Of, q: Query| json(e.images(&q).await)))
+        .route("/images/{*rest}", any(image))
+        .route("/volumes", get(async |e: Of| json(e.volumes().await)))
+        .route("/volumes/{name}", get(async |e: Of, name: Name| json(e.volume(&name).await)))
+        .route("/networks", get(async |e: Of, q: Query| json(e.networks(&q).await)))
+        .route("/networks/{name}", get(async |e: Of, name: Name| json(e.network(&name).await)))
+        .route("/nodes", get(async |e: Of, q: Query| json(e.nodes(&q).await)))
+        .route("/nodes/{name}", get(async |e: Of, name: Name| json(e.node(&name).await)))
+        .route("/services", get(async |e: Of, q: Query| json(e.services(&q).await)))
+        .route("/services/{name}", get(async |e: Of, name: Name| json(e.service(&name).await)))
+        .route(
+            "/services/{name}/logs",
+            get(async |e: Of, name: Name, q: Query, Extension(v)| e.service_logs(&name, &name, &q, v).await),
+        )
+        .route("/tasks", get(async |e: Of, q: Query| json(e.tasks(&q).await)))
+        .route("/tasks/{name}", get(async |e: Of, name: Name| json(e.task(&name).await)))
+        .route(
+            "/tasks/{name}/logs",
+            get(async |e: Of, name: Name, q: Query, Extension(v)| e.task_logs(&name, &q, v).await),
+        )
+        .route("/secrets", files(FileKind::Secret))
+        .route("/secrets/{name}", file(FileKind::Secret))
+        .route("/configs", files(FileKind::Config))
+        .route("/configs/{name}", file(FileKind::Config))
+        .method_not_allowed_fallback(async || read_only())
+        .fallback(async |method: Method, uri: Uri| unknown(&method, &uri))
+        .with_state(engine);
+    // A layer of a router runs after its routing, so the version is taken off by an outer one.
+    Router::new().fallback_service(routes).layer(middleware::from_fn(versioned))
+}
+
+fn files(kind: FileKind) -> MethodRouter<Engine> {
+    get(move |e: State<Engine>, q: Query| async move { json(e.files(kind, &q).await) })
+}
+
+fn file(kind: FileKind) -> MethodRouter<Engine> {
+    get(move |e: State<Engine>, name: Path<String>| async move { json(e.file(kind, &name).await) })
+}
+
+/// The names of images contain slashes.
+async fn image(engine: State<Engine>, Path(rest): Path<String>, method: Method, uri: Uri) -> Response {
+    match rest.strip_suffix("/json") {
+        Some(name) if is_read(&method) => json(engine.image(name).await),
+        Some(_) => read_only(),
+        None => unknown(&method, &uri),
+    }
+}
+
+fn json(answer: Answer<impl Serialize>) -> Response {
+    answer.map(|value| http::json(StatusCode::OK, &value)).into_response()
+}
+
+/// Takes the version off the path, and gives every answer the headers that clients look for.
+async fn versioned(mut request: Request, next: Next) -> Response {
+    let mut response = match split(request.uri()) {
+        Ok((version, uri)) => {
+            *request.uri_mut() = uri;
+            request.extensions_mut().insert(version);
+            next.run(request).await
+        }
+        Err(refusal) => refusal.into_response(),
+    };
+    let (version, server) = (Version::NEWEST.to_string(), format!("Shoal/{}", shoal_common::VERSION));
+    for (name, value) in
+        [("api-version", &*version), ("docker-experimental", "false"), ("ostype", "linux"), ("server", &server)]
+    {
+        response.headers_mut().extend(HeaderValue::from_str(value).map(|value| (HeaderName::from_static(name), value)));
+    }
+    response
+}
+
+/// The version that the client speaks, and the rest without needless slashes.
+fn split(uri: &Uri) -> Answer<(Version, Uri)> {
+    let mut words = uri.path().split('/').filter(|word| !word.is_empty()).peekable();
+    let named = words.peek().and_then(|word| word.strip_prefix('v')?.parse().ok());
+    let version = named.unwrap_or(Version::NEWEST);
+    if !(Version::OLDEST..=Version::NEWEST).contains(&version) {
+        let (age, which, limit) = match version < Version::OLDEST {
+            true => ("old", "Minimum", Version::OLDEST),
+            false => ("new", "Maximum", Version::NEWEST),
+        };
+        let message = format!("client version {version} is too {age}. {which} supported API version is {limit}");
+        return Err(Refusal::new(StatusCode::BAD_REQUEST, message));
+    }
+    let path = words.skip(named.is_some().into()).collect::<Vec<_>>().join("/");
+    let rest = format!("/{path}?{}", uri.query().unwrap_or_default()).parse::<Uri>();
+    Ok((version, rest.map_err(|wrong| Refusal::new(StatusCode::BAD_REQUEST, wrong.to_string()))?))
+}
+
+const READ_ONLY: &str = "this socket is read-only: change things with the command 'shoal'";
+
+fn is_read(method: &Method) -> bool {
+    matches!(*method, Method::GET | Method::HEAD)
+}
+
+fn read_only() -> Response {
+    ([(header::ALLOW, "GET, HEAD")], Refusal::new(StatusCode::METHOD_NOT_ALLOWED, READ_ONLY)).into_response()
+}
+
+fn unknown(method: &Method, uri: &Uri) -> Response {
+    match is_read(method) {
+        true => Refusal::new(StatusCode::NOT_FOUND, format!("Shoal does not serve {} of Docker's API", uri.path())),
+        false => Refusal::new(StatusCode::FORBIDDEN, READ_ONLY),
+    }
+    .into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use axum::body::Body;
+    use shoal_client::Client;
+    use tower::ServiceExt as _;
+
+    /// The daemon behind the router has no services, so a path that reaches a handler gives 500.
+    #[tokio::test]
+    async fn paths_lead_where_dockers_clients_expect() {
+        let (dial, incoming) = crate::access::in_process();
+        tokio::spawn(tonic::transport::Server::builder().add_routes(Default::default()).serve_with_incoming(incoming));
+        let router = router(Engine { client: Client::over(dial).await.unwrap() });
+        for (line, status) in [
+            ("GET /_ping", 500),
+            ("HEAD /v1.41/version", 200),
+            ("GET /v1.24/services", 500),
+            ("GET /v1.12/services", 400),
+            ("GET /v9.1/version", 400),
+            ("GET /containers/json?all=1", 500),
+            ("GET /containers/web/json", 500),
+            ("GET /v1.44/containers/web/logs?stdout=1", 500),
+            ("GET /containers/web/stats", 404),
+            ("GET /containers/web", 404),
+            ("POST /containers/create", 403),
+            ("DELETE /services/web", 405),
+            ("GET /tasks/web/logs", 500),
+            ("GET /nodes/web/logs", 404),
+            ("GET /images/json", 500),
+            ("GET /images/registry:5000/team/app:v2/json", 500),
+            ("GET /images/app/history", 404),
+            ("POST /images/create", 403),
+            ("GET //volumes/", 500),
+            ("GET /info/more", 404),
+            ("GET /", 404),
+        ] {
+            let (method, uri) = line.split_once(' ').unwrap();
+            let request = Request::builder().method(method).uri(uri).body(Body::empty()).unwrap();
+            let response = router.clone().oneshot(request).await.unwrap();
+            assert_eq!(response.status(), status, "{line}");
+            assert_eq!(response.headers()["api-version"], "1.44", "{line}");
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! The HTTP interface of Mesos-DNS.
+
+use axum::{
+    Router,
+    extract::State,
+    http::{Method, StatusCode, Uri},
+    response::Response,
+};
+use std::{io, net::SocketAddr, sync::Arc};
+use tokio::net::TcpListener;
+
+use crate::{http, membership::Cluster};
+
+/// Never ends.
+pub(crate) async fn serve(cluster: Arc<Cluster>, at: SocketAddr) {
+    let clients = "clients of Mesos-DNS";
+    http::serve(clients, http::listen(clients, || listen(at)).await, Router::new().fallback(page).with_state(cluster))
+        .await;
+}
+
+async fn page(State(cluster): State<Arc<Cluster>>, method: Method, uri: Uri) -> Response {
+    if method != Method::GET {
+        return http::json(StatusCode::METHOD_NOT_ALLOWED, &"only GET");
+    }
+    match cluster.guests().await {
+        Ok(guests) => {
+            let page = guests.mesos_page(uri.path());
+            http::json(StatusCode::from_u16(page.status).unwrap_or(StatusCode::OK), &page.json)
+        }
+        Err(status) => http::json(StatusCode::SERVICE_UNAVAILABLE, &status.message()),
+    }
+}
+
+fn listen(at: SocketAddr) -> io::Result<TcpListener> {
+    let listener = std::net::TcpListener::bind(at)?;
+    listener.set_nonblocking(true)?;
+    TcpListener::from_std(listener)
+}

@@ -1,0 +1,103 @@
+//! The HTTP servers of a host: for Docker and its clients, and for clients of Mesos-DNS. Each is a router of axum.
+
+pub(crate) mod docker;
+pub(crate) mod mesos;
+
+use axum::{
+    Router,
+    body::{Body, Bytes},
+    http::{StatusCode, header::CONTENT_TYPE},
+    response::{IntoResponse as _, Response},
+};
+use futures::{Stream, StreamExt as _};
+use hyper::server::conn::http1;
+use hyper_util::{
+    rt::{TokioIo, TokioTimer},
+    service::TowerToHyperService,
+};
+use serde::Serialize;
+use std::{convert::Infallible, fmt, fs, io, os::unix::fs::PermissionsExt as _, path::Path, sync::Arc, time::Duration};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::UnixListener,
+    sync::Semaphore,
+    time::sleep,
+};
+use tokio_util::net::Listener;
+
+const CONNECTIONS: usize = 256;
+const RETRY: Duration = Duration::from_secs(1);
+
+pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> Response {
+    match serde_json::to_string(value) {
+        Ok(text) => json_text(status, text),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
+}
+
+pub(crate) fn json_text(status: StatusCode, text: String) -> Response {
+    (status, [(CONTENT_TYPE, "application/json")], text).into_response()
+}
+
+/// Sends each piece as soon as it is there.
+pub(crate) fn streamed(content_type: &'static str, pieces: impl Stream<Item = Bytes> + Send + 'static) -> Response {
+    ([(CONTENT_TYPE, content_type)], Body::from_stream(pieces.map(Ok::<_, Infallible>))).into_response()
+}
+
+/// Opens a listener. Tries until that succeeds.
+pub(crate) async fn listen<L>(what: &'static str, open: impl Fn() -> io::Result<L>) -> L {
+    loop {
+        match open() {
+            Ok(listener) => return listener,
+            Err(error) => {
+                tracing::warn!(%error, "cannot listen for {what} yet");
+                sleep(RETRY).await;
+            }
+        }
+    }
+}
+
+/// Listens at a socket that only root can use. The directory may not exist yet. No request is refused while this socket
+/// replaces that of another process.
+pub(crate) fn unix(socket: &Path) -> io::Result<UnixListener> {
+    if let Some(directory) = socket.parent() {
+        fs::create_dir_all(directory)?;
+    }
+    let new = socket.with_extension("new");
+    match fs::remove_file(&new) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        Ok(()) | Err(_) => {}
+    }
+    let listener = UnixListener::bind(&new)?;
+    fs::set_permissions(&new, fs::Permissions::from_mode(0o600))?;
+    fs::rename(new, socket)?;
+    Ok(listener)
+}
+
+/// Never ends. Unlike `axum::serve`, it limits its connections, and gives up clients that send no request.
+pub(crate) async fn serve<L>(what: &'static str, mut listener: L, router: Router)
+where
+    L: Listener<Io: AsyncRead + AsyncWrite + Send + Unpin + 'static, Addr: fmt::Debug>,
+{
+    let connections = Arc::new(Semaphore::new(CONNECTIONS));
+    loop {
+        // The semaphore is never closed.
+        let Ok(connection) = Arc::clone(&connections).acquire_owned().await else { return };
+        let stream = match listener.accept().await {
+            Ok((stream, _)) => stream,
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection of {what}");
+                sleep(RETRY).await;
+                continue;
+            }
+        };
+        let service = TowerToHyperService::new(router.clone());
+        shoal_rt::tasks::detached(what, async move {
+            let _connection = connection;
+            let served = http1::Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), service);
+            if let Err(error) = served.with_upgrades().await {
+                tracing::debug!(%error, "lost a connection of {what}");
+            }
+        });
+    }
+}

@@ -1,0 +1,304 @@
+//! The local socket's API for this host itself: membership, status and images.
+
+use futures::{Stream, StreamExt as _};
+use ipnet::Ipv4Net;
+use shoal_agent::created_ms;
+use shoal_common::{Invalid, UnlockKey, node::Availability, service::Placement};
+use shoal_image::{Credentials, Login};
+use shoal_manager::{Encryption, membership::backup};
+use shoal_proto::pb::{self, local_node_server::LocalNode, node_disk_server::NodeDisk as _};
+use shoal_rt::{JoinToken, tasks};
+use shoal_runtime::{ContainerState, Error, Image, Images};
+use std::{io, pin::Pin, sync::Arc, time::Duration};
+use tokio::sync::oneshot;
+use tokio_util::io::{StreamReader, SyncIoBridge};
+use tonic::{Code, Request, Response, Status, Streaming};
+
+use crate::membership::{Cluster, Init, Initialised};
+
+pub(crate) struct Local {
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) build: &'static str,
+}
+
+impl Local {
+    fn images(&self) -> &Images {
+        self.cluster.host().runtime().images()
+    }
+
+    fn disk(&self) -> crate::disk::Service {
+        crate::disk::Service(self.cluster.disk().clone())
+    }
+}
+
+fn invalid(field: &'static str, value: impl std::fmt::Display, expected: &'static str) -> Status {
+    Status::invalid_argument(Invalid::new(field, value, expected).to_string())
+}
+
+fn availability(text: &str) -> Result<Availability, Status> {
+    if text.is_empty() {
+        return Ok(Availability::Active);
+    }
+    text.parse().map_err(|e: Invalid| Status::invalid_argument(e.to_string()))
+}
+
+/// Runs a change to its end, even if the client disconnects.
+pub(super) async fn whole<T: Send + 'static>(
+    change: impl Future<Output = Result<T, Status>> + Send + 'static,
+) -> Result<T, Status> {
+    let (done, answer) = oneshot::channel();
+    // The client may have gone, so an error is ignored.
+    tasks::detached("a change that a user of this host has requested", async move { drop(done.send(change.await)) });
+    answer.await.unwrap_or_else(|_| Err(Status::internal("internal error: see the daemon's log")))
+}
+
+#[tonic::async_trait]
+impl LocalNode for Local {
+    async fn init(&self, request: Request<pb::InitRequest>) -> Result<Response<pb::InitReply>, Status> {
+        let r = request.into_inner();
+        let mut address_pools = Vec::new();
+        for pool in &r.default_addr_pools {
+            let pool: Ipv4Net =
+                pool.parse().map_err(|_| invalid("default-addr-pool", pool, "an IPv4 subnet, like 10.0.0.0/8"))?;
+            address_pools.push(pool);
+        }
+        if address_pools.is_empty() {
+            address_pools.push(Ipv4Net::new_assert([10, 0, 0, 0].into(), 8));
+        }
+        let subnet_prefix_len = match r.default_addr_pool_mask_length {
+            0 => 24,
+            n => u8::try_from(n).map_err(|_| invalid("default-addr-pool-mask-length", n, "8 to 29"))?,
+        };
+        let data_path_port = match r.data_path_port {
+            0 => None,
+            n => Some(u16::try_from(n).map_err(|_| invalid("data-path-port", n, "1024 to 49151"))?),
+        };
+        let key_life = match r.key_life_ms {
+            0 => Encryption::default().key_life,
+            n => Duration::from_millis(n),
+        };
+        let init = Init {
+            encryption: Encryption { by_default: r.encrypted, key_life },
+            advertise_addr: r.advertise_addr,
+            address_pools,
+            subnet_prefix_len,
+            data_path_port,
+            availability: availability(&r.availability)?,
+        };
+        let cluster = Arc::clone(&self.cluster);
+        let done = whole(async move { cluster.init(init).await }).await?;
+        Ok(Response::new(initialised(&done)))
+    }
+
+    async fn continue_alone(
+        &self,
+        request: Request<pb::ContinueAloneRequest>,
+    ) -> Result<Response<pb::ContinueAloneReply>, Status> {
+        let advertise_addr = request.into_inner().advertise_addr;
+        let cluster = Arc::clone(&self.cluster);
+        let done = whole(async move { cluster.continue_alone(&advertise_addr).await }).await?;
+        let manager = Some(initialised(&done.manager));
+        Ok(Response::new(pb::ContinueAloneReply { manager, workers: done.workers, removed: done.removed }))
+    }
+
+    async fn restore(
+        &self,
+        request: Request<Streaming<pb::RestoreRequest>>,
+    ) -> Result<Response<pb::InitReply>, Status> {
+        let mut pieces = request.into_inner();
+        let first = pieces.message().await?.unwrap_or_default();
+        let availability = availability(&first.availability)?;
+        let rest = pieces.map(|piece| piece.map(|p| Bytes::from(p.data)).map_err(io::Error::other));
+        let all = futures::stream::iter([Ok(Bytes::from(first.data))]).chain(rest);
+        let from = SyncIoBridge::new(StreamReader::new(Box::pin(all)));
+        let backup = tokio::task::spawn_blocking(move || backup::read(from)).await;
+        let backup = backup.map_err(|e| Status::internal(e.to_string()))?;
+        let backup = backup.map_err(|e| Status::invalid_argument(format!("cannot restore the backup: {e}")))?;
+        let cluster = Arc::clone(&self.cluster);
+        let restoring = async move { cluster.restore(backup, &first.advertise_addr, availability).await };
+        Ok(Response::new(initialised(&whole(restoring).await?)))
+    }
+
+    async fn join_cluster(
+        &self,
+        request: Request<pb::JoinClusterRequest>,
+    ) -> Result<Response<pb::JoinClusterReply>, Status> {
+        let r = request.into_inner();
+        let token: JoinToken = r.token.parse().map_err(|e: Invalid| Status::invalid_argument(e.to_string()))?;
+        let wanted = availability(&r.availability)?;
+        let cluster = Arc::clone(&self.cluster);
+        let joined = whole(async move { cluster.join(&token, &r.remote, &r.advertise_addr, wanted).await });
+        let (node, role) = joined.await?;
+        Ok(Response::new(pb::JoinClusterReply { node: node.0, role: pb::Role::from(role).into() }))
+    }
+
+    async fn leave(&self, request: Request<pb::LeaveRequest>) -> Result<Response<pb::LeaveReply>, Status> {
+        let cluster = Arc::clone(&self.cluster);
+        whole(async move { cluster.leave(request.into_inner().force).await }).await?;
+        Ok(Response::new(pb::LeaveReply {}))
+    }
+
+    async fn unlock(&self, request: Request<pb::UnlockRequest>) -> Result<Response<pb::UnlockReply>, Status> {
+        let key: UnlockKey =
+            request.into_inner().key.parse().map_err(|e: Invalid| Status::invalid_argument(e.to_string()))?;
+        self.cluster.unlock(key).await?;
+        Ok(Response::new(pb::UnlockReply {}))
+    }
+
+    async fn status(&self, _: Request<pb::StatusRequest>) -> Result<Response<pb::StatusReply>, Status> {
+        let containers = self.cluster.host().runtime().list();
+        let running = containers.iter().filter(|c| matches!(c.state, ContainerState::Running { .. })).count();
+        let images = self.images().ls().await.map_err(refused)?.len();
+        let hostname = nix::unistd::gethostname().map_or_else(|_| String::new(), |h| h.to_string_lossy().into_owned());
+        let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
+        let mut reply = pb::StatusReply {
+            version: shoal_common::VERSION.to_owned(),
+            build: self.build.to_owned(),
+            level: shoal_common::Level::KNOWN.0,
+            hostname,
+            state: "inactive".to_owned(),
+            data_dir: self.cluster.config().data_dir.display().to_string(),
+            containers_running: count(running),
+            containers: count(containers.len()),
+            images: count(images),
+            ..pb::StatusReply::default()
+        };
+        if let Some(standing) = self.cluster.standing().await {
+            let agent = standing.agent;
+            let fault = self.cluster.handle().fault();
+            (reply.state, reply.message) = if let Some(fault) = fault {
+                ("active".to_owned(), fault.why)
+            } else if agent.removed {
+                ("error".to_owned(), crate::membership::REMOVED.to_owned())
+            } else {
+                ("active".to_owned(), agent.memory.unwrap_or_default())
+            };
+            reply.node = standing.node.0;
+            reply.role = pb::Role::from(standing.role).into();
+            reply.advertise_addr = standing.control_addr.to_string();
+            reply.generation = agent.generation.0;
+            reply.converged_generation = agent.converged_generation.0;
+            reply.connected = agent.connected;
+            reply.waiting_tasks = agent.waiting_tasks;
+            reply.unconnected = agent.unconnected;
+            reply.failed_operations = agent.failed_operations;
+            reply.certificate_expires_ms = standing.expires.0;
+            reply.conditions = agent.conditions.into_iter().map(Into::into).collect();
+            reply.warning = self.cluster.warning();
+        } else if let Some(fault) = self.cluster.handle().fault() {
+            (reply.state, reply.message) = ("error".to_owned(), fault.why);
+        }
+        Ok(Response::new(reply))
+    }
+
+    async fn pull_image(&self, request: Request<pb::PullImageRequest>) -> Result<Response<pb::ImageReply>, Status> {
+        let reference = request.into_inner().reference;
+        let image = self.images().pull(&reference).await.map_err(refused)?;
+        Ok(Response::new(pb::ImageReply { image: Some(shown(&image, vec![reference])) }))
+    }
+
+    async fn get_pull_progress(
+        &self,
+        request: Request<pb::PullImageRequest>,
+    ) -> Result<Response<pb::PullProgress>, Status> {
+        let progress = self.images().progress(&request.into_inner().reference).unwrap_or_default();
+        Ok(Response::new(pb::PullProgress { done_bytes: progress.done_bytes, total_bytes: progress.total_bytes }))
+    }
+
+    async fn load_image(
+        &self,
+        request: Request<Streaming<pb::ImageChunk>>,
+    ) -> Result<Response<pb::ListImagesReply>, Status> {
+        self.disk().load_image(request).await
+    }
+
+    async fn import_image(
+        &self,
+        request: Request<Streaming<pb::ImageChunk>>,
+    ) -> Result<Response<pb::ImageReply>, Status> {
+        let mut chunks = request.into_inner();
+        let first = chunks.message().await?.unwrap_or_default();
+        let options = first.import.ok_or_else(|| invalid("import", "nothing", "options in the first piece"))?;
+        let archive = SyncIoBridge::new(StreamReader::new(pieces(chunks, Some(first.data))));
+        let reference = options.reference;
+        let image = self.images().import(archive, &reference, options.changes).await.map_err(refused)?;
+        Ok(Response::new(pb::ImageReply { image: Some(shown(&image, vec![reference])) }))
+    }
+
+    async fn list_images(
+        &self,
+        request: Request<pb::ListImagesRequest>,
+    ) -> Result<Response<pb::ListImagesReply>, Status> {
+        self.disk().list_images(request).await
+    }
+
+    async fn pin_image(&self, request: Request<pb::PinImageRequest>) -> Result<Response<pb::PinImageReply>, Status> {
+        let pinned = self.images().pinned(&request.into_inner().reference).await.map_err(refused)?;
+        // Without a digest it was loaded, and other hosts may have loaded it for their own platforms.
+        let platforms = pinned.platforms.iter().filter(|_| pinned.reference.contains('@'));
+        let platforms = platforms.take(Placement::MOST_PLATFORMS).map(ToString::to_string).collect();
+        Ok(Response::new(pb::PinImageReply { reference: pinned.reference, platforms }))
+    }
+
+    async fn check_login(
+        &self,
+        request: Request<pb::CheckLoginRequest>,
+    ) -> Result<Response<pb::CheckLoginReply>, Status> {
+        let pb::CheckLoginRequest { registry, username, password, helper } = request.into_inner();
+        let credentials = match helper.is_empty() {
+            true => Credentials::Login(Login { username, password }),
+            false => Credentials::Helper { helper },
+        };
+        let login = credentials.login(&registry).await.map_err(refused)?;
+        self.images().check_login(&registry, login).await.map_err(refused)?;
+        Ok(Response::new(pb::CheckLoginReply {}))
+    }
+
+    async fn remove_image(
+        &self,
+        request: Request<pb::RemoveImageRequest>,
+    ) -> Result<Response<pb::RemoveImageReply>, Status> {
+        self.disk().remove_image(request).await
+    }
+}
+
+fn initialised(done: &Initialised) -> pb::InitReply {
+    pb::InitReply {
+        node: done.node.0,
+        worker_token: done.worker_token.to_string(),
+        manager_token: done.manager_token.to_string(),
+        manager_addr: done.control_addr.to_string(),
+    }
+}
+
+type Bytes = tonic::codegen::Bytes;
+
+/// The bytes of an archive that arrives in chunks.
+pub(super) fn pieces(
+    chunks: Streaming<pb::ImageChunk>,
+    first: Option<Vec<u8>>,
+) -> Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>> {
+    let first = futures::stream::iter(first.map(|data| Ok(Bytes::from(data))));
+    let rest = chunks.map(|chunk| chunk.map(|c| Bytes::from(c.data)).map_err(io::Error::other));
+    Box::pin(first.chain(rest))
+}
+
+pub(super) fn shown(image: &Image, references: Vec<String>) -> pb::Image {
+    pb::Image {
+        id: image.id.clone(),
+        references,
+        size_bytes: 0,
+        created_ms: created_ms(image.config.created.as_deref()),
+    }
+}
+
+pub(super) fn refused(error: impl Into<Error>) -> Status {
+    let error = error.into();
+    let code = match &error {
+        Error::Image(shoal_image::Error::Reference(_)) | Error::VolumeName(_) => Code::InvalidArgument,
+        Error::VolumeExists(_) => Code::AlreadyExists,
+        Error::Image(shoal_image::Error::NoSuchImage(_)) | Error::NoSuchVolume(_) => Code::NotFound,
+        _ => Code::FailedPrecondition,
+    };
+    Status::new(code, format!("{:#}", anyhow::Error::new(error)))
+}

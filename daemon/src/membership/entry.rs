@@ -1,0 +1,115 @@
+//! `shoal join`.
+
+use shoal_common::{
+    NodeId,
+    node::{Availability, Role},
+};
+use shoal_proto::pb::{self, certificate_authority_client::CertificateAuthorityClient};
+use shoal_rt::{Credentials, Identity, JoinToken, connect::root_cause, token::CaDigest};
+use tonic::Status;
+
+use super::{
+    Cluster, JOIN_LIMIT, REACHED_LIMIT,
+    departure::withdraw,
+    failed,
+    joined::{Joined, Stage},
+    joining,
+    role::remove_dir,
+};
+use crate::dial::{resolve, understood};
+
+impl Cluster {
+    pub(crate) async fn join(
+        &self,
+        token: &JoinToken,
+        remote: &str,
+        advertise_addr: &str,
+        wanted: Availability,
+    ) -> Result<(NodeId, Role), Status> {
+        let mut active = self.active.lock().await;
+        self.not_yet_in(active.as_ref())?;
+        let manager = resolve(remote).await?;
+        let control_addr = self.control_addr(advertise_addr, Some(manager)).await?;
+        let listener = self.listen()?;
+        let description = self.describe(control_addr).await.map_err(failed)?;
+        let (key, signing_request_der) = joining::key(&self.config.joining(), token).map_err(failed)?;
+        let request = pb::JoinRequest {
+            secret: token.secret.clone(),
+            signing_request_der,
+            description: Some(description.clone().into()),
+            availability: pb::Availability::from(wanted).into(),
+        };
+        // Name the remote host: its message may say "this host" and mean itself.
+        let refuses = |status: Status| Status::new(status.code(), format!("{remote} refuses: {}", status.message()));
+        let asked = async {
+            let channel = shoal_rt::connect::connect_joiner(manager, token.ca).await.map_err(|e| {
+                let why = root_cause(&e);
+                Status::unavailable(if why.contains(shoal_rt::tls::WRONG_CA) {
+                    format!("{remote} is not a manager of the token's cluster: {}", shoal_rt::tls::WRONG_CA)
+                } else {
+                    format!("cannot reach a manager at {}: {why}", understood(remote, manager))
+                })
+            })?;
+            CertificateAuthorityClient::new(channel).join(request).await.map_err(refuses)
+        };
+        let reply = tokio::time::timeout(JOIN_LIMIT, asked)
+            .await
+            .map_err(|_| {
+                Status::deadline_exceeded(format!(
+                    "{} did not answer within {JOIN_LIMIT:?}",
+                    understood(remote, manager)
+                ))
+            })??
+            .into_inner();
+
+        let managers = shoal_proto::convert::managers(&reply.managers)
+            .map_err(|e| Status::internal(format!("cannot parse the answer of {remote}: {e}")))?;
+        let identity = Identity::new(key, reply.certificate_der, reply.ca_der).map_err(failed)?;
+        if CaDigest::of(&identity.ca) != token.ca {
+            return Err(Status::unavailable(format!("{remote} answers with the certificate of another CA")));
+        }
+        let joined = Joined { control_addr, managers, seated: None, stage: Stage::Entering };
+        self.host.forget_memory().map_err(failed)?;
+        remove_dir(&self.config.raft_dir()).map_err(failed)?;
+        joined.store(&self.config.joined()).map_err(failed)?;
+        identity.store(&self.config.identity()).map_err(failed)?;
+        let joined = self.entered(joined).map_err(failed)?;
+        let who = (identity.node, identity.role);
+        let present = self.activate(Credentials::new(identity), joined, description, listener, None);
+        if who.1 == Role::Manager && !self.is_heard().await {
+            let (credentials, agent) = (present.credentials.clone(), present.agent.clone());
+            let seated = self.handle.manager();
+            present.end().await;
+            // Now nobody can reach it any more. If the leader just has, this host may be a voter that the others need.
+            if seated.is_ok_and(|manager| manager.consensus.leadership().borrow().has_members()) {
+                *active = Some(self.again(credentials).await.map_err(failed)?);
+                return Ok(who);
+            }
+            // Leave again. A manager that the others cannot reach would count for the quorum and never vote.
+            withdraw(&credentials, &agent).await;
+            self.clear().await.map_err(|why| failed(anyhow::Error::msg(why)))?;
+            return Err(Status::unavailable(format!(
+                "no manager has reached this host at {control_addr} within {} s, so it has left the cluster again: open \
+                 that port to all managers, or name another address with --advertise-addr",
+                REACHED_LIMIT.as_secs()
+            )));
+        }
+        *active = Some(present);
+        Ok(who)
+    }
+
+    /// Waits until the leader has reached this new manager. Only the leader can write the first entry of its log.
+    async fn is_heard(&self) -> bool {
+        let heard = async {
+            let mut slot = self.slot.subscribe();
+            let seated = slot.wait_for(Option::is_some).await.ok().and_then(|slot| slot.clone());
+            let Some(manager) = seated else { return };
+            let mut leadership = manager.consensus.leadership();
+            // An error means that the Raft member has ended: the leader cannot reach it any more.
+            if leadership.wait_for(|known| known.has_members()).await.is_err() {
+                std::future::pending().await
+            }
+        };
+        tokio::time::timeout(REACHED_LIMIT, heard).await.is_ok()
+    }
+}

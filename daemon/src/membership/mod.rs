@@ -1,0 +1,492 @@
+//! This host's membership in a cluster. `init`, `join` and `leave` change it, one at a time.
+
+mod active;
+mod departure;
+mod entry;
+mod joined;
+mod joining;
+mod recovery;
+mod role;
+mod unlock;
+
+use anyhow::Context;
+use shoal_agent::{Disk, Guests, Host};
+use shoal_common::{
+    Invalid, NodeId, Timestamp,
+    node::{Availability, NodeDescription, Role},
+};
+use shoal_manager::{Encryption, Fault, Heard, Level, Manager, ManagerHandle, NO_CLUSTER, membership::bootstrap};
+use shoal_proto::pb::{self};
+use shoal_rt::{
+    Credentials, Fatal, Identity, JoinToken,
+    apart::{self, Threads},
+    durable, incoming,
+};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
+    time::Duration,
+};
+use tokio::{
+    net::TcpListener,
+    sync::{Mutex, watch},
+};
+use tonic::{Status, transport::Channel};
+
+use crate::{
+    config::Config,
+    dial::{line, line_to},
+    membership::{
+        joined::{Joined, Stage},
+        role::remove_dir,
+    },
+};
+use active::Active;
+use departure::depart;
+
+/// Joining takes a round of Raft on the manager's side.
+const JOIN_LIMIT: Duration = Duration::from_secs(15);
+
+/// How long the leader may take to reach a new manager. Long enough for an election.
+const REACHED_LIMIT: Duration = Duration::from_secs(15);
+
+/// How long the local socket waits for a manager to open its log, before it answers that this host is not a manager.
+const OPEN_LIMIT: Duration = Duration::from_secs(10);
+
+/// How long the other managers may take to demote a manager that leaves.
+const STEP_DOWN_LIMIT: Duration = Duration::from_secs(15);
+/// The answer to calls on a host that was removed from its cluster.
+pub(crate) const REMOVED: &str = "this host was removed from its cluster: run shoal leave";
+
+pub(crate) struct Cluster {
+    config: Config,
+    host: Host,
+    disk: Disk,
+    slot: watch::Sender<Option<Manager>>,
+    handle: ManagerHandle,
+    heard: Heard,
+    fatal: Fatal,
+    threads: Threads,
+    active: Mutex<Option<Active>>,
+}
+
+/// The parsed arguments of `shoal init`.
+pub(crate) struct Init {
+    pub(crate) advertise_addr: String,
+    pub(crate) address_pools: Vec<ipnet::Ipv4Net>,
+    pub(crate) subnet_prefix_len: u8,
+    pub(crate) data_path_port: Option<u16>,
+    pub(crate) encryption: Encryption,
+    pub(crate) availability: Availability,
+}
+
+pub(crate) struct Initialised {
+    pub(crate) node: NodeId,
+    pub(crate) worker_token: JoinToken,
+    pub(crate) manager_token: JoinToken,
+    pub(crate) control_addr: SocketAddr,
+}
+
+/// The cluster part of `shoal info`.
+pub(crate) struct Standing {
+    pub(crate) node: NodeId,
+    pub(crate) role: Role,
+    pub(crate) control_addr: SocketAddr,
+    pub(crate) expires: Timestamp,
+    pub(crate) agent: shoal_agent::AgentStatus,
+}
+
+impl Cluster {
+    pub(crate) fn new(config: Config, host: Host, fatal: Fatal, threads: Threads) -> Self {
+        let (slot, handle) = shoal_manager::handle();
+        let (heard, active) = (Heard::default(), Mutex::new(None));
+        let joined = config.joined();
+        let disk = Disk::new(host.clone(), config.image_marks, move || joined.try_exists().unwrap_or(true));
+        Self { config, host, disk, slot, handle, heard, fatal, threads, active }
+    }
+
+    pub(crate) fn handle(&self) -> ManagerHandle {
+        self.handle.clone()
+    }
+
+    pub(crate) fn host(&self) -> &Host {
+        &self.host
+    }
+
+    pub(crate) fn disk(&self) -> &Disk {
+        &self.disk
+    }
+
+    pub(crate) fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// Waits until a manager has read its log, for at most [`OPEN_LIMIT`]. Calls that need a manager wait until then
+    /// too.
+    pub(crate) async fn settle(&self, role: Option<Role>) {
+        if role == Some(Role::Manager) {
+            let _ = tokio::time::timeout(OPEN_LIMIT, self.handle.settled()).await;
+        }
+        self.handle.set_known();
+    }
+
+    /// Restores the membership at a start of the daemon. Returns the host's role, or `None` if it is in no cluster.
+    pub(crate) async fn resume(&self) -> anyhow::Result<Option<Role>> {
+        let mut active = self.active.lock().await;
+        let identity = Identity::load(&self.config.identity()).context("cannot read this host's identity")?;
+        let path = self.config.joined();
+        let joined = Joined::find(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        let begun = joined.as_ref().is_some_and(|joined| joined.stage != Stage::Member);
+        let (identity, joined) = match (identity, joined) {
+            (Some(identity), Some(joined)) if joined.stage != Stage::Leaving => {
+                (identity, self.entered(joined).context("cannot record that this host is in its cluster")?)
+            }
+            (Some(_), Some(_)) => {
+                self.clear().await.map_err(anyhow::Error::msg)?;
+                return Ok(None);
+            }
+            (Some(_), None) => {
+                anyhow::bail!("{} is missing, but this host has an identity: restore the file", path.display())
+            }
+            // Files that a crash left in the middle of `init`, `join` or `leave`. Nothing else needs them.
+            (None, joined) if begun || (joined.is_none() && !self.config.raft_dir().exists()) => {
+                if let Err(error) = self.clear().await {
+                    tracing::warn!(error, "cannot remove everything that an earlier cluster left on this host");
+                }
+                return Ok(None);
+            }
+            (None, _) => {
+                // A file system may not be mounted yet, or somebody may have moved a file. The rest may be the only
+                // copy of the cluster's state, so do not touch it.
+                let why = format!(
+                    "E-IDENTITY-MISSING: {} is missing, but this host is in a cluster, because {} or {} exists. Nothing \
+                     was changed. To recover, restore the file and restart the daemon. To give this host up instead, \
+                     run 'shoal leave --force'",
+                    self.config.identity().display(),
+                    path.display(),
+                    self.config.raft_dir().display(),
+                );
+                tracing::error!(why, "this host has lost its identity");
+                self.handle.set_fault(Some(Fault { why, lasting: true }));
+                return Ok(None);
+            }
+        };
+        let listener = incoming::listen(self.config.listen_addr)?;
+        let (joined, description) = self.located(joined).await?;
+        let role = identity.role;
+        *active = Some(self.activate(Credentials::new(identity), joined, description, listener, None));
+        Ok(Some(role))
+    }
+
+    pub(crate) async fn standing(&self) -> Option<Standing> {
+        self.active.lock().await.as_ref().map(|active| {
+            let identity = active.credentials.current();
+            Standing {
+                node: identity.node,
+                role: identity.role,
+                control_addr: active.control_addr,
+                expires: identity.expires,
+                agent: active.agent.status(),
+            }
+        })
+    }
+
+    pub(crate) async fn init(&self, init: Init) -> Result<Initialised, Status> {
+        let mut active = self.active.lock().await;
+        self.not_yet_in(active.as_ref())?;
+        let control_addr = self.control_addr(&init.advertise_addr, None).await?;
+        let description = self.describe(control_addr).await.map_err(failed)?;
+        let founding = bootstrap::Founding {
+            incarnation: bootstrap::new_incarnation(),
+            description: description.clone(),
+            address_pools: init.address_pools,
+            subnet_prefix_len: init.subnet_prefix_len,
+            data_path_port: init.data_path_port.unwrap_or(self.config.data_path_port),
+            encryption: init.encryption,
+            availability: init.availability,
+        };
+        let incarnation = founding.incarnation.clone();
+        let dir = self.config.raft_dir();
+        let founded = async move { bootstrap::found(&dir, founding).await };
+        self.enter_first(&mut active, bootstrap::FIRST, description, incarnation, founded).await
+    }
+
+    /// Makes this host the first manager of a cluster, which `founded` creates in the directory of the log.
+    async fn enter_first(
+        &self,
+        active: &mut Option<Active>,
+        first: NodeId,
+        description: NodeDescription,
+        incarnation: String,
+        founded: impl Future<Output = Result<bootstrap::Founded, bootstrap::Error>> + Send + 'static,
+    ) -> Result<Initialised, Status> {
+        let control_addr = description.control_addr;
+        let listener = self.listen()?;
+        remove_dir(&self.config.raft_dir()).map_err(failed)?;
+        self.host.forget_memory().map_err(failed)?;
+        let joined = Joined {
+            control_addr,
+            managers: BTreeMap::from([(first, control_addr)]),
+            seated: Some(incarnation),
+            stage: Stage::Entering,
+        };
+        joined.store(&self.config.joined()).map_err(failed)?;
+        let founded = apart::on(&self.threads.raft, founded).await.map_err(|error| {
+            // Remove what the failed attempt has written.
+            let _ = remove_dir(&self.config.raft_dir());
+            let _ = durable::remove(&self.config.joined());
+            Status::from(error)
+        })?;
+        let identity = founded.manager.credentials.current();
+        let node = identity.node;
+        identity.store(&self.config.identity()).map_err(failed)?;
+        let joined = self.entered(joined).map_err(failed)?;
+        let credentials = founded.manager.credentials.clone();
+        *active = Some(self.activate(credentials, joined, description, listener, Some(founded.manager)));
+        // The next command may need this manager.
+        self.handle.settled().await;
+        Ok(Initialised { node, worker_token: founded.worker_token, manager_token: founded.manager_token, control_addr })
+    }
+
+    pub(crate) async fn leave(&self, force: bool) -> Result<(), Status> {
+        let (credentials, agent) = {
+            let active = self.active.lock().await;
+            let Some(present) = active.as_ref() else {
+                return match self.handle.fault() {
+                    None => Err(Status::failed_precondition("this host is in no cluster")),
+                    Some(fault) if !force => Err(Status::failed_precondition(fault.why)),
+                    Some(_) => self.give_up().await,
+                };
+            };
+            (present.credentials.clone(), present.agent.clone())
+        };
+        let identity = credentials.current();
+        let removed = agent.status().removed;
+        if identity.role == Role::Manager && !force && !removed {
+            return Err(Status::failed_precondition(format!(
+                "this host is a manager: demote it first (shoal node demote {}), or leave with --force, which demotes \
+                 it if there is a quorum",
+                identity.node
+            )));
+        }
+        if !removed && !force {
+            self.host().check_unclaimed().map_err(Status::failed_precondition)?;
+        }
+        if !removed {
+            if let Ok(manager) = self.handle.manager()
+                && manager.may_step_down().await?
+            {
+                self.step_down(&manager, &credentials).await;
+            }
+            depart(&credentials, &agent).await;
+        }
+        let mut active = self.active.lock().await;
+        match active.take_if(|present| present.credentials.current().node == identity.node) {
+            Some(present) => present.end().await,
+            // Another call has completed the leave in the meantime.
+            None => return Ok(()),
+        }
+        self.clear().await.map_err(|why| failed(anyhow::Error::msg(why)))
+    }
+
+    /// Demotes this manager before it leaves. A manager that just disappears stays a voter: with two managers, the other
+    /// one would never have a majority again.
+    async fn step_down(&self, manager: &Manager, credentials: &Credentials) {
+        let stepped = async {
+            manager.step_down().await?;
+            // The certificate changes to a worker's once the other managers have removed this one from Raft.
+            let mut now = credentials.changes();
+            now.wait_for(|identity| identity.role == Role::Worker).await.map(drop).map_err(|e| e.to_string())
+        };
+        let why = match tokio::time::timeout(STEP_DOWN_LIMIT, stepped).await {
+            Ok(Ok(())) => return,
+            Ok(Err(why)) => why,
+            Err(_) => format!("timed out after {STEP_DOWN_LIMIT:?}"),
+        };
+        tracing::warn!(why, "this manager leaves, but the others have not demoted it");
+    }
+
+    /// Removes everything that makes this host a member. After a crash, the next start of the daemon continues with it.
+    async fn clear(&self) -> Result<(), String> {
+        let text = |e: &dyn std::fmt::Display| format!("{e:#}");
+        if let Some(joined) = Joined::find(&self.config.joined()).map_err(|e| text(&e))? {
+            let leaving = Joined { stage: Stage::Leaving, seated: None, ..joined };
+            leaving.store(&self.config.joined()).map_err(|e| text(&e))?;
+        }
+        self.handle.set_member(false);
+        // Remove the identity first. A crash after it leaves a host in no cluster, not a second copy of a node.
+        durable::remove(&self.config.identity()).map_err(|e| text(&e))?;
+        remove_dir(&self.config.raft_dir()).map_err(|e| text(&e))?;
+        self.host.clear().await.map_err(|e| text(&e))?;
+        durable::remove(&self.config.joined()).map_err(|e| text(&e))?;
+        // It was about the log that is gone.
+        self.handle.set_fault(None);
+        Ok(())
+    }
+
+    /// For a host without its identity: removes its membership, and moves its log aside.
+    async fn give_up(&self) -> Result<(), Status> {
+        let dir = self.config.raft_dir();
+        if dir.exists() {
+            let aside = durable::set_aside(&dir).map_err(failed)?;
+            tracing::warn!(kept = %aside.display(), "moved this host's Raft log aside");
+        }
+        self.clear().await.map_err(|why| failed(anyhow::Error::msg(why)))
+    }
+
+    /// Marks the membership as complete once the identity is stored. Without this, a host that loses its identity later
+    /// would delete its log, and a host that leaves would join again as the node that has left.
+    fn entered(&self, mut joined: Joined) -> std::io::Result<Joined> {
+        if joined.stage == Stage::Entering {
+            joined.stage = Stage::Member;
+            joined.store(&self.config.joined())?;
+        }
+        joining::forget(&self.config.joining());
+        Ok(joined)
+    }
+
+    fn not_yet_in(&self, active: Option<&Active>) -> Result<(), Status> {
+        match (active, self.handle.fault()) {
+            (None, None) => Ok(()),
+            (None, Some(fault)) => Err(Status::failed_precondition(fault.why)),
+            (Some(active), _) => Err(Status::failed_precondition(format!(
+                "this host is in a cluster already, as {}: run 'shoal leave' first, on a manager with --force",
+                active.credentials.current().node
+            ))),
+        }
+    }
+
+    /// A connection to any manager, with this host's certificate.
+    pub(crate) async fn to_a_manager(&self) -> Result<Channel, Status> {
+        let (credentials, managers) = {
+            let active = self.active.lock().await;
+            let Some(active) = active.as_ref() else {
+                return Err(Status::failed_precondition(NO_CLUSTER));
+            };
+            if active.agent.status().removed {
+                return Err(Status::failed_precondition(REMOVED));
+            }
+            (active.credentials.clone(), active.agent.managers())
+        };
+        line(&credentials, managers).await
+    }
+
+    /// What somebody should know of this manager before it becomes a fault, or an empty text.
+    pub(crate) fn warning(&self) -> String {
+        let Ok(manager) = self.handle.manager() else { return String::new() };
+        if !manager.consensus.is_led() {
+            let applied = manager.consensus.state().borrow().applied;
+            return format!(
+                "the managers have no quorum, because most of them do not answer; this one knows the log up to entry \
+                 {applied}. Start the others again. If they are gone for good: shoal init --force-new-cluster"
+            );
+        }
+        let dir = self.config.raft_dir();
+        match manager.consensus.space() {
+            Level::Low(percent) => {
+                format!("the disk of the managers' log is {percent} % full: free some space below {}", dir.display())
+            }
+            Level::Full => format!(
+                "E-DISK-FULL: the disk of the managers' log is full, and this manager does not lead: free some space below {}",
+                dir.display()
+            ),
+            Level::Enough => String::new(),
+        }
+    }
+
+    /// The containers of other runtimes on this host.
+    pub(crate) async fn guests(&self) -> Result<Guests, Status> {
+        let active = self.active.lock().await;
+        active.as_ref().map(|active| active.agent.guests()).ok_or_else(|| Status::failed_precondition(NO_CLUSTER))
+    }
+
+    /// The containers of this host, from its own records.
+    pub(crate) async fn own_containers(&self) -> Option<pb::ListContainersReply> {
+        self.active.lock().await.as_ref()?.agent.containers()
+    }
+
+    /// A connection to another host, with this manager's certificate. `None` if `node` is this host.
+    pub(crate) async fn to_node(&self, node: NodeId) -> Result<Option<Channel>, Status> {
+        if self.standing().await.is_some_and(|standing| standing.node == node) {
+            return Ok(None);
+        }
+        let manager = self.handle.manager()?;
+        let addr = manager.consensus.state().borrow().nodes.get(&node).map(|n| n.description.control_addr);
+        let addr = addr.ok_or_else(|| Status::not_found(format!("there is no {node}")))?;
+        let why = |why| Status::unavailable(format!("{node} cannot be reached: {why}"));
+        line_to(&manager.credentials, node, addr).await.map(Some).map_err(why)
+    }
+
+    /// Ends the membership's tasks for a stop of the daemon. Containers and their networks keep running.
+    pub(crate) async fn end(&self) {
+        if let Some(active) = self.active.lock().await.take() {
+            active.end().await;
+        }
+    }
+
+    async fn describe(&self, control_addr: SocketAddr) -> anyhow::Result<NodeDescription> {
+        let hostname = nix::unistd::gethostname().context("cannot read the host's name")?;
+        let described = self.host.describe(hostname.to_string_lossy().into_owned(), control_addr, control_addr.ip());
+        let (default_bridge, generic) = (self.config.default_bridge.clone(), self.config.generic.clone());
+        Ok(NodeDescription { default_bridge, generic, ..described.await? })
+    }
+
+    /// Describes this host, which is in a cluster. If it does not have its address any more, takes the configured one. It
+    /// takes no other by itself: links may still come up, and there may be several.
+    async fn located(&self, mut joined: Joined) -> anyhow::Result<(Joined, NodeDescription)> {
+        let before = joined.control_addr;
+        let gone = match self.describe(before).await {
+            Ok(description) => return Ok((joined, description)),
+            Err(gone) => gone,
+        };
+        let Some(ip) = self.config.advertise_addr.filter(|ip| *ip != before.ip()) else {
+            return Err(
+                gone.context("if the address of this host has changed, set advertise-addr in its configuration")
+            );
+        };
+        joined.control_addr.set_ip(ip);
+        let description = self.describe(joined.control_addr).await?;
+        joined.store(&self.config.joined()).context("cannot record the new address")?;
+        tracing::warn!(%before, now = %joined.control_addr, "the address of this host has changed");
+        Ok((joined, description))
+    }
+
+    fn listen(&self) -> Result<TcpListener, Status> {
+        incoming::listen(self.config.listen_addr)
+            .map_err(|e| Status::failed_precondition(format!("cannot listen on {}: {}", e.addr, e.source)))
+    }
+
+    /// Taken from the command line, else from the configuration. Else it is the address from which this host reaches
+    /// `manager`, or that of the default route's link.
+    async fn control_addr(&self, given: &str, manager: Option<SocketAddr>) -> Result<SocketAddr, Status> {
+        let port = self.config.listen_addr.port();
+        if !given.is_empty() {
+            return given
+                .parse::<SocketAddr>()
+                .or_else(|_| given.parse::<IpAddr>().map(|ip| (ip, port).into()))
+                .map_err(|_| {
+                    let expected = "an IP address of this host, or IP:PORT";
+                    Status::invalid_argument(Invalid::new("advertise-addr", given, expected).to_string())
+                });
+        }
+        let ip = match (self.config.advertise_addr, manager) {
+            (Some(ip), _) => ip,
+            (None, Some(manager)) => source_towards(manager).map_err(failed)?,
+            (None, None) => self.host.kernel().default_advertise_addr().await.map_err(failed)?,
+        };
+        Ok((ip, port).into())
+    }
+}
+
+/// The address that the kernel gives to packets for `manager`. Sends nothing.
+fn source_towards(manager: SocketAddr) -> anyhow::Result<IpAddr> {
+    let any = if manager.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { IpAddr::from(Ipv6Addr::UNSPECIFIED) };
+    let socket = UdpSocket::bind((any, 0)).context("cannot open a socket")?;
+    socket.connect(manager).with_context(|| format!("this host has no route to {manager}"))?;
+    Ok(socket.local_addr().context("cannot read the address of a socket")?.ip())
+}
+
+/// An error that is caused by the state of this host, with its causes.
+pub(crate) fn failed(error: impl Into<anyhow::Error>) -> Status {
+    Status::failed_precondition(format!("{:#}", error.into()))
+}

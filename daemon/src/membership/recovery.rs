@@ -1,0 +1,188 @@
+//! Continues a cluster that has lost its managers: from the log of one that is left, or from a backup.
+
+use shoal_common::{
+    Epoch, LogIndex, NodeId,
+    node::{Availability, Role},
+};
+use shoal_manager::{
+    NO_CLUSTER,
+    membership::{
+        backup::Backup,
+        bootstrap::{self, Restoring},
+        epoch::{self, Survey},
+    },
+};
+use shoal_rt::{Credentials, apart, incoming};
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+use tokio::time::timeout;
+use tonic::Status;
+
+use super::{Active, Cluster, Initialised, failed, joined::Joined};
+
+/// How long managers that have a quorum may take for a read.
+const READ_WITHIN: Duration = Duration::from_secs(1);
+const NOTHING_TO_RECOVER: &str = "so there is nothing to recover: to remove a manager that is gone, run 'shoal node \
+                                  demote NODE' and 'shoal node rm NODE'";
+
+/// What became of the other managers.
+pub(crate) struct Continued {
+    pub(crate) manager: Initialised,
+    pub(crate) workers: Vec<String>,
+    pub(crate) removed: Vec<String>,
+}
+
+impl Cluster {
+    /// Makes this host the only manager of its cluster. The containers run on.
+    pub(crate) async fn continue_alone(&self, advertise_addr: &str) -> Result<Continued, Status> {
+        let mut active = self.active.lock().await;
+        let refused = |why: String| Err(Status::failed_precondition(why));
+        let Some(present) = active.as_ref() else {
+            return refused(self.handle.fault().map_or_else(|| NO_CLUSTER.to_owned(), |fault| fault.why));
+        };
+        let credentials = present.credentials.clone();
+        let (node, role) = (credentials.current().node, credentials.current().role);
+        if role != Role::Manager {
+            return refused(format!(
+                "{node} is a worker, and only a manager has the state of the cluster: run this on a manager, or restore a \
+                 backup (shoal restore)"
+            ));
+        }
+        if let Some(why) = self.config.retired().map_err(failed)? {
+            return refused(why);
+        }
+        let control_addr = if advertise_addr.is_empty() {
+            present.control_addr
+        } else {
+            self.control_addr(advertise_addr, None).await?
+        };
+        let mut others = present.agent.managers();
+        others.remove(&node);
+        let (survey, has_quorum) = tokio::join!(epoch::survey(&credentials, others.clone()), self.has_quorum());
+        let present_epoch = LogIndex(present.agent.status().generation.0).epoch();
+        may_continue(&others, &survey, self.handle.manager().is_ok(), present_epoch)
+            .map_err(Status::failed_precondition)?;
+        if has_quorum {
+            return refused(format!("the managers have a quorum, {NOTHING_TO_RECOVER}"));
+        }
+
+        let path = self.config.joined();
+        let joined = Joined { control_addr, ..Joined::load(&path).map_err(failed)? };
+        let Some(incarnation) = joined.seated.clone() else {
+            return refused(format!("{node} has no log of the managers yet, so it cannot continue the cluster"));
+        };
+        if let Some(present) = active.take() {
+            present.end().await;
+        }
+        // The hosts sent these heartbeats before they began to look for another manager.
+        self.heard.clear();
+        let (dir, of, answering) = (self.config.raft_dir(), credentials.clone(), survey.answering.clone());
+        let alone = async move { bootstrap::continue_alone(&dir, &of, incarnation, control_addr, answering).await };
+        let alone = apart::on(&self.threads.raft, alone).await;
+        let again = async {
+            if alone.is_ok() {
+                joined.store(&path)?;
+            }
+            self.again(credentials).await
+        };
+        // Also after a failure: then everything is as before.
+        match again.await {
+            Ok(present) => *active = Some(present),
+            Err(error) => {
+                // The next process begins with what is on the disk.
+                self.fatal.report(format!("cannot continue after a change of the managers: {error:#}"));
+                return Err(failed(error));
+            }
+        }
+        self.handle.settled().await;
+        let [worker_token, manager_token] = alone?;
+        let (workers, removed): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            others.into_iter().partition(|(other, _)| survey.answering.contains(other));
+        tracing::warn!(%node, ?workers, ?removed, "this manager continues the cluster alone");
+        let manager = Initialised { node, worker_token, manager_token, control_addr };
+        Ok(Continued { manager, workers: shown(workers), removed: shown(removed) })
+    }
+
+    /// Asks Raft. A host whose demotion is not complete still votes, although it is no manager in the state.
+    async fn has_quorum(&self) -> bool {
+        let Ok(manager) = self.handle.manager() else { return false };
+        timeout(READ_WITHIN, manager.consensus.read()).await.is_ok_and(|read| read.is_ok())
+    }
+
+    /// Starts the parts of the membership again.
+    pub(super) async fn again(&self, credentials: Credentials) -> anyhow::Result<Active> {
+        let joined = Joined::load(&self.config.joined())?;
+        let listener = incoming::listen(self.config.listen_addr)?;
+        let description = self.describe(joined.control_addr).await?;
+        Ok(self.activate(credentials, joined, description, listener, None))
+    }
+
+    /// Makes this host, which is in no cluster, the first manager of a cluster that was lost.
+    pub(crate) async fn restore(
+        &self,
+        backup: Backup,
+        advertise_addr: &str,
+        availability: Availability,
+    ) -> Result<Initialised, Status> {
+        let mut active = self.active.lock().await;
+        self.not_yet_in(active.as_ref())?;
+        let control_addr = self.control_addr(advertise_addr, None).await?;
+        let description = self.describe(control_addr).await.map_err(failed)?;
+        let restoring = Restoring::new(backup, description.clone(), availability)?;
+        let (first, incarnation, dir) = (restoring.node, bootstrap::new_incarnation(), self.config.raft_dir());
+        let named = incarnation.clone();
+        let founded = async move { bootstrap::restore(&dir, restoring, named).await };
+        self.enter_first(&mut active, first, description, incarnation, founded).await
+    }
+}
+
+fn shown(managers: BTreeMap<NodeId, SocketAddr>) -> Vec<String> {
+    managers.into_iter().map(|(node, addr)| format!("{node} ({addr})")).collect()
+}
+
+/// Refuses while there is a quorum, and if another manager has continued the cluster already. `manages`: this host has
+/// a log that can be read.
+fn may_continue(
+    others: &BTreeMap<NodeId, SocketAddr>,
+    survey: &Survey,
+    manages: bool,
+    present: Epoch,
+) -> Result<(), String> {
+    if let Some((node, _)) = survey.managing.iter().find(|(_, epoch)| **epoch > present) {
+        return Err(format!(
+            "{node} has continued this cluster already: run 'shoal leave --force' here, and join this host to it"
+        ));
+    }
+    let (managing, all) = (survey.managing.len() + usize::from(manages), others.len() + 1);
+    if managing * 2 <= all {
+        return Ok(());
+    }
+    Err(format!("{managing} of {all} managers answer, which is a quorum, {NOTHING_TO_RECOVER}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_with_a_quorum_or_a_newer_epoch_is_not_continued_by_another_manager() {
+        let addr = SocketAddr::from(([192, 0, 2, 1], 2377));
+        for (others, managing, manages, refused) in [
+            (&[2, 3][..], &[][..], true, None),
+            (&[2, 3], &[(2, 0)], true, Some("2 of 3 managers answer")),
+            // This host cannot read its log.
+            (&[2, 3], &[(2, 0)], false, None),
+            (&[2], &[], true, None),
+            (&[], &[], true, Some("1 of 1 managers answer")),
+            (&[2, 3], &[(2, 5)], true, Some("node-2 has continued this cluster already")),
+        ] {
+            let others = others.iter().map(|id| (NodeId(*id), addr)).collect();
+            let managing = managing.iter().map(|(id, epoch)| (NodeId(*id), Epoch(*epoch))).collect();
+            let survey = Survey { managing, ..Survey::default() };
+            let answer = may_continue(&others, &survey, manages, Epoch(0));
+            match refused {
+                Some(part) => assert!(answer.is_err_and(|why| why.contains(part)), "{others:?} {survey:?}"),
+                None => assert_eq!(answer, Ok(()), "{others:?} {survey:?}"),
+            }
+        }
+    }
+}

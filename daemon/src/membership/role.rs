@@ -1,0 +1,394 @@
+//! Keeps this host's role. The role follows the certificate, and the certificate follows the role that the cluster
+//! assigns.
+
+use anyhow::Context;
+use shoal_agent::Agent;
+use shoal_common::{LogIndex, NodeId, Timestamp, node::Role};
+use shoal_manager::{
+    Fault, Heard, Manager, ManagerHandle, OpenError, ca, checkpoint, leader,
+    membership::{bootstrap, epoch, lock},
+};
+use shoal_proto::pb::{self, certificate_authority_client::CertificateAuthorityClient};
+use shoal_rt::{Backoff, Credentials, Expect, Identity, Tasks, apart, clock, durable};
+use std::{net::SocketAddr, time::Duration};
+use tokio::{
+    runtime::Handle,
+    sync::{mpsc, watch},
+};
+
+use super::joined::Joined;
+use crate::config::Config;
+
+pub(super) const LOCKED: &str = "E-LOCKED: this manager is locked: run 'shoal unlock' here, or on another locked manager. \
+                                 Managers that are not locked show the key: shoal unlock-key";
+
+const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// How often to check the certificate's age.
+const AGE_CHECK: Duration = Duration::from_secs(60);
+const RENEW_LIMIT: Duration = Duration::from_secs(10);
+/// How long the leader's tasks may take to end before they are aborted.
+const END_LIMIT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    /// Become a manager: open the Raft log.
+    ManagerHandle,
+    /// Stop being a manager, and remove the log.
+    Unseat,
+    Renew,
+    Rest,
+}
+
+/// Decides the next step. Only managers issue certificates, and they issue a worker's only to a node that has left
+/// Raft. `faulty`: this host cannot open its log; a demotion resolves that.
+fn next(wanted: Option<Role>, certified: Role, seated: bool, faulty: bool, old: bool, removed: bool) -> Step {
+    match (certified, seated) {
+        // The cluster has removed this host: nobody renews its certificate, and its log is useless.
+        (_, true) if removed => Step::Unseat,
+        _ if removed => Step::Rest,
+        (Role::Manager, false) if faulty && wanted == Some(Role::Worker) => Step::Renew,
+        (Role::Manager, false) => Step::ManagerHandle,
+        (Role::Worker, true) => Step::Unseat,
+        _ if old || wanted.is_some_and(|w| w != certified) => Step::Renew,
+        _ => Step::Rest,
+    }
+}
+
+/// True if half of the certificate's lifetime has passed.
+fn is_old(identity: &Identity, now: Timestamp) -> bool {
+    now.0 > identity.issued.0 + identity.expires.0.saturating_sub(identity.issued.0) / 2
+}
+
+/// This host may not use its log any more: its state differs from that of the others, or the cluster goes on without
+/// it.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Retired(String);
+
+pub(crate) struct Keeper {
+    pub(crate) config: Config,
+    pub(crate) credentials: Credentials,
+    pub(crate) agent: Agent,
+    pub(crate) slot: watch::Sender<Option<Manager>>,
+    pub(crate) handle: ManagerHandle,
+    pub(crate) heard: Heard,
+    pub(crate) raft_threads: Handle,
+    pub(crate) tasks: Tasks,
+}
+
+impl Keeper {
+    /// `opened`: the manager that `init` has just created.
+    pub(crate) async fn run(self, opened: Option<Manager>) {
+        let shutdown = self.tasks.shutdown();
+        let (lost, mut losses) = mpsc::channel(1);
+        let mut leading: Option<Tasks> = opened.map(|manager| self.sit(manager, &lost));
+        let mut assigned = self.agent.node();
+        let mut unlocks = self.handle.unlocks();
+        let mut backoff = Backoff::new(RETRY.0, RETRY.1);
+        loop {
+            let wanted = assigned.borrow_and_update().as_ref().map(|n| n.role);
+            let identity = self.credentials.current();
+            // A worker with a log: its demotion was interrupted.
+            let faulty = self.handle.fault().is_some();
+            let left = identity.role == Role::Worker && (faulty || self.config.raft_dir().exists());
+            let seated = leading.is_some() || left;
+            let removed = self.agent.status().removed;
+            let step = next(wanted, identity.role, seated, faulty, is_old(&identity, clock::now()), removed);
+            self.handle.set_opening(matches!(step, Step::ManagerHandle));
+            let done = match step {
+                Step::Rest => Ok(()),
+                Step::ManagerHandle => match self.open_unlocked().await {
+                    Ok(manager) => {
+                        self.handle.set_fault(None);
+                        leading = Some(self.sit(manager, &lost));
+                        Ok(())
+                    }
+                    Err(error) => self.fault(error, identity.node),
+                },
+                Step::Unseat => {
+                    if let Some(leading) = leading.take() {
+                        leading.end(END_LIMIT).await;
+                    }
+                    self.stand_up().await
+                }
+                Step::Renew => self.renew().await,
+            };
+            let pause = match (step, done) {
+                (Step::Rest, _) => AGE_CHECK,
+                (_, Ok(())) => {
+                    backoff.reset();
+                    continue;
+                }
+                // `fault` has logged the error.
+                (Step::ManagerHandle, Err(_)) => backoff.delay(),
+                (_, Err(error)) => {
+                    tracing::warn!(error = format!("{error:#}"), ?step, "cannot change this host's role yet");
+                    backoff.delay()
+                }
+            };
+            tokio::select! {
+                () = shutdown.cancelled() => break,
+                changed = assigned.changed() => if changed.is_err() { break },
+                () = self.agent.removed(), if !removed => {}
+                _ = unlocks.changed() => {}
+                Some(fault) = losses.recv() => {
+                    if let Some(leading) = leading.take() {
+                        leading.end(END_LIMIT).await;
+                    }
+                    self.seat_lost(fault).await;
+                }
+                () = tokio::time::sleep(pause) => {}
+            }
+        }
+        if let Some(leading) = leading {
+            leading.end(END_LIMIT).await;
+            let manager = self.slot.send_replace(None);
+            if let Some(manager) = manager {
+                manager.consensus.shutdown().await;
+            }
+        }
+    }
+
+    async fn open_unlocked(&self) -> anyhow::Result<Manager> {
+        match self.open().await {
+            Err(error) if is_locked(&error) && self.is_unlocked().await => self.open().await,
+            opened => opened,
+        }
+    }
+
+    async fn open(&self) -> anyhow::Result<Manager> {
+        if let Some(why) = self.config.retired()? {
+            return Err(Retired(why).into());
+        }
+        // Everything that this host has acted on was committed, so the leader's log contains it.
+        let seen = LogIndex(self.agent.status().generation.0);
+        let (dir, path) = (self.config.raft_dir(), self.config.joined());
+        let mut joined = Joined::load(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        let incarnation = match &joined.seated {
+            Some(incarnation) => incarnation.clone(),
+            None => {
+                let created = bootstrap::create(&dir, &self.credentials, bootstrap::new_incarnation()).await?;
+                joined.seated = Some(created.clone());
+                // This must be on disk before the first vote.
+                joined.store(&path).with_context(|| format!("cannot write {}", path.display()))?;
+                created
+            }
+        };
+        let credentials = self.credentials.clone();
+        let open = async move { bootstrap::open(&dir, credentials, incarnation, seen).await };
+        Ok(apart::on(&self.raft_threads, open).await?)
+    }
+
+    /// Records why this host cannot be a manager, for `shoal info` and for the other managers.
+    fn fault(&self, error: anyhow::Error, node: NodeId) -> anyhow::Result<()> {
+        let lasting = match error.downcast_ref::<bootstrap::Error>() {
+            Some(bootstrap::Error::Open(OpenError::Refused { .. })) => true,
+            Some(bootstrap::Error::Open(OpenError::Failed(_))) => {
+                // After a failed sync, only a new process may read these files again.
+                self.tasks.fatal().report(format!("{error:#}"));
+                true
+            }
+            Some(_) | None => false,
+        };
+        let retired =
+            error.is::<Retired>() || matches!(error.downcast_ref(), Some(bootstrap::Error::Open(OpenError::Newer(_))));
+        let locked = is_locked(&error);
+        let why = if locked {
+            LOCKED.to_owned()
+        } else if retired {
+            // The message already says how to recover.
+            format!("{error:#}")
+        } else if lasting {
+            format!(
+                "{error:#}. This host does not vote, because that could lose acknowledged changes. To recover, demote \
+                 and promote it on another manager (shoal node demote {node} && shoal node promote {node}), or \
+                 restore {}",
+                self.config.raft_dir().display()
+            )
+        } else {
+            format!("{error:#}; retrying every {} s", RETRY.1.as_secs())
+        };
+        let fault = Fault { why, lasting: lasting || retired || locked };
+        if self.handle.fault().as_ref() != Some(&fault) {
+            tracing::error!(why = fault.why, "this host cannot be a manager");
+            self.handle.set_fault(Some(fault));
+        }
+        Err(error)
+    }
+
+    /// Starts the manager's tasks, and returns them. Sends to `lost` if the manager ends because its disk is full or it
+    /// was replaced; any other failure ends the daemon.
+    fn sit(&self, manager: Manager, lost: &mpsc::Sender<Fault>) -> Tasks {
+        let leading = self.tasks.part();
+        leading.forever("leader", leader::run(manager.clone(), self.heard.clone(), leading.clone()));
+        let (member, fatal) = (manager.consensus.clone(), leading.fatal().clone());
+        let full = lost.clone();
+        let (ended, locking) = (leading.shutdown(), lock::run(manager.clone(), self.config.raft_dir()));
+        leading.forever("lock of the log", async move { ended.run_until_cancelled(locking).await.unwrap_or(()) });
+        let ended = leading.shutdown();
+        leading.forever("watch over Raft", async move {
+            if let Some(why) = ended.run_until_cancelled(member.fatal()).await {
+                if member.ended_for_space(&why) {
+                    let why = format!("E-DISK-FULL: {why}; retrying every {} s", RETRY.1.as_secs());
+                    // The channel holds one message. The keeper reads it, unless it is ending.
+                    let _ = full.send(Fault { why, lasting: false }).await;
+                } else {
+                    fatal.report(format!("this manager had to stop: {why}"));
+                }
+                ended.cancelled().await;
+            }
+        });
+        let (fatal, ended) = (leading.fatal().clone(), leading.shutdown());
+        let (checking, config) = (checkpoint::run(manager.clone()), self.config.clone());
+        leading.forever("checkpoints", async move {
+            let Some(why) = ended.run_until_cancelled(checking).await else { return };
+            config.retire(&why);
+            fatal.report(why);
+            ended.cancelled().await;
+        });
+        let (ended, replaced) = (leading.shutdown(), epoch::replaced(manager.clone()));
+        let (config, lost) = (self.config.clone(), lost.clone());
+        leading.forever("comparison of epochs", async move {
+            let Some(why) = ended.run_until_cancelled(replaced).await else { return };
+            config.retire(&why);
+            let _ = lost.send(Fault { why, lasting: true }).await;
+            ended.cancelled().await;
+        });
+        self.slot.send_replace(Some(manager));
+        tracing::info!("this host is a manager");
+        leading
+    }
+
+    /// The manager has stopped. The agent continues, and the host becomes a manager again once that is possible.
+    async fn seat_lost(&self, fault: Fault) {
+        tracing::error!(why = fault.why, "this host cannot be a manager any more");
+        self.handle.set_fault(Some(fault));
+        if let Some(manager) = self.slot.send_replace(None) {
+            manager.consensus.shutdown().await;
+        }
+    }
+
+    async fn stand_up(&self) -> anyhow::Result<()> {
+        let manager = self.slot.send_replace(None);
+        // Forget the store first: if a crash follows, a later promotion starts with a new log.
+        let path = self.config.joined();
+        if let Some(joined) = Joined::find(&path)?.filter(|joined| joined.seated.is_some()) {
+            Joined { seated: None, ..joined }.store(&path).context("cannot forget the log")?;
+        }
+        let dir = self.config.raft_dir();
+        match manager {
+            Some(manager) => {
+                manager.consensus.shutdown().await;
+                remove_dir(&dir)?;
+            }
+            // This process has not opened the log, so it may be one that could not be read. Keep it.
+            None if dir.exists() => {
+                let aside = durable::set_aside(&dir).map_err(durable::Error::into_io)?;
+                tracing::warn!(kept = %aside.display(), "moved this host's unusable Raft log aside");
+            }
+            None => {}
+        }
+        self.handle.set_fault(None);
+        tracing::info!("this host is no longer a manager");
+        Ok(())
+    }
+
+    async fn renew(&self) -> anyhow::Result<()> {
+        if self.credentials.current().expires <= clock::now()
+            && let Some(renewed) = self.handle.manager().ok().and_then(|manager| bootstrap::renewed(&manager))
+        {
+            return self.keep(renewed?);
+        }
+        let mut last = anyhow::anyhow!("no manager is known");
+        for (node, addr) in self.agent.managers() {
+            match tokio::time::timeout(RENEW_LIMIT, self.renew_at(node, addr)).await {
+                Ok(Ok(())) => return Ok(()),
+                Ok(Err(error)) => last = error,
+                Err(_) => last = anyhow::anyhow!("{node} does not answer"),
+            }
+        }
+        Err(last.context("cannot get a new certificate"))
+    }
+
+    async fn renew_at(&self, node: NodeId, addr: SocketAddr) -> anyhow::Result<()> {
+        let channel = shoal_rt::connect(addr, Expect::Node(node), &self.credentials).await?;
+        let (key, request) = ca::signing_request()?;
+        let request = pb::RenewRequest { signing_request_der: request };
+        let reply = CertificateAuthorityClient::new(channel)
+            .renew(request)
+            .await
+            .map_err(|status| anyhow::anyhow!("{node}: {}", status.message()))?
+            .into_inner();
+        let identity = Identity::new(key, reply.certificate_der, reply.ca_der)?;
+        let present = self.credentials.current();
+        anyhow::ensure!(identity.node == present.node, "{node} sent the certificate of {}", identity.node);
+        anyhow::ensure!(identity.ca == present.ca, "{node} sent the certificate of another CA");
+        self.keep(identity)
+    }
+
+    fn keep(&self, identity: Identity) -> anyhow::Result<()> {
+        identity.store(&self.config.identity()).context("cannot keep the new certificate")?;
+        tracing::info!(role = %identity.role, "this host has a new certificate");
+        self.credentials.replace(identity);
+        Ok(())
+    }
+}
+
+fn is_locked(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(bootstrap::Error::Open(OpenError::Locked)))
+}
+
+pub(crate) fn remove_dir(dir: &std::path::Path) -> anyhow::Result<()> {
+    match std::fs::remove_dir_all(dir) {
+        Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
+            Err(e).with_context(|| format!("cannot remove {}", dir.display()))
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Role::{Manager, Worker};
+
+    #[test]
+    fn the_certificate_follows_the_assigned_role_and_the_manager_follows_the_certificate() {
+        for (certified, seated, step) in [
+            (Manager, true, Step::Unseat),
+            (Manager, false, Step::Rest),
+            (Worker, true, Step::Unseat),
+            (Worker, false, Step::Rest),
+        ] {
+            assert_eq!(
+                next(Some(Manager), certified, seated, false, true, true),
+                step,
+                "{certified:?} {seated}, removed"
+            );
+        }
+        for (wanted, certified, seated, old, step) in [
+            (None, Worker, false, false, Step::Rest),
+            (Some(Worker), Worker, false, false, Step::Rest),
+            (Some(Manager), Manager, true, false, Step::Rest),
+            // Promoted: first the certificate, then the log.
+            (Some(Manager), Worker, false, false, Step::Renew),
+            (Some(Manager), Manager, false, false, Step::ManagerHandle),
+            // Demoted: it stays a manager until it has a worker's certificate.
+            (Some(Worker), Manager, true, false, Step::Renew),
+            (Some(Worker), Worker, true, false, Step::Unseat),
+            // A restarted manager that has heard nothing yet.
+            (None, Manager, false, false, Step::ManagerHandle),
+            (None, Worker, false, true, Step::Renew),
+            (Some(Manager), Manager, true, true, Step::Renew),
+        ] {
+            assert_eq!(
+                next(wanted, certified, seated, false, old, false),
+                step,
+                "{wanted:?} {certified:?} {seated} {old}"
+            );
+        }
+        // It cannot open its log. It retries until it is demoted, and then gets a worker's certificate.
+        assert_eq!(next(Some(Manager), Manager, false, true, true, false), Step::ManagerHandle);
+        assert_eq!(next(Some(Worker), Manager, false, true, false, false), Step::Renew);
+    }
+}

@@ -1,0 +1,179 @@
+//! Calls to the daemon of this host.
+
+use shoal_client::{Client, DEFAULT_SOCKET};
+use shoal_common::{
+    Invalid, LinkName, Subnet,
+    guest::{GuestKey, Wiring},
+};
+use shoal_guest::{Address, Attached, Wish};
+use shoal_proto::pb::{self, host_control_client::HostControlClient};
+use std::{collections::BTreeMap, io, net::IpAddr, path::PathBuf, time::Duration};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Code, Status, transport::Channel};
+
+use super::journal::Journal;
+
+/// How long the daemon may take to release a guest before the journal has to do. Runtimes wait for the answer.
+const DETACH_LIMIT: Duration = Duration::from_secs(5);
+/// The pause between two attempts to reach a daemon that does not run.
+const RETRY: Duration = Duration::from_millis(50);
+
+/// Why a request failed, for the user of the runtime.
+#[derive(Debug)]
+pub(super) struct Trouble {
+    pub(super) why: String,
+    /// Whether the same request may succeed later.
+    pub(super) passes: bool,
+}
+
+impl From<shoal_client::Error> for Trouble {
+    fn from(failure: shoal_client::Error) -> Self {
+        Self { why: failure.to_string(), passes: true }
+    }
+}
+
+impl From<Status> for Trouble {
+    fn from(status: Status) -> Self {
+        // A connection that breaks has various codes.
+        let is_refusal = matches!(
+            status.code(),
+            Code::InvalidArgument | Code::NotFound | Code::AlreadyExists | Code::FailedPrecondition | Code::OutOfRange
+        );
+        Self { why: status.message().to_owned(), passes: !is_refusal }
+    }
+}
+
+impl From<Invalid> for Trouble {
+    fn from(invalid: Invalid) -> Self {
+        Self { why: format!("the answer of Shoal's daemon cannot be read: {invalid}"), passes: false }
+    }
+}
+
+impl From<io::Error> for Trouble {
+    fn from(error: io::Error) -> Self {
+        Self { why: error.to_string(), passes: true }
+    }
+}
+
+/// The daemon that a configuration names, or the usual one.
+#[derive(Debug, Clone)]
+pub(super) struct Daemon {
+    socket: PathBuf,
+    /// How long to wait for a daemon that does not run, except to release a guest.
+    patience: Duration,
+}
+
+impl Daemon {
+    pub(super) fn at(socket: Option<PathBuf>) -> Self {
+        Self { socket: socket.unwrap_or_else(|| DEFAULT_SOCKET.into()), patience: Duration::ZERO }
+    }
+
+    pub(super) fn patiently(self, patience: Duration) -> Self {
+        Self { patience, ..self }
+    }
+
+    pub(super) async fn attach(&self, spec: pb::GuestSpec) -> Result<Attached, Trouble> {
+        let request = pb::AttachGuestRequest { spec: Some(spec) };
+        attached(self.client().await?.guests().attach(request).await?.into_inner())
+    }
+
+    /// Succeeds even if nobody can be told now.
+    pub(super) async fn detach(&self, container: &str, link: &LinkName) -> Result<(), Trouble> {
+        let request = pb::DetachGuestRequest { container: container.to_owned(), link: link.to_string() };
+        let telling = async {
+            let client = Client::connect(&self.socket).await?;
+            Ok::<_, Trouble>(client.guests().detach(request).await?)
+        };
+        match timeout(DETACH_LIMIT, telling).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(trouble)) if !trouble.passes => Err(trouble),
+            Ok(Err(_)) | Err(_) => {
+                let Ok(container) = container.parse() else { return Ok(()) };
+                Ok(Journal::beside(&self.socket).add(&GuestKey { container, link: link.clone() })?)
+            }
+        }
+    }
+
+    /// The connection of a container, and the commands that would repair it. `None`: there is none.
+    pub(super) async fn check(
+        &self,
+        container: &str,
+        link: &LinkName,
+    ) -> Result<Option<(Attached, Vec<String>)>, Trouble> {
+        let request = pb::CheckGuestRequest { container: container.to_owned(), link: link.to_string() };
+        let answer = self.client().await?.guests().check(request).await?.into_inner();
+        answer.guest.map(|guest| Ok((attached(guest)?, answer.differences))).transpose()
+    }
+
+    /// The subnets of a network, if containers can be connected to it now.
+    pub(super) async fn subnets(&self, network: &str) -> Result<Vec<Subnet>, Trouble> {
+        let request = pb::GetReadinessRequest { network: network.to_owned() };
+        let answer = self.client().await?.guests().get_readiness(request).await?.into_inner();
+        let subnet = |s: pb::GuestAddress| {
+            let net = s.net.parse().map_err(|_| Invalid::new("subnet", &s.net, "a subnet"))?;
+            Ok(Subnet { net, gateway: ip("gateway", &s.gateway)?, ip_range: None, aux: BTreeMap::new() })
+        };
+        answer.subnets.into_iter().map(subnet).collect()
+    }
+
+    /// The managers, as this host's users reach them.
+    pub(super) async fn managers(&self) -> Result<HostControlClient<Channel>, Trouble> {
+        Ok(self.client().await?.hosts())
+    }
+
+    async fn client(&self) -> Result<Client, shoal_client::Error> {
+        let end = Instant::now() + self.patience;
+        loop {
+            match Client::connect(&self.socket).await {
+                Err(_) if Instant::now() < end => sleep(RETRY).await,
+                done => return done,
+            }
+        }
+    }
+}
+
+/// For runtimes that have opened the container's network namespace.
+pub(super) fn spec(wish: &Wish) -> pb::GuestSpec {
+    let text = |value: Option<String>| value.unwrap_or_default();
+    let attachment = pb::Attachment {
+        network: wish.network.clone(),
+        aliases: wish.names.iter().map(ToString::to_string).collect(),
+        v4: text(wish.v4.map(|ip| ip.to_string())),
+        v6: text(wish.v6.map(|ip| ip.to_string())),
+        mac: text(wish.mac.map(|mac| mac.to_string())),
+        gw_priority: 0,
+        links: Vec::new(),
+    };
+    pb::GuestSpec {
+        container: wish.container.clone(),
+        link: wish.link.to_string(),
+        netns: wish.netns.clone(),
+        inode: 0,
+        wiring: if wish.only_addresses { Wiring::Theirs } else { Wiring::Ours }.to_string(),
+        leases: Vec::new(),
+        boot: String::new(),
+        attachment: Some(attachment),
+        ports: wish.ports.iter().copied().map(Into::into).collect(),
+    }
+}
+
+fn ip(field: &str, text: &str) -> Result<IpAddr, Invalid> {
+    text.parse().map_err(|_| Invalid::new(field, text, "an address"))
+}
+
+fn attached(reply: pb::AttachGuestReply) -> Result<Attached, Trouble> {
+    let address = |a: pb::GuestAddress| {
+        let net = a.net.parse().map_err(|_| Invalid::new("net", &a.net, "an address with a prefix length"))?;
+        let gateway = if a.gateway.is_empty() { None } else { Some(ip("gateway", &a.gateway)?) };
+        Ok::<_, Invalid>(Address { net, gateway })
+    };
+    Ok(Attached {
+        host_link: reply.host_link,
+        mac: reply.mac.parse()?,
+        mtu: reply.mtu,
+        addresses: reply.addresses.into_iter().map(address).collect::<Result<_, _>>()?,
+        default_route: reply.default_route,
+        nameservers: reply.nameservers.iter().map(|server| ip("nameservers", server)).collect::<Result<_, _>>()?,
+        search: Vec::new(),
+    })
+}

@@ -1,0 +1,280 @@
+//! The plugin that Docker Engine calls, so that its containers can be on Shoal's networks.
+//!
+//! It is a process of its own, because Docker repeats each call to a plugin that does not answer for a quarter of a
+//! minute. So `docker stop` works while the daemon is down. The daemon starts the process, and a new daemon replaces it.
+
+use axum::{
+    Router,
+    body::Bytes,
+    http::{StatusCode, Uri},
+};
+use ipnet::IpNet;
+use shoal_common::{Invalid, guest::Wiring};
+use shoal_guest::docker::{self, Answer, Call, Endpoint, Pool};
+use shoal_proto::pb;
+use shoal_rt::durable;
+use std::{
+    ffi::OsString,
+    fs, io,
+    net::IpAddr,
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    process::ExitCode,
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{
+    sync::RwLock,
+    time::{sleep, timeout},
+};
+
+use super::call::{Daemon, Trouble};
+use crate::http;
+
+pub const VERB: &str = "docker-plugin";
+
+/// How long a request may wait for a daemon that starts again.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// How long the managers may take to release the address of a container that was never connected.
+const RELEASE_LIMIT: Duration = Duration::from_secs(2);
+/// Between the request for an address and the endpoint that has it, Docker prepares the container.
+const LEASE: Duration = Duration::from_secs(120);
+/// Tells the leases of this plugin from others.
+const LEASE_PREFIX: &str = "docker-";
+/// The link of an endpoint that Docker moves. Its name in the container is up to Docker.
+const LINK: &str = "eth0";
+/// How often a plugin looks if another one has replaced it.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// Says which plugin serves Docker on this host: the one that has written the file last.
+#[derive(Debug)]
+pub(crate) struct PluginLease(PathBuf);
+
+impl PluginLease {
+    pub(crate) fn of(run_dir: &Path) -> Self {
+        Self(run_dir.join("docker-plugin"))
+    }
+
+    /// Ends the plugin.
+    pub(crate) fn clear(&self) {
+        if let Err(error) = fs::remove_file(&self.0)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(%error, "cannot end the plugin for Docker");
+        }
+    }
+
+    /// Returns when another plugin has taken the lease, or a daemon has cleared it.
+    async fn hold(&self) {
+        let name = format!("{:016x}", rand::random::<u64>());
+        while let Err(error) = fs::write(&self.0, &name) {
+            tracing::warn!(%error, "cannot tell other plugins for Docker to end");
+            sleep(LOOK).await;
+        }
+        while fs::read_to_string(&self.0).is_ok_and(|holder| holder == name) {
+            sleep(LOOK).await;
+        }
+    }
+}
+
+/// Answers Docker until another plugin takes the lease.
+pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
+    let mut next = || args.next().map(PathBuf::from);
+    let (Some(daemon), Some(socket), Some(run_dir), Some(data_dir), None) = (next(), next(), next(), next(), next())
+    else {
+        return super::fail(format!("{VERB} is an internal command: only the daemon runs it"));
+    };
+    shoal_rt::telemetry::init();
+    let plugin = Plugin { daemon: Daemon::at(Some(daemon)).patiently(PATIENCE), networks: data_dir.join("docker") };
+    super::finish(async move {
+        let under_way = Arc::new(RwLock::new(()));
+        let answer = {
+            let under_way = Arc::clone(&under_way);
+            move |uri: Uri, body: Bytes| {
+                let (plugin, under_way) = (plugin.clone(), Arc::clone(&under_way));
+                async move {
+                    let _under_way = under_way.read().await;
+                    let (status, json) = plugin.answer(uri.path(), &body).await;
+                    http::json_text(status, json)
+                }
+            }
+        };
+        let listener = http::listen("Docker", || http::unix(&socket)).await;
+        let file = identity(&socket);
+        let lease = PluginLease::of(&run_dir);
+        tokio::select! {
+            () = http::serve("Docker", listener, Router::new().fallback(answer)) => {}
+            () = lease.hold() => {}
+        }
+        let _all_done = under_way.write().await;
+        if identity(&socket) == file {
+            let _ = fs::remove_file(&socket);
+        }
+        ExitCode::SUCCESS
+    })
+}
+
+fn identity(file: &Path) -> Option<(u64, u64)> {
+    fs::metadata(file).ok().map(|found| (found.dev(), found.ino()))
+}
+
+#[derive(Debug, Clone)]
+struct Plugin {
+    daemon: Daemon,
+    /// Has a file for each of Docker's networks, with the name of Shoal's. Docker names it only once.
+    networks: PathBuf,
+}
+
+impl Plugin {
+    async fn answer(&self, path: &str, body: &[u8]) -> (StatusCode, String) {
+        let call = match docker::read(path, body) {
+            Ok(Some(call)) => call,
+            Ok(None) => return (StatusCode::NOT_FOUND, docker::failure(&format!("there is no call {path}"))),
+            Err(invalid) => return (StatusCode::BAD_REQUEST, docker::failure(&invalid.to_string())),
+        };
+        match self.carry_out(call).await {
+            Ok(answer) => (StatusCode::OK, answer.json()),
+            Err(trouble) => (StatusCode::INTERNAL_SERVER_ERROR, docker::failure(&trouble.why)),
+        }
+    }
+
+    async fn carry_out(&self, call: Call) -> Result<Answer, Trouble> {
+        match call {
+            Call::Fixed(answer) => return Ok(answer),
+            Call::RequestPool { pool, subnet } => {
+                let (has, gateway) = self.subnet(&pool).await?;
+                if let Some(other) = subnet.filter(|subnet| *subnet != has.to_string()) {
+                    return Err(refused(format!("network {} has the subnet {has}, not {other}", pool.network)));
+                }
+                return Ok(Answer::Pool { pool, subnet: has, gateway });
+            }
+            Call::RequestAddress { pool, address, is_gateway } => {
+                return self.address(pool, address, is_gateway).await;
+            }
+            Call::ReleaseAddress { network, address } => {
+                match timeout(RELEASE_LIMIT, self.release(network, address)).await {
+                    Ok(Err(trouble)) if !trouble.passes => return Err(trouble),
+                    // A lease ends by itself. An endpoint had its own address.
+                    Ok(_) | Err(_) => {}
+                }
+            }
+            Call::CreateNetwork { id, network, has_v6 } => {
+                let subnets = self.daemon.subnets(&network).await?;
+                if !has_v6 && subnets.iter().any(|subnet| subnet.net.addr().is_ipv6()) {
+                    return Err(refused(format!(
+                        "network {network} has IPv6 addresses too: use the command that 'shoal network export docker \
+                         {network}' prints"
+                    )));
+                }
+                fs::create_dir_all(&self.networks)?;
+                durable::replace(&self.networks.join(id), network.as_bytes()).map_err(durable::Error::into_io)?;
+            }
+            Call::DeleteNetwork { id } => match fs::remove_file(self.networks.join(id)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
+                Ok(()) | Err(_) => {}
+            },
+            Call::CreateEndpoint(endpoint) => return self.create(*endpoint).await,
+            Call::Join { endpoint } => {
+                let found = self.daemon.check(&endpoint, &LINK.parse()?).await?;
+                let (guest, _) = found.ok_or_else(|| refused(format!("there is no endpoint {endpoint}")))?;
+                let gateways = guest.addresses.iter().filter_map(|address| address.gateway).collect();
+                return Ok(Answer::Joined { link: guest.host_link, gateways });
+            }
+            Call::DeleteEndpoint { endpoint } => self.daemon.detach(&endpoint, &LINK.parse()?).await?,
+        }
+        Ok(Answer::Done)
+    }
+
+    /// Fails at once if the daemon does not run.
+    async fn release(&self, network: String, address: IpAddr) -> Result<(), Trouble> {
+        let now = Self { daemon: self.daemon.clone().patiently(Duration::ZERO), networks: self.networks.clone() };
+        if let Some(key) = now.lease(&network, address).await? {
+            now.daemon.managers().await?.release_address(pb::ReleaseAddressRequest { network, key }).await?;
+        }
+        Ok(())
+    }
+
+    async fn create(&self, endpoint: Endpoint) -> Result<Answer, Trouble> {
+        let file = self.networks.join(&endpoint.network);
+        let network = fs::read_to_string(&file)
+            .map_err(|error| refused(format!("this network of Docker is unknown ({}: {error})", file.display())))?;
+        let mut leases = Vec::new();
+        for address in [Some(endpoint.v4.into()), endpoint.v6.map(IpAddr::V6)].into_iter().flatten() {
+            leases.extend(self.lease(&network, address).await?);
+        }
+        let attachment = pb::Attachment {
+            network,
+            aliases: endpoint.names.iter().map(ToString::to_string).collect(),
+            v4: endpoint.v4.to_string(),
+            v6: endpoint.v6.map(|ip| ip.to_string()).unwrap_or_default(),
+            mac: endpoint.mac.map(|mac| mac.to_string()).unwrap_or_default(),
+            ..Default::default()
+        };
+        let spec = pb::GuestSpec {
+            container: endpoint.id,
+            link: LINK.to_owned(),
+            attachment: Some(attachment),
+            ports: endpoint.ports.iter().copied().map(Into::into).collect(),
+            wiring: Wiring::Moved.to_string(),
+            leases,
+            ..Default::default()
+        };
+        let guest = self.daemon.attach(spec).await?;
+        Ok(Answer::Endpoint { mac: endpoint.mac.is_none().then_some(guest.mac) })
+    }
+
+    /// Each lease has an address of each family, and Docker gets one of them. The other is free again when the endpoint
+    /// takes over the lease.
+    async fn address(&self, pool: Pool, wish: Option<IpAddr>, is_gateway: bool) -> Result<Answer, Trouble> {
+        let (subnet, gateway) = self.subnet(&pool).await?;
+        let (network, prefix_len) = (pool.network.clone(), subnet.prefix_len());
+        if is_gateway {
+            return match wish.filter(|wish| *wish != gateway) {
+                Some(other) => Err(refused(format!("network {network} has the gateway {gateway}, not {other}"))),
+                None => Ok(Answer::Address { address: gateway, prefix_len }),
+            };
+        }
+        // The request for an IPv4 address may have reserved this one too.
+        if let Some(address) = wish.filter(|_| pool.is_v6)
+            && self.lease(&network, address).await?.is_some()
+        {
+            return Ok(Answer::Address { address, prefix_len });
+        }
+        let wish = wish.map(|ip| ip.to_string()).unwrap_or_default();
+        let (v4, v6) = if pool.is_v6 { (String::new(), wish) } else { (wish, String::new()) };
+        let key = format!("{LEASE_PREFIX}{:016x}", rand::random::<u64>());
+        let life_ms = u64::try_from(LEASE.as_millis()).unwrap_or(u64::MAX);
+        let request = pb::ReserveAddressRequest { network, key, v4, v6, life_ms, ..Default::default() };
+        let lease = self.daemon.managers().await?.reserve_address(request).await?.into_inner();
+        let given = if pool.is_v6 { &lease.v6 } else { &lease.v4 };
+        let address = bare(given).ok_or_else(|| Invalid::new("address", given, "an IP address"))?;
+        Ok(Answer::Address { address, prefix_len })
+    }
+
+    /// The key of the lease that this plugin has for an address.
+    async fn lease(&self, network: &str, address: IpAddr) -> Result<Option<String>, Trouble> {
+        let request = pb::ListLeasesRequest { network: network.to_owned() };
+        let leases = self.daemon.managers().await?.list_leases(request).await?.into_inner().leases;
+        let has_it = |lease: &pb::Lease| [&lease.v4, &lease.v6].into_iter().any(|ip| bare(ip) == Some(address));
+        let found = leases.into_iter().find(|lease| lease.key.starts_with(LEASE_PREFIX) && has_it(lease));
+        Ok(found.map(|lease| lease.key))
+    }
+
+    /// The subnet of a pool, and its gateway.
+    async fn subnet(&self, pool: &Pool) -> Result<(IpNet, IpAddr), Trouble> {
+        let found = self.daemon.subnets(&pool.network).await?;
+        let found = found.into_iter().find(|subnet| subnet.net.addr().is_ipv6() == pool.is_v6);
+        let family = if pool.is_v6 { "IPv6" } else { "IPv4" };
+        let none = || refused(format!("network {} has no {family} subnet", pool.network));
+        found.map(|subnet| (subnet.net, subnet.gateway)).ok_or_else(none)
+    }
+}
+
+fn refused(why: String) -> Trouble {
+    Trouble { why, passes: false }
+}
+
+/// An address without the length of its prefix.
+fn bare(address: &str) -> Option<IpAddr> {
+    address.split('/').next()?.parse().ok()
+}

@@ -1,0 +1,48 @@
+//! Keeps the plugin that Docker calls running.
+
+use shoal_rt::Backoff;
+use std::{io, process::Stdio, time::Duration};
+use tokio::{
+    process::{Child, Command},
+    time::{Instant, sleep},
+};
+
+use super::docker::{PluginLease, VERB};
+use crate::config::Config;
+
+/// The first and the longest pause between the end of one process and the start of the next.
+const RESTART: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
+/// A process that lived for this long is replaced after the first pause again.
+const STABLE_AFTER: Duration = Duration::from_secs(60);
+
+/// Starts a plugin, which replaces that of an earlier daemon. Ends the plugin if the configuration has none. Never ends.
+pub(crate) async fn keep(config: Config) {
+    let Some(plugin) = &config.docker_plugin else {
+        PluginLease::of(&config.run_dir).clear();
+        return std::future::pending().await;
+    };
+    let start = || -> io::Result<Child> {
+        Command::new("/proc/self/exe")
+            .arg0("shoal")
+            .arg(VERB)
+            .args([&config.socket, plugin, &config.run_dir, &config.data_dir])
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            // A signal to the daemon's group does not end it.
+            .process_group(0)
+            .spawn()
+    };
+    let mut backoff = Backoff::new(RESTART.0, RESTART.1);
+    loop {
+        let begun = Instant::now();
+        let ended = match start() {
+            Ok(mut child) => child.wait().await,
+            Err(error) => Err(error),
+        };
+        tracing::warn!(?ended, "Docker's plugin does not run; starting it again");
+        if begun.elapsed() > STABLE_AFTER {
+            backoff.reset();
+        }
+        sleep(backoff.delay()).await;
+    }
+}
