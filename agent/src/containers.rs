@@ -84,6 +84,7 @@ impl Namespaces {
         let sharing = assignment.containers.iter().filter(uses);
         let shared: BTreeSet<WorkloadId> = sharing.filter_map(|(_, c)| c.spec.networking.shared()).collect();
         let wanted = assignment.tasks.iter().filter(|(id, task)| match containers.get(id) {
+            _ if task.container.tuning.host.network => false,
             Some(container) => is_alive(container) || shared.contains(id) || keeps_network(assignment, task, container),
             None => task.desired == DesiredState::Running || shared.contains(id),
         });

@@ -45,4 +45,3 @@ pub use disk::{Disk, Marks, created_ms};
 pub use guests::Guests;
 pub use host::{Error, Host, HostConfig};
 pub use shoal_kernel::load_br_netfilter;
-pub use tasks::check_templates;

@@ -1,6 +1,7 @@
 //! The errors of commands: a sentence for people, and an exit status for scripts.
 
 use shoal_common::Invalid;
+use shoal_flags::{Usage, of_a_flag};
 use std::{error::Error as _, fmt};
 use tonic::{Code, Status};
 
@@ -81,6 +82,12 @@ impl From<Invalid> for Failure {
     }
 }
 
+impl From<Usage> for Failure {
+    fn from(e: Usage) -> Self {
+        Self::usage(e.message)
+    }
+}
+
 impl From<std::io::Error> for Failure {
     fn from(e: std::io::Error) -> Self {
         Self::new(Exit::General, e.to_string())
@@ -126,41 +133,6 @@ impl From<Status> for Failure {
         };
         let message = if s.message().is_empty() { unexplained } else { s.message() };
         Self::new(exit, if exit == Exit::Usage { of_a_flag(message) } else { message.to_owned() })
-    }
-}
-
-/// Translates the field in a message into the flag that the user typed: `subnets[0].ip_range: …` becomes `ip-range: …`.
-fn of_a_flag(message: &str) -> String {
-    match message.split_once(": ") {
-        Some((path, rest)) if !path.is_empty() && !path.contains(' ') => format!("{}: {rest}", flag(path)),
-        Some(_) | None => message.to_owned(),
-    }
-}
-
-/// The command-line name of a field of the API.
-fn flag(path: &str) -> String {
-    // Names of network options and of environment variables may contain dots.
-    if let Some(at) = path.find("com.docker.").or_else(|| path.find("parent@")) {
-        return format!("opt {}", &path[at..]);
-    }
-    if let Some((_, name)) = path.split_once("env.") {
-        return format!("env {name}");
-    }
-    let fields: Vec<&str> = path.split('.').map(|field| field.split('[').next().unwrap_or(field)).collect();
-    match fields.as_slice() {
-        [.., "parent" | "macvlan_mode" | "mtu"] => format!("opt {}", fields[fields.len() - 1]),
-        [.., "aux_addresses", name] => format!("aux-address {name}"),
-        [.., "mounts", part] => format!("mount {part}"),
-        [.., "container", "ports", _] => "service-port".to_owned(),
-        ["ports" | "publish", _] => "publish".to_owned(),
-        [.., "limits", "memory_bytes"] => "limit-memory".to_owned(),
-        [.., group @ ("restart" | "update"), part] => format!("{group}-{}", part.replace('_', "-")),
-        [.., "aliases"] => "network alias".to_owned(),
-        [.., "labels"] => "label".to_owned(),
-        [.., "networks"] => "network".to_owned(),
-        [.., "constraints"] => "constraint".to_owned(),
-        [.., last] => last.replace('_', "-"),
-        [] => path.to_owned(),
     }
 }
 

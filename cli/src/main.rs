@@ -7,15 +7,15 @@
 
 mod args;
 mod command;
+mod completion;
 mod failure;
 mod inert;
 mod lab;
 mod manual;
+mod names;
 mod out;
 mod progress;
-mod request;
 mod table;
-mod units;
 
 use args::{Cli, unbuilt};
 use clap::{CommandFactory as _, FromArgMatches as _};
@@ -60,6 +60,7 @@ fn main() -> ExitCode {
         Some(verb) if verb == lab::enter::VERB => return lab::enter::main(argv),
         Some(_) | None => {}
     }
+    completion::answer();
     let cli = match parse() {
         Ok(cli) => cli,
         Err(e) => return not_understood(&e),
@@ -90,7 +91,13 @@ fn check(file: &Path) -> Result<(), Failure> {
 
 fn run(cli: Cli) -> Result<ExitCode, Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-    let done = runtime.block_on(command::run(cli));
+    let host = cli.host.clone();
+    let done = runtime.block_on(async {
+        match command::run(cli).await {
+            Err(failure) => Err(names::with_suggestion(&host, failure).await),
+            done => done,
+        }
+    });
     // A pending read of stdin would keep the process alive, so the runtime is not awaited.
     runtime.shutdown_background();
     done

@@ -10,7 +10,7 @@ use std::{
     process::ExitCode,
 };
 
-use crate::{args::Cli, end, failure::Failure};
+use crate::{args::Cli, completion, end, failure::Failure};
 
 pub(crate) const VERB: &str = "manual";
 
@@ -26,8 +26,9 @@ pub(crate) fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
 
 fn write(dir: &Path) -> io::Result<()> {
     clap_mangen::generate_to(Cli::command(), dir)?;
-    for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
-        generate_to(shell, &mut Cli::command(), "shoal", dir)?;
-    }
+    std::fs::write(dir.join("shoal.bash"), completion::script("bash")?)?;
+    std::fs::write(dir.join("shoal.fish"), completion::script("fish")?)?;
+    // A function that zsh loads at the first Tab has to complete at once, which the script of `shoal completion` does not.
+    generate_to(Shell::Zsh, &mut Cli::command(), "shoal", dir)?;
     Ok(())
 }

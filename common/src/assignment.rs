@@ -15,7 +15,8 @@ use std::{
 };
 
 use crate::{
-    Generation, LinkName, LogIndex, Mtu, Name, NetworkId, NodeId, ServiceId, Subnet, Timestamp, Vni, Vtep, WorkloadId,
+    Alias, Generation, LinkName, LogIndex, Mtu, Name, NetworkId, NodeId, ServiceId, Subnet, Timestamp, Vni, Vtep,
+    WorkloadId,
     container::{RunSpec, RunStatus, Wanted},
     data::{Claimed, Copies},
     guest::GuestSpec,
@@ -155,7 +156,7 @@ pub struct EndpointAssignment {
 #[serde(deny_unknown_fields)]
 pub struct ServiceAssignment {
     pub name: Name,
-    pub aliases: Vec<Name>,
+    pub aliases: Vec<Alias>,
     pub mode: EndpointMode,
     /// Present in mode `vip`, one per address family of the network.
     pub vip4: Option<Ipv4Addr>,

@@ -174,6 +174,15 @@ impl fmt::Display for OnChange {
 }
 
 impl FileMount {
+    /// As in Docker, a target that is relative, or else the name, is below the usual directory of its kind.
+    pub fn new(kind: FileKind, name: FileName, target: Option<&str>) -> Self {
+        let target = match target.filter(|target| !target.is_empty()).unwrap_or(name.as_str()) {
+            absolute if absolute.starts_with('/') => absolute.to_owned(),
+            relative => kind.default_target(relative),
+        };
+        Self { kind, name, version: 0, target, uid: 0, gid: 0, mode: Self::DEFAULT_MODE, on_change: OnChange::Restart }
+    }
+
     /// Whether a running container gets new versions.
     pub fn is_live(&self) -> bool {
         !self.on_change.is_restart()

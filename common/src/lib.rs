@@ -40,7 +40,7 @@ pub mod views;
 pub use chain::chain;
 pub use id::{NetworkId, NodeId, ServiceId, TaskId, WorkloadId};
 pub use invalid::Invalid;
-pub use name::{Label, Name};
+pub use name::{Alias, Label, Name};
 pub use net::{LinkName, MacAddr, Mtu, Vni, Vtep};
 pub use platform::Platform;
 pub use reference::Reference;

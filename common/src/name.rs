@@ -60,6 +60,52 @@ impl fmt::Debug for Name {
     }
 }
 
+/// A further name of a service in a network: one [`Name`], or several with dots between them.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Alias(String);
+
+impl Alias {
+    /// RFC 1035 §2.3.4, less the label `tasks`.
+    const MAX_BYTES: usize = 247;
+
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl FromStr for Alias {
+    type Err = Invalid;
+
+    /// DNS ignores case.
+    fn from_str(s: &str) -> Result<Self, Invalid> {
+        let lower = s.to_ascii_lowercase();
+        let fits = lower.len() <= Self::MAX_BYTES && lower.split('.').all(|label| label.parse::<Name>().is_ok());
+        let expected = "DNS labels with dots between them, such as db or db.shop.internal: 247 bytes at most";
+        if fits { Ok(Self(lower)) } else { Err(Invalid::new("alias", s, expected)) }
+    }
+}
+
+impl TryFrom<String> for Alias {
+    type Error = Invalid;
+
+    fn try_from(s: String) -> Result<Self, Invalid> {
+        s.parse()
+    }
+}
+
+impl From<Alias> for String {
+    fn from(alias: Alias) -> Self {
+        alias.0
+    }
+}
+
+impl fmt::Display for Alias {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0)
+    }
+}
+
 /// The key of a label (`--label KEY=VALUE`). Values are free text.
 pub type Label = String;
 /// Labels, ordered so that two runs print the same.

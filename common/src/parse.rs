@@ -45,6 +45,19 @@ pub fn bytes(s: &str) -> Result<u64, String> {
     scaled(number, 1 << shift).and_then(|bytes| bytes.try_into().ok()).ok_or_else(expected)
 }
 
+/// Parses a limit in bytes. -1 means none, and gives `u64::MAX`.
+pub fn byte_limit(s: &str) -> Result<u64, String> {
+    if s == "-1" { Ok(u64::MAX) } else { bytes(s).map_err(|expected| expected + ", or -1 for no limit") }
+}
+
+/// Parses a limit of processes. As in Docker, 0 and -1 mean no limit.
+pub fn pids(s: &str) -> Result<u64, String> {
+    match s {
+        "0" | "-1" => Ok(crate::service::Resources::PIDS_UNLIMITED),
+        _ => s.parse().map_err(|_| "expected a number of processes such as 200, or -1 for no limit".to_owned()),
+    }
+}
+
 /// Parses a number of cores, such as `0.5`, into billionths of a core.
 pub fn cpus(s: &str) -> Result<u64, String> {
     let billionths = scaled(s, BILLION).and_then(|billionths| billionths.try_into().ok());

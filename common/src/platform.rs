@@ -52,6 +52,12 @@ impl Platform {
         self.variant.as_deref()
     }
 
+    /// Whether it is the one that a user has asked for. A variant counts only if both name one.
+    pub fn is(&self, wanted: &Platform) -> bool {
+        (&self.os, &self.architecture) == (&wanted.os, &wanted.architecture)
+            && self.variant().zip(wanted.variant()).is_none_or(|(own, wanted)| own == wanted)
+    }
+
     /// Whether a host of this platform has the processor family for an image. Only the host knows which variants it runs.
     pub fn runs(&self, image: &Platform) -> bool {
         let is_32_bit_sibling =

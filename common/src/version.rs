@@ -71,7 +71,8 @@ impl Level {
     /// overlays. 3: containers of other runtimes, and shared networks of containers (pods). 4: an assignment does not
     /// show how far the start of a task has come. 5: settings of registries, platforms of images, routes and conditions of
     /// hosts, pulls before an update stops a task, claims on data, owners of objects, failures of versions and slots, the
-    /// ends of runs, ports on one address, tasks that resume after a reboot, and assignments of any size.
+    /// ends of runs, ports on one address, tasks that resume after a reboot, assignments of any size, aliases with dots,
+    /// namespaces and cores of the host, and the length of histories.
     pub const KNOWN: Self = Self(5 + cfg!(feature = "next-level") as u32);
     /// That of the release 65deef2, which named none.
     pub const FIRST: Self = Self(0);
@@ -86,6 +87,9 @@ impl Level {
     pub const BINDS_PORTS: Self = Self(5);
     pub const RESUMES_TASKS: Self = Self(5);
     pub const SHARES_SPECS: Self = Self(5);
+    pub const SHARES_HOST: Self = Self(5);
+    pub const HAS_DOTTED_ALIASES: Self = Self(5);
+    pub const LIMITS_HISTORY: Self = Self(5);
 }
 
 impl fmt::Display for Level {

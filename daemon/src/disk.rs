@@ -1,11 +1,12 @@
-//! The `NodeDisk` service: the images of this host, the content of its volumes and what else takes its disk, for its users and for managers.
+//! The `NodeDisk` service: the images of this host, the files of its volumes and containers, and what else takes its disk, for its users and for managers.
 
 use futures::{
-    StreamExt as _,
+    Stream, StreamExt as _, TryStreamExt as _,
     stream::{self, BoxStream},
 };
 use prost::bytes::Bytes;
 use shoal_agent::{Disk, created_ms};
+use shoal_common::WorkloadId;
 use shoal_proto::{
     MAX_MESSAGE_BYTES,
     pb::{
@@ -13,8 +14,10 @@ use shoal_proto::{
         node_disk_server::{NodeDisk, NodeDiskServer},
     },
 };
+use shoal_rt::copy;
 use shoal_runtime::{Export, Runtime};
-use std::io::{self, BufWriter};
+use std::io::{self, BufWriter, Read};
+use tokio::io::DuplexStream;
 use tokio_util::io::{ReaderStream, StreamReader, SyncIoBridge};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -37,9 +40,32 @@ impl Service {
     }
 }
 
+type Archive = BoxStream<'static, Result<pb::ArchiveChunk, Status>>;
+
+/// What blocking code writes, and then its error. If the client goes away, the next write fails.
+fn written<F>(write: impl FnOnce(BufWriter<SyncIoBridge<DuplexStream>>) -> F) -> Archive
+where
+    F: Future<Output = Result<(), shoal_runtime::Error>> + Send + 'static,
+{
+    let (reader, writer) = tokio::io::duplex(2 * CHUNK_BYTES);
+    let done = stream::once(write(BufWriter::with_capacity(CHUNK_BYTES, SyncIoBridge::new(writer))));
+    let failure = done.filter_map(async |done| done.err().map(|e| Err(refused(e))));
+    let chunks =
+        ReaderStream::with_capacity(reader, CHUNK_BYTES).map(|data| Ok(pb::ArchiveChunk { data: data?.into() }));
+    stream::select(chunks, failure).boxed()
+}
+
+/// A client's chunks, for blocking code.
+fn read(first: Vec<u8>, rest: impl Stream<Item = Result<Vec<u8>, Status>> + Unpin) -> impl Read {
+    let all = stream::iter([Ok(first)]).chain(rest);
+    SyncIoBridge::new(StreamReader::new(all.map_ok(Bytes::from).map_err(io::Error::other)))
+}
+
 #[tonic::async_trait]
 impl NodeDisk for Service {
     type ExportVolumeStream = BoxStream<'static, Result<pb::VolumeChunk, Status>>;
+    type SaveImagesStream = Archive;
+    type CopyFromContainerStream = Archive;
 
     async fn export_volume(&self, request: Request<pb::ExportVolumeRequest>) -> Answer<Self::ExportVolumeStream> {
         let (host, pb::ExportVolumeRequest { name, force, for_move }) = (self.0.host().clone(), request.into_inner());
@@ -48,21 +74,50 @@ impl NodeDisk for Service {
             (false, true) => Export::Forced,
             (false, false) => Export::Consistent,
         };
-        // If the client goes away, the reader is dropped, and the next write fails.
-        let (reader, writer) = tokio::io::duplex(2 * CHUNK_BYTES);
-        let writer = BufWriter::with_capacity(CHUNK_BYTES, SyncIoBridge::new(writer));
-        let exported = stream::once(async move { host.export_volume(&name, export, writer).await });
-        let failure = exported.filter_map(async |exported| exported.err().map(|e| Err(refused(e))));
-        let chunks = ReaderStream::with_capacity(reader, CHUNK_BYTES)
-            .map(|data| Ok(pb::VolumeChunk { data: data?.into(), ..Default::default() }));
-        Ok(Response::new(stream::select(chunks, failure).boxed()))
+        let chunks = written(|to| async move { host.export_volume(&name, export, to).await });
+        Ok(Response::new(chunks.map_ok(|chunk| pb::VolumeChunk { data: chunk.data, ..Default::default() }).boxed()))
+    }
+
+    async fn save_images(&self, request: Request<pb::SaveImagesRequest>) -> Answer<Archive> {
+        let (images, names) = (self.runtime().images().clone(), request.into_inner().images);
+        Ok(Response::new(written(|to| async move { Ok(images.save(names, to).await?) })))
+    }
+
+    async fn tag_image(&self, request: Request<pb::TagImageRequest>) -> Answer<pb::TagImageReply> {
+        let pb::TagImageRequest { image, name } = request.into_inner();
+        self.runtime().images().tag(&image, &name).await.map_err(refused)?;
+        Ok(Response::new(pb::TagImageReply {}))
+    }
+
+    async fn copy_from_container(&self, request: Request<pb::CopyFromContainerRequest>) -> Answer<Archive> {
+        let pb::CopyFromContainerRequest { container, path, follow_link, image } = request.into_inner();
+        let (runtime, id) = (self.runtime().clone(), WorkloadId(container).to_string());
+        Ok(Response::new(written(|to| async move {
+            let pack = move || copy::pack(path.as_ref(), follow_link, to);
+            match runtime.status(&id) {
+                Err(_) if !image.is_empty() => runtime.among_files_of_image(&id, &image, pack).await,
+                Ok(_) | Err(_) => runtime.among_files(&id, pack).await,
+            }
+        })))
+    }
+
+    async fn copy_to_container(
+        &self,
+        request: Request<Streaming<pb::CopyToContainerRequest>>,
+    ) -> Answer<pb::CopyToContainerReply> {
+        let mut chunks = request.into_inner();
+        let pb::CopyToContainerRequest { data, container, path, keep_owners, is_one_file } =
+            chunks.message().await?.unwrap_or_default();
+        let archive = read(data, chunks.map_ok(|chunk| chunk.data));
+        let unpack = move || copy::Unpack { keep_owners, is_one_file }.unpack(archive, path.as_ref());
+        self.runtime().among_files(&WorkloadId(container).to_string(), unpack).await.map_err(refused)?;
+        Ok(Response::new(pb::CopyToContainerReply {}))
     }
 
     async fn import_volume(&self, request: Request<Streaming<pb::VolumeChunk>>) -> Answer<pb::ImportVolumeReply> {
         let mut chunks = request.into_inner();
         let pb::VolumeChunk { data, name, labels } = chunks.message().await?.unwrap_or_default();
-        let rest = chunks.map(|chunk| chunk.map(|chunk| Bytes::from(chunk.data)).map_err(io::Error::other));
-        let archive = SyncIoBridge::new(StreamReader::new(stream::iter([Ok(Bytes::from(data))]).chain(rest)));
+        let archive = read(data, chunks.map_ok(|chunk| chunk.data));
         let copy = self.runtime().import_volume(&name, labels, archive).await.map_err(refused)?;
         Ok(Response::new(pb::ImportVolumeReply { copy: copy.0 }))
     }

@@ -192,8 +192,11 @@ impl LocalNode for Local {
     }
 
     async fn pull_image(&self, request: Request<pb::PullImageRequest>) -> Result<Response<pb::ImageReply>, Status> {
-        let reference = request.into_inner().reference;
-        let image = self.images().pull(&reference).await.map_err(refused)?;
+        let pb::PullImageRequest { reference, platform } = request.into_inner();
+        let platform =
+            Some(platform).filter(|platform| !platform.is_empty()).map(|platform| platform.parse()).transpose();
+        let platform = platform.map_err(|e: Invalid| Status::invalid_argument(e.to_string()))?;
+        let image = self.images().pull_for(&reference, platform).await.map_err(refused)?;
         Ok(Response::new(pb::ImageReply { image: Some(shown(&image, vec![reference])) }))
     }
 
@@ -298,6 +301,7 @@ pub(super) fn refused(error: impl Into<Error>) -> Status {
         Error::Image(shoal_image::Error::Reference(_)) | Error::VolumeName(_) => Code::InvalidArgument,
         Error::VolumeExists(_) => Code::AlreadyExists,
         Error::Image(shoal_image::Error::NoSuchImage(_)) | Error::NoSuchVolume(_) => Code::NotFound,
+        Error::Copy { source, .. } if source.kind() == io::ErrorKind::NotFound => Code::NotFound,
         _ => Code::FailedPrecondition,
     };
     Status::new(code, format!("{:#}", anyhow::Error::new(error)))

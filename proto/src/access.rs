@@ -107,6 +107,7 @@ impl Call {
             Call::NodeContainersAttach => Who::Manager,
             Call::NodeContainersContainerLogs => Who::Manager,
             Call::NodeContainersSignal => Who::Manager,
+            Call::NodeContainersPause => Who::Manager,
             Call::NodeContainersStats => Who::Manager,
             Call::NodeContainersDescribeContainers => Who::Manager,
             Call::NodeContainersInspectImage => Who::Manager,
@@ -123,6 +124,10 @@ impl Call {
             Call::NodeDiskRemoveImage => Who::Manager,
             Call::NodeDiskExportVolume => Who::Manager,
             Call::NodeDiskImportVolume => Who::Manager,
+            Call::NodeDiskTagImage => Who::Manager,
+            Call::NodeDiskSaveImages => Who::Manager,
+            Call::NodeDiskCopyFromContainer => Who::Manager,
+            Call::NodeDiskCopyToContainer => Who::Manager,
 
             Call::ControlGetCluster => Who::Local,
             Call::ControlUpdateCluster => Who::Local,
@@ -226,6 +231,11 @@ impl Call {
             | Call::NodeDiskPruneImages
             | Call::NodeDiskLoadImage
             | Call::NodeDiskRemoveImage
+            | Call::NodeContainersPause
+            | Call::NodeDiskTagImage
+            | Call::NodeDiskSaveImages
+            | Call::NodeDiskCopyFromContainer
+            | Call::NodeDiskCopyToContainer
             | Call::NodeDiskExportVolume
             | Call::NodeDiskImportVolume
             | Call::ControlCreateNetwork

@@ -264,12 +264,14 @@ fn names_of(row: &EndpointAssignment) -> Vec<(Labels, Standing)> {
 }
 
 fn claims_of(id: ServiceId, service: &ServiceAssignment) -> Vec<(Labels, Claim)> {
-    let aliases: BTreeSet<&shoal_common::Name> = service.aliases.iter().filter(|a| **a != service.name).collect();
-    let names = aliases.into_iter().map(|alias| (alias, Standing::Alias)).chain([(&service.name, Standing::Service)]);
+    let own = service.name.as_str();
+    let aliases: BTreeSet<&str> =
+        service.aliases.iter().map(|alias| alias.as_str()).filter(|alias| *alias != own).collect();
+    let names = aliases.into_iter().map(|alias| (alias, Standing::Alias)).chain([(own, Standing::Service)]);
     let mut claims = Vec::new();
     for (name, standing) in names {
-        let tasks = Labels::parse(TASKS).and_then(|tasks| tasks.under(name.as_str()));
-        let both = [(Labels::parse(name.as_str()), Claimant::Service(id)), (tasks, Claimant::Tasks(id))];
+        let tasks = Labels::parse(&format!("{TASKS}.{name}"));
+        let both = [(Labels::parse(name), Claimant::Service(id)), (tasks, Claimant::Tasks(id))];
         claims.extend(both.into_iter().filter_map(|(name, of)| Some((name?, Claim { standing, of }))));
     }
     claims

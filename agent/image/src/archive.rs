@@ -1,7 +1,15 @@
 //! Images in a file, as `docker save` writes them: with its own manifest, as an OCI layout, or as both in one.
 
-use crate::Error;
-use serde::Deserialize;
+use crate::{
+    Error,
+    bounds::{Bounds, JSON_MAX_BYTES, Unpacked, check_disk},
+    config::ImageConfig,
+    layer::{self, Hashing, decompress},
+    manifest::{INDEX_DEPTH, Index, Manifest},
+    platform::{self, Processor},
+    store::{Image, Images, blocking},
+};
+use serde::{Deserialize, Serialize};
 use std::{
     cell::RefCell,
     collections::BTreeMap,
@@ -11,22 +19,14 @@ use std::{
 };
 use tar::{Archive, EntryType};
 
-use crate::{
-    bounds::{Bounds, JSON_MAX_BYTES, Unpacked, check_disk},
-    config::ImageConfig,
-    layer::{self, Hashing, decompress},
-    manifest::{INDEX_DEPTH, Index, Manifest},
-    platform::{self, Processor},
-    store::{Image, Images, blocking},
-};
 use shoal_common::{Reference, chain};
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct DockerManifest {
-    config: String,
-    repo_tags: Option<Vec<String>>,
-    layers: Vec<String>,
+pub(crate) struct DockerManifest {
+    pub(crate) config: String,
+    pub(crate) repo_tags: Option<Vec<String>>,
+    pub(crate) layers: Vec<String>,
 }
 
 impl Images {

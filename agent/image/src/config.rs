@@ -1,7 +1,10 @@
 //! How an image wants to be run. For the fields that are read here, the formats of Docker and OCI are the same.
 
 use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
-use shoal_common::health::{HealthCheck, HealthTest};
+use shoal_common::{
+    Platform,
+    health::{HealthCheck, HealthTest},
+};
 use std::{collections::BTreeMap, time::Duration};
 
 /// The image configuration. The digest of this file is the image's ID.
@@ -19,6 +22,12 @@ pub struct ImageConfig {
     #[serde(default, deserialize_with = "or_default")]
     pub config: RunConfig,
     pub rootfs: RootFs,
+}
+
+impl ImageConfig {
+    pub fn platform(&self) -> Option<Platform> {
+        Platform::new(&self.os, &self.architecture, self.variant.as_deref().unwrap_or_default()).ok()
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -41,6 +41,11 @@ pub(crate) fn mark(layer: &Path, implied: &BTreeSet<PathBuf>, ids: &Ids) -> io::
     Ok(())
 }
 
+pub(crate) fn is_implied(directory: &Path, ids: &Ids) -> bool {
+    let mut value = [0];
+    lgetxattr(directory, ids.overlay_attribute(MARK), &mut value).is_ok() && value == [ITSELF]
+}
+
 /// Gives the implied directories in `root` their attributes. `layers` are mounted there, and the lowest is the first.
 pub fn inherit(layers: &[PathBuf], root: &Path, ids: &Ids) -> io::Result<()> {
     let stack = Stack { layers, mark: ids.overlay_attribute(MARK) };

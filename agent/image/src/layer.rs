@@ -19,6 +19,7 @@ use crate::{
     ids::Ids,
 };
 use entries::Entries;
+pub(crate) use pack::pack_layer;
 pub use pack::pack_volume;
 use tree::Tree;
 

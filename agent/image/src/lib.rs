@@ -26,6 +26,7 @@ mod provenance;
 mod registry;
 mod remote;
 mod room;
+mod save;
 mod space;
 mod store;
 mod summary;

@@ -82,7 +82,11 @@ impl Index {
 
     /// The entries that this processor may run, each with its rank, the best first. Those without a platform are last.
     pub(super) fn candidates(&self, processor: &Processor) -> Vec<(usize, &Descriptor)> {
-        let rank = |entry: &Descriptor| entry.platform().map_or(Some(usize::MAX), |own| processor.rank(&own));
+        self.ranked(|own| processor.rank(own))
+    }
+
+    pub(super) fn ranked(&self, rank: impl Fn(&Platform) -> Option<usize>) -> Vec<(usize, &Descriptor)> {
+        let rank = |entry: &Descriptor| entry.platform().map_or(Some(usize::MAX), |own| rank(&own));
         let mut ranked: Vec<_> = self.images().filter_map(|entry| Some((rank(entry)?, entry))).collect();
         ranked.sort_by_key(|(rank, _)| *rank);
         ranked

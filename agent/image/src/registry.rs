@@ -85,9 +85,15 @@ impl Images {
     /// Pulls what the registry currently has under this name. Callers that overlap share one pull and its result. It is
     /// cancelled when the last of them is.
     pub async fn pull(&self, reference: &str) -> Result<Image, Error> {
+        self.pull_for(reference, None).await
+    }
+
+    /// The same for a platform, whether or not this host runs it.
+    pub async fn pull_for(&self, reference: &str, platform: Option<Platform>) -> Result<Image, Error> {
         let image: Reference = reference.parse()?;
-        let start = |meter| pull(self.clone(), image.clone(), meter);
-        let (_, pulled) = self.pulls().flights.join(&image.canonical(), Meter::default(), start);
+        let flight = flight(&image, platform.as_ref());
+        let start = |meter| pull(self.clone(), image.clone(), platform, meter);
+        let (_, pulled) = self.pulls().flights.join(&flight, Meter::default(), start);
         pulled.await.map_err(|failure| failed(image.to_string(), &failure))
     }
 
@@ -133,10 +139,20 @@ impl Images {
     }
 }
 
-async fn pull(images: Images, image: Reference, meter: Arc<Meter>) -> Result<Image, Failure> {
+/// Pulls of one name for different platforms share nothing.
+fn flight(image: &Reference, platform: Option<&Platform>) -> String {
+    platform.map_or_else(|| image.canonical(), |platform| format!("{} {platform}", image.canonical()))
+}
+
+async fn pull(
+    images: Images,
+    image: Reference,
+    platform: Option<Platform>,
+    meter: Arc<Meter>,
+) -> Result<Image, Failure> {
     let remote = Arc::new(images.pulls().remote(&image).await?);
     let catalog = Catalog { remote: &remote, cache: &images.pulls().cache };
-    let Chosen { config, layers } = catalog.choose(&catalog.digest(&image).await?).await?;
+    let Chosen { config, layers } = catalog.choose(&catalog.digest(&image).await?, platform.as_ref()).await?;
     let incoming = images.incoming();
     let repository = format!("{}/{}", image.host(), image.repository());
     layers::fetch(&images, (&repository, &remote), layers, &meter).await?;

@@ -162,6 +162,32 @@ impl Images {
         .await
     }
 
+    /// Gives an image a further name, which another image loses.
+    pub async fn tag(&self, image: &str, name: &str) -> Result<(), Error> {
+        let (this, image, name) = (self.clone(), image.to_owned(), name.parse::<Reference>()?);
+        if name.digest().is_some() {
+            return Err(shoal_common::Invalid::new("tag", name, "a name without a digest").into());
+        }
+        blocking("tag an image", move || {
+            let _writing = lock(&this.0.writing);
+            let mut tags = this.tags();
+            let mut next = tags.clone();
+            next.set(name.canonical(), tags.resolve(&image).cloned().ok_or(Error::NoSuchImage(image))?);
+            next.write(&this.0.dir)?;
+            *tags = next;
+            Ok(())
+        })
+        .await
+    }
+
+    pub(super) fn ids(&self) -> &Ids {
+        &self.0.ids
+    }
+
+    pub(super) fn config_path(&self, id: &str) -> PathBuf {
+        config_path(&self.0.dir, id)
+    }
+
     /// Must be held from before the first layer of a new image is looked up, until the image has its name.
     pub(crate) fn incoming(&self) -> Incoming {
         Incoming(self.clone(), lock(&self.0.writing).begin())

@@ -96,19 +96,48 @@ pub(crate) fn directories(cgroup: &str) -> Vec<PathBuf> {
     hierarchies().into_iter().map(|root| root.join(relative)).filter(|dir| dir.is_dir()).collect()
 }
 
-/// Lets a cgroup with a memory limit use as much swap as memory, as Docker does. libcontainer would fail on a kernel that
+/// Limits memory and swap together to `both`, or to twice the memory as Docker does. libcontainer would fail on a kernel that
 /// does not count swap, which has neither file.
-pub(crate) fn limit_swap(cgroup: &str, memory_bytes: u64) -> io::Result<()> {
-    if memory_bytes == 0 {
+pub(crate) fn limit_swap(cgroup: &str, memory_bytes: u64, both: Option<u64>) -> io::Result<()> {
+    let both = both.unwrap_or(memory_bytes.saturating_mul(2));
+    if memory_bytes == 0 || both == u64::MAX {
         return Ok(());
     }
     // Version 1 limits the sum of both.
     let (hierarchy, file, bytes) = match is_unified() {
-        true => ("", "memory.swap.max", memory_bytes),
-        false => ("memory", "memory.memsw.limit_in_bytes", memory_bytes.saturating_mul(2)),
+        true => ("", "memory.swap.max", both.saturating_sub(memory_bytes)),
+        false => ("memory", "memory.memsw.limit_in_bytes", both),
     };
     let path = Path::new(ROOT).join(hierarchy).join(cgroup.trim_start_matches('/')).join(file);
     if path.exists() { fs::write(path, bytes.to_string()) } else { Ok(()) }
+}
+
+/// The file of a cgroup's freezer, and what it says if that is on, and off.
+fn freezer(cgroup: &str) -> (PathBuf, &'static str, &'static str) {
+    let (hierarchy, file, on, off) =
+        if is_unified() { ("", "cgroup.freeze", "1", "0") } else { ("freezer", "freezer.state", "FROZEN", "THAWED") };
+    (Path::new(ROOT).join(hierarchy).join(cgroup.trim_start_matches('/')).join(file), on, off)
+}
+
+pub(crate) fn freeze(cgroup: &str, frozen: bool) -> io::Result<()> {
+    let (file, on, off) = freezer(cgroup);
+    if !file.exists() {
+        return Err(io::Error::other("this host has no freezer for cgroups"));
+    }
+    fs::write(file, if frozen { on } else { off })
+}
+
+pub(crate) fn is_frozen(cgroup: &str) -> bool {
+    let (file, _, off) = freezer(cgroup);
+    fs::read_to_string(file).is_ok_and(|state| state.trim() != off)
+}
+
+/// A frozen process handles no signal; on version 1, not even SIGKILL.
+pub(crate) fn thaw(cgroup: &str) {
+    if is_frozen(cgroup) {
+        // If this fails, the processes do not end, and the caller reports that.
+        let _ = freeze(cgroup, false);
+    }
 }
 
 /// Whether the kernel killed a process in this cgroup because of its memory limit.
@@ -128,6 +157,7 @@ pub(crate) fn oom_killed(cgroup: &str) -> bool {
 
 /// Kills all processes in the cgroup and removes it from all hierarchies. Does nothing if it does not exist.
 pub(crate) fn remove(cgroup: &str) -> Result<(), Error> {
+    thaw(cgroup);
     let mut first = None;
     for dir in directories(cgroup) {
         if let Err(source) = remove_tree(&dir) {

@@ -49,6 +49,12 @@ pub enum Error {
     Start { container: String, reason: String, fault: Fault },
     #[error("container {0} does not run")]
     NotRunning(String),
+    #[error("container {0} is paused: 'shoal unpause' lets it go on")]
+    Paused(String),
+    #[error("cannot pause container {container}, or let it go on")]
+    Pause { container: String, source: std::io::Error },
+    #[error("cannot copy the files of container {container}")]
+    Copy { container: String, source: std::io::Error },
     #[error("cannot run {command:?} in container {container}: {reason}")]
     Exec { container: String, command: String, reason: String, fault: Fault },
     #[error("cannot attach to container {container}")]

@@ -138,6 +138,13 @@ pub(crate) fn mount_overlay(record: &Record, dir: &Dir, ids: &Ids) -> io::Result
     mounted
 }
 
+/// Mounts an image read-only, over the directory of its layers.
+pub(crate) fn mount_image(layers_dir: &Path, layers: &[String]) -> io::Result<()> {
+    env::set_current_dir(layers_dir)?;
+    let options = CString::new(format!("lowerdir={}", lower(layers)?.join(":")))?;
+    Ok(mount("overlay", layers_dir, "overlay", MountFlags::RDONLY | MountFlags::NODEV, options.as_c_str())?)
+}
+
 /// The lower directories, highest first. overlayfs refuses a directory that it is given twice (ELOOP), and builders write
 /// the same empty layer for each step that changes nothing. The highest of equal layers hides all that the others have.
 fn lower(layers: &[String]) -> io::Result<Vec<&str>> {

@@ -3,8 +3,10 @@
 
 mod adopt;
 mod disk;
+mod files;
 mod hosts;
 mod notice;
+mod pause;
 mod sessions;
 mod shutdown;
 mod start;
@@ -261,13 +263,17 @@ impl Runtime {
 
     /// Sends a signal to the first process. Does nothing if the container has ended.
     pub async fn kill(&self, id: &str, signal: i32) -> Result<(), Error> {
-        let dir = self.dir(&self.record(id)?.id);
+        let record = self.record(id)?;
+        let dir = self.dir(&record.id);
         let container = id.to_owned();
         blocking("send a signal", move || {
             let Some(started) = dir.started()? else {
                 return Ok(());
             };
             process::signal(&started, signal).map_err(|source| Error::Signal { container, signal, source })?;
+            if [SIGKILL, record.stop_signal].contains(&signal) {
+                cgroup::thaw(&record.cgroup);
+            }
             Ok(())
         })
         .await

@@ -1,10 +1,13 @@
 //! The OCI runtime specification of a container. It grants what Docker grants by default.
 
 use serde_json::{Value, json};
-use shoal_common::service::Resources;
+use shoal_common::service::{Resources, Tuning};
 use shoal_image::ids::Ids;
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use crate::{
     Error, capabilities,
@@ -47,6 +50,9 @@ const MASKED: &[&str] = &[
 ];
 
 const READONLY: &[&str] = &["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
+
+/// POSIX shared memory is files here, so it does not follow the IPC namespace by itself.
+const SHM: &str = "/dev/shm";
 
 /// The group that owns terminals. It has this ID on every distribution.
 const TTY: u32 = 5;
@@ -114,8 +120,10 @@ pub(crate) fn bounding_in(config: &Value) -> Vec<&str> {
 /// `bounding` is there for exec processes.
 pub(crate) fn spec(record: &Record, dir: &Dir, user: &User, host: &Host, bounding: &[&str]) -> Value {
     let options = &record.options;
-    let mut namespaces =
-        vec![json!({ "type": "pid" }), json!({ "type": "ipc" }), json!({ "type": "uts" }), json!({ "type": "mount" })];
+    let shared = options.tuning.host;
+    let own = [("pid", !shared.pid), ("ipc", !shared.ipc), ("uts", true), ("mount", true)];
+    let mut namespaces: Vec<Value> =
+        own.iter().filter(|(_, is_own)| *is_own).map(|(kind, _)| json!({ "type": kind })).collect();
     if !options.host_network {
         namespaces.push(json!({ "type": "network", "path": record.netns }));
     }
@@ -140,7 +148,7 @@ pub(crate) fn spec(record: &Record, dir: &Dir, user: &User, host: &Host, boundin
             "cgroupsPath": record.cgroup,
             "namespaces": namespaces,
             // Left out without cgroups. Otherwise libcontainer would try at least to filter devices, and fail.
-            "resources": (host.cgroups != Cgroups::None).then(|| resources(&record.resources, host)),
+            "resources": (host.cgroups != Cgroups::None).then(|| resources(&record.resources, &options.tuning, host)),
             "devices": host.devices.iter().map(Node::specified).collect::<Vec<_>>(),
             "maskedPaths": MASKED,
             "readonlyPaths": read_only(record, cgroup::read_only_paths(host.cgroups)),
@@ -189,7 +197,7 @@ fn mounts(record: &Record, dir: &Dir, host: &Host) -> Vec<Value> {
         mount("/proc", "proc", &["nosuid", "noexec", "nodev"]),
         mount("/dev", "tmpfs", &["nosuid", "strictatime", "mode=755", "size=65536k"]),
         mount("/dev/pts", "devpts", &terminals),
-        mount("/dev/shm", "tmpfs", &["nosuid", "noexec", "nodev", "mode=1777", &shm]),
+        mount(SHM, "tmpfs", &["nosuid", "noexec", "nodev", "mode=1777", &shm]),
         mount("/dev/mqueue", "mqueue", &["nosuid", "noexec", "nodev"]),
         mount("/sys", "sysfs", &["nosuid", "noexec", "nodev", access]),
         file("/etc/hosts", "hosts"),
@@ -198,6 +206,10 @@ fn mounts(record: &Record, dir: &Dir, host: &Host) -> Vec<Value> {
     ];
     if host.cgroups != Cgroups::None {
         out.push(mount("/sys/fs/cgroup", "cgroup", &["nosuid", "noexec", "nodev", "relatime", access]));
+    }
+    if record.options.tuning.host.ipc && Path::new(SHM).is_dir() {
+        out.retain(|usual| usual["destination"] != SHM);
+        out.push(json!({ "destination": SHM, "type": "bind", "source": SHM, "options": ["rbind", "rprivate"] }));
     }
     // A mount of the user replaces ours at the same path.
     let own = mounts::specified(record, dir);
@@ -212,8 +224,14 @@ fn read_only(record: &Record, cgroups: Vec<PathBuf>) -> Vec<PathBuf> {
     READONLY.iter().map(PathBuf::from).chain(cgroups.into_iter().filter(|path| !is_users(path))).collect()
 }
 
-fn resources(wanted: &Resources, host: &Host) -> Value {
+fn resources(wanted: &Resources, tuning: &Tuning, host: &Host) -> Value {
     let mut out = limits(wanted, host.limits_pids);
+    if let Some(cores) = &tuning.cpuset {
+        out["cpu"]["cpus"] = json!(cores);
+    }
+    if let Some(shares) = tuning.cpu_shares {
+        out["cpu"]["shares"] = json!(shares);
+    }
     let allowed = host.devices.iter().map(Node::allowed);
     out["devices"] = [json!({ "allow": false, "access": "rwm" })].into_iter().chain(allowed).collect();
     out

@@ -230,7 +230,7 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
             filter.attach(&cgroup).map_err(os("filter the container's devices"))?;
         }
     }
-    cgroup::limit_swap(&record.cgroup, record.resources.limits.memory_bytes)
+    cgroup::limit_swap(&record.cgroup, record.resources.limits.memory_bytes, record.options.tuning.memory_swap_bytes)
         .map_err(os("limit the container's swap"))?;
     let grace = record.stop_grace.unwrap_or(ContainerSpec::DEFAULT_STOP_GRACE);
     let stop = Stop::when_terminated(terminations, record.stop_signal, grace);

@@ -3,7 +3,7 @@
 use shoal_common::{
     WorkloadId,
     assignment::{Assignment, ContainerAssignment, TaskAssignment},
-    container::{Kind, Phase, RestartMode, RunStatus, Wanted},
+    container::{Kind, Networking, Phase, RestartMode, RunStatus, Wanted},
     health::Health,
     service::{ContainerSpec, Mount, MountSource, VolumeName},
     task::{DesiredState, TaskState},
@@ -109,12 +109,19 @@ impl<'a> Assigned<'a> {
         match self {
             Self::Task(task) => {
                 let task = task.clone();
-                Box::new(move |host| Identity::of_task(&task, &host.resolv_conf))
+                Box::new(move |host| Identity::of_task(&task, host))
             }
             Self::Container(container) => {
                 let container = container.clone();
                 Box::new(move |host| Identity::of_container(&container, host))
             }
+        }
+    }
+
+    pub(super) fn has_hosts_network(self) -> bool {
+        match self {
+            Self::Task(task) => task.container.tuning.host.network,
+            Self::Container(container) => container.spec.networking == Networking::Host,
         }
     }
 

@@ -2,7 +2,7 @@
 
 use shoal_common::{
     WorkloadId,
-    assignment::{ContainerAssignment, TaskAssignment},
+    assignment::{Assignment, ContainerAssignment, TaskAssignment},
     container::{Kind, Networking, RunSpec},
     name::Labels,
     service::{ContainerSpec, Dns, HostAddress, Mount, MountSource},
@@ -11,7 +11,12 @@ use shoal_common::{
 use shoal_dns::ResolvConf;
 use shoal_image::RunConfig;
 use shoal_runtime::{ContainerConfig, Options};
-use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, slice};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr},
+    path::PathBuf,
+    slice,
+};
 
 use super::links;
 use crate::{containers, volumes::ANONYMOUS};
@@ -26,13 +31,16 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    pub(crate) fn of_task(task: &TaskAssignment, host_resolv_conf: &str) -> Self {
-        let hostname = task.container.hostname.clone().unwrap_or_else(|| default_hostname(&task.name));
+    pub(crate) fn of_task(task: &TaskAssignment, host: &HostFiles) -> Self {
+        let spec = &task.container;
+        let usual = || if spec.tuning.host.network { host.hostname.clone() } else { default_hostname(&task.name) };
+        let hostname = spec.hostname.clone().unwrap_or_else(usual);
         Self {
-            hosts: hosts(&task.container, &task.endpoints, &[], &hostname),
+            hosts: hosts(spec, &task.endpoints, &host.gateways, &hostname),
             resolv_conf: match task.endpoints.is_empty() {
+                true if spec.tuning.host.network => host.resolv_conf_with(&spec.dns),
                 true => String::new(),
-                false => resolv_conf(host_resolv_conf, &task.container.dns),
+                false => resolv_conf(&host.resolv_conf, &spec.dns),
             },
             hostname,
         }
@@ -49,9 +57,7 @@ impl Identity {
             hosts: hosts_by_hand(container, &hostname),
             resolv_conf: match networking {
                 Networking::Own(_) => resolv_conf(&host.resolv_conf, &spec.dns),
-                // This container asks the host's own DNS servers itself.
-                Networking::Host if spec.dns == Dns::default() => host.resolv_conf.clone(),
-                Networking::Host => ResolvConf::parse(&host.resolv_conf).with(&spec.dns).to_string(),
+                Networking::Host => host.resolv_conf_with(&spec.dns),
                 Networking::None | Networking::Of(_) => String::new(),
             },
             hostname,
@@ -60,8 +66,8 @@ impl Identity {
 }
 
 /// For a task of a service.
-pub(crate) fn task(id: WorkloadId, task: &TaskAssignment, netns: PathBuf, host_resolv_conf: &str) -> ContainerConfig {
-    let Identity { hostname, hosts, resolv_conf } = Identity::of_task(task, host_resolv_conf);
+pub(crate) fn task(id: WorkloadId, task: &TaskAssignment, netns: PathBuf, host: &HostFiles) -> ContainerConfig {
+    let Identity { hostname, hosts, resolv_conf } = Identity::of_task(task, host);
     ContainerConfig {
         id: containers::id(id),
         hosts,
@@ -71,7 +77,7 @@ pub(crate) fn task(id: WorkloadId, task: &TaskAssignment, netns: PathBuf, host_r
         resources: task.resources,
         netns,
         hostname,
-        options: options(&task.container, true),
+        options: Options { host_network: task.container.tuning.host.network, ..options(&task.container, true) },
     }
 }
 
@@ -125,6 +131,29 @@ pub(crate) struct HostFiles {
     pub(crate) resolv_conf: String,
     /// The images of linked containers, as far as this host has them.
     pub(crate) images: BTreeMap<String, RunConfig>,
+    /// What `host-gateway` means for a task.
+    pub(crate) gateways: Vec<IpAddr>,
+}
+
+impl HostFiles {
+    /// For a container on the host's network, which asks the host's own DNS servers itself.
+    fn resolv_conf_with(&self, dns: &Dns) -> String {
+        if *dns == Dns::default() {
+            self.resolv_conf.clone()
+        } else {
+            ResolvConf::parse(&self.resolv_conf).with(dns).to_string()
+        }
+    }
+}
+
+/// The addresses at which a task reaches its host: the gateways of the network with its default route.
+pub(crate) fn gateways(assignment: &Assignment, task: &TaskAssignment) -> Vec<IpAddr> {
+    if task.container.tuning.host.network {
+        return vec![Ipv4Addr::LOCALHOST.into()];
+    }
+    let mut networks = task.endpoints.iter().filter_map(|endpoint| assignment.networks.get(&endpoint.network));
+    let way_out = networks.find(|network| !network.internal);
+    way_out.into_iter().flat_map(|network| &network.subnets).map(|subnet| subnet.gateway).collect()
 }
 
 /// `replaced`: the container is replaced instead of restarted, like those of services. Then nobody uses its anonymous
@@ -225,13 +254,13 @@ mod tests {
     #[test]
     fn a_container_has_its_tasks_name_or_the_given_hostname() {
         let mut task = fixture::task(1);
-        let config = super::task(WorkloadId(1), &task, "/ns".into(), "");
+        let config = super::task(WorkloadId(1), &task, "/ns".into(), &HostFiles::default());
         assert_eq!((config.id.as_str(), config.hostname.as_str()), ("task-1", "web-1"));
         assert_eq!(config.hosts, ["10.0.1.11\tweb-1"]);
         assert_eq!(config.labels.get("shoal.service.name").map(String::as_str), Some("web"));
 
         std::sync::Arc::make_mut(&mut task.container).hostname = Some("db.example.com".to_owned());
-        let config = super::task(WorkloadId(1), &task, "/ns".into(), "");
+        let config = super::task(WorkloadId(1), &task, "/ns".into(), &HostFiles::default());
         assert_eq!(config.hostname, "db.example.com");
         assert_eq!(config.hosts, ["10.0.1.11\tdb.example.com db"]);
     }
@@ -258,7 +287,8 @@ mod tests {
     #[test]
     fn a_container_on_no_network_has_no_resolver() {
         let task = shoal_common::assignment::TaskAssignment { endpoints: vec![], ..fixture::task(1) };
-        let config = super::task(WorkloadId(1), &task, "/ns".into(), "search a.example\n");
+        let host = HostFiles { resolv_conf: "search a.example\n".to_owned(), ..HostFiles::default() };
+        let config = super::task(WorkloadId(1), &task, "/ns".into(), &host);
         assert_eq!((config.resolv_conf.as_str(), config.hosts.len()), ("", 0));
     }
 }

@@ -3,7 +3,7 @@
 use shoal_common::{
     Generation, WorkloadId,
     assignment::Assignment,
-    container::{Networking, Phase, RestartMode, Wanted},
+    container::{Phase, RestartMode, Wanted},
     health::Health,
 };
 use shoal_plan::Ns;
@@ -206,7 +206,7 @@ impl Tasks {
     ) -> bool {
         let Some(life) = self.lives.get_mut(&id) else { return false };
         life.without_files(container.is_some(), self.host.runtime().set_aside(&containers::id(id)).as_ref());
-        if matches!(assigned, Assigned::Container(of) if of.spec.networking == Networking::Host) {
+        if assigned.has_hosts_network() {
             return true;
         }
         let converged = self.converged.borrow();

@@ -55,7 +55,6 @@ use life::{Checks, Life, Rest};
 pub(crate) use names::{HOST, Names, Serving};
 pub(crate) use resume::{Waiting, keeps_network};
 use step::{Image, Unstarted};
-pub use template::check_templates;
 use work::Outcome;
 
 /// Images fetched at once. Each may be a pull, and more would only share the same disk and network.

@@ -5,13 +5,9 @@ use shoal_common::{
     Invalid, WorkloadId,
     assignment::{NodeAssignment, TaskAssignment},
     service::{ContainerSpec, MountSource},
-    text::cut,
 };
-use shoal_template::{Budget, Named, TaskFacts, Template};
+use shoal_template::{Named, TaskFacts, fill_templates};
 use std::sync::Arc;
-
-/// Of a template, in an error.
-const SHOWN_BYTES: usize = 200;
 
 /// The task with the values of its templates. An error names the template.
 pub(super) fn filled(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignment) -> Result<TaskAssignment, String> {
@@ -20,9 +16,8 @@ pub(super) fn filled(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignmen
         return Ok(filled);
     }
     let facts = facts_of(id, task, node);
-    names(&task.container).try_for_each(|name| value(name, &facts, &mut Budget::of_name()).map(drop))?;
     let container = Arc::make_mut(&mut filled.container);
-    fill(container, &facts, |_| true)?;
+    fill_templates(container, &facts).map_err(|wrong| wrong.to_string())?;
     if container.hostname != task.container.hostname {
         check_hostname(container.hostname.as_deref().unwrap_or_default())?;
     }
@@ -32,33 +27,6 @@ pub(super) fn filled(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignmen
         }
     }
     Ok(filled)
-}
-
-/// Replaces the templates that are `wanted`.
-///
-/// Swarm has none in commands and labels, so programs such as Traefik find their own there. These stay as they are: they have no
-/// value here, and name nothing that Shoal has.
-fn fill(container: &mut ContainerSpec, facts: &Value, is_wanted: impl Fn(&str) -> bool) -> Result<(), String> {
-    let mut budget = Budget::of_settings();
-    for (text, is_for_program) in
-        container.texts_mut().filter(|(text, _)| ContainerSpec::is_template(text) && is_wanted(text))
-    {
-        match value(text, facts, &mut budget) {
-            Ok(value) => *text = value,
-            Err(_) if is_for_program && ![".Node.", ".Service.", ".Task."].iter().any(|name| text.contains(name)) => {}
-            Err(why) => return Err(why),
-        }
-    }
-    Ok(())
-}
-
-/// The templates that the leader fills in too. A task must not run with a name that is too costly for the leader to know.
-fn names(container: &ContainerSpec) -> impl Iterator<Item = &String> {
-    let volumes = container.mounts.iter().filter_map(|mount| match &mount.source {
-        MountSource::Template(name) => Some(name),
-        MountSource::Volume(_) | MountSource::Anonymous(_) | MountSource::Bind(_) | MountSource::Tmpfs => None,
-    });
-    volumes.chain(&container.hostname).filter(|name| ContainerSpec::is_template(name))
 }
 
 /// The kernel refuses a long name, and a blank would end the name in `/etc/hosts`.
@@ -84,25 +52,13 @@ pub(super) fn facts_of(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignm
     facts.into()
 }
 
-/// Finds mistakes in the templates of a service before it has a task. Labels are not known yet.
-pub fn check_templates(container: &ContainerSpec) -> Result<(), String> {
-    let facts = TaskFacts::default().into();
-    let is_known = |text: &str| !text.contains(".Labels");
-    names(container)
-        .filter(|name| is_known(name))
-        .try_for_each(|name| value(name, &facts, &mut Budget::of_name()).map(drop))?;
-    fill(&mut container.clone(), &facts, is_known)
-}
-
-fn value(text: &str, facts: &Value, budget: &mut Budget) -> Result<String, String> {
-    let value = Template::parse(text).and_then(|template| template.render_within(facts, budget));
-    let literal = r#"if the braces are meant for the program, write {{"{{"}} for {{"#;
-    value.map_err(|why| format!("the template {:?} has no value: {why}; {literal}", cut(text.to_owned(), SHOWN_BYTES)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn check_templates(container: &ContainerSpec) -> Result<(), String> {
+        shoal_template::check_templates(container).map_err(|wrong| wrong.to_string())
+    }
     use crate::fixture;
 
     #[test]

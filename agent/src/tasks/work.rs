@@ -13,8 +13,14 @@ use shoal_rt::tasks::{Panicked, caught};
 use shoal_runtime::{ContainerConfig, Error};
 
 use super::{
-    FETCHES, STARTS, Tasks, assigned::Assigned, config, doing::Doing, links, names::Serving, step::Unstarted, template,
-    volumes,
+    FETCHES, STARTS, Tasks,
+    assigned::Assigned,
+    config::{self, HostFiles},
+    doing::Doing,
+    links,
+    names::Serving,
+    step::Unstarted,
+    template, volumes,
 };
 use crate::{api::containers::Waiter, containers, files::Facts, pulls, resolver::Place};
 
@@ -83,13 +89,25 @@ impl Tasks {
     }
 
     fn start_task(&mut self, id: WorkloadId, task: &TaskAssignment) {
-        let netns = self.host.kernel().netns_path(Ns::Task(id));
+        let netns =
+            self.host.kernel().netns_path(if task.container.tuning.host.network { Ns::Host } else { Ns::Task(id) });
+        let (gateways, host) = (config::gateways(&self.assignment.borrow(), task), self.host_files());
         let (facts, task) = self.filled(id, task);
-        let names = self.names.clone();
         self.start_container(id, facts, async move {
-            let host_resolv_conf = names.host_resolv_conf().await.unwrap_or_default();
-            Ok(config::task(id, &task?, netns, &host_resolv_conf))
+            let host = HostFiles { gateways, ..host.await };
+            Ok(config::task(id, &task?, netns, &host))
         });
+    }
+
+    fn host_files(&self) -> impl Future<Output = HostFiles> + use<> {
+        let names = self.names.clone();
+        async move {
+            HostFiles {
+                hostname: nix::unistd::gethostname().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default(),
+                resolv_conf: names.host_resolv_conf().await.unwrap_or_default(),
+                ..HostFiles::default()
+            }
+        }
     }
 
     /// The task with the values of its templates, and these values.
@@ -127,13 +145,13 @@ impl Tasks {
         let is_hosts = container.spec.networking == Networking::Host;
         let netns = self.host.kernel().netns_path(if is_hosts { Ns::Host } else { Ns::Task(stack.0) });
         let identity = stack.1.identity();
-        let (names, runtime, container) = (self.names.clone(), self.host.runtime().clone(), container.clone());
+        let gateways = match stack.1 {
+            Assigned::Task(task) => config::gateways(&self.assignment.borrow(), task),
+            Assigned::Container(_) => Vec::new(),
+        };
+        let (host, runtime, container) = (self.host_files(), self.host.runtime().clone(), container.clone());
         self.start_container(id, None, async move {
-            let files = config::HostFiles {
-                hostname: nix::unistd::gethostname().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default(),
-                resolv_conf: names.host_resolv_conf().await.unwrap_or_default(),
-                images: links::images(runtime.images(), &container.links),
-            };
+            let files = HostFiles { images: links::images(runtime.images(), &container.links), gateways, ..host.await };
             let identity = identity(&files);
             Ok(config::by_hand(id, &container, netns, &files, identity))
         });

@@ -6,6 +6,7 @@ use crate::{
     Position,
     diagnostic::Report,
     limits::Budget,
+    literal,
     shape::{Long, Rule, Shape},
     tree::{Map, Node, Size, Value},
 };
@@ -55,6 +56,7 @@ impl Canonical<'_> {
         }
         let at = node.at.clone();
         let text = |text: &str| Node::text(text, &at);
+        literal::note(rule, &node, self.report);
         node.value = match (rule.shape, node.value) {
             (_, Value::Null) => Value::Null,
             (Shape::Any, value) | (Shape::Text, value @ Value::Text { .. }) => value,

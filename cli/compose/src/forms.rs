@@ -118,10 +118,13 @@ pub(crate) fn tmpfs(node: &Node, report: &mut Report) -> Node {
         match option.split_once('=') {
             Some(("size", size)) => fields.push(("tmpfs.size", size.into())),
             Some(("mode", mode)) => fields.push(("tmpfs.mode", format!("0{mode}"))),
+            Some(("uid", uid)) => fields.push(("tmpfs.x-shoal-uid", uid.into())),
+            Some(("gid", gid)) => fields.push(("tmpfs.x-shoal-gid", gid.into())),
+            _ if option == "exec" => fields.push(("tmpfs.x-shoal-exec", "true".into())),
             _ if option == "ro" => fields.push(("read_only", "true".into())),
             // The mounts of Docker have these options anyway.
             _ if ["rw", "nosuid", "nodev", "noexec"].contains(&option) => {}
-            _ => no_option(option, "size=BYTES, mode=OCTAL, ro or rw", &node.at, report),
+            _ => no_option(option, "size=BYTES, mode=OCTAL, uid=UID, gid=GID, exec, ro or rw", &node.at, report),
         }
     }
     Node::map(fields, &node.at)

@@ -34,7 +34,7 @@ const ADDRESSES: &str = "Shoal assigns MAC and link-local addresses";
 const OWN_NAMESPACE: &str = "each container has its own namespace";
 
 /// Values with which a refused key restricts nothing.
-pub(crate) const UNRESTRICTED: [(&str, &str); 2] = [("userns_mode", "host"), ("memswap_limit", "-1")];
+pub(crate) const UNRESTRICTED: [(&str, &str); 1] = [("userns_mode", "host")];
 
 pub const KEYS: &[Key] = &[
     key("version", Text, Silent("all versions are read alike")),
@@ -70,9 +70,9 @@ pub const KEYS: &[Key] = &[
     key("services.*.cpu_quota", Text, Refused(CPUS)),
     key("services.*.cpu_rt_period", Text, Refused(CPUS)),
     key("services.*.cpu_rt_runtime", Text, Refused(CPUS)),
-    key("services.*.cpu_shares", Text, Refused("use deploy.resources.reservations.cpus")),
+    key("services.*.cpu_shares", Text, Done),
     key("services.*.cpus", Text, Done),
-    key("services.*.cpuset", Text, Refused(CPUS)),
+    key("services.*.cpuset", Text, Done),
     key("services.*.credential_spec", Any, Refused("Windows containers are not supported; remove it")),
     key("services.*.depends_on", Names, Done),
     key("services.*.depends_on.*", Map, Done),
@@ -158,7 +158,7 @@ pub const KEYS: &[Key] = &[
     key("services.*.hostname", Text, Done),
     key("services.*.image", Text, Done),
     key("services.*.init", Text, Done),
-    key("services.*.ipc", Text, Ignored(OWN_NAMESPACE)),
+    key("services.*.ipc", Text, Done),
     key("services.*.isolation", Text, Ignored(WINDOWS)),
     key("services.*.label_file", Paths, Done),
     key("services.*.labels", Pairs, Done),
@@ -170,12 +170,12 @@ pub const KEYS: &[Key] = &[
     key("services.*.mem_limit", Text, Done),
     key("services.*.mem_reservation", Text, Done),
     key("services.*.mem_swappiness", Text, Ignored("the hosts' settings apply")),
-    key("services.*.memswap_limit", Text, Refused(UNLIMITED)),
+    key("services.*.memswap_limit", Text, Done),
     key("services.*.models", Any, Refused("run the model as a service, and name it in `environment`")),
     key(
         "services.*.network_mode",
         Text,
-        Differs("services cannot use host, none or the network of another one; other modes have no effect"),
+        Differs("host works; none and the network of another service are refused; other modes have no effect"),
     ),
     key("services.*.networks", Names, Done),
     key("services.*.networks.*", Map, Done),
@@ -190,7 +190,7 @@ pub const KEYS: &[Key] = &[
     key("services.*.networks.*.priority", Text, Ignored("the first network has the default route")),
     key("services.*.oom_kill_disable", Text, Ignored("a memory limit would stop the container for ever")),
     key("services.*.oom_score_adj", Text, Done),
-    key("services.*.pid", Text, Ignored(OWN_NAMESPACE)),
+    key("services.*.pid", Text, Done),
     key("services.*.pids_limit", Text, Done),
     key("services.*.platform", Text, Ignored("images are pulled for the host's platform; see node.platform.arch")),
     key("services.*.ports", Items(forms::port, forms::published), Done),
@@ -255,6 +255,9 @@ pub const KEYS: &[Key] = &[
     key("services.*.volumes.tmpfs", Map, Done),
     key("services.*.volumes.tmpfs.mode", Text, Done),
     key("services.*.volumes.tmpfs.size", Text, Done),
+    key("services.*.volumes.tmpfs.x-shoal-exec", Text, Done),
+    key("services.*.volumes.tmpfs.x-shoal-gid", Text, Done),
+    key("services.*.volumes.tmpfs.x-shoal-uid", Text, Done),
     key("services.*.volumes.type", Text, Done),
     key("services.*.volumes.volume", Map, Done),
     key("services.*.volumes.volume.labels", Pairs, Done),

@@ -16,6 +16,7 @@
 //! | `normal` | profiles, `env_file`, and keys that say the same as others |
 //! | `model` | the tree to typed values |
 //! | `stack` | the names that the objects have in the cluster |
+//! | `spec` | each service to the spec that flags build too |
 
 mod canonical;
 mod check;
@@ -30,6 +31,7 @@ mod indent;
 mod interpolate;
 mod keys;
 mod limits;
+mod literal;
 mod merge;
 mod model;
 mod normal;
@@ -38,11 +40,13 @@ mod read;
 mod references;
 mod shape;
 mod sources;
+mod spec;
 mod stack;
 #[cfg(test)]
 mod tests;
 mod tree;
 
+use shoal_common::Invalid;
 use std::{collections::BTreeMap, io};
 
 pub use diagnostic::{Diagnostic, Position, Severity, Spanned};
@@ -91,6 +95,13 @@ impl Loaded {
     /// The project as one file in the long forms. [`load`] reads the same project from it.
     pub fn to_yaml(&self) -> String {
         emit::yaml(&self.tree, emit::Dollars::Doubled)
+    }
+
+    /// The refusal of a service's spec, at the line of the value if the file has it.
+    pub fn refusal(&self, service: &Spanned<Service>, invalid: Invalid) -> Diagnostic {
+        let services = self.tree.get("services").and_then(Node::as_map).into_iter().flatten();
+        let node = services.map(|(_, node)| node).find(|node| node.at == service.at);
+        diagnostic::refusal(node.and_then(|node| node.place_of(&invalid.value)).unwrap_or(&service.at), invalid)
     }
 }
 

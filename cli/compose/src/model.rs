@@ -18,7 +18,7 @@ use crate::{
     read::{keys, words},
 };
 
-pub use crate::read::{Billionths, Bytes};
+pub use crate::read::{Billionths, ByteLimit, Bytes, Pids};
 pub use deploy::*;
 pub use mount::*;
 pub use objects::*;
@@ -83,8 +83,11 @@ keys! {
         pub sysctls: BTreeMap<String, Spanned<String>>,
         pub ulimits: BTreeMap<String, Spanned<Ulimit>>,
         pub oom_score_adj: Option<Spanned<i32>>,
-        pub pid: Option<Spanned<Namespace>>,
-        pub ipc: Option<Spanned<Namespace>>,
+        pub pid: Option<Spanned<String>>,
+        pub ipc: Option<Spanned<String>>,
+        pub cpuset: Option<Spanned<String>>,
+        pub cpu_shares: Option<u32>,
+        pub memswap_limit: Option<ByteLimit>,
     }
 
     pub struct Dependency {
@@ -95,10 +98,6 @@ keys! {
 
     pub struct Attachment {
         pub aliases: Vec<Spanned<String>>,
-        pub ipv4_address: Option<Spanned<IpAddr>>,
-        pub ipv6_address: Option<Spanned<IpAddr>>,
-        /// The default route uses the network with the highest one.
-        pub gw_priority: Option<i32>,
     }
 
     pub struct Port {
@@ -146,12 +145,6 @@ words! {
         Started = "service_started",
         Healthy = "service_healthy",
         Completed = "service_completed_successfully",
-    }
-
-    /// Whose processes, or whose shared memory, a container sees.
-    pub enum Namespace {
-        Private = "private",
-        Host = "host",
     }
 }
 

@@ -88,7 +88,11 @@ pub(crate) fn nothing_left(keys: &Map, report: &mut Report) {
 
 pub(crate) fn none_of(text: &str, words: &[&str]) -> Invalid {
     let (last, others) = words.split_last().unwrap_or((&"", &[]));
-    Invalid::new("", text, format!("{} or {last}", others.join(", ")))
+    Invalid::new(
+        "",
+        text,
+        if others.is_empty() { (*last).to_owned() } else { format!("{} or {last}", others.join(", ")) },
+    )
 }
 
 /// Defines enums whose variants are words. The first one applies if the key is missing.
@@ -189,12 +193,22 @@ scalars! {
     IpAddr, "an IP address such as 10.0.1.3 or fd00::3", None, |s| s.parse().ok();
     Duration, "a duration such as 500ms, 10s or 1m30s", None, |s| parse::duration(s).ok();
     Bytes, "a size such as 512m or 1g", None, |s| parse::bytes(s).ok().map(Bytes);
+    ByteLimit, "a size such as 512m or 1g, or -1", None, |s| parse::byte_limit(s).ok().map(ByteLimit);
+    Pids, "a number of processes such as 200, or -1", None, |s| parse::pids(s).ok().map(Pids);
     Billionths, "a decimal number such as 0.5", None, |s| parse::cpus(s).ok().map(Billionths);
 }
 
 /// A size in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Bytes(pub u64);
+
+/// A size in bytes, or `u64::MAX` for no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ByteLimit(pub u64);
+
+/// A number of processes and threads, or `u64::MAX` for no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Pids(pub u64);
 
 /// A decimal number in billionths, so that it is exact: half a core is 500,000,000.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -71,6 +71,24 @@ impl Node {
         }
     }
 
+    /// Where a text or key below this node is `wanted`; or else a size is, or a text contains it.
+    pub(crate) fn place_of(&self, wanted: &str) -> Option<&Position> {
+        let is_size = |text: &str| shoal_common::parse::bytes(text).is_ok_and(|bytes| bytes.to_string() == wanted);
+        let found = self.find(&|text| text.eq_ignore_ascii_case(wanted)).or_else(|| self.find(&is_size));
+        found.or_else(|| self.find(&|text| text.contains(wanted))).filter(|_| !wanted.is_empty())
+    }
+
+    fn find(&self, fits: &dyn Fn(&str) -> bool) -> Option<&Position> {
+        match &self.value {
+            Value::Null => None,
+            Value::Text { text, .. } => fits(text).then_some(&self.at),
+            Value::List(items) => items.iter().find_map(|item| item.find(fits)),
+            Value::Map(map) => {
+                map.iter().find_map(|(key, node)| if fits(key) { Some(&node.at) } else { node.find(fits) })
+            }
+        }
+    }
+
     pub(crate) fn as_map(&self) -> Option<&Map> {
         match &self.value {
             Value::Map(map) => Some(map),

@@ -6,10 +6,11 @@ use shoal_common::{
     Views,
     node::{Availability, Role},
 };
+use shoal_flags::{
+    args::Format,
+    units::{duration, subnet},
+};
 use std::{path::PathBuf, time::Duration};
-
-use super::Format;
-use crate::units::{duration, subnet};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Swarm {
@@ -47,6 +48,9 @@ pub(crate) struct Update {
     /// Lock managers: each needs an unlock key after its daemon has started
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) autolock: Option<bool>,
+    /// Ended tasks that are kept for each slot, up to 100; the last one always stays [default: 5]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(..=100))]
+    pub(crate) task_history_limit: Option<u32>,
 }
 
 #[derive(Debug, Args)]
@@ -95,6 +99,9 @@ pub(crate) struct Init {
     /// Lock managers: each needs an unlock key after its daemon has started
     #[arg(long)]
     pub(crate) autolock: bool,
+    /// Ended tasks that are kept for each slot, up to 100; the last one always stays [default: 5]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(..=100))]
+    pub(crate) task_history_limit: Option<u32>,
     /// Whether this host takes tasks: active, pause or drain
     #[arg(long, default_value_t = Availability::Active)]
     pub(crate) availability: Availability,
@@ -104,6 +111,7 @@ pub(crate) struct Init {
         long,
         conflicts_with_all = [
             "default_addr_pool", "default_addr_pool_mask_length", "data_path_port", "encrypted", "key_life", "autolock", "availability",
+            "task_history_limit",
         ]
     )]
     pub(crate) force_new_cluster: bool,

@@ -1,9 +1,8 @@
 //! `shoal events`.
 
 use clap::Args;
-
-use crate::{
-    table::Form,
+use shoal_flags::{
+    args::Form,
     units::{KeyValue, Since, key_value, since},
 };
 

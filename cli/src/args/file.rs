@@ -2,10 +2,11 @@
 
 use clap::{Args, Subcommand};
 use shoal_daemon::DEFAULT_CONFIG;
+use shoal_flags::{
+    args::{Inspection, Rows},
+    units::{KeyValue, key_value},
+};
 use std::path::PathBuf;
-
-use super::{Format, Rows};
-use crate::units::{KeyValue, key_value};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum File {
@@ -70,7 +71,7 @@ pub(crate) struct Inspect {
     #[arg(required = true, value_name = "NAME")]
     pub(crate) names: Vec<String>,
     #[command(flatten)]
-    pub(crate) format: Format,
+    pub(crate) format: Inspection,
 }
 
 #[derive(Debug, Args)]

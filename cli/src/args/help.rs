@@ -1,4 +1,4 @@
-//! `shoal --help`: the commands in groups, and where to start.
+//! `--help`: commands in groups, flags in sections, examples, and where to start.
 
 use clap::Command;
 use std::fmt::Write as _;
@@ -8,11 +8,11 @@ const GROUPS: [(&str, &str); 6] = [
     ("Service", "stack service secret config network volume ipam"),
     (
         "Container",
-        "run create ps inspect logs exec attach start stop restart kill rm wait port stats top rename pod container",
+        "run create ps inspect logs exec attach start stop restart kill pause unpause rm wait cp port stats top rename pod container",
     ),
-    ("Image", "images pull load import rmi image login logout registry"),
+    ("Image", "images pull load import save tag rmi image login logout registry"),
     ("Host", "daemon system version"),
-    ("Other", "lab"),
+    ("Other", "lab completion"),
 ];
 
 const START: &str = "\
@@ -22,7 +22,48 @@ Start here:
   shoal stack deploy -c stack.yml NAME    run a stack file on it
   shoal help COMMAND                      more about a command";
 
+/// The headings of long lists of flags, each with the words that its flags begin with. The first that fits counts.
+const SECTIONS: [(&str, &str); 7] = [
+    ("Health", "health no-healthcheck"),
+    ("Updates", "update rollback force"),
+    (
+        "Network",
+        "network publish expose dns add-host host-add host-rm hostname ip6 mac-address link endpoint-mode service-port",
+    ),
+    ("Storage", "volume mount tmpfs secret config read-only shm-size log-"),
+    ("Resources", "cpu memory limit reserve pids-limit ulimit oom generic-resource device"),
+    ("Security", "cap- privileged security-opt user group sysctl pid ipc"),
+    ("Scheduling", "replicas mode constraint placement rebalance restart max-concurrent schedule"),
+];
+
+/// A command with fewer flags has one list.
+const LONG_LIST: usize = 30;
+
+/// Lines that begin with `shoal` are commands, and a test parses them.
+const EXAMPLES: &str = include_str!("examples.txt");
+
+/// `path`: the words of the command, without `shoal`.
+fn explained(mut command: Command, path: &str) -> Command {
+    let heading = *command.get_styles().get_header();
+    let mut blocks = EXAMPLES.split("\n\n").filter_map(|block| block.split_once(":\n"));
+    if let Some((_, lines)) = blocks.find(|(of, _)| path.strip_prefix("container ").unwrap_or(path) == *of) {
+        command = command.after_help(format!("{heading}Examples:{heading:#}\n{lines}"));
+    }
+    if command.get_arguments().count() > LONG_LIST {
+        command = command.mut_args(|arg| {
+            let flag = arg.get_long().map(|flag| if flag == "ip" { "ip6" } else { flag }).unwrap_or_default();
+            let section = SECTIONS.iter().find(|(_, words)| words.split(' ').any(|word| flag.starts_with(word)));
+            if let Some((section, _)) = section { arg.help_heading(section) } else { arg }
+        });
+    }
+    command.mut_subcommands(|below| {
+        let path = format!("{path} {}", below.get_name());
+        explained(below, path.trim_start())
+    })
+}
+
 pub(crate) fn grouped(shoal: Command) -> Command {
+    let shoal = explained(shoal, "");
     let (style, mut groups) = (*shoal.get_styles().get_header(), String::new());
     for (group, names) in GROUPS {
         // Writing to a String cannot fail.
@@ -45,6 +86,18 @@ pub(crate) fn grouped(shoal: Command) -> Command {
 mod tests {
     use super::*;
     use clap::CommandFactory as _;
+
+    #[test]
+    fn every_example_is_a_command_line_of_its_command() {
+        use clap::Parser as _;
+        for (path, lines) in EXAMPLES.split("\n\n").map(|block| block.split_once(":\n").unwrap()) {
+            for line in lines.lines().map(str::trim).filter(|line| line.starts_with("shoal ")) {
+                assert!(line.starts_with(&format!("shoal {path}")), "{line}");
+                let parsed = crate::args::Cli::try_parse_from(shoal_flags::units::words(line).unwrap().0);
+                assert!(parsed.is_ok(), "{line}: {parsed:?}");
+            }
+        }
+    }
 
     #[test]
     fn each_command_is_in_one_group() {

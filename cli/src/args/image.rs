@@ -1,12 +1,11 @@
 //! `image …`.
 
 use clap::{Args, Subcommand};
+use shoal_common::Platform;
+use shoal_flags::args::{Format, Rows};
 use std::path::PathBuf;
 
-use super::{
-    Listing,
-    system::{Nodes, Pruning},
-};
+use super::system::{Nodes, Pruning};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Image {
@@ -19,6 +18,12 @@ pub(crate) enum Image {
     /// List images
     #[command(visible_alias = "list")]
     Ls(Ls),
+    /// Show all details of images
+    Inspect(Inspect),
+    /// Give an image a further name
+    Tag(Tag),
+    /// Write images to an archive, as 'docker save' does
+    Save(Save),
     /// Remove images
     #[command(visible_alias = "remove")]
     Rm(Rm),
@@ -31,6 +36,9 @@ pub(crate) struct Pull {
     /// Print only the image's id
     #[arg(short, long)]
     pub(crate) quiet: bool,
+    /// Platform of the image, such as linux/arm64 (default: the host's)
+    #[arg(long)]
+    pub(crate) platform: Option<Platform>,
     pub(crate) reference: String,
 }
 
@@ -48,8 +56,14 @@ pub(crate) struct Load {
 
 #[derive(Debug, Args)]
 pub(crate) struct Ls {
+    /// Show only images with this name; * stands for any characters
+    #[arg(value_name = "REPOSITORY[:TAG]")]
+    pub(crate) reference: Option<String>,
+    /// Accepted for compatibility with Docker: every image is shown
+    #[arg(short, long, hide = true)]
+    pub(crate) all: bool,
     #[command(flatten)]
-    pub(crate) listing: Listing,
+    pub(crate) rows: Rows,
     #[command(flatten)]
     pub(crate) nodes: Nodes,
 }
@@ -84,4 +98,33 @@ pub(crate) struct Prune {
     /// Only show what would be removed
     #[arg(long)]
     pub(crate) dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Inspect {
+    #[command(flatten)]
+    pub(crate) format: Format,
+    /// References or ids
+    #[arg(required = true, value_name = "IMAGE")]
+    pub(crate) images: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Tag {
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
+    /// Reference or id
+    pub(crate) image: String,
+    /// The new name, with a tag
+    pub(crate) name: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Save {
+    /// The archive (default: stdout)
+    #[arg(short, long, value_name = "FILE")]
+    pub(crate) output: Option<PathBuf>,
+    /// References or ids
+    #[arg(required = true, value_name = "IMAGE")]
+    pub(crate) images: Vec<String>,
 }

@@ -1,10 +1,11 @@
 //! `ipam …`.
 
 use clap::{Args, Subcommand};
+use shoal_flags::{
+    args::{Format, Listing},
+    units::{duration, ip},
+};
 use std::{net::IpAddr, time::Duration};
-
-use super::{Format, Listing};
-use crate::units::{duration, ip};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Ipam {

@@ -1,9 +1,9 @@
 //! `lab …`: several hosts on this machine, with or without root.
 
 use clap::{Args, Subcommand};
+use shoal_flags::args::Format;
 use std::{ffi::OsString, path::PathBuf};
 
-use super::Format;
 use crate::lab::name::{LabName, MAX_MANAGERS, MAX_WORKERS};
 
 /// The lab's name if `--name` is not given.

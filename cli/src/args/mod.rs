@@ -1,34 +1,28 @@
-//! The command line, as Docker Swarm users know it. Values are parsed here; [`crate::request`] turns them into requests.
+//! The command line, as Docker Swarm users know it. Values are parsed here; [`shoal_flags`] turns them into requests.
 
 #![allow(rustdoc::broken_intra_doc_links, reason = "what stands in brackets in a help text is no link")]
 
 pub(crate) mod cluster;
-pub(crate) mod container;
 pub(crate) mod events;
 pub(crate) mod file;
-pub(crate) mod health;
+#[cfg(test)]
+mod fuzz;
 pub(crate) mod help;
 pub(crate) mod image;
 pub(crate) mod ipam;
 pub(crate) mod lab;
 pub(crate) mod login;
-pub(crate) mod network;
 pub(crate) mod node;
-pub(crate) mod pod;
 pub(crate) mod registry;
-pub(crate) mod rolling;
-pub(crate) mod service;
 pub(crate) mod stack;
 pub(crate) mod system;
-pub(crate) mod tuning;
 pub(crate) mod unbuilt;
 pub(crate) mod volume;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 use shoal_client::DEFAULT_SOCKET;
+use shoal_flags::args::{Format, container, network, pod, service};
 use std::{any::TypeId, path::PathBuf, time::Duration};
-
-use crate::table::Form;
 
 #[derive(Debug, Parser)]
 #[command(name = "shoal", version = shoal_common::VERSION, about = "Containers and networks over many hosts", propagate_version = false)]
@@ -112,7 +106,7 @@ pub(crate) enum Command {
     Create(Box<container::Create>),
     /// List containers
     Ps(container::Ps),
-    /// Show all details of containers, networks, services, nodes and tasks
+    /// Show all details of containers, networks, services, nodes, tasks and images
     Inspect(container::Inspect),
     /// Start containers
     Start(container::Start),
@@ -140,6 +134,12 @@ pub(crate) enum Command {
     Top(container::One),
     /// Rename a container
     Rename(container::Rename),
+    /// Freeze all processes of containers
+    Pause(container::Named),
+    /// Let the processes of paused containers go on
+    Unpause(container::Named),
+    /// Copy files between a container and this machine
+    Cp(container::Cp),
     /// Same as run, ps, exec and the other container commands, as in Docker
     #[command(subcommand)]
     Container(container::Container),
@@ -162,6 +162,10 @@ pub(crate) enum Command {
     Load(image::Load),
     /// Create an image from a tar archive of a root file system
     Import(image::Import),
+    /// Give an image a further name
+    Tag(image::Tag),
+    /// Write images to an archive, as 'docker save' does
+    Save(image::Save),
     /// Remove images
     Rmi(image::Rm),
     /// Show and free the disk space of hosts
@@ -169,44 +173,11 @@ pub(crate) enum Command {
     System(system::System),
     /// Run a test cluster of several hosts on this machine
     Lab(lab::Lab),
-}
-
-/// Options of a listing with filters.
-#[derive(Debug, Clone, Default, Args)]
-pub(crate) struct Rows {
-    /// Show only rows that match KEY=VALUE; repeatable
-    #[arg(short, long, value_parser = crate::units::key_value)]
-    pub(crate) filter: Vec<crate::units::KeyValue>,
-    #[command(flatten)]
-    pub(crate) listing: Listing,
-}
-
-impl Rows {
-    pub(crate) fn filters(&self) -> shoal_docker::filters::Filters {
-        self.filter.iter().map(Into::into).collect()
-    }
-}
-
-/// Options of a listing.
-#[derive(Debug, Clone, Default, Args)]
-pub(crate) struct Listing {
-    /// Print only ids
-    #[arg(short, long)]
-    pub(crate) quiet: bool,
-    /// Output format: json, or a template such as '{{.Name}}' or 'table {{.ID}}\t{{.Name}}'
-    #[arg(long)]
-    pub(crate) format: Option<Form>,
-    /// Show full image IDs, and full commands in 'ps'; nothing else is shortened
-    #[arg(long)]
-    pub(crate) no_trunc: bool,
-}
-
-/// Output option of a command that shows one thing.
-#[derive(Debug, Clone, Default, Args)]
-pub(crate) struct Format {
-    /// Output format: json, or a template such as '{{.Name}}'
-    #[arg(short, long)]
-    pub(crate) format: Option<Form>,
+    /// Print the script with which a shell completes commands, flags and names
+    Completion {
+        #[arg(value_parser = ["bash", "zsh", "fish", "elvish", "powershell"])]
+        shell: String,
+    },
 }
 
 /// Lets a value begin with a hyphen, so that `--replicas -1` fails as a bad number, not as an unknown flag. The same
@@ -220,7 +191,7 @@ pub(crate) fn with_negatives(command: clap::Command) -> clap::Command {
     command.allow_negative_numbers(true).mut_subcommands(with_negatives)
 }
 
-fn default_socket() -> PathBuf {
+pub(crate) fn default_socket() -> PathBuf {
     std::env::var_os("SHOAL_HOST").map_or_else(|| DEFAULT_SOCKET.into(), PathBuf::from)
 }
 

@@ -2,9 +2,10 @@
 
 use clap::{Args, Subcommand};
 use shoal_common::node::{Availability, Role};
-
-use super::{Format, Rows};
-use crate::units::{KeyValue, key_value};
+use shoal_flags::{
+    args::{Inspection, Rows, TaskRows},
+    units::{KeyValue, key_value},
+};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Node {
@@ -38,7 +39,7 @@ pub(crate) struct Inspect {
     #[command(flatten)]
     pub(crate) names: Names,
     #[command(flatten)]
-    pub(crate) format: Format,
+    pub(crate) format: Inspection,
 }
 
 #[derive(Debug, Args)]
@@ -77,7 +78,7 @@ pub(crate) struct Rm {
 #[derive(Debug, Args)]
 pub(crate) struct Ps {
     #[command(flatten)]
-    pub(crate) rows: Rows,
+    pub(crate) rows: TaskRows,
     /// Ids, host names, or self (default: self)
     #[arg(value_name = "NODE")]
     pub(crate) nodes: Vec<String>,

@@ -1,9 +1,8 @@
 //! `registry …`.
 
 use clap::{Args, Subcommand};
+use shoal_flags::args::Listing;
 use std::path::PathBuf;
-
-use super::Listing;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Registry {

@@ -2,9 +2,8 @@
 
 use clap::{Args, Subcommand};
 use shoal_common::Name;
+use shoal_flags::args::{Listing, Rows, TaskRows, service};
 use std::path::PathBuf;
-
-use super::{Listing, Rows, service};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Stack {
@@ -21,7 +20,7 @@ pub(crate) enum Stack {
     #[command(visible_alias = "list")]
     Ls(Listing),
     /// List the tasks of a stack
-    Ps(One),
+    Ps(Ps),
     /// List the services of a stack
     Services(One),
     /// Show the merged stack file, as 'deploy' reads it
@@ -128,4 +127,11 @@ pub(crate) struct Rm {
     pub(crate) detach: bool,
     #[arg(required = true, value_name = "STACK")]
     pub(crate) stacks: Vec<Name>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Ps {
+    pub(crate) stack: Name,
+    #[command(flatten)]
+    pub(crate) rows: TaskRows,
 }

@@ -1,12 +1,12 @@
 //! `system …`, and the options that choose hosts.
 
 use clap::{Args, Subcommand};
-
-use super::{Format, events::Events};
-use crate::{
-    table::Form,
+use shoal_flags::{
+    args::{Form, Format},
     units::{KeyValue, key_value},
 };
+
+use super::events::Events;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum System {

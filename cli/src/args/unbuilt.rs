@@ -9,14 +9,12 @@ const CSI: &str = "volumes of CSI plugins are not supported: use NFS or CIFS wit
 const FLAGS: &[(&str, &str)] = &[
     ("--isolation", "Windows containers are not supported"),
     ("--credential-spec", "Windows containers are not supported"),
-    ("--memory-swap", "swap limits are not supported yet: see --limit-memory"),
-    ("--memory-swappiness", "swap limits are not supported yet: see --limit-memory"),
+    ("--memory-swappiness", "the hosts' setting applies: see --memory-swap"),
     ("--filter", "filters are not supported yet: use --format json and jq"),
     ("-f", "filters are not supported yet: use --format json and jq"),
-    ("--no-resolve", "--format json shows ids beside names"),
-    ("--no-task-ids", "task ids are not shown: names are unique"),
+    ("--no-resolve", "lines have the names of tasks: 'service ps --no-resolve' shows ids"),
     ("--details", "details of log drivers are not supported yet"),
-    ("--pretty", "inspect prints JSON: for a readable summary, use 'ls' or 'service ps'"),
+    ("--pretty", "use 'shoal inspect --pretty', or --format pretty"),
     ("--config-from", "configuration-only networks are not supported yet"),
     ("--config-only", "configuration-only networks are not supported yet"),
     ("--ingress", "Shoal has no ingress network: every host answers on the published ports of services"),
@@ -30,14 +28,13 @@ const FLAGS: &[(&str, &str)] = &[
     ("--data-path-addr", "VXLAN uses the advertised address: see --advertise-addr"),
     ("--max-snapshots", "the number of snapshots cannot be changed yet"),
     ("--snapshot-interval", "the snapshot interval cannot be changed yet"),
-    ("--task-history-limit", "the length of task histories cannot be changed yet"),
     ("--driver-opt", "only the network itself has options: see 'network create --opt'"),
     ("--link-local-ip", "additional link-local addresses are not supported"),
     ("--host", "it is the daemon's socket here: use --add-host"),
     ("--no-trunc", "nothing is shortened here"),
     ("--signal", "set the signal with --stop-signal when you create the container, or use 'shoal kill --signal'"),
     ("--size", "use 'shoal system df --verbose'"),
-    ("--until", "use --since and --tail"),
+    ("--until", "only the logs of a container have it: use --since and --tail"),
     ("--all", "not supported here: see --help"),
     ("--tree", "each image is one row"),
     ("--checkpoint", "checkpoints are not supported"),
@@ -45,7 +42,7 @@ const FLAGS: &[(&str, &str)] = &[
     ("--all-tags", "pull one tag at a time"),
     ("-a", "not supported here: see --help"),
     ("--disable-content-trust", "content trust is not supported yet: use a digest, as in web@sha256:…"),
-    ("--platform", "images are always pulled for the host's platform"),
+    ("--platform", "only pull, run and create have it: tasks run the image for their host"),
     ("--message", "commit messages of images are not supported yet"),
     ("-m", "commit messages of images are not supported yet"),
     ("--digests", "digests are not listed yet"),
@@ -64,16 +61,12 @@ const RUN_FLAGS: &[(&str, &str)] = &[
     ("--blkio-weight-device", "limits of block devices are not supported"),
     ("--cgroup-parent", "set it for all containers of a host: see shoal daemon --help"),
     ("--cgroupns", "each container has its own cgroup namespace"),
-    ("--cidfile", "not supported: 'run -d' prints the id, and --name sets a name"),
     ("--cpu-count", "Windows containers are not supported: see --cpus"),
     ("--cpu-percent", "Windows containers are not supported: see --cpus"),
     ("--cpu-period", "CPU periods are not supported: see --cpus"),
     ("--cpu-quota", "CPU quotas are not supported: see --cpus"),
     ("--cpu-rt-period", "real-time limits are not supported: see --cpus"),
     ("--cpu-rt-runtime", "real-time limits are not supported: see --cpus"),
-    ("--cpu-shares", "CPU shares are not supported: see --cpus"),
-    ("-c", "CPU shares are not supported: see --cpus"),
-    ("--cpuset-cpus", "binding to cores is not supported: see --cpus"),
     ("--cpuset-mems", "binding to memory nodes is not supported: see --memory"),
     ("--device-cgroup-rule", "device rules are not supported: --privileged gives access to all devices"),
     ("--device-read-bps", "limits of block devices are not supported"),
@@ -84,22 +77,17 @@ const RUN_FLAGS: &[(&str, &str)] = &[
     ("--gpus", "name their files with --device"),
     ("--io-maxbandwidth", "Windows containers are not supported"),
     ("--io-maxiops", "Windows containers are not supported"),
-    ("--ipc", "shared IPC namespaces are not supported: each container has its own"),
     ("--kernel-memory", "limits of kernel memory are not supported: see --memory"),
-    ("--label-file", "label files are not supported yet: repeat --label"),
     ("--link-local-ip", "additional link-local addresses are not supported"),
-    ("--memory-swap", "swap limits are not supported yet: see --memory"),
-    ("--memory-swappiness", "swap limits are not supported yet: see --memory"),
+    ("--memory-swappiness", "the host's setting applies: see --memory-swap"),
     ("--memory-reservation", "soft limits are not supported: see --memory"),
     ("--oom-kill-disable", "disabling the OOM killer is not supported: see --memory"),
-    ("--pid", "shared PID namespaces are not supported: each container has its own"),
     ("--runtime", "other runtimes are not supported: Shoal has its own"),
     ("--storage-opt", "limits of root file systems are not supported"),
     ("--use-api-socket", "mount the socket of 'shoal daemon --docker-api' with --volume"),
     ("--userns", "user namespaces of containers are not supported yet"),
     ("--uts", "shared UTS namespaces are not supported: each container has its own"),
     ("--volume-driver", "volume plugins are not supported: see volume-opt of --mount"),
-    ("--volumes-from", "copying another container's volumes is not supported yet: name the volumes with --volume"),
 ];
 
 const VOLUME_FLAGS: &[(&str, &str)] = &[
@@ -128,21 +116,15 @@ const FLAGS_OF: &[(&str, &[(&str, &str)])] = &[
 /// Docker's commands that Shoal does not support yet.
 const VERBS: &[(&str, &str)] = &[
     // Of images.
-    ("inspect", "not supported here: see 'shoal image ls --format json'"),
     ("push", "pushing images is not supported yet"),
     ("build", "building images is not supported yet: build elsewhere, then pull the image or use 'shoal image load'"),
-    ("save", "saving images is not supported yet"),
-    ("tag", "tagging images is not supported yet: load or import the image under the name that you want"),
     (
         "commit",
         "creating images from containers is not supported yet: build elsewhere, then pull the image or use \
          'shoal image load'",
     ),
-    ("cp", "copying files is not supported yet: use 'shoal exec -i CONTAINER tar', or mount with --volume"),
     ("diff", "listing a container's changed files is not supported yet"),
-    ("export", "exporting file systems is not supported yet: use 'shoal exec CONTAINER tar -c …'"),
-    ("pause", "pausing is not supported yet: see 'shoal stop'"),
-    ("unpause", "pausing is not supported yet"),
+    ("export", "exporting file systems is not supported yet: use 'shoal cp CONTAINER:/. -'"),
     ("prune", "use 'shoal system prune', or prune one kind: 'shoal image prune', 'network prune' or 'volume prune'"),
     ("volume update", CSI),
     ("update", "changing a container's limits is not supported yet: remove the container, and run it again"),
@@ -211,13 +193,11 @@ mod tests {
     #[test]
     fn unsupported_docker_flags_and_commands_are_explained() {
         for (line, part) in [
-            ("shoal image ls --filter reference=x", "jq"),
-            ("shoal run --memory-swap 1g busybox", "see --memory"),
-            ("shoal service create --memory-swap 1g nginx", "see --limit-memory"),
+            ("shoal run --memory-swappiness 1 busybox", "see --memory-swap"),
+            ("shoal service create --isolation hyperv nginx", "Windows"),
             ("shoal network create --ipv4=false --ipv6 n", "a network has IPv4 unless"),
-            ("shoal cp a:/f .", "exec"),
+            ("shoal export a", "shoal cp"),
             ("shoal container commit a", "not supported yet"),
-            ("shoal pause a", "not supported yet"),
         ] {
             assert!(said(line).contains(part), "{line}: {}", said(line));
         }
@@ -234,7 +214,7 @@ mod tests {
                 assert!(!FLAGS.iter().any(|(f, _)| *f == format!("--{long}")), "{verb} --{long}");
             }
         }
-        for (verb, _) in VERBS.iter().filter(|(verb, _)| *verb != "inspect") {
+        for (verb, _) in VERBS {
             assert!(cli.find_subcommand(verb).is_none(), "{verb}");
         }
     }

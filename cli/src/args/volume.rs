@@ -1,10 +1,11 @@
 //! `volume …`.
 
 use clap::{Args, Subcommand};
+use shoal_flags::{
+    args::{Format, Listing, Rows, container::On},
+    units::{KeyValue, key_value},
+};
 use std::path::PathBuf;
-
-use super::{Format, Listing, Rows, container::On};
-use crate::units::{KeyValue, key_value};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Volume {

@@ -3,6 +3,7 @@
 use serde::Serialize;
 use shoal_client::Client;
 use shoal_common::node::Role;
+use shoal_flags::args::Format;
 use shoal_proto::{convert::enumerated, pb};
 use std::{
     io::{IsTerminal as _, stdin},
@@ -12,10 +13,7 @@ use tonic::Code;
 
 use super::show;
 use crate::{
-    args::{
-        Format,
-        cluster::{Init, Join, JoinToken, Leave, UnlockKey, Update},
-    },
+    args::cluster::{Init, Join, JoinToken, Leave, UnlockKey, Update},
     failure::{Exit, Failure},
     out,
 };
@@ -36,6 +34,10 @@ pub(super) async fn init(client: &Client, a: &Init) -> Result<(), Failure> {
     let r = client.local().init(request).await?.into_inner();
     out::line(format!("Cluster initialized: this host (node-{}) is now a manager.", r.node))?;
     invite(&r)?;
+    if a.task_history_limit.is_some() {
+        let request = pb::UpdateClusterRequest { task_history_limit: a.task_history_limit, ..Default::default() };
+        client.control().update_cluster(request).await?;
+    }
     if a.autolock { lock(client).await } else { Ok(()) }
 }
 
@@ -112,7 +114,10 @@ pub(super) async fn join_token(client: &Client, a: &JoinToken) -> Result<(), Fai
 
 pub(super) async fn update(client: &Client, a: &Update) -> Result<(), Failure> {
     let names = a.names.as_ref().map(ToString::to_string);
-    client.control().update_cluster(pb::UpdateClusterRequest { names, autolock: None }).await?;
+    client
+        .control()
+        .update_cluster(pb::UpdateClusterRequest { names, autolock: None, task_history_limit: a.task_history_limit })
+        .await?;
     match a.autolock {
         Some(true) => lock(client).await,
         Some(false) => {

@@ -1,6 +1,7 @@
 //! `network export`: what another container runtime of this host needs to use one of Shoal's networks.
 
 use shoal_client::DEFAULT_SOCKET;
+use shoal_flags::args::network::Export;
 use shoal_guest::cni;
 use shoal_proto::pb;
 use std::{
@@ -9,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{args::network::Export, failure::Failure, out};
+use crate::{failure::Failure, out};
 
 /// Where runtimes look for networks.
 const CNI_NETWORKS: &str = "/etc/cni/net.d";

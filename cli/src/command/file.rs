@@ -3,6 +3,7 @@
 use shoal_client::{Client, request_id};
 use shoal_common::file::FileKind;
 use shoal_docker::secret::{Row, inspected};
+use shoal_flags::{bounded::read_at_most, map};
 use shoal_proto::pb;
 use std::{
     fs,
@@ -15,7 +16,6 @@ use crate::{
     args::file::{File, Update},
     failure::Failure,
     out,
-    request::{file::read_at_most, map},
 };
 
 pub(super) async fn run(client: &Client, kind: FileKind, verb: &File) -> Result<(), Failure> {
@@ -25,7 +25,7 @@ pub(super) async fn run(client: &Client, kind: FileKind, verb: &File) -> Result<
             let (name, labels, content) = (a.name.clone(), map(&a.label), content(&a.file)?);
             let template = a.template_driver.is_some();
             if template {
-                crate::request::file::template(&content).map_err(Failure::usage)?;
+                shoal_flags::secret::template(&content).map_err(Failure::usage)?;
             }
             let request = pb::CreateFileRequest { kind, name, labels, content, template, request_id: request_id() };
             client.control().create_file(request).await?;
@@ -47,7 +47,7 @@ pub(super) async fn run(client: &Client, kind: FileKind, verb: &File) -> Result<
             })
         }
         File::Inspect(a) => {
-            inspect_each(a.format.format.as_ref(), &a.names, |name| async {
+            inspect_each(a.format.form(), &a.names, |name| async {
                 Ok(list(client, &kind, &[name]).await?.iter().map(inspected).collect())
             })
             .await

@@ -1,7 +1,11 @@
 //! `image …`. Archives are streamed in chunks, from a file or from stdin, and never held in memory as a whole.
 
+use futures::TryStreamExt as _;
 use shoal_client::Client;
-use shoal_docker::image::{Row, rows};
+use shoal_docker::{
+    filters::Filters,
+    image::{Named, Row, rows},
+};
 use shoal_proto::pb;
 use shoal_rt::clock::now;
 use std::{
@@ -17,6 +21,7 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{
+    archive, inspect_each,
     nodes::{Target, on_each, targets},
     prune, show,
 };
@@ -35,12 +40,33 @@ pub(super) const PIECES_AHEAD: usize = 8;
 pub(super) async fn run(client: &Client, verb: &Image) -> Result<(), Failure> {
     match verb {
         Image::Pull(p) => {
-            let image = pull(client, &p.reference, if p.quiet { Shown::Nothing } else { Shown::InPlace }).await?;
+            let image =
+                pull(client, &p.reference, p.platform.as_ref(), if p.quiet { Shown::Nothing } else { Shown::InPlace })
+                    .await?;
             if p.quiet { out::line(image.id) } else { out::line(format!("{} is {}", p.reference, image.id)) }
         }
         Image::Load(l) => load(client, l).await,
         Image::Import(i) => import(client, i).await,
         Image::Ls(a) => ls(client, a).await,
+        Image::Inspect(a) => {
+            inspect_each(a.format.format.as_ref(), &a.images, |name| async move {
+                let (image, settings) = shoal_client::images::one(client, &name).await?;
+                Ok(vec![shoal_docker::image::inspected(&image, settings)])
+            })
+            .await
+        }
+        Image::Tag(a) => {
+            let request = pb::TagImageRequest { image: a.image.clone(), name: a.name.clone() };
+            let tag = async |target: &Target| Ok(client.disk(target.id).tag_image(request.clone()).await?);
+            on_each(&targets(client, &a.nodes).await?, tag, |_, _| Ok(())).await
+        }
+        Image::Save(a) => {
+            let chunks = async {
+                let chunks = client.disk(None).save_images(pb::SaveImagesRequest { images: a.images.clone() }).await?;
+                Ok(chunks.into_inner().map_ok(|chunk| chunk.data).map_err(Failure::from))
+            };
+            archive::write(a.output.as_deref(), chunks).await
+        }
         Image::Rm(a) => rm(client, a).await,
         Image::Prune(a) => prune::images(client, a).await,
     }
@@ -179,11 +205,19 @@ async fn feed(
     }
 }
 
-async fn ls(client: &Client, Ls { listing, nodes }: &Ls) -> Result<(), Failure> {
-    let targets = targets(client, nodes).await?;
-    let list = async |target: &Target| match target.id {
-        None => Ok(client.local().list_images(pb::ListImagesRequest {}).await?.into_inner().images),
-        id => Ok(client.disk(id).list_images(pb::ListImagesRequest {}).await?.into_inner().images),
+async fn ls(client: &Client, a: &Ls) -> Result<(), Failure> {
+    let (listing, nodes, targets) = (&a.rows.listing, &a.nodes, targets(client, &a.nodes).await?);
+    let pattern = a.reference.iter().map(|pattern| ("reference".to_owned(), pattern.clone()));
+    let filters: Filters = a.rows.filter.iter().map(Into::into).chain(pattern).collect();
+    let list = async |target: &Target| {
+        let all = match target.id {
+            None => client.local().list_images(pb::ListImagesRequest {}).await?,
+            id => client.disk(id).list_images(pb::ListImagesRequest {}).await?,
+        };
+        match a.rows.filter.is_empty() && a.reference.is_none() {
+            true => Ok(all.into_inner().images),
+            false => filtered(client, target.id, all.into_inner().images, &filters).await,
+        }
     };
     let mut hosts = Vec::new();
     let keep = |target: &Target, images| {
@@ -208,6 +242,25 @@ async fn ls(client: &Client, Ls { listing, nodes }: &Ls) -> Result<(), Failure> 
         out::table(&header[..columns], cells.map(|row| row.into_iter().take(columns).cloned().collect()).collect())
     })
     .and(listed)
+}
+
+/// A host lists an image once for each of its names.
+async fn filtered(
+    client: &Client,
+    node: Option<u64>,
+    all: Vec<pb::Image>,
+    filters: &Filters,
+) -> Result<Vec<pb::Image>, Failure> {
+    filters.images(&mut Vec::new())?;
+    let mut fitting = Vec::new();
+    for image in all {
+        let settings =
+            client.containers(node).inspect_image(pb::InspectImageRequest { reference: image.id.clone() }).await?;
+        let mut found = Named::all(vec![image.clone()]).into_iter().zip([settings.into_inner()]).collect();
+        filters.images(&mut found)?;
+        fitting.extend((!found.is_empty()).then_some(image));
+    }
+    Ok(fitting)
 }
 
 #[cfg(test)]

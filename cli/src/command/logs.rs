@@ -3,16 +3,13 @@
 
 use shoal_client::Client;
 use shoal_docker::{task::row, text::rfc3339};
+use shoal_flags::args::service::{Lines, Logs};
 use shoal_proto::pb;
 use shoal_rt::clock::now;
 use std::{path::Path, time::Duration};
 
 use super::log_output::{Line, LogOutput};
-use crate::{
-    args::service::{Lines, Logs},
-    failure::Failure,
-    out,
-};
+use crate::{failure::Failure, out};
 
 /// After this time without a line, print which tasks have not started.
 const SILENCE: Duration = Duration::from_secs(1);
@@ -95,8 +92,9 @@ fn prefix(reply: &pb::ServiceLogsReply, a: &Lines, width: &mut usize) -> String 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::{Cli, Command, service::Service};
+    use crate::args::{Cli, Command};
     use clap::Parser;
+    use shoal_flags::args::service::Service;
 
     fn logs(flags: &str) -> Logs {
         let line = format!("shoal service logs {flags} web");

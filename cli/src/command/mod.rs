@@ -1,5 +1,6 @@
 //! The commands: each sends its requests to the daemon and prints the result.
 
+mod archive;
 mod backup;
 mod clear_ports;
 mod cluster;
@@ -28,19 +29,18 @@ mod upgrade;
 mod volume;
 
 use shoal_client::Client;
+use shoal_flags::args::{Form, container::Container};
 
 use crate::{
     args::{
         Cli, Command,
         cluster::{Cluster, Swarm},
-        container::Container,
         file::Config,
         image::Image,
         system::System,
     },
     failure::Failure,
     out,
-    table::Form,
 };
 use futures::{StreamExt as _, stream};
 use serde::Serialize;
@@ -90,6 +90,9 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Failure> {
         Command::Pull(a) => image::run(&client().await?, &Image::Pull(a)).await,
         Command::Load(a) => image::run(&client().await?, &Image::Load(a)).await,
         Command::Import(a) => image::run(&client().await?, &Image::Import(a)).await,
+        Command::Tag(a) => image::run(&client().await?, &Image::Tag(a)).await,
+        Command::Save(a) => image::run(&client().await?, &Image::Save(a)).await,
+        Command::Completion { shell } => crate::completion::print(&shell),
         Command::Rmi(a) => image::run(&client().await?, &Image::Rm(a)).await,
         Command::System(System::Df(a)) => df::run(&client().await?, &a).await,
         Command::System(System::Prune(a)) => prune::system(&client().await?, &a).await,
@@ -114,6 +117,9 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Failure> {
         Command::Port(a) => return container::run(host, &Container::Port(a)).await,
         Command::Stats(a) => return container::run(host, &Container::Stats(a)).await,
         Command::Top(a) => return container::run(host, &Container::Top(a)).await,
+        Command::Pause(a) => return container::run(host, &Container::Pause(a)).await,
+        Command::Unpause(a) => return container::run(host, &Container::Unpause(a)).await,
+        Command::Cp(a) => return container::run(host, &Container::Cp(a)).await,
         Command::Rename(a) => return container::run(host, &Container::Rename(a)).await,
     }
     .map(|()| ExitCode::SUCCESS)

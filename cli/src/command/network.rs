@@ -9,31 +9,29 @@ use shoal_docker::{
     filters::network::{fits, has_label, is_predefined, truth},
     network::{Heard, PREDEFINED, inspected as shown, predefined, row},
 };
-use shoal_proto::pb;
-use std::{path::Path, time::Duration};
-
-use super::{confirmed, each, export, inspect_each, show, told};
-use crate::{
+use shoal_flags::{
     args::{
         container::{Connect, Disconnect, On},
         network::{Ls, Network, Prune},
     },
-    failure::Failure,
-    out, request,
-    table::value,
     units::KeyValue,
 };
+use shoal_proto::pb;
+use std::{path::Path, time::Duration};
+
+use super::{confirmed, each, export, inspect_each, show, told};
+use crate::{failure::Failure, out, table::value};
 
 /// After this time, `network rm` says what it is waiting for.
 const SILENT: Duration = Duration::from_secs(1);
 pub(super) async fn run(host: &Path, verb: &Network) -> Result<(), Failure> {
     // Check the arguments first, so that a mistake is reported even if no daemon answers.
     let created = match verb {
-        Network::Create(c) => Some(request::network::spec(c)?),
+        Network::Create(c) => Some(shoal_flags::network::spec(c)?),
         _ => None,
     };
     let connected = match verb {
-        Network::Connect(c) => Some(request::stack::connected(c)?),
+        Network::Connect(c) => Some(shoal_flags::networking::connected(c)?),
         _ => None,
     };
     let client = &Client::connect(host).await?;

@@ -6,6 +6,7 @@ use shoal_docker::{
     node::{inspected, row as node_row},
     task::row,
 };
+use shoal_flags::args::Rows;
 use shoal_proto::pb;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,10 +20,7 @@ use super::{
     volume::{claims, moving},
 };
 use crate::{
-    args::{
-        Rows,
-        node::{Node, Update},
-    },
+    args::node::{Node, Update},
     failure::Failure,
     out,
 };
@@ -32,7 +30,7 @@ pub(super) async fn run(host: &Path, verb: &Node) -> Result<(), Failure> {
     match verb {
         Node::Ls(rows) => ls(client, rows).await,
         Node::Inspect(i) => {
-            inspect_each(i.format.format.as_ref(), &i.names.nodes, |node| async move {
+            inspect_each(i.format.form(), &i.names.nodes, |node| async move {
                 Ok(list(client, &[node]).await?.iter().map(inspected).collect())
             })
             .await

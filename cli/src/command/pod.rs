@@ -3,6 +3,10 @@
 use futures::future::try_join_all;
 use shoal_client::{Client, request_id};
 use shoal_docker::pod::{Row, inspected, row};
+use shoal_flags::{
+    args::{container::On, pod::Pod},
+    networking as stack,
+};
 use shoal_proto::pb;
 use shoal_rt::clock::now;
 
@@ -11,10 +15,8 @@ use super::{
     each_at_once, inspect_each, show,
 };
 use crate::{
-    args::{container::On, pod::Pod},
     failure::{Exit, Failure},
     out,
-    request::stack,
 };
 
 const KIND: &str = "pod";

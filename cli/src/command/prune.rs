@@ -3,6 +3,7 @@
 use shoal_client::{Client, request_id};
 use shoal_common::Timestamp;
 use shoal_docker::filters::network::has_label;
+use shoal_flags::units::{self, KeyValue};
 use shoal_proto::pb;
 use shoal_rt::clock::now;
 use std::collections::BTreeMap;
@@ -20,7 +21,6 @@ use crate::{
     },
     failure::Failure,
     out,
-    units::{self, KeyValue},
 };
 
 /// The values of `--filter`.

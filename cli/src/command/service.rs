@@ -6,21 +6,20 @@ use shoal_client::{
     request_id,
     services::{self, list},
 };
+use shoal_common::service::HOST_NETWORK;
 use shoal_docker::service::{inspected, row, update_note};
-use shoal_proto::pb;
-use std::{cell::Cell, collections::BTreeSet, path::Path};
-
-use super::{clear_ports, each, inspect_each, logs, pinned, show, tasks};
-use crate::{
+use shoal_flags::{
     args::{
         Rows,
         service::{Create, Rebalance, Scale, Service, Update, Wait},
     },
-    failure::Failure,
-    out,
-    progress::follow::follow,
-    request,
+    service::Spec,
 };
+use shoal_proto::pb;
+use std::{cell::Cell, collections::BTreeSet, path::Path};
+
+use super::{clear_ports, each, inspect_each, logs, pinned, show, tasks};
+use crate::{failure::Failure, out, progress::follow::follow};
 
 pub(super) async fn run(host: &Path, verb: &Service) -> Result<(), Failure> {
     match verb {
@@ -34,7 +33,7 @@ pub(super) async fn run(host: &Path, verb: &Service) -> Result<(), Failure> {
                 all.extend(client.control().list_tasks(request).await?.into_inner().tasks);
             }
             tasks::print(all, &ps.rows)?;
-            if !ps.rows.listing.quiet && ps.rows.listing.format.is_none() {
+            if !ps.rows.rows.listing.quiet && ps.rows.rows.listing.format.is_none() {
                 let services = list(&client, &ps.services).await?;
                 services.iter().filter_map(update_note).for_each(out::note);
             }
@@ -42,7 +41,7 @@ pub(super) async fn run(host: &Path, verb: &Service) -> Result<(), Failure> {
         }
         Service::Inspect(i) => {
             let client = &Client::connect(host).await?;
-            inspect_each(i.format.format.as_ref(), &i.services, |service| async move {
+            inspect_each(i.format.form(), &i.services, |service| async move {
                 Ok(list(client, &[service]).await?.iter().map(inspected).collect())
             })
             .await
@@ -67,10 +66,10 @@ pub(super) async fn run(host: &Path, verb: &Service) -> Result<(), Failure> {
 }
 
 async fn create(host: &Path, c: &Create) -> Result<(), Failure> {
-    let mut spec = request::service::create(c, rand::random())?;
+    let spec = shoal_flags::service::create(c, rand::random())?;
     warn_of_hostname(c.settings.hostname.as_deref());
-    request::service::longer_watch(&spec).into_iter().for_each(out::note);
-    let client = &Client::connect(host).await?;
+    shoal_flags::service::longer_watch(&spec).into_iter().for_each(out::note);
+    let (client, mut spec) = (&Client::connect(host).await?, pb::ServiceSpec::from(spec));
     let name = spec.name.clone();
     if let Some(container) = spec.container.as_ref().filter(|_| !c.settings.no_resolve_image) {
         pinned(client, &container.image).await.map_err(or_without_digest)?.put_into(&mut spec);
@@ -92,7 +91,7 @@ fn or_without_digest(failure: Failure) -> Failure {
 }
 
 fn warn_of_hostname(hostname: Option<&str>) {
-    if let Some(warning) = request::hides_a_public_name(hostname) {
+    if let Some(warning) = shoal_flags::hides_a_public_name(hostname) {
         out::note(format!("warning: {warning}"));
     }
 }
@@ -137,9 +136,8 @@ async fn roll_back(client: &Client, service: &str, to: Option<u64>, wait: &Wait)
 async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
     if u.rollback {
         for present in list(client, std::slice::from_ref(&u.service)).await?.into_iter().filter_map(|s| s.spec) {
-            let mut changed = present.clone();
-            request::service::update(&mut changed, u, &[])?;
-            if changed != present {
+            let present = Spec::try_from(present)?;
+            if shoal_flags::service::update(present.clone(), u, &[])? != present {
                 return Err(Failure::usage("--rollback cannot be combined with other changes"));
             }
         }
@@ -147,14 +145,12 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
     }
     warn_of_hostname(u.settings.hostname.as_deref());
     // The spec has networks by id; the user may have typed names.
-    let networks_gone: Vec<String> = match u.network_rm.as_slice() {
-        [] => vec![],
-        names => shoal_client::networks::list(client, names, "")
-            .await?
-            .into_iter()
-            .map(|n| format!("net-{}", n.id))
-            .collect(),
-    };
+    let (mut networks_gone, named): (Vec<_>, Vec<_>) =
+        u.network_rm.iter().cloned().partition(|name| name == HOST_NETWORK);
+    if !named.is_empty() {
+        networks_gone
+            .extend(shoal_client::networks::list(client, &named, "").await?.iter().map(|n| format!("net-{}", n.id)));
+    }
     let image = match &u.image {
         Some(image) if !u.settings.no_resolve_image => {
             let found = list(client, std::slice::from_ref(&u.service)).await?.into_iter().next();
@@ -167,12 +163,14 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
     };
     let longer_watch = Cell::new(None);
     let alter = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
-        let before = request::service::longer_watch(spec);
-        request::service::update(spec, u, &networks_gone)?;
+        let present = Spec::try_from(spec.clone())?;
+        let before = shoal_flags::service::longer_watch(&present);
+        let changed = shoal_flags::service::update(present, u, &networks_gone)?;
+        longer_watch.set(shoal_flags::service::longer_watch(&changed).filter(|now| before.as_ref() != Some(now)));
+        *spec = changed.into();
         if let Some(image) = &image {
             image.put_into(spec);
         }
-        longer_watch.set(request::service::longer_watch(spec).filter(|now| before.as_ref() != Some(now)));
         Ok(())
     };
     let (name, r) = change(client, &u.service, false, alter).await?;
@@ -207,7 +205,11 @@ async fn scale(client: &Client, s: &Scale) -> Result<(), Failure> {
     // Scale all services before waiting for any.
     let mut changed = Vec::new();
     for (service, replicas) in &s.services {
-        let (name, r) = change(client, service, false, |spec, _| request::service::scale(spec, *replicas)).await?;
+        let scale = |spec: &mut pb::ServiceSpec, _: &pb::Service| {
+            *spec = shoal_flags::service::scale(spec.clone().try_into()?, *replicas)?.into();
+            Ok(())
+        };
+        let (name, r) = change(client, service, false, scale).await?;
         out::line(format!("{name} scaled to {replicas}"))?;
         changed.push((name, r));
     }

@@ -2,12 +2,13 @@
 
 use serde::Serialize;
 use serde_json::Value;
+use shoal_flags::args::Form;
 use shoal_template::Template;
 
 use crate::{
     failure::Failure,
     out,
-    table::{Form, value},
+    table::{pretty, value},
 };
 
 /// Prints the rows of a listing; `table` prints them if no format is given. `id` is the header of the id column, as in
@@ -19,7 +20,7 @@ pub(crate) fn rows<R: Serialize>(
     table: impl FnOnce() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     match form {
-        None | Some(Form::Table) => table(),
+        None | Some(Form::Table | Form::Pretty) => table(),
         Some(Form::Json) => rows.iter().try_for_each(out::json),
         Some(Form::Template(template)) => by(template, id, rows.iter().map(value)),
     }
@@ -29,6 +30,9 @@ pub(crate) fn rows<R: Serialize>(
 pub(super) fn inspected(form: Option<&Form>, values: &[Value]) -> Result<(), Failure> {
     match form {
         None | Some(Form::Table) => out::json_array(values),
+        Some(Form::Pretty) => {
+            values.iter().map(pretty::lines).collect::<Vec<_>>().join(&String::new()).iter().try_for_each(out::row)
+        }
         Some(Form::Json) => values.iter().try_for_each(out::json),
         Some(Form::Template(template)) => by(template, "ID", values.iter().cloned()),
     }
@@ -41,7 +45,7 @@ pub(super) fn one(
     words: impl FnOnce() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     match form {
-        None | Some(Form::Table) => words(),
+        None | Some(Form::Table | Form::Pretty) => words(),
         Some(Form::Json) => out::json(of),
         Some(Form::Template(template)) => by(template, "ID", [value(of)]),
     }

@@ -2,6 +2,7 @@
 
 mod files;
 mod plan;
+mod request;
 
 use shoal_client::{
     Client,
@@ -9,6 +10,7 @@ use shoal_client::{
     request_id,
 };
 use shoal_common::Name;
+use shoal_flags::args::service::{Logs, Wait};
 use shoal_proto::pb;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,10 +20,7 @@ use std::{
 
 use super::{pinned, service, show, tasks};
 use crate::{
-    args::{
-        service::{Logs, Wait},
-        stack::{Deploy, One, Stack, Wanted},
-    },
+    args::stack::{Deploy, One, Ps, Stack, Wanted},
     failure::{Exit, Failure},
     out,
     progress::follow::{follow, follow_kept},
@@ -60,7 +59,7 @@ pub(super) async fn run(host: &Path, verb: &Stack) -> Result<ExitCode, Failure> 
                 }),
             }
         }
-        Stack::Ps(One { stack, rows }) => {
+        Stack::Ps(Ps { stack, rows }) => {
             let mut all = Vec::new();
             for service in services(client, stack).await? {
                 let request = pb::ListTasksRequest { service, ..Default::default() };

@@ -1,21 +1,27 @@
 //! The task list of `service ps` and `node ps`: sorted by slot, each slot's newest task first, its earlier ones below.
 
 use shoal_client::Client;
+use shoal_common::{NodeId, ServiceId};
 use shoal_docker::task::{Row, row};
+use shoal_flags::args::TaskRows;
 use shoal_proto::pb;
 use shoal_rt::clock::now;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::sleep;
 
 use super::show;
-use crate::{args::Rows, failure::Failure, out};
+use crate::{failure::Failure, out};
 
 /// The pause between two looks at tasks that end.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(300);
 
-pub(super) fn print(mut tasks: Vec<pb::Task>, rows: &Rows) -> Result<(), Failure> {
+pub(super) fn print(mut tasks: Vec<pb::Task>, TaskRows { no_resolve, rows }: &TaskRows) -> Result<(), Failure> {
     let (filters, listing) = (rows.filters(), &rows.listing);
     filters.allow(&["desired-state", "id", "name", "node"])?.tasks(&mut tasks, &[])?;
+    for task in tasks.iter_mut().filter(|_| *no_resolve) {
+        task.name = task.name.replacen(&task.service_name, &ServiceId(task.service).to_string(), 1);
+        task.node_name = if task.node == 0 { String::new() } else { NodeId(task.node).to_string() };
+    }
     let tasks = ordered(&tasks);
     if listing.quiet {
         return tasks.iter().try_for_each(|t| out::line(&t.id));

@@ -7,6 +7,7 @@ mod transfer;
 use futures::future::join_all;
 use shoal_client::Client;
 use shoal_docker::volume::{Row, inspected, row};
+use shoal_flags::{args::container::On, units::KeyValue};
 use shoal_proto::pb;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -14,13 +15,9 @@ use tonic::Code;
 
 use super::{cluster::resolve_self, confirmed, each, inspect_each, show, told};
 use crate::{
-    args::{
-        container::On,
-        volume::{Create, Ls, Prune, Volume},
-    },
+    args::volume::{Create, Ls, Prune, Volume},
     failure::{Exit, Failure},
     out,
-    units::KeyValue,
 };
 
 /// How long to wait for one host if all are asked.

@@ -1,13 +1,14 @@
 //! `lab ls`.
 
 use serde::Serialize;
+use shoal_flags::args::Format;
 
 use super::{
     host::Host,
     layout::Layout,
     state::{MAIN_BRIDGE, State},
 };
-use crate::{args::Format, command::show, failure::Failure, out};
+use crate::{command::show, failure::Failure, out};
 
 #[derive(Debug, Serialize)]
 struct Row {

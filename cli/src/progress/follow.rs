@@ -4,15 +4,13 @@ use shoal_client::{
     Client,
     convergence::{Verdict, Watch},
 };
+use shoal_flags::args::service::Wait;
 use shoal_proto::pb;
 use shoal_rt::clock::now;
 use std::time::Duration;
 
 use super::show::Show;
-use crate::{
-    args::service::Wait,
-    failure::{Exit, Failure},
-};
+use crate::failure::{Exit, Failure};
 
 /// How often to reopen a stream that the manager ended, because it stepped down or its daemon restarted.
 const MAX_RECONNECTS: u32 = 20;

@@ -2,6 +2,7 @@
 
 use indicatif::{ProgressBar, ProgressStyle};
 use shoal_client::Client;
+use shoal_common::Platform;
 use shoal_proto::pb;
 use std::{
     convert::Infallible,
@@ -24,9 +25,15 @@ pub(crate) enum Shown {
     InPlace,
 }
 
-pub(crate) async fn pull(client: &Client, reference: &str, shown: Shown) -> Result<pb::Image, Failure> {
+pub(crate) async fn pull(
+    client: &Client,
+    reference: &str,
+    platform: Option<&Platform>,
+    shown: Shown,
+) -> Result<pb::Image, Failure> {
     let mut local = client.local();
-    let pulled = local.pull_image(pb::PullImageRequest { reference: reference.to_owned() });
+    let platform = platform.map(ToString::to_string).unwrap_or_default();
+    let pulled = local.pull_image(pb::PullImageRequest { reference: reference.to_owned(), platform });
     tokio::select! {
         pulled = pulled => Ok(pulled?.into_inner().image.unwrap_or_default()),
         never = show(client, reference, shown), if shown != Shown::Nothing => match never {},
@@ -40,7 +47,10 @@ async fn show(client: &Client, reference: &str, shown: Shown) -> Infallible {
     let begun = Instant::now();
     loop {
         sleep(if bar.is_some() { REDRAW_EVERY } else { NOTE_EVERY }).await;
-        let asked = client.local().get_pull_progress(pb::PullImageRequest { reference: reference.to_owned() }).await;
+        let asked = client
+            .local()
+            .get_pull_progress(pb::PullImageRequest { reference: reference.to_owned(), ..Default::default() })
+            .await;
         // An older daemon does not know the call.
         let progress = asked.map(tonic::Response::into_inner).unwrap_or_default();
         let text = line(reference, progress, begun.elapsed());

@@ -3,13 +3,11 @@
 //! `lab ls` does not exist in Docker; its names are in snake_case.
 
 pub(crate) mod disk;
-mod form;
 pub(crate) mod lease;
+pub(crate) mod pretty;
 pub(crate) mod registry;
 pub(crate) mod stack;
 pub(crate) mod upgrade;
-
-pub(crate) use form::Form;
 
 use serde::Serialize;
 use serde_json::Value;

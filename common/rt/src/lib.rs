@@ -8,6 +8,7 @@ pub mod channels;
 pub mod clock;
 pub mod connect;
 pub mod connections;
+pub mod copy;
 pub mod durable;
 pub mod identity;
 pub mod incoming;

@@ -137,6 +137,10 @@ pub struct Privileges {
 }
 
 impl ContainerSpec {
+    pub fn new(image: String) -> Self {
+        Self { image, stop_grace: Self::DEFAULT_STOP_GRACE, ..Self::default() }
+    }
+
     /// Whether the host of a task has to fill in values.
     pub fn is_template(text: &str) -> bool {
         text.contains("{{")
@@ -178,6 +182,9 @@ impl ContainerSpec {
         let has_new_signal = on_change.chain(&self.stop_signal).any(|name| !signal::is_classic(name));
         if has_new_signal || self.tuning.apparmor.is_some() {
             return Level::PULLS_FIRST;
+        }
+        if self.tuning.shares_host() {
+            return Level::SHARES_HOST;
         }
         let is_plain = self.files.is_empty() && self.tuning.is_default() && self.mounts.iter().all(Mount::is_plain);
         if is_plain { Level(0) } else { Level::HAS_GUESTS }

@@ -17,9 +17,9 @@ pub struct Job {
     pub schedule: Option<String>,
 }
 
-impl ServiceSpec {
+impl<N> ServiceSpec<N> {
     /// Refuses settings that mean nothing for a job.
-    pub fn check_job(&self) -> Result<(), Invalid> {
+    pub(super) fn check_job(&self) -> Result<(), Invalid> {
         let Some(job) = &self.job else { return Ok(()) };
         if job.max_concurrent > 0 && self.mode == Mode::Global {
             let expected = "none for mode global-job: it has one task on every host";

@@ -1,5 +1,6 @@
 //! Services, as users specify them.
 
+mod check;
 mod container;
 pub mod generic;
 mod job;
@@ -7,6 +8,7 @@ mod mount;
 mod names;
 mod order;
 mod placement;
+mod requested;
 mod resources;
 mod restart;
 mod sidecar;
@@ -16,7 +18,7 @@ mod update;
 use serde::{Deserialize, Serialize};
 use std::{borrow::Cow, fmt, str::FromStr};
 
-use crate::{Invalid, Name, NetworkId, file::FileMount, name::Labels};
+use crate::{Alias, Invalid, Name, NetworkId, file::FileMount, name::Labels};
 
 pub use crate::port::{IngressPort, NamedPort, Protocol, Publish, PublishMode};
 pub use container::{ContainerSpec, Dns, HostAddress, Privileges, Terminal};
@@ -28,21 +30,23 @@ pub use mount::{
 pub use names::CAPABILITIES;
 pub use order::Milestone;
 pub use placement::{Constraint, ConstraintKey, Placement, Preference};
+pub use requested::HOST_NETWORK;
 pub use resources::{Amount, Resources};
 pub use restart::{RestartCondition, RestartPolicy};
 pub use sidecar::Sidecar;
-pub use tuning::{Device, LogPolicy, Tuning, Ulimit};
+pub use tuning::{Device, HostNamespaces, LogPolicy, Tuning, Ulimit};
 pub use update::{FailureAction, FailureRatio, UpdateOrder, UpdatePolicy, UpdateState};
 
-/// `shoal service create`, parsed. The names of networks are already resolved to ids.
+/// A service, whether flags or a stack file describe it. `N` refers to a network: by its id in the state, and as the user
+/// has named it (`String`) until a manager resolves that.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ServiceSpec {
+pub struct ServiceSpec<N = NetworkId> {
     pub name: Name,
     pub labels: Labels,
     pub mode: Mode,
     pub endpoint_mode: EndpointMode,
-    pub networks: Vec<NetworkAttachment>,
+    pub networks: Vec<NetworkAttachment<N>>,
     pub container: ContainerSpec,
     pub resources: Resources,
     pub restart: RestartPolicy,
@@ -101,7 +105,9 @@ impl ServiceSpec {
         }
         same
     }
+}
 
+impl<N> ServiceSpec<N> {
     /// The container of a task, and its sidecars.
     pub fn containers(&self) -> impl Iterator<Item = &ContainerSpec> {
         [&self.container].into_iter().chain(self.sidecars.iter().map(|sidecar| &sidecar.container))
@@ -184,7 +190,7 @@ impl fmt::Display for EndpointMode {
 /// A network that the tasks of a service join, and the service's additional names in it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct NetworkAttachment {
-    pub network: NetworkId,
-    pub aliases: Vec<Name>,
+pub struct NetworkAttachment<N = NetworkId> {
+    pub network: N,
+    pub aliases: Vec<Alias>,
 }

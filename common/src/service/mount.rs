@@ -42,6 +42,19 @@ pub enum MountSource {
 }
 
 impl MountSource {
+    /// A volume by its name, which may be a template.
+    pub fn volume(name: &str) -> Result<Self, Invalid> {
+        match super::ContainerSpec::is_template(name) {
+            true => Ok(Self::Template(name.to_owned())),
+            false => name.parse().map(Self::Volume),
+        }
+    }
+
+    /// An anonymous volume of a service. Each task has its own, so the name does not count.
+    pub fn of_each_task() -> Self {
+        Self::Anonymous(VolumeName("volume".to_owned()))
+    }
+
     /// Turns an anonymous volume into a named one, which stays when its container is removed.
     pub fn name_it(&mut self) {
         if let Self::Anonymous(name) = self {

@@ -88,7 +88,9 @@ impl ConstraintKey {
             "node.platform.os" => Self::PlatformOs,
             "node.platform.arch" => Self::PlatformArch,
             other => {
-                let label = other.strip_prefix("node.labels.").filter(|label| !label.is_empty())?;
+                // A host has no engine with labels of its own.
+                let label = other.strip_prefix("node.labels.").or_else(|| other.strip_prefix("engine.labels."));
+                let label = label.filter(|label| !label.is_empty())?;
                 Self::Label(label.to_owned())
             }
         })

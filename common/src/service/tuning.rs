@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
+use super::Resources;
 use crate::Invalid;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,11 +28,85 @@ pub struct Tuning {
     /// `unconfined`, or a profile that the host has loaded. `None`: Shoal's own, where the host has AppArmor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub apparmor: Option<String>,
+    /// The cores that it may run on, as in cpuset(7): `0-3,8`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpuset: Option<String>,
+    /// Its weight while the cores are busy. `None`: 1024.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_shares: Option<u32>,
+    /// The limit of memory and swap together; `u64::MAX` means none. `None`: twice the limit of memory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_swap_bytes: Option<u64>,
+    #[serde(default, skip_serializing_if = "HostNamespaces::is_none")]
+    pub host: HostNamespaces,
+}
+
+/// The namespaces that a container shares with its host.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct HostNamespaces {
+    pub pid: bool,
+    pub ipc: bool,
+    /// Only for tasks. A standalone container says it with its [`crate::container::Networking`].
+    pub network: bool,
+}
+
+impl HostNamespaces {
+    fn is_none(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Whether a value of `--pid` or `--ipc` means the host's.
+    pub fn is_hosts(value: &str) -> Result<bool, Invalid> {
+        match value {
+            "host" => Ok(true),
+            "" | "private" | "shareable" => Ok(false),
+            _ => Err(Invalid::new("namespace", value, "host or private: containers do not share it with each other")),
+        }
+    }
 }
 
 impl Tuning {
     pub(super) fn is_default(&self) -> bool {
         *self == Self::default()
+    }
+
+    pub(super) fn shares_host(&self) -> bool {
+        self.cpuset.is_some() || self.cpu_shares.is_some() || self.memory_swap_bytes.is_some() || !self.host.is_none()
+    }
+
+    /// Applies one of Docker's security options.
+    pub fn secure(&mut self, option: &str) -> Result<(), Invalid> {
+        let bad = |why: &str| Err(Invalid::new("security-opt", option, why));
+        // Docker takes a colon, too.
+        match option.split_once(['=', ':']).unwrap_or((option, "")) {
+            ("no-new-privileges", "" | "true") => self.no_new_privileges = true,
+            ("no-new-privileges", "false") => self.no_new_privileges = false,
+            ("seccomp", "unconfined") => self.unconfined = true,
+            ("seccomp", "builtin") => self.unconfined = false,
+            ("seccomp", _) => return bad("profiles of your own are not supported: expected unconfined or builtin"),
+            ("apparmor", "") => return bad("expected unconfined, or the name of a profile"),
+            // Shoal's own profile takes its place.
+            ("apparmor", "docker-default") => self.apparmor = None,
+            ("apparmor", profile) => self.apparmor = Some(profile.to_owned()),
+            // Containers have no label.
+            ("label", "disable") => {}
+            ("label", _) => return bad("Shoal sets no SELinux labels: leave it out"),
+            _ => return bad("expected no-new-privileges, seccomp=unconfined or apparmor=PROFILE"),
+        }
+        Ok(())
+    }
+
+    pub fn check_swap(&self, resources: &Resources) -> Result<(), Invalid> {
+        let memory = resources.limits.memory_bytes;
+        match self.memory_swap_bytes {
+            Some(both) if both != u64::MAX && (memory == 0 || both < memory) => Err(Invalid::new(
+                "memory-swap",
+                both,
+                "at least the limit of memory, which it needs and includes; or -1",
+            )),
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Checks what a user has requested.
@@ -53,6 +128,15 @@ impl Tuning {
         if let Some(name) = self.apparmor.as_ref().filter(is_no_name) {
             return Err(Invalid::new("apparmor", name, "unconfined, or the name of a profile: 1 to 255 bytes"));
         }
+        if let Some(cores) = self.cpuset.as_ref().filter(|cores| !is_cpuset(cores)) {
+            return Err(Invalid::new("cpuset-cpus", cores, "numbers of cores, such as 0-3 or 0,2"));
+        }
+        if let Some(shares) = self.cpu_shares.filter(|shares| !(2..=262_144).contains(shares)) {
+            return Err(Invalid::new("cpu-shares", shares, "a weight from 2 to 262144"));
+        }
+        if let Some(name) = self.sysctls.keys().find(|name| self.host.ipc && !name.starts_with("net.")) {
+            return Err(Invalid::new("sysctl", name, "no settings of the IPC namespace, which is the host's own"));
+        }
         if !(-1000..=1000).contains(&self.oom_score_adj) {
             return Err(Invalid::new("oom-score-adj", self.oom_score_adj, "a number from -1000 to 1000"));
         }
@@ -63,6 +147,14 @@ impl Tuning {
     pub fn network_sysctl(&self) -> Option<&str> {
         self.sysctls.keys().map(String::as_str).find(|name| name.starts_with("net."))
     }
+}
+
+fn is_cpuset(text: &str) -> bool {
+    text.split(',').all(|range| {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        let is_in_order = matches!((first.parse::<u16>(), last.parse::<u16>()), (Ok(first), Ok(last)) if first <= last);
+        is_in_order && !range.contains('+')
+    })
 }
 
 /// Whether the setting belongs to a namespace that the container has for itself. Others would change the host.

@@ -65,7 +65,7 @@ fn is_usual_timeout(timeout: &Duration) -> bool {
     *timeout == UpdatePolicy::TIMEOUT
 }
 
-impl ServiceSpec {
+impl<N> ServiceSpec<N> {
     /// How long new tasks are watched for failures: at least as long as a failing health check needs to show. The managers
     /// do not know the check of the image, so only the service's own settings count.
     pub fn watched_for(&self, policy: &UpdatePolicy) -> Duration {

@@ -7,6 +7,7 @@
 
 mod budget;
 mod compare;
+mod container;
 mod eval;
 mod facts;
 mod functions;
@@ -20,6 +21,7 @@ mod printf;
 mod tests;
 
 pub use budget::Budget;
+pub use container::{check_templates, fill_templates};
 pub use facts::{Named, TaskFacts};
 use parse::Node;
 use serde_json::Value;

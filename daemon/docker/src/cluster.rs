@@ -111,6 +111,7 @@ pub struct ClusterInfo {
     pub keys_since: String,
     pub names: String,
     pub auto_lock_managers: bool,
+    pub task_history_retention_limit: u32,
 }
 
 impl Info {
@@ -170,6 +171,7 @@ impl Cluster {
             keys_since: self.keys_since.clone(),
             names: self.names.clone(),
             auto_lock_managers: self.autolock,
+            task_history_retention_limit: self.task_history_limit,
         }
     }
 }
@@ -228,6 +230,7 @@ pub struct Cluster {
     pub names: String,
     /// Whether managers need an unlock key after each start.
     pub autolock: bool,
+    pub task_history_limit: u32,
 }
 
 impl From<pb::GetClusterReply> for Cluster {
@@ -249,6 +252,7 @@ impl From<pb::GetClusterReply> for Cluster {
             ca_sha256: c.ca_sha256,
             names: c.names,
             autolock: c.autolock,
+            task_history_limit: c.task_history_limit,
             encrypted: c.encrypted,
             key_life_ms: c.key_life_ms,
             keys_since: if c.keys_since_ms == 0 { String::new() } else { time(c.keys_since_ms) },

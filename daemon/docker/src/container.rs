@@ -47,6 +47,7 @@ pub fn row(c: &pb::Container, described: Option<&pb::Description>, now_ms: u64) 
     let container = spec.container.unwrap_or_default();
     let merged = Merged::of(&container, described.and_then(|d| d.image.as_ref()));
     let ago = |ms: u64| approximately(Duration::from_millis(now_ms.saturating_sub(ms)));
+    let paused = described.is_some_and(|described| described.paused);
     let words: Vec<&str> = merged.command().map(String::as_str).collect();
     Row {
         id: some_id("task", c.id),
@@ -55,8 +56,8 @@ pub fn row(c: &pb::Container, described: Option<&pb::Description>, now_ms: u64) 
         created_at: time(c.created_ms),
         // 0: the host answers alone, and does not know when this task was created.
         running_for: if c.created_ms == 0 { "N/A".to_owned() } else { format!("{} ago", ago(c.created_ms)) },
-        status: status(c, ago),
-        state: c.status.clone().unwrap_or_default().phase,
+        status: status(c, ago) + if paused { " (Paused)" } else { "" },
+        state: if paused { "paused".to_owned() } else { c.status.clone().unwrap_or_default().phase },
         health: health(&c.status.clone().unwrap_or_default()).to_owned(),
         ports: ports(&c.ports).join(", "),
         names: spec.name,

@@ -168,7 +168,7 @@ pub fn inspected(image: &Named, settings: pb::InspectImageReply) -> Image {
         created: time(image.created_ms),
         size: image.size_bytes,
         os: "linux",
-        architecture: crate::system::architecture().to_owned(),
+        architecture: settings.platform.split('/').nth(1).unwrap_or(crate::system::architecture()).to_owned(),
         config: Config {
             exposed_ports: set_of(&settings.exposed_ports),
             volumes: set_of(&settings.volumes),

@@ -20,6 +20,11 @@ pub struct HostTuning {
     pub security_opt: Vec<String>,
     pub oom_score_adj: i32,
     pub log_config: LogConfig,
+    pub cpuset_cpus: String,
+    pub cpu_shares: u32,
+    pub memory_swap: i64,
+    pub pid_mode: String,
+    pub ipc_mode: String,
 }
 
 /// A service shows those that are set.
@@ -37,6 +42,16 @@ pub struct ServiceTuning {
     #[serde(skip_serializing_if = "is_default")]
     pub oom_score_adj: i32,
     // Docker has the others only for single containers.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cpuset_cpus: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub cpu_shares: u32,
+    #[serde(skip_serializing_if = "is_default")]
+    pub memory_swap: i64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub pid_mode: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub ipc_mode: String,
     #[serde(skip_serializing_if = "is_default")]
     pub devices: Vec<Device>,
     #[serde(skip_serializing_if = "is_default")]
@@ -98,6 +113,11 @@ impl From<&pb::ContainerSpec> for HostTuning {
                 .map(|(option, _)| option.to_owned())
                 .collect(),
             oom_score_adj: c.oom_score_adj,
+            cpuset_cpus: c.cpuset.clone(),
+            cpu_shares: c.cpu_shares,
+            memory_swap: i64::try_from(c.memory_swap_bytes).unwrap_or(-1),
+            pid_mode: if c.host_pid { "host" } else { "" }.to_owned(),
+            ipc_mode: if c.host_ipc { "host" } else { "" }.to_owned(),
             log_config: LogConfig { r#type: driver.to_owned(), config: c.log_options.clone() },
         }
     }
@@ -112,6 +132,11 @@ impl From<&pb::ContainerSpec> for ServiceTuning {
             sysctls: all.sysctls,
             groups: all.group_add,
             oom_score_adj: all.oom_score_adj,
+            cpuset_cpus: all.cpuset_cpus,
+            cpu_shares: all.cpu_shares,
+            memory_swap: all.memory_swap,
+            pid_mode: all.pid_mode,
+            ipc_mode: all.ipc_mode,
             devices: all.devices,
             shm_size: c.shm_bytes,
             security_opt: all.security_opt,

@@ -13,6 +13,7 @@ const RUNS_PER_SLOT: usize = 10;
 /// `kept` slots keep their history. `surplus` slots keep nothing.
 pub(crate) fn clear<'s, 'a: 's>(
     service: &Service,
+    limit: Option<u32>,
     kept: impl Iterator<Item = &'s Place<'s, 'a>>,
     surplus: impl Iterator<Item = &'s Place<'s, 'a>>,
     draft: &mut Draft,
@@ -24,7 +25,9 @@ pub(crate) fn clear<'s, 'a: 's>(
     // One more than the restarts, because the first attempt is no restart.
     let attempts =
         if max_attempts == 0 || max_attempts > RestartPolicy::MOST_ATTEMPTS { 0 } else { max_attempts as usize + 1 };
-    let history = if service.spec.job.is_some() { RUNS_PER_SLOT } else { HISTORY_PER_SLOT };
+    let usual = if service.spec.job.is_some() { RUNS_PER_SLOT } else { HISTORY_PER_SLOT };
+    // The last task says whether its slot starts another one.
+    let history = limit.map_or(usual, |limit| limit.max(1) as usize);
     for place in kept.filter(|place| place.history().len() > history) {
         let (mut ended, mut counted) = (0, 0);
         for seen in place.history().iter().rev().filter(|seen| seen.task.status.state.is_terminal()) {

@@ -175,9 +175,7 @@ impl Consensus {
     ///
     /// An attempt with an unknown outcome is repeated, so a command that must not take effect twice needs a request id.
     pub async fn propose(&self, proposal: Proposal) -> Result<(LogIndex, Outcome), ProposeError> {
-        self.is_level(&proposal).await?;
-        let logged = Logged(Arc::new(proposal));
-        fits(&codec::encode(&logged).map_err(|e| ProposeError::Stopped(e.to_string()))?)?;
+        let logged = self.admit(proposal).await?;
         let mut tries = self.tries()?;
         loop {
             let why = match tries.within(self.try_propose(&logged, tries.limit()).boxed()).await {
@@ -188,11 +186,21 @@ impl Consensus {
         }
     }
 
-    /// Like [`Self::propose`], but makes only one attempt, and only if this member leads.
-    pub async fn propose_leading(&self, proposal: Proposal) -> Result<(LogIndex, Outcome), ProposeError> {
+    /// Refuses what [`Self::propose`] would refuse for its level or its size, and logs nothing.
+    pub async fn check(&self, proposal: Proposal) -> Result<(), ProposeError> {
+        self.admit(proposal).await.map(drop)
+    }
+
+    async fn admit(&self, proposal: Proposal) -> Result<Logged, ProposeError> {
         self.is_level(&proposal).await?;
         let logged = Logged(Arc::new(proposal));
         fits(&codec::encode(&logged).map_err(|e| ProposeError::Stopped(e.to_string()))?)?;
+        Ok(logged)
+    }
+
+    /// Like [`Self::propose`], but makes only one attempt, and only if this member leads.
+    pub async fn propose_leading(&self, proposal: Proposal) -> Result<(LogIndex, Outcome), ProposeError> {
+        let logged = self.admit(proposal).await?;
         match self.propose_as_leader(logged).await {
             Ok(done) => Ok(done),
             Err(LeaderError::NotLeader) => {

@@ -40,6 +40,7 @@ pub(super) async fn get(manager: &Manager) -> Result<pb::GetClusterReply, Refusa
         keys_since_ms: cluster.keys.since.0,
         names: cluster.views.to_string(),
         autolock: cluster.unlock_key.is_some(),
+        task_history_limit: cluster.history_limit.unwrap_or(count(shoal_control::HISTORY_PER_SLOT)),
     })
 }
 
@@ -49,6 +50,9 @@ pub(super) async fn update(
 ) -> Result<pb::UpdateClusterReply, Refusal> {
     if let Some(names) = asked.names {
         write(manager, new_request(), Command::ShowNames { views: names.parse()? }).await?;
+    }
+    if let Some(tasks) = asked.task_history_limit {
+        write(manager, new_request(), Command::LimitHistory { tasks }).await?;
     }
     if let Some(autolock) = asked.autolock {
         let is_locked = unlock_key(manager).await?.is_some();

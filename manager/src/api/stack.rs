@@ -10,7 +10,7 @@ use shoal_proto::{
     pb,
 };
 use shoal_rt::clock;
-use shoal_state::{Command, FileSpec, Rejection, Stack, StackNetwork, StackService, StackSpec, State};
+use shoal_state::{Command, FileSpec, Proposal, Rejection, Stack, StackNetwork, StackService, StackSpec, State};
 use std::cell::RefCell;
 
 use super::{
@@ -41,6 +41,7 @@ pub(super) async fn deploy(
     if dry_run || !expected.is_empty() {
         let planned = plan(&state, command.clone(), clock::now())?;
         if dry_run {
+            manager.consensus.check(Proposal { at: clock::now(), request: Some(request), command }).await?;
             return Ok(pb::StackReply { changes: planned, warnings, ..Default::default() });
         }
         if planned != expected {

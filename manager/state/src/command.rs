@@ -12,7 +12,7 @@ use std::{
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use shoal_common::{
-    Level, LogIndex, Name, NetworkId, NodeId, ServiceId, Timestamp, UnlockKey, WorkloadId,
+    Alias, Level, LogIndex, Name, NetworkId, NodeId, ServiceId, Timestamp, UnlockKey, WorkloadId,
     container::{Attachment, RunSpec},
     file::{Content, FileKind, FileName},
     guest::GuestSpec,
@@ -113,6 +113,10 @@ pub enum Command {
     /// Resolvers also show names in these schemas.
     ShowNames {
         views: Views,
+    },
+    /// So many ended tasks are kept for each slot.
+    LimitHistory {
+        tasks: u32,
     },
     /// From their next start on, managers need this key. `None`: they need none.
     LockManagers {
@@ -334,7 +338,7 @@ pub struct StackService {
     /// Without its networks: some may not exist yet.
     pub spec: ServiceSpec,
     /// With the service's additional names in each.
-    pub networks: Vec<(StackNetwork, Vec<Name>)>,
+    pub networks: Vec<(StackNetwork, Vec<Alias>)>,
     /// Services of the same stack that have to come first, and how far.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<(Name, Milestone)>,

@@ -15,10 +15,10 @@
 //! - A level is never lowered. A host that does not know it cannot join, and gets no assignments ([`State::admits`]).
 
 use shoal_common::{
-    Level, ServiceId,
+    Alias, Level, ServiceId,
     container::Kind,
     node::NodeDescription,
-    service::{ContainerSpec, ServiceSpec, UpdatePolicy},
+    service::{ContainerSpec, HostAddress, ServiceSpec, UpdatePolicy},
 };
 
 use crate::{
@@ -68,13 +68,20 @@ impl Command {
             Command::UpdateService { spec, rollback: true, .. } => of_service(spec).max(Level::HAS_GUESTS),
             Command::CreateService { spec } | Command::UpdateService { spec, .. } => of_service(spec),
             Command::DeployStack { spec, .. } => {
-                spec.services.iter().map(|service| of_service(&service.spec)).fold(Level::HAS_GUESTS, Level::max)
+                let aliases =
+                    spec.services.iter().flat_map(|service| &service.networks).map(|(_, aliases)| of_aliases(aliases));
+                spec.services
+                    .iter()
+                    .map(|service| of_service(&service.spec))
+                    .chain(aliases)
+                    .fold(Level::HAS_GUESTS, Level::max)
             }
             Command::Orchestrate { changes } => changes.iter().map(TaskChange::level).max().unwrap_or_default(),
             Command::ReportContainers { volumes, .. } => {
                 volumes.iter().map(VolumesReport::level).max().unwrap_or_default()
             }
             Command::ChangeData { .. } => Level::KEEPS_DATA,
+            Command::LimitHistory { .. } => Level::LIMITS_HISTORY,
             Command::RollBackStack { .. } => Level::KNOWS_FAILURES,
             Command::CreateContainer { spec, .. }
                 if spec.kind != Kind::Container || spec.networking.shared().is_some() =>
@@ -137,6 +144,7 @@ impl Command {
             Command::ConnectContainer { .. } => "ConnectContainer",
             Command::DisconnectContainer { .. } => "DisconnectContainer",
             Command::ShowNames { .. } => "ShowNames",
+            Command::LimitHistory { .. } => "LimitHistory",
             Command::LockManagers { .. } => "LockManagers",
             Command::CreateFile { .. } => "CreateFile",
             Command::UpdateFile { .. } => "UpdateFile",
@@ -170,10 +178,16 @@ fn of_service(spec: &ServiceSpec) -> Level {
     let own = match is_basic {
         _ if !spec.placement.platforms.is_empty() => Level::PULLS_FIRST,
         _ if spec.publish.iter().any(|publish| publish.host_ip.is_some()) => Level::BINDS_PORTS,
+        _ if spec.container.extra_hosts.iter().any(|(_, at)| *at == HostAddress::Gateway) => Level::SHARES_HOST,
         true => Level(0),
         false => Level::HAS_GUESTS,
     };
-    spec.containers().map(ContainerSpec::level).fold(own, Level::max)
+    let aliases = spec.networks.iter().map(|attachment| of_aliases(&attachment.aliases));
+    spec.containers().map(ContainerSpec::level).chain(aliases).fold(own, Level::max)
+}
+
+fn of_aliases(aliases: &[Alias]) -> Level {
+    if aliases.iter().any(|alias| alias.as_str().contains('.')) { Level::HAS_DOTTED_ALIASES } else { Level(0) }
 }
 
 impl State {

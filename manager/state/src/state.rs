@@ -171,6 +171,14 @@ pub struct Cluster {
     /// Opens the managers after they have started. `None`: they are not locked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unlock_key: Option<UnlockKey>,
+    /// Ended tasks that are kept for each slot. `None`: the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history_limit: Option<u32>,
+}
+
+impl Cluster {
+    /// Each ended task takes memory on every manager, and keeps its container on its host.
+    pub const MOST_HISTORY: u32 = 100;
 }
 
 /// The turn of the keys of all tunnels, and when it began.

@@ -36,5 +36,5 @@ pub use network::network_spec;
 pub use pull::PullReport;
 pub use report::{Report, RunReport, TaskReport};
 pub use run::{attachment, run_spec};
-pub use service::service_spec;
+pub use service::{checked_service, service_spec};
 pub use volume::copies;

@@ -23,6 +23,10 @@ pub fn run_spec<E: From<Invalid>>(
 ) -> Result<RunSpec, E> {
     let spec = recorded(r, resolve, container)?;
     spec.container.check_names()?;
+    spec.container.tuning.check_swap(&spec.resources)?;
+    if spec.container.tuning.host.network {
+        return Err(Invalid::new("host_network", true, "false: a container asks for it with the stack host").into());
+    }
     if let Some(sysctl) = spec.container.tuning.network_sysctl().filter(|_| spec.networking == Networking::Host) {
         return Err(Invalid::new("sysctl", sysctl, "no settings of the network, which is the host's own").into());
     }
@@ -88,6 +92,7 @@ pub(super) fn recorded<E: From<Invalid>>(
 pub(super) fn refuse_own_stack(ports: &[pb::PortSpec], spec: &ContainerSpec) -> Result<(), Invalid> {
     let set = [
         ("publish", ports.first().map(|port| port.container_port.to_string())),
+        ("network", spec.tuning.host.network.then(|| "host".to_owned())),
         ("hostname", spec.hostname.clone()),
         ("add-host", spec.extra_hosts.first().map(|(name, _)| name.clone())),
         ("dns", (spec.dns != Dns::default()).then(|| "settings".to_owned())),

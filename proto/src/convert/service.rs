@@ -5,13 +5,13 @@ use shoal_common::{
     Invalid, NetworkId, Reference,
     port::{Binding, IngressPort, Publish, PublishMode},
     service::{
-        ContainerSpec, EndpointMode, HostAddress, Job, Mode, NetworkAttachment, Resources, RestartPolicy, ServiceSpec,
+        ContainerSpec, EndpointMode, HOST_NETWORK, Job, Mode, NetworkAttachment, Resources, RestartPolicy, ServiceSpec,
         Sidecar, UpdatePolicy,
     },
 };
 
 use super::{
-    field::{Inside, labels, message, parsed, port},
+    field::{Inside, each, labels, message, parsed, port},
     run::refuse_own_stack,
 };
 
@@ -20,71 +20,71 @@ pub fn service_spec<E: From<Invalid>>(
     s: pb::ServiceSpec,
     resolve: impl Fn(&str) -> Result<NetworkId, E>,
 ) -> Result<ServiceSpec, E> {
-    let mut networks: Vec<NetworkAttachment> = Vec::new();
-    for (i, n) in s.networks.into_iter().enumerate() {
-        let path = format!("networks[{i}]");
-        let network = resolve(&n.network)?;
-        if networks.iter().any(|other| other.network == network) {
-            return Err(Invalid::new("network", n.network, "each network once").inside(path).into());
+    let spec = ServiceSpec::try_from(s)?;
+    spec.check()?;
+    spec.resolved(resolve)
+}
+
+/// The spec as a manager would read it, or why a manager would refuse it in any cluster.
+pub fn checked_service(spec: ServiceSpec<String>) -> Result<ServiceSpec<String>, Invalid> {
+    let spec = ServiceSpec::try_from(pb::ServiceSpec::from(spec))?;
+    spec.check()?;
+    spec.resolved(|name| Ok(name.to_owned()))
+}
+
+impl TryFrom<pb::ServiceSpec> for ServiceSpec<String> {
+    type Error = Invalid;
+
+    fn try_from(s: pb::ServiceSpec) -> Result<Self, Invalid> {
+        let resources: Resources = s.resources.unwrap_or_default().try_into().inside("resources")?;
+        let mut container: ContainerSpec = message("container", s.container)?;
+        container.image.parse::<Reference>().inside("container")?;
+        // Its networks say so.
+        container.tuning.host.network = false;
+        let mut spec = Self {
+            name: parsed("name", &s.name)?,
+            labels: labels("labels", s.labels)?,
+            mode: mode(s.mode)?,
+            endpoint_mode: match s.endpoint_mode.as_str() {
+                "" => EndpointMode::default(),
+                given => parsed("endpoint_mode", given)?,
+            },
+            networks: Vec::new(),
+            container,
+            resources,
+            restart: match s.restart {
+                Some(p) => p.try_into().inside("restart")?,
+                None => RestartPolicy::default(),
+            },
+            placement: s.placement.unwrap_or_default().try_into().inside("placement")?,
+            update: match s.update {
+                Some(p) => p.try_into().inside("update")?,
+                None => UpdatePolicy::default(),
+            },
+            publish: s
+                .publish
+                .into_iter()
+                .enumerate()
+                .map(|(i, p)| p.try_into().inside(format!("publish[{i}]")))
+                .collect::<Result<_, _>>()?,
+            sidecars: sidecars(s.sidecars)?,
+            forced: s.forced,
+            rollback: match s.rollback {
+                Some(p) => p.try_into().inside("rollback")?,
+                None => UpdatePolicy::default(),
+            },
+            job: s.job.map(|job| Job {
+                max_concurrent: job.max_concurrent,
+                schedule: Some(job.schedule).filter(|schedule| !schedule.is_empty()),
+            }),
+            generic: s.generic.parse()?,
+        };
+        for (n, pb::NetworkAttachment { network, aliases }) in s.networks.into_iter().enumerate() {
+            let aliases = each(&format!("networks[{n}].aliases"), aliases, |field, alias| parsed(field, &alias))?;
+            spec.join(NetworkAttachment { network, aliases });
         }
-        let aliases = n
-            .aliases
-            .iter()
-            .enumerate()
-            .map(|(j, a)| parsed(format!("{path}.aliases[{j}]"), a))
-            .collect::<Result<_, _>>()?;
-        networks.push(NetworkAttachment { network, aliases });
+        Ok(spec)
     }
-    let resources: Resources = s.resources.unwrap_or_default().try_into().inside("resources")?;
-    resources.check("limit-memory")?;
-    let container: ContainerSpec = message("container", s.container)?;
-    container.image.parse::<Reference>().inside("container")?;
-    container.check_names()?;
-    if let Some((name, at)) = container.extra_hosts.iter().find(|(_, at)| *at == HostAddress::Gateway) {
-        let expected = format!("an address for {name}: its tasks may run on any host");
-        return Err(Invalid::new("host", at, expected).into());
-    }
-    let spec = ServiceSpec {
-        name: parsed("name", &s.name)?,
-        labels: labels("labels", s.labels)?,
-        mode: mode(s.mode)?,
-        endpoint_mode: match s.endpoint_mode.as_str() {
-            "" => EndpointMode::default(),
-            given => parsed("endpoint_mode", given)?,
-        },
-        networks,
-        container,
-        resources,
-        restart: match s.restart {
-            Some(p) => p.try_into().inside("restart")?,
-            None => RestartPolicy::default(),
-        },
-        placement: s.placement.unwrap_or_default().try_into().inside("placement")?,
-        update: match s.update {
-            Some(p) => p.try_into().inside("update")?,
-            None => UpdatePolicy::default(),
-        },
-        publish: s
-            .publish
-            .into_iter()
-            .enumerate()
-            .map(|(i, p)| p.try_into().inside(format!("publish[{i}]")))
-            .collect::<Result<_, _>>()?,
-        sidecars: sidecars(s.sidecars)?,
-        forced: s.forced,
-        rollback: match s.rollback {
-            Some(p) => p.try_into().inside("rollback")?,
-            None => UpdatePolicy::default(),
-        },
-        job: s.job.map(|job| Job {
-            max_concurrent: job.max_concurrent,
-            schedule: Some(job.schedule).filter(|schedule| !schedule.is_empty()),
-        }),
-        generic: s.generic.parse()?,
-    };
-    spec.check_updates()?;
-    spec.check_job()?;
-    Ok(spec)
 }
 
 /// The most containers that a task may have beside its own.
@@ -200,14 +200,20 @@ fn mode(m: Option<pb::service_spec::Mode>) -> Result<Mode, Invalid> {
     }
 }
 
-impl From<NetworkAttachment> for pb::NetworkAttachment {
-    fn from(n: NetworkAttachment) -> Self {
+impl<N: ToString> From<NetworkAttachment<N>> for pb::NetworkAttachment {
+    fn from(n: NetworkAttachment<N>) -> Self {
         Self { network: n.network.to_string(), aliases: n.aliases.into_iter().map(Into::into).collect() }
     }
 }
 
-impl From<ServiceSpec> for pb::ServiceSpec {
-    fn from(s: ServiceSpec) -> Self {
+impl<N: ToString> From<ServiceSpec<N>> for pb::ServiceSpec {
+    fn from(s: ServiceSpec<N>) -> Self {
+        let host = s
+            .container
+            .tuning
+            .host
+            .network
+            .then(|| pb::NetworkAttachment { network: HOST_NETWORK.to_owned(), aliases: Vec::new() });
         Self {
             name: s.name.into(),
             labels: s.labels,
@@ -216,7 +222,7 @@ impl From<ServiceSpec> for pb::ServiceSpec {
                 Mode::Global => pb::service_spec::Mode::Global(true),
             }),
             endpoint_mode: s.endpoint_mode.to_string(),
-            networks: s.networks.into_iter().map(Into::into).collect(),
+            networks: s.networks.into_iter().map(Into::into).chain(host).collect(),
             container: Some(s.container.into()),
             resources: Some(s.resources.into()),
             restart: Some(s.restart.into()),

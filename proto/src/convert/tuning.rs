@@ -3,7 +3,7 @@
 use crate::pb;
 use shoal_common::{
     Invalid,
-    service::{LogPolicy, Tuning},
+    service::{HostNamespaces, LogPolicy, Tuning},
 };
 
 use super::field::{each, not_empty, parsed, without_nul};
@@ -27,6 +27,10 @@ impl TryFrom<&pb::ContainerSpec> for Tuning {
             oom_score_adj: c.oom_score_adj,
             log: LogPolicy::of_options(&c.log_driver, &c.log_options)?,
             apparmor: Some(c.apparmor.clone()).filter(|profile| !profile.is_empty()),
+            cpuset: Some(c.cpuset.clone()).filter(|cores| !cores.is_empty()),
+            cpu_shares: Some(c.cpu_shares).filter(|shares| *shares > 0),
+            memory_swap_bytes: Some(c.memory_swap_bytes).filter(|bytes| *bytes > 0),
+            host: HostNamespaces { pid: c.host_pid, ipc: c.host_ipc, network: c.host_network },
         })
     }
 }
@@ -47,6 +51,12 @@ pub(super) fn put(t: Tuning, c: pb::ContainerSpec) -> pb::ContainerSpec {
         log_driver: log_driver.to_owned(),
         log_options,
         apparmor: t.apparmor.unwrap_or_default(),
+        cpuset: t.cpuset.unwrap_or_default(),
+        cpu_shares: t.cpu_shares.unwrap_or_default(),
+        memory_swap_bytes: t.memory_swap_bytes.unwrap_or_default(),
+        host_pid: t.host.pid,
+        host_ipc: t.host.ipc,
+        host_network: t.host.network,
         ..c
     }
 }

@@ -1,14 +1,15 @@
-//! Writes the content of a volume as a tar archive in the PAX format, which GNU tar reads too.
+//! Writes the content of a volume, or a layer, as a tar archive in the PAX format, which GNU tar reads too.
 //!
 //! It has types, modes, owners, times, hard links, holes and the extended attributes of [`Kept::ByVolumes`]. Sockets are
 //! left out: they mean nothing without their process.
 
 use rustix::{
-    fs::{FileType, Mode, OFlags, SeekFrom, major, minor, seek},
+    fs::{FileType, Mode, OFlags, SeekFrom, lgetxattr, major, minor, seek},
     io::Errno,
 };
 use std::{
     collections::{BTreeMap, btree_map::Entry},
+    ffi::OsStr,
     fs::{self, File, Metadata},
     io::{self, Read as _, Write},
     os::{
@@ -19,8 +20,16 @@ use std::{
 };
 use tar::{EntryType, Header};
 
-use super::{entries::EXTENTS_MAX, pax::escaped};
-use crate::attributes::{Attributes, Kept};
+use super::{
+    entries::EXTENTS_MAX,
+    pax::escaped,
+    tree::{OPAQUE, WHITEOUT, is_whiteout},
+};
+use crate::{
+    attributes::{Attributes, Kept},
+    ids::Ids,
+    implied,
+};
 
 const BLOCK_BYTES: usize = 512;
 /// `PATH_MAX`, less room for the directory of the volume. It also limits the depth of the walk.
@@ -29,7 +38,7 @@ const PATH_MAX_BYTES: usize = 3_500;
 /// An archive that is cut short by an error lacks its end, so nobody takes it for a whole one. The same holds unless it
 /// `is_consistent` after its last file.
 pub fn pack_volume(volume: &Path, to: impl Write, is_consistent: impl FnOnce() -> bool) -> io::Result<()> {
-    let mut archive = Archive { to, linked: BTreeMap::new() };
+    let mut archive = Archive { to, linked: BTreeMap::new(), of_layer: None };
     archive.add(&volume.join("."), Path::new("."))?;
     if !is_consistent() {
         return Err(io::Error::other("a container was started with it meanwhile"));
@@ -38,8 +47,17 @@ pub fn pack_volume(volume: &Path, to: impl Write, is_consistent: impl FnOnce() -
     archive.to.flush()
 }
 
+/// Writes an unpacked layer with the whiteouts of an archive. It has the same files as the one that was unpacked, but other bytes.
+pub(crate) fn pack_layer(layer: &Path, to: impl Write, ids: &Ids) -> io::Result<()> {
+    let mut archive = Archive { to, linked: BTreeMap::new(), of_layer: Some(ids.clone()) };
+    archive.add(&layer.join("."), Path::new(""))?;
+    archive.to.write_all(&[0; 2 * BLOCK_BYTES])?;
+    archive.to.flush()
+}
+
 struct Archive<W> {
     to: W,
+    of_layer: Option<Ids>,
     /// The first name of each file that has several, by its device and inode.
     linked: BTreeMap<(u64, u64), PathBuf>,
 }
@@ -76,7 +94,12 @@ impl<W: Write> Archive<W> {
             FileType::BlockDevice => EntryType::Block,
             FileType::Socket | FileType::Unknown => return Ok(None),
         };
-        let mut head = Head::new(name, kind, &metadata, &Attributes::read(place, &metadata, Kept::ByVolumes)?)?;
+        let kept = if self.of_layer.is_some() { Kept::ByImages } else { Kept::ByVolumes };
+        if self.of_layer.is_some() && is_whiteout(&metadata) {
+            let hidden = [WHITEOUT, name.file_name().unwrap_or_default().as_bytes()].concat();
+            return self.marker(&name.with_file_name(OsStr::from_bytes(&hidden)), &metadata).map(|()| None);
+        }
+        let mut head = Head::new(name, kind, &metadata, &Attributes::read(place, &metadata, kept)?)?;
         if !metadata.is_dir() && metadata.nlink() > 1 {
             match self.linked.entry((metadata.dev(), metadata.ino())) {
                 Entry::Vacant(first) => drop(first.insert(name.to_owned())),
@@ -96,8 +119,23 @@ impl<W: Write> Archive<W> {
             EntryType::Symlink => head.link_to(&fs::read_link(place)?),
             _ => {}
         }
-        self.head(head, 0)?;
+        let of_layer = self.of_layer.as_ref().filter(|_| metadata.is_dir());
+        let has_no_entry = of_layer.is_some_and(|ids| name.as_os_str().is_empty() || implied::is_implied(place, ids));
+        let is_opaque =
+            of_layer.is_some_and(|ids| lgetxattr(place, ids.overlay_attribute("opaque"), &mut [0][..]).is_ok());
+        if !has_no_entry {
+            self.head(head, 0)?;
+        }
+        if is_opaque {
+            self.marker(&name.join(OsStr::from_bytes(OPAQUE)), &metadata)?;
+        }
         Ok(metadata.is_dir().then(|| open(OFlags::DIRECTORY)).transpose()?)
+    }
+
+    /// An empty file whose name says that files of lower layers are hidden.
+    fn marker(&mut self, name: &Path, of: &Metadata) -> io::Result<()> {
+        let none = Attributes { owner: None, mode: None, modified: Default::default(), extended: BTreeMap::new() };
+        self.head(Head::new(name, EntryType::Regular, of, &none)?, 0)
     }
 
     fn file(&mut self, mut head: Head, name: &Path, file: &File, size: u64) -> io::Result<()> {

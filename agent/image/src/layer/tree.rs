@@ -29,10 +29,10 @@ use crate::{
     implied, paths,
 };
 
-const WHITEOUT: &[u8] = b".wh.";
+pub(super) const WHITEOUT: &[u8] = b".wh.";
 /// Other files of aufs, where this format comes from. They have no meaning here.
 const AUFS: &[u8] = b".wh..wh.";
-const OPAQUE: &[u8] = b".wh..wh..opq";
+pub(super) const OPAQUE: &[u8] = b".wh..wh..opq";
 
 /// All paths in it are relative to `root`, and have no symbolic link before their last name.
 #[derive(Debug)]
@@ -228,7 +228,7 @@ impl<'a> Tree<'a> {
     }
 }
 
-fn is_whiteout(file: &Metadata) -> bool {
+pub(super) fn is_whiteout(file: &Metadata) -> bool {
     file.file_type().is_char_device() && file.rdev() == 0
 }
 

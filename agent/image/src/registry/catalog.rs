@@ -82,20 +82,24 @@ impl Catalog<'_> {
     }
 
     /// The image that this host runs best.
-    pub(super) async fn choose(&self, digest: &str) -> Result<Chosen, Failure> {
+    pub(super) async fn choose(&self, digest: &str, wanted: Option<&Platform>) -> Result<Chosen, Failure> {
         let processor = Processor::of_this_host();
+        let rank = |own: &Platform| match wanted {
+            Some(wanted) => own.is(wanted).then(|| processor.rank(own).unwrap_or(usize::MAX - 1)),
+            None => processor.rank(own),
+        };
         let (mut walk, mut others) = (Walk::from(digest), BTreeSet::new());
         while let Some(step) = walk.next()? {
             match self.document(&step.digest).await? {
                 Document::Index(index) => {
                     others.extend(index.images().filter_map(Descriptor::platform));
-                    index.candidates(processor).iter().rev().try_for_each(|(_, entry)| walk.push(entry, &step))?;
+                    index.ranked(rank).iter().rev().try_for_each(|(_, entry)| walk.push(entry, &step))?;
                 }
                 Document::Manifest(manifest) => {
                     let config = self.config(&manifest).await?;
                     // Cross-built images often have the builder's platform in their configuration, so the index counts.
                     let own = platform_of(&config).filter(|_| !step.is_ours);
-                    match own.filter(|own| processor.rank(own).is_none() && !is_emulated(own)) {
+                    match own.filter(|own| rank(own).is_none() && (wanted.is_some() || !is_emulated(own))) {
                         Some(foreign) => drop(others.insert(foreign)),
                         None => return Chosen::new(*manifest, config),
                     }
@@ -104,6 +108,9 @@ impl Catalog<'_> {
         }
         let others: Vec<String> = others.iter().map(Platform::to_string).collect();
         let others = if others.is_empty() { "no platform".to_owned() } else { others.join(", ") };
+        if let Some(wanted) = wanted {
+            return Err(Failure::lasting(format!("it is built for {others}, and not for {wanted}")));
+        }
         Err(Failure::lasting(format!("it is built for {others}, and this host is {processor}"))
             .advise("build it for this platform too, or run it on another host"))
     }

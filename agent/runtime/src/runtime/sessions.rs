@@ -68,6 +68,9 @@ impl Runtime {
 
     async fn add_process(&self, id: &str, config: ExecConfig, detached: bool) -> Result<(UnixStream, BytesMut), Error> {
         let record = self.running(id)?;
+        if self.is_paused(id) {
+            return Err(Error::Paused(id.to_owned()));
+        }
         let command = config.args.join(" ");
         let refused = |fault, reason| Error::Exec { container: id.to_owned(), command: command.clone(), reason, fault };
         let failed = |reason: String| refused(Fault::Other, reason);

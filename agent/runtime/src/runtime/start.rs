@@ -1,6 +1,6 @@
 //! Starts containers, for the first time or again.
 
-use shoal_common::service::Resources;
+use shoal_common::service::{Resources, Tuning};
 use shoal_rt::durable;
 use std::{fs, process::Stdio, sync::Arc};
 use tokio::{
@@ -108,7 +108,7 @@ impl Runtime {
         earlier: Option<Arc<Record>>,
     ) -> Result<(Dir, fs::File), Error> {
         if self.0.cgroups == Cgroups::None
-            && let Some(limits) = limits(&config.resources)
+            && let Some(limits) = limits(&config.resources, &config.options.tuning)
         {
             return Err(Error::NoCgroups { container: config.id, limits });
         }
@@ -224,9 +224,10 @@ impl Runtime {
 }
 
 /// The limits that are set, as command-line flags.
-fn limits(wanted: &Resources) -> Option<String> {
+fn limits(wanted: &Resources, tuning: &Tuning) -> Option<String> {
     let limits = [
         ("--limit-cpu", wanted.limits.nano_cpus > 0),
+        ("--cpuset-cpus", tuning.cpuset.is_some()),
         ("--limit-memory", wanted.limits.memory_bytes > 0),
         ("--limit-pids", wanted.pids_limit > 0 && wanted.pids_limit != Resources::PIDS_UNLIMITED),
     ];

@@ -29,6 +29,7 @@ pub(super) fn container(runtime: &Runtime, assignment: &Assignment, asked: pb::A
         image,
         oom_killed: matches!(status.state, ContainerState::Exited(exit) if exit.oom),
         running,
+        paused: running && runtime.is_paused(&id),
         started_at_ms: status.started_at_ms.unwrap_or(0),
         task_health: task.map(|task| health(task.known).to_string()).unwrap_or_default(),
         settings,
@@ -48,6 +49,7 @@ fn health(known: TaskState) -> Health {
 
 pub(super) fn image(images: &Images, image: Image, reference: String) -> pb::InspectImageReply {
     let is_loaded = images.is_loaded(&image);
+    let platform = image.config.platform().map(String::from).unwrap_or_default();
     let run = image.config.config;
     pb::InspectImageReply {
         image: Some(pb::Image { id: image.id, references: vec![reference], size_bytes: 0, created_ms: 0 }),
@@ -62,5 +64,6 @@ pub(super) fn image(images: &Images, image: Image, reference: String) -> pb::Ins
         stop_signal: run.stop_signal.unwrap_or_default(),
         health: run.healthcheck.map(|check| check.read().into()),
         is_loaded,
+        platform,
     }
 }

@@ -156,6 +156,13 @@ impl node_containers_server::NodeContainers for Sessions {
         Ok(Response::new(pb::SignalReply {}))
     }
 
+    async fn pause(&self, request: Request<pb::PauseRequest>) -> Result<Response<pb::PauseReply>, Status> {
+        self.check(&request)?;
+        let pb::PauseRequest { container, paused } = request.into_inner();
+        self.host.runtime().pause(&containers::id(WorkloadId(container)), paused).await.map_err(refused)?;
+        Ok(Response::new(pb::PauseReply {}))
+    }
+
     async fn stats(&self, request: Request<pb::StatsRequest>) -> Result<Response<pb::StatsReply>, Status> {
         self.check(&request)?;
         let mut all = Vec::new();

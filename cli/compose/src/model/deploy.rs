@@ -6,7 +6,7 @@ use shoal_common::service::{EndpointMode, FailureAction, FailureRatio, RestartCo
 
 use crate::{
     Spanned,
-    model::{Billionths, Bytes},
+    model::{Billionths, Bytes, Pids},
     read::{keys, words},
 };
 
@@ -49,8 +49,7 @@ keys! {
         /// Cores.
         pub cpus: Option<Spanned<Billionths>>,
         pub memory: Option<Spanned<Bytes>>,
-        /// Processes and threads; -1 and 0 mean no limit.
-        pub pids: Option<Spanned<i64>>,
+        pub pids: Option<Spanned<Pids>>,
     }
 
     pub struct Reservations {

@@ -50,6 +50,9 @@ keys! {
     pub struct TmpfsOptions {
         pub size: Option<Spanned<Bytes>>,
         pub mode: Option<FileMode>,
+        pub exec: bool as "x-shoal-exec",
+        pub uid: Option<u32> as "x-shoal-uid",
+        pub gid: Option<u32> as "x-shoal-gid",
     }
 
     /// As the file has it: one set of options for each type.

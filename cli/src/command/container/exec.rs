@@ -3,19 +3,19 @@
 use futures::future::join_all;
 use shoal_client::{Client, containers::phase};
 use shoal_common::TaskId;
+use shoal_flags::args::container::Exec;
 use shoal_proto::pb;
 use std::{collections::BTreeMap, process::ExitCode};
 
 use super::{CONTAINER, of_type, one, part, session, terminal};
 use crate::{
-    args::container::Exec,
     command::told,
     failure::{Exit, Failure},
-    out, request,
+    out,
 };
 
 pub(super) async fn run(client: &Client, a: &Exec) -> Result<ExitCode, Failure> {
-    let env = request::env::collect(&a.env_file, &a.env)?;
+    let env = shoal_flags::env::collect(&a.env_file, &a.env)?;
     if a.all {
         return everywhere(client, a, env).await;
     }

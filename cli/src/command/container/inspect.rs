@@ -2,12 +2,12 @@
 
 use serde_json::Value;
 use shoal_client::{Client, containers::details};
+use shoal_flags::args::container::Inspect;
 use shoal_proto::pb;
 use std::{path::Path, time::Duration};
 use tokio::time::timeout;
 
 use crate::{
-    args::container::Inspect,
     command::{inspect_each, network::inspected},
     failure::{Exit, Failure},
     table::value,
@@ -19,15 +19,13 @@ const TASK_PATIENCE: Duration = Duration::from_secs(2);
 pub(in crate::command) async fn run(host: &Path, a: &Inspect) -> Result<(), Failure> {
     let client = Client::connect(host).await?;
     let client = &client;
-    inspect_each(a.format.format.as_ref(), &a.names, |name| async move {
-        find(client, a, &name).await.map(|found| vec![found])
-    })
-    .await
+    inspect_each(a.format.form(), &a.names, |name| async move { find(client, a, &name).await.map(|found| vec![found]) })
+        .await
 }
 
 async fn find(client: &Client, a: &Inspect, name: &str) -> Result<Value, Failure> {
     let mut missing = None;
-    for kind in ["container", "network", "service", "node", "task"] {
+    for kind in ["container", "network", "service", "node", "task", "image"] {
         if a.kind.as_deref().is_some_and(|wanted| wanted != kind) {
             continue;
         }
@@ -42,7 +40,7 @@ async fn find(client: &Client, a: &Inspect, name: &str) -> Result<Value, Failure
     }
     Err(match missing {
         Some(_) => {
-            Failure::new(Exit::NotFound, format!("there is no container, network, service, node or task {name}"))
+            Failure::new(Exit::NotFound, format!("there is no container, network, service, node, task or image {name}"))
         }
         None => Failure::new(Exit::NotFound, format!("there is no {name}")),
     })
@@ -82,6 +80,10 @@ async fn of_kind(client: &Client, a: &Inspect, kind: &str, name: &str) -> Result
             let request = pb::ListNodesRequest { nodes: names, ..Default::default() };
             let found = client.control().list_nodes(request).await?.into_inner().nodes;
             found.first().map(|found| value(&shoal_docker::node::inspected(found))).ok_or_else(none)
+        }
+        "image" => {
+            let (image, settings) = shoal_client::images::one(client, name).await?;
+            Ok(value(&shoal_docker::image::inspected(&image, settings)))
         }
         _ => {
             let found = client.control().list_tasks(pb::ListTasksRequest::default()).await?.into_inner().tasks;

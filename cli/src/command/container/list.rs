@@ -9,11 +9,15 @@ use shoal_docker::{
     container::{Row, row},
     filters::network::has_label,
 };
+use shoal_flags::{
+    args::{Form, container::Ps},
+    units::KeyValue,
+};
 use shoal_proto::pb;
 use shoal_rt::clock::now;
 
 use super::listed;
-use crate::{args::container::Ps, command::show, failure::Failure, out, table::Form, units::KeyValue};
+use crate::{command::show, failure::Failure, out};
 
 pub(super) async fn ps(client: &Client, a: &Ps) -> Result<(), Failure> {
     a.rows.filter.iter().try_for_each(check)?;
@@ -29,7 +33,7 @@ pub(super) async fn ps(client: &Client, a: &Ps) -> Result<(), Failure> {
     let mut shown = Vec::new();
     for container in &found {
         let row = row(container, described.get(&container.id), now);
-        let is_up = matches!(row.state.as_str(), "running" | "restarting");
+        let is_up = matches!(row.state.as_str(), "running" | "restarting" | "paused");
         let mut wanted = a.all || last.is_some() || asked_for_status || is_up;
         for filter in &a.rows.filter {
             wanted &= fits(&row, &filter.key, &filter.value);
@@ -72,7 +76,7 @@ fn shortened(text: &str, most: usize) -> String {
     }
 }
 
-/// Docker's values. Shoal never reports `paused` or `dead`.
+/// Docker's values. Shoal never reports `dead`.
 const STATUSES: [&str; 7] = ["created", "restarting", "running", "removing", "paused", "exited", "dead"];
 const HEALTHS: [&str; 4] = ["starting", "healthy", "unhealthy", "none"];
 

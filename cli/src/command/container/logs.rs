@@ -3,16 +3,17 @@
 use futures::{StreamExt as _, TryStreamExt as _, stream, stream::BoxStream};
 use shoal_client::{Client, containers::phase};
 use shoal_docker::text::rfc3339;
+use shoal_flags::{args::container::Logs, units::Since};
 use shoal_proto::pb;
 use shoal_rt::clock::now;
+use std::{future::ready, time::Duration};
+use tokio::time::sleep;
 use tonic::Status;
 
 use super::{CONTAINER, of_type, part};
 use crate::{
-    args::container::Logs,
     command::log_output::{Line, LogOutput},
     failure::{Exit, Failure},
-    units::Since,
 };
 
 /// Which lines to show, and how.
@@ -51,12 +52,20 @@ impl Wanted {
 }
 
 pub(super) async fn run(client: &Client, a: &Logs) -> Result<(), Failure> {
-    let wanted = Wanted::new(a.follow, a.tail.0, a.since, a.timestamps);
+    let until_ms = a.until.map(|until| until.epoch_ms(now()));
+    let follow = a.follow && until_ms.is_none_or(|until_ms| until_ms > now().0);
+    let wanted = Wanted::new(follow, a.tail.0, a.since, a.timestamps);
     let found = of_type(client, &a.container, &a.on.node, CONTAINER).await?;
     // A sidecar runs before its task does.
     let status = found.status.clone().filter(|_| a.sidecar.is_none());
     let of = pb::Container { id: part(&found, a.sidecar.as_ref())?, status, ..found };
     let mut lines = wanted.lines(client, &of).await?;
+    if let Some(until_ms) = until_ms {
+        lines = lines.try_take_while(move |(_, line)| ready(Ok(line.time_ms <= until_ms))).boxed();
+        if follow {
+            lines = lines.take_until(sleep(Duration::from_millis(until_ms.saturating_sub(now().0)))).boxed();
+        }
+    }
     let mut output = LogOutput::default();
     while let Some((id, line)) = unless_interrupted(lines.try_next()).await? {
         wanted.show(&mut output, id, "", &line)?;

@@ -1,5 +1,6 @@
 //! Commands for standalone containers.
 
+mod copy;
 mod exec;
 mod inspect;
 mod list;
@@ -13,15 +14,15 @@ use shoal_client::{
     containers::{correct_phases, phase},
     request_id,
 };
+use shoal_flags::args::container::{Container, Inspect, Kill, Named, One, Port, Ps, Rename, Rm, Start, Stats, Stop};
 use shoal_proto::pb;
 use std::{path::Path, process::ExitCode, sync::Once, time::Duration};
 use tokio::time::sleep;
 
 use super::each_at_once;
 use crate::{
-    args::container::{Container, Inspect, Kill, Named, One, Port, Ps, Rename, Rm, Start, Stats, Stop},
     failure::{Exit, Failure},
-    out, request,
+    out,
 };
 
 pub(super) use inspect::run as inspect_any;
@@ -73,6 +74,9 @@ pub(super) async fn run(host: &Path, verb: &Container) -> Result<ExitCode, Failu
         Container::Port(a) => port(&client().await?, a).await?,
         Container::Stats(a) => stats(&client().await?, a).await?,
         Container::Top(a) => top(&client().await?, a).await?,
+        Container::Pause(a) => pause(&client().await?, a, true).await?,
+        Container::Unpause(a) => pause(&client().await?, a, false).await?,
+        Container::Cp(a) => copy::run(host, a).await?,
         Container::Rename(a) => rename(&client().await?, a).await?,
     }
     Ok(ExitCode::SUCCESS)
@@ -269,6 +273,16 @@ async fn kill(client: &Client, a: &Kill) -> Result<(), Failure> {
     .await
 }
 
+async fn pause(client: &Client, a: &Named, paused: bool) -> Result<(), Failure> {
+    each_at_once(&a.containers, |name| async move {
+        let found = of_type(client, &name, &a.on.node, CONTAINER).await?;
+        let done = client.containers(Some(found.node)).pause(pb::PauseRequest { container: found.id, paused }).await;
+        done.map_err(|status| Failure::from(status).calling(found.id, &name))?;
+        Ok(name)
+    })
+    .await
+}
+
 async fn rm(client: &Client, a: &Rm) -> Result<(), Failure> {
     each_at_once(&a.named.containers, |name| async move {
         let container = reference(&name, &a.named.on.node);
@@ -298,7 +312,7 @@ async fn wait(client: &Client, a: &Named) -> Result<(), Failure> {
 }
 
 async fn port(client: &Client, a: &Port) -> Result<(), Failure> {
-    let wanted = a.port.as_deref().map(request::run::port_and_protocol).transpose()?;
+    let wanted = a.port.as_deref().map(shoal_flags::run::port_and_protocol).transpose()?;
     let ports = one(client, &a.container, &a.on.node).await?.ports;
     let mut found = false;
     for p in &ports {

@@ -2,23 +2,26 @@
 
 use futures::future::{Either, select};
 use shoal_client::{Client, request_id};
+use shoal_common::Platform;
+use shoal_flags::{
+    args::container::{Create, Run},
+    run::{Asked, mount_volumes_of, refuse_without_command, run as asked, unreached, volumes_from},
+};
 use shoal_proto::pb;
 use std::{path::Path, pin::pin, process::ExitCode};
 use tonic::Code;
 
 use super::{
-    could_start, ending, of_type, one, reference,
+    CONTAINER, could_start, ending, of_type, one, reference,
     session::{self, Over, Session, Signals},
     settled,
     terminal::Keys,
     until,
 };
 use crate::{
-    args::container::{Create, Run},
-    failure::Failure,
+    failure::{Exit, Failure},
     out,
     progress::pull::{Shown, pull},
-    request::run::{Asked, refuse_without_command, run as asked, unreached},
 };
 
 /// How many generated names to try if each is taken.
@@ -117,6 +120,12 @@ async fn made(client: &Client, a: &Create) -> Result<pb::ContainerReply, Failure
     } else {
         Vec::new()
     };
+    if a.platform.is_some() && !a.node.is_empty() {
+        return Err(Failure::usage("platform: not supported with --node: pull the image on that host first"));
+    }
+    if let Some(file) = a.cidfile.as_ref().filter(|file| file.exists()) {
+        return Err(Failure::usage(format!("cidfile: {} exists: remove it, if its container is gone", file.display())));
+    }
     if a.publish_all && !a.node.is_empty() {
         return Err(Failure::usage(
             "publish-all: not supported with --node, because only the other host knows what its image exposes: name the \
@@ -124,7 +133,12 @@ async fn made(client: &Client, a: &Create) -> Result<pb::ContainerReply, Failure
         ));
     }
     for attempt in 0.. {
-        let Asked { spec, notes } = asked(a, &exposed, rand::random())?;
+        let Asked { mut spec, notes } = asked(a, &exposed, rand::random())?;
+        for text in &a.volumes_from {
+            let (name, read_only) = volumes_from(text)?;
+            let other = of_type(client, name, &a.node, CONTAINER).await?;
+            mount_volumes_of(&mut spec, other.spec.unwrap_or_default(), read_only);
+        }
         if attempt == 0 {
             notes.iter().for_each(|note| out::note(format!("warning: {note}")));
         }
@@ -133,6 +147,11 @@ async fn made(client: &Client, a: &Create) -> Result<pb::ContainerReply, Failure
         match client.hosts().create_container(request).await {
             Ok(reply) => {
                 warn_of_ports(client, a, &spec).await;
+                if let Some(file) = &a.cidfile {
+                    let cannot =
+                        |e| Failure::new(Exit::General, format!("cannot write the cidfile {}: {e}", file.display()));
+                    std::fs::write(file, format!("task-{}", reply.get_ref().id)).map_err(cannot)?;
+                }
                 return Ok(reply.into_inner());
             }
             Err(s) if s.code() == Code::AlreadyExists && a.name.is_none() && attempt < NAMES => {}
@@ -161,9 +180,17 @@ async fn image(client: &Client, a: &Create) -> Result<pb::InspectImageReply, Fai
         let request = pb::InspectImageRequest { reference: a.image.clone() };
         client.containers(None).inspect_image(request).await
     };
+    let fits = |image: &pb::InspectImageReply| {
+        a.platform.as_ref().zip(image.platform.parse::<Platform>().ok()).is_none_or(|(wanted, own)| own.is(wanted))
+    };
     if a.pull != "always" {
         match inspect().await {
-            Ok(found) => return Ok(found.into_inner()),
+            Ok(found) if fits(found.get_ref()) => return Ok(found.into_inner()),
+            Ok(found) if a.pull == "never" || found.get_ref().is_loaded => {
+                let why = format!("image {} is built for {} on this host", a.image, found.get_ref().platform);
+                return Err(Failure::new(Exit::Conflict, format!("platform: {why}")));
+            }
+            Ok(_) => {}
             Err(s) if s.code() == Code::NotFound && a.pull == "missing" => {
                 if !a.quiet {
                     out::note(format!("Unable to find image '{}' locally", a.image));
@@ -172,6 +199,6 @@ async fn image(client: &Client, a: &Create) -> Result<pb::InspectImageReply, Fai
             Err(s) => return Err(s.into()),
         }
     }
-    pull(client, &a.image, if a.quiet { Shown::Nothing } else { Shown::Notes }).await?;
+    pull(client, &a.image, a.platform.as_ref(), if a.quiet { Shown::Nothing } else { Shown::Notes }).await?;
     Ok(inspect().await?.into_inner())
 }

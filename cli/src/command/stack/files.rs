@@ -2,6 +2,7 @@
 
 use shoal_common::Name;
 use shoal_compose::{Diagnostic, Loaded, MAX_FILE_BYTES, Payload, Severity, Source, Spanned, Surroundings};
+use shoal_flags::bounded::{read_at_most, text_at_most};
 use shoal_proto::pb;
 use std::{
     collections::BTreeMap,
@@ -10,15 +11,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{
-    args::stack::Files,
-    failure::Failure,
-    out,
-    request::{
-        compose::{Content, deployment},
-        file::{read_at_most, text_at_most},
-    },
-};
+use super::request::{Content, deployment};
+use crate::{args::stack::Files, failure::Failure, out};
 
 /// Variables for the stack file, beside it.
 const DOT_ENV: &str = ".env";
@@ -79,7 +73,7 @@ impl StackFiles {
         self.note(&loaded.notes)?;
         let stack = loaded.project.clone().in_stack(stack).map_err(failed)?;
         self.note(&stack.notes)?;
-        let (request, notes) = deployment(&stack, content).map_err(failed)?;
+        let (request, notes) = deployment(&loaded, &stack, content).map_err(failed)?;
         self.note(&notes)?;
         Ok((loaded, request))
     }
@@ -133,7 +127,11 @@ mod tests {
             ("logging: {driver: fluentd}", false, ""),
             ("logging: {driver: fluentd}", true, "f:4:5: the log driver fluentd is not supported"),
             ("deploy: {mode: global, replicas: 2}", false, "f:4:28: a global service has no"),
-            ("network_mode: host", false, "f:4:5: a service cannot use network host"),
+            ("network_mode: host", false, ""),
+            ("network_mode: none", false, "f:4:5: a service cannot use network none"),
+            ("tty: true\n    working_dir: here", false, "f:5:5: "),
+            ("tty: true\n    mem_limit: 1m", false, "f:5:5: "),
+            ("tty: true\n    hostname: '{{.Wat}}'", false, "f:5:5: "),
             ("restart: always\n    runtime: other", false, "f:5:5: "),
             ("command: [echo, '{{ normalize .Name }}']\n    labels: {to: '{{upstreams 80}}'}", false, ""),
             ("container_name: ShopDB", false, ""),

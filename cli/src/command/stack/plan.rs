@@ -1,13 +1,11 @@
 //! The file of `stack deploy --plan`: a line with its format, and the request in protobuf.
 
 use prost::Message as _;
+use shoal_flags::bounded::read_at_most;
 use shoal_proto::pb;
 use std::{fs, path::Path};
 
-use crate::{
-    failure::{Exit, Failure},
-    request::file::read_at_most,
-};
+use crate::failure::{Exit, Failure};
 
 const MAGIC: &str = "shoal plan ";
 /// Raise it when the request gets a field: an earlier release would drop that without a word. Format 1 has no line.

@@ -4,8 +4,6 @@ use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use shoal_client::Client;
 use shoal_proto::pb;
 use std::{
-    io::{self, Write},
-    path::Path,
     pin::pin,
     time::{Duration, Instant},
 };
@@ -16,51 +14,24 @@ use tokio_util::io::ReaderStream;
 use crate::{
     args::volume::{Export, Import},
     command::{
+        archive,
         image::{PIECE_BYTES, PIECES_AHEAD, open, unreadable},
-        interrupt::unless_interrupted,
     },
-    failure::{Exit, Failure},
-    out, request,
+    failure::Failure,
+    out,
 };
 
 const NOTE_EVERY: Duration = Duration::from_secs(3);
 
 pub(super) async fn export(client: &Client, node: Option<u64>, a: &Export) -> Result<(), Failure> {
-    let path = a.output.as_deref().filter(|path| *path != Path::new("-"));
-    if path.is_none() && out::is_a_terminal() {
-        return Err(Failure::usage("an archive is not for a terminal: give --output FILE, or redirect the output"));
-    }
-    let cannot = |e: io::Error| {
-        Failure::new(Exit::General, format!("cannot write {}: {e}", path.unwrap_or(Path::new("the archive")).display()))
-    };
     let request = pb::ExportVolumeRequest { name: a.volume.clone(), force: a.force, for_move: false };
-    let mut chunks = pin!(read(client, node, request).await?);
-    let mut write = async |to: &mut dyn Write| -> Result<(), Failure> {
-        while let Some(data) = chunks.try_next().await? {
-            to.write_all(&data).map_err(cannot)?;
-        }
-        to.flush().map_err(cannot)
-    };
-    match path {
-        None => write(&mut io::stdout()).await,
-        Some(device) if device.metadata().is_ok_and(|there| !there.is_file()) => {
-            write(&mut std::fs::File::create(device).map_err(cannot)?).await
-        }
-        // An earlier archive stays until the new one is whole. Only the owner can read it.
-        Some(path) => {
-            let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-            let mut file = tempfile::NamedTempFile::new_in(dir).map_err(cannot)?;
-            unless_interrupted(write(&mut file)).await?;
-            file.as_file().sync_all().map_err(cannot)?;
-            file.persist(path).map(drop).map_err(|e| cannot(e.error))
-        }
-    }
+    archive::write(a.output.as_deref(), read(client, node, request)).await
 }
 
 pub(super) async fn import(client: &Client, node: Option<u64>, a: &Import) -> Result<(), Failure> {
     let pieces = ReaderStream::with_capacity(open(&a.file).await?, PIECE_BYTES);
     let pieces = pieces.map_ok(Vec::from).map_err(|e| unreadable(&a.file, &e));
-    let first = pb::VolumeChunk { name: a.volume.clone(), labels: request::map(&a.label), data: Vec::new() };
+    let first = pb::VolumeChunk { name: a.volume.clone(), labels: shoal_flags::map(&a.label), data: Vec::new() };
     write(client, node, first, with_progress(pieces, format!("importing {}", a.volume))).await?;
     out::line(&a.volume)
 }

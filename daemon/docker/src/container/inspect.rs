@@ -275,13 +275,14 @@ fn state(status: &pb::RunStatus, described: Option<&pb::Description>, running: O
     let [started_at, finished_at] =
         [started_ms, finished_ms].map(|ms| if ms == 0 { NEVER.to_owned() } else { time(ms) });
     let runs = status.phase == "running";
+    let paused = described.is_some_and(|described| described.paused);
     // While a container runs, the message is about its health check.
     let (error, output) = if runs { ("", &*status.message) } else { (&*status.message, "") };
     let log = (!output.is_empty()).then(|| HealthResult { output: output.to_owned() });
     State {
-        status: status.phase.clone(),
+        status: if paused { "paused".to_owned() } else { status.phase.clone() },
         running: runs,
-        paused: false,
+        paused,
         restarting: status.phase == "restarting",
         oom_killed: described.is_some_and(|described| described.oom_killed),
         pid: running.map_or(0, |now| now.pid),

@@ -214,7 +214,8 @@ fn adapt<'a>(
     }
 
     let kept = slots.filled.iter().chain(&slots.held).chain(slots.vacated.iter().map(|(place, _)| place));
-    reaper::clear(service, kept, slots.surplus.iter().map(|(place, _)| place), draft);
+    let limit = board.state.cluster.as_ref().and_then(|cluster| cluster.history_limit);
+    reaper::clear(service, limit, kept, slots.surplus.iter().map(|(place, _)| place), draft);
     if wants.is_empty() {
         job::end_run(service, state, now, draft);
     }

@@ -82,7 +82,12 @@ pub(super) fn shown(state: &State, task: &Task) -> pb::Container {
             ..ContainerSpec::clone(&task.spec.container).into()
         }),
         resources: Some(task.spec.resources.into()),
-        stack: if task.networks.is_empty() { "none" } else { "own" }.to_owned(),
+        stack: match task.networks.is_empty() {
+            true if task.spec.container.tuning.host.network => "host",
+            true => "none",
+            false => "own",
+        }
+        .to_owned(),
         networks: networks.collect(),
         restart: "no".to_owned(),
         ..Default::default()

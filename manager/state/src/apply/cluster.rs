@@ -31,6 +31,7 @@ impl State {
             created: entry.at,
             keys: KeyTurn::default(),
             views: Views::default(),
+            history_limit: None,
             unlock_key: None,
         });
         self.level = description.level;
@@ -49,6 +50,14 @@ impl State {
 
     pub(super) fn show_names(&mut self, views: &Views) -> Outcome {
         self.cluster.as_mut().ok_or(Rejection::NotInitialised)?.views.clone_from(views);
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn limit_history(&mut self, tasks: u32) -> Outcome {
+        if tasks > Cluster::MOST_HISTORY {
+            return Err(Invalid::new("task-history-limit", tasks, format!("at most {}", Cluster::MOST_HISTORY)).into());
+        }
+        self.cluster.as_mut().ok_or(Rejection::NotInitialised)?.history_limit = Some(tasks);
         Ok(Reply::Done)
     }
 

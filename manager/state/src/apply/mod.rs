@@ -84,6 +84,7 @@ impl State {
             Command::SetLiveness { nodes } => self.set_liveness(entry, nodes),
             Command::TurnKeys { turn } => self.turn_keys(entry, *turn),
             Command::ShowNames { views } => self.show_names(views),
+            Command::LimitHistory { tasks } => self.limit_history(*tasks),
             Command::LockManagers { with } => self.lock_managers(with.as_ref()),
             Command::RotateJoinToken { role, secret } => self.rotate_join_token(*role, secret),
             Command::CreateNetwork { spec } => self.create_network(entry, spec),

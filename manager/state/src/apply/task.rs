@@ -202,7 +202,8 @@ impl State {
     /// why.
     fn place(&mut self, entry: Entry, task: &mut Task, node: NodeId, copies: Copies) {
         // Like a standalone container, a task without a network is on its host's default bridge.
-        let default = self.default_bridge(node).filter(|_| task.networks.is_empty());
+        let default =
+            self.default_bridge(node).filter(|_| task.networks.is_empty() && !task.spec.container.tuning.host.network);
         let default = default.map(|network| NetworkAttachment { network, aliases: Vec::new() });
         let taken = self.task_ports(task, node).and_then(|ports| {
             task.networks.extend(default.clone());

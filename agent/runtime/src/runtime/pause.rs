@@ -1,0 +1,19 @@
+//! Pauses containers with the freezer of their cgroups. Only the kernel knows that one is paused.
+
+use super::{Runtime, blocking};
+use crate::{Error, cgroup};
+
+impl Runtime {
+    pub async fn pause(&self, id: &str, paused: bool) -> Result<(), Error> {
+        let record = self.running(id)?;
+        blocking("pause a container", move || {
+            cgroup::freeze(&record.cgroup, paused)
+                .map_err(|source| Error::Pause { container: record.id.clone(), source })
+        })
+        .await
+    }
+
+    pub fn is_paused(&self, id: &str) -> bool {
+        self.running(id).is_ok_and(|record| cgroup::is_frozen(&record.cgroup))
+    }
+}

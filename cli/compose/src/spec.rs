@@ -1,0 +1,149 @@
+//! A service of a stack as the spec that flags build too.
+
+mod container;
+
+use shoal_common::{
+    Invalid,
+    port::{Publish, PublishMode},
+    service::{
+        self, Amount, HOST_NETWORK, NetworkAttachment, Placement, Resources, ServiceSpec, UpdateOrder, UpdatePolicy,
+        generic::Need,
+    },
+};
+use std::str::FromStr;
+
+use crate::{
+    Billionths, Bytes, Diagnostic, Mode, Position, Service, Spanned, Stack, UpdateConfig,
+    diagnostic::{Report, error, refusal},
+};
+
+impl Stack {
+    /// The spec of one of its services, and what works differently than the file says. Whether its settings go together is
+    /// not checked yet.
+    pub fn spec(
+        &self,
+        name: &str,
+        service: &Spanned<Service>,
+    ) -> Result<(ServiceSpec<String>, Vec<Diagnostic>), Diagnostic> {
+        let (deploy, mut report) = (&service.deploy, Report::default());
+        let mode = match deploy.mode.value {
+            Mode::Global | Mode::GlobalJob => service::Mode::Global,
+            Mode::Replicated | Mode::ReplicatedJob => {
+                service::Mode::Replicated { replicas: deploy.replicas.as_ref().map_or(1, |replicas| replicas.value) }
+            }
+        };
+        let is_job = matches!(deploy.mode.value, Mode::ReplicatedJob | Mode::GlobalJob);
+        let mut spec = ServiceSpec {
+            labels: deploy.labels.clone(),
+            endpoint_mode: deploy.endpoint_mode,
+            container: container::spec(service, &self.project, &mut report)?,
+            resources: resources(service),
+            placement: placement(service)?,
+            publish: service.ports.iter().map(|port| publish(port)).collect(),
+            generic: generic(service)?,
+            ..ServiceSpec::new(parsed(name, &service.at)?, service.image.value.clone(), mode, is_job)
+        };
+        if let Some(schedule) = &deploy.schedule {
+            let no_job = || error(&schedule.at, "only a job has a schedule", "write `mode: replicated-job`");
+            spec.job.as_mut().ok_or_else(no_job)?.schedule = Some(schedule.value.clone());
+        }
+        if let Some(given) = &deploy.restart_policy {
+            let restart = &mut spec.restart;
+            restart.condition = given.condition.unwrap_or(restart.condition);
+            restart.delay = given.delay.unwrap_or(restart.delay);
+            restart.max_attempts = given.max_attempts.unwrap_or(restart.max_attempts);
+            restart.window = given.window.unwrap_or(restart.window);
+        }
+        join(&mut spec, service, &mut report)?;
+        let held = service.ports.iter().find(|port| port.mode == PublishMode::Host && port.published.is_some());
+        let held = held.map(|port| &port.at).filter(|_| !spec.publish.is_empty());
+        for (policy, config) in
+            [(&mut spec.update, &deploy.update_config), (&mut spec.rollback, &deploy.rollback_config)]
+        {
+            if let Some(config) = config {
+                *policy = rolling(config, *policy, held, &mut report);
+            }
+        }
+        Ok((spec, report.finish()))
+    }
+}
+
+fn parsed<T: FromStr<Err = Invalid>>(text: &str, at: &Position) -> Result<T, Diagnostic> {
+    text.parse().map_err(|invalid| refusal(at, invalid))
+}
+
+fn join(spec: &mut ServiceSpec<String>, service: &Service, report: &mut Report) -> Result<(), Diagnostic> {
+    for (network, attachment) in &service.networks {
+        // A task without a network is on the default bridge of its host.
+        if network == "bridge" && service.networks.len() == 1 {
+            continue;
+        }
+        if matches!(network.as_str(), "none" | "bridge") {
+            let advice = "use an overlay network; with `internal: true` it leads nowhere else";
+            return Err(error(&attachment.at, format!("a service cannot use network {network} here"), advice));
+        }
+        let aliases = attachment.aliases.iter().map(|alias| parsed(alias, &alias.at)).collect::<Result<_, _>>()?;
+        spec.join(NetworkAttachment { network: network.clone(), aliases });
+    }
+    if let Some(port) = service.ports.first().filter(|_| service.networks.contains_key(HOST_NETWORK)) {
+        report.note(&port.at, "`ports` has no effect", "the program listens on the ports of its host itself");
+        spec.publish.clear();
+    }
+    Ok(())
+}
+
+/// `held`: a port of the host. Its task has to end before a successor can start; Docker would wait for ever.
+fn rolling(config: &UpdateConfig, usual: UpdatePolicy, held: Option<&Position>, report: &mut Report) -> UpdatePolicy {
+    if let Some(port) = held.filter(|_| config.order == UpdateOrder::StartFirst) {
+        let why = "this port of the host is free only when the old task has ended, so updates stop it first";
+        report.note(port, why, "write `order: stop-first`");
+    }
+    UpdatePolicy {
+        parallelism: config.parallelism.unwrap_or(usual.parallelism),
+        delay: config.delay.unwrap_or(usual.delay),
+        order: if held.is_some() { UpdateOrder::StopFirst } else { config.order },
+        monitor: config.monitor.unwrap_or(usual.monitor),
+        failure_action: config.failure_action,
+        max_failure_ratio: config.max_failure_ratio,
+        ..usual
+    }
+}
+
+fn placement(service: &Service) -> Result<Placement, Diagnostic> {
+    let given = &service.deploy.placement;
+    let spread = |key: &Spanned<String>| parsed(&format!("spread={}", key.value), &key.at);
+    Ok(Placement {
+        constraints: given.constraints.iter().map(|text| parsed(text, &text.at)).collect::<Result<_, _>>()?,
+        max_replicas_per_node: given.max_replicas_per_node.unwrap_or_default(),
+        preferences: given.preferences.iter().map(|preference| spread(&preference.spread)).collect::<Result<_, _>>()?,
+        rebalances: given.rebalances,
+        platforms: Vec::new(),
+    })
+}
+
+fn publish(port: &crate::Port) -> Publish {
+    let crate::Port { target, published, protocol, mode, .. } = *port;
+    Publish { published, target, protocol, mode, host_ip: port.host_ip.as_ref().map(|ip| ip.value) }
+}
+
+fn generic(service: &Service) -> Result<Need, Diagnostic> {
+    let mut all = Need::default();
+    for wanted in &service.deploy.resources.reservations.generic_resources {
+        let one = &wanted.discrete_resource_spec;
+        all.0.extend(parsed::<Need>(&format!("{}={}", one.kind.value, one.value), &wanted.at)?.0);
+    }
+    Ok(all)
+}
+
+fn resources(service: &Service) -> Resources {
+    let (limits, reservations) = (&service.deploy.resources.limits, &service.deploy.resources.reservations);
+    let amount = |cpus: &Option<Spanned<Billionths>>, memory: &Option<Spanned<Bytes>>| Amount {
+        nano_cpus: cpus.as_ref().map_or(0, |cpus| cpus.value.0),
+        memory_bytes: memory.as_ref().map_or(0, |memory| memory.value.0),
+    };
+    Resources {
+        limits: amount(&limits.cpus, &limits.memory),
+        reservations: amount(&reservations.cpus, &reservations.memory),
+        pids_limit: limits.pids.as_ref().map_or(0, |pids| pids.value.0),
+    }
+}

@@ -1,0 +1,135 @@
+//! `network …`.
+
+use clap::{Args, Subcommand};
+use ipnet::IpNet;
+use std::net::IpAddr;
+
+use super::{
+    Format, Rows,
+    container::{Connect, Disconnect, On},
+};
+use crate::units::{KeyValue, ip, key_value, subnet};
+
+#[derive(Debug, Subcommand)]
+pub enum Network {
+    /// Create a network
+    Create(Create),
+    /// List the networks of the cluster and of this host
+    #[command(visible_alias = "list")]
+    Ls(Ls),
+    /// Connect a container to a network; the container may run
+    Connect(Connect),
+    /// Disconnect a container from a network; the container may run
+    Disconnect(Disconnect),
+    /// Show how another container runtime of this host gets the network
+    Export(Export),
+    /// Remove all unused networks
+    Prune(Prune),
+    /// Show all details of networks
+    Inspect(Inspect),
+    /// Remove networks
+    #[command(visible_alias = "remove")]
+    Rm(Rm),
+}
+
+#[derive(Debug, Args)]
+pub struct Create {
+    /// bridge (on one host), overlay or macvlan (on the whole cluster)
+    #[arg(short, long, default_value = "bridge")]
+    pub driver: String,
+    /// Subnet, such as 10.0.1.0/24 or fd00:1::/64; repeatable, one per address family
+    #[arg(long, value_parser = subnet)]
+    pub subnet: Vec<IpNet>,
+    /// Gateway of the subnet that contains it (default: the subnet's first address); repeatable
+    #[arg(long, value_name = "ADDRESS", value_parser = ip)]
+    pub gateway: Vec<IpAddr>,
+    /// Assign addresses only from this part of the subnet; repeatable
+    #[arg(long, value_name = "SUBNET", value_parser = subnet)]
+    pub ip_range: Vec<IpNet>,
+    /// Address that is never assigned to a container; repeatable
+    #[arg(long, value_name = "NAME=ADDRESS", value_parser = key_value)]
+    pub aux_address: Vec<KeyValue>,
+    /// Add an IPv6 subnet
+    #[arg(long)]
+    pub ipv6: bool,
+    /// Standalone containers may join
+    #[arg(long)]
+    pub attachable: bool,
+    /// No connections to the outside
+    #[arg(long)]
+    pub internal: bool,
+    /// Allow the subnet to overlap another network's; no container can be on both networks
+    #[arg(long)]
+    pub allow_overlap: bool,
+    /// Label: KEY or KEY=VALUE; repeatable
+    #[arg(long, value_parser = key_value)]
+    pub label: Vec<KeyValue>,
+    /// Driver option. All drivers: mtu=BYTES. overlay: encrypted. macvlan: parent=LINK, parent@HOST=LINK,
+    /// macvlan_mode=MODE. bridge: com.docker.network.bridge.name, .enable_icc, .enable_ip_masquerade,
+    /// .host_binding_ipv4; repeatable
+    #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value)]
+    pub opt: Vec<KeyValue>,
+    /// The driver determines the scope
+    #[arg(long, value_parser = ["swarm", "global", "cluster", "local"], hide = true)]
+    pub scope: Option<String>,
+    /// Host of a bridge, by name or id (default: the host of the daemon)
+    #[arg(long, default_value = "")]
+    pub node: String,
+    pub name: String,
+}
+
+#[derive(Debug, Args)]
+pub struct Export {
+    /// cni: Kubernetes, containerd, CRI-O, Podman 4, Mesos. podman: Podman 5. docker: Docker Engine
+    #[arg(value_parser = ["cni", "podman", "docker"])]
+    pub runtime: String,
+    /// Name or id
+    pub network: String,
+    /// Also install it on this host
+    #[arg(long)]
+    pub write: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct Inspect {
+    /// Names or ids
+    #[arg(required = true, value_name = "NETWORK")]
+    pub networks: Vec<String>,
+    /// Accepted for compatibility with Docker: inspect always shows everything
+    #[arg(short, long)]
+    pub verbose: bool,
+    #[command(flatten)]
+    pub format: Format,
+    #[command(flatten)]
+    pub on: On,
+}
+
+#[derive(Debug, Args)]
+pub struct Ls {
+    #[command(flatten)]
+    pub on: On,
+    #[command(flatten)]
+    pub rows: Rows,
+}
+
+#[derive(Debug, Args)]
+pub struct Prune {
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub force: bool,
+    /// Remove only networks with this label: label=KEY[=VALUE]; repeatable
+    #[arg(long, value_parser = key_value)]
+    pub filter: Vec<KeyValue>,
+}
+
+#[derive(Debug, Args)]
+pub struct Rm {
+    /// Ignore networks that do not exist
+    #[arg(short, long)]
+    pub force: bool,
+    #[command(flatten)]
+    pub on: On,
+    /// Names or ids
+    #[arg(required = true, value_name = "NETWORK")]
+    pub networks: Vec<String>,
+}

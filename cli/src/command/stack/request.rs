@@ -1,0 +1,122 @@
+//! Turns a stack into the request that deploys it.
+
+use shoal_common::{Invalid, NodeId, file::FileKind, service::Milestone};
+use shoal_compose::{self as compose, Diagnostic, Loaded, Network, Position, Severity, Spanned};
+use shoal_flags::{network::options, secret, service::checked, units::KeyValue};
+use shoal_proto::{convert, pb};
+use std::collections::BTreeMap;
+
+/// Reads the content of a secret or config.
+pub(super) type Content<'a> = dyn Fn(&Spanned<compose::Payload>) -> Result<Vec<u8>, Diagnostic> + 'a;
+
+/// What is external exists already, so the request has only its name. Also returns what works differently than the file
+/// says.
+pub(super) fn deployment(
+    loaded: &Loaded,
+    stack: &compose::Stack,
+    content: &Content<'_>,
+) -> Result<(pb::DeployStackRequest, Vec<Diagnostic>), Vec<Diagnostic>> {
+    let (project, mut wrong, mut notes) = (&stack.project, Vec::new(), Vec::new());
+    let mut request =
+        pb::DeployStackRequest { name: stack.name.clone(), revision: shoal_proto::SPEC_REVISION, ..Default::default() };
+    for (name, network) in project.networks.iter().filter(|(_, network)| !network.external) {
+        match network_spec(name, network) {
+            Ok(spec) => request.networks.push(spec),
+            Err(why) => wrong.push(why),
+        }
+    }
+    for (kind, files) in [(FileKind::Secret, &project.secrets), (FileKind::Config, &project.configs)] {
+        for (name, file) in files.iter().filter(|(_, file)| !file.external) {
+            match content(file) {
+                Ok(content) => {
+                    let driver = file.template_driver.as_ref();
+                    if let Some((driver, Err(why))) = driver.map(|driver| (driver, secret::template(&content))) {
+                        wrong.push(refused(&driver.at, format!("{name} is no template: {why}"), "change its content"));
+                    }
+                    request.files.push(pb::StackFile {
+                        kind: kind.to_string(),
+                        name: name.clone(),
+                        labels: file.labels.clone(),
+                        content,
+                        template: driver.is_some(),
+                    });
+                }
+                Err(why) => wrong.push(why),
+            }
+        }
+    }
+    for (name, service) in &project.services {
+        request.dependencies.extend(service.depends_on.iter().map(|(on, dependency)| pb::Dependency {
+            service: name.clone(),
+            on: on.clone(),
+            until: until(dependency.condition).to_string(),
+        }));
+        let spec = stack.spec(name, service).and_then(|(spec, said)| {
+            notes.extend(said);
+            checked(spec).map_err(|invalid| loaded.refusal(service, invalid))
+        });
+        match spec {
+            Ok(spec) => request.services.push(spec.into()),
+            Err(why) => wrong.push(why),
+        }
+    }
+    if wrong.is_empty() { Ok((request, notes)) } else { Err(wrong) }
+}
+
+fn until(condition: compose::Condition) -> Milestone {
+    match condition {
+        compose::Condition::Started => Milestone::Started,
+        compose::Condition::Healthy => Milestone::Healthy,
+        compose::Condition::Completed => Milestone::Completed,
+    }
+}
+
+fn refused(at: &Position, problem: impl Into<String>, advice: impl Into<String>) -> Diagnostic {
+    Diagnostic { at: at.clone(), severity: Severity::Error, problem: problem.into(), advice: advice.into(), more: 0 }
+}
+
+fn values(map: &BTreeMap<String, Spanned<String>>) -> BTreeMap<String, String> {
+    map.iter().map(|(key, value)| (key.clone(), value.value.clone())).collect()
+}
+
+fn network_spec(name: &str, network: &Spanned<Network>) -> Result<pb::NetworkSpec, Diagnostic> {
+    let driver = network.driver.as_ref().map_or("overlay", |driver| driver.value.as_str());
+    if driver == "bridge" {
+        let advice = "leave out `driver`, or write `overlay`: then the services reach each other on all hosts";
+        let at = network.driver.as_ref().map_or(&network.at, |driver| &driver.at);
+        return Err(refused(at, "a bridge network exists on one host only", advice));
+    }
+    let given: Vec<KeyValue> =
+        values(&network.driver_opts).into_iter().map(|(key, value)| KeyValue { key, value }).collect();
+    let options = options(driver, "", &given).map_err(|why| refused(&network.at, why.message, "see `driver_opts`"))?;
+    let pool = |pool: &Spanned<shoal_compose::Pool>| pb::SubnetSpec {
+        subnet: text(&pool.subnet),
+        gateway: text(&pool.gateway),
+        ip_range: text(&pool.ip_range),
+        aux_addresses: values(&pool.aux_addresses),
+    };
+    let subnets: Vec<pb::SubnetSpec> =
+        network.ipam.config.iter().map(pool).filter(|pool| !pool.subnet.is_empty()).collect();
+    let spec = pb::NetworkSpec {
+        name: name.to_owned(),
+        driver: driver.to_owned(),
+        ipv6: network.enable_ipv6.as_ref().is_some_and(|on| on.value)
+            || subnets.iter().any(|pool| pool.subnet.contains(':')),
+        subnets,
+        internal: network.internal,
+        attachable: network.attachable,
+        mtu: options.mtu,
+        macvlan: options.macvlan,
+        labels: network.labels.clone(),
+        encrypted: options.encrypted,
+        ..Default::default()
+    };
+    // Only a bridge names a node.
+    convert::network_spec(spec.clone(), |_| Ok::<_, Invalid>(NodeId(1)))
+        .map_err(|why| refused(&network.at, why.to_string(), "change this network"))?;
+    Ok(spec)
+}
+
+fn text(value: &Option<Spanned<String>>) -> String {
+    value.as_ref().map(|value| value.value.clone()).unwrap_or_default()
+}

@@ -1,0 +1,80 @@
+//! The names of objects, for completing one and for suggesting one that was misspelt.
+
+use shoal_client::Client;
+use shoal_proto::pb;
+use std::{path::Path, time::Duration};
+use tonic::Status;
+
+use crate::failure::{Exit, Failure};
+
+/// Nobody waits long for either.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Empty if the daemon does not say them.
+pub(crate) async fn of(host: &Path, kind: &str) -> Vec<String> {
+    let asked = async { listed(&Client::connect(host).await.ok()?, kind).await.ok() };
+    tokio::time::timeout(PATIENCE, asked).await.ok().flatten().unwrap_or_default()
+}
+
+async fn listed(client: &Client, kind: &str) -> Result<Vec<String>, Status> {
+    Ok(match kind {
+        "service" => {
+            let all = client.control().list_services(pb::ListServicesRequest::default()).await?.into_inner().services;
+            all.into_iter().filter_map(|service| Some(service.spec?.name)).collect()
+        }
+        "node" => {
+            let all = client.control().list_nodes(pb::ListNodesRequest::default()).await?.into_inner().nodes;
+            all.into_iter().filter_map(|node| Some(node.description?.hostname)).collect()
+        }
+        "network" => {
+            let all =
+                client.hosts().list_host_networks(pb::ListNetworksRequest::default()).await?.into_inner().networks;
+            all.into_iter().filter_map(|network| Some(network.spec?.name)).collect()
+        }
+        "container" => {
+            let all =
+                client.hosts().list_containers(pb::ListContainersRequest::default()).await?.into_inner().containers;
+            all.into_iter().filter_map(|container| Some(container.spec?.name)).collect()
+        }
+        "stack" => {
+            let all = client.control().list_stacks(pb::ListStacksRequest::default()).await?.into_inner().stacks;
+            all.into_iter().map(|stack| stack.name).collect()
+        }
+        "image" => {
+            let all = client.local().list_images(pb::ListImagesRequest {}).await?.into_inner().images;
+            all.into_iter().flat_map(|image| image.references).collect()
+        }
+        _ => Vec::new(),
+    })
+}
+
+/// Adds a similar name to "there is no KIND NAME".
+pub(crate) async fn with_suggestion(host: &Path, failure: Failure) -> Failure {
+    let missing = failure.message.strip_prefix("there is no ").filter(|_| failure.exit == Exit::NotFound);
+    let Some((kind, typed)) = missing.and_then(|rest| rest.split_once(' ')) else { return failure };
+    match similar(typed, &of(host, kind).await) {
+        Some(name) => Failure { message: format!("{}: did you mean {name}?", failure.message), ..failure },
+        None => failure,
+    }
+}
+
+/// A typing error in about every fourth character, or a service without the name of its stack.
+fn similar<'a>(typed: &str, names: &'a [String]) -> Option<&'a String> {
+    let distance =
+        |name: &str| if name.ends_with(&format!("_{typed}")) { 1 } else { strsim::osa_distance(typed, name) };
+    let near = names
+        .iter()
+        .filter(|name| (1..=(typed.len() + 1) / 4).contains(&distance(name)) || name.ends_with(&format!("_{typed}")));
+    near.min_by_key(|name| distance(name))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_a_similar_name_is_suggested() {
+        let names = ["web", "shop_db", "frontend", "w1"].map(str::to_owned);
+        for (typed, meant) in [("wbe", "web"), ("db", "shop_db"), ("fronted", "frontend"), ("cache", ""), ("w9", "")] {
+            assert_eq!(super::similar(typed, &names).map_or("", String::as_str), meant, "{typed}");
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Both ends of `shoal cp`: files to a tar archive, and back. The rules for paths are those of `docker cp`.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read, Write},
+    os::unix::{
+        ffi::OsStrExt as _,
+        fs::{FileTypeExt as _, OpenOptionsExt as _},
+    },
+    path::Path,
+};
+use tar::{Archive, Builder, Header};
+
+/// Limits the depth of the walk, too.
+const PATH_MAX_BYTES: usize = 4096;
+
+/// Writes a file or directory under its last name; or the content of a directory, if the path ends with `/.`.
+pub fn pack(path: &Path, follow_link: bool, to: impl Write) -> io::Result<()> {
+    let is_content = path.as_os_str().as_bytes().ends_with(b"/.");
+    let name = path.file_name().filter(|_| !is_content).map_or(Path::new("."), Path::new);
+    let place = if follow_link { &path.canonicalize().map_err(about(path))? } else { path };
+    fs::symlink_metadata(place).map_err(about(path))?;
+    let mut archive = Builder::new(to);
+    archive.follow_symlinks(false);
+    add(&mut archive, place, name)?;
+    archive.into_inner()?.flush()
+}
+
+fn add(archive: &mut Builder<impl Write>, place: &Path, name: &Path) -> io::Result<()> {
+    if name.as_os_str().len() > PATH_MAX_BYTES {
+        return Err(io::Error::other(format!("a path has more than {PATH_MAX_BYTES} bytes")));
+    }
+    let metadata = match fs::symlink_metadata(place) {
+        // A running program has removed it.
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
+        found => found.map_err(about(place))?,
+    };
+    if metadata.is_file() {
+        let flags = (rustix::fs::OFlags::NONBLOCK | rustix::fs::OFlags::NOFOLLOW).bits().cast_signed();
+        let file = File::options().read(true).custom_flags(flags).open(place).map_err(about(place))?;
+        let mut header = Header::new_gnu();
+        header.set_metadata(&metadata);
+        // It has the size of its header, even if it is being written.
+        return archive.append_data(&mut header, name, file.chain(io::repeat(0)).take(metadata.len()));
+    }
+    if !metadata.file_type().is_socket() {
+        archive.append_path_with_name(place, name).map_err(about(place))?;
+    }
+    if metadata.is_dir() {
+        let below: io::Result<Vec<_>> =
+            fs::read_dir(place).and_then(|all| all.map(|one| Ok(one?.file_name())).collect());
+        let mut below = below.map_err(about(place))?;
+        below.sort();
+        below.iter().try_for_each(|one| add(archive, &place.join(one), &name.join(one)))?;
+    }
+    Ok(())
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Unpack {
+    /// Otherwise the files belong to the user of this process.
+    pub keep_owners: bool,
+    /// [`pack`] has written the archive. Its file or directory then gets the path, unless that is a directory already.
+    pub is_one_file: bool,
+}
+
+impl Unpack {
+    /// No entry leads out of the directory.
+    pub fn unpack(self, archive: impl Read, to: &Path) -> io::Result<()> {
+        let mut archive = Archive::new(archive);
+        archive.set_preserve_ownerships(self.keep_owners);
+        archive.set_preserve_permissions(self.keep_owners);
+        if to.is_dir() {
+            return self.entries(&mut archive, to, |_| {});
+        }
+        let no_directory = || about(to)(io::Error::new(io::ErrorKind::NotFound, "there is no such directory"));
+        if !self.is_one_file {
+            return Err(no_directory());
+        }
+        // What is there stays until its replacement is whole.
+        let place = to.canonicalize().or_else(|_| std::path::absolute(to))?;
+        let beside =
+            tempfile::tempdir_in(place.parent().ok_or_else(no_directory)?).map_err(|e| about(to)(e.kind().into()))?;
+        let (inside, mut first) = (beside.path().join("new"), None);
+        fs::create_dir(&inside)?;
+        self.entries(&mut archive, &inside, |name| _ = first.get_or_insert_with(|| name.to_owned()))?;
+        let new =
+            inside.join(first.ok_or_else(|| io::Error::other("the archive is empty"))?.file_name().unwrap_or_default());
+        if !new.is_dir() && to.as_os_str().as_bytes().ends_with(b"/") {
+            return Err(no_directory());
+        }
+        match fs::rename(&new, &place) {
+            // A file that is mounted, such as `/etc/hosts`.
+            Err(e) if e.kind() == io::ErrorKind::ResourceBusy => fs::copy(&new, &place).map(drop),
+            renamed => renamed,
+        }
+        .map_err(about(to))
+    }
+
+    fn entries(self, archive: &mut Archive<impl Read>, to: &Path, mut seen: impl FnMut(&Path)) -> io::Result<()> {
+        let mut directories = Vec::new();
+        for entry in archive.entries()? {
+            let mut entry = entry?;
+            seen(&entry.path()?);
+            let kind = entry.header().entry_type();
+            if kind.is_dir() {
+                // Last, because one may be read-only.
+                directories.push(entry);
+            } else if !(kind.is_character_special() || kind.is_block_special() || kind.is_fifo()) {
+                entry.unpack_in(to)?;
+            }
+        }
+        directories.into_iter().rev().try_for_each(|mut directory| directory.unpack_in(to).map(drop))
+    }
+}
+
+fn about(path: &Path) -> impl Fn(io::Error) -> io::Error {
+    move |e| io::Error::new(e.kind(), format!("{}: {e}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_mean_what_they_mean_to_docker() {
+        for (from, to, then) in [
+            ("dir/a", "new", Some("new")),
+            ("dir/a", "old", Some("old")),
+            ("dir/a", "there", Some("there/a")),
+            ("dir/a", "new/", None),
+            ("dir/a", "no/new", None),
+            ("dir", "new", Some("new/a")),
+            ("dir", "new/", Some("new/a")),
+            ("dir", "there", Some("there/dir/a")),
+            ("dir/.", "there", Some("there/a")),
+            ("dir/.", "new", Some("new/a")),
+            ("dir", "old", None),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            let at = |name: &str| root.path().join(name);
+            ["dir", "there"].iter().for_each(|dir| fs::create_dir(at(dir)).unwrap());
+            [("dir/a", "copied"), ("old", "old")].iter().for_each(|(file, text)| fs::write(at(file), text).unwrap());
+            let mut archive = Vec::new();
+            pack(&at(from), false, &mut archive).unwrap();
+            let done = Unpack { keep_owners: false, is_one_file: true }.unpack(&archive[..], &at(to));
+            assert_eq!(done.is_ok(), then.is_some(), "{from} to {to}: {done:?}");
+            let (file, text) = then.map_or(("old", "old"), |file| (file, "copied"));
+            assert_eq!(fs::read_to_string(at(file)).unwrap(), text, "{from} to {to}");
+        }
+    }
+}
