@@ -65,6 +65,7 @@ missing_for_test() {
     have dpkg-shlibdeps || echo dpkg-dev
     have rpmbuild || echo rpm
     have git || echo git
+    have shellcheck || echo shellcheck
 }
 
 # The common beginning of the names of libFuzzer's archives. LLVM's own build of them links with any stable Rust.

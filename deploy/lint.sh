@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the checks of CI that need neither root nor a clock: format, clippy, docs, the examples in docs, the simulation.
+# Runs the checks of CI that need neither root nor a clock: shellcheck, format, clippy, docs, the examples in docs, the simulation.
 # Arguments select packages: lint.sh -p shoal-dns. All steps run, even after a failure.
 set -uo pipefail
 cd "$(dirname "$0")/.."
@@ -10,6 +10,12 @@ deps build || exit 1
 packages=("$@")
 [ $# -gt 0 ] || packages=(--workspace)
 
+# The scripts in deploy/unchecked.txt are older than this check.
+scripts() {
+    find agent deploy tests -name '*.sh' | grep -vxFf deploy/unchecked.txt | xargs shellcheck --external-sources
+}
+
+if have shellcheck; then step scripts scripts; else echo "== scripts: SKIPPED, because shellcheck is not installed"; fi
 step fmt cargo fmt "${packages[@]/#--workspace/--all}" --check
 step clippy cargo clippy --locked "${packages[@]}" --all-targets --quiet -- -D warnings
 # Include private items, because readers mostly look up those.

@@ -1,10 +1,18 @@
 #!/usr/bin/env bash
 # Runs all checks as in CI: format, clippy, tests, docs. Arguments select packages: test.sh -p shoal-dns
+# With --quick, runs only the tests that need no root, and builds no program for them.
 # All steps run, even after a failure. The last line counts the tests, and the exit status is 0 if all steps passed.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 . deploy/deps.sh
 . deploy/steps.sh
+
+if [ "$*" = --quick ]; then
+    deps build || exit 1
+    # One selection of packages, so that their dependencies are compiled once.
+    exec cargo test --locked --no-fail-fast --lib --tests --quiet \
+        --package=shoal-{common,template,proto,state,control,plan,guest,compose,flags,docker,client}
+fi
 
 if [ "$(id -u)" -ne 0 ]; then
     echo "test: run as root: the tests create network namespaces, nftables tables, mounts and cgroups" >&2
@@ -27,6 +35,7 @@ fetch() {
     # If one of these fails, the step that needs it tries again.
     [ "$(uname -m)" != x86_64 ] || (repo=$PWD work=$fetching && . deploy/vm/machine.sh && kernel)
     ! have micromamba || deploy/newer.sh --fetch
+    ! have micromamba || deploy/audit.sh --fetch
     return 0
 }
 
@@ -117,9 +126,10 @@ fi
 [ $build_status -ne 0 ] || [ $# -gt 0 ] || [ "$(uname -m)" != x86_64 ] ||
     step machines deploy/vm/cluster.sh --short target/debug/shoal
 if ! have micromamba; then
-    echo "== newer: SKIPPED, because micromamba is not installed"
+    echo "== newer, audit: SKIPPED, because micromamba is not installed"
 elif [ $# -eq 0 ]; then
     step newer newer
+    step audit deploy/audit.sh
 fi
 
 step left left

@@ -72,7 +72,7 @@ fn main() -> ExitCode {
         return shoal_daemon::run(args, &cli.host, BUILD)
             .map_or_else(|e| end(&Failure::new(Exit::General, format!("{e:#}"))), |()| ExitCode::SUCCESS);
     }
-    if let args::Command::Config(args::file::Config::Check { file }) = &cli.command {
+    if let args::Command::Config(shoal_flags::args::secret::Config::Check { file }) = &cli.command {
         return check(file).map_or_else(|f| end(&f), |()| ExitCode::SUCCESS);
     }
     run(cli).unwrap_or_else(|f| end(&f))

@@ -49,3 +49,6 @@ pub use time::Timestamp;
 pub use unlock::UnlockKey;
 pub use version::{Epoch, Generation, Level, LogIndex, VERSION};
 pub use views::Views;
+
+/// The file with the settings of a host's daemon.
+pub const DEFAULT_CONFIG: &str = "/etc/shoal/daemon.toml";

@@ -51,7 +51,7 @@ use crate::plugin::docker::PluginLease;
 use access::As;
 use config::Config;
 pub use config::DEFAULT_PORT;
-pub use config::flags::{DEFAULT_CONFIG, Daemon};
+pub use config::flags::Daemon;
 use forward::Forwarder;
 use guests::GuestService;
 use membership::Cluster;

@@ -1,4 +1,4 @@
-//! The flags of containers, services, pods and networks, and the specs that they describe. A spec gets the managers' own
+//! The flags of the commands, and the specs that they describe. A spec gets the managers' own
 //! checks here too, so that a mistake is reported before anything is sent.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 #![allow(rustdoc::broken_intra_doc_links, reason = "what stands in brackets in a help text is no link")]

@@ -280,4 +280,6 @@ pub fn longer_watch(spec: &Spec) -> Option<String> {
 }
 
 #[cfg(test)]
+mod parity;
+#[cfg(test)]
 mod tests;

@@ -2,26 +2,18 @@
 
 #![allow(rustdoc::broken_intra_doc_links, reason = "what stands in brackets in a help text is no link")]
 
-pub(crate) mod cluster;
-pub(crate) mod events;
-pub(crate) mod file;
 #[cfg(test)]
 mod fuzz;
 pub(crate) mod help;
-pub(crate) mod image;
-pub(crate) mod ipam;
 pub(crate) mod lab;
-pub(crate) mod login;
-pub(crate) mod node;
-pub(crate) mod registry;
-pub(crate) mod stack;
-pub(crate) mod system;
 pub(crate) mod unbuilt;
-pub(crate) mod volume;
 
 use clap::{Parser, Subcommand};
 use shoal_client::DEFAULT_SOCKET;
-use shoal_flags::args::{Format, container, network, pod, service};
+use shoal_flags::args::{
+    Format, cluster, container, events, image, ipam, login, network, node, pod, registry, secret, service, stack,
+    system, volume,
+};
 use std::{any::TypeId, path::PathBuf, time::Duration};
 
 #[derive(Debug, Parser)]
@@ -96,10 +88,10 @@ pub(crate) enum Command {
     Stack(stack::Stack),
     /// Manage secrets: files that only the containers of services can read
     #[command(subcommand)]
-    Secret(file::File),
+    Secret(secret::File),
     /// Manage configs, which are files for the containers of services; and check the daemon's configuration
     #[command(subcommand)]
-    Config(file::Config),
+    Config(secret::Config),
     /// Create a container and start it
     Run(Box<container::Run>),
     /// Create a container

@@ -2,7 +2,7 @@
 
 use futures::{StreamExt as _, stream};
 use shoal_client::Client;
-use shoal_flags::bounded::read_at_most;
+use shoal_flags::{args::cluster, bounded::read_at_most};
 use shoal_manager::membership::backup::{self, Backup};
 use shoal_proto::pb;
 use std::{
@@ -14,7 +14,7 @@ use std::{
 use tokio_util::io::ReaderStream;
 
 use super::cluster::invite;
-use crate::{args::cluster, failure::Failure, out};
+use crate::{failure::Failure, out};
 
 const PIECE_BYTES: usize = 256 << 10;
 /// It is held in memory, as the state is.

@@ -3,7 +3,10 @@
 use serde::Serialize;
 use shoal_client::Client;
 use shoal_common::node::Role;
-use shoal_flags::args::Format;
+use shoal_flags::args::{
+    Format,
+    cluster::{Init, Join, JoinToken, Leave, UnlockKey, Update},
+};
 use shoal_proto::{convert::enumerated, pb};
 use std::{
     io::{IsTerminal as _, stdin},
@@ -13,7 +16,6 @@ use tonic::Code;
 
 use super::show;
 use crate::{
-    args::cluster::{Init, Join, JoinToken, Leave, UnlockKey, Update},
     failure::{Exit, Failure},
     out,
 };

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 use shoal_client::Client;
+use shoal_flags::args::system::Df;
 use shoal_proto::pb;
 use shoal_rt::clock::now;
 
@@ -10,7 +11,6 @@ use super::{
     show,
 };
 use crate::{
-    args::system::Df,
     failure::Failure,
     out,
     table::{

@@ -9,12 +9,13 @@ use shoal_docker::{
         event::{check, is_wanted},
     },
 };
+use shoal_flags::args::events::Events;
 use shoal_proto::pb;
 use shoal_rt::clock::now;
 use std::pin::pin;
 
 use super::show;
-use crate::{args::events::Events, failure::Failure, out};
+use crate::{failure::Failure, out};
 
 pub(super) async fn run(client: &Client, a: &Events) -> Result<(), Failure> {
     let filters: Filters = a.filter.iter().map(Into::into).collect();

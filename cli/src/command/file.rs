@@ -3,7 +3,11 @@
 use shoal_client::{Client, request_id};
 use shoal_common::file::FileKind;
 use shoal_docker::secret::{Row, inspected};
-use shoal_flags::{bounded::read_at_most, map};
+use shoal_flags::{
+    args::secret::{File, Update},
+    bounded::read_at_most,
+    map,
+};
 use shoal_proto::pb;
 use std::{
     fs,
@@ -12,11 +16,7 @@ use std::{
 };
 
 use super::{inspect_each, show};
-use crate::{
-    args::file::{File, Update},
-    failure::Failure,
-    out,
-};
+use crate::{failure::Failure, out};
 
 pub(super) async fn run(client: &Client, kind: FileKind, verb: &File) -> Result<(), Failure> {
     let kind = kind.to_string();

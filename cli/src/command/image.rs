@@ -6,6 +6,7 @@ use shoal_docker::{
     filters::Filters,
     image::{Named, Row, rows},
 };
+use shoal_flags::args::image::{Image, Import, Load, Ls, Rm};
 use shoal_proto::pb;
 use shoal_rt::clock::now;
 use std::{
@@ -26,7 +27,6 @@ use super::{
     prune, show,
 };
 use crate::{
-    args::image::{Image, Import, Load, Ls, Rm},
     failure::{Exit, Failure},
     out,
     progress::pull::{Shown, pull},

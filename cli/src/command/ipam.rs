@@ -1,15 +1,11 @@
 //! `ipam …`: addresses for containers and machines that are not Shoal's.
 
 use shoal_client::Client;
+use shoal_flags::args::ipam::{Ipam, Renew};
 use shoal_proto::pb;
 
 use super::{each, show};
-use crate::{
-    args::ipam::{Ipam, Renew},
-    failure::Failure,
-    out,
-    table::lease::Row,
-};
+use crate::{failure::Failure, out, table::lease::Row};
 
 pub(super) async fn run(client: &Client, verb: &Ipam) -> Result<(), Failure> {
     match verb {

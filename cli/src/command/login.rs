@@ -3,16 +3,13 @@
 use serde_json::json;
 use shoal_client::{Client, request_id};
 use shoal_common::file::FileKind;
+use shoal_flags::args::login::{Login, Logout};
 use shoal_proto::pb;
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _, stdin};
 use tonic::Code;
 
 use super::registry::name;
-use crate::{
-    args::login::{Login, Logout},
-    failure::Failure,
-    out,
-};
+use crate::{failure::Failure, out};
 
 pub(super) async fn login(client: &Client, a: &Login) -> Result<(), Failure> {
     let registry = name(&a.server);

@@ -29,16 +29,17 @@ mod upgrade;
 mod volume;
 
 use shoal_client::Client;
-use shoal_flags::args::{Form, container::Container};
+use shoal_flags::args::{
+    Form,
+    cluster::{Cluster, Swarm},
+    container::Container,
+    image::Image,
+    secret::Config,
+    system::System,
+};
 
 use crate::{
-    args::{
-        Cli, Command,
-        cluster::{Cluster, Swarm},
-        file::Config,
-        image::Image,
-        system::System,
-    },
+    args::{Cli, Command},
     failure::Failure,
     out,
 };

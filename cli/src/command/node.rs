@@ -6,7 +6,10 @@ use shoal_docker::{
     node::{inspected, row as node_row},
     task::row,
 };
-use shoal_flags::args::Rows;
+use shoal_flags::args::{
+    Rows,
+    node::{Node, Update},
+};
 use shoal_proto::pb;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,11 +22,7 @@ use super::{
     each, inspect_each, show, tasks,
     volume::{claims, moving},
 };
-use crate::{
-    args::node::{Node, Update},
-    failure::Failure,
-    out,
-};
+use crate::{failure::Failure, out};
 
 pub(super) async fn run(host: &Path, verb: &Node) -> Result<(), Failure> {
     let client = &Client::connect(host).await?;

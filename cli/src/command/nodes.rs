@@ -2,11 +2,11 @@
 
 use futures::{StreamExt as _, stream};
 use shoal_client::Client;
+use shoal_flags::args::system::Nodes;
 use shoal_proto::pb;
 
 use super::{cluster::resolve_self, told};
 use crate::{
-    args::system::Nodes,
     failure::{Exit, Failure},
     out,
 };

@@ -3,7 +3,13 @@
 use shoal_client::{Client, request_id};
 use shoal_common::Timestamp;
 use shoal_docker::filters::network::has_label;
-use shoal_flags::units::{self, KeyValue};
+use shoal_flags::{
+    args::{
+        image,
+        system::{self, Nodes},
+    },
+    units::{self, KeyValue},
+};
 use shoal_proto::pb;
 use shoal_rt::clock::now;
 use std::collections::BTreeMap;
@@ -14,14 +20,7 @@ use super::{
     container::until,
     nodes::{Target, on_each, targets},
 };
-use crate::{
-    args::{
-        image,
-        system::{self, Nodes},
-    },
-    failure::Failure,
-    out,
-};
+use crate::{failure::Failure, out};
 
 /// The values of `--filter`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -2,17 +2,13 @@
 
 use shoal_client::{Client, request_id};
 use shoal_common::{chain, registry::RegistrySettings};
+use shoal_flags::args::registry::{Registry, Set};
 use shoal_image::check_settings;
 use shoal_proto::pb;
 use std::{fs::File, io::Read as _, path::Path};
 
 use super::{each, show};
-use crate::{
-    args::registry::{Registry, Set},
-    failure::Failure,
-    out,
-    table::registry::Row,
-};
+use crate::{failure::Failure, out, table::registry::Row};
 
 pub(super) async fn run(client: &Client, verb: &Registry) -> Result<(), Failure> {
     match verb {

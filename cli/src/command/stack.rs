@@ -10,7 +10,10 @@ use shoal_client::{
     request_id,
 };
 use shoal_common::Name;
-use shoal_flags::args::service::{Logs, Wait};
+use shoal_flags::args::{
+    service::{Logs, Wait},
+    stack::{Deploy, One, Ps, Stack, Wanted},
+};
 use shoal_proto::pb;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +23,6 @@ use std::{
 
 use super::{pinned, service, show, tasks};
 use crate::{
-    args::stack::{Deploy, One, Ps, Stack, Wanted},
     failure::{Exit, Failure},
     out,
     progress::follow::{follow, follow_kept},

@@ -1,11 +1,11 @@
 //! `cluster upgrade --check`.
 
 use shoal_client::Client;
+use shoal_flags::args::cluster::Upgrade;
 use shoal_proto::pb;
 
 use super::show;
 use crate::{
-    args::cluster::Upgrade,
     failure::{Exit, Failure},
     out,
     table::upgrade::{Check, check},

@@ -7,7 +7,13 @@ mod transfer;
 use futures::future::join_all;
 use shoal_client::Client;
 use shoal_docker::volume::{Row, inspected, row};
-use shoal_flags::{args::container::On, units::KeyValue};
+use shoal_flags::{
+    args::{
+        container::On,
+        volume::{Create, Ls, Prune, Volume},
+    },
+    units::KeyValue,
+};
 use shoal_proto::pb;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -15,7 +21,6 @@ use tonic::Code;
 
 use super::{cluster::resolve_self, confirmed, each, inspect_each, show, told};
 use crate::{
-    args::volume::{Create, Ls, Prune, Volume},
     failure::{Exit, Failure},
     out,
 };

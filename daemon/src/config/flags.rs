@@ -14,9 +14,6 @@ use std::{
     path::PathBuf,
 };
 
-/// Read if it exists and `--config` names no other file.
-pub const DEFAULT_CONFIG: &str = "/etc/shoal/daemon.toml";
-
 #[derive(Debug, Clone, Default, Args)]
 pub struct Daemon {
     /// TOML file with the settings below, under the same names [default: /etc/shoal/daemon.toml, if it exists]

@@ -6,7 +6,7 @@ pub(crate) mod flags;
 use anyhow::{Context, bail};
 use shoal_agent::Marks;
 use shoal_client::DEFAULT_SOCKET;
-use shoal_common::{node::DefaultBridge, service::generic::Offer, subnet::SubnetSpec};
+use shoal_common::{DEFAULT_CONFIG, node::DefaultBridge, service::generic::Offer, subnet::SubnetSpec};
 use shoal_rt::durable;
 use std::{
     collections::BTreeMap,
@@ -15,10 +15,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{
-    Daemon,
-    config::flags::{DEFAULT_CONFIG, Settings},
-};
+use crate::{Daemon, config::flags::Settings};
 
 pub const DEFAULT_PORT: u16 = 2377;
 pub(crate) const DEFAULT_DATA_PATH_PORT: u16 = 4789;

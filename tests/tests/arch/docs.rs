@@ -7,7 +7,7 @@ use std::{
 
 use super::assert_none;
 
-const TOP: [&str; 7] = ["agent/", "cli/", "common/", "deploy/", "manager/", "proto/", "tests/"];
+const TOP: [&str; 8] = ["agent/", "cli/", "common/", "daemon/", "deploy/", "manager/", "proto/", "tests/"];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()

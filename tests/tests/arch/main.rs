@@ -26,11 +26,12 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("shoal-tunnel", &["shoal-common", "shoal-plan"]),
     ("shoal-kernel", &["shoal-common", "shoal-plan", "shoal-tunnel"]),
     // rt for durable files: a container's record needs the same care as a host's identity.
-    ("shoal-runtime", &["shoal-common", "shoal-rt"]),
+    ("shoal-runtime", &["shoal-common", "shoal-rt", "shoal-image"]),
+    ("shoal-image", &["shoal-common", "shoal-rt"]),
     ("shoal-dns", &["shoal-common"]),
     ("shoal-guest", &["shoal-common"]),
     ("shoal-compose", &["shoal-common"]),
-    ("shoal-template", &[]),
+    ("shoal-template", &["shoal-common"]),
     (
         "shoal-agent",
         // shoal-tunnel for tests alone.
@@ -41,11 +42,30 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "shoal-plan",
             "shoal-tunnel",
             "shoal-kernel",
+            "shoal-image",
             "shoal-runtime",
             "shoal-dns",
             "shoal-template",
         ],
     ),
+    ("shoal-docker", &["shoal-common", "shoal-proto"]),
+    ("shoal-client", &["shoal-common", "shoal-proto", "shoal-docker"]),
+    (
+        "shoal-daemon",
+        &[
+            "shoal-common",
+            "shoal-rt",
+            "shoal-proto",
+            "shoal-manager",
+            "shoal-agent",
+            "shoal-guest",
+            "shoal-image",
+            "shoal-runtime",
+            "shoal-client",
+            "shoal-docker",
+        ],
+    ),
+    ("shoal-flags", &["shoal-common", "shoal-proto", "shoal-template", "shoal-compose", "shoal-docker"]),
     // shoal-runtime and shoal-tunnel, because this binary is also the supervisor of each container, and the process of a
     // WireGuard link.
     (
@@ -54,6 +74,11 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "shoal-common",
             "shoal-rt",
             "shoal-proto",
+            "shoal-client",
+            "shoal-daemon",
+            "shoal-docker",
+            "shoal-flags",
+            "shoal-image",
             "shoal-manager",
             "shoal-agent",
             "shoal-guest",
@@ -104,10 +129,11 @@ const ONLY_IN: &[(&str, &[&str])] = &[
     ("netlink-packet-route", &["shoal-kernel"]),
     ("boringtun", &["shoal-tunnel"]),
     ("libcontainer", &["shoal-runtime"]),
-    ("reqwest", &["shoal-runtime"]),
+    ("reqwest", &["shoal-image"]),
+    ("axum", &["shoal-daemon"]),
     ("hickory-proto", &["shoal-dns"]),
-    ("clap", &["shoal"]),
-    ("anyhow", &["shoal", "shoal-tests"]),
+    ("clap", &["shoal", "shoal-daemon", "shoal-flags"]),
+    ("anyhow", &["shoal-daemon", "shoal-tests"]),
 ];
 
 #[test]
@@ -307,12 +333,10 @@ const MAY_SPAWN: &[(&str, &str)] = &[
 const SPAWNS: [&str; 6] =
     ["tokio::spawn(", "task::spawn(", "rt::spawn(", "rt::spawn_apart(", "Runtime::spawn(", "runtime.spawn("];
 
-/// A bare `tokio::spawn` hides a panic in a handle that nobody reads, and the daemon continues without that loop.
-#[test]
-fn no_loop_of_the_daemon_runs_without_an_owner() {
+/// The source files below a directory, each with its lines of code, without tests.
+fn sources(dir: &str) -> BTreeMap<String, Vec<String>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let mut found = BTreeSet::new();
-    let mut dirs: Vec<_> = ["agent", "daemon/src", "common", "manager"].iter().map(|dir| root.join(dir)).collect();
+    let (mut found, mut dirs) = (BTreeMap::new(), vec![root.join(dir)]);
     while let Some(dir) = dirs.pop() {
         for entry in fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()) {
             let name = entry.file_name().and_then(|name| name.to_str()).unwrap_or_default();
@@ -321,13 +345,36 @@ fn no_loop_of_the_daemon_runs_without_an_owner() {
             } else if name.ends_with(".rs") && name != "tests.rs" {
                 let text = fs::read_to_string(&entry).unwrap();
                 let code = text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
-                let mut lines = code.lines().filter(|line| !line.trim_start().starts_with("//"));
-                if lines.any(|line| SPAWNS.iter().any(|spawn| line.contains(spawn))) {
-                    found.insert(entry.strip_prefix(root).unwrap().display().to_string());
-                }
+                let lines = code.lines().filter(|line| !line.trim_start().starts_with("//")).map(str::to_owned);
+                found.insert(entry.strip_prefix(root).unwrap().display().to_string(), lines.collect());
             }
         }
     }
+    assert!(!found.is_empty(), "{dir} has sources");
+    found
+}
+
+/// The files below these directories whose code has one of the texts.
+fn files_with(dirs: &[&str], texts: &[&str]) -> Vec<String> {
+    let has_one = |lines: &[String]| lines.iter().any(|line| texts.iter().any(|text| line.contains(text)));
+    dirs.iter().flat_map(|dir| sources(dir)).filter(|(_, lines)| has_one(lines)).map(|(file, _)| file).collect()
+}
+
+/// A bare `tokio::spawn` hides a panic in a handle that nobody reads, and the daemon continues without that loop.
+#[test]
+fn no_loop_of_the_daemon_runs_without_an_owner() {
+    let found = BTreeSet::from_iter(files_with(&["agent", "daemon", "common", "manager"], &SPAWNS));
     let may: BTreeSet<String> = MAY_SPAWN.iter().map(|(file, _)| (*file).to_owned()).collect();
     assert_eq!(found, may, "run loops with shoal_rt::Tasks::forever, and the tasks of one client with tasks::detached");
+}
+
+#[test]
+fn the_objects_of_docker_are_types() {
+    assert_none(files_with(&["daemon/docker", "daemon/src/http/docker"], &["json!("]));
+}
+
+#[test]
+fn libraries_of_the_commands_print_nothing() {
+    let prints = ["print!(", "println!(", "stdout()", "stderr()"];
+    assert_none(files_with(&["daemon/client", "daemon/docker", "cli/flags"], &prints));
 }

@@ -23,6 +23,9 @@ const LACKING: &[&str] = &["does not exist on this host", "cannot set the limit"
 /// A file that other files name. It runs if it is the first process, and is a health check that succeeds otherwise.
 const SCRIPT: &str = "#!/bin/sh\n[ $$ = 1 ] && exec idle\nexit 0\n";
 
+/// The files that must deploy. The others have mistakes.
+const DEPLOYED: &str = "";
+
 /// Copies the stack files, and creates what they name.
 fn copy(to: &Path) -> anyhow::Result<()> {
     let done = Command::new("cp").args(["-r", FILES]).arg(to).status()?;
@@ -135,7 +138,7 @@ fn every_stack_file_runs_or_is_refused_with_the_place() -> anyhow::Result<()> {
             .collect();
         names.sort();
         let place = Regex::new(r"[a-z-]+(\.2)?\.yaml:[0-9]+:[0-9]+: ")?;
-        let (mut deployed, mut failures) = (0, Vec::new());
+        let (mut deployed, mut failures) = (Vec::new(), Vec::new());
         for name in &names {
             let said = deploy(lab, &dir, name)?;
             if !said.status.success() {
@@ -144,12 +147,16 @@ fn every_stack_file_runs_or_is_refused_with_the_place() -> anyhow::Result<()> {
                 }
                 continue;
             }
-            deployed += 1;
+            deployed.push(name.as_str());
             failures.extend(runs(lab, name).err().map(|why| format!("{why:#}")));
             lab.shoal("m1", ["stack", "rm", name])?.success()?;
         }
         ensure!(failures.is_empty(), "{}", failures.join("\n"));
-        ensure!(deployed >= 35, "only {deployed} of {} were deployed", names.len());
+        ensure!(
+            deployed.iter().copied().eq(DEPLOYED.split_whitespace()),
+            "these were deployed: {}",
+            deployed.join(" ")
+        );
         Ok(())
     })
 }

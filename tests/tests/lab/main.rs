@@ -23,6 +23,7 @@ mod reboot;
 mod refused;
 mod registries;
 mod rootless;
+mod scripts;
 mod shutdown;
 mod stacks;
 mod survive;

@@ -1,10 +1,21 @@
-//! The arguments of the commands for containers, services, pods and networks, as clap parses them.
+//! The arguments of the commands that talk to a daemon, as clap parses them.
 
+pub mod cluster;
 pub mod container;
+pub mod events;
 mod form;
+pub mod image;
+pub mod ipam;
+pub mod login;
 pub mod network;
+pub mod node;
 pub mod pod;
+pub mod registry;
+pub mod secret;
 pub mod service;
+pub mod stack;
+pub mod system;
+pub mod volume;
 
 use clap::Args;
 

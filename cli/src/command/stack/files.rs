@@ -2,7 +2,10 @@
 
 use shoal_common::Name;
 use shoal_compose::{Diagnostic, Loaded, MAX_FILE_BYTES, Payload, Severity, Source, Spanned, Surroundings};
-use shoal_flags::bounded::{read_at_most, text_at_most};
+use shoal_flags::{
+    args::stack::Files,
+    bounded::{read_at_most, text_at_most},
+};
 use shoal_proto::pb;
 use std::{
     collections::BTreeMap,
@@ -12,7 +15,7 @@ use std::{
 };
 
 use super::request::{Content, deployment};
-use crate::{args::stack::Files, failure::Failure, out};
+use crate::{failure::Failure, out};
 
 /// Variables for the stack file, beside it.
 const DOT_ENV: &str = ".env";

@@ -2,11 +2,11 @@
 
 use shoal_client::{Client, request_id};
 use shoal_docker::volume::{Claim, claim};
+use shoal_flags::args::volume::{Abandon, Claims};
 use shoal_proto::pb;
 use tonic::Code;
 
 use crate::{
-    args::volume::{Abandon, Claims},
     command::{cluster::resolve_self, show},
     failure::Failure,
     out,

@@ -4,7 +4,7 @@
 //! for as long as this process renews that. So it may end at any moment.
 
 use shoal_client::{Client, request_id};
-use shoal_flags::args::service::Wait;
+use shoal_flags::args::{service::Wait, system::Nodes, volume::Move};
 use shoal_proto::pb::{self, move_data_request::Step};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +15,6 @@ use tonic::Code;
 
 use super::{claims, list, remove, transfer};
 use crate::{
-    args::{system::Nodes, volume::Move},
     command::{interrupt::unless_interrupted, nodes::targets, told},
     failure::{Exit, Failure},
     out,

@@ -2,6 +2,7 @@
 
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use shoal_client::Client;
+use shoal_flags::args::volume::{Export, Import};
 use shoal_proto::pb;
 use std::{
     pin::pin,
@@ -12,7 +13,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::ReaderStream;
 
 use crate::{
-    args::volume::{Export, Import},
     command::{
         archive,
         image::{PIECE_BYTES, PIECES_AHEAD, open, unreadable},

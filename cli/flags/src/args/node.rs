@@ -1,14 +1,12 @@
 //! `node …`.
 
+use super::{Inspection, Rows, TaskRows};
+use crate::units::{KeyValue, key_value};
 use clap::{Args, Subcommand};
 use shoal_common::node::{Availability, Role};
-use shoal_flags::{
-    args::{Inspection, Rows, TaskRows},
-    units::{KeyValue, key_value},
-};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Node {
+pub enum Node {
     /// List hosts
     #[command(visible_alias = "list")]
     Ls(Rows),
@@ -28,58 +26,58 @@ pub(crate) enum Node {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Names {
+pub struct Names {
     /// Ids, host names, or self
     #[arg(required = true, value_name = "NODE")]
-    pub(crate) nodes: Vec<String>,
+    pub nodes: Vec<String>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Inspect {
+pub struct Inspect {
     #[command(flatten)]
-    pub(crate) names: Names,
+    pub names: Names,
     #[command(flatten)]
-    pub(crate) format: Inspection,
+    pub format: Inspection,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Update {
+pub struct Update {
     /// Whether the host takes tasks: active, pause or drain
     #[arg(long)]
-    pub(crate) availability: Option<Availability>,
+    pub availability: Option<Availability>,
     /// Role: worker or manager
     #[arg(long)]
-    pub(crate) role: Option<Role>,
+    pub role: Option<Role>,
     /// With --availability drain: wait until all tasks have left the host
     #[arg(long)]
-    pub(crate) wait: bool,
+    pub wait: bool,
     /// With --availability drain: move the volumes of its tasks to other hosts
     #[arg(long)]
-    pub(crate) move_data: bool,
+    pub move_data: bool,
     /// Label to add: KEY or KEY=VALUE; repeatable
     #[arg(long, value_parser = key_value)]
-    pub(crate) label_add: Vec<KeyValue>,
+    pub label_add: Vec<KeyValue>,
     /// Label to remove: KEY; repeatable
     #[arg(long)]
-    pub(crate) label_rm: Vec<String>,
+    pub label_rm: Vec<String>,
     /// Id, host name, or self
-    pub(crate) node: String,
+    pub node: String,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Rm {
+pub struct Rm {
     /// Also remove a host that is not down
     #[arg(short, long)]
-    pub(crate) force: bool,
+    pub force: bool,
     #[command(flatten)]
-    pub(crate) names: Names,
+    pub names: Names,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Ps {
+pub struct Ps {
     #[command(flatten)]
-    pub(crate) rows: TaskRows,
+    pub rows: TaskRows,
     /// Ids, host names, or self (default: self)
     #[arg(value_name = "NODE")]
-    pub(crate) nodes: Vec<String>,
+    pub nodes: Vec<String>,
 }

@@ -1,19 +1,17 @@
 //! `init`, `join`, `join-token`, `leave`, `backup`, `restore`, `cluster …`.
 
+use super::Format;
+use crate::units::{duration, subnet};
 use clap::{Args, Subcommand};
 use ipnet::IpNet;
 use shoal_common::{
     Views,
     node::{Availability, Role},
 };
-use shoal_flags::{
-    args::Format,
-    units::{duration, subnet},
-};
 use std::{path::PathBuf, time::Duration};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Swarm {
+pub enum Swarm {
     /// Create a cluster with this host as its first manager
     Init(Init),
     /// Join this host to a cluster
@@ -31,7 +29,7 @@ pub(crate) enum Swarm {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Cluster {
+pub enum Cluster {
     /// Show which host to upgrade next, and whether that may happen now
     Upgrade(Upgrade),
     /// Change settings of the whole cluster
@@ -40,27 +38,27 @@ pub(crate) enum Cluster {
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
-pub(crate) struct Update {
+pub struct Update {
     /// Also answer DNS queries in the schema of kubernetes, mesos or both, each with its domain if it is not the usual
     /// one: kubernetes=cluster.local,mesos=mesos. '' turns them off
     #[arg(long, value_name = "SCHEMA[=DOMAIN],…", value_parser = views)]
-    pub(crate) names: Option<Views>,
+    pub names: Option<Views>,
     /// Lock managers: each needs an unlock key after its daemon has started
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
-    pub(crate) autolock: Option<bool>,
+    pub autolock: Option<bool>,
     /// Ended tasks that are kept for each slot, up to 100; the last one always stays [default: 5]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(..=100))]
-    pub(crate) task_history_limit: Option<u32>,
+    pub task_history_limit: Option<u32>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct UnlockKey {
+pub struct UnlockKey {
     /// Create a new key; managers that are down at the moment still need the old one
     #[arg(long)]
-    pub(crate) rotate: bool,
+    pub rotate: bool,
     /// Print only the key
     #[arg(short, long)]
-    pub(crate) quiet: bool,
+    pub quiet: bool,
 }
 
 fn views(text: &str) -> Result<Views, String> {
@@ -68,43 +66,43 @@ fn views(text: &str) -> Result<Views, String> {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Upgrade {
+pub struct Upgrade {
     /// Compare all hosts. The exit status is 0 if the next host may be upgraded now, and 5 if it has to wait
     #[arg(long)]
-    pub(crate) check: bool,
+    pub check: bool,
     #[command(flatten)]
-    pub(crate) format: Format,
+    pub format: Format,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Init {
+pub struct Init {
     /// IP or IP:PORT at which other hosts reach this one (default: the address of the default route's link)
     #[arg(long, default_value = "", hide_default_value = true)]
-    pub(crate) advertise_addr: String,
+    pub advertise_addr: String,
     /// Subnet from which networks without --subnet get theirs; repeatable
     #[arg(long, value_name = "SUBNET", value_delimiter = ',', value_parser = subnet)]
-    pub(crate) default_addr_pool: Vec<IpNet>,
+    pub default_addr_pool: Vec<IpNet>,
     /// Prefix length of the subnets that are cut from the pool
     #[arg(long, value_name = "LENGTH", default_value_t = 24, value_parser = clap::value_parser!(u32).range(8..=29))]
-    pub(crate) default_addr_pool_mask_length: u32,
+    pub default_addr_pool_mask_length: u32,
     /// UDP port that VXLAN uses on every host
     #[arg(long, value_name = "PORT", default_value_t = 4789, value_parser = clap::value_parser!(u32).range(1024..=49151))]
-    pub(crate) data_path_port: u32,
+    pub data_path_port: u32,
     /// Encrypt what hosts send one another on overlays, except on those created with --opt encrypted=false
     #[arg(long)]
-    pub(crate) encrypted: bool,
+    pub encrypted: bool,
     /// How long hosts use a key for encrypted overlays, such as 12h; at least 30s
     #[arg(long, value_name = "DURATION", default_value = "12h", value_parser = duration)]
-    pub(crate) key_life: Duration,
+    pub key_life: Duration,
     /// Lock managers: each needs an unlock key after its daemon has started
     #[arg(long)]
-    pub(crate) autolock: bool,
+    pub autolock: bool,
     /// Ended tasks that are kept for each slot, up to 100; the last one always stays [default: 5]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(..=100))]
-    pub(crate) task_history_limit: Option<u32>,
+    pub task_history_limit: Option<u32>,
     /// Whether this host takes tasks: active, pause or drain
     #[arg(long, default_value_t = Availability::Active)]
-    pub(crate) availability: Availability,
+    pub availability: Availability,
     /// Continue this manager's cluster without the other managers, if most of them are lost for good. Run it on one
     /// manager only. Containers run on
     #[arg(
@@ -114,62 +112,62 @@ pub(crate) struct Init {
             "task_history_limit",
         ]
     )]
-    pub(crate) force_new_cluster: bool,
+    pub force_new_cluster: bool,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Backup {
+pub struct Backup {
     /// The file to create, or - for stdout. Keep it secret: who has it can take over the cluster
     #[arg(short, long, value_name = "FILE")]
-    pub(crate) output: PathBuf,
+    pub output: PathBuf,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Restore {
+pub struct Restore {
     /// A file from 'shoal backup', or - for the standard input
-    pub(crate) file: PathBuf,
+    pub file: PathBuf,
     /// Only check the file and show what is in it
     #[arg(long)]
-    pub(crate) dry_run: bool,
+    pub dry_run: bool,
     /// IP or IP:PORT at which other hosts reach this one (default: the address of the default route's link)
     #[arg(long, default_value = "", hide_default_value = true)]
-    pub(crate) advertise_addr: String,
+    pub advertise_addr: String,
     /// Whether this host takes tasks: active, pause or drain
     #[arg(long, default_value_t = Availability::Active)]
-    pub(crate) availability: Availability,
+    pub availability: Availability,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Join {
+pub struct Join {
     /// The token that 'shoal join-token' printed on a manager
     #[arg(long)]
-    pub(crate) token: String,
+    pub token: String,
     /// IP or IP:PORT at which other hosts reach this one (default: the one from which it reaches the manager)
     #[arg(long, default_value = "", hide_default_value = true)]
-    pub(crate) advertise_addr: String,
+    pub advertise_addr: String,
     /// Whether this host takes tasks: active, pause or drain
     #[arg(long, default_value_t = Availability::Active)]
-    pub(crate) availability: Availability,
+    pub availability: Availability,
     /// Address or name of a manager; an IPv6 address with a port needs brackets
     #[arg(value_name = "HOST:PORT")]
-    pub(crate) remote: String,
+    pub remote: String,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct JoinToken {
+pub struct JoinToken {
     /// Role of the joining host: worker or manager
-    pub(crate) role: Role,
+    pub role: Role,
     /// Create a new token; the old one becomes invalid
     #[arg(long)]
-    pub(crate) rotate: bool,
+    pub rotate: bool,
     /// Print only the token
     #[arg(short, long)]
-    pub(crate) quiet: bool,
+    pub quiet: bool,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Leave {
+pub struct Leave {
     /// Leave even if this host has the data of services, or is a manager; the remaining managers may lose their quorum
     #[arg(short, long)]
-    pub(crate) force: bool,
+    pub force: bool,
 }

@@ -1,14 +1,15 @@
 //! `image …`.
 
+use super::{
+    Format, Rows,
+    system::{Nodes, Pruning},
+};
 use clap::{Args, Subcommand};
 use shoal_common::Platform;
-use shoal_flags::args::{Format, Rows};
 use std::path::PathBuf;
 
-use super::system::{Nodes, Pruning};
-
 #[derive(Debug, Subcommand)]
-pub(crate) enum Image {
+pub enum Image {
     /// Pull an image from its registry
     Pull(Pull),
     /// Load images from an archive ('docker save' or OCI)
@@ -32,99 +33,99 @@ pub(crate) enum Image {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Pull {
+pub struct Pull {
     /// Print only the image's id
     #[arg(short, long)]
-    pub(crate) quiet: bool,
+    pub quiet: bool,
     /// Platform of the image, such as linux/arm64 (default: the host's)
     #[arg(long)]
-    pub(crate) platform: Option<Platform>,
-    pub(crate) reference: String,
+    pub platform: Option<Platform>,
+    pub reference: String,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Load {
+pub struct Load {
     /// The archive (default: stdin)
     #[arg(short, long)]
-    pub(crate) input: Option<PathBuf>,
+    pub input: Option<PathBuf>,
     /// Print only the images' ids
     #[arg(short, long)]
-    pub(crate) quiet: bool,
+    pub quiet: bool,
     #[command(flatten)]
-    pub(crate) nodes: Nodes,
+    pub nodes: Nodes,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Ls {
+pub struct Ls {
     /// Show only images with this name; * stands for any characters
     #[arg(value_name = "REPOSITORY[:TAG]")]
-    pub(crate) reference: Option<String>,
+    pub reference: Option<String>,
     /// Accepted for compatibility with Docker: every image is shown
     #[arg(short, long, hide = true)]
-    pub(crate) all: bool,
+    pub all: bool,
     #[command(flatten)]
-    pub(crate) rows: Rows,
+    pub rows: Rows,
     #[command(flatten)]
-    pub(crate) nodes: Nodes,
+    pub nodes: Nodes,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Import {
+pub struct Import {
     /// Set CMD, ENTRYPOINT, ENV, EXPOSE, USER or WORKDIR, as in a Dockerfile; repeatable
     #[arg(short, long)]
-    pub(crate) change: Vec<String>,
+    pub change: Vec<String>,
     /// The tar archive, or - for stdin
-    pub(crate) file: PathBuf,
+    pub file: PathBuf,
     /// Name and tag of the new image
-    pub(crate) reference: String,
+    pub reference: String,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Rm {
+pub struct Rm {
     /// Ignore images that do not exist
     #[arg(short, long)]
-    pub(crate) force: bool,
+    pub force: bool,
     /// References or ids
     #[arg(required = true, value_name = "IMAGE")]
-    pub(crate) images: Vec<String>,
+    pub images: Vec<String>,
     #[command(flatten)]
-    pub(crate) nodes: Nodes,
+    pub nodes: Nodes,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Prune {
+pub struct Prune {
     #[command(flatten)]
-    pub(crate) of: Pruning,
+    pub of: Pruning,
     /// Only show what would be removed
     #[arg(long)]
-    pub(crate) dry_run: bool,
+    pub dry_run: bool,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Inspect {
+pub struct Inspect {
     #[command(flatten)]
-    pub(crate) format: Format,
+    pub format: Format,
     /// References or ids
     #[arg(required = true, value_name = "IMAGE")]
-    pub(crate) images: Vec<String>,
+    pub images: Vec<String>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Tag {
+pub struct Tag {
     #[command(flatten)]
-    pub(crate) nodes: Nodes,
+    pub nodes: Nodes,
     /// Reference or id
-    pub(crate) image: String,
+    pub image: String,
     /// The new name, with a tag
-    pub(crate) name: String,
+    pub name: String,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Save {
+pub struct Save {
     /// The archive (default: stdout)
     #[arg(short, long, value_name = "FILE")]
-    pub(crate) output: Option<PathBuf>,
+    pub output: Option<PathBuf>,
     /// References or ids
     #[arg(required = true, value_name = "IMAGE")]
-    pub(crate) images: Vec<String>,
+    pub images: Vec<String>,
 }

@@ -1,14 +1,12 @@
 //! `volume …`.
 
+use super::{Format, Listing, Rows, container::On};
+use crate::units::{KeyValue, key_value};
 use clap::{Args, Subcommand};
-use shoal_flags::{
-    args::{Format, Listing, Rows, container::On},
-    units::{KeyValue, key_value},
-};
 use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Volume {
+pub enum Volume {
     /// Create a volume on one host; --volume and --mount do so too
     Create(Create),
     /// List the volumes of a host
@@ -34,121 +32,121 @@ pub(crate) enum Volume {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Create {
+pub struct Create {
     /// Only 'local' exists
     #[arg(short, long, default_value = "local", value_parser = ["local"])]
-    pub(crate) driver: String,
+    pub driver: String,
     /// type=TYPE, device=DEVICE or o=OPTIONS, as for mount(8): for a file system of its own; repeatable
     #[arg(short, long, value_parser = key_value)]
-    pub(crate) opt: Vec<KeyValue>,
+    pub opt: Vec<KeyValue>,
     /// Label: KEY or KEY=VALUE; repeatable
     #[arg(long, value_parser = key_value)]
-    pub(crate) label: Vec<KeyValue>,
+    pub label: Vec<KeyValue>,
     #[command(flatten)]
-    pub(crate) on: On,
+    pub on: On,
     /// Default: a generated one
-    pub(crate) name: Option<String>,
+    pub name: Option<String>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Ls {
+pub struct Ls {
     /// Show the volumes of all hosts
     #[arg(long, conflicts_with = "node")]
-    pub(crate) all_nodes: bool,
+    pub all_nodes: bool,
     #[command(flatten)]
-    pub(crate) rows: Rows,
+    pub rows: Rows,
     #[command(flatten)]
-    pub(crate) on: On,
+    pub on: On,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Inspect {
+pub struct Inspect {
     #[command(flatten)]
-    pub(crate) format: Format,
+    pub format: Format,
     #[command(flatten)]
-    pub(crate) on: On,
+    pub on: On,
     #[arg(required = true, value_name = "VOLUME")]
-    pub(crate) volumes: Vec<String>,
+    pub volumes: Vec<String>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Rm {
+pub struct Rm {
     /// A volume that does not exist is no error
     #[arg(short, long)]
-    pub(crate) force: bool,
+    pub force: bool,
     #[command(flatten)]
-    pub(crate) on: On,
+    pub on: On,
     #[arg(required = true, value_name = "VOLUME")]
-    pub(crate) volumes: Vec<String>,
+    pub volumes: Vec<String>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Prune {
+pub struct Prune {
     /// Also remove volumes with a name; otherwise only anonymous ones
     #[arg(short, long)]
-    pub(crate) all: bool,
+    pub all: bool,
     /// Do not ask for confirmation
     #[arg(short, long)]
-    pub(crate) force: bool,
+    pub force: bool,
     /// Remove only volumes with this label: label=KEY or label=KEY=VALUE; repeatable
     #[arg(long, value_parser = key_value)]
-    pub(crate) filter: Vec<KeyValue>,
+    pub filter: Vec<KeyValue>,
     #[command(flatten)]
-    pub(crate) on: On,
+    pub on: On,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Export {
+pub struct Export {
     /// The archive (default: stdout)
     #[arg(short, long)]
-    pub(crate) output: Option<PathBuf>,
+    pub output: Option<PathBuf>,
     /// Also while containers run with it; the files may not fit together then
     #[arg(short, long)]
-    pub(crate) force: bool,
+    pub force: bool,
     #[command(flatten)]
-    pub(crate) on: On,
-    pub(crate) volume: String,
+    pub on: On,
+    pub volume: String,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Import {
+pub struct Import {
     /// Label: KEY or KEY=VALUE; repeatable
     #[arg(long, value_parser = key_value)]
-    pub(crate) label: Vec<KeyValue>,
+    pub label: Vec<KeyValue>,
     #[command(flatten)]
-    pub(crate) on: On,
+    pub on: On,
     /// The name of the new volume
-    pub(crate) volume: String,
+    pub volume: String,
     /// The archive, also with gzip or zstd; - for stdin
     #[arg(default_value = "-")]
-    pub(crate) file: PathBuf,
+    pub file: PathBuf,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Move {
+pub struct Move {
     /// The host that gets them, by name or id
     #[arg(long, value_name = "NODE")]
-    pub(crate) to: String,
+    pub to: String,
     /// The host that has them (default: the one whose copy a service uses, or else the host of the daemon)
     #[arg(long)]
-    pub(crate) node: Option<String>,
+    pub node: Option<String>,
     #[arg(required = true, value_name = "VOLUME")]
-    pub(crate) volumes: Vec<String>,
+    pub volumes: Vec<String>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Claims {
+pub struct Claims {
     /// Only the data on this host, by name or id
     #[arg(long, default_value = "")]
-    pub(crate) node: String,
+    pub node: String,
     #[command(flatten)]
-    pub(crate) listing: Listing,
+    pub listing: Listing,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Abandon {
+pub struct Abandon {
     /// Such as db.1
-    pub(crate) task: String,
+    pub task: String,
     /// Default: all its volumes
-    pub(crate) volume: Option<String>,
+    pub volume: Option<String>,
 }

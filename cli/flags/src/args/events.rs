@@ -1,26 +1,24 @@
 //! `shoal events`.
 
+use super::Form;
+use crate::units::{KeyValue, Since, key_value, since};
 use clap::Args;
-use shoal_flags::{
-    args::Form,
-    units::{KeyValue, Since, key_value, since},
-};
 
 #[derive(Debug, Clone, Args)]
-pub(crate) struct Events {
+pub struct Events {
     /// Show only events that match KEY=VALUE, such as type=task, event=start or service=web; repeatable
     #[arg(short, long, value_parser = key_value)]
-    pub(crate) filter: Vec<KeyValue>,
+    pub filter: Vec<KeyValue>,
     /// Show earlier events too, from this time on: 10m, 2026-01-31T13:00:00Z, or seconds since 1970
     #[arg(long, value_name = "TIME", value_parser = since)]
-    pub(crate) since: Option<Since>,
+    pub since: Option<Since>,
     /// End at this time
     #[arg(long, value_name = "TIME", value_parser = since)]
-    pub(crate) until: Option<Since>,
+    pub until: Option<Since>,
     /// Continue behind the last event that you have: the field Index of '--format json'. Every manager knows it
     #[arg(long, value_name = "INDEX", conflicts_with = "since")]
-    pub(crate) after: Option<u64>,
+    pub after: Option<u64>,
     /// Output format: json, or a template such as '{{.Action}} {{.Actor.ID}}'
     #[arg(long)]
-    pub(crate) format: Option<Form>,
+    pub format: Option<Form>,
 }

@@ -1,14 +1,12 @@
 //! `ipam …`.
 
+use super::{Format, Listing};
+use crate::units::{duration, ip};
 use clap::{Args, Subcommand};
-use shoal_flags::{
-    args::{Format, Listing},
-    units::{duration, ip},
-};
 use std::{net::IpAddr, time::Duration};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Ipam {
+pub enum Ipam {
     /// Reserve an address; the same key gets the same address again
     Reserve(Reserve),
     /// Extend a lease
@@ -22,42 +20,42 @@ pub(crate) enum Ipam {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Reserve {
+pub struct Reserve {
     /// IPv4 address (default: the next free one)
     #[arg(long, value_parser = ip)]
-    pub(crate) ip: Option<IpAddr>,
+    pub ip: Option<IpAddr>,
     /// IPv6 address (default: the next free one, if the network has IPv6)
     #[arg(long, value_parser = ip)]
-    pub(crate) ip6: Option<IpAddr>,
+    pub ip6: Option<IpAddr>,
     #[command(flatten)]
-    pub(crate) renew: Renew,
+    pub renew: Renew,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Renew {
+pub struct Renew {
     /// Network by name or id
-    pub(crate) network: String,
+    pub network: String,
     /// Names the lease: any text without blanks
-    pub(crate) key: String,
+    pub key: String,
     /// How long the lease is valid from now on, such as 30m or 24h; at least 10s
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration)]
-    pub(crate) lease: Duration,
+    pub lease: Duration,
     #[command(flatten)]
-    pub(crate) format: Format,
+    pub format: Format,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Release {
+pub struct Release {
     /// Network by name or id
-    pub(crate) network: String,
+    pub network: String,
     #[arg(required = true, value_name = "KEY")]
-    pub(crate) keys: Vec<String>,
+    pub keys: Vec<String>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Ls {
+pub struct Ls {
     /// Network by name or id
-    pub(crate) network: String,
+    pub network: String,
     #[command(flatten)]
-    pub(crate) listing: Listing,
+    pub listing: Listing,
 }

@@ -1,11 +1,11 @@
 //! `registry …`.
 
+use super::Listing;
 use clap::{Args, Subcommand};
-use shoal_flags::args::Listing;
 use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Registry {
+pub enum Registry {
     /// Say how all hosts reach a registry; this replaces its earlier settings
     Set(Set),
     /// List the registries that have settings or a login
@@ -17,30 +17,30 @@ pub(crate) enum Registry {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Set {
+pub struct Set {
     /// The registry, as the names of its images begin: registry.example.com:5000, or docker.io
     #[arg(value_name = "HOST[:PORT]")]
-    pub(crate) registry: String,
+    pub registry: String,
     /// Use plain HTTP; everybody on the path can read the login and change images that have no digest
     #[arg(long, conflicts_with_all = ["ca", "cert"])]
-    pub(crate) http: bool,
+    pub http: bool,
     /// Trust these certificates (PEM): a CA, or the registry's own self-signed one
     #[arg(long, value_name = "FILE")]
-    pub(crate) ca: Option<PathBuf>,
+    pub ca: Option<PathBuf>,
     /// Show this client certificate (PEM)
     #[arg(long, value_name = "FILE", requires = "key")]
-    pub(crate) cert: Option<PathBuf>,
+    pub cert: Option<PathBuf>,
     /// The key of the client certificate (PEM)
     #[arg(long, value_name = "FILE", requires = "cert")]
-    pub(crate) key: Option<PathBuf>,
+    pub key: Option<PathBuf>,
     /// Ask the mirror at this URL first; may be repeated
     #[arg(long, value_name = "URL")]
-    pub(crate) mirror: Vec<String>,
+    pub mirror: Vec<String>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Rm {
+pub struct Rm {
     /// The registries
     #[arg(value_name = "HOST[:PORT]", required = true)]
-    pub(crate) registries: Vec<String>,
+    pub registries: Vec<String>,
 }

@@ -1,15 +1,13 @@
 //! `secret …` and `config …`.
 
+use super::{Inspection, Rows};
+use crate::units::{KeyValue, key_value};
 use clap::{Args, Subcommand};
-use shoal_daemon::DEFAULT_CONFIG;
-use shoal_flags::{
-    args::{Inspection, Rows},
-    units::{KeyValue, key_value},
-};
+use shoal_common::DEFAULT_CONFIG;
 use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum File {
+pub enum File {
     /// Create one from a file
     Create(Create),
     /// List them
@@ -28,7 +26,7 @@ pub(crate) enum File {
 
 /// Docker's word for files of services, and Shoal's for the daemon's settings.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Config {
+pub enum Config {
     #[command(flatten)]
     File(File),
     /// Check the daemon's configuration file
@@ -39,50 +37,50 @@ pub(crate) enum Config {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Create {
+pub struct Create {
     /// Label: KEY or KEY=VALUE; repeatable
     #[arg(short, long, value_parser = key_value)]
-    pub(crate) label: Vec<KeyValue>,
+    pub label: Vec<KeyValue>,
     /// golang: the content is a template such as {{.Node.Hostname}}, {{env "SIZE"}} or {{secret "password"}}, and each task
     /// gets its own values
     #[arg(long, value_name = "DRIVER", value_parser = ["golang"])]
-    pub(crate) template_driver: Option<String>,
-    pub(crate) name: String,
+    pub template_driver: Option<String>,
+    pub name: String,
     /// The file with the content; -: standard input
     #[arg(default_value = "-")]
-    pub(crate) file: PathBuf,
+    pub file: PathBuf,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Update {
+pub struct Update {
     /// Label to add: KEY or KEY=VALUE; repeatable
     #[arg(long, value_parser = key_value)]
-    pub(crate) label_add: Vec<KeyValue>,
+    pub label_add: Vec<KeyValue>,
     /// Label to remove: KEY; repeatable
     #[arg(long)]
-    pub(crate) label_rm: Vec<String>,
-    pub(crate) name: String,
+    pub label_rm: Vec<String>,
+    pub name: String,
     /// The file with the new content; -: standard input
-    pub(crate) file: Option<PathBuf>,
+    pub file: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Inspect {
+pub struct Inspect {
     #[arg(required = true, value_name = "NAME")]
-    pub(crate) names: Vec<String>,
+    pub names: Vec<String>,
     #[command(flatten)]
-    pub(crate) format: Inspection,
+    pub format: Inspection,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Rm {
+pub struct Rm {
     #[arg(required = true, value_name = "NAME")]
-    pub(crate) names: Vec<String>,
+    pub names: Vec<String>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Prune {
+pub struct Prune {
     /// Accepted for Docker's sake: Shoal does not ask
     #[arg(short, long)]
-    pub(crate) force: bool,
+    pub force: bool,
 }
