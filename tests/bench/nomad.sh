@@ -131,6 +131,7 @@ reported_swarm() {
 # Asks no daemon, so that it is the same cheap question for every system. /proc shows only the lab host.
 all_run() {
     local count
+    # shellcheck disable=SC2126 # `grep -c` counts each file by itself
     count=$(grep -sx busybox /proc/[0-9]*/comm | wc -l) || true
     echo "$count run"
     ((count >= replicas))
