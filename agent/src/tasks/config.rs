@@ -2,7 +2,7 @@
 
 use shoal_common::{
     WorkloadId,
-    assignment::{Assignment, ContainerAssignment, TaskAssignment},
+    assignment::{Assignment, ContainerAssignment, NetworkKind, TaskAssignment},
     container::{Kind, Networking, RunSpec},
     name::Labels,
     service::{ContainerSpec, Dns, HostAddress, Mount, MountSource},
@@ -11,12 +11,7 @@ use shoal_common::{
 use shoal_dns::ResolvConf;
 use shoal_image::RunConfig;
 use shoal_runtime::{ContainerConfig, Options};
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr},
-    path::PathBuf,
-    slice,
-};
+use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, slice};
 
 use super::links;
 use crate::{containers, volumes::ANONYMOUS};
@@ -146,14 +141,11 @@ impl HostFiles {
     }
 }
 
-/// The addresses at which a task reaches its host: the gateways of the network with its default route.
-pub(crate) fn gateways(assignment: &Assignment, task: &TaskAssignment) -> Vec<IpAddr> {
-    if task.container.tuning.host.network {
-        return vec![Ipv4Addr::LOCALHOST.into()];
-    }
-    let mut networks = task.endpoints.iter().filter_map(|endpoint| assignment.networks.get(&endpoint.network));
-    let way_out = networks.find(|network| !network.internal);
-    way_out.into_iter().flat_map(|network| &network.subnets).map(|subnet| subnet.gateway).collect()
+/// The addresses of this host's default bridge.
+pub(crate) fn gateways(assignment: &Assignment) -> Vec<IpAddr> {
+    let mut networks = assignment.networks.values();
+    let default = networks.find(|network| matches!(&network.kind, NetworkKind::Bridge(bridge) if bridge.is_default));
+    default.into_iter().flat_map(|network| &network.subnets).map(|subnet| subnet.gateway).collect()
 }
 
 /// `replaced`: the container is replaced instead of restarted, like those of services. Then nobody uses its anonymous

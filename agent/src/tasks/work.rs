@@ -91,20 +91,18 @@ impl Tasks {
     fn start_task(&mut self, id: WorkloadId, task: &TaskAssignment) {
         let netns =
             self.host.kernel().netns_path(if task.container.tuning.host.network { Ns::Host } else { Ns::Task(id) });
-        let (gateways, host) = (config::gateways(&self.assignment.borrow(), task), self.host_files());
+        let host = self.host_files();
         let (facts, task) = self.filled(id, task);
-        self.start_container(id, facts, async move {
-            let host = HostFiles { gateways, ..host.await };
-            Ok(config::task(id, &task?, netns, &host))
-        });
+        self.start_container(id, facts, async move { Ok(config::task(id, &task?, netns, &host.await)) });
     }
 
     fn host_files(&self) -> impl Future<Output = HostFiles> + use<> {
-        let names = self.names.clone();
+        let (names, gateways) = (self.names.clone(), config::gateways(&self.assignment.borrow()));
         async move {
             HostFiles {
                 hostname: nix::unistd::gethostname().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default(),
                 resolv_conf: names.host_resolv_conf().await.unwrap_or_default(),
+                gateways,
                 ..HostFiles::default()
             }
         }
@@ -145,13 +143,9 @@ impl Tasks {
         let is_hosts = container.spec.networking == Networking::Host;
         let netns = self.host.kernel().netns_path(if is_hosts { Ns::Host } else { Ns::Task(stack.0) });
         let identity = stack.1.identity();
-        let gateways = match stack.1 {
-            Assigned::Task(task) => config::gateways(&self.assignment.borrow(), task),
-            Assigned::Container(_) => Vec::new(),
-        };
         let (host, runtime, container) = (self.host_files(), self.host.runtime().clone(), container.clone());
         self.start_container(id, None, async move {
-            let files = HostFiles { images: links::images(runtime.images(), &container.links), gateways, ..host.await };
+            let files = HostFiles { images: links::images(runtime.images(), &container.links), ..host.await };
             let identity = identity(&files);
             Ok(config::by_hand(id, &container, netns, &files, identity))
         });

@@ -135,7 +135,7 @@ services:
         target: /src
         consistency: cached
         bind: {create_host_path: true, propagation: rslave, recursive: disabled, selinux: z}
-      - {type: tmpfs, target: /tmp, tmpfs: {size: 10m, mode: 01777}}
+      - {type: tmpfs, target: /tmp, tmpfs: {size: 10m, mode: 01777, x-shoal-exec: true, x-shoal-uid: 7, x-shoal-gid: 7}}
       - {type: volume, target: /image, image: {subpath: a}}
     volumes_from: [db]
     working_dir: /code

@@ -55,7 +55,8 @@ pub struct Single {
     #[arg(long, value_name = "NAMESPACE", value_parser = is_hosts)]
     pub ipc: Option<bool>,
     /// Weight of the container while the cores are busy [default: 1024]
-    #[arg(short = 'c', long, value_name = "WEIGHT")]
+    // Without Docker's `-c`: clap would take that of `run --entrypoint sh IMAGE -c …` for it.
+    #[arg(long, value_name = "WEIGHT")]
     pub cpu_shares: Option<u32>,
     /// json-file, local, or none
     #[arg(long)]

@@ -67,6 +67,7 @@ const RUN_FLAGS: &[(&str, &str)] = &[
     ("--cpu-quota", "CPU quotas are not supported: see --cpus"),
     ("--cpu-rt-period", "real-time limits are not supported: see --cpus"),
     ("--cpu-rt-runtime", "real-time limits are not supported: see --cpus"),
+    ("-c", "write --cpu-shares"),
     ("--cpuset-mems", "binding to memory nodes is not supported: see --memory"),
     ("--device-cgroup-rule", "device rules are not supported: --privileged gives access to all devices"),
     ("--device-read-bps", "limits of block devices are not supported"),

@@ -145,7 +145,7 @@ mod tests {
         for s in ["spread=node.labels.zone", "spread=node.hostname"] {
             assert_eq!(s.parse::<Preference>().map(|p| p.to_string()), Ok(s.to_owned()));
         }
-        for s in ["", "node.labels.zone", "spread=", "spread=zone", "spread=engine.labels.x", "binpack=node.id"] {
+        for s in ["", "node.labels.zone", "spread=", "spread=zone", "spread=engine.labels.", "binpack=node.id"] {
             assert!(s.parse::<Preference>().is_err(), "{s}");
         }
     }

@@ -177,7 +177,8 @@ impl Survey {
             }
         }
         self.dirty.extend(before.pulls.diff(&state.pulls).map(|row| key(&row).0));
-        if before.level != state.level {
+        let history_limit = |state: &State| state.cluster.as_ref().and_then(|cluster| cluster.history_limit);
+        if before.level != state.level || history_limit(&before) != history_limit(state) {
             self.dirty.extend(state.services.keys());
         }
         let awaits_moved = |id: &&ServiceId| {

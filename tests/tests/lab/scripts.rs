@@ -40,7 +40,7 @@ fn files_are_copied_to_and_from_containers_that_run_have_ended_or_never_ran() ->
         prints(lab, "shoal cp --node w1 box:/none . || echo $?; shoal cp --node w1 none box:/ || echo $?", "3\n3\n")?;
         prints(
             lab,
-            "shoal create --name new page >/dev/null; shoal cp new:/bin/busybox .; cmp busybox /bin/busybox",
+            "shoal create --name new page idle >/dev/null; shoal cp new:/bin/busybox .; cmp busybox /bin/busybox",
             "",
         )
     })
@@ -103,7 +103,7 @@ fn run_shares_cores_namespaces_and_volumes() -> anyhow::Result<()> {
         prints(lab, "shoal run --rm --volumes-from box:ro page sh -c 'ls /data; touch /data/y || echo no'", "x\nno\n")?;
         prints(lab, "shoal exec box ls /data; shoal run --rm --cpuset-cpus 0 page nproc", "x\n1\n")?;
         let weight = "cat /sys/fs/cgroup/cpu/cpu.shares || echo 512";
-        prints(lab, &format!("shoal run --rm -c 512 -m 8m --memory-swap 8m page sh -c '{weight}'"), "512\n")?;
+        prints(lab, &format!("shoal run --rm --cpu-shares 512 -m 8m --memory-swap 8m page sh -c '{weight}'"), "512\n")?;
         // A child outlives the first process only without a PID namespace.
         let same = "shoal run --rm --pid host --ipc host page sh -c 'sleep 1000 & readlink /proc/self/ns/pid; readlink /proc/self/ns/ipc' >ns
             readlink /proc/self/ns/pid /proc/self/ns/ipc | cmp - ns";

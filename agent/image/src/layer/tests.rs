@@ -51,6 +51,19 @@ fn owners_and_marks_depend_on_the_user_namespace() {
 }
 
 #[test]
+fn a_layer_that_is_packed_again_has_its_whiteouts_and_no_entry_for_implied_directories() {
+    let again = |archive: &[u8]| {
+        let (dir, mut packed) = (tempfile::tempdir().unwrap(), Vec::new());
+        unpack(archive, dir.path(), "test", &Ids::all()).unwrap();
+        pack_layer(dir.path(), &mut packed, &Ids::all()).unwrap();
+        let mut packed = tar::Archive::new(&packed[..]);
+        packed.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().display().to_string()).collect::<Vec<_>>()
+    };
+    assert_eq!(again(&archive()), [".wh.gone", "null", "opaque", "opaque/.wh..wh..opq", "su"]);
+    assert_eq!(again(&of(&[("tmp/x", EntryType::Regular, "")])), ["tmp/x"]);
+}
+
+#[test]
 fn an_image_cannot_set_attributes_of_overlayfs() {
     let mut tar = Builder::new(Vec::new());
     let mut capability = vec![1, 0, 0, 2];

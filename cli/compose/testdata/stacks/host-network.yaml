@@ -1,4 +1,4 @@
 services:
-  agent: {image: agent, network_mode: host, pid: host}  #~ 25: `network_mode` works differently #~ 45: `pid` has no effect
+  agent: {image: agent, network_mode: host, pid: host}  #~ 25: `network_mode` works differently
   probe: {image: probe, networks: [host]}
 networks: {host: {external: true, name: host}}

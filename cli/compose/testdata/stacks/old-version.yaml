@@ -3,6 +3,6 @@ version: "2.4"
 services:
   web:
     image: nginx
-    cpu_shares: 73  #~ 5: `cpu_shares` is not supported: use deploy.resources.reservations.cpus
+    cpu_shares: 73
     volumes_from: [data]  #~ 5: `volumes_from` is not supported: name the volumes under `volumes`
     mem_swappiness: 0  #~ 5: `mem_swappiness` has no effect: the hosts' settings apply

@@ -5,4 +5,4 @@ services:
     network_mode: service:vpn  #~ 5: `network_mode` works differently #~ 5: network_mode service:vpn is not supported
   debug:
     image: busybox
-    pid: service:vpn  #~ 5: `pid` has no effect
+    pid: service:vpn

@@ -99,7 +99,7 @@ fn each_flag_of_create_sets_its_field_alone() {
             (c(s).no_new_privileges, c(s).unconfined, c(s).oom_score_adj) = (true, true, -5);
         }),
         ("--log-driver json-file --log-opt max-size=10m", |s| {
-            c(s).log_options = [("max-size".into(), "10m".into())].into();
+            c(s).log_options = [("max-size".into(), "10485760".into())].into();
         }),
         ("--add-host nas:192.0.2.9", |s| {
             c(s).extra_hosts = vec![pb::ExtraHost { name: "nas".into(), address: "192.0.2.9".into() }];
@@ -175,8 +175,14 @@ fn errors_name_the_wrong_flag() {
         ("--mode replicated-job --update-delay 1s", "a change ends its tasks and runs all of them again"),
         ("--workdir srv", "workdir"),
         ("--hostname a_b-", "hostname"),
-        ("--network name=blue,alias=A", "network alias"),
+        ("--network name=blue,alias=a..b", "network alias"),
         ("--replicas 60000", "replicas"),
+        ("--network host --network blue", "no other network"),
+        ("--network host -p 80", "no published ports"),
+        ("--network none", "every task has a network"),
+        ("--memory-swap 1g", "at least the limit of memory"),
+        ("--cpuset-cpus 3-1", "numbers of cores"),
+        ("--ipc host --sysctl kernel.sem=1", "IPC namespace"),
         ("-e =x", "env"),
         ("--sysctl kernel.panic=1", "sysctl: \"kernel.panic\""),
         ("--log-driver syslog", "log-driver: \"syslog\""),
@@ -259,7 +265,6 @@ fn an_update_changes_one_item_of_a_list() {
     for (flags, why) in [
         ("--dns-rm 192.0.2.7", "dns-rm: the service has no 192.0.2.7"),
         ("--host-rm nas:192.0.2.1", "host-rm: the service has no host nas:192.0.2.1"),
-        ("--host-add up:host-gateway", "its tasks may run on any host"),
     ] {
         let failure = updated(before.clone(), flags).expect_err(flags);
         assert!(failure.message.contains(why), "{flags}: {}", failure.message);

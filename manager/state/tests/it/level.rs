@@ -1,10 +1,10 @@
 //! Managers of two versions, and managers whose states differ.
 
 use shoal_common::{
-    Level, LogIndex, NodeId, ServiceId, Timestamp,
+    Level, LogIndex, NetworkId, NodeId, ServiceId, Timestamp,
     condition::{Condition, Effect},
     node::Role,
-    service::{Job, ServiceSpec, UpdateOrder, UpdateState},
+    service::{HostAddress, Job, NetworkAttachment, ServiceSpec, UpdateOrder, UpdateState},
     task::TaskState,
 };
 use shoal_state::{
@@ -205,8 +205,12 @@ fn a_description_fits_the_level_of_its_cluster() {
 }
 
 #[test]
-fn platforms_and_profiles_need_their_level_in_every_command_with_a_spec() {
-    let changes: [fn(&mut ServiceSpec); 2] = [
+fn new_settings_need_their_level_in_every_command_with_a_spec() {
+    let changes: [fn(&mut ServiceSpec); 6] = [
+        |spec| spec.container.tuning.host.network = true,
+        |spec| spec.container.tuning.cpu_shares = Some(2),
+        |spec| spec.container.extra_hosts = vec![("up".to_owned(), HostAddress::Gateway)],
+        |spec| spec.networks = vec![NetworkAttachment { network: NetworkId(1), aliases: vec!["a.b".parse().unwrap()] }],
         |spec| spec.placement.platforms = vec!["linux/amd64".parse().unwrap()],
         |spec| spec.container.tuning.apparmor = Some("unconfined".to_owned()),
     ];
