@@ -18,13 +18,19 @@ const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/compose/testdat
 const RUNS_WITHIN: Duration = Duration::from_secs(20);
 /// The variables that the files expect of their user.
 const VARIABLES: &[&str] = &["DOMAIN=example.com", "KEY=secret", "USERNAME=admin", "HASHED_PASSWORD=$apr1$x"];
-/// Why a task may fail here: the lab lacks files of real hosts and GPUs, and its root may not raise limits.
-const LACKING: &[&str] = &["does not exist on this host", "cannot set the limit", "too few gpu left"];
+/// Why a task may fail here: the lab lacks files and devices of real hosts, and its root may not raise limits.
+const LACKING: &[&str] = &["does not exist on this host", "cannot set the limit", "too few gpu left", "has no device"];
 /// A file that other files name. It runs if it is the first process, and is a health check that succeeds otherwise.
 const SCRIPT: &str = "#!/bin/sh\n[ $$ = 1 ] && exec idle\nexit 0\n";
 
 /// The files that must deploy. The others have mistakes.
-const DEPLOYED: &str = "";
+const DEPLOYED: &str = "
+    awaited blog broker build-and-image canonical-output cloud-files compose-only config-scripts dashboard-agent
+    database-cluster decimal-modes default-external edge-proxy edge-proxy-hash edge-proxy-hash-single
+    environment-from-caller extends generic-resources ha-postgres host-network host-ports include ipv6 jobs links
+    macvlan mail monitoring names-in-upper-case object-store override platform-anchors profile-needed profiles
+    quoted-variables range-of-ports replica-set search-nodes secrets-many two-documents vault versioned-configs
+    voting";
 
 /// Copies the stack files, and creates what they name.
 fn copy(to: &Path) -> anyhow::Result<()> {

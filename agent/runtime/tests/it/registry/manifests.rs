@@ -78,6 +78,20 @@ async fn the_image_for_this_host_is_found_or_the_error_says_what_there_is() {
     }
 }
 
+#[tokio::test]
+async fn a_platform_that_is_asked_for_is_pulled_or_refused() {
+    let content = content();
+    let (mock, (_host, images)) = (Mock::start(move |r| content.serve(r)).await, store().await);
+    let pull = async |tag: &str, platform: &str| {
+        within(images.pull_for(&mock.image(&format!("app:{tag}")), platform.parse().ok())).await
+    };
+    for tag in ["foreign", "others"] {
+        assert_eq!(pull(tag, "linux/sparc64").await.unwrap().config.architecture, "sparc64", "{tag}");
+    }
+    let said = pull("several", "linux/mips").await.unwrap_err().to_string();
+    assert!(said.contains("and not for linux/mips"), "{said}");
+}
+
 fn platforms(pinned: &Pinned) -> String {
     pinned.platforms.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
 }
