@@ -2,6 +2,8 @@
 //!
 //! `SHOAL_TASKS=2000 cargo test -p shoal-agent --test leaks -- --nocapture` runs as many tasks as an hour of a service
 //! that restarts all the time. Without the variable, it runs a few hundred.
+//!
+//! It is a program of its own, because it counts what its process holds.
 
 #![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
 

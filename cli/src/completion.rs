@@ -35,7 +35,7 @@ fn with_names(command: Command) -> Command {
             "service" | "services" => "service",
             "node" | "nodes" => "node",
             "network" | "networks" | "network_add" | "network_rm" => "network",
-            "container" | "containers" => "container",
+            "container" | "containers" | "volumes_from" => "container",
             "stack" | "stacks" => "stack",
             "image" | "images" => "image",
             _ => return arg,

@@ -14,3 +14,6 @@ pub const SERVICE_MAX_BYTES: usize = 256 << 20;
 
 /// One argument, or one variable as `NAME=VALUE`. With a longer one, execve(2) fails (`MAX_ARG_STRLEN`).
 pub const ARGUMENT_MAX_BYTES: usize = (128 << 10) - 1;
+
+/// One entry of the managers' log, such as a whole stack with its secrets and configs.
+pub const CHANGE_MAX_BYTES: usize = 1 << 20;

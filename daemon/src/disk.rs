@@ -7,6 +7,7 @@ use futures::{
 use prost::bytes::Bytes;
 use shoal_agent::{Disk, created_ms};
 use shoal_common::WorkloadId;
+use shoal_image::layer::decompress;
 use shoal_proto::{
     MAX_MESSAGE_BYTES,
     pb::{
@@ -109,7 +110,7 @@ impl NodeDisk for Service {
         let pb::CopyToContainerRequest { data, container, path, keep_owners, is_one_file } =
             chunks.message().await?.unwrap_or_default();
         let archive = read(data, chunks.map_ok(|chunk| chunk.data));
-        let unpack = move || copy::Unpack { keep_owners, is_one_file }.unpack(archive, path.as_ref());
+        let unpack = move || copy::Unpack { keep_owners, is_one_file }.unpack(decompress(archive)?, path.as_ref());
         self.runtime().among_files(&WorkloadId(container).to_string(), unpack).await.map_err(refused)?;
         Ok(Response::new(pb::CopyToContainerReply {}))
     }

@@ -27,7 +27,7 @@ use tree::Tree;
 const PIECE_BYTES: usize = 256 << 10;
 
 /// Decompresses an archive. Its first bytes tell whether it is gzip, zstd or uncompressed.
-pub(crate) fn decompress<'a>(archive: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+pub fn decompress<'a>(archive: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let mut archive = BufReader::with_capacity(64 << 10, archive);
     let mut magic = [0_u8; 4];
     let mut got = 0;

@@ -162,7 +162,7 @@ impl Images {
         .await
     }
 
-    /// Gives an image a further name, which another image loses.
+    /// Gives an image a further name, which another image loses. No registry has that name, so the image is no longer collected.
     pub async fn tag(&self, image: &str, name: &str) -> Result<(), Error> {
         let (this, image, name) = (self.clone(), image.to_owned(), name.parse::<Reference>()?);
         if name.digest().is_some() {
@@ -172,7 +172,9 @@ impl Images {
             let _writing = lock(&this.0.writing);
             let mut tags = this.tags();
             let mut next = tags.clone();
-            next.set(name.canonical(), tags.resolve(&image).cloned().ok_or(Error::NoSuchImage(image))?);
+            let id = tags.resolve(&image).cloned().ok_or(Error::NoSuchImage(image))?;
+            this.0.provenance.note(id.as_str(), Source::Archive, true)?;
+            next.set(name.canonical(), id);
             next.write(&this.0.dir)?;
             *tags = next;
             Ok(())

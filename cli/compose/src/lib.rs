@@ -20,6 +20,7 @@
 
 mod canonical;
 mod check;
+mod conflicts;
 mod diagnostic;
 mod dotenv;
 mod emit;

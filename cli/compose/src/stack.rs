@@ -4,7 +4,7 @@ use shoal_common::Name;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    Diagnostic, Position, Severity, Spanned,
+    Diagnostic, Position, Severity, Spanned, conflicts,
     diagnostic::Report,
     model::{MountSource, Object, Project},
 };
@@ -82,6 +82,7 @@ impl Project {
             }
         }
         project = Project { services, networks, volumes, secrets, configs, ..project };
+        conflicts::check(&project, &mut report);
         let notes = report.finish();
         match notes.iter().any(|d| d.severity == Severity::Error) {
             true => Err(notes),

@@ -116,22 +116,22 @@ pub fn container(c: &Create) -> Result<ContainerSpec, Usage> {
     Ok(spec)
 }
 
-/// Parses `CONTAINER[:ro|rw]`. Without a mode, each mount keeps its own.
-pub fn volumes_from(text: &str) -> Result<(&str, Option<bool>), Usage> {
+/// Parses `CONTAINER[:ro|rw]`. `rw` makes no mount writable that is not.
+pub fn volumes_from(text: &str) -> Result<(&str, bool), Usage> {
     match text.split_once(':') {
-        None => Ok((text, None)),
-        Some((name, mode @ ("ro" | "rw"))) => Ok((name, Some(mode == "ro"))),
+        None => Ok((text, false)),
+        Some((name, mode @ ("ro" | "rw"))) => Ok((name, mode == "ro")),
         Some(_) => Err(Usage::new(format!("volumes-from: {text:?} is not accepted: CONTAINER[:ro|rw]"))),
     }
 }
 
 /// Adds the volumes and binds of another container, unless the spec has its own at their paths.
-pub fn mount_volumes_of(spec: &mut pb::RunSpec, other: pb::RunSpec, read_only: Option<bool>) {
+pub fn mount_volumes_of(spec: &mut pb::RunSpec, other: pb::RunSpec, read_only: bool) {
     let own = &mut spec.container.get_or_insert_default().mounts;
     for mount in other.container.into_iter().flat_map(|other| other.mounts).filter(|mount| mount.r#type != "tmpfs") {
         if own.iter().all(|own| own.target != mount.target) {
             // An anonymous volume is removed with the container that it was created for.
-            own.push(pb::Mount { anonymous: false, read_only: read_only.unwrap_or(mount.read_only), ..mount });
+            own.push(pb::Mount { anonymous: false, read_only: read_only || mount.read_only, ..mount });
         }
     }
 }

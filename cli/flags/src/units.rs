@@ -145,7 +145,9 @@ pub fn since(s: &str) -> Result<Since, String> {
         return Ok(Since::At { epoch_ms: seconds.saturating_mul(1000) });
     }
     let expected = "expected a duration such as 10m, a time such as 2026-01-31T13:00:00Z, or seconds since 1970";
-    let at = humantime::parse_rfc3339_weak(s).map_err(|_| expected.to_owned())?;
+    let at = humantime::parse_rfc3339_weak(s)
+        .or_else(|_| humantime::parse_rfc3339_weak(&format!("{s} 00:00:00")))
+        .map_err(|_| expected.to_owned())?;
     let since_epoch = at.duration_since(std::time::UNIX_EPOCH).map_err(|_| expected.to_owned())?;
     Ok(Since::At { epoch_ms: u64::try_from(since_epoch.as_millis()).map_err(|_| expected.to_owned())? })
 }

@@ -1,4 +1,4 @@
-//! `inspect --pretty`: an object as indented lines, without what is empty.
+//! `inspect --pretty`: an object as indented lines, without earlier versions and without what is empty.
 
 use data_encoding::BASE64;
 use serde_json::Value;
@@ -10,13 +10,17 @@ const DURATIONS: [&str; 8] =
 
 pub(crate) fn lines(object: &Value) -> Vec<String> {
     let Value::Object(fields) = object else { return field("", object) };
-    let (first, rest): (Vec<_>, Vec<_>) = fields.iter().partition(|(key, _)| matches!(&***key, "ID" | "Id" | "Name"));
-    first.into_iter().chain(rest).flat_map(|(key, value)| field(key, value)).collect()
+    let mut fields: Vec<_> = fields.iter().filter(|(key, _)| !matches!(&***key, "Earlier" | "PreviousSpec")).collect();
+    fields.sort_by_key(|(key, _)| !matches!(&***key, "ID" | "Id" | "Name"));
+    fields.into_iter().flat_map(|(key, value)| field(key, value)).collect()
 }
 
 fn field(key: &str, value: &Value) -> Vec<String> {
     let mut lines = match value {
         Value::Null | Value::Bool(false) => Vec::new(),
+        Value::Number(n) if matches!(key, "MemoryBytes" | "NanoCPUs") && n.as_u64() == Some(0) => Vec::new(),
+        // A mode without settings.
+        Value::Object(settings) if key.starts_with("Global") && settings.is_empty() => return vec![key.to_owned()],
         Value::String(text) if key == "Data" => {
             let content = BASE64.decode(text.as_bytes()).unwrap_or_default();
             return titled(key, String::from_utf8_lossy(&content).lines().map(str::to_owned).collect());
@@ -58,9 +62,22 @@ mod tests {
         let config = serde_json::json!({
             "ID": "c-1",
             "Args": ["a", "b"],
+        "Mode": {"Global": {}},
             "Spec": {"Data": "YT0xCmI9Mgo=", "Delay": 5_000_000_000_u64, "Labels": {}, "TTY": false},
         });
-        let lines = ["ID: c-1", "Args:", "  - a", "  - b", "Spec:", "  Data:", "    a=1", "    b=2", "  Delay: 5s"];
+        let lines = [
+            "ID: c-1",
+            "Args:",
+            "  - a",
+            "  - b",
+            "Mode:",
+            "  Global",
+            "Spec:",
+            "  Data:",
+            "    a=1",
+            "    b=2",
+            "  Delay: 5s",
+        ];
         assert_eq!(super::lines(&config), lines);
     }
 }

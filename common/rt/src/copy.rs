@@ -3,10 +3,7 @@
 use std::{
     fs::{self, File},
     io::{self, Read, Write},
-    os::unix::{
-        ffi::OsStrExt as _,
-        fs::{FileTypeExt as _, OpenOptionsExt as _},
-    },
+    os::unix::{ffi::OsStrExt as _, fs::OpenOptionsExt as _},
     path::Path,
 };
 use tar::{Archive, Builder, Header};
@@ -14,7 +11,8 @@ use tar::{Archive, Builder, Header};
 /// Limits the depth of the walk, too.
 const PATH_MAX_BYTES: usize = 4096;
 
-/// Writes a file or directory under its last name; or the content of a directory, if the path ends with `/.`.
+/// Writes a file or directory under its last name; or the content of a directory, if the path ends with `/.`. Leaves out
+/// sockets, pipes and devices.
 pub fn pack(path: &Path, follow_link: bool, to: impl Write) -> io::Result<()> {
     let is_content = path.as_os_str().as_bytes().ends_with(b"/.");
     let name = path.file_name().filter(|_| !is_content).map_or(Path::new("."), Path::new);
@@ -43,7 +41,7 @@ fn add(archive: &mut Builder<impl Write>, place: &Path, name: &Path) -> io::Resu
         // It has the size of its header, even if it is being written.
         return archive.append_data(&mut header, name, file.chain(io::repeat(0)).take(metadata.len()));
     }
-    if !metadata.file_type().is_socket() {
+    if metadata.is_dir() || metadata.is_symlink() {
         archive.append_path_with_name(place, name).map_err(about(place))?;
     }
     if metadata.is_dir() {
@@ -79,8 +77,10 @@ impl Unpack {
         }
         // What is there stays until its replacement is whole.
         let place = to.canonicalize().or_else(|_| std::path::absolute(to))?;
-        let beside =
-            tempfile::tempdir_in(place.parent().ok_or_else(no_directory)?).map_err(|e| about(to)(e.kind().into()))?;
+        let beside = tempfile::tempdir_in(place.parent().ok_or_else(no_directory)?).map_err(|e| match e.kind() {
+            io::ErrorKind::NotFound => no_directory(),
+            kind => about(to)(kind.into()),
+        })?;
         let (inside, mut first) = (beside.path().join("new"), None);
         fs::create_dir(&inside)?;
         self.entries(&mut archive, &inside, |name| _ = first.get_or_insert_with(|| name.to_owned()))?;
@@ -141,6 +141,8 @@ mod tests {
             let at = |name: &str| root.path().join(name);
             ["dir", "there"].iter().for_each(|dir| fs::create_dir(at(dir)).unwrap());
             [("dir/a", "copied"), ("old", "old")].iter().for_each(|(file, text)| fs::write(at(file), text).unwrap());
+            std::os::unix::net::UnixListener::bind(at("dir/socket")).unwrap();
+            rustix::fs::mkfifoat(rustix::fs::CWD, at("dir/pipe"), rustix::fs::Mode::RUSR).unwrap();
             let mut archive = Vec::new();
             pack(&at(from), false, &mut archive).unwrap();
             let done = Unpack { keep_owners: false, is_one_file: true }.unpack(&archive[..], &at(to));

@@ -9,7 +9,7 @@ use crate::{lines::SendError, types::TypeConfig};
 
 /// Size limit of one log entry. An entry must reach every manager within a second, in addition to the heartbeats, and
 /// each manager keeps it in memory.
-pub const MAX_ENTRY_BYTES: usize = 1 << 20;
+pub const MAX_ENTRY_BYTES: usize = shoal_common::limits::CHANGE_MAX_BYTES;
 
 /// Why there is no answer. `NotInitialised`, `Unread`, `TooLarge` and `AboveLevel` mean that nothing was changed. After
 /// any other error the change may still have been made: retry with the same request id.

@@ -26,6 +26,11 @@ fn files_are_copied_to_and_from_containers_that_run_have_ended_or_never_ran() ->
             shoal cp --node w1 box:/data/site back; shoal cp --node w1 box:/renamed - | tar -xO; cat back/css/a";
         prints(lab, "shoal run -d --node w1 --name box -v data:/data page idle >/dev/null", "")?;
         prints(lab, &copies.replace("$0", "runs"), "runs\nruns\n")?;
+        prints(
+            lab,
+            "tar -cz site | shoal cp --node w1 - box:/tmp; shoal cp --node w1 box:/. - | tar -t | grep -c tmp/site/css/a",
+            "1\n",
+        )?;
         prints(lab, "shoal stop --node w1 box", "box\n")?;
         prints(lab, &copies.replace("$0", "ended"), "ended\nended\n")?;
         prints(
@@ -101,6 +106,9 @@ fn run_shares_cores_namespaces_and_volumes() -> anyhow::Result<()> {
             echo $(cat id) | cmp - printed; shoal exec box touch /data/x; shoal inspect -f '{{.Config.Labels.a}}' box";
         prints(lab, first, "b\n")?;
         prints(lab, "shoal run --rm --volumes-from box:ro page sh -c 'ls /data; touch /data/y || echo no'", "x\nno\n")?;
+        let wider = "shoal create --name reader -v $PWD:/here:ro page idle >/dev/null
+            shoal run --rm --volumes-from reader:rw page touch /here/y || echo no";
+        prints(lab, wider, "no\n")?;
         prints(lab, "shoal exec box ls /data; shoal run --rm --cpuset-cpus 0 page nproc", "x\n1\n")?;
         let weight = "cat /sys/fs/cgroup/cpu/cpu.shares || echo 512";
         prints(lab, &format!("shoal run --rm --cpu-shares 512 -m 8m --memory-swap 8m page sh -c '{weight}'"), "512\n")?;
@@ -179,7 +187,7 @@ fn a_stack_has_the_network_of_its_host_and_aliases_with_dots() -> anyhow::Result
         )?;
 
         // One change of the log has at most 1 MiB.
-        let large = "head -c 400000 /dev/zero >part
+        let large = "head -c 349500 /dev/zero >part
             echo '{services: {a: {image: page}}, configs: {a: {file: part}, b: {file: part}, c: {file: part}}}' >large.yml
             for verb in diff deploy; do shoal stack $verb -c large.yml l 2>&1 | grep -c 'the limit is'; done";
         prints(lab, large, "1\n1\n")

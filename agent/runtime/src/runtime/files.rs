@@ -69,10 +69,14 @@ fn inside(
 }
 
 /// Takes a copy of a running container's mounts, without `/proc`: its links lead to the files of other processes.
+#[allow(clippy::disallowed_methods, reason = "the thread is its own, and ends afterwards")]
 fn enter(pid: i32) -> io::Result<()> {
     setns(File::open(format!("/proc/{pid}/ns/mnt"))?, CloneFlags::CLONE_NEWNS)?;
     rootfs::leave_host_mounts()?;
-    Ok(unmount("/proc", UnmountFlags::DETACH)?)
+    unmount("/proc", UnmountFlags::DETACH)?;
+    // Some of its files cannot be read, which would end a copy of the whole container.
+    let _ = unmount("/sys", UnmountFlags::DETACH);
+    Ok(())
 }
 
 /// Mounts what an ended container has had, except what was in memory.

@@ -196,7 +196,7 @@ pub struct Create {
     #[arg(short, long)]
     pub quiet: bool,
     /// Create the container on this host, by name or id (default: the host of the daemon)
-    #[arg(long, default_value = "")]
+    #[arg(long, default_value = "", hide_default_value = true)]
     pub node: String,
     pub image: String,
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "COMMAND")]

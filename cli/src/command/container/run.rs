@@ -116,6 +116,11 @@ async fn made(client: &Client, a: &Create) -> Result<pb::ContainerReply, Failure
     let exposed = if a.node.is_empty() {
         let image = image(client, a).await?;
         refuse_without_command(a, &image)?;
+        let platforms =
+            image.platform.parse::<Platform>().ok().zip(Platform::new("linux", std::env::consts::ARCH, "").ok());
+        if let Some((own, host)) = platforms.filter(|(own, host)| a.platform.is_none() && !host.runs(own)) {
+            out::note(format!("warning: image {} is built for {own}, and this host is {host}", a.image));
+        }
         image.exposed_ports
     } else {
         Vec::new()

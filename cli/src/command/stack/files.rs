@@ -138,6 +138,13 @@ mod tests {
             ("restart: always\n    runtime: other", false, "f:5:5: "),
             ("command: [echo, '{{ normalize .Name }}']\n    labels: {to: '{{upstreams 80}}'}", false, ""),
             ("container_name: ShopDB", false, ""),
+            ("ports: ['80:80', '80:80/udp', '127.0.0.1:81:80', '127.0.0.2:81:80']", false, ""),
+            ("ports: ['80:80']\n  web: {image: bb, ports: ['80:81']}", false, "f:5:28: port 80/tcp is published twice"),
+            (
+                "networks: [a, b]\nnetworks:\n  a: {ipam: {config: [{subnet: 10.1.0.0/16}]}}\n  b: {ipam: {config: [{subnet: 10.1.2.0/24}]}}",
+                false,
+                "f:7:24: subnet 10.1.2.0/24 overlaps 10.1.0.0/16",
+            ),
         ] {
             let files = files(service, is_strict);
             for failure in [files.checked().err(), files.request(&"shop".parse().unwrap()).err()] {

@@ -1,6 +1,6 @@
 //! Turns a stack into the request that deploys it.
 
-use shoal_common::{Invalid, NodeId, file::FileKind, service::Milestone};
+use shoal_common::{Invalid, NodeId, file::FileKind, limits::CHANGE_MAX_BYTES, service::Milestone};
 use shoal_compose::{self as compose, Diagnostic, Loaded, Network, Position, Severity, Spanned};
 use shoal_flags::{network::options, secret, service::checked, units::KeyValue};
 use shoal_proto::{convert, pb};
@@ -25,6 +25,7 @@ pub(super) fn deployment(
             Err(why) => wrong.push(why),
         }
     }
+    let mut bytes = 0;
     for (kind, files) in [(FileKind::Secret, &project.secrets), (FileKind::Config, &project.configs)] {
         for (name, file) in files.iter().filter(|(_, file)| !file.external) {
             match content(file) {
@@ -32,6 +33,13 @@ pub(super) fn deployment(
                     let driver = file.template_driver.as_ref();
                     if let Some((driver, Err(why))) = driver.map(|driver| (driver, secret::template(&content))) {
                         wrong.push(refused(&driver.at, format!("{name} is no template: {why}"), "change its content"));
+                    }
+                    bytes += content.len();
+                    if bytes > CHANGE_MAX_BYTES && bytes - content.len() <= CHANGE_MAX_BYTES {
+                        let problem = format!(
+                            "with {name}, secrets and configs have {bytes} bytes, and the limit is {CHANGE_MAX_BYTES}"
+                        );
+                        wrong.push(refused(&file.at, problem, "create some beforehand, and call them external"));
                     }
                     request.files.push(pb::StackFile {
                         kind: kind.to_string(),

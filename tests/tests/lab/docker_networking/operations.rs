@@ -122,7 +122,7 @@ fn each_mistake_gives_a_clear_error_and_changes_nothing() -> anyhow::Result<()> 
             ("network disconnect none a", "network none cannot be left"),
             ("network create --subnet 192.0.4.0/24 --aux-address x=192.0.4.1 x", "the gateway's"),
             ("network create --subnet 192.0.4.1/24 x", "error: subnet: "),
-            ("service create --name s --network host page idle", "--network host"),
+            ("service create --name s --network host -p 80 page idle", "no published ports"),
             ("run -d --link nobody:x page idle", "nobody"),
             ("start nobody", "nobody"),
             ("stop nobody", "nobody"),

@@ -1,8 +1,6 @@
 //! The hosts of a lab, without a cluster: their namespaces, cables and power, and that `lab down` removes everything.
 //! Needs root. The hosts run a stand-in for the daemon, which listens and counts signals.
 
-#![allow(clippy::unwrap_used)]
-
 use nix::sys::signal::{SigSet, Signal};
 use serde_json::Value;
 use std::{
@@ -21,7 +19,7 @@ fn stand_in_script() -> String {
     let this = std::env::current_exe().unwrap();
     format!(
         "#!/bin/sh\nwhile [ \"$1\" != --socket ]; do shift; done\n\
-         {SOCKET_VARIABLE}=\"$2\" exec env --block-signal=TERM '{}' --ignored --exact stand_in \"$2\" --nocapture\n",
+         {SOCKET_VARIABLE}=\"$2\" exec env --block-signal=TERM '{}' --ignored --exact lab_hosts::stand_in \"$2\" --nocapture\n",
         this.display()
     )
 }

@@ -1,8 +1,6 @@
 //! `init` and `join` that are killed halfway: repeating the command must create one node in one cluster. Runs real
 //! daemons, each in its own network namespace. Needs root and `ip`.
 
-#![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
-
 use nix::{
     fcntl::{Flock, FlockArg},
     sys::signal::{Signal, kill},

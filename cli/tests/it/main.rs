@@ -1,0 +1,5 @@
+//! Tests that run the program `shoal`. They need root.
+#![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
+
+mod entering;
+mod lab_hosts;
