@@ -8,7 +8,7 @@ use std::{
     task::{Context, Poll},
 };
 use tokio::{io::DuplexStream, sync::mpsc};
-use tokio_stream::wrappers::UnboundedReceiverStream;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, body::Body, codegen::http};
 use tower::{Layer, Service};
 
@@ -59,16 +59,16 @@ where
     }
 }
 
-pub(crate) type Incoming = UnboundedReceiverStream<io::Result<DuplexStream>>;
+pub(crate) type Incoming = ReceiverStream<io::Result<DuplexStream>>;
 
 /// A listener without a socket, and the function that connects to it. Its client has one connection at a time.
 pub(crate) fn in_process() -> (impl FnMut() -> Ready<io::Result<DuplexStream>> + Send + 'static, Incoming) {
-    let (connections, incoming) = mpsc::unbounded_channel();
+    let (connections, incoming) = mpsc::channel(1);
     let dial = move || {
         let (ours, theirs) = tokio::io::duplex(BUFFER_BYTES);
-        ready(connections.send(Ok(theirs)).map(|()| ours).map_err(|_| io::ErrorKind::ConnectionRefused.into()))
+        ready(connections.try_send(Ok(theirs)).map(|()| ours).map_err(|_| io::ErrorKind::ConnectionRefused.into()))
     };
-    (dial, UnboundedReceiverStream::new(incoming))
+    (dial, ReceiverStream::new(incoming))
 }
 
 #[cfg(test)]

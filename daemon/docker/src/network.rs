@@ -228,7 +228,7 @@ fn subnet(s: pb::Subnet) -> Subnet {
         ip_range: s.ip_range,
         auxiliary_addresses: s.aux_addresses,
         addresses: s.addresses,
-        used: s.used.into(),
+        used: s.used,
     }
 }
 

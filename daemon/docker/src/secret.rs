@@ -76,11 +76,8 @@ pub struct StoredVersion {
 
 pub fn inspected(file: &pb::File) -> SecretOrConfig {
     let newest = file.versions.first();
-    let version = |v: &pb::FileVersion| StoredVersion {
-        version: v.number,
-        created_at: time(v.created_ms),
-        size: v.size_bytes.into(),
-    };
+    let version =
+        |v: &pb::FileVersion| StoredVersion { version: v.number, created_at: time(v.created_ms), size: v.size_bytes };
     SecretOrConfig {
         id: file.name.clone(),
         version: Version { index: newest.map_or(0, |newest| newest.number) },
