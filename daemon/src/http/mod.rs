@@ -6,7 +6,9 @@ pub(crate) mod mesos;
 use axum::{
     Router,
     body::{Body, Bytes},
+    extract::Request,
     http::{StatusCode, header::CONTENT_TYPE},
+    middleware::{self, Next},
     response::{IntoResponse as _, Response},
 };
 use futures::{Stream, StreamExt as _};
@@ -26,6 +28,7 @@ use tokio::{
 use tokio_util::net::Listener;
 
 const CONNECTIONS: usize = 256;
+const BODY_MAX_BYTES: usize = 1 << 20;
 const RETRY: Duration = Duration::from_secs(1);
 
 pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> Response {
@@ -79,6 +82,7 @@ pub(crate) async fn serve<L>(what: &'static str, mut listener: L, router: Router
 where
     L: Listener<Io: AsyncRead + AsyncWrite + Send + Unpin + 'static, Addr: fmt::Debug>,
 {
+    let router = router.layer(middleware::from_fn(with_whole_body));
     let connections = Arc::new(Semaphore::new(CONNECTIONS));
     loop {
         // The semaphore is never closed.
@@ -99,5 +103,42 @@ where
                 tracing::debug!(%error, "lost a connection of {what}");
             }
         });
+    }
+}
+
+/// A connection is closed after an answer that has left the body unread. A client that still writes then misses the answer.
+async fn with_whole_body(request: Request, next: Next) -> Response {
+    let (head, body) = request.into_parts();
+    match axum::body::to_bytes(body, BODY_MAX_BYTES).await {
+        Ok(body) => next.run(Request::from_parts(head, body.into())).await,
+        Err(_) => (StatusCode::PAYLOAD_TOO_LARGE, format!("expected a whole body of at most {BODY_MAX_BYTES} bytes"))
+            .into_response(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        net::UnixStream,
+    };
+
+    #[tokio::test]
+    async fn a_client_gets_its_refusal_although_no_handler_reads_the_body() {
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("api.sock");
+        let server = serve("a test", unix(&socket).unwrap(), Router::new().fallback(async || StatusCode::FORBIDDEN));
+        let client = async {
+            let (mut stream, mut answer) = (UnixStream::connect(&socket).await.unwrap(), String::new());
+            let head = format!("POST / HTTP/1.1\r\nConnection: close\r\nContent-Length: {BODY_MAX_BYTES}\r\n\r\n");
+            stream.write_all(&[head.as_bytes(), &vec![0; BODY_MAX_BYTES]].concat()).await.unwrap();
+            stream.read_to_string(&mut answer).await.unwrap();
+            answer
+        };
+        tokio::select! {
+            answer = client => assert!(answer.starts_with("HTTP/1.1 403"), "{answer}"),
+            () = server => panic!("the server has ended"),
+        }
     }
 }
