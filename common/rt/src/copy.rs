@@ -75,6 +75,9 @@ impl Unpack {
         if !self.is_one_file {
             return Err(no_directory());
         }
+        if to.exists() && !to.is_file() {
+            return Err(about(to)(io::Error::other("it is neither a directory nor a regular file")));
+        }
         // What is there stays until its replacement is whole.
         let place = to.canonicalize().or_else(|_| std::path::absolute(to))?;
         let beside = tempfile::tempdir_in(place.parent().ok_or_else(no_directory)?).map_err(|e| match e.kind() {
@@ -130,6 +133,8 @@ mod tests {
             ("dir/a", "there", Some("there/a")),
             ("dir/a", "new/", None),
             ("dir/a", "no/new", None),
+            ("dir/a", "dir/pipe", None),
+            ("dir/a", "dir/socket", None),
             ("dir", "new", Some("new/a")),
             ("dir", "new/", Some("new/a")),
             ("dir", "there", Some("there/dir/a")),

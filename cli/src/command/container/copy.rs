@@ -52,12 +52,14 @@ async fn fetch(client: &Client, of: &pb::Container, path: String, a: &Cp) -> Res
     let (how, to) = (Unpack { keep_owners: a.archive, is_one_file: true }, PathBuf::from(&a.destination));
     let reader = SyncIoBridge::new(reader);
     let unpacked = spawn_blocking(move || how.unpack(reader, &to));
-    let mut next = Some(first);
-    while let Some(data) = next {
-        next = if writer.write_all(&data).await.is_ok() { chunks.try_next().await? } else { None };
+    let mut next = Ok(Some(first));
+    while let Ok(Some(data)) = &next {
+        next = if writer.write_all(data).await.is_ok() { chunks.try_next().await } else { Ok(None) };
     }
     drop(writer);
-    unpacked.await.map_err(io::Error::other)?.map_err(failed)
+    // Also after an error, so that it removes its temporary files.
+    let unpacked = unpacked.await.map_err(io::Error::other)?;
+    next.and(unpacked.map_err(failed))
 }
 
 async fn send(client: &Client, to: &pb::Container, path: String, a: &Cp) -> Result<(), Failure> {
