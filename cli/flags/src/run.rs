@@ -8,6 +8,7 @@ use shoal_common::{
 };
 use shoal_proto::pb;
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use crate::Usage;
 use crate::{
@@ -133,6 +134,20 @@ pub fn mount_volumes_of(spec: &mut pb::RunSpec, other: pb::RunSpec, read_only: b
             // An anonymous volume is removed with the container that it was created for.
             own.push(pb::Mount { anonymous: false, read_only: read_only || mount.read_only, ..mount });
         }
+    }
+}
+
+/// Fails if the other container has data that [`mount_volumes_of`] has not added: a volume that only its image declares
+/// belongs to that container alone. A backup of the path would be empty.
+pub fn refuse_image_volumes(spec: &pb::RunSpec, other: &str, image: &pb::InspectImageReply) -> Result<(), Usage> {
+    let mounts = || spec.container.iter().flat_map(|container| &container.mounts);
+    let is_mounted = |path: &String| mounts().any(|mount| Path::new(&mount.target) == Path::new("/").join(path));
+    match image.volumes.iter().find(|path| !is_mounted(path)) {
+        Some(path) => Err(Usage::new(format!(
+            "volumes-from: the volume at {path} is declared only by the image of {other}, and cannot be shared: copy \
+             it with 'shoal cp {other}:{path} .', or go without it by adding -v {path}"
+        ))),
+        None => Ok(()),
     }
 }
 

@@ -1,11 +1,13 @@
 //! `run` and `create`.
 
 use futures::future::{Either, select};
-use shoal_client::{Client, request_id};
+use shoal_client::{Client, containers::descriptions, request_id};
 use shoal_common::Platform;
 use shoal_flags::{
     args::container::{Create, Run},
-    run::{Asked, mount_volumes_of, refuse_without_command, run as asked, unreached, volumes_from},
+    run::{
+        Asked, mount_volumes_of, refuse_image_volumes, refuse_without_command, run as asked, unreached, volumes_from,
+    },
 };
 use shoal_proto::pb;
 use std::{path::Path, pin::pin, process::ExitCode};
@@ -141,8 +143,10 @@ async fn made(client: &Client, a: &Create) -> Result<pb::ContainerReply, Failure
         let Asked { mut spec, notes } = asked(a, &exposed, rand::random())?;
         for text in &a.volumes_from {
             let (name, read_only) = volumes_from(text)?;
-            let other = of_type(client, name, &a.node, CONTAINER).await?;
-            mount_volumes_of(&mut spec, other.spec.unwrap_or_default(), read_only);
+            let mut other = [of_type(client, name, &a.node, CONTAINER).await?];
+            let image = descriptions(client, &mut other).await.into_values().find_map(|described| described.image);
+            mount_volumes_of(&mut spec, other[0].spec.take().unwrap_or_default(), read_only);
+            refuse_image_volumes(&spec, name, &image.unwrap_or_default())?;
         }
         if attempt == 0 {
             notes.iter().for_each(|note| out::note(format!("warning: {note}")));
