@@ -192,7 +192,7 @@ nomad_cgroups() { find /sys/fs/cgroup -maxdepth 2 -type d \( -name nomad -o -nam
 lab=nomad-$$
 work=$(mktemp -d)
 # Without the caller's variables, which could point a client at another daemon or a proxy.
-in_lab=(env -i "PATH=$PATH" "HOME=$work" "SHOAL_LAB_DIR=$work/labs" CHECKPOINT_DISABLE=1
+in_lab=(env -i "PATH=$PATH" "HOME=$work" "TMPDIR=$work" "SHOAL_LAB_DIR=$work/labs" CHECKPOINT_DISABLE=1
     "$work/shoal" lab --name "$lab")
 
 # The host's processes and mounts end with it.
