@@ -60,12 +60,9 @@ pub(crate) async fn with_suggestion(host: &Path, failure: Failure) -> Failure {
 
 /// A typing error in about every fourth character, or a service without the name of its stack.
 fn similar<'a>(typed: &str, names: &'a [String]) -> Option<&'a String> {
-    let distance =
-        |name: &str| if name.ends_with(&format!("_{typed}")) { 1 } else { strsim::osa_distance(typed, name) };
-    let near = names
-        .iter()
-        .filter(|name| (1..=(typed.len() + 1) / 4).contains(&distance(name)) || name.ends_with(&format!("_{typed}")));
-    near.min_by_key(|name| distance(name))
+    let distance = |name: &&String| strsim::osa_distance(typed, name);
+    let near = names.iter().filter(|name| (1..=(typed.len() + 1) / 4).contains(&distance(name)));
+    names.iter().find(|name| name.ends_with(&format!("_{typed}"))).or_else(|| near.min_by_key(distance))
 }
 
 #[cfg(test)]

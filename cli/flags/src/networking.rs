@@ -9,10 +9,7 @@ use shoal_proto::{convert::run_spec, pb};
 
 use crate::Usage;
 use crate::{
-    args::{
-        container::{Connect, Networking},
-        pod,
-    },
+    args::{container::Networking, network::Connect, pod},
     map, name, ports,
 };
 

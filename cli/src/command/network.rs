@@ -11,8 +11,8 @@ use shoal_docker::{
 };
 use shoal_flags::{
     args::{
-        container::{Connect, Disconnect, On},
-        network::{Ls, Network, Prune},
+        container::On,
+        network::{Connect, Disconnect, Ls, Network, Prune},
     },
     units::KeyValue,
 };

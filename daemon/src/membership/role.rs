@@ -32,7 +32,7 @@ const END_LIMIT: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     /// Become a manager: open the Raft log.
-    ManagerHandle,
+    Seat,
     /// Stop being a manager, and remove the log.
     Unseat,
     Renew,
@@ -47,7 +47,7 @@ fn next(wanted: Option<Role>, certified: Role, seated: bool, faulty: bool, old: 
         (_, true) if removed => Step::Unseat,
         _ if removed => Step::Rest,
         (Role::Manager, false) if faulty && wanted == Some(Role::Worker) => Step::Renew,
-        (Role::Manager, false) => Step::ManagerHandle,
+        (Role::Manager, false) => Step::Seat,
         (Role::Worker, true) => Step::Unseat,
         _ if old || wanted.is_some_and(|w| w != certified) => Step::Renew,
         _ => Step::Rest,
@@ -94,10 +94,10 @@ impl Keeper {
             let seated = leading.is_some() || left;
             let removed = self.agent.status().removed;
             let step = next(wanted, identity.role, seated, faulty, is_old(&identity, clock::now()), removed);
-            self.handle.set_opening(matches!(step, Step::ManagerHandle));
+            self.handle.set_opening(matches!(step, Step::Seat));
             let done = match step {
                 Step::Rest => Ok(()),
-                Step::ManagerHandle => match self.open_unlocked().await {
+                Step::Seat => match self.open_unlocked().await {
                     Ok(manager) => {
                         self.handle.set_fault(None);
                         leading = Some(self.sit(manager, &lost));
@@ -120,7 +120,7 @@ impl Keeper {
                     continue;
                 }
                 // `fault` has logged the error.
-                (Step::ManagerHandle, Err(_)) => backoff.delay(),
+                (Step::Seat, Err(_)) => backoff.delay(),
                 (_, Err(error)) => {
                     tracing::warn!(error = format!("{error:#}"), ?step, "cannot change this host's role yet");
                     backoff.delay()
@@ -372,12 +372,12 @@ mod tests {
             (Some(Manager), Manager, true, false, Step::Rest),
             // Promoted: first the certificate, then the log.
             (Some(Manager), Worker, false, false, Step::Renew),
-            (Some(Manager), Manager, false, false, Step::ManagerHandle),
+            (Some(Manager), Manager, false, false, Step::Seat),
             // Demoted: it stays a manager until it has a worker's certificate.
             (Some(Worker), Manager, true, false, Step::Renew),
             (Some(Worker), Worker, true, false, Step::Unseat),
             // A restarted manager that has heard nothing yet.
-            (None, Manager, false, false, Step::ManagerHandle),
+            (None, Manager, false, false, Step::Seat),
             (None, Worker, false, true, Step::Renew),
             (Some(Manager), Manager, true, true, Step::Renew),
         ] {
@@ -388,7 +388,7 @@ mod tests {
             );
         }
         // It cannot open its log. It retries until it is demoted, and then gets a worker's certificate.
-        assert_eq!(next(Some(Manager), Manager, false, true, true, false), Step::ManagerHandle);
+        assert_eq!(next(Some(Manager), Manager, false, true, true, false), Step::Seat);
         assert_eq!(next(Some(Worker), Manager, false, true, false, false), Step::Renew);
     }
 }

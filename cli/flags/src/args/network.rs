@@ -2,13 +2,11 @@
 
 use clap::{Args, Subcommand};
 use ipnet::IpNet;
-use std::net::IpAddr;
+use shoal_common::Name;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::{
-    Format, Rows,
-    container::{Connect, Disconnect, On},
-};
-use crate::units::{KeyValue, ip, key_value, subnet};
+use super::{Format, Rows, container::On};
+use crate::units::{KeyValue, ip, ip4, ip6, key_value, subnet};
 
 #[derive(Debug, Subcommand)]
 pub enum Network {
@@ -132,4 +130,44 @@ pub struct Rm {
     /// Names or ids
     #[arg(required = true, value_name = "NETWORK")]
     pub networks: Vec<String>,
+}
+
+/// `network connect`.
+#[derive(Debug, Args)]
+pub struct Connect {
+    /// IPv4 address on this network
+    #[arg(long, value_parser = ip4)]
+    pub ip: Option<Ipv4Addr>,
+    /// IPv6 address on this network
+    #[arg(long, value_parser = ip6)]
+    pub ip6: Option<Ipv6Addr>,
+    /// MAC address on this network
+    #[arg(long)]
+    pub mac_address: Option<shoal_common::MacAddr>,
+    /// Additional name on this network; repeatable
+    #[arg(long)]
+    pub alias: Vec<Name>,
+    /// The container's default route uses its network with the highest priority
+    #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
+    pub gw_priority: i32,
+    /// CONTAINER[:ALIAS]: a name for CONTAINER that only this container can resolve; CONTAINER need not exist yet;
+    /// repeatable
+    #[arg(long)]
+    pub link: Vec<String>,
+    #[command(flatten)]
+    pub on: On,
+    pub network: String,
+    pub container: String,
+}
+
+/// `network disconnect`.
+#[derive(Debug, Args)]
+pub struct Disconnect {
+    /// Accepted for compatibility with Docker; has no effect
+    #[arg(short, long)]
+    pub force: bool,
+    #[command(flatten)]
+    pub on: On,
+    pub network: String,
+    pub container: String,
 }
