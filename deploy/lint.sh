@@ -22,7 +22,7 @@ step clippy cargo clippy --locked "${packages[@]}" --all-targets --quiet -- -D w
 step docs env RUSTDOCFLAGS=-Dwarnings cargo doc --locked "${packages[@]}" --no-deps --document-private-items --quiet
 step examples cargo test --locked "${packages[@]}" --no-fail-fast --doc --quiet
 # The workspace's build does not include the simulation, so it is checked separately.
-[ $# -gt 0 ] || step simulation deploy/simulate.sh --check
+[ $# -gt 0 ] || step simulation tests/scripts/simulate.sh --check
 
 echo "lint: $([ ${#failed[@]} -eq 0 ] && echo "all steps ok" || echo "failed steps: ${failed[*]}")"
 [ ${#failed[@]} -eq 0 ]

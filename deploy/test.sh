@@ -33,8 +33,8 @@ fetch() {
     have vagrant || install_packages vagrant
     [ $# -eq 0 ] || return 0
     # If one of these fails, the step that needs it tries again.
-    [ "$(uname -m)" != x86_64 ] || (repo=$PWD work=$fetching && . deploy/vm/machine.sh && kernel)
-    ! have micromamba || deploy/newer.sh --fetch
+    [ "$(uname -m)" != x86_64 ] || (repo=$PWD work=$fetching && . tests/scripts/vm/machine.sh && kernel)
+    ! have micromamba || tests/scripts/newer.sh --fetch
     ! have micromamba || deploy/audit.sh --fetch
     return 0
 }
@@ -92,7 +92,7 @@ left() {
 }
 
 newer() {
-    deploy/newer.sh 2>&1 | tee -a "$output"
+    tests/scripts/newer.sh 2>&1 | tee -a "$output"
 }
 
 # Adds up the numbers before a word in the runners' summary lines. (nextest also prints the output of a failed test,
@@ -106,7 +106,7 @@ fetch "$@" </dev/null >"$fetching/log" 2>&1 &
 fetcher=$!
 
 # The program to which a test upgrades a cluster. It comes first, because both builds write target/debug/shoal.
-[ $# -gt 0 ] || step next deploy/upgrade.sh --build
+[ $# -gt 0 ] || step next tests/scripts/upgrade.sh --build
 # All steps select the same packages, so that each dependency is compiled only once. `--tests` beside `--bins` gives both
 # the same features. The lab tests run the `shoal` binary that `--bins` leaves in the target directory.
 step build cargo build --locked "${packages[@]}" --bins --tests --examples --quiet
@@ -124,7 +124,7 @@ else
 fi
 # Three virtual machines.
 [ $build_status -ne 0 ] || [ $# -gt 0 ] || [ "$(uname -m)" != x86_64 ] ||
-    step machines deploy/vm/cluster.sh --short target/debug/shoal
+    step machines tests/scripts/vm/cluster.sh --short target/debug/shoal
 if ! have micromamba; then
     echo "== newer, audit: SKIPPED, because micromamba is not installed"
 elif [ $# -eq 0 ]; then

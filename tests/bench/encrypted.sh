@@ -1,5 +1,5 @@
 # TCP between two lab hosts: over a plain overlay, an encrypted one, and a WireGuard link as `wg` sets it up.
-# If the kernel has no WireGuard, that link is wireguard-go's. `deploy/bench.sh encrypted` runs this.
+# If the kernel has no WireGuard, that link is wireguard-go's. `tests/scripts/bench.sh encrypted` runs this.
 set -eu
 export PATH=/files:$PATH
 rounds=13

@@ -1,6 +1,6 @@
 //! How Shoal's managers scale: real managers of a lab, and up to 10,000 simulated hosts in this process.
 //!
-//! `deploy/bench.sh ROW[=SIZE,…]…` builds and runs this; without a row it lists them. A simulated host behaves like an
+//! `tests/scripts/bench.sh ROW[=SIZE,…]…` builds and runs this; without a row it lists them. A simulated host behaves like an
 //! agent towards the managers: gRPC and mutual TLS, from its own address ([`hosts`]). It has no kernel, containers or
 //! disk, so all figures are about the managers only. It reports a task as running as soon as it is assigned. The rows
 //! `replicas`, `traffic`, `names` and `guests` use real containers or namespaces, on the hosts of a lab.

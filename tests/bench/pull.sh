@@ -1,5 +1,5 @@
 # Pulls and unpacks an image of 12 layers and 200 MB, in turns with containerd, from a docker-registry whose every answer
-# comes 50 ms late. Then shows the daemon's peak memory for a small and a large layer. `deploy/bench.sh pull` runs this.
+# comes 50 ms late. Then shows the daemon's peak memory for a small and a large layer. `tests/scripts/bench.sh pull` runs this.
 #
 # Everything runs in a network namespace of its own, with the `shoal` in PATH. TMPDIR should be on a disk.
 set -eu

@@ -1,4 +1,4 @@
-//! Prints a table of real faults: `faults MINUTES [ROW…]`. Run it with `deploy/faults.sh`.
+//! Prints a table of real faults: `faults MINUTES [ROW…]`. Run it with `tests/scripts/faults.sh`.
 #![allow(clippy::print_stdout, reason = "it prints a table")]
 
 use std::{

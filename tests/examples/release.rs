@@ -1,4 +1,4 @@
-//! Records what a release has promised: `release PROGRAM SOURCES DIR`. Run it with `deploy/release.sh`.
+//! Records what a release has promised: `release PROGRAM SOURCES DIR`. Run it with `tests/scripts/release.sh`.
 
 use std::path::{PathBuf, absolute};
 

@@ -1,5 +1,5 @@
 //! Upgrades a lab from one build of Shoal to another: `upgrade OLD_PROGRAM NEW_PROGRAM`. Run it with
-//! `deploy/upgrade.sh`.
+//! `tests/scripts/upgrade.sh`.
 #![allow(clippy::print_stdout, reason = "it prints a report")]
 
 use std::{path::PathBuf, process::ExitCode};

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The compiler of deploy/fuzz.sh for the crates of this workspace: `rustc.sh RUSTC ARGUMENT…`.
+# The compiler of tests/scripts/fuzz.sh for the crates of this workspace: `rustc.sh RUSTC ARGUMENT…`.
 # It adds libFuzzer's counters to the crates that parse. Each further counter would slow down each input.
 flags=()
 case ${CARGO_CRATE_NAME:-} in

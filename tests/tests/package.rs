@@ -1,5 +1,5 @@
 //! Installs, upgrades and removes the Debian package and the rpm in a copy of this machine's root. No systemd runs in
-//! it; `deploy/package-test.sh` shows the rest in a virtual machine.
+//! it; `tests/scripts/package-test.sh` shows the rest in a virtual machine.
 
 #![allow(clippy::disallowed_methods, reason = "a test runs programs")]
 

@@ -12,7 +12,7 @@ fn vlans_bonds_teams_sctp_nfs_and_cgroups_v2_serve_under_debians_kernel() -> any
     let files = tempfile::tempdir().context("make a directory for the test's files")?;
     let page = files.path().join("page.tar");
     image::write(&page)?;
-    let mut script = Command::new(tests.join("../deploy/vm.sh"));
+    let mut script = Command::new(tests.join("scripts/vm.sh"));
     script.arg(tests.join("tests/vm/kernel.sh")).args([&built()?, &page, &tests.join("tests/vm/sctp.pl")]);
     script.env("VM_PACKAGES", "nfs-kernel-server libwrap0");
     let ended = script.output().with_context(|| format!("run {}", script.get_program().display()))?;

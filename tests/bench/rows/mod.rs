@@ -117,7 +117,7 @@ pub(crate) const ROWS: &[Row] = &[
 const REST: Duration = Duration::from_secs(3);
 
 pub(crate) fn list() {
-    println!("usage: deploy/bench.sh ROW[=SIZE,…]… [--peer etcd|swarm]\n");
+    println!("usage: tests/scripts/bench.sh ROW[=SIZE,…]… [--peer etcd|swarm]\n");
     for row in ROWS {
         println!("{:<10} {}\n{:<10} sizes: {}", row.name, row.what, "", row.sizes);
     }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 #[cfg(not(fuzzing))]
 pub(crate) fn run(_: &Path, _: &[Vec<u8>], _: &mut dyn FnMut(&[u8])) {
-    panic!("SHOAL_FUZZ_DIR is set, but this build has no libFuzzer: run deploy/fuzz.sh");
+    panic!("SHOAL_FUZZ_DIR is set, but this build has no libFuzzer: run tests/scripts/fuzz.sh");
 }
 
 /// Runs libFuzzer with the flags in `SHOAL_FUZZ_FLAGS`. It keeps its inputs in `directory`, and ends the process.

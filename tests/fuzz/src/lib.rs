@@ -4,7 +4,7 @@
 //! |---|---|
 //! | by default | the seeds, then random changes of them, which are the same in each run |
 //! | `SHOAL_FUZZ_INPUT=FILE` | that file |
-//! | under `deploy/fuzz.sh` | what libFuzzer derives from those of the first row |
+//! | under `tests/scripts/fuzz.sh` | what libFuzzer derives from those of the first row |
 
 #[allow(unexpected_cfgs, reason = "tests/fuzz/rustc.sh sets `fuzzing`")]
 mod guided;

@@ -1,6 +1,6 @@
 //! What a release has promised: its API and its commands ([`surface`]), and a cluster that it has stored ([`cluster`]).
 //!
-//! `deploy/release.sh` records both with the release's own program, in `tests/testdata/releases/COMMIT`. Those files
+//! `tests/scripts/release.sh` records both with the release's own program, in `tests/testdata/releases/COMMIT`. Those files
 //! never change. `tests/tests/upgrade` compares this build with them.
 
 pub mod cluster;

@@ -72,11 +72,11 @@ fn list(lab: &Lab, host: &str, network: &str, plugins: &[Value]) -> anyhow::Resu
     fs::write(&file, list.to_string()).with_context(|| format!("write {}", file.display()))
 }
 
-/// A program that Debian 12 does not have, or not in this version. `deploy/newer.sh` installs them.
+/// A program that Debian 12 does not have, or not in this version. `tests/scripts/newer.sh` installs them.
 pub fn newer(program: &str) -> anyhow::Result<PathBuf> {
     let target = built()?.parent().and_then(Path::parent).context("the directory of the build")?.join("newer");
     let found = ["bin", "lib/podman"].map(|dir| target.join(dir).join(program)).into_iter().find(|path| path.exists());
-    found.with_context(|| format!("{program} is not in {}: run deploy/newer.sh", target.display()))
+    found.with_context(|| format!("{program} is not in {}: run tests/scripts/newer.sh", target.display()))
 }
 
 fn socket(lab: &Lab, host: &str) -> anyhow::Result<PathBuf> {

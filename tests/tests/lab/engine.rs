@@ -215,7 +215,7 @@ fn the_calls_that_traefik_and_portainer_make_in_their_sources_are_answered() -> 
 const LOADER: &str = "/lib64/ld-linux-x86-64.so.2:/lib64/ld-linux-x86-64.so.2:ro";
 
 #[test]
-#[ignore = "needs Traefik: deploy/newer.sh"]
+#[ignore = "needs Traefik: tests/scripts/newer.sh"]
 fn traefik_finds_services_by_their_labels() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 1 }, |lab| {
         prepare(lab)?;

@@ -1,5 +1,5 @@
 //! A rolling upgrade to a build that knows one more feature level, with one more command and one more field in the
-//! assignments, and the way back. `deploy/upgrade.sh` does the same with any two programs.
+//! assignments, and the way back. `tests/scripts/upgrade.sh` does the same with any two programs.
 
 mod releases;
 
@@ -15,7 +15,7 @@ const SEEN_WITHIN: Duration = Duration::from_secs(20);
 fn a_cluster_is_upgraded_under_load_and_back_until_its_level_rises() -> anyhow::Result<()> {
     let old = built()?;
     let new = old.with_file_name("shoal-next");
-    ensure!(new.is_file(), "there is no {}: deploy/upgrade.sh --build creates it", new.display());
+    ensure!(new.is_file(), "there is no {}: tests/scripts/upgrade.sh --build creates it", new.display());
     let upgrade = Upgrade::begin(&old, &new)?;
     let lab = &upgrade.stage.lab;
     // Only the new version has the command behind this label.

@@ -1,4 +1,4 @@
-# Installs, upgrades, removes and purges the package on a Debian with systemd; deploy/package-test.sh runs it. /files
+# Installs, upgrades, removes and purges the package on a Debian with systemd; tests/scripts/package-test.sh runs it. /files
 # has the directory deploy, and the package, a deb or an rpm, in the directories old (version 1.0) and new (1.1).
 set -eu
 trap '[ $? = 0 ] || { echo "FAIL  the next step; the end of the log:"; journalctl -u shoal -n 30 --no-pager; }' EXIT

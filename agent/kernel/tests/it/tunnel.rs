@@ -139,7 +139,7 @@ async fn more_peers_than_fit_into_a_message_are_added_and_removed() {
 #[allow(clippy::disallowed_methods, reason = "a test runs programs")]
 fn debians_kernel_has_wireguard_and_passes_too() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut machine = Command::new(here.join("../../deploy/vm.sh"));
+    let mut machine = Command::new(here.join("../../tests/scripts/vm.sh"));
     machine.arg(here.join("tests/vm/tunnel.sh")).arg(std::env::current_exe().unwrap()).arg(Host::program());
     let ended = machine.output().unwrap();
     let said = String::from_utf8_lossy(&ended.stdout) + String::from_utf8_lossy(&ended.stderr);

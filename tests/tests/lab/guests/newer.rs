@@ -1,4 +1,4 @@
-//! Programs that Debian 12 does not have: `deploy/newer.sh` installs them, and runs these tests.
+//! Programs that Debian 12 does not have: `tests/scripts/newer.sh` installs them, and runs these tests.
 
 use anyhow::{Context as _, ensure};
 use shoal_tests::{
@@ -27,7 +27,7 @@ fn seen_by_far(lab: &Lab, place: &str) -> anyhow::Result<String> {
 }
 
 #[test]
-#[ignore = "needs Podman 5: deploy/newer.sh"]
+#[ignore = "needs Podman 5: tests/scripts/newer.sh"]
 fn containers_of_podman_5_and_of_shoal_reach_each_other() -> anyhow::Result<()> {
     story(SHAPE, |lab| {
         blue(lab)?;
@@ -57,7 +57,7 @@ fn containers_of_podman_5_and_of_shoal_reach_each_other() -> anyhow::Result<()> 
 }
 
 #[test]
-#[ignore = "needs a kubelet: deploy/newer.sh"]
+#[ignore = "needs a kubelet: tests/scripts/newer.sh"]
 fn pods_of_a_kubelet_and_containers_of_shoal_reach_each_other() -> anyhow::Result<()> {
     story(SHAPE, |lab| {
         blue(lab)?;
@@ -81,7 +81,7 @@ fn pods_of_a_kubelet_and_containers_of_shoal_reach_each_other() -> anyhow::Resul
 }
 
 #[test]
-#[ignore = "needs CoreDNS: deploy/newer.sh"]
+#[ignore = "needs CoreDNS: tests/scripts/newer.sh"]
 fn coredns_finds_shoals_names() -> anyhow::Result<()> {
     story(SHAPE, |lab| {
         fs::write(lab.dir("m1")?.join("daemon.toml"), "dns-listen = \"172.31.0.11:53\"\n")?;
@@ -106,7 +106,7 @@ fn coredns_finds_shoals_names() -> anyhow::Result<()> {
 
 /// `cnitool` uses the library that runtimes use.
 #[test]
-#[ignore = "needs cnitool: deploy/newer.sh"]
+#[ignore = "needs cnitool: tests/scripts/newer.sh"]
 fn cnis_own_tool_adds_checks_and_deletes() -> anyhow::Result<()> {
     story(SHAPE, |lab| {
         blue(lab)?;

@@ -2,7 +2,7 @@
 # release.sh --build COMMIT   builds the program of a commit, and prints its path
 # release.sh COMMIT           records what that release has promised in tests/testdata/releases/COMMIT, for the tests
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . deploy/deps.sh
 if [ $# -ne 1 ] && { [ $# -ne 2 ] || [ "$1" != --build ]; }; then
     echo "usage: release.sh [--build] COMMIT" >&2

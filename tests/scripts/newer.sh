@@ -2,7 +2,7 @@
 # Tries Shoal with programs that Debian 12 does not have: Podman 5, Kubernetes' kubelet, CoreDNS, and Traefik. They come
 # from conda-forge, into target/newer. Needs micromamba and root. With --fetch, it only downloads them.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . deploy/deps.sh
 deps
 

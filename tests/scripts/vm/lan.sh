@@ -1,4 +1,4 @@
-# A network of virtual machines that run Shoal: `. deploy/vm/lan.sh ARGUMENT…`. This restarts the calling script with
+# A network of virtual machines that run Shoal: `. tests/scripts/vm/lan.sh ARGUMENT…`. This restarts the calling script with
 # the ARGUMENTs in namespaces of its own. The machines, their network and their disks live there, so nothing is left when
 # the script ends, however it ends. The caller sets `repo`, and `shoal`, the path of the program. If it sets `systemd`,
 # the machines have a whole Debian, on which install.sh installs the package; with `systemd=bare`, the caller runs it.
@@ -11,12 +11,12 @@ if [ "$(basename "$shoal")" != shoal ] || [ ! -x "$shoal" ]; then
     exit 2
 fi
 work=$repo/target/vm/work
-. "$repo/deploy/vm/machine.sh"
+. "$repo/tests/scripts/vm/machine.sh"
 . "$repo/deploy/checks.sh"
 systemd=${systemd:-}
 files_drive=()
 if [ -n "$systemd" ]; then
-    . "$repo/deploy/vm/systemd.sh"
+    . "$repo/tests/scripts/vm/systemd.sh"
     # host.sh sets up the network card.
     append="$append net.ifnames=0 systemd.mask=systemd-networkd-wait-online.service"
     # Without networkd, the kernel itself takes routes from router advertisements, as with ifupdown.
@@ -137,7 +137,7 @@ done
 demo_image "$work/demo.tar"
 if [ -n "$systemd" ]; then
     COMPRESSION=none PACKAGE_DIR=$work/package "$repo/deploy/package.sh" "$shoal" >/dev/null || exit 1
-    files_disk "$repo/deploy/vm/host.sh" "$work/package" "$work/demo.tar"
+    files_disk "$repo/tests/scripts/vm/host.sh" "$work/package" "$work/demo.tar"
 else
-    system "$repo/deploy/vm/host.sh" "$shoal" "$work/demo.tar"
+    system "$repo/tests/scripts/vm/host.sh" "$shoal" "$work/demo.tar"
 fi

@@ -4,7 +4,7 @@
 # NAME is a part of the tests' names. The outputs of failed tries stay in target/repeat.
 # FILE=upgrade takes the tests of tests/tests/upgrade instead, after `upgrade.sh --build`.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 tries=${1:-}
 if ! [[ $tries =~ ^[1-9][0-9]*$ ]] || [ $# -lt 2 ]; then
     echo "usage: repeat.sh TRIES NAME…" >&2

@@ -4,7 +4,7 @@
 # time. The exit status is 0 if no acknowledged write was lost and nothing was assigned twice.
 # The managers' disks are ext4 in image files. EXT4_IOC_SHUTDOWN cuts their power.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . deploy/deps.sh
 if [ "$(id -u)" -ne 0 ]; then
     echo "faults: run as root: it mounts file systems and stops processes" >&2

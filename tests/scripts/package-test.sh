@@ -4,10 +4,10 @@
 # PROGRAM is a build of shoal; default: builds one. --rpm tests the rpm, on Debian too. SUITE=trixie takes Debian 13
 # instead of 12.
 set -euo pipefail
-repo=$(cd "$(dirname "$0")/.." && pwd)
+repo=$(cd "$(dirname "$0")/../.." && pwd)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 export COMPRESSION=none
 PACKAGE_DIR=$work/old VERSION=1.0 "$repo/deploy/package.sh" "$@"
 PACKAGE_DIR=$work/new VERSION=1.1 "$repo/deploy/package.sh" "$@"
-"$repo/deploy/debian.sh" "$repo/tests/tests/vm/package.sh" "$repo/deploy" "$work/old" "$work/new"
+"$repo/tests/scripts/debian.sh" "$repo/tests/tests/vm/package.sh" "$repo/deploy" "$work/old" "$work/new"

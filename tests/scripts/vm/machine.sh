@@ -1,4 +1,4 @@
-# Virtual machines with Debian's own kernel: `. deploy/vm/machine.sh`. The root file system has busybox and some programs
+# Virtual machines with Debian's own kernel: `. tests/scripts/vm/machine.sh`. The root file system has busybox and some programs
 # of this machine; what a machine writes to it is lost when it is off. The machines are emulated, so they need no
 # /dev/kvm. apt downloads the kernel once, into VM_CACHE (default target/vm). The caller sets `repo`, and `work`, a
 # directory for files that it removes.

@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # Measures figures on this machine, which should have nothing else to do. Compare ratios, not absolute values.
 #
-#   deploy/bench.sh                                    the figures of docs/performance.md, then every row below
-#   deploy/bench.sh ROW[=SIZE,…]… [--peer etcd|swarm]  rows of tests/bench: how the managers scale, with simulated hosts
-#   deploy/bench.sh encrypted [--vm]                   an encrypted overlay beside WireGuard; --vm: under Debian's kernel
-#   deploy/bench.sh pull                               pull and unpack of an image beside containerd, and the peak memory
-#   deploy/bench.sh list                               which rows there are
+#   tests/scripts/bench.sh                                    the figures of docs/performance.md, then every row below
+#   tests/scripts/bench.sh ROW[=SIZE,…]… [--peer etcd|swarm]  rows of tests/bench: how the managers scale, with simulated hosts
+#   tests/scripts/bench.sh encrypted [--vm]                   an encrypted overlay beside WireGuard; --vm: under Debian's kernel
+#   tests/scripts/bench.sh pull                               pull and unpack of an image beside containerd, and the peak memory
+#   tests/scripts/bench.sh list                               which rows there are
 #
-# For example: deploy/bench.sh overlay=100,200,400,800 writes --peer etcd
+# For example: tests/scripts/bench.sh overlay=100,200,400,800 writes --peer etcd
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . deploy/deps.sh
 if [ "$(id -u)" -ne 0 ]; then
     echo "bench: run as root" >&2
@@ -24,7 +24,7 @@ fi
 if [ "${1:-}" = encrypted ]; then
     have iperf3 || install_packages iperf3
     [ "${2:-}" != --vm ] || VM_PACKAGES=wireguard-tools VM_MINUTES=15 \
-        exec deploy/vm.sh tests/bench/encrypted.sh target/release/shoal "$(command -v iperf3)" "$(command -v tc)"
+        exec tests/scripts/vm.sh tests/bench/encrypted.sh target/release/shoal "$(command -v iperf3)" "$(command -v tc)"
     have wg && have wireguard-go || install_packages wireguard-tools wireguard-go
     PATH=$PWD/target/release:$PATH exec sh tests/bench/encrypted.sh
 fi
@@ -55,6 +55,6 @@ cargo bench --locked --quiet -p shoal-agent --bench change
 echo
 cargo bench --locked --quiet -p shoal-tests --bench host
 echo
-deploy/failover.sh 30
+tests/scripts/failover.sh 30
 echo
 target/release/shoal-bench "${rows[@]}"

@@ -3,10 +3,10 @@
 # three managers and two workers. The time runs from `kill -9` until a command on another manager, started at once, has
 # written. Also counts the agents' sessions with other managers that broke.
 #
-#   deploy/failover.sh [ROUNDS] [PROGRAM]
+#   tests/scripts/failover.sh [ROUNDS] [PROGRAM]
 set -euo pipefail
 rounds=${1:-30}
-shoal=$(realpath "${2:-$(dirname "$0")/../target/release/shoal}")
+shoal=$(realpath "${2:-$(dirname "$0")/../../target/release/shoal}")
 lab=failover$$
 hosts=/var/lib/shoal-lab/$lab/hosts
 at() { "$shoal" lab --name "$lab" exec "$1" -- "$shoal" "${@:2}"; }

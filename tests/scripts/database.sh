@@ -2,14 +2,14 @@
 # PostgreSQL keeps 10,000 rows through all that can happen to its volume: database.sh [PROGRAM]. It runs in a lab of three
 # managers and two workers. After each step it has to run on the expected host, with the same rows.
 set -euo pipefail
-repo=$(realpath "$(dirname "$0")/..")
+repo=$(realpath "$(dirname "$0")/../..")
 shoal=$(realpath "${1:-$repo/target/debug/shoal}")
 if [ "$(id -u)" -ne 0 ]; then
     echo "database: run as root" >&2
     exit 1
 fi
 . "$repo/deploy/deps.sh"
-. "$repo/deploy/vm/registry.sh"
+. "$repo/tests/scripts/vm/registry.sh"
 deps lab test
 have psql || install_packages postgresql-client
 build_images

@@ -3,7 +3,7 @@
 # By default, all targets run for 10 minutes each. The target `layer` needs root. JOBS sets how many run at once.
 # Inputs and logs stay in target/fuzz/TARGET, and the next run continues from them. The exit status is 0 if all passed.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . deploy/deps.sh
 deps build fuzz
 

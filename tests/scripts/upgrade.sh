@@ -7,7 +7,7 @@
 # upgrade.sh --build: builds only the program to which the tests upgrade (target/debug/shoal-next). It is this version with
 # one more feature level, command and field.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . deploy/deps.sh
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")/debug
 
@@ -29,6 +29,6 @@ if [ "$(id -u)" -ne 0 ]; then
 fi
 deps
 old=${1:-ba15643}
-[ -f "$old" ] || old=$(deploy/release.sh --build "$old")
+[ -f "$old" ] || old=$(tests/scripts/release.sh --build "$old")
 cargo build --locked --quiet --workspace --bin shoal --example upgrade
 exec "$target/examples/upgrade" "$old" "${2:-$target/shoal}"

@@ -1,8 +1,8 @@
-# Images of real applications, and Debian's registry to serve them: `. deploy/vm/registry.sh`, after deps.sh. The caller
-# sets `repo`. Podman builds the images from deploy/vm/images once, into VM_CACHE, on a base that mmdebstrap makes.
+# Images of real applications, and Debian's registry to serve them: `. tests/scripts/vm/registry.sh`, after deps.sh. The caller
+# sets `repo`. Podman builds the images from tests/scripts/vm/images once, into VM_CACHE, on a base that mmdebstrap makes.
 
 applications="postgres redis nginx"
-images=${VM_CACHE:-$repo/target/vm}/images-$(cat "$repo"/deploy/vm/images/* | cksum | cut -d' ' -f1)
+images=${VM_CACHE:-$repo/target/vm}/images-$(cat "$repo"/tests/scripts/vm/images/* | cksum | cut -d' ' -f1)
 
 # Needs Debian's packages, so call it outside of the machines' network.
 build_images() (
@@ -21,7 +21,7 @@ build_images() (
         --change 'ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin' "$new/debian.tar" localhost/debian >/dev/null
     for name in $applications; do
         "${podman[@]}" build --quiet --layers --pull-never --format docker --isolation chroot --tag "localhost/$name" \
-            --file "$repo/deploy/vm/images/$name.Containerfile" "$repo/deploy/vm/images" >/dev/null
+            --file "$repo/tests/scripts/vm/images/$name.Containerfile" "$repo/tests/scripts/vm/images" >/dev/null
         "${podman[@]}" push --quiet "localhost/$name" "oci:$new/images:$name"
     done
     mkdir -p "$(dirname "$images")"

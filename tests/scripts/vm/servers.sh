@@ -5,12 +5,12 @@
 # it, and w1 is none. Both have their IPv6 default route from router advertisements.
 # A debug build is too slow for this. On a busy machine, PATIENCE (default 4) multiplies all time limits.
 set -uo pipefail
-repo=$(cd "$(dirname "$0")/../.." && pwd)
+repo=$(cd "$(dirname "$0")/../../.." && pwd)
 firewall=${1:-}
 [[ $firewall =~ ^(ufw|firewalld)$ ]] || { echo "usage: servers.sh ufw|firewalld [PROGRAM]" >&2; exit 2; }
 shoal=${2:-$repo/target/release/shoal}
 . "$repo/deploy/deps.sh"
-. "$repo/deploy/vm/registry.sh"
+. "$repo/tests/scripts/vm/registry.sh"
 if [ -z "${INSIDE_LAN:-}" ]; then
     deps lab test || exit 1
     have psql || install_packages postgresql-client || exit 1
@@ -19,7 +19,7 @@ if [ -z "${INSIDE_LAN:-}" ]; then
     [ $? -eq 0 ] || exit 1
 fi
 hosts="m1 w1" systemd=bare patience=${PATIENCE:-4} debian_extra=apparmor,iptables,ufw,firewalld VM_PACKAGES=radvd
-. "$repo/deploy/vm/lan.sh" "$firewall" "$shoal"
+. "$repo/tests/scripts/vm/lan.sh" "$firewall" "$shoal"
 m1=192.0.2.${number[m1]}
 
 echo "== a registry, a router, and two servers with $firewall"

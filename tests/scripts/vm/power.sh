@@ -5,11 +5,11 @@
 # is created or updated. What a machine had not yet written to its disk is lost. SEED=N repeats the choices of the run
 # that printed N. After Ctrl-C, the table shows the tries so far.
 set -uo pipefail
-repo=$(cd "$(dirname "$0")/../.." && pwd)
+repo=$(cd "$(dirname "$0")/../../.." && pwd)
 rounds=${1:-5}
 shoal=${2:-$repo/target/release/shoal}
 export SEED=${SEED:-$RANDOM}
-. "$repo/deploy/vm/lan.sh" "$rounds" "$shoal"
+. "$repo/tests/scripts/vm/lan.sh" "$rounds" "$shoal"
 RANDOM=$SEED
 machines=($hosts)
 # Where the logs of failed tries are kept.
@@ -156,7 +156,7 @@ attempt() {
     local -A client=()
     each rm -f /tmp/stop
     for host in $hosts; do
-        { echo "client=$host-$try"; cat "$repo/deploy/vm/client.sh"; } >"$work/client.$host"
+        { echo "client=$host-$try"; cat "$repo/tests/scripts/vm/client.sh"; } >"$work/client.$host"
         shell "$host" 180 <"$work/client.$host" >"$work/told.$host" &
         client[$host]=$!
     done

@@ -5,7 +5,7 @@
 #   simulate.sh --check                   as in CI: clippy, the seeds that once failed, 500 others, and each mutant
 # The exit status is 0 if all checks passed. Add a seed that failed to manager/raft/simulate/regressions.txt.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . deploy/deps.sh
 deps build
 

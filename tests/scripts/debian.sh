@@ -5,15 +5,15 @@
 # SUITE is the Debian: bookworm (12, the default) or trixie (13). mmdebstrap installs each once, into DEBIAN_CACHE
 # (default target/debian).
 set -euo pipefail
-repo=$(cd "$(dirname "$0")/.." && pwd)
+repo=$(cd "$(dirname "$0")/../.." && pwd)
 
 [ $# -ge 1 ] || { echo "usage: debian.sh SCRIPT [FILE...]" >&2; exit 2; }
 # How many minutes the machine may run.
 limit=${DEBIAN_MINUTES:-10}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-. "$repo/deploy/vm/machine.sh"
-. "$repo/deploy/vm/systemd.sh"
+. "$repo/tests/scripts/vm/machine.sh"
+. "$repo/tests/scripts/vm/systemd.sh"
 
 install_debian
 files_disk "$@"

@@ -1,4 +1,4 @@
-# Virtual machines with a whole Debian and systemd: `. deploy/vm/systemd.sh`, after machine.sh. When one has booted, it
+# Virtual machines with a whole Debian and systemd: `. tests/scripts/vm/systemd.sh`, after machine.sh. When one has booted, it
 # runs /files/script from its second disk. The caller may name more packages in `debian_extra`, with commas.
 
 suite=${SUITE:-bookworm}

@@ -7,7 +7,7 @@
 # Each check prints a line, and the last line counts them. The machines, their network and their disks live in
 # namespaces of this script, so nothing is left when it ends, however it ends.
 set -uo pipefail
-repo=$(cd "$(dirname "$0")/../.." && pwd)
+repo=$(cd "$(dirname "$0")/../../.." && pwd)
 short= systemd=
 case ${1:-} in
     --short) short=$1; shift ;;
@@ -17,9 +17,9 @@ case ${1:-} in
 esac
 shoal=${1:-$repo/target/release/shoal}
 if [ -n "$systemd" ] && [ -z "${INSIDE_LAN:-}" ]; then
-    for firewall in ufw firewalld; do "$repo/deploy/vm/servers.sh" $firewall "$shoal" || exit; done
+    for firewall in ufw firewalld; do "$repo/tests/scripts/vm/servers.sh" $firewall "$shoal" || exit; done
 fi
-. "$repo/deploy/vm/lan.sh" $short $systemd "$shoal"
+. "$repo/tests/scripts/vm/lan.sh" $short $systemd "$shoal"
 
 echo "== three machines"
 for host in $hosts; do start "$host"; done

@@ -4,7 +4,7 @@
 # only child of process 1, with the FILEs in /files. The machine has some programs of this one, and no network. Prints
 # the script's output, and ends with its exit status. VM_PACKAGES names Debian packages that the machine has too.
 set -euo pipefail
-repo=$(cd "$(dirname "$0")/.." && pwd)
+repo=$(cd "$(dirname "$0")/../.." && pwd)
 
 [ $# -ge 1 ] || { echo "usage: vm.sh SCRIPT [FILE...]" >&2; exit 2; }
 for file in "$@"; do
@@ -14,7 +14,7 @@ done
 limit=${VM_MINUTES:-7}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-. "$repo/deploy/vm/machine.sh"
+. "$repo/tests/scripts/vm/machine.sh"
 
 kernel
 # shellcheck disable=SC2086 # a list of names
