@@ -7,7 +7,10 @@ use axum::{
     Router,
     body::{Body, Bytes},
     extract::Request,
-    http::{StatusCode, header::CONTENT_TYPE},
+    http::{
+        StatusCode,
+        header::{CONNECTION, CONTENT_TYPE},
+    },
     middleware::{self, Next},
     response::{IntoResponse as _, Response},
 };
@@ -27,7 +30,7 @@ use tokio::{
 };
 use tokio_util::net::Listener;
 
-const CONNECTIONS: usize = 256;
+const CONNECTIONS: u16 = 256;
 const BODY_MAX_BYTES: usize = 1 << 20;
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -78,15 +81,40 @@ pub(crate) fn unix(socket: &Path) -> io::Result<UnixListener> {
 }
 
 /// Never ends. Unlike `axum::serve`, it limits its connections, and gives up clients that send no request.
-pub(crate) async fn serve<L>(what: &'static str, mut listener: L, router: Router)
+pub(crate) async fn serve<L>(what: &'static str, listener: L, router: Router)
+where
+    L: Listener<Io: AsyncRead + AsyncWrite + Send + Unpin + 'static, Addr: fmt::Debug>,
+{
+    accept(what, listener, router, &Arc::new(Semaphore::new(CONNECTIONS.into()))).await;
+}
+
+/// Serves until `replaced`, and then finishes the requests that have begun.
+///
+/// A connection has one request. One that was kept could be closed just as its client sends the next request.
+pub(crate) async fn serve_until(
+    what: &'static str,
+    listener: UnixListener,
+    router: Router,
+    replaced: impl Future<Output = ()>,
+) {
+    let router = router.layer(middleware::map_response(async |answer: Response| ([(CONNECTION, "close")], answer)));
+    let connections = Arc::new(Semaphore::new(CONNECTIONS.into()));
+    tokio::select! {
+        biased;
+        () = accept(what, listener, router, &connections) => {}
+        () = replaced => {}
+    }
+    let _all_closed = connections.acquire_many(CONNECTIONS.into()).await;
+}
+
+async fn accept<L>(what: &'static str, mut listener: L, router: Router, connections: &Arc<Semaphore>)
 where
     L: Listener<Io: AsyncRead + AsyncWrite + Send + Unpin + 'static, Addr: fmt::Debug>,
 {
     let router = router.layer(middleware::from_fn(with_whole_body));
-    let connections = Arc::new(Semaphore::new(CONNECTIONS));
     loop {
         // The semaphore is never closed.
-        let Ok(connection) = Arc::clone(&connections).acquire_owned().await else { return };
+        let Ok(connection) = Arc::clone(connections).acquire_owned().await else { return };
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
@@ -122,7 +150,33 @@ mod tests {
     use tokio::{
         io::{AsyncReadExt as _, AsyncWriteExt as _},
         net::UnixStream,
+        sync::Notify,
     };
+
+    #[tokio::test]
+    async fn a_server_that_is_replaced_finishes_its_request_and_leaves_no_connection_to_reuse() {
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("api.sock");
+        let (replaced, listener) = (Arc::new(Notify::new()), unix(&socket).unwrap());
+        let slow = {
+            let (replaced, socket) = (Arc::clone(&replaced), socket.clone());
+            async move || {
+                replaced.notify_one();
+                while UnixStream::connect(&socket).await.is_ok() {
+                    tokio::task::yield_now().await;
+                }
+                "done"
+            }
+        };
+        let mut client = std::os::unix::net::UnixStream::connect(&socket).unwrap();
+        io::Write::write_all(&mut client, b"POST / HTTP/1.1\r\nContent-Length: 0\r\n\r\n").unwrap();
+        serve_until("a test", listener, Router::new().fallback(slow), replaced.notified()).await;
+
+        // Nothing runs any more, as after the end of the process.
+        client.set_nonblocking(true).unwrap();
+        let answer = io::read_to_string(client).unwrap();
+        assert!(answer.contains("connection: close\r\n") && answer.ends_with("done"), "{answer}");
+    }
 
     #[tokio::test]
     async fn a_client_gets_its_refusal_although_no_handler_reads_the_body() {

@@ -20,13 +20,9 @@ use std::{
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     process::ExitCode,
-    sync::Arc,
     time::Duration,
 };
-use tokio::{
-    sync::RwLock,
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
 
 use super::call::{Daemon, Trouble};
 use crate::http;
@@ -87,26 +83,15 @@ pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
     shoal_rt::telemetry::init();
     let plugin = Plugin { daemon: Daemon::at(Some(daemon)).patiently(PATIENCE), networks: data_dir.join("docker") };
     super::finish(async move {
-        let under_way = Arc::new(RwLock::new(()));
-        let answer = {
-            let under_way = Arc::clone(&under_way);
-            move |uri: Uri, body: Bytes| {
-                let (plugin, under_way) = (plugin.clone(), Arc::clone(&under_way));
-                async move {
-                    let _under_way = under_way.read().await;
-                    let (status, json) = plugin.answer(uri.path(), &body).await;
-                    http::json_text(status, json)
-                }
-            }
+        let answer = async move |uri: Uri, body: Bytes| {
+            let (status, json) = plugin.answer(uri.path(), &body).await;
+            http::json_text(status, json)
         };
         let listener = http::listen("Docker", || http::unix(&socket)).await;
         let file = identity(&socket);
         let lease = PluginLease::of(&run_dir);
-        tokio::select! {
-            () = http::serve("Docker", listener, Router::new().fallback(answer)) => {}
-            () = lease.hold() => {}
-        }
-        let _all_done = under_way.write().await;
+        // Docker repeats a request whose connection broke, but without its body (`callWithRetry` in moby's pkg/plugins).
+        http::serve_until("Docker", listener, Router::new().fallback(answer), lease.hold()).await;
         if identity(&socket) == file {
             let _ = fs::remove_file(&socket);
         }
