@@ -2,7 +2,7 @@
 # Repeats tests of the lab, and counts their failures: repeat.sh TRIES NAME…
 # For example, managers that were replaced and return: repeat.sh 20 survive::recovery
 # NAME is a part of the tests' names. The outputs of failed tries stay in target/repeat.
-# FILE=upgrade takes the tests of tests/tests/upgrade instead, after `upgrade.sh --build`.
+# The tests of `upgrade` need `upgrade.sh --build` first.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 tries=${1:-}
@@ -15,7 +15,7 @@ shift
 deps
 # The same build as in test.sh.
 program=$(cargo build --locked --quiet --workspace --bins --tests --examples --message-format json-render-diagnostics |
-    jq -r --arg file "${FILE:-lab}" 'select(.target.name == $file and .target.kind == ["test"]).executable // empty')
+    jq -r 'select(.target.src_path // "" | endswith("/tests/tests/main.rs")).executable // empty')
 kept=$PWD/target/repeat
 mkdir -p "$kept"
 cd tests

@@ -1,5 +1,4 @@
 //! Tries each fault once. `tests/scripts/faults.sh` repeats them.
-#![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
 
 use shoal_tests::faults::{ROWS, Stage, Tally, attempt};
 

@@ -14,7 +14,8 @@ emulator=(qemu-system-x86_64 -accel "tcg,thread=multi" -cpu "Westmere,+rdrand" -
     -device virtio-serial-pci)
 machine=("${emulator[@]}" -kernel "$cache/vmlinuz" -initrd "$work/initrd"
     -drive "file=$work/system,format=raw,if=virtio,snapshot=on")
-append="console=ttyS0 panic=-1 quiet mitigations=off cryptomgr.notests"
+# The emulator keeps translated code by its virtual address, so with random addresses it translates each process anew.
+append="console=ttyS0 panic=-1 quiet mitigations=off cryptomgr.notests norandmaps"
 
 # Downloads the newest kernel for virtual machines, according to this machine's package lists, into a directory.
 fetch() {

@@ -337,7 +337,8 @@ fn a_port_at_one_address_answers_there_on_every_host_and_nowhere_else() -> anyho
             .success()?;
         let url = format!("http://172.31.0.101:{}/", relay.trim());
         answers(lab, "w2", &url)?;
-        let inside = lab.shoal("w2", ["run", "--rm", "page", "timeout", "2", "wget", "-O-", &url])?;
+        // As the first process, wget would ignore the signal of `timeout`.
+        let inside = lab.shoal("w2", ["run", "--rm", "--init", "page", "timeout", "2", "wget", "-O-", &url])?;
         ensure!(!inside.status.success() && !inside.stdout.contains("web-1"), "{inside}");
         lab.exec("w2", ["ip", "address", "add", "172.31.0.200/24", "dev", "eth0"])?.success()?;
         lab.exec("w2", ["curl", "-sS", "-m", "2", "--interface", "172.31.0.200", &url])?.failure(7).map(drop)

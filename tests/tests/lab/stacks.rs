@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ffi::OsString, fs, thread, time::Duration};
 use anyhow::ensure;
 use shoal_tests::{Lab, Output, Shape, built, eventually, story};
 
-use crate::survive::leader;
+use super::survive::leader;
 
 const FILE: &str = r#"
 services:

@@ -1,4 +1,4 @@
-# root.sh DIR OLD.deb NEW.deb OLD.rpm NEW.rpm: package.rs runs this in namespaces of its own.
+# root.sh DIR OLD.deb NEW.deb OLD.rpm NEW.rpm: mod.rs runs this in namespaces of its own.
 set -eu
 dir=$1
 mount -t tmpfs tmpfs "$dir"

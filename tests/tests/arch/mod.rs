@@ -1,6 +1,5 @@
 //! Which crate may import which: the column "May import" of ARCHITECTURE.md, checked with `cargo metadata`. A new
 //! dependency between crates is a design decision, which is made by changing these tables.
-#![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
 
 mod docs;
 

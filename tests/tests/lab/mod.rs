@@ -1,5 +1,4 @@
 //! End-to-end tests: real daemons, Raft, TLS, links, containers and DNS packets.
-#![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
 
 mod bare;
 mod corpus;
