@@ -79,7 +79,15 @@ fn main() -> ExitCode {
 }
 
 fn parse() -> Result<Cli, clap::Error> {
-    Cli::from_arg_matches(&args::help::grouped(args::with_negatives(Cli::command())).try_get_matches()?)
+    let plain = || args::with_negatives(Cli::command());
+    // Groups and examples take longer to build than most commands take to run, and only the help shows them.
+    let matches = plain().try_get_matches().or_else(|error| {
+        args::help::grouped(plain()).try_get_matches_from(args::late::with_cpu_shares(&error, std::env::args_os()))
+    })?;
+    if let Some(warning) = args::late::warning(&matches) {
+        out::note(format!("warning: {warning}"));
+    }
+    Cli::from_arg_matches(&matches)
 }
 
 fn check(file: &Path) -> Result<(), Failure> {

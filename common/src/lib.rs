@@ -10,6 +10,7 @@ pub mod condition;
 pub mod container;
 pub mod data;
 mod delta;
+pub mod encoding;
 pub mod file;
 pub mod guest;
 pub mod health;

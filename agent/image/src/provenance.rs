@@ -1,7 +1,7 @@
 //! Where each image came from, and when it was last used. Only an image that a registry can give back is collected.
 //!
-//! On disk: the empty files `pulled/ID` and `loaded/ID`. An image may have both. The time of `pulled/ID` is that of the
-//! image's last use.
+//! On disk: the files `pulled/ID` and `loaded/ID`. An image may have both. The time of `pulled/ID` is that of the
+//! image's last use. It holds `REPOSITORY@DIGEST` of the last pull, or nothing.
 
 use crate::Error;
 use shoal_common::Reference;
@@ -78,6 +78,15 @@ impl Provenance {
         lock(&self.fresh).remove(id);
         // A loaded image has no such file. Any other failure only lets the image be collected earlier than others.
         let _ = File::open(self.pulled_mark(id)).and_then(|mark| mark.set_modified(SystemTime::now()));
+    }
+
+    /// After [`Self::note`]. A failure only loses a detail of `image inspect`.
+    pub(super) fn note_digest(&self, id: &str, name: &str) {
+        let _ = fs::write(self.pulled_mark(id), name);
+    }
+
+    pub(super) fn digest(&self, id: &str) -> Option<Reference> {
+        fs::read_to_string(self.pulled_mark(id)).ok()?.parse().ok().filter(|name: &Reference| name.digest().is_some())
     }
 
     /// The file that says that a registry has this image.

@@ -97,6 +97,11 @@ impl Images {
         pulled.await.map_err(|failure| failed(image.to_string(), &failure))
     }
 
+    /// The repository from which the image was last pulled, with the digest that it has there.
+    pub fn repo_digest(&self, image: &Image) -> Option<Reference> {
+        self.provenance().digest(&image.id)
+    }
+
     /// `None` unless this image is being pulled.
     pub fn progress(&self, reference: &str) -> Option<Progress> {
         let name = reference.parse::<Reference>().ok()?.canonical();
@@ -152,13 +157,16 @@ async fn pull(
 ) -> Result<Image, Failure> {
     let remote = Arc::new(images.pulls().remote(&image).await?);
     let catalog = Catalog { remote: &remote, cache: &images.pulls().cache };
-    let Chosen { config, layers } = catalog.choose(&catalog.digest(&image).await?, platform.as_ref()).await?;
+    let digest = catalog.digest(&image).await?;
+    let Chosen { config, layers } = catalog.choose(&digest, platform.as_ref()).await?;
     let incoming = images.incoming();
     let repository = format!("{}/{}", image.host(), image.repository());
     layers::fetch(&images, (&repository, &remote), layers, &meter).await?;
     let add = blocking("add an image", move || {
         let _incoming = incoming;
-        images.add_image(&[image], &config)
+        let added = images.add_image(&[image], &config)?;
+        images.provenance().note_digest(&added.id, &format!("{repository}@{digest}"));
+        Ok(added)
     });
     Ok(add.await?)
 }

@@ -24,7 +24,6 @@ mod conflicts;
 mod diagnostic;
 mod dotenv;
 mod emit;
-mod encoding;
 mod forms;
 #[cfg(test)]
 mod fuzz;
@@ -51,7 +50,6 @@ use shoal_common::Invalid;
 use std::{collections::BTreeMap, io};
 
 pub use diagnostic::{Diagnostic, Position, Severity, Spanned};
-pub use encoding::text;
 pub use keys::KEYS;
 pub use limits::MAX_FILE_BYTES;
 pub use model::*;

@@ -316,8 +316,8 @@ impl<'a> Loader<'a> {
 
     fn decoded(&self, path: &str, bytes: Vec<u8>, at: &Position) -> Result<Source, Diagnostic> {
         let name = self.shown(path).to_owned();
-        let text =
-            crate::text(bytes).map_err(|_| error(at, format!("{name} is not text"), "expected UTF-8 or UTF-16"))?;
+        let text = shoal_common::encoding::text(bytes)
+            .map_err(|_| error(at, format!("{name} is not text"), "expected UTF-8 or UTF-16"))?;
         Ok(Source { name, text })
     }
 

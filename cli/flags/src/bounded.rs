@@ -15,7 +15,7 @@ pub fn read_at_most(from: impl Read, max_bytes: usize) -> io::Result<Vec<u8>> {
 
 /// The same for text.
 pub fn text_at_most(from: impl Read, max_bytes: usize) -> io::Result<String> {
-    shoal_compose::text(read_at_most(from, max_bytes)?)
+    shoal_common::encoding::text(read_at_most(from, max_bytes)?)
 }
 
 #[cfg(test)]

@@ -54,8 +54,8 @@ pub struct Single {
     /// Whose shared memory and message queues the container uses: private, or host
     #[arg(long, value_name = "NAMESPACE", value_parser = is_hosts)]
     pub ipc: Option<bool>,
-    /// Weight of the container while the cores are busy [default: 1024]
-    // Without Docker's `-c`: clap would take that of `run --entrypoint sh IMAGE -c …` for it.
+    /// Weight of the container while the cores are busy; 'run' and 'create' also take -c [default: 1024]
+    // Docker's `-c` is not declared here: clap would take that of `run --entrypoint sh IMAGE -c …` for it.
     #[arg(long, value_name = "WEIGHT")]
     pub cpu_shares: Option<u32>,
     /// json-file, local, or none

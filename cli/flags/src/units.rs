@@ -137,12 +137,21 @@ impl Since {
     }
 }
 
+/// As in Docker, an architecture alone is one of Linux.
+pub fn platform(s: &str) -> Result<shoal_common::Platform, shoal_common::Invalid> {
+    if s.contains('/') || s == "linux" { s.parse() } else { shoal_common::Platform::new("linux", s, "") }
+}
+
 pub fn since(s: &str) -> Result<Since, String> {
     if let Ok(d) = duration(s) {
         return Ok(Since::Ago(d));
     }
-    if let Ok(seconds) = s.parse::<u64>() {
-        return Ok(Since::At { epoch_ms: seconds.saturating_mul(1000) });
+    let (seconds, fraction) = s.split_once('.').unwrap_or((s, ""));
+    if let Ok(seconds) = seconds.parse::<u64>()
+        && fraction.bytes().all(|b| b.is_ascii_digit())
+        && let Ok(ms) = format!("{fraction:0<3.3}").parse()
+    {
+        return Ok(Since::At { epoch_ms: seconds.saturating_mul(1000).saturating_add(ms) });
     }
     let expected = "expected a duration such as 10m, a time such as 2026-01-31T13:00:00Z, or seconds since 1970";
     let at = humantime::parse_rfc3339_weak(s)
@@ -189,6 +198,8 @@ mod tests {
     #[test]
     fn a_time_is_a_date_or_a_duration_ago() {
         assert_eq!(since("1970-01-01T00:00:01Z"), Ok(Since::At { epoch_ms: 1000 }));
+        assert_eq!(since("12.544977210"), Ok(Since::At { epoch_ms: 12_544 }));
+        assert_eq!(since("12.5"), Ok(Since::At { epoch_ms: 12_500 }));
         assert_eq!(since("10m"), Ok(Since::Ago(Duration::from_secs(600))));
         assert_eq!(duration("1m30s"), Ok(Duration::from_secs(90)));
     }

@@ -6,6 +6,7 @@
 mod fuzz;
 pub(crate) mod help;
 pub(crate) mod lab;
+pub(crate) mod late;
 pub(crate) mod unbuilt;
 
 use clap::{Parser, Subcommand};

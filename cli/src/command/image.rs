@@ -117,7 +117,15 @@ async fn copied(from: &Path) -> Result<(tokio::fs::File, PathBuf), Failure> {
 async fn rm(client: &Client, a: &Rm) -> Result<(), Failure> {
     let remove = async |target: &Target| {
         let mut results = Vec::new();
+        let all = if a.force { Vec::new() } else { Named::all(listed(client, target).await?) };
         for reference in &a.images {
+            if let Some(image) = all.iter().find(|image| image.has_id(reference) && image.is_in_several_repositories())
+            {
+                let names = image.references.join(", ");
+                let why = format!("image {reference} has the names {names}: remove one of them, or all with --force");
+                results.push(Err(Failure::new(Exit::Conflict, why)));
+                continue;
+            }
             let request = pb::RemoveImageRequest { reference: reference.clone() };
             let answer = match target.id {
                 None => client.local().remove_image(request).await,
@@ -205,18 +213,23 @@ async fn feed(
     }
 }
 
+async fn listed(client: &Client, target: &Target) -> Result<Vec<pb::Image>, Failure> {
+    let all = match target.id {
+        None => client.local().list_images(pb::ListImagesRequest {}).await?,
+        id => client.disk(id).list_images(pb::ListImagesRequest {}).await?,
+    };
+    Ok(all.into_inner().images)
+}
+
 async fn ls(client: &Client, a: &Ls) -> Result<(), Failure> {
     let (listing, nodes, targets) = (&a.rows.listing, &a.nodes, targets(client, &a.nodes).await?);
     let pattern = a.reference.iter().map(|pattern| ("reference".to_owned(), pattern.clone()));
     let filters: Filters = a.rows.filter.iter().map(Into::into).chain(pattern).collect();
     let list = async |target: &Target| {
-        let all = match target.id {
-            None => client.local().list_images(pb::ListImagesRequest {}).await?,
-            id => client.disk(id).list_images(pb::ListImagesRequest {}).await?,
-        };
+        let all = listed(client, target).await?;
         match a.rows.filter.is_empty() && a.reference.is_none() {
-            true => Ok(all.into_inner().images),
-            false => filtered(client, target.id, all.into_inner().images, &filters).await,
+            true => Ok(all),
+            false => filtered(client, target.id, all, &filters).await,
         }
     };
     let mut hosts = Vec::new();
@@ -251,16 +264,14 @@ async fn filtered(
     all: Vec<pb::Image>,
     filters: &Filters,
 ) -> Result<Vec<pb::Image>, Failure> {
-    filters.images(&mut Vec::new())?;
-    let mut fitting = Vec::new();
-    for image in all {
+    let mut found = Vec::new();
+    for image in &all {
         let settings =
             client.containers(node).inspect_image(pb::InspectImageRequest { reference: image.id.clone() }).await?;
-        let mut found = Named::all(vec![image.clone()]).into_iter().zip([settings.into_inner()]).collect();
-        filters.images(&mut found)?;
-        fitting.extend((!found.is_empty()).then_some(image));
+        found.extend(Named::all(vec![image.clone()]).into_iter().zip([settings.into_inner()]));
     }
-    Ok(fitting)
+    filters.images(&mut found)?;
+    Ok(all.into_iter().filter(|image| found.iter().any(|(fits, _)| fits.references == image.references)).collect())
 }
 
 #[cfg(test)]

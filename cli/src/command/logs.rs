@@ -2,6 +2,7 @@
 //! line.
 
 use shoal_client::Client;
+use shoal_common::{NodeId, WorkloadId};
 use shoal_docker::{task::row, text::rfc3339};
 use shoal_flags::args::service::{Lines, Logs};
 use shoal_proto::pb;
@@ -84,7 +85,10 @@ fn prefix(reply: &pb::ServiceLogsReply, a: &Lines, width: &mut usize) -> String 
     if a.raw {
         return time;
     }
-    let who = format!("{}@{}", reply.task, reply.node);
+    let who = match a.no_resolve {
+        true => format!("{}@{}", WorkloadId(reply.task_id), NodeId(reply.node_id)),
+        false => format!("{}@{}", reply.task, reply.node),
+    };
     *width = (*width).max(who.len());
     format!("{time}{who:<width$}    | ", width = *width)
 }
@@ -128,6 +132,7 @@ mod tests {
         let reply = pb::ServiceLogsReply { task: "web.1".into(), node: "n1".into(), ..Default::default() };
         let mut width = 10;
         assert_eq!(prefix(&reply, &logs("").lines, &mut width), "web.1@n1      | ");
+        assert_eq!(prefix(&reply, &logs("--no-resolve").lines, &mut 0), "task-0@node-0    | ");
         assert_eq!(prefix(&reply, &logs("--raw").lines, &mut width), "");
         assert_eq!(prefix(&reply, &logs("--raw -t").lines, &mut width), "1970-01-01T00:00:00.000Z ");
     }

@@ -17,7 +17,10 @@ pub fn pack(path: &Path, follow_link: bool, to: impl Write) -> io::Result<()> {
     let is_content = path.as_os_str().as_bytes().ends_with(b"/.");
     let name = path.file_name().filter(|_| !is_content).map_or(Path::new("."), Path::new);
     let place = if follow_link { &path.canonicalize().map_err(about(path))? } else { path };
-    fs::symlink_metadata(place).map_err(about(path))?;
+    let kind = fs::symlink_metadata(place).map_err(about(path))?;
+    if !(kind.is_file() || kind.is_dir() || kind.is_symlink()) {
+        return Err(about(path)(io::Error::other("pipes, sockets and devices are not copied")));
+    }
     let mut archive = Builder::new(to);
     archive.follow_symlinks(false);
     add(&mut archive, place, name)?;

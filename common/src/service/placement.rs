@@ -77,7 +77,8 @@ impl fmt::Display for Constraint {
     }
 }
 
-const KEYS: &str = "node.id, node.hostname, node.role, node.platform.os, node.platform.arch or node.labels.NAME";
+const KEYS: &str =
+    "node.id, node.hostname, node.role, node.platform.os, node.platform.arch, node.labels.NAME or engine.labels.NAME";
 
 impl ConstraintKey {
     fn of(text: &str) -> Option<Self> {

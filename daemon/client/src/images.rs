@@ -7,9 +7,6 @@ use tonic::Status;
 
 use crate::Client;
 
-/// The digits of an id that Docker's clients show.
-const SHORT: usize = 12;
-
 /// Each image with all of its names, and its settings.
 pub async fn all(client: &Client) -> Result<Vec<(Named, pb::InspectImageReply)>, Status> {
     // One that was removed meanwhile has none.
@@ -20,9 +17,7 @@ pub async fn all(client: &Client) -> Result<Vec<(Named, pb::InspectImageReply)>,
 /// By reference, or by id as Docker's clients shorten it.
 pub async fn one(client: &Client, name: &str) -> Result<(Named, pb::InspectImageReply), Status> {
     let all = named(client).await?;
-    let digits = name.strip_prefix("sha256:").unwrap_or(name);
-    let has_id = |image: &&Named| digits.len() >= SHORT && image.id.starts_with(&format!("sha256:{digits}"));
-    let settings = settings(client, all.iter().find(has_id).map_or(name, Named::reference)).await?;
+    let settings = settings(client, all.iter().find(|image| image.has_id(name)).map_or(name, Named::reference)).await?;
     let id = settings.image.as_ref().map_or("", |image| &image.id);
     let found = all.into_iter().find(|image| image.id == id);
     Ok((found.ok_or_else(|| Status::not_found(format!("image {name} is not on this host")))?, settings))

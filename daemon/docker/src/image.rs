@@ -28,10 +28,12 @@ pub struct Row {
 }
 
 pub const NONE: &str = "<none>";
+/// The digits of an id that Docker's clients show.
+const SHORT: usize = 12;
 
 /// Ids are cut to twelve digits unless `is_whole` is set.
 pub fn rows(i: &pb::Image, is_whole: bool, now_ms: u64) -> Vec<Row> {
-    let short = i.id.strip_prefix("sha256:").and_then(|id| id.get(..12)).filter(|_| !is_whole);
+    let short = i.id.strip_prefix("sha256:").and_then(|id| id.get(..SHORT)).filter(|_| !is_whole);
     let (created_at, created_since) = match i.created_ms {
         0 => ("N/A".to_owned(), "N/A".to_owned()),
         ms => (time(ms), ago(ms, now_ms)),
@@ -70,7 +72,7 @@ pub struct Named {
     pub id: String,
     pub references: Vec<String>,
     size_bytes: u64,
-    created_ms: u64,
+    pub(crate) created_ms: u64,
 }
 
 impl Named {
@@ -88,9 +90,22 @@ impl Named {
         self.references.first().unwrap_or(&self.id)
     }
 
+    /// Whether the text is its id, whole or as Docker's clients shorten it.
+    pub fn has_id(&self, text: &str) -> bool {
+        let digits = text.strip_prefix("sha256:").unwrap_or(text);
+        digits.len() >= SHORT && self.id.strip_prefix("sha256:").is_some_and(|own| own.starts_with(digits))
+    }
+
+    /// Docker removes such an image by its id only with force.
+    pub fn is_in_several_repositories(&self) -> bool {
+        self.references.iter().any(|name| split(name).0 != split(self.reference()).0)
+    }
+
     /// Names with a tag, and those with a digest.
-    fn names(&self) -> [Vec<String>; 2] {
-        let (tagged, digested) = self.references.iter().map(|r| split(r)).partition::<Vec<_>, _>(|(.., d)| *d == NONE);
+    fn names(&self, settings: &pb::InspectImageReply) -> [Vec<String>; 2] {
+        let pulled = Some(&settings.repo_digest).filter(|name| !name.is_empty() && !self.references.contains(name));
+        let names = self.references.iter().chain(pulled).map(|r| split(r));
+        let (tagged, digested) = names.partition::<Vec<_>, _>(|(.., d)| *d == NONE);
         let tagged = tagged.into_iter().map(|(repository, tag, _)| format!("{repository}:{tag}"));
         [
             tagged.collect(),
@@ -145,7 +160,7 @@ pub struct Config {
 }
 
 pub fn summary(image: &Named, settings: &pb::InspectImageReply) -> Summary {
-    let [repo_tags, repo_digests] = image.names();
+    let [repo_tags, repo_digests] = image.names(settings);
     Summary {
         id: image.id.clone(),
         parent_id: String::new(),
@@ -160,7 +175,7 @@ pub fn summary(image: &Named, settings: &pb::InspectImageReply) -> Summary {
 }
 
 pub fn inspected(image: &Named, settings: pb::InspectImageReply) -> Image {
-    let [repo_tags, repo_digests] = image.names();
+    let [repo_tags, repo_digests] = image.names(&settings);
     Image {
         id: image.id.clone(),
         repo_tags,

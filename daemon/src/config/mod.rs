@@ -47,7 +47,7 @@ impl Config {
     /// `socket` is the global flag. It overrides the file only if it is not the default.
     pub(crate) fn read(args: &Daemon, socket: &Path) -> anyhow::Result<Self> {
         let path = args.config.as_deref().unwrap_or(Path::new(DEFAULT_CONFIG));
-        let file = match fs::read_to_string(path) {
+        let file = match fs::read(path).and_then(shoal_common::encoding::text) {
             Ok(text) => file::parse(&text).with_context(|| path.display().to_string())?,
             Err(e) if e.kind() == io::ErrorKind::NotFound && args.config.is_none() => Settings::default(),
             Err(e) => return Err(e).with_context(|| format!("cannot read {}", path.display())),
@@ -57,7 +57,9 @@ impl Config {
 
     /// Reads the file as a daemon without flags does. An error names the line.
     pub(crate) fn check(path: &Path) -> anyhow::Result<Self> {
-        let text = fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+        let text = fs::read(path)
+            .and_then(shoal_common::encoding::text)
+            .with_context(|| format!("cannot read {}", path.display()))?;
         let checked = file::parse(&text).and_then(|settings| {
             Self::merge(&Settings::default(), settings, Path::new(DEFAULT_SOCKET)).map_err(|e| {
                 // The error begins with the name of a setting.

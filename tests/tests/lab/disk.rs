@@ -102,6 +102,9 @@ fn more_images_are_deployed_than_the_disk_holds_and_a_rollback_needs_no_registry
         registry.write(1000, 0, &format!("docker://{APP}:both"))?;
         registry.skopeo(&format!("docker://{APP}:both"), &format!("docker-archive:{}:loaded:1", archive.display()))?;
         lab.shoal("w1", ["image", "pull", &format!("{APP}:both")])?.success()?;
+        let digest = ["image", "inspect", "-f", "{{index .RepoDigests 0}}", &format!("{APP}:both")];
+        let digest = lab.shoal("w1", digest)?.success()?;
+        ensure!(digest.starts_with(&format!("{APP}@sha256:")), "{digest}");
         let piped = format!("{} image load --all-nodes < {}", shoal_tests::built()?.display(), archive.display());
         let loaded = lab.exec("m1", ["sh", "-c", &piped])?.success()?;
         ensure!(loaded == "m1: Loaded image: loaded:1\nw1: Loaded image: loaded:1\n", "{loaded}");

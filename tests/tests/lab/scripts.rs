@@ -86,6 +86,7 @@ fn an_image_is_tagged_saved_and_loaded_again() -> anyhow::Result<()> {
             "shoal image inspect -f '{{.Config.Env}} {{.Os}}' own/page:2; shoal images -q -f label=none",
             "[A=b] linux\n",
         )?;
+        prints(lab, "shoal rmi $(shoal images -q own/page) || echo $?; shoal images -q | wc -l", "4\n2\n")?;
         prints(lab, "shoal save -o saved.tar own/page:2; skopeo copy -q docker-archive:saved.tar oci:read:2", "")?;
         prints(lab, "shoal rmi page own/page:2 >/dev/null; shoal load -q <saved.tar | wc -l", "1\n")?;
         prints(
@@ -93,7 +94,7 @@ fn an_image_is_tagged_saved_and_loaded_again() -> anyhow::Result<()> {
             "shoal run --rm --pull never own/page:2 sh -c 'echo $A'; shoal save -o none.tar none || echo $?",
             "b\n3\n",
         )?;
-        prints(lab, "shoal run --rm --platform linux/s390x own/page:2 true 2>&1 | grep -c 'is built for'", "1\n")
+        prints(lab, "shoal run --rm --platform s390x own/page:2 true 2>&1 | grep -c 'is built for'", "1\n")
     })
 }
 
@@ -116,7 +117,7 @@ fn run_shares_cores_namespaces_and_volumes() -> anyhow::Result<()> {
         prints(lab, declared, "1\n1\n")?;
         prints(lab, "shoal exec box ls /data; shoal run --rm --cpuset-cpus 0 page nproc", "x\n1\n")?;
         let weight = "cat /sys/fs/cgroup/cpu/cpu.shares || echo 512";
-        prints(lab, &format!("shoal run --rm --cpu-shares 512 -m 8m --memory-swap 8m page sh -c '{weight}'"), "512\n")?;
+        prints(lab, &format!("shoal run --rm -c 512 -m 8m --memory-swap 8m page sh -c '{weight}'"), "512\n")?;
         // A child outlives the first process only without a PID namespace.
         let same = "shoal run --rm --pid host --ipc host page sh -c 'sleep 1000 & readlink /proc/self/ns/pid; readlink /proc/self/ns/ipc' >ns
             readlink /proc/self/ns/pid /proc/self/ns/ipc | cmp - ns";

@@ -49,6 +49,7 @@ fn health(known: TaskState) -> Health {
 
 pub(super) fn image(images: &Images, image: Image, reference: String) -> pb::InspectImageReply {
     let is_loaded = images.is_loaded(&image);
+    let repo_digest = images.repo_digest(&image).map(|name| name.to_string()).unwrap_or_default();
     let platform = image.config.platform().map(String::from).unwrap_or_default();
     let run = image.config.config;
     pb::InspectImageReply {
@@ -65,5 +66,6 @@ pub(super) fn image(images: &Images, image: Image, reference: String) -> pb::Ins
         health: run.healthcheck.map(|check| check.read().into()),
         is_loaded,
         platform,
+        repo_digest,
     }
 }

@@ -120,7 +120,7 @@ pub struct Create {
     #[arg(long, value_name = "CONTAINER[:ro|rw]")]
     pub volumes_from: Vec<String>,
     /// Platform of the image, such as linux/arm64 (default: the host's)
-    #[arg(long)]
+    #[arg(long, value_parser = crate::units::platform)]
     pub platform: Option<shoal_common::Platform>,
     /// SOURCE:TARGET[:ro], where SOURCE is a path on the host or a volume's name; or TARGET for an anonymous volume;
     /// repeatable

@@ -38,7 +38,7 @@ pub struct Pull {
     #[arg(short, long)]
     pub quiet: bool,
     /// Platform of the image, such as linux/arm64 (default: the host's)
-    #[arg(long)]
+    #[arg(long, value_parser = crate::units::platform)]
     pub platform: Option<Platform>,
     pub reference: String,
 }
@@ -82,7 +82,7 @@ pub struct Import {
 
 #[derive(Debug, Args)]
 pub struct Rm {
-    /// Ignore images that do not exist
+    /// Ignore images that do not exist, and remove an id that has names in several repositories
     #[arg(short, long)]
     pub force: bool,
     /// References or ids

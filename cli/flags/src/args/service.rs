@@ -435,6 +435,9 @@ pub struct Lines {
     /// Do not prefix lines with the task's name
     #[arg(long)]
     pub raw: bool,
+    /// Prefix lines with the ids of the task and its node instead of their names
+    #[arg(long)]
+    pub no_resolve: bool,
     /// Accepted for compatibility with Docker: nothing is shortened
     #[arg(long, hide = true)]
     pub no_trunc: bool,
