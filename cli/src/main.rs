@@ -80,7 +80,7 @@ fn main() -> ExitCode {
 
 fn parse() -> Result<Cli, clap::Error> {
     let plain = || args::with_negatives(Cli::command());
-    // Groups and examples take longer to build than most commands take to run, and only the help shows them.
+    // Only the help shows groups and examples, so a line that parses does not wait for them.
     let matches = plain().try_get_matches().or_else(|error| {
         args::help::grouped(plain()).try_get_matches_from(args::late::with_cpu_shares(&error, std::env::args_os()))
     })?;

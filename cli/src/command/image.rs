@@ -4,7 +4,7 @@ use futures::TryStreamExt as _;
 use shoal_client::Client;
 use shoal_docker::{
     filters::Filters,
-    image::{Named, Row, rows},
+    image::{Named, Row, digits, rows},
 };
 use shoal_flags::args::image::{Image, Import, Load, Ls, Rm};
 use shoal_proto::pb;
@@ -117,11 +117,10 @@ async fn copied(from: &Path) -> Result<(tokio::fs::File, PathBuf), Failure> {
 async fn rm(client: &Client, a: &Rm) -> Result<(), Failure> {
     let remove = async |target: &Target| {
         let mut results = Vec::new();
-        let all = if a.force { Vec::new() } else { Named::all(listed(client, target).await?) };
         for reference in &a.images {
-            if let Some(image) = all.iter().find(|image| image.has_id(reference) && image.is_in_several_repositories())
+            if !a.force
+                && let Some(names) = shared_id(client, target, reference).await?
             {
-                let names = image.references.join(", ");
                 let why = format!("image {reference} has the names {names}: remove one of them, or all with --force");
                 results.push(Err(Failure::new(Exit::Conflict, why)));
                 continue;
@@ -143,6 +142,17 @@ async fn rm(client: &Client, a: &Rm) -> Result<(), Failure> {
         target.told(results.into_iter().filter_map(Result::err))
     };
     on_each(&targets(client, &a.nodes).await?, remove, show).await
+}
+
+/// The names of the image, if this is its id and they are of several repositories.
+async fn shared_id(client: &Client, target: &Target, reference: &str) -> Result<Option<String>, Failure> {
+    // A listing measures all layers.
+    if digits(reference).is_none() {
+        return Ok(None);
+    }
+    let all = Named::all(listed(client, target).await?);
+    let image = all.iter().find(|image| image.has_id(reference) && image.is_in_several_repositories());
+    Ok(image.map(|image| image.references.join(", ")))
 }
 
 async fn import(client: &Client, i: &Import) -> Result<(), Failure> {

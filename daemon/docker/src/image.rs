@@ -55,6 +55,12 @@ pub fn rows(i: &pb::Image, is_whole: bool, now_ms: u64) -> Vec<Row> {
     names.into_iter().map(row).collect()
 }
 
+/// The digits of an id, whole or shortened. `None` if the text cannot be one.
+pub fn digits(text: &str) -> Option<&str> {
+    let digits = text.strip_prefix("sha256:").unwrap_or(text);
+    (digits.len() >= SHORT && digits.bytes().all(|b| b.is_ascii_hexdigit())).then_some(digits)
+}
+
 /// Repository, tag and digest. A colon before the last slash belongs to the registry's port.
 fn split(reference: &str) -> (&str, &str, &str) {
     if let Some((repository, digest)) = reference.split_once('@') {
@@ -92,8 +98,7 @@ impl Named {
 
     /// Whether the text is its id, whole or as Docker's clients shorten it.
     pub fn has_id(&self, text: &str) -> bool {
-        let digits = text.strip_prefix("sha256:").unwrap_or(text);
-        digits.len() >= SHORT && self.id.strip_prefix("sha256:").is_some_and(|own| own.starts_with(digits))
+        digits(&self.id).zip(digits(text)).is_some_and(|(own, given)| own.starts_with(given))
     }
 
     /// Docker removes such an image by its id only with force.

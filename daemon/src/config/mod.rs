@@ -222,6 +222,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_file_may_be_in_utf_16() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let bytes: Vec<u8> = "\u{feff}# é\r\nmtu = 1400\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        fs::write(file.path(), bytes).unwrap();
+        Config::check(file.path()).unwrap();
+    }
+
+    #[test]
     fn flags_come_before_the_file_and_the_file_before_defaults() {
         let file: Settings =
             file::parse("data-dir = '/srv/shoal'\nlisten-addr = '10.0.0.1:99'\nsocket = '/a.sock'").unwrap();

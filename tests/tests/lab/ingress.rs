@@ -339,7 +339,7 @@ fn a_port_at_one_address_answers_there_on_every_host_and_nowhere_else() -> anyho
         answers(lab, "w2", &url)?;
         // As the first process, wget would ignore the signal of `timeout`.
         let inside = lab.shoal("w2", ["run", "--rm", "--init", "page", "timeout", "2", "wget", "-O-", &url])?;
-        ensure!(!inside.status.success() && !inside.stdout.contains("web-1"), "{inside}");
+        ensure!(matches!(inside.status.code(), Some(1 | 143)) && !inside.stdout.contains("web-1"), "{inside}");
         lab.exec("w2", ["ip", "address", "add", "172.31.0.200/24", "dev", "eth0"])?.success()?;
         lab.exec("w2", ["curl", "-sS", "-m", "2", "--interface", "172.31.0.200", &url])?.failure(7).map(drop)
     })

@@ -42,6 +42,7 @@ fn files_are_copied_to_and_from_containers_that_run_have_ended_or_never_ran() ->
         // The link names a directory that only the host has.
         let link = "shoal exec --node w1 box ln -s $PWD /out; shoal cp --node w1 site/css/a box:/out/new || echo $?; ls new || :";
         prints(lab, link, "3\n")?;
+        prints(lab, "mkfifo pipe; shoal cp --node w1 pipe box:/ 2>&1 | grep -c 'are not copied'", "1\n")?;
         prints(lab, "shoal cp --node w1 box:/none . || echo $?; shoal cp --node w1 none box:/ || echo $?", "3\n3\n")?;
         prints(
             lab,
@@ -88,7 +89,7 @@ fn an_image_is_tagged_saved_and_loaded_again() -> anyhow::Result<()> {
         )?;
         prints(lab, "shoal rmi $(shoal images -q own/page) || echo $?; shoal images -q | wc -l", "4\n2\n")?;
         prints(lab, "shoal save -o saved.tar own/page:2; skopeo copy -q docker-archive:saved.tar oci:read:2", "")?;
-        prints(lab, "shoal rmi page own/page:2 >/dev/null; shoal load -q <saved.tar | wc -l", "1\n")?;
+        prints(lab, "shoal rmi page $(shoal images -q own/page) >/dev/null; shoal load -q <saved.tar | wc -l", "1\n")?;
         prints(
             lab,
             "shoal run --rm --pull never own/page:2 sh -c 'echo $A'; shoal save -o none.tar none || echo $?",
