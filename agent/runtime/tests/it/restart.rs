@@ -68,6 +68,19 @@ fn supervisor_pid(dir: &Path) -> i32 {
     pids.filter_map(|e| e.file_name().to_str()?.parse().ok()).find(is).unwrap()
 }
 
+/// The heap, the stack and other memory without a file. The relocated tables of a debug build grow with all code.
+fn allocated_kib(smaps: &str) -> u64 {
+    let (mut has_file, mut kib) = (false, 0);
+    for line in smaps.lines() {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            ["Anonymous:", size, _] if !has_file => kib += size.parse::<u64>().unwrap(),
+            [range, _, _, _, inode, ..] if !range.ends_with(':') => has_file = inode != "0",
+            _ => {}
+        }
+    }
+    kib
+}
+
 #[tokio::test]
 async fn containers_outlive_their_daemon_and_their_exit_codes_are_kept() {
     let host = Host::new();
@@ -78,10 +91,8 @@ async fn containers_outlive_their_daemon_and_their_exit_codes_are_kept() {
 
     // A host with a thousand containers has a thousand supervisors, so each must be small.
     let long = supervisor_pid(&host.config().data_dir.join("containers/long"));
-    let status = std::fs::read_to_string(format!("/proc/{long}/status")).unwrap();
-    let line = status.lines().find(|l| l.starts_with("RssAnon")).unwrap();
-    let own_kib: u64 = line.split_whitespace().nth(1).unwrap().parse().unwrap();
-    assert!(own_kib < 2048, "{status}");
+    let maps = std::fs::read_to_string(format!("/proc/{long}/smaps")).unwrap();
+    assert!((1..2048).contains(&allocated_kib(&maps)), "{maps}");
 
     // One container ends while there is no daemon. Another one loses its supervisor, which must never happen in
     // practice.
