@@ -36,10 +36,15 @@ pub(crate) const NAME_LABEL: &str = "shoal.container.name";
 /// The label with the number of the user's start that a standalone container was started for.
 pub(crate) const START_LABEL: &str = "shoal.start";
 
-/// The number of that start; 0 if the container has no such label.
-pub(crate) fn start(runtime: &Runtime, task: WorkloadId) -> u64 {
+/// The number of that start; 0 if the container has no such label, or has never run.
+pub(crate) fn start(runtime: &Runtime, task: WorkloadId, state: Option<&ContainerState>) -> u64 {
     let start = |labels: &Labels| labels.get(START_LABEL)?.parse().ok();
-    runtime.labels(&id(task), start).flatten().unwrap_or(0)
+    runtime.labels(&id(task), start).flatten().filter(|_| !state.is_some_and(is_unstarted)).unwrap_or(0)
+}
+
+/// Whether it only has files, because somebody has copied to or from it.
+pub(crate) fn is_unstarted(state: &ContainerState) -> bool {
+    matches!(state, ContainerState::Exited(exit) if exit.is_unstarted())
 }
 
 pub(crate) fn is_alive(state: &ContainerState) -> bool {

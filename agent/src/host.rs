@@ -176,6 +176,10 @@ impl Host {
         lock(&self.0.assignment).borrow().clone()
     }
 
+    pub(crate) fn assignments(&self) -> watch::Receiver<Arc<Assignment>> {
+        lock(&self.0.assignment).clone()
+    }
+
     /// Must be called by each agent that starts.
     pub(crate) fn follow(&self, assignment: watch::Receiver<Arc<Assignment>>) {
         *lock(&self.0.assignment) = assignment;

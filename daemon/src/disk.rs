@@ -91,14 +91,10 @@ impl NodeDisk for Service {
     }
 
     async fn copy_from_container(&self, request: Request<pb::CopyFromContainerRequest>) -> Answer<Archive> {
-        let pb::CopyFromContainerRequest { container, path, follow_link, image } = request.into_inner();
-        let (runtime, id) = (self.runtime().clone(), WorkloadId(container).to_string());
+        let pb::CopyFromContainerRequest { container, path, follow_link } = request.into_inner();
+        let host = self.0.host().clone();
         Ok(Response::new(written(|to| async move {
-            let pack = move || copy::pack(path.as_ref(), follow_link, to);
-            match runtime.status(&id) {
-                Err(_) if !image.is_empty() => runtime.among_files_of_image(&id, &image, pack).await,
-                Ok(_) | Err(_) => runtime.among_files(&id, pack).await,
-            }
+            host.among_files(WorkloadId(container), move || copy::pack(path.as_ref(), follow_link, to)).await
         })))
     }
 
@@ -111,7 +107,7 @@ impl NodeDisk for Service {
             chunks.message().await?.unwrap_or_default();
         let archive = read(data, chunks.map_ok(|chunk| chunk.data));
         let unpack = move || copy::Unpack { keep_owners, is_one_file }.unpack(decompress(archive)?, path.as_ref());
-        self.runtime().among_files(&WorkloadId(container).to_string(), unpack).await.map_err(refused)?;
+        self.0.host().among_files(WorkloadId(container), unpack).await.map_err(refused)?;
         Ok(Response::new(pb::CopyToContainerReply {}))
     }
 

@@ -138,13 +138,6 @@ pub(crate) fn mount_overlay(record: &Record, dir: &Dir, ids: &Ids) -> io::Result
     mounted
 }
 
-/// Mounts an image read-only, over the directory of its layers.
-pub(crate) fn mount_image(layers_dir: &Path, layers: &[String]) -> io::Result<()> {
-    env::set_current_dir(layers_dir)?;
-    let options = CString::new(format!("lowerdir={}", lower(layers)?.join(":")))?;
-    Ok(mount("overlay", layers_dir, "overlay", MountFlags::RDONLY | MountFlags::NODEV, options.as_c_str())?)
-}
-
 /// The lower directories, highest first. overlayfs refuses a directory that it is given twice (ELOOP), and builders write
 /// the same empty layer for each step that changes nothing. The highest of equal layers hides all that the others have.
 fn lower(layers: &[String]) -> io::Result<Vec<&str>> {
@@ -158,7 +151,7 @@ fn lower(layers: &[String]) -> io::Result<Vec<&str>> {
     Ok(lower)
 }
 
-/// Adds what stacking the layers does not give. Only for the first start: later, the files are the container's.
+/// Adds what stacking the layers does not give. Only once: later, the files are the container's.
 pub(crate) fn complete(record: &Record, dir: &Dir, ids: &Ids) -> io::Result<()> {
     let layers: Vec<PathBuf> = record.layers.iter().map(|layer| record.layers_dir.join(layer)).collect();
     implied::inherit(&layers, &dir.at("rootfs"), ids)?;

@@ -175,7 +175,7 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
     }
     let ids = Ids::read().map_err(os("read the available user IDs"))?;
     rootfs::mount_overlay(record, dir, &ids).map_err(os("mount the root file system"))?;
-    if dir.started()?.is_none() {
+    if dir.started()?.is_none() && !dir.exit()?.is_some_and(|exit| exit.is_unstarted()) {
         rootfs::complete(record, dir, &ids).map_err(os("complete the root file system"))?;
     }
     let root = dir.at("rootfs");

@@ -46,7 +46,7 @@ impl Tasks {
             life.tries_again(now);
         }
         let started_for = match assigned {
-            Some(Assigned::Container(_)) => containers::start(self.host.runtime(), id),
+            Some(Assigned::Container(_)) => containers::start(self.host.runtime(), id, container),
             Some(Assigned::Task(_)) | None => 0,
         };
         let there = container.map(|state| (state, started_for));

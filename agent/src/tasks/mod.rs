@@ -5,6 +5,7 @@
 
 mod assigned;
 mod config;
+mod create;
 mod doing;
 mod drain;
 mod health;

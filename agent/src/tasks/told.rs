@@ -8,6 +8,7 @@ use shoal_common::{
 use shoal_runtime::{ContainerState, Exit};
 
 use super::step::{Image, Restart, Unstarted};
+use crate::containers::is_unstarted;
 
 /// `S` is the [`TaskState`] of a task, or the [`Phase`] of a standalone container.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -123,7 +124,7 @@ pub(super) fn of_container(
     restart: Restart,
     seen: &Seen<'_>,
 ) -> Option<Told<Phase>> {
-    match (wanted, seen.container) {
+    match (wanted, seen.container.filter(|(state, _)| wanted == Wanted::Removed || !is_unstarted(state))) {
         (Wanted::Created, None) => None,
         (Wanted::Removed, None) => Told::plain(Phase::Removed),
         (Wanted::Removed, Some(_)) => None,
@@ -290,8 +291,12 @@ mod tests {
     #[test]
     fn a_containers_phase_is_that_of_the_users_last_start() {
         let (failed, fine) = (exited(1), exited(0));
+        let only_files = ContainerState::Exited(Exit { reason: Some(Exit::UNSTARTED.to_owned()), ..EXIT });
         for (wanted, container, told) in [
             (Wanted::Created, None, None),
+            (Wanted::Created, Some((&only_files, 0)), None),
+            (Wanted::Running, Some((&only_files, 0)), None),
+            (Wanted::Removed, Some((&only_files, 0)), None),
             (Wanted::Running, None, None),
             (Wanted::Running, Some((&RUNNING, 2)), Some(Phase::Running)),
             (Wanted::Running, Some((&RUNNING, 1)), None),

@@ -53,6 +53,37 @@ fn files_are_copied_to_and_from_containers_that_run_have_ended_or_never_ran() ->
 }
 
 #[test]
+fn a_container_starts_with_what_was_copied_into_it() -> anyhow::Result<()> {
+    story(ONE, |lab| {
+        lab.import("page")?;
+        let script = "printf '#!/bin/sh\\ncat /data/a\\n' >job; chmod +x job; echo filled >a
+            shoal create --name job -v data:/data page /job >/dev/null; shoal cp job job:/; shoal cp a job:/data";
+        prints(lab, script, "")?;
+        lab.lab(["stop", "m1"])?.success()?;
+        lab.lab(["start", "m1"])?.success()?;
+        eventually("the daemon answers", SETTLES_WITHIN, || {
+            prints(
+                lab,
+                "shoal cp job:/data/a - | tar -xO; shoal inspect -f '{{.State.Status}}' job",
+                "filled\ncreated\n",
+            )
+        })?;
+        prints(lab, "shoal start -a job", "filled\n")?;
+
+        // A start that has failed can be mended.
+        let mended = "shoal create --name late -v data:/data page /job >/dev/null; shoal start late || echo failed
+            shoal cp job late:/; shoal start -a late";
+        prints(lab, mended, "failed\nfilled\n")?;
+
+        // A container that is never started is the usual way into a volume.
+        let helper = "shoal create --name helper -v data:/in -v /anonymous -v $PWD/a:/new/file page idle >/dev/null
+            for file in in/a new/file; do shoal cp helper:/$file - | tar -xO; done
+            shoal rm -v helper job late >/dev/null; shoal volume ls -q";
+        prints(lab, helper, "filled\nfilled\ndata\n")
+    })
+}
+
+#[test]
 fn a_paused_container_does_nothing_and_can_be_stopped() -> anyhow::Result<()> {
     story(ONE, |lab| {
         lab.import("page")?;

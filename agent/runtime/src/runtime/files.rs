@@ -3,13 +3,23 @@
 
 use nix::sched::{CloneFlags, setns, unshare};
 use rustix::mount::{MountFlags, UnmountFlags, mount_bind_recursive, mount_remount, unmount};
-use shoal_image::{ids::Ids, paths::resolve};
-use std::{env, fs::File, io, os::unix::fs::chroot, path::Path, thread};
+use shoal_image::{
+    ids::Ids,
+    paths::{make_directory, resolve},
+};
+use std::{
+    env,
+    fs::File,
+    io,
+    os::unix::fs::chroot,
+    path::{Path, PathBuf},
+    thread,
+};
 
 use super::{Runtime, blocking};
 use crate::{
-    ContainerState, Error, mounts,
-    record::{Dir, Record},
+    ContainerConfig, ContainerState, Error, Exit, mounts,
+    record::{Dir, Record, now_ms},
     rootfs,
 };
 
@@ -35,24 +45,48 @@ impl Runtime {
         .await
     }
 
-    /// The same for a container that has never been started, and so has only the files of its image. They are read-only.
-    pub async fn among_files_of_image(
-        &self,
-        id: &str,
-        image: &str,
-        work: impl FnOnce() -> io::Result<()> + Send + 'static,
-    ) -> Result<(), Error> {
-        let (container, image, layers) = (id.to_owned(), self.0.images.inspect(image)?, self.0.images.layers_dir());
-        blocking("copy files", move || {
-            let enter = || {
-                rootfs::leave_host_mounts()?;
-                rootfs::mount_image(&layers, &image.layers)?;
-                change_root(&layers)
-            };
-            inside(enter, work).map_err(|source| Error::Copy { container, source })
-        })
-        .await
+    /// Gives a container its files and volumes without starting it. It then counts as ended, with the reason
+    /// [`Exit::UNSTARTED`], so its first start keeps its files like any restart. Does nothing if it exists.
+    pub async fn create(&self, config: ContainerConfig) -> Result<(), Error> {
+        self.check_new(&config.id)?;
+        if self.status(&config.id).is_ok() {
+            return Ok(());
+        }
+        let (this, image) = (self.clone(), self.0.images.inspect(&config.spec.image)?);
+        // On a separate task, so that a caller that goes away does not leave it half done.
+        let whole = tokio::spawn(async move {
+            let (id, runtime) = (config.id.clone(), this.clone());
+            let (dir, lock) = blocking("prepare a container", move || runtime.prepare(config, &image, None)).await?;
+            let record = this.record(&id)?;
+            let made = blocking("create a container", move || make_files(&record, &dir)).await;
+            drop(lock);
+            this.end_start(&id).await?;
+            if made.is_err() {
+                this.remove(&id).await?;
+            }
+            made
+        });
+        whole.await.map_err(|_| Error::Worker("create a container"))?
     }
+}
+
+impl Exit {
+    /// The reason of a container that has only been created. It is stored, so it must not change.
+    pub const UNSTARTED: &str = "it has never been started";
+
+    pub fn is_unstarted(&self) -> bool {
+        self.reason.as_deref() == Some(Self::UNSTARTED)
+    }
+}
+
+fn make_files(record: &Record, dir: &Dir) -> Result<(), Error> {
+    let complete = || {
+        let ids = Ids::read()?;
+        rootfs::mount_overlay(record, dir, &ids)?;
+        rootfs::complete(record, dir, &ids)
+    };
+    inside(rootfs::leave_host_mounts, complete).map_err(Error::file("create the root file system in", dir.path()))?;
+    dir.write_exit(&Exit { code: 0, oom: false, finished_at_ms: now_ms(), reason: Some(Exit::UNSTARTED.to_owned()) })
 }
 
 /// The thread ends afterwards, and its mounts with it.
@@ -79,7 +113,7 @@ fn enter(pid: i32) -> io::Result<()> {
     Ok(())
 }
 
-/// Mounts what an ended container has had, except what was in memory.
+/// Mounts what a container has while it runs, except what was in memory.
 fn assemble(record: &Record, dir: &Dir) -> io::Result<()> {
     rootfs::leave_host_mounts()?;
     rootfs::mount_overlay(record, dir, &Ids::read()?)?;
@@ -87,7 +121,7 @@ fn assemble(record: &Record, dir: &Dir) -> io::Result<()> {
     let (root, read_only) = (dir.at("rootfs"), MountFlags::BIND | MountFlags::RDONLY);
     for mount in mounts::specified(record, dir).iter().filter(|mount| mount["type"] == "bind") {
         let path = |key: &str| Path::new(mount[key].as_str().unwrap_or_default());
-        let place = root.join(resolve(&root, path("destination"))?);
+        let place = mount_point(&root, path("destination"), path("source").is_dir())?;
         mount_bind_recursive(path("source"), &place)?;
         if mount["options"].as_array().is_some_and(|options| options.contains(&"ro".into())) {
             mount_remount(&place, read_only, "")?;
@@ -97,6 +131,20 @@ fn assemble(record: &Record, dir: &Dir) -> io::Result<()> {
         mount_remount(&root, read_only, "")?;
     }
     change_root(&root)
+}
+
+/// Before the first start, it exists only if the image has it.
+fn mount_point(root: &Path, target: &Path, is_directory: bool) -> io::Result<PathBuf> {
+    if is_directory {
+        return make_directory(root, target);
+    }
+    let target = resolve(root, target)?;
+    make_directory(root, target.parent().unwrap_or(&target))?;
+    let place = root.join(target);
+    if !place.exists() {
+        File::create_new(&place)?;
+    }
+    Ok(place)
 }
 
 fn change_root(root: &Path) -> io::Result<()> {

@@ -34,11 +34,7 @@ impl Runtime {
     }
 
     pub(super) async fn start_whole(&self, config: ContainerConfig, client: Stdio) -> Result<ContainerStatus, Error> {
-        check_id(&config.id)?;
-        if let Some(files) = self.set_aside(&config.id) {
-            // It would start with an empty writable layer, and nobody would look for the old one.
-            return Err(Error::SetAside { container: config.id, files });
-        }
+        self.check_new(&config.id)?;
         self.containers().get(&config.id).map_or(Ok(()), |earlier| earlier.whole().map(drop))?;
         let earlier = self.at_rest(&config.id).await?;
         let image = match &earlier {
@@ -64,10 +60,7 @@ impl Runtime {
             Ok(Report::Failed { fault, reason }) => Some(Error::Start { container: id.clone(), reason, fault }),
             Err(e) => Some(e),
         };
-        if let Some(entry) = self.containers().get_mut(&id) {
-            entry.busy = Busy::No;
-        }
-        self.refresh(id.clone()).await?;
+        self.end_start(&id).await?;
         if let Some(error) = failed {
             if again {
                 return Err(error);
@@ -81,6 +74,20 @@ impl Runtime {
             return Err(error);
         }
         self.status(&id)
+    }
+
+    pub(super) fn check_new(&self, id: &str) -> Result<(), Error> {
+        check_id(id)?;
+        // It would get an empty writable layer, and nobody would look for the old one.
+        self.set_aside(id).map_or(Ok(()), |files| Err(Error::SetAside { container: id.to_owned(), files }))
+    }
+
+    /// Must follow [`Self::prepare`].
+    pub(super) async fn end_start(&self, id: &str) -> Result<(), Error> {
+        if let Some(entry) = self.containers().get_mut(id) {
+            entry.busy = Busy::No;
+        }
+        self.refresh(id.to_owned()).await
     }
 
     /// The record of a container that has ended. `None` if there is no such container.
@@ -101,7 +108,7 @@ impl Runtime {
     }
 
     /// Writes the files that the supervisor needs, and takes its lock.
-    fn prepare(
+    pub(super) fn prepare(
         &self,
         config: ContainerConfig,
         image: &Image,

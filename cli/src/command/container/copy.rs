@@ -1,7 +1,7 @@
 //! `cp`. The files travel as a tar archive, which is never held in memory as a whole.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use shoal_client::{Client, containers::phase};
+use shoal_client::Client;
 use shoal_flags::args::container::Cp;
 use shoal_proto::pb;
 use shoal_rt::copy::{Unpack, pack};
@@ -38,9 +38,7 @@ fn in_container(text: &str) -> Option<(&str, &str)> {
 }
 
 async fn fetch(client: &Client, of: &pb::Container, path: String, a: &Cp) -> Result<(), Failure> {
-    let image = of.spec.iter().flat_map(|spec| &spec.container).map(|spec| spec.image.clone());
-    let image = image.filter(|_| phase(of) == "created").collect();
-    let request = pb::CopyFromContainerRequest { container: of.id, path, follow_link: a.follow_link, image };
+    let request = pb::CopyFromContainerRequest { container: of.id, path, follow_link: a.follow_link };
     let chunks = client.disk(Some(of.node)).copy_from_container(request).await?.into_inner();
     let chunks = chunks.map_ok(|chunk| chunk.data).map_err(Failure::from);
     if a.destination == "-" {
@@ -63,11 +61,6 @@ async fn fetch(client: &Client, of: &pb::Container, path: String, a: &Cp) -> Res
 }
 
 async fn send(client: &Client, to: &pb::Container, path: String, a: &Cp) -> Result<(), Failure> {
-    if phase(to) == "created" {
-        let why =
-            "it has never been started, so it has no files of its own yet: start it, or mount the files with --volume";
-        return Err(Failure::new(Exit::Conflict, format!("cannot copy into container task-{}: {why}", to.id)));
-    }
     let (source, follow_link, is_one_file) = (PathBuf::from(&a.source), a.follow_link, a.source != "-");
     let (reader, writer) = tokio::io::duplex(2 * PIECE_BYTES);
     let mut writer = BufWriter::with_capacity(PIECE_BYTES, SyncIoBridge::new(writer));

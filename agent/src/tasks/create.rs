@@ -1,0 +1,45 @@
+//! Gives a standalone container its files before its first start, when somebody copies to or from it.
+
+use shoal_common::{
+    WorkloadId,
+    assignment::Assignment,
+    container::{Kind, Wanted},
+};
+use shoal_plan::Ns;
+use shoal_runtime::Error;
+use std::{io, sync::Arc, time::Duration};
+
+use super::config::{self, HostFiles, Identity};
+use crate::{Host, containers};
+
+/// A client may know of a new container before its host does.
+const ASSIGNED_WITHIN: Duration = Duration::from_secs(5);
+
+impl Host {
+    /// Runs `work` among the files of a task or a standalone container.
+    pub async fn among_files(
+        &self,
+        id: WorkloadId,
+        work: impl FnOnce() -> io::Result<()> + Send + 'static,
+    ) -> Result<(), Error> {
+        if self.runtime().status(&containers::id(id)).is_err() {
+            self.create(id).await?;
+        }
+        self.runtime().among_files(&containers::id(id), work).await
+    }
+
+    async fn create(&self, id: WorkloadId) -> Result<(), Error> {
+        let knows = |all: &Arc<Assignment>| all.containers.contains_key(&id) || all.tasks.contains_key(&id);
+        let _ = tokio::time::timeout(ASSIGNED_WITHIN, self.assignments().wait_for(knows)).await;
+        let assignment = self.assignment();
+        let container = assignment.containers.get(&id);
+        let Some(container) = container.filter(|c| c.spec.kind == Kind::Container && c.wanted != Wanted::Removed)
+        else {
+            return Ok(());
+        };
+        // Its start replaces what depends on its network.
+        let (host, netns) = (HostFiles::default(), self.kernel().netns_path(Ns::Task(id)));
+        let identity = Identity::of_container(container, &host);
+        self.runtime().create(config::by_hand(id, container, netns, &host, identity)).await
+    }
+}
