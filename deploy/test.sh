@@ -115,7 +115,6 @@ step deps fetched || exit 1
 before=$(belongings)
 start_lint "$@"
 [ $build_status -ne 0 ] || step tests tests
-step lint linted
 if have vagrant; then
     step vagrant env -C deploy/vagrant VAGRANT_HOME="$PWD/target/vagrant" \
         VAGRANT_DOTFILE_PATH="$PWD/target/vagrant/machines" vagrant validate --ignore-provider
@@ -132,6 +131,7 @@ elif [ $# -eq 0 ]; then
     step audit deploy/audit.sh
 fi
 
+step lint linted
 step left left
 
 passed=$(count passed)
