@@ -9,7 +9,9 @@ use shoal_tests::{Lab, eventually, image};
 use crate::ends::{self, End, HOSTS, NAMES};
 
 /// Starts containerd and dockerd. `$0` is a directory for their data, `$1` the parent of their containers' cgroups.
+/// If dockerd has to switch forwarding on, it also drops what crosses other bridges, such as that of the plain VXLAN.
 const START: &str = r#"mkdir -p "$0"
+echo 1 >/proc/sys/net/ipv4/ip_forward
 echo 'version = 2
 disabled_plugins = ["io.containerd.grpc.v1.cri"]' >"$0/containerd.toml"
 setsid containerd --config "$0/containerd.toml" --root "$0/containerd" --state /run/containerd \

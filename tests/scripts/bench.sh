@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Measures figures on this machine, which should have nothing else to do. Compare ratios, not absolute values.
+# It builds the profile of the packages, `dist`. With PROFILE=release, the build ends much sooner.
 #
-#   tests/scripts/bench.sh                                    the figures of docs/performance.md, then every row below
+#   tests/scripts/bench.sh                                    the small benchmarks of the crates, then every row below
 #   tests/scripts/bench.sh ROW[=SIZE,…]… [--peer etcd|swarm]  rows of tests/bench: how the managers scale, with simulated hosts
 #   tests/scripts/bench.sh encrypted [--vm]                   an encrypted overlay beside WireGuard; --vm: under Debian's kernel
 #   tests/scripts/bench.sh pull                               pull and unpack of an image beside containerd, and the peak memory
@@ -16,22 +17,24 @@ if [ "$(id -u)" -ne 0 ]; then
     exit 1
 fi
 deps
-cargo build --locked --release --quiet -p shoal -p shoal-tests --bins
+profile=${PROFILE:-dist}
+built=target/$profile
+cargo build --locked --profile "$profile" --quiet -p shoal -p shoal-tests --bins
 if [ "${1:-}" = list ]; then
-    target/release/shoal-bench || true
+    "$built/shoal-bench" || true
     exit
 fi
 if [ "${1:-}" = encrypted ]; then
     have iperf3 || install_packages iperf3
     [ "${2:-}" != --vm ] || VM_PACKAGES=wireguard-tools VM_MINUTES=15 \
-        exec tests/scripts/vm.sh tests/bench/encrypted.sh target/release/shoal "$(command -v iperf3)" "$(command -v tc)"
+        exec tests/scripts/vm.sh tests/bench/encrypted.sh "$built/shoal" "$(command -v iperf3)" "$(command -v tc)"
     have wg && have wireguard-go || install_packages wireguard-tools wireguard-go
-    PATH=$PWD/target/release:$PATH exec sh tests/bench/encrypted.sh
+    PATH=$PWD/$built:$PATH exec sh tests/bench/encrypted.sh
 fi
 if [ "${1:-}" = pull ]; then
     have skopeo || install_packages skopeo
     for program in containerd docker-registry; do have $program || (unpack $program); done
-    PATH=$PWD/target/release:$PATH exec sh tests/bench/pull.sh
+    PATH=$PWD/$built:$PATH exec sh tests/bench/pull.sh
 fi
 rows=("$@")
 [ $# -gt 0 ] || rows=(replicas stack traffic names guests agents tasks overlay scale together failover burn writes)
@@ -41,20 +44,20 @@ needs etcd etcd etcd-server
 needs swarm dockerd docker.io iptables
 needs traffic iperf3 iperf3
 needs guests /usr/lib/cni/bridge containernetworking-plugins
-[ $# -eq 0 ] || exec target/release/shoal-bench "${rows[@]}"
-cargo build --locked --release --quiet -p shoal-agent --example processes
+[ $# -eq 0 ] || exec "$built/shoal-bench" "${rows[@]}"
+cargo build --locked --profile "$profile" --quiet -p shoal-agent --example processes
 # The cost of one container compared to the bare OCI runtime, then removals on five lab hosts, then one more replica
 # for a manager of many hosts and for a host on a large overlay, then one more container on a host with many.
-cargo bench --locked --quiet -p shoal-runtime --bench start
+cargo bench --locked --profile "$profile" --quiet -p shoal-runtime --bench start
 echo
-cargo bench --locked --quiet -p shoal-tests --bench removals
+cargo bench --locked --profile "$profile" --quiet -p shoal-tests --bench removals
 echo
-cargo bench --locked --quiet -p shoal-control --bench change
+cargo bench --locked --profile "$profile" --quiet -p shoal-control --bench change
 echo
-cargo bench --locked --quiet -p shoal-agent --bench change
+cargo bench --locked --profile "$profile" --quiet -p shoal-agent --bench change
 echo
-cargo bench --locked --quiet -p shoal-tests --bench host
+cargo bench --locked --profile "$profile" --quiet -p shoal-tests --bench host
 echo
-tests/scripts/failover.sh 30
+tests/scripts/failover.sh 30 "$built/shoal"
 echo
-target/release/shoal-bench "${rows[@]}"
+"$built/shoal-bench" "${rows[@]}"
