@@ -99,9 +99,8 @@ async fn ls(client: &Client, a: &Ls) -> Result<(), Failure> {
     a.rows.filter.iter().try_for_each(check)?;
     let mut networks = list(client, &[], &a.on.node).await?;
     networks.extend(PREDEFINED.map(|(name, driver)| predefined(name, driver)));
-    for KeyValue { key, value } in &a.rows.filter {
-        networks.retain(|n| fits(n, key, value));
-    }
+    let filters = a.rows.filters();
+    networks.retain(|n| filters.pass(|key, value| fits(n, key, value)));
     let rows: Vec<_> = networks.iter().map(row).collect();
     let listing = &a.rows.listing;
     if listing.quiet {

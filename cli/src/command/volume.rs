@@ -104,7 +104,8 @@ async fn list_all(client: &Client, ls: &Ls) -> Result<(), Failure> {
         let volumes = list(client, node(client, &ls.on).await?, Vec::new()).await?;
         found.extend(volumes.into_iter().map(|volume| (volume, ls.on.node.clone())));
     }
-    found.retain(|(volume, _)| ls.rows.filter.iter().all(|filter| fits(volume, filter)));
+    let filters = ls.rows.filters();
+    found.retain(|(volume, _)| filters.pass(|key, value| fits(volume, key, value)));
     let rows: Vec<Row> = found.iter().map(|(volume, node)| row(volume, node)).collect();
     if ls.rows.listing.quiet {
         return rows.iter().try_for_each(|v| out::line(&v.name));
@@ -134,11 +135,11 @@ fn check(filter: &KeyValue) -> Result<(), Failure> {
     }
 }
 
-fn fits(v: &pb::HostVolume, KeyValue { key, value }: &KeyValue) -> bool {
-    match key.as_str() {
-        "name" => v.name.contains(value.as_str()),
+fn fits(v: &pb::HostVolume, key: &str, value: &str) -> bool {
+    match key {
+        "name" => v.name.contains(value),
         "driver" => value == "local",
-        "dangling" => v.users.is_empty() == matches!(value.as_str(), "true" | "1"),
+        "dangling" => v.users.is_empty() == matches!(value, "true" | "1"),
         _ => match value.split_once('=') {
             Some((key, value)) => v.labels.get(key).is_some_and(|v| v == value),
             None => v.labels.contains_key(value),
@@ -158,7 +159,7 @@ async fn prune(client: &Client, p: &Prune) -> Result<(), Failure> {
     let (mut failures, mut removed) = (Vec::new(), 0_usize);
     let missed = if p.all { claims::missed(client).await } else { Vec::new() };
     for volume in list(client, node, Vec::new()).await? {
-        let is_wanted = (p.all || volume.anonymous) && p.filter.iter().all(|filter| fits(&volume, filter));
+        let is_wanted = (p.all || volume.anonymous) && p.filter.iter().all(|f| fits(&volume, &f.key, &f.value));
         if !is_wanted || !volume.users.is_empty() {
             continue;
         }
@@ -208,7 +209,7 @@ mod tests {
             ("dangling", "false", true),
         ] {
             let filter = KeyValue { key: key.into(), value: value.into() };
-            assert_eq!((check(&filter), fits(&volume, &filter)), (Ok(()), fit), "{key}={value}");
+            assert_eq!((check(&filter), fits(&volume, &filter.key, &filter.value)), (Ok(()), fit), "{key}={value}");
         }
         assert!(check(&KeyValue { key: "dangling".into(), value: "maybe".into() }).is_err());
     }

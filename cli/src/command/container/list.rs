@@ -7,7 +7,7 @@ use shoal_client::{
 };
 use shoal_docker::{
     container::{Row, row},
-    filters::network::has_label,
+    filters::{is_match, network::has_label},
 };
 use shoal_flags::{
     args::{Form, container::Ps},
@@ -29,16 +29,13 @@ pub(super) async fn ps(client: &Client, a: &Ps) -> Result<(), Failure> {
     found.sort_by_key(|c| std::cmp::Reverse(c.id));
     let now = now().0;
     let last = a.last.or(a.latest.then_some(1));
-    let asked_for_status = a.rows.filter.iter().any(|f| f.key == "status");
+    let filters = a.rows.filters();
     let mut shown = Vec::new();
     for container in &found {
         let row = row(container, described.get(&container.id), now);
         let is_up = matches!(row.state.as_str(), "running" | "restarting" | "paused");
-        let mut wanted = a.all || last.is_some() || asked_for_status || is_up;
-        for filter in &a.rows.filter {
-            wanted &= fits(&row, &filter.key, &filter.value);
-        }
-        if wanted {
+        let wanted = a.all || last.is_some() || filters.has("status") || is_up;
+        if wanted && filters.pass(|key, value| fits(&row, key, value)) {
             shown.push(row);
         }
     }
@@ -96,7 +93,8 @@ fn check(filter: &KeyValue) -> Result<(), Failure> {
 
 fn fits(row: &Row, key: &str, value: &str) -> bool {
     match key {
-        "name" => row.names.contains(value),
+        // Docker's names begin with a slash, and scripts write `^/web$`.
+        "name" => is_match(value, &row.names) || is_match(value, &format!("/{}", row.names)),
         "id" => row.id == value,
         "status" => row.state == value,
         "health" => row.health == value,

@@ -54,6 +54,14 @@ impl Filters {
         self.0.get(key).is_none_or(|values| values.is_empty() || values.iter().any(|value| fits(value)))
     }
 
+    /// Whether an object passes all keys. `fits` tries one key with one value.
+    pub fn pass(&self, fits: impl Fn(&str, &str) -> bool) -> bool {
+        self.0.iter().all(|(key, values)| match key.as_str() {
+            "label" => values.iter().all(|value| fits(key, value)),
+            _ => self.any(key, |value| fits(key, value)),
+        })
+    }
+
     /// Whether the object has all wanted labels: `KEY` or `KEY=VALUE`.
     pub fn labels(&self, key: &str, labels: &BTreeMap<String, String>) -> bool {
         let has = |wanted: &String| match wanted.split_once('=') {
@@ -65,7 +73,7 @@ impl Filters {
 
     /// Whether the name contains a match of a regular expression, as in Docker's listings of containers and networks.
     pub fn matches(&self, key: &str, name: &str) -> bool {
-        self.any(key, |pattern| pattern == name || Regex::new(pattern).is_ok_and(|pattern| pattern.is_match(name)))
+        self.any(key, |pattern| is_match(pattern, name))
     }
 
     /// Whether one of the texts begins with a value.
@@ -77,6 +85,11 @@ impl Filters {
     pub fn is(&self, key: &str, texts: &[&str]) -> bool {
         self.any(key, |value| texts.contains(&value))
     }
+}
+
+/// See [`Filters::matches`].
+pub fn is_match(pattern: &str, name: &str) -> bool {
+    pattern == name || Regex::new(pattern).is_ok_and(|pattern| pattern.is_match(name))
 }
 
 impl FromIterator<(String, String)> for Filters {
