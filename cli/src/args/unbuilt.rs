@@ -124,7 +124,7 @@ const VERBS: &[(&str, &str)] = &[
     ),
     ("diff", "listing a container's changed files is not supported yet"),
     ("export", "exporting file systems is not supported yet: use 'shoal cp CONTAINER:/. -'"),
-    ("prune", "use 'shoal system prune', or prune one kind: 'shoal image prune', 'network prune' or 'volume prune'"),
+    ("prune", "use 'shoal system prune', or the 'prune' of container, image, network or volume"),
     ("volume update", CSI),
     ("update", "changing a container's limits is not supported yet: remove the container, and run it again"),
     ("buildx", "building images is not supported yet: build elsewhere, then pull the image or use 'shoal image load'"),

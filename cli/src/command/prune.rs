@@ -1,4 +1,4 @@
-//! `image prune` and `system prune`.
+//! `container prune`, `image prune` and `system prune`.
 
 use shoal_client::{Client, request_id};
 use shoal_common::Timestamp;
@@ -74,10 +74,26 @@ struct Pruned {
     failures: Vec<Failure>,
 }
 
+pub(super) async fn containers(client: &Client, a: &system::Choice) -> Result<(), Failure> {
+    let filter = Filter::parse(&a.filter, now())?;
+    let targets = targets(client, &a.nodes).await?;
+    if !confirmed(a.force, &format!("all stopped containers{}", place(&a.nodes)))? {
+        return Ok(());
+    }
+    let prune = async |target: &Target| {
+        let mut host = Host::measure(client, target, &filter).await?;
+        let failure = host.containers().await.err();
+        host.pruned.failures.extend(failure);
+        Ok(host.pruned)
+    };
+    on_each(&targets, prune, |target, pruned| show(target, pruned, false)).await
+}
+
 pub(super) async fn images(client: &Client, a: &image::Prune) -> Result<(), Failure> {
-    let request = Filter::parse(&a.of.filter, now())?.for_images(a.of.all, a.dry_run);
-    let targets = targets(client, &a.of.nodes).await?;
-    if !confirmed(a.of.force || a.dry_run, &format!("{}{}", which_images(a.of.all), place(&a.of.nodes)))? {
+    let request = Filter::parse(&a.of.choice.filter, now())?.for_images(a.of.all, a.dry_run);
+    let targets = targets(client, &a.of.choice.nodes).await?;
+    if !confirmed(a.of.choice.force || a.dry_run, &format!("{}{}", which_images(a.of.all), place(&a.of.choice.nodes)))?
+    {
         return Ok(());
     }
     let prune = async |target: &Target| {
@@ -88,20 +104,22 @@ pub(super) async fn images(client: &Client, a: &image::Prune) -> Result<(), Fail
 }
 
 pub(super) async fn system(client: &Client, a: &system::Prune) -> Result<(), Failure> {
-    let filter = Filter::parse(&a.of.filter, now())?;
-    let targets = targets(client, &a.of.nodes).await?;
+    let filter = Filter::parse(&a.of.choice.filter, now())?;
+    let targets = targets(client, &a.of.choice.nodes).await?;
     let volumes = if a.volumes { "all unused anonymous volumes and their data, " } else { "" };
-    let (images, place) = (which_images(a.of.all), place(&a.of.nodes));
-    if !confirmed(a.of.force, &format!("all stopped containers, all unused networks, {volumes}and {images}{place}"))? {
+    let (images, place) = (which_images(a.of.all), place(&a.of.choice.nodes));
+    if !confirmed(
+        a.of.choice.force,
+        &format!("all stopped containers, all unused networks, {volumes}and {images}{place}"),
+    )? {
         return Ok(());
     }
     let prune = async |target: &Target| {
-        let usage = client.disk(target.id).get_disk_usage(pb::GetDiskUsageRequest {}).await?.into_inner();
-        let mut host = Host { client, target, filter: &filter, usage, pruned: Pruned::default() };
+        let mut host = Host::measure(client, target, &filter).await?;
         // Each step makes more of the later ones unused.
         let steps = [
             host.containers().await,
-            host.networks(a.of.nodes.node.is_empty()).await,
+            host.networks(a.of.choice.nodes.node.is_empty()).await,
             if a.volumes { host.volumes().await } else { Ok(()) },
             host.images(a.of.all).await,
         ];
@@ -123,7 +141,7 @@ fn place(nodes: &Nodes) -> String {
     }
 }
 
-/// A `system prune` of one host.
+/// A prune of one host.
 struct Host<'a> {
     client: &'a Client,
     target: &'a Target,
@@ -133,7 +151,12 @@ struct Host<'a> {
     pruned: Pruned,
 }
 
-impl Host<'_> {
+impl<'a> Host<'a> {
+    async fn measure(client: &'a Client, target: &'a Target, filter: &'a Filter) -> Result<Self, Failure> {
+        let usage = client.disk(target.id).get_disk_usage(pb::GetDiskUsageRequest {}).await?.into_inner();
+        Ok(Self { client, target, filter, usage, pruned: Pruned::default() })
+    }
+
     async fn containers(&mut self) -> Result<(), Failure> {
         let request = pb::ListContainersRequest { node: self.target.reference(), ..Default::default() };
         for container in super::container::listed(self.client, request).await? {

@@ -59,6 +59,8 @@ pub enum Container {
     Unpause(Named),
     /// Copy files between a container and this machine
     Cp(Cp),
+    /// Remove all stopped containers
+    Prune(super::system::Choice),
 }
 
 #[derive(Debug, Args)]

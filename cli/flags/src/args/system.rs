@@ -54,6 +54,13 @@ pub struct Pruning {
     /// Also remove unused images that have a tag. Loaded images stay, and so do those that a service or its rollback needs
     #[arg(short, long)]
     pub all: bool,
+    #[command(flatten)]
+    pub choice: Choice,
+}
+
+/// What they have in common with `container prune`.
+#[derive(Debug, Args)]
+pub struct Choice {
     /// Do not ask for confirmation
     #[arg(short, long)]
     pub force: bool,

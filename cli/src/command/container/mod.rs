@@ -77,6 +77,7 @@ pub(super) async fn run(host: &Path, verb: &Container) -> Result<ExitCode, Failu
         Container::Pause(a) => pause(&client().await?, a, true).await?,
         Container::Unpause(a) => pause(&client().await?, a, false).await?,
         Container::Cp(a) => copy::run(host, a).await?,
+        Container::Prune(a) => super::prune::containers(&client().await?, a).await?,
         Container::Rename(a) => rename(&client().await?, a).await?,
     }
     Ok(ExitCode::SUCCESS)
