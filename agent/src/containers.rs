@@ -42,7 +42,7 @@ pub(crate) fn start(runtime: &Runtime, task: WorkloadId, state: Option<&Containe
     runtime.labels(&id(task), start).flatten().filter(|_| !state.is_some_and(is_unstarted)).unwrap_or(0)
 }
 
-/// Whether it only has files, because somebody has copied to or from it.
+/// Whether it has its files, but has never run.
 pub(crate) fn is_unstarted(state: &ContainerState) -> bool {
     matches!(state, ContainerState::Exited(exit) if exit.is_unstarted())
 }

@@ -111,6 +111,14 @@ impl NodeDisk for Service {
         Ok(Response::new(pb::CopyToContainerReply {}))
     }
 
+    async fn create_container_files(
+        &self,
+        request: Request<pb::CreateContainerFilesRequest>,
+    ) -> Answer<pb::CreateContainerFilesReply> {
+        self.0.host().create_files(WorkloadId(request.get_ref().container)).await.map_err(refused)?;
+        Ok(Response::new(pb::CreateContainerFilesReply {}))
+    }
+
     async fn import_volume(&self, request: Request<Streaming<pb::VolumeChunk>>) -> Answer<pb::ImportVolumeReply> {
         let mut chunks = request.into_inner();
         let pb::VolumeChunk { data, name, labels } = chunks.message().await?.unwrap_or_default();

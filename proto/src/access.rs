@@ -128,6 +128,7 @@ impl Call {
             Call::NodeDiskSaveImages => Who::Manager,
             Call::NodeDiskCopyFromContainer => Who::Manager,
             Call::NodeDiskCopyToContainer => Who::Manager,
+            Call::NodeDiskCreateContainerFiles => Who::Manager,
 
             Call::ControlGetCluster => Who::Local,
             Call::ControlUpdateCluster => Who::Local,
@@ -236,6 +237,7 @@ impl Call {
             | Call::NodeDiskSaveImages
             | Call::NodeDiskCopyFromContainer
             | Call::NodeDiskCopyToContainer
+            | Call::NodeDiskCreateContainerFiles
             | Call::NodeDiskExportVolume
             | Call::NodeDiskImportVolume
             | Call::ControlCreateNetwork

@@ -1,4 +1,4 @@
-//! Gives a standalone container its files before its first start, when somebody copies to or from it.
+//! Gives a standalone container its files before its first start.
 
 use shoal_common::{
     WorkloadId,
@@ -22,13 +22,15 @@ impl Host {
         id: WorkloadId,
         work: impl FnOnce() -> io::Result<()> + Send + 'static,
     ) -> Result<(), Error> {
-        if self.runtime().status(&containers::id(id)).is_err() {
-            self.create(id).await?;
-        }
+        self.create_files(id).await?;
         self.runtime().among_files(&containers::id(id), work).await
     }
 
-    async fn create(&self, id: WorkloadId) -> Result<(), Error> {
+    /// Does nothing if it has files, or is no standalone container.
+    pub async fn create_files(&self, id: WorkloadId) -> Result<(), Error> {
+        if self.runtime().status(&containers::id(id)).is_ok() {
+            return Ok(());
+        }
         let knows = |all: &Arc<Assignment>| all.containers.contains_key(&id) || all.tasks.contains_key(&id);
         let _ = tokio::time::timeout(ASSIGNED_WITHIN, self.assignments().wait_for(knows)).await;
         let assignment = self.assignment();

@@ -84,6 +84,45 @@ fn a_container_starts_with_what_was_copied_into_it() -> anyhow::Result<()> {
 }
 
 #[test]
+fn a_created_container_keeps_its_image_until_it_is_pruned() -> anyhow::Result<()> {
+    story(ONE, |lab| {
+        lab.import_with("app", &["ENV AGE=old"])?;
+        let created = "shoal create --name kept -w /new/dir app sh -c 'echo $AGE; ls' >/dev/null
+            shoal rmi app || echo $?; touch a; shoal cp a kept:/new/dir/";
+        prints(lab, created, "4\n")?;
+        lab.import_with("app", &["ENV AGE=new"])?;
+        prints(lab, "shoal start -a kept", "old\na\n")?;
+        prints(lab, "shoal run -d --name failed app /none || shoal logs failed", "")?;
+
+        prints(lab, "shoal run -d --name runs app idle >/dev/null; shoal network create unused >/dev/null", "")?;
+        let pruned = "shoal container prune -f | sort | grep -v :; shoal ps -a --format '{{.Names}}'
+            shoal network ls -f name=unused --format '{{.Name}}'";
+        prints(lab, pruned, "failed\nkept\nruns\nunused\n")
+    })
+}
+
+#[test]
+fn filters_with_one_key_are_alternatives_except_labels() -> anyhow::Result<()> {
+    story(ONE, |lab| {
+        lab.import("page")?;
+        let made = "for name in aa aa2 bb cc; do
+                shoal create --name $name --label $name page idle; shoal volume create $name; shoal network create $name
+            done >/dev/null";
+        prints(lab, made, "")?;
+        for (listing, names) in [
+            ("ps -a --format '{{.Names}}' -f name=^/aa$ -f name=^bb$", "aa\nbb\n"),
+            ("ps -a --format '{{.Names}}' -f label=aa -f label=bb", ""),
+            ("ps --format '{{.Names}}' -f status=exited -f status=created -f name=cc", "cc\n"),
+            ("volume ls -q -f name=bb -f name=cc", "bb\ncc\n"),
+            ("network ls --format '{{.Name}}' -f name=bb -f name=cc", "bb\ncc\n"),
+        ] {
+            prints(lab, &format!("shoal {listing} >listed; sort listed"), names)?;
+        }
+        Ok(())
+    })
+}
+
+#[test]
 fn a_paused_container_does_nothing_and_can_be_stopped() -> anyhow::Result<()> {
     story(ONE, |lab| {
         lab.import("page")?;

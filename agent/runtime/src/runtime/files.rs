@@ -18,7 +18,7 @@ use std::{
 
 use super::{Runtime, blocking};
 use crate::{
-    ContainerConfig, ContainerState, Error, Exit, mounts,
+    ContainerState, Error, Exit, mounts,
     record::{Dir, Record, now_ms},
     rootfs,
 };
@@ -44,30 +44,6 @@ impl Runtime {
         })
         .await
     }
-
-    /// Gives a container its files and volumes without starting it. It then counts as ended, with the reason
-    /// [`Exit::UNSTARTED`], so its first start keeps its files like any restart. Does nothing if it exists.
-    pub async fn create(&self, config: ContainerConfig) -> Result<(), Error> {
-        self.check_new(&config.id)?;
-        if self.status(&config.id).is_ok() {
-            return Ok(());
-        }
-        let (this, image) = (self.clone(), self.0.images.inspect(&config.spec.image)?);
-        // On a separate task, so that a caller that goes away does not leave it half done.
-        let whole = tokio::spawn(async move {
-            let (id, runtime) = (config.id.clone(), this.clone());
-            let (dir, lock) = blocking("prepare a container", move || runtime.prepare(config, &image, None)).await?;
-            let record = this.record(&id)?;
-            let made = blocking("create a container", move || make_files(&record, &dir)).await;
-            drop(lock);
-            this.end_start(&id).await?;
-            if made.is_err() {
-                this.remove(&id).await?;
-            }
-            made
-        });
-        whole.await.map_err(|_| Error::Worker("create a container"))?
-    }
 }
 
 impl Exit {
@@ -79,11 +55,13 @@ impl Exit {
     }
 }
 
-fn make_files(record: &Record, dir: &Dir) -> Result<(), Error> {
+/// The files of a container before its first start.
+pub(super) fn make_files(record: &Record, dir: &Dir) -> Result<(), Error> {
     let complete = || {
         let ids = Ids::read()?;
         rootfs::mount_overlay(record, dir, &ids)?;
-        rootfs::complete(record, dir, &ids)
+        rootfs::complete(record, dir, &ids)?;
+        make_directory(&dir.at("rootfs"), &record.cwd).map(drop)
     };
     inside(rootfs::leave_host_mounts, complete).map_err(Error::file("create the root file system in", dir.path()))?;
     dir.write_exit(&Exit { code: 0, oom: false, finished_at_ms: now_ms(), reason: Some(Exit::UNSTARTED.to_owned()) })
@@ -121,8 +99,9 @@ fn assemble(record: &Record, dir: &Dir) -> io::Result<()> {
     let (root, read_only) = (dir.at("rootfs"), MountFlags::BIND | MountFlags::RDONLY);
     for mount in mounts::specified(record, dir).iter().filter(|mount| mount["type"] == "bind") {
         let path = |key: &str| Path::new(mount[key].as_str().unwrap_or_default());
-        let place = mount_point(&root, path("destination"), path("source").is_dir())?;
-        mount_bind_recursive(path("source"), &place)?;
+        let (source, target) = (path("source"), path("destination"));
+        let failed = |e| io::Error::other(format!("cannot mount {} at {}: {e}", source.display(), target.display()));
+        let place = bind(source, &root, target).map_err(failed)?;
         if mount["options"].as_array().is_some_and(|options| options.contains(&"ro".into())) {
             mount_remount(&place, read_only, "")?;
         }
@@ -133,17 +112,17 @@ fn assemble(record: &Record, dir: &Dir) -> io::Result<()> {
     change_root(&root)
 }
 
-/// Before the first start, it exists only if the image has it.
-fn mount_point(root: &Path, target: &Path, is_directory: bool) -> io::Result<PathBuf> {
-    if is_directory {
-        return make_directory(root, target);
-    }
+/// Before the first start, the mount point exists only if the image has it.
+fn bind(source: &Path, root: &Path, target: &Path) -> io::Result<PathBuf> {
     let target = resolve(root, target)?;
-    make_directory(root, target.parent().unwrap_or(&target))?;
-    let place = root.join(target);
-    if !place.exists() {
+    let place = root.join(&target);
+    if source.metadata()?.is_dir() {
+        make_directory(root, &target)?;
+    } else if !place.exists() {
+        make_directory(root, target.parent().unwrap_or(&target))?;
         File::create_new(&place)?;
     }
+    mount_bind_recursive(source, &place)?;
     Ok(place)
 }
 

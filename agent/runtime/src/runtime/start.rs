@@ -9,7 +9,7 @@ use tokio::{
     sync::watch,
 };
 
-use super::{Busy, Entry, KILL_PATIENCE, Runtime, START_PATIENCE, blocking};
+use super::{Busy, Entry, KILL_PATIENCE, Runtime, START_PATIENCE, blocking, files::make_files};
 use crate::{
     ContainerConfig, ContainerState, ContainerStatus, Error, Fault, Image, apparmor, capabilities, cgroup,
     cgroup::Cgroups,
@@ -76,14 +76,38 @@ impl Runtime {
         self.status(&id)
     }
 
-    pub(super) fn check_new(&self, id: &str) -> Result<(), Error> {
+    /// Gives a container its files and volumes without starting it. It then counts as ended, with the reason
+    /// [`crate::Exit::UNSTARTED`], so its first start keeps its files like any restart. Does nothing if it exists.
+    pub async fn create(&self, config: ContainerConfig) -> Result<(), Error> {
+        self.check_new(&config.id)?;
+        if self.status(&config.id).is_ok() {
+            return Ok(());
+        }
+        let (this, image) = (self.clone(), self.0.images.inspect(&config.spec.image)?);
+        // On a separate task, so that a caller that goes away does not leave it half done.
+        let whole = tokio::spawn(async move {
+            let (id, runtime) = (config.id.clone(), this.clone());
+            let (dir, lock) = blocking("prepare a container", move || runtime.prepare(config, &image, None)).await?;
+            let record = this.record(&id)?;
+            let made = blocking("create a container", move || make_files(&record, &dir)).await;
+            drop(lock);
+            this.end_start(&id).await?;
+            if made.is_err() {
+                this.remove(&id).await?;
+            }
+            made
+        });
+        whole.await.map_err(|_| Error::Worker("create a container"))?
+    }
+
+    fn check_new(&self, id: &str) -> Result<(), Error> {
         check_id(id)?;
         // It would get an empty writable layer, and nobody would look for the old one.
         self.set_aside(id).map_or(Ok(()), |files| Err(Error::SetAside { container: id.to_owned(), files }))
     }
 
     /// Must follow [`Self::prepare`].
-    pub(super) async fn end_start(&self, id: &str) -> Result<(), Error> {
+    async fn end_start(&self, id: &str) -> Result<(), Error> {
         if let Some(entry) = self.containers().get_mut(id) {
             entry.busy = Busy::No;
         }
@@ -108,7 +132,7 @@ impl Runtime {
     }
 
     /// Writes the files that the supervisor needs, and takes its lock.
-    pub(super) fn prepare(
+    fn prepare(
         &self,
         config: ContainerConfig,
         image: &Image,

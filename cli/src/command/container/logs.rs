@@ -40,7 +40,12 @@ impl Wanted {
         }
         let request =
             pb::TaskLogsRequest { task: of.id, follow: self.follow, tail: self.tail, since_ms: self.since_ms };
-        let lines = client.containers(Some(of.node)).container_logs(request).await?.into_inner();
+        let is_unstarted = of.status.as_ref().is_some_and(|status| status.unstarted);
+        let lines = match client.containers(Some(of.node)).container_logs(request).await {
+            // Its first start has failed, and has left nothing.
+            Err(status) if status.code() == tonic::Code::NotFound && is_unstarted => return Ok(stream::empty().boxed()),
+            lines => lines?.into_inner(),
+        };
         let id = of.id;
         Ok(lines.map_ok(move |line| (id, line)).boxed())
     }

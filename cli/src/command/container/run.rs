@@ -10,7 +10,8 @@ use shoal_flags::{
     },
 };
 use shoal_proto::pb;
-use std::{path::Path, pin::pin, process::ExitCode};
+use std::{path::Path, pin::pin, process::ExitCode, time::Duration};
+use tokio::time::timeout;
 use tonic::Code;
 
 use super::{
@@ -28,12 +29,19 @@ use crate::{
 
 /// How many generated names to try if each is taken.
 const NAMES: usize = 8;
+/// How long `create` waits for the container's host, which may be down.
+const FILES_WITHIN: Duration = Duration::from_secs(5);
 
 pub(super) async fn create(host: &Path, a: &Create) -> Result<(), Failure> {
     // Check the arguments first, so that a mistake is reported even if no daemon answers.
     asked(a, &[], 0)?;
     let client = Client::connect(host).await?;
     let created = made(&client, a).await?;
+    // If this fails, the container still exists. What it lacks may come before its start, which reports it otherwise.
+    let request = pb::CreateContainerFilesRequest { container: created.id };
+    if let Ok(found) = one(&client, &format!("task-{}", created.id), &a.node).await {
+        let _ = timeout(FILES_WITHIN, client.disk(Some(found.node)).create_container_files(request)).await;
+    }
     out::line(format!("task-{}", created.id))
 }
 
