@@ -207,10 +207,11 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
     }
     if let Some(at) = config.docker_api.clone() {
         let (dial, incoming) = access::in_process();
-        let server =
-            server_for(User::Viewer).serve_with_incoming_shutdown(incoming, tasks.shutdown().cancelled_owned());
+        let user = if config.docker_api_write { User::Root } else { User::Viewer };
+        let server = server_for(user).serve_with_incoming_shutdown(incoming, tasks.shutdown().cancelled_owned());
         tasks.forever("services for Docker's API", server);
-        let (shutdown, serving) = (tasks.shutdown(), http::docker::serve(shoal_client::Client::over(dial).await?, at));
+        let client = shoal_client::Client::over(dial).await?;
+        let (shutdown, serving) = (tasks.shutdown(), http::docker::serve(client, at, config.docker_api_write));
         let serving = async move { shutdown.run_until_cancelled(serving).await.unwrap_or(()) };
         tasks.forever("server of Docker's API", serving);
     }

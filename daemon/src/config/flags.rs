@@ -66,6 +66,10 @@ pub(crate) struct Settings {
     /// proxies and dashboards [default: none]
     #[arg(long, value_name = "unix:///PATH", value_parser = unix_socket)]
     pub(crate) docker_api: Option<PathBuf>,
+    /// Let the clients of --docker-api also change things. Whoever can open that socket is then root on every host
+    /// [default: false]
+    #[arg(long, num_args = 0..=1, default_missing_value = "true")]
+    pub(crate) docker_api_write: Option<bool>,
     /// Things of this host that tasks cannot share, as KIND=THING or KIND=NUMBER, separated by commas. A thing may be the
     /// path of a device: gpu=/dev/nvidia0,gpu=/dev/nvidia1,licence=3 [default: none]
     #[arg(long, value_name = "KIND=THING,…", value_parser = offer)]

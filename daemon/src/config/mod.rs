@@ -34,8 +34,9 @@ pub(crate) struct Config {
     pub(crate) mesos_listen: Option<SocketAddr>,
     /// The socket that Docker Engine calls.
     pub(crate) docker_plugin: Option<PathBuf>,
-    /// The socket of the read-only part of Docker's API.
+    /// The socket of Docker's API.
     pub(crate) docker_api: Option<PathBuf>,
+    pub(crate) docker_api_write: bool,
     pub(crate) generic: Offer,
     /// Prints the key that opens this manager's log.
     pub(crate) unlock_command: Option<String>,
@@ -87,6 +88,7 @@ impl Config {
             data_path_port: flags.data_path_port.or(file.data_path_port).unwrap_or(DEFAULT_DATA_PATH_PORT),
             docker_plugin: flags.docker_plugin.clone().or(file.docker_plugin),
             docker_api: flags.docker_api.clone().or(file.docker_api),
+            docker_api_write: flags.docker_api_write.or(file.docker_api_write).unwrap_or(false),
             generic: flags.node_generic_resource.clone().or(file.node_generic_resource).unwrap_or_default(),
             unlock_command: flags.unlock_command.clone().or(file.unlock_command),
             dns_listen: flags.dns_listen.or(file.dns_listen),
@@ -100,6 +102,9 @@ impl Config {
         }
         if let Some(ip) = config.advertise_addr.filter(|ip| ip.is_unspecified() || ip.is_multicast()) {
             bail!("advertise-addr {ip}: expected one address of this host, at which other hosts reach it");
+        }
+        if config.docker_api_write && config.docker_api.is_none() {
+            bail!("docker-api-write: there is no socket to write to; also set docker-api");
         }
         if !config.cgroup_parent.starts_with('/') || config.cgroup_parent.contains("..") {
             bail!(
@@ -295,6 +300,7 @@ mod tests {
             dns_listen,
             docker_plugin,
             docker_api,
+            docker_api_write,
             unlock_command,
             node_generic_resource,
             mesos_listen,
@@ -316,7 +322,9 @@ mod tests {
                 && dns_listen.is_some()
         );
         assert!(image_gc_high.is_some() && image_gc_low.is_some());
-        assert!(docker_plugin.is_some() && docker_api.is_some() && mesos_listen.is_some());
+        assert!(
+            docker_plugin.is_some() && docker_api.is_some() && docker_api_write.is_some() && mesos_listen.is_some()
+        );
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! End-to-end tests: real daemons, Raft, TLS, links, containers and DNS packets.
 
+mod api_cluster;
+mod api_host;
 mod bare;
 mod corpus;
 mod disk;
@@ -21,6 +23,7 @@ mod random;
 mod reboot;
 mod refused;
 mod registries;
+mod remote;
 mod rootless;
 mod scripts;
 mod shutdown;

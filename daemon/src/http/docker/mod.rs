@@ -1,12 +1,11 @@
-//! Docker's API, read only: for edge proxies, dashboards and Docker's own clients.
+//! Docker's API: for edge proxies, dashboards and Docker's own clients.
 //!
-//! Each answer comes from the daemon's own services, called in this process as a user who may only view. So a host answers
+//! Each answer comes from the daemon's own services, called in this process as the socket's user. So a host answers
 //! what its commands answer: a worker knows its own containers and networks only.
 
-mod container;
 mod event;
 mod host;
-mod image;
+mod local;
 mod log;
 mod network;
 mod node;
@@ -31,8 +30,8 @@ const CLIENTS: &str = "clients of Docker's API";
 type Answer<T> = Result<T, Refusal>;
 
 /// Never ends.
-pub(crate) async fn serve(client: Client, at: PathBuf) {
-    http::serve(CLIENTS, http::listen(CLIENTS, || open(&at)).await, route::router(Engine { client })).await;
+pub(crate) async fn serve(client: Client, at: PathBuf, writes: bool) {
+    http::serve(CLIENTS, http::listen(CLIENTS, || open(&at)).await, route::router(Engine { client, writes })).await;
 }
 
 /// Does not take the socket of a running Docker Engine.
@@ -47,4 +46,6 @@ fn open(at: &Path) -> io::Result<UnixListener> {
 #[derive(Clone)]
 struct Engine {
     client: Client,
+    /// Whether the routes that change something are served.
+    writes: bool,
 }

@@ -6,13 +6,13 @@ use axum::{
     http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header},
     middleware::{self, Next},
     response::{IntoResponse as _, Response},
-    routing::{MethodRouter, any, get},
+    routing::{MethodRouter, get},
 };
 use serde::Serialize;
 use shoal_common::file::FileKind;
 use std::{fmt, str::FromStr};
 
-use super::{Answer, Engine, query::Query, refusal::Refusal};
+use super::{Answer, Engine, local, query::Query, refusal::Refusal};
 use crate::http;
 
 /// A version of the API: `1.44`.
@@ -52,16 +52,6 @@ pub(super) fn router(engine: Engine) -> Router {
         .route("/info", get(async |e: Of| json(e.info().await)))
         .route("/swarm", get(async |e: Of| json(e.swarm().await)))
         .route("/events", get(async |e: Of, q: Query| e.events(&q).await))
-        .route("/containers/json", get(async |e: Of, q: Query| json(e.containers(&q).await)))
-        .route("/containers/{name}/json", get(async |e: Of, name: Name| json(e.container(&name).await)))
-        .route(
-            "/containers/{name}/logs",
-            get(async |e: Of, name: Name, q: Query, Extension(v)| e.container_logs(&name, &q, v).await),
-        )
-        .route("/images/json", get(async |e: Of, q: Query| json(e.images(&q).await)))
-        .route("/images/{*rest}", any(image))
-        .route("/volumes", get(async |e: Of| json(e.volumes().await)))
-        .route("/volumes/{name}", get(async |e: Of, name: Name| json(e.volume(&name).await)))
         .route("/networks", get(async |e: Of, q: Query| json(e.networks(&q).await)))
         .route("/networks/{name}", get(async |e: Of, name: Name| json(e.network(&name).await)))
         .route("/nodes", get(async |e: Of, q: Query| json(e.nodes(&q).await)))
@@ -82,6 +72,7 @@ pub(super) fn router(engine: Engine) -> Router {
         .route("/secrets/{name}", file(FileKind::Secret))
         .route("/configs", files(FileKind::Config))
         .route("/configs/{name}", file(FileKind::Config))
+        .merge(local::routes(engine.writes))
         .method_not_allowed_fallback(async || read_only())
         .fallback(async |method: Method, uri: Uri| unknown(&method, &uri))
         .with_state(engine);
@@ -97,16 +88,7 @@ fn file(kind: FileKind) -> MethodRouter<Engine> {
     get(move |e: State<Engine>, name: Path<String>| async move { json(e.file(kind, &name).await) })
 }
 
-/// The names of images contain slashes.
-async fn image(engine: State<Engine>, Path(rest): Path<String>, method: Method, uri: Uri) -> Response {
-    match rest.strip_suffix("/json") {
-        Some(name) if is_read(&method) => json(engine.image(name).await),
-        Some(_) => read_only(),
-        None => unknown(&method, &uri),
-    }
-}
-
-fn json(answer: Answer<impl Serialize>) -> Response {
+pub(super) fn json(answer: Answer<impl Serialize>) -> Response {
     answer.map(|value| http::json(StatusCode::OK, &value)).into_response()
 }
 
@@ -149,15 +131,15 @@ fn split(uri: &Uri) -> Answer<(Version, Uri)> {
 
 const READ_ONLY: &str = "this socket is read-only: change things with the command 'shoal'";
 
-fn is_read(method: &Method) -> bool {
+pub(super) fn is_read(method: &Method) -> bool {
     matches!(*method, Method::GET | Method::HEAD)
 }
 
-fn read_only() -> Response {
+pub(super) fn read_only() -> Response {
     ([(header::ALLOW, "GET, HEAD")], Refusal::new(StatusCode::METHOD_NOT_ALLOWED, READ_ONLY)).into_response()
 }
 
-fn unknown(method: &Method, uri: &Uri) -> Response {
+pub(super) fn unknown(method: &Method, uri: &Uri) -> Response {
     match is_read(method) {
         true => Refusal::new(StatusCode::NOT_FOUND, format!("Shoal does not serve {} of Docker's API", uri.path())),
         false => Refusal::new(StatusCode::FORBIDDEN, READ_ONLY),
@@ -177,7 +159,7 @@ mod tests {
     async fn paths_lead_where_dockers_clients_expect() {
         let (dial, incoming) = crate::access::in_process();
         tokio::spawn(tonic::transport::Server::builder().add_routes(Default::default()).serve_with_incoming(incoming));
-        let router = router(Engine { client: Client::over(dial).await.unwrap() });
+        let router = router(Engine { client: Client::over(dial).await.unwrap(), writes: false });
         for (line, status) in [
             ("GET /_ping", 500),
             ("HEAD /v1.41/version", 200),

@@ -9,7 +9,7 @@ use shoal_proto::pb;
 use shoal_rt::clock::now;
 use std::cmp::Reverse;
 
-use super::{Answer, Engine, query::Query, refusal::Refusal};
+use crate::http::docker::{Answer, Engine, query::Query, refusal::Refusal};
 
 const FILTERS: [&str; 12] = [
     "ancestor", "before", "exited", "health", "id", "is-task", "label", "name", "network", "since", "status", "volume",
@@ -51,7 +51,7 @@ impl Engine {
     }
 
     /// By name, one of this host. By id, also one of another host if this is a manager.
-    pub(super) async fn one_container(&self, name: &str) -> Answer<pb::Container> {
+    pub(in crate::http::docker) async fn one_container(&self, name: &str) -> Answer<pb::Container> {
         let request = pb::ListContainersRequest { containers: vec![name.to_owned()], ..Default::default() };
         let found = self.client.hosts().list_containers(request).await;
         let mut found = found.map_err(|status| Refusal::from(status).about("container", name))?.into_inner().containers;

@@ -8,7 +8,7 @@ use shoal_docker::{
 };
 use shoal_proto::pb;
 
-use super::{Answer, Engine, query::Query, refusal::Refusal};
+use crate::http::docker::{Answer, Engine, query::Query, refusal::Refusal};
 
 impl Engine {
     pub(super) async fn images(&self, query: &Query) -> Answer<Vec<Summary>> {

@@ -1,0 +1,1 @@
+//! Docker's clients change services, networks, secrets, configs and nodes.

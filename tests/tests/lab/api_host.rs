@@ -1,0 +1,1 @@
+//! Docker's clients change containers, images and volumes.

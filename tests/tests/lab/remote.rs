@@ -1,0 +1,1 @@
+//! Commands from another machine: contexts, and ssh.
