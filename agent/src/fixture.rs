@@ -105,6 +105,7 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
         node: Some(NodeAssignment {
             claimed: Default::default(),
             key_turn: None,
+            trust: Default::default(),
             views: Default::default(),
             hostname: String::new(),
             labels: Default::default(),

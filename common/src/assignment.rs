@@ -26,6 +26,7 @@ use crate::{
     port::{ExposedPort, IngressPort, NamedPort, PublishedPort},
     service::{ContainerSpec, EndpointMode, Resources},
     task::{DesiredState, Endpoint, Slot, TaskState},
+    trust::Trust,
     tunnel::{PublicKey, Turn},
     views::Views,
 };
@@ -91,6 +92,8 @@ pub struct NodeAssignment {
     /// Nobody may remove these volumes.
     #[serde(default, skip_serializing_if = "Claimed::is_empty")]
     pub claimed: Claimed,
+    #[serde(default, skip_serializing_if = "Trust::is_empty")]
+    pub trust: Trust,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -393,6 +396,7 @@ mod tests {
             data_path_port: 4789,
             managers: BTreeMap::new(),
             key_turn: None,
+            trust: Default::default(),
             views: Views::default(),
             hostname: String::new(),
             labels: Labels::new(),

@@ -42,6 +42,8 @@ id!(/// A network.
     NetworkId, "net");
 id!(/// A service.
     ServiceId, "svc");
+id!(/// Somebody who may call the managers with a key.
+    UserId, "user");
 id!(/// What runs on a host: a task, a sidecar, a standalone container, a pod or a guest. Hosts treat them alike.
     WorkloadId, "task");
 

@@ -72,7 +72,7 @@ impl Level {
     /// show how far the start of a task has come. 5: settings of registries, platforms of images, routes and conditions of
     /// hosts, pulls before an update stops a task, claims on data, owners of objects, failures of versions and slots, the
     /// ends of runs, ports on one address, tasks that resume after a reboot, assignments of any size, aliases with dots,
-    /// namespaces and cores of the host, and the length of histories.
+    /// namespaces and cores of the host, the length of histories, users, the audit, and rotation of the CA.
     pub const KNOWN: Self = Self(5 + cfg!(feature = "next-level") as u32);
     /// That of the release 65deef2, which named none.
     pub const FIRST: Self = Self(0);
@@ -90,6 +90,8 @@ impl Level {
     pub const SHARES_HOST: Self = Self(5);
     pub const HAS_DOTTED_ALIASES: Self = Self(5);
     pub const LIMITS_HISTORY: Self = Self(5);
+    pub const HAS_USERS: Self = Self(5);
+    pub const ROTATES_CA: Self = Self(5);
 }
 
 impl fmt::Display for Level {

@@ -15,6 +15,7 @@ mod local;
 mod membership;
 pub mod plugin;
 mod shutdown;
+mod sockets;
 mod watchdog;
 
 use anyhow::{Context, bail};
@@ -23,8 +24,10 @@ use nix::{
     sys::resource::{Resource, getrlimit, setrlimit},
 };
 use shoal_agent::{Host, HostConfig};
+use shoal_common::user::{Access, Principal};
+use shoal_manager::access::Gate;
 use shoal_proto::{
-    MAX_MESSAGE_BYTES, User,
+    MAX_MESSAGE_BYTES,
     pb::{guests_server::GuestsServer, local_node_server::LocalNodeServer},
 };
 use shoal_rt::{
@@ -44,11 +47,10 @@ use tokio::{
     net::UnixListener,
     signal::unix::{SignalKind, signal},
 };
-use tokio_stream::wrappers::UnixListenerStream;
+use tokio_stream::wrappers::{ReceiverStream, UnixListenerStream};
 use tonic::{service::Routes, transport::Server};
 
 use crate::plugin::docker::PluginLease;
-use access::As;
 use config::Config;
 pub use config::DEFAULT_PORT;
 pub use config::flags::Daemon;
@@ -61,6 +63,8 @@ const STREAMS_END: Duration = Duration::from_millis(300);
 
 /// In the data directory: the file that a running daemon has locked.
 const LOCK: &str = "lock";
+/// In the data directory: the files of the audit. They stay when the host is no manager any more.
+const AUDIT: &str = "audit";
 
 /// Runs until SIGTERM, SIGINT or a shutdown.
 /// `build` names the sources of this program.
@@ -156,7 +160,8 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
         host.may_have_bridge(bridge).await?;
     }
     let tasks = Tasks::new(Fatal::default());
-    let cluster = Arc::new(Cluster::new(config.clone(), host, tasks.fatal().clone(), threads.clone()));
+    let (to_users, users) = tokio::sync::mpsc::channel(1);
+    let cluster = Arc::new(Cluster::new(config.clone(), host, tasks.fatal().clone(), threads.clone(), to_users));
     // Before the agent, whose first pulls may need room.
     let (shutdown, collecting) = (tasks.shutdown(), cluster.disk().clone().run());
     tasks.forever("collector of images", async move { shutdown.run_until_cancelled(collecting).await.unwrap_or(()) });
@@ -180,6 +185,7 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
     let managers = shoal_manager::api::local(cluster.handle(), beyond, own);
     let guests = GuestService::new(Arc::clone(&cluster), managers.clone(), &config.socket);
     let routes = Routes::new(shoal_manager::api::service(cluster.handle()))
+        .add_service(shoal_manager::api::users::service(cluster.handle(), config.data_dir.join(AUDIT)))
         .add_service(managers)
         .add_service(GuestsServer::new(guests.clone()))
         .add_service(Forwarder::new(
@@ -192,11 +198,16 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
                 .max_decoding_message_size(MAX_MESSAGE_BYTES)
                 .max_encoding_message_size(MAX_MESSAGE_BYTES),
         );
-    let server_for = |user| Server::builder().layer(As(user)).add_routes(routes.clone());
-    let server = server_for(User::Root)
+    let server_for = |user| Server::builder().layer(Gate::of_socket(cluster.handle(), user)).add_routes(routes.clone());
+    let server = server_for(Principal::Root)
         .serve_with_incoming_shutdown(UnixListenerStream::new(listener), tasks.shutdown().cancelled_owned());
     // Start the local socket before the log is read, which may take long. `shoal info`, `ps` and `exec` work meanwhile.
     tasks.forever("server of the local socket", server);
+    let server = shoal_rt::incoming::server()
+        .layer(Gate::of_keys(cluster.handle()))
+        .add_routes(routes.clone())
+        .serve_with_incoming_shutdown(ReceiverStream::new(users), tasks.shutdown().cancelled_owned());
+    tasks.forever("server for users", server);
     cluster.settle(role).await;
     let (shutdown, plugin) = (tasks.shutdown(), plugin::keeper::keep(config.clone()));
     tasks.forever("plugin for Docker", async move { shutdown.run_until_cancelled(plugin).await.unwrap_or(()) });
@@ -207,7 +218,7 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
     }
     if let Some(at) = config.docker_api.clone() {
         let (dial, incoming) = access::in_process();
-        let user = if config.docker_api_write { User::Root } else { User::Viewer };
+        let user = Principal::DockerApi(if config.docker_api_write { Access::Write } else { Access::Read });
         let server = server_for(user).serve_with_incoming_shutdown(incoming, tasks.shutdown().cancelled_owned());
         tasks.forever("services for Docker's API", server);
         let client = shoal_client::Client::over(dial).await?;
@@ -215,6 +226,8 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
         let serving = async move { shutdown.run_until_cancelled(serving).await.unwrap_or(()) };
         tasks.forever("server of Docker's API", serving);
     }
+    let (shutdown, serving) = (tasks.shutdown(), sockets::serve(Arc::clone(&cluster), routes.clone()));
+    tasks.forever("sockets of containers", async move { shutdown.run_until_cancelled(serving).await.unwrap_or(()) });
     let shutdown = tasks.shutdown();
     tasks.forever("guests", async move { shutdown.run_until_cancelled(guests.tidy()).await.unwrap_or(()) });
     tracing::info!(socket = %config.socket.display(), "ready");

@@ -66,7 +66,7 @@ async fn take(manager: &Manager, index: LogIndex, then: Arc<State>) -> Option<Ch
     let command = Command::Checkpoint { node: manager.node, checkpoint: checkpoint.clone() };
     // Nothing is logged of a state at the first level, which may differ between managers in the wording of rejections.
     if command.level() <= level {
-        let proposal = Proposal { at: clock::now(), request: None, command };
+        let proposal = Proposal { by: None, at: clock::now(), request: None, command };
         match manager.consensus.propose(proposal).await {
             Ok((_, Ok(_))) => {}
             Ok((_, Err(rejection))) => tracing::warn!(%rejection, "this manager's checkpoint was refused"),

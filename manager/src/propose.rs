@@ -17,7 +17,7 @@ pub(crate) async fn propose_once(manager: &Manager, command: Command) -> Result<
 }
 
 async fn submit(manager: &Manager, request: Option<RequestId>, command: Command) -> Result<Reply, Status> {
-    let proposal = Proposal { at: clock::now(), request, command };
+    let proposal = Proposal { by: None, at: clock::now(), request, command };
     let (_, outcome) = manager.consensus.propose(proposal).await.map_err(refused)?;
     outcome.map_err(refused)
 }

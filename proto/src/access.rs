@@ -1,4 +1,4 @@
-//! Which hosts and which users may make which call.
+//! Which hosts may make which call.
 //!
 //! [`Call`] is generated from the `.proto` files, and [`Call::who`] has no wildcard arm: a new call without a row does
 //! not compile. The layer before the router of the server for other hosts enforces the table, so no handler can forget
@@ -6,10 +6,13 @@
 
 include!(concat!(env!("OUT_DIR"), "/calls.rs"));
 
-/// Who may make a call from another host. For users, see [`Permission`].
+/// Metadata key for [`Who::Relay`]: the number of the task.
+pub const FOR_TASK: &str = "shoal-for-task";
+
+/// Who may make a call from another host. For users, see [`crate::Needs`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Who {
-    /// Nobody: only the host's own socket serves it.
+    /// No host: it is for users.
     Local,
     /// A host without a certificate. The request contains a join token instead.
     Stranger,
@@ -19,41 +22,13 @@ pub enum Who {
     Holder,
     /// A node of the cluster. A worker only has access to what belongs to it.
     Node,
+    /// A node of the cluster, for one of its tasks that reads Docker's API. The header [`FOR_TASK`] names the task.
+    Relay,
     /// A node that is a manager now, by its certificate and by what this host knows.
     Manager,
     /// A node with a manager's certificate that was not removed. A member of the Raft group that is behind may not know
     /// its leader yet, so Raft itself decides about the rest.
     Member,
-}
-
-/// What a user may do. Each includes those before it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Permission {
-    /// Lists, details, events and logs. No secret, token or key.
-    View,
-    /// Changes what runs, and enters it.
-    Deploy,
-    /// Hosts, keys, backups and the settings of the cluster.
-    Admin,
-}
-
-/// On whose behalf a host's own services are called. Each such request carries it as an extension.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum User {
-    /// The owner of the local socket.
-    Root,
-    /// A client of Docker's API.
-    Viewer,
-}
-
-impl User {
-    pub fn may(self, call: Call) -> bool {
-        let granted = match self {
-            User::Root => Permission::Admin,
-            User::Viewer => Permission::View,
-        };
-        call.permission().is_some_and(|needed| needed <= granted)
-    }
 }
 
 impl Call {
@@ -62,6 +37,7 @@ impl Call {
         match self {
             Call::CertificateAuthorityJoin => Who::Stranger,
             Call::CertificateAuthorityRenew => Who::Holder,
+            Call::CertificateAuthorityConfirmTrust => Who::Node,
 
             Call::DispatcherAssignments => Who::Node,
             Call::DispatcherHeartbeat => Who::Node,
@@ -130,28 +106,29 @@ impl Call {
             Call::NodeDiskCopyToContainer => Who::Manager,
             Call::NodeDiskCreateContainerFiles => Who::Manager,
 
-            Call::ControlGetCluster => Who::Local,
+            Call::ControlGetCluster => Who::Relay,
             Call::ControlUpdateCluster => Who::Local,
             Call::ControlGetJoinToken => Who::Local,
             Call::ControlBackup => Who::Local,
-            Call::ControlListNodes => Who::Local,
+            Call::ControlRotateCa => Who::Local,
+            Call::ControlListNodes => Who::Relay,
             Call::ControlUpdateNode => Who::Local,
             Call::ControlRemoveNode => Who::Local,
             Call::ControlCreateNetwork => Who::Local,
-            Call::ControlListNetworks => Who::Local,
+            Call::ControlListNetworks => Who::Relay,
             Call::ControlRemoveNetwork => Who::Local,
             Call::ControlCreateService => Who::Local,
             Call::ControlUpdateService => Who::Local,
             Call::ControlRebalanceServices => Who::Local,
             Call::ControlGetUnlockKey => Who::Local,
-            Call::ControlListServices => Who::Local,
+            Call::ControlListServices => Who::Relay,
             Call::ControlRemoveService => Who::Local,
-            Call::ControlWatchService => Who::Local,
-            Call::ControlListTasks => Who::Local,
-            Call::ControlServiceLogs => Who::Local,
+            Call::ControlWatchService => Who::Relay,
+            Call::ControlListTasks => Who::Relay,
+            Call::ControlServiceLogs => Who::Relay,
             Call::ControlCreateFile => Who::Local,
             Call::ControlUpdateFile => Who::Local,
-            Call::ControlListFiles => Who::Local,
+            Call::ControlListFiles => Who::Relay,
             Call::ControlRemoveFiles => Who::Local,
             Call::ControlSetRegistry => Who::Local,
             Call::ControlListRegistries => Who::Local,
@@ -162,7 +139,17 @@ impl Call {
             Call::ControlDeployStack => Who::Local,
             Call::ControlRollBackStack => Who::Local,
             Call::ControlRemoveStack => Who::Local,
-            Call::ControlListStacks => Who::Local,
+            Call::ControlListStacks => Who::Relay,
+
+            Call::UsersCreateUser => Who::Local,
+            Call::UsersUpdateUser => Who::Local,
+            Call::UsersRemoveUser => Who::Local,
+            Call::UsersListUsers => Who::Local,
+            Call::UsersAddKey => Who::Local,
+            Call::UsersRemoveKey => Who::Local,
+            Call::UsersAcceptInvitation => Who::Local,
+            Call::UsersGetCaller => Who::Local,
+            Call::UsersListAudit => Who::Local,
 
             Call::GuestsAttach => Who::Local,
             Call::GuestsDetach => Who::Local,
@@ -187,131 +174,6 @@ impl Call {
         }
     }
 
-    /// What a user needs for this call. `None`: only hosts make it.
-    pub const fn permission(self) -> Option<Permission> {
-        match self {
-            Call::CertificateAuthorityJoin
-            | Call::CertificateAuthorityRenew
-            | Call::DispatcherAssignments
-            | Call::DispatcherHeartbeat
-            | Call::DispatcherReportStatus
-            | Call::DispatcherLeave
-            | Call::DispatcherAwaitDeparture
-            | Call::DispatcherAwaitDepartureHere
-            | Call::DispatcherRelayHeartbeats
-            | Call::DispatcherGetEpoch
-            | Call::DispatcherGetFiles
-            | Call::DispatcherGetLogin
-            | Call::DispatcherFindNeededImages
-            | Call::DispatcherOfferedUnlockKey
-            | Call::RaftAppendEntries
-            | Call::RaftVote
-            | Call::RaftPreVote
-            | Call::RaftInstallSnapshot
-            | Call::RaftTransferLeader
-            | Call::RaftPropose
-            | Call::RaftReadIndex
-            | Call::NodeLogsTaskLogs => None,
-
-            Call::HostControlCreateContainer
-            | Call::HostControlStartContainer
-            | Call::HostControlStopContainer
-            | Call::HostControlRemoveContainer
-            | Call::HostControlRenameContainer
-            | Call::HostControlConnectContainer
-            | Call::HostControlDisconnectContainer
-            | Call::HostControlReserveAddress
-            | Call::HostControlReleaseAddress
-            | Call::HostControlCreateHostNetwork
-            | Call::HostControlRemoveHostNetwork
-            | Call::NodeContainersExec
-            | Call::NodeContainersAttach
-            | Call::NodeContainersSignal
-            | Call::NodeContainersCreateVolume
-            | Call::NodeContainersRemoveVolume
-            | Call::NodeDiskPruneImages
-            | Call::NodeDiskLoadImage
-            | Call::NodeDiskRemoveImage
-            | Call::NodeContainersPause
-            | Call::NodeDiskTagImage
-            | Call::NodeDiskSaveImages
-            | Call::NodeDiskCopyFromContainer
-            | Call::NodeDiskCopyToContainer
-            | Call::NodeDiskCreateContainerFiles
-            | Call::NodeDiskExportVolume
-            | Call::NodeDiskImportVolume
-            | Call::ControlCreateNetwork
-            | Call::ControlRemoveNetwork
-            | Call::ControlCreateService
-            | Call::ControlUpdateService
-            | Call::ControlRebalanceServices
-            | Call::ControlRemoveService
-            | Call::ControlCreateFile
-            | Call::ControlUpdateFile
-            | Call::ControlRemoveFiles
-            | Call::ControlAbandonData
-            | Call::ControlMoveData
-            | Call::ControlDeployStack
-            | Call::ControlRollBackStack
-            | Call::ControlRemoveStack
-            | Call::LocalNodePullImage
-            | Call::LocalNodeLoadImage
-            | Call::LocalNodeImportImage
-            | Call::LocalNodeRemoveImage
-            | Call::LocalNodePinImage => Some(Permission::Deploy),
-
-            Call::HostControlListContainers
-            | Call::HostControlAwaitContainer
-            | Call::HostControlWatchEvents
-            | Call::HostControlListLeases
-            | Call::HostControlListHostNetworks
-            | Call::NodeContainersContainerLogs
-            | Call::NodeContainersStats
-            | Call::NodeContainersDescribeContainers
-            | Call::NodeContainersInspectImage
-            | Call::NodeContainersCheckNetwork
-            | Call::NodeContainersListVolumes
-            | Call::NodeDiskGetDiskUsage
-            | Call::NodeDiskListImages
-            | Call::ControlGetCluster
-            | Call::ControlListNodes
-            | Call::ControlListNetworks
-            | Call::ControlListServices
-            | Call::ControlWatchService
-            | Call::ControlListTasks
-            | Call::ControlServiceLogs
-            | Call::ControlListFiles
-            | Call::ControlListRegistries
-            | Call::ControlListClaims
-            | Call::ControlListStacks
-            | Call::LocalNodeStatus
-            | Call::LocalNodeGetPullProgress
-            | Call::LocalNodeListImages => Some(Permission::View),
-
-            Call::HostControlTakeGuest
-            | Call::HostControlReleaseGuests
-            | Call::ControlUpdateCluster
-            | Call::ControlGetJoinToken
-            | Call::ControlBackup
-            | Call::ControlUpdateNode
-            | Call::ControlRemoveNode
-            | Call::ControlGetUnlockKey
-            | Call::ControlSetRegistry
-            | Call::ControlRemoveRegistry
-            | Call::GuestsAttach
-            | Call::GuestsDetach
-            | Call::GuestsCheck
-            | Call::GuestsGetReadiness
-            | Call::LocalNodeInit
-            | Call::LocalNodeContinueAlone
-            | Call::LocalNodeRestore
-            | Call::LocalNodeJoinCluster
-            | Call::LocalNodeLeave
-            | Call::LocalNodeUnlock
-            | Call::LocalNodeCheckLogin => Some(Permission::Admin),
-        }
-    }
-
     /// The largest request from another host, in bytes. `None`: a stream, whose messages have the limit of their
     /// service.
     pub const fn request_bytes(self) -> Option<usize> {
@@ -326,7 +188,7 @@ impl Call {
         Some(match self.who() {
             Who::Local => 0,
             // A signing request, a secret and a description are about 2 KiB. The caller has no certificate yet.
-            Who::Stranger | Who::Former | Who::Holder => 64 << 10,
+            Who::Stranger | Who::Former | Who::Holder | Who::Relay => 64 << 10,
             // A worker's request becomes one entry of the log, which has 1 MiB at most.
             Who::Node | Who::Manager => 1 << 20,
             // A batch of entries.
@@ -346,21 +208,6 @@ mod tests {
         }
         for other in ["", "/", "/shoal.v1.Raft/", "/shoal.v1.Raft/Vote/", "shoal.v1.Raft/Vote"] {
             assert_eq!(Call::of_path(other), None, "{other:?}");
-        }
-    }
-
-    #[test]
-    fn root_may_make_every_local_call_and_a_viewer_changes_nothing() {
-        for call in Call::ALL {
-            assert!(call.who() != Who::Local || User::Root.may(*call), "{call:?}");
-            let method = call.path().rsplit('/').next().unwrap_or_default();
-            let changes = ["Create", "Update", "Remove", "Set", "Start", "Stop", "Exec", "Attach", "Import", "Export"];
-            assert!(!User::Viewer.may(*call) || !changes.iter().any(|verb| method.starts_with(verb)), "{call:?}");
-        }
-        for call in
-            [Call::ControlBackup, Call::ControlGetJoinToken, Call::ControlGetUnlockKey, Call::DispatcherGetFiles]
-        {
-            assert!(!User::Viewer.may(call), "{call:?}");
         }
     }
 

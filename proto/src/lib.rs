@@ -4,11 +4,13 @@
 pub mod access;
 pub mod convert;
 mod limits;
+mod needs;
 pub mod parts;
 mod revision;
 
-pub use access::{Call, Permission, User, Who};
+pub use access::{Call, FOR_TASK, Who};
 pub use limits::{MAX_ASSIGNMENT_BYTES, MAX_MESSAGE_BYTES};
+pub use needs::Needs;
 pub use revision::SPEC_REVISION;
 
 /// Generated from `shoal/v1/*.proto`.

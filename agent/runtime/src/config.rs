@@ -109,6 +109,8 @@ pub enum MountSource {
     Volume(String),
     /// Memory. The braces are there because earlier releases wrote a field.
     Tmpfs {},
+    /// A socket of the container's own. The caller serves it: see [`crate::Runtime::sockets`].
+    Socket(shoal_common::user::Access),
 }
 
 /// How a container ended.

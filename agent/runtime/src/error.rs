@@ -142,7 +142,7 @@ impl Error {
 /// What to do about a path that a container mounts and its host does not have.
 fn instead_of(path: &Path) -> &'static str {
     match path.ends_with("docker.sock") {
-        true => "set docker-api in /etc/shoal/daemon.toml, and containers can read Docker's API there",
+        true => "mount /var/run/docker.sock without the choice 'host', and the container gets a socket of its own",
         false => "create it, or add bind-create-src to the mount (in a stack file: bind.create_host_path)",
     }
 }

@@ -17,7 +17,7 @@ use crate::{
     ContainerConfig, Error, Mount, MountSource, devices,
     failure::{Failure, os},
     record::{Dir, Record},
-    rootfs,
+    rootfs, socket,
     volumes::{self, Volumes},
 };
 
@@ -56,7 +56,7 @@ pub(crate) fn check(config: &ContainerConfig, volumes_dir: &Path) -> Result<(), 
                 }
             }
             MountSource::Volume(name) => volumes::check_options(volumes_dir, name, &mount.volume)?,
-            MountSource::Tmpfs {} => {}
+            MountSource::Tmpfs {} | MountSource::Socket(_) => {}
         }
     }
     devices::chosen(&config.options.tuning.devices).map(drop)
@@ -73,7 +73,7 @@ pub(crate) fn make_sources(record: &Record, known: &mut Volumes) -> Result<(), E
             MountSource::Bind(path) if mount.bind.create_source && !path.exists() => {
                 fs::create_dir_all(path).map_err(Error::file("create the directory", path))?;
             }
-            MountSource::Bind(_) | MountSource::Tmpfs {} => {}
+            MountSource::Bind(_) | MountSource::Tmpfs {} | MountSource::Socket(_) => {}
         }
     }
     Ok(())
@@ -93,7 +93,7 @@ pub(crate) fn attach(record: &Record, dir: &Dir) -> Result<(), Failure> {
                 }
                 continue;
             }
-            MountSource::Tmpfs {} => continue,
+            MountSource::Tmpfs {} | MountSource::Socket(_) => continue,
         };
         let mounted = match attached.get(name) {
             Some(mounted) => *mounted,
@@ -154,7 +154,7 @@ pub(crate) fn remote(record: &Record) -> Vec<String> {
 pub(crate) fn volumes(record: &Record) -> Vec<String> {
     let volume = |mount: &Mount| match &mount.source {
         MountSource::Volume(name) => Some(name.clone()),
-        MountSource::Bind(_) | MountSource::Tmpfs {} => None,
+        MountSource::Bind(_) | MountSource::Tmpfs {} | MountSource::Socket(_) => None,
     };
     record.options.mounts.iter().filter_map(volume).collect()
 }
@@ -181,6 +181,7 @@ pub(crate) fn specified(record: &Record, dir: &Dir) -> Vec<Value> {
             MountSource::Bind(_) if mount.bind.propagation == Propagation::Private => part(dir, n),
             MountSource::Bind(path) => path.clone(),
             MountSource::Tmpfs {} => "tmpfs".into(),
+            MountSource::Socket(_) => socket::paths(record)[0].clone(),
         };
         (&mount.target, one(mount, source, privileged))
     });
@@ -202,6 +203,7 @@ fn one(mount: &Mount, source: PathBuf, privileged: bool) -> Value {
             options.extend((!privileged).then(|| "nodev".to_owned()));
             ("bind", options)
         }
+        MountSource::Socket(_) => ("bind", vec!["bind".to_owned()]),
         MountSource::Tmpfs {} => ("tmpfs", in_memory(&mount.tmpfs)),
     };
     if mount.read_only {

@@ -9,6 +9,7 @@ mod notice;
 mod pause;
 mod sessions;
 mod shutdown;
+mod sockets;
 mod start;
 mod volumes;
 
@@ -40,6 +41,7 @@ use crate::{
 
 pub use disk::ContainerUsage;
 use notice::notice;
+pub use sockets::Socket;
 pub use volumes::Export;
 
 const SIGKILL: i32 = nix::libc::SIGKILL;
@@ -330,7 +332,8 @@ impl Runtime {
         cgroup::remove(&record.cgroup)?;
         self.remove_dir(&record.id)?;
         self.0.images.note_used(&record.image_id);
-        for path in [self.attach_dir().join(&record.id), self.0.locks.path(&record.id)] {
+        let [socket, lend] = crate::socket::paths(record);
+        for path in [self.attach_dir().join(&record.id), socket, lend, self.0.locks.path(&record.id)] {
             match fs::remove_file(&path) {
                 Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(Error::file("remove", path)(e)),
                 Ok(()) | Err(_) => {}

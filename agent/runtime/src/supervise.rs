@@ -1,6 +1,6 @@
 //! The supervisor of one container: builds it, stores its output, waits for it, and records how it ended.
 //!
-//! It is single-threaded, because it forks. It is started with the container's lock as standard input, and a pipe to
+//! It is single-threaded until it has forked. It is started with the container's lock as standard input, and a pipe to
 //! the daemon as standard output. There it writes one line: that the container runs, or why not. Its standard error may
 //! be a socket to a client that attached before the start, so that this client gets all output.
 //!
@@ -42,7 +42,7 @@ use crate::{
     process,
     pump::{Pump, Slow},
     record::{Dir, Record, Started, now_ms},
-    rootfs,
+    rootfs, socket,
     spec::{self, Host},
     stop::{Stop, Terminations},
     sysctl, user,
@@ -183,6 +183,7 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
     let (group, tuning) = (read("/etc/group")?, &record.options.tuning);
     let user = user::resolve(&record.user, &read("/etc/passwd")?, &group)?.also_in(&tuning.groups, &group)?.on(&ids)?;
     shoal_image::paths::make_directory(&root, &record.cwd).map_err(os("create the working directory"))?;
+    let socket = socket::Held::of(record).map_err(os("create the container's socket"))?;
     mounts::attach(record, dir)?;
     write_files(record, dir)?;
 
@@ -247,6 +248,7 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
         .map_err(os("watch the first process"))?;
     let start_ticks = process::start_ticks(pid).map_err(os("check the first process"))?.unwrap_or_default();
     let boot_id = process::boot_id().map_err(os("read the boot ID"))?;
+    socket.map(socket::Held::lend).transpose().map_err(os("lend the container's socket"))?;
     let started = Started { pid, start_ticks, boot_id, started_at_ms: now_ms() };
     dir.reserve_exit().map_err(os("reserve disk space for the exit status"))?;
     // In this order: if there is no exit status, the recorded start is the current one.

@@ -114,7 +114,12 @@ mod tests {
         let asked_by = |identity: Option<Role>| {
             let mut request = Request::new(());
             let identity = identity.map(|role| PeerIdentity { node: NodeId(2), role });
-            request.extensions_mut().insert(Peer { addr: "192.0.2.2:1".parse().unwrap(), identity, expired: None });
+            request.extensions_mut().insert(Peer {
+                addr: "192.0.2.2:1".parse().unwrap(),
+                identity,
+                expired: None,
+                user: None,
+            });
             managers_only(&request).map_err(|status| status.code())
         };
         assert_eq!(asked_by(Some(Role::Manager)), Ok(()));

@@ -42,6 +42,8 @@ impl Host {
         // Its start replaces what depends on its network.
         let (host, netns) = (HostFiles::default(), self.kernel().netns_path(Ns::Task(id)));
         let identity = Identity::of_container(container, &host);
-        self.runtime().create(config::by_hand(id, container, netns, &host, identity)).await
+        let mut config = config::by_hand(id, container, netns, &host, identity);
+        super::socket::choose(&mut config).await;
+        self.runtime().create(config).await
     }
 }

@@ -15,6 +15,7 @@ mod look;
 mod names;
 mod resume;
 mod shared;
+mod socket;
 mod step;
 mod template;
 mod told;

@@ -51,6 +51,6 @@ fn held(runtime: &Runtime, config: &ContainerConfig, assignment: &Assignment) ->
     };
     config.options.mounts.iter().find_map(|mount| match &mount.source {
         MountSource::Volume(name) => Some((name.clone(), runtime.running_with(name).into_iter().find(has_to_end)?)),
-        MountSource::Bind(_) | MountSource::Tmpfs {} => None,
+        MountSource::Bind(_) | MountSource::Tmpfs {} | MountSource::Socket(_) => None,
     })
 }

@@ -166,6 +166,7 @@ impl Tasks {
                 Ok(config) => config,
                 Err(why) => return Outcome::Started(Err(Unstarted::other(why))),
             };
+            super::socket::choose(&mut config).await;
             match files.provide(id, &config.spec, &facts, &wanted).await {
                 Ok(mounts) => config.options.mounts.extend(mounts),
                 Err(why) => return Outcome::Started(Err(Unstarted::other(why))),

@@ -42,6 +42,11 @@ impl<K: Ord + Clone> Buckets<K> {
         full.duration_since(now).saturating_sub(self.rate.period * self.rate.at_once)
     }
 
+    /// Takes a token only if there is one, so that a caller who is refused runs up no debt.
+    pub fn allows(&mut self, key: K) -> bool {
+        self.wait(&key).is_zero() && self.take(key).is_zero()
+    }
+
     /// How long until there is a token. Takes none.
     pub fn wait(&self, key: &K) -> Duration {
         let now = Instant::now();

@@ -4,7 +4,7 @@
 //! oldest one of the address that has the most. So silent connections do not block other hosts, nor other processes at
 //! the same address (the containers of a host have its address).
 
-use shoal_common::{NodeId, Timestamp};
+use shoal_common::{LogIndex, NodeId, Timestamp, user::KeyDigest};
 use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv6Addr},
@@ -46,6 +46,8 @@ struct Open {
     peer: Peer,
     since: Instant,
     expires: Option<Timestamp>,
+    /// The name of the CA of a host's certificate.
+    issuer: Option<Vec<u8>>,
     close: CancellationToken,
 }
 
@@ -83,7 +85,7 @@ impl Connections {
     }
 
     /// Counts a connection after its handshake. `None`: the node has too many.
-    pub(crate) fn open(&self, peer: Peer, expires: Option<Timestamp>) -> Option<Counted> {
+    pub(crate) fn open(&self, peer: Peer, expires: Option<Timestamp>, issuer: Option<Vec<u8>>) -> Option<Counted> {
         let closed = CancellationToken::new();
         let mut table = self.table();
         match peer.identity {
@@ -94,7 +96,7 @@ impl Connections {
                 }
             }
             None => {
-                let strangers = table.open.iter().filter(|(_, open)| open.peer.identity.is_none());
+                let strangers = table.open.iter().filter(|(_, open)| open.peer.is_stranger());
                 let by_address = strangers.map(|(id, open)| (*id, source(open.peer.addr.ip())));
                 let from = source(peer.addr.ip());
                 if let Some(oldest) = gives_way(by_address, from, STRANGERS_PER_ADDRESS, STRANGERS)
@@ -106,13 +108,27 @@ impl Connections {
             }
         }
         let id = table.next();
-        table.open.insert(id, Open { peer, since: Instant::now(), expires, close: closed.clone() });
+        table.open.insert(id, Open { peer, since: Instant::now(), expires, issuer, close: closed.clone() });
         Some(Counted { id, all: self.clone(), closed })
     }
 
     /// The open connections, each with its number.
     pub fn peers(&self) -> Vec<(u64, Peer)> {
         self.table().open.iter().map(|(id, open)| (*id, open.peer.clone())).collect()
+    }
+
+    /// The connections of users that were admitted, oldest first: number, key, and the entry at which they were.
+    pub fn users(&self) -> Vec<(u64, KeyDigest, LogIndex)> {
+        let of = |(id, open): (&u64, &Open)| {
+            let user = open.peer.user.as_ref()?;
+            Some((*id, user.key, *user.admitted.get()?))
+        };
+        self.table().open.iter().filter_map(of).collect()
+    }
+
+    /// Their server does not end with the listener.
+    pub fn close_users(&self) {
+        self.table().open.values().filter(|open| open.peer.user.is_some()).for_each(|open| open.close.cancel());
     }
 
     /// Closes a connection, with everything on it.
@@ -128,13 +144,25 @@ impl Connections {
         self.table().open.retain(|_, open| {
             let expired = match open.expires {
                 Some(expires) => expires <= at,
-                None => now.duration_since(open.since) >= STRANGER_LIFE,
+                None => open.peer.is_stranger() && now.duration_since(open.since) >= STRANGER_LIFE,
             };
             if expired {
                 tracing::debug!(addr = %open.peer.addr, "closing an expired connection");
                 open.close.cancel();
             }
             !expired
+        });
+    }
+
+    /// Closes the connections of hosts whose certificates are from none of these CAs.
+    pub(crate) fn close_untrusted(&self, issuers: &[Vec<u8>]) {
+        self.table().open.retain(|_, open| {
+            let is_trusted = open.issuer.as_ref().is_none_or(|issuer| issuers.contains(issuer));
+            if !is_trusted {
+                tracing::debug!(addr = %open.peer.addr, "closing a connection with a certificate of an earlier CA");
+                open.close.cancel();
+            }
+            is_trusted
         });
     }
 
@@ -207,7 +235,7 @@ mod tests {
 
     fn peer(n: u8, node: Option<u64>) -> Peer {
         let identity = node.map(|node| PeerIdentity { node: NodeId(node), role: Role::Worker });
-        Peer { addr: (address(n), 1).into(), identity, expired: None }
+        Peer { addr: (address(n), 1).into(), identity, expired: None, user: None }
     }
 
     #[test]
@@ -246,22 +274,22 @@ mod tests {
     #[test]
     fn connections_are_limited_by_address_and_by_node() {
         let all = Connections::default();
-        let strangers: Vec<_> = (0..100).map(|_| all.open(peer(1, None), None).unwrap()).collect();
+        let strangers: Vec<_> = (0..100).map(|_| all.open(peer(1, None), None, None).unwrap()).collect();
         assert_eq!(strangers.iter().filter(|c| !c.closed.is_cancelled()).count(), STRANGERS_PER_ADDRESS);
-        let node: Vec<_> = (0..2000).map_while(|_| all.open(peer(1, Some(7)), None)).collect();
+        let node: Vec<_> = (0..2000).map_while(|_| all.open(peer(1, Some(7)), None, None)).collect();
         assert_eq!(node.len(), CONNECTIONS_PER_NODE);
-        assert!(all.open(peer(1, Some(8)), None).is_some(), "another node has its own number");
+        assert!(all.open(peer(1, Some(8)), None, None).is_some(), "another node has its own number");
         drop(node);
-        assert!(all.open(peer(1, Some(7)), None).is_some());
+        assert!(all.open(peer(1, Some(7)), None, None).is_some());
     }
 
     #[tokio::test(start_paused = true)]
     async fn connections_without_a_valid_certificate_are_closed() {
         let all = Connections::default();
         let now = clock::now();
-        let stranger = all.open(peer(1, None), None).unwrap();
-        let expired = all.open(peer(2, Some(1)), Some(Timestamp(now.0 - 1))).unwrap();
-        let valid = all.open(peer(2, Some(1)), Some(Timestamp(now.0 + 3_600_000))).unwrap();
+        let stranger = all.open(peer(1, None), None, None).unwrap();
+        let expired = all.open(peer(2, Some(1)), Some(Timestamp(now.0 - 1)), None).unwrap();
+        let valid = all.open(peer(2, Some(1)), Some(Timestamp(now.0 + 3_600_000)), None).unwrap();
         all.close_expired();
         assert!(!stranger.closed.is_cancelled() && expired.closed.is_cancelled());
         tokio::time::advance(STRANGER_LIFE).await;

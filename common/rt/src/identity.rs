@@ -1,13 +1,14 @@
 //! The identity of this host: key, certificate and the cluster's CA, in one file that is replaced as a whole.
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
-use shoal_common::{NodeId, Timestamp, node::Role};
+use shoal_common::{NodeId, Timestamp, node::Role, trust::Trust};
 use std::{path::Path, sync::Arc};
 use tokio::sync::watch;
 
 use crate::{
     durable,
     peer::{self, PeerIdentity},
+    token::CaDigest,
     turns::Turns,
 };
 
@@ -19,6 +20,9 @@ pub struct Identity {
     pub issued: Timestamp,
     pub certificate: CertificateDer<'static>,
     pub ca: CertificateDer<'static>,
+    pub trust: Trust,
+    /// The CA that this host has entered its cluster with. The store of a manager names its cluster by it.
+    pub first_ca: CaDigest,
     key: PrivatePkcs8KeyDer<'static>,
 }
 
@@ -41,7 +45,9 @@ pub enum Error {
 }
 
 /// Sections of the file: a tag, a length (big endian), the bytes.
-const SECTIONS: [&[u8; 4]; 3] = [b"key ", b"cert", b"ca  "];
+const SECTIONS: [&[u8; 4]; 5] = [b"key ", b"cert", b"ca  ", b"1st ", b"trst"];
+/// The others follow only after a rotation of the CA.
+const REQUIRED: usize = 3;
 
 impl Identity {
     pub fn new(key: Vec<u8>, certificate: Vec<u8>, ca: Vec<u8>) -> Result<Self, Error> {
@@ -52,9 +58,38 @@ impl Identity {
             issued: validity.0,
             expires: validity.1,
             certificate: certificate.into(),
+            first_ca: CaDigest::of(&ca),
             ca: ca.into(),
+            trust: Trust::default(),
             key: key.into(),
         })
+    }
+
+    /// The same, with this trust unless its own is newer.
+    #[must_use]
+    pub fn trusting(&self, trust: &Trust) -> Self {
+        let trust = if trust.step > self.trust.step { trust } else { &self.trust };
+        let (certificate, ca, key) = (self.certificate.clone(), self.ca.clone(), self.key.clone_key());
+        Self { certificate, ca, key, trust: trust.clone(), ..*self }
+    }
+
+    /// This new identity, with what the host knew before.
+    #[must_use]
+    pub fn after(&self, before: &Self) -> Self {
+        Self { first_ca: before.first_ca, ..self.trusting(&before.trust) }
+    }
+
+    /// The CAs whose certificates this host accepts.
+    pub fn roots(&self) -> Vec<CertificateDer<'static>> {
+        match self.trust.is_empty() {
+            true => vec![self.ca.clone()],
+            false => self.trust.roots.iter().map(|root| root.0.clone().into()).collect(),
+        }
+    }
+
+    /// Whether its certificate is from the CA that issues now.
+    pub fn has_present_issuer(&self) -> bool {
+        self.trust.roots.first().is_none_or(|issuer| issuer.0 == *self.ca)
     }
 
     pub fn key(&self) -> PrivateKeyDer<'static> {
@@ -72,6 +107,9 @@ impl Identity {
         let mut rest = bytes.as_slice();
         let mut parts = Vec::with_capacity(SECTIONS.len());
         for tag in SECTIONS {
+            if parts.len() == REQUIRED && rest.is_empty() {
+                break;
+            }
             let (head, tail) = rest.split_at_checked(8).ok_or_else(|| damaged("it is cut short"))?;
             if &head[..4] != tag {
                 return Err(damaged("a section is missing"));
@@ -81,14 +119,23 @@ impl Identity {
             parts.push(body.to_vec());
             rest = tail;
         }
+        let rotated = parts.split_off(REQUIRED);
         let [key, certificate, ca] = <[Vec<u8>; 3]>::try_from(parts).map_err(|_| damaged("a section is missing"))?;
-        Self::new(key, certificate, ca).map(Some)
+        let mut identity = Self::new(key, certificate, ca)?;
+        if let [first_ca, trust] = rotated.as_slice() {
+            identity.first_ca = CaDigest(first_ca.as_slice().try_into().map_err(|_| damaged("a digest is cut short"))?);
+            identity.trust = serde_json::from_slice(trust).map_err(|e| damaged(&e.to_string()))?;
+        }
+        Ok(Some(identity))
     }
 
     /// Durable when this returns. Readers see the old file or the new one.
     pub fn store(&self, path: &Path) -> Result<(), Error> {
         let mut bytes = Vec::new();
-        for (tag, body) in SECTIONS.iter().zip([self.key_der(), self.certificate.as_ref(), self.ca.as_ref()]) {
+        let trust = serde_json::to_vec(&self.trust).expect("it has only numbers and lists");
+        let bodies = [self.key_der(), self.certificate.as_ref(), self.ca.as_ref(), &self.first_ca.0, &trust];
+        let count = if self.trust.is_empty() { REQUIRED } else { SECTIONS.len() };
+        for (tag, body) in SECTIONS.iter().zip(bodies).take(count) {
             bytes.extend_from_slice(*tag);
             bytes.extend_from_slice(&u32::try_from(body.len()).unwrap_or(u32::MAX).to_be_bytes());
             bytes.extend_from_slice(body);

@@ -2,6 +2,7 @@
 
 use futures::Stream;
 use rustix::io::Errno;
+use rustls::{ServerConfig, server::Acceptor};
 use shoal_common::{Timestamp, node::Role};
 use socket2::{Domain, Socket, Type};
 use std::{
@@ -20,15 +21,16 @@ use tokio::{
     sync::{Semaphore, mpsc},
     time::{MissedTickBehavior, error::Elapsed, interval, timeout},
 };
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::{Server, server::Connected};
 
 use crate::{
-    Credentials, Peer, PeerIdentity,
+    Credentials, Identity, Peer, PeerIdentity, UserPeer,
     apart::Threads,
     clock,
     connections::{Connections, Counted},
+    peer::issuer,
     tls::{self, Purpose},
 };
 
@@ -77,12 +79,13 @@ pub struct Incoming {
     connections: Connections,
 }
 
-/// The connections for three servers, each on its own threads.
+/// The connections for four servers. Those for hosts have threads of their own.
 #[derive(Debug)]
 pub struct Divided {
     pub calls: Incoming,
     pub raft: Incoming,
     pub heartbeats: Incoming,
+    pub users: Incoming,
 }
 
 type Queue = mpsc::Sender<io::Result<Connection>>;
@@ -91,7 +94,7 @@ type Queue = mpsc::Sender<io::Result<Connection>>;
 #[derive(Clone)]
 enum Servers {
     One(Queue),
-    Divided { threads: Threads, calls: Queue, raft: Queue, heartbeats: Queue },
+    Divided { threads: Threads, calls: Queue, raft: Queue, heartbeats: Queue, users: Queue },
 }
 
 impl Servers {
@@ -99,7 +102,8 @@ impl Servers {
     async fn pass(&self, connection: Connection) {
         let _ = match self {
             Self::One(server) => server.send(Ok(connection)).await,
-            Self::Divided { threads, calls, raft, heartbeats } => match connection.purpose() {
+            Self::Divided { users, .. } if connection.peer.user.is_some() => users.send(Ok(connection)).await,
+            Self::Divided { threads, calls, raft, heartbeats, .. } => match connection.purpose() {
                 Purpose::Calls => calls.send(connection.moved_to(&threads.hosts)).await,
                 Purpose::Raft => raft.send(connection.moved_to(&threads.raft)).await,
                 Purpose::Heartbeats => heartbeats.send(connection.moved_to(&threads.heartbeats)).await,
@@ -123,10 +127,12 @@ impl Incoming {
         shutdown: CancellationToken,
         threads: Threads,
     ) -> Divided {
-        let [(calls, for_calls), (raft, for_raft), (heartbeats, for_heartbeats)] = [READY; 3].map(mpsc::channel);
-        let connections = start(listener, credentials, shutdown, Servers::Divided { threads, calls, raft, heartbeats });
+        let [(calls, for_calls), (raft, for_raft), (heartbeats, for_heartbeats), (users, for_users)] =
+            [READY; 4].map(mpsc::channel);
+        let connections =
+            start(listener, credentials, shutdown, Servers::Divided { threads, calls, raft, heartbeats, users });
         let of = |ready| Self { ready, connections: connections.clone() };
-        Divided { calls: of(for_calls), raft: of(for_raft), heartbeats: of(for_heartbeats) }
+        Divided { calls: of(for_calls), raft: of(for_raft), heartbeats: of(for_heartbeats), users: of(for_users) }
     }
 
     /// All open connections that were accepted here.
@@ -145,26 +151,30 @@ fn start(
     let all = connections.clone();
     tokio::spawn(async move {
         tokio::select! {
-            () = accept(listener, credentials, all.clone(), servers) => {}
-            () = expire(all) => {}
+            () = accept(listener, credentials.clone(), all.clone(), servers) => {}
+            () = expire(all, credentials) => {}
             () = shutdown.cancelled() => {}
         }
     });
     connections
 }
 
-async fn expire(connections: Connections) {
+async fn expire(connections: Connections, credentials: Credentials) {
     let mut check = interval(EXPIRY_CHECK);
     check.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         check.tick().await;
         connections.close_expired();
+        let identity = credentials.current();
+        if !identity.trust.is_empty() {
+            connections.close_untrusted(&identity.roots().iter().filter_map(|root| issuer(root)).collect::<Vec<_>>());
+        }
     }
 }
 
 async fn accept(listener: TcpListener, credentials: Credentials, connections: Connections, servers: Servers) {
     let mut identity = credentials.current();
-    let mut acceptor = tls::server(&identity).map(TlsAcceptor::from);
+    let mut acceptor = Configs::of(&identity);
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let turns = Arc::new(Semaphore::new(cores * TURNS_PER_CORE));
     loop {
@@ -179,7 +189,7 @@ async fn accept(listener: TcpListener, credentials: Credentials, connections: Co
         };
         let current = credentials.current();
         if !Arc::ptr_eq(&current, &identity) {
-            acceptor = tls::server(&current).map(TlsAcceptor::from);
+            acceptor = Configs::of(&current);
             identity = current;
         }
         let acceptor = match &acceptor {
@@ -204,19 +214,52 @@ async fn accept(listener: TcpListener, credentials: Credentials, connections: Co
                 Ok(Err(error)) => return tracing::debug!(%addr, %error, "TLS handshake failed"),
                 Err(_) => return tracing::debug!(%addr, "TLS handshake timed out"),
             };
-            let (identity, expires) = peer_identity(&stream).unzip();
-            let is_expired = expires.is_some_and(|at| at <= clock::now());
-            let (identity, expired) = if is_expired { (None, identity) } else { (identity, None) };
-            let peer = Peer { addr, identity, expired };
-            let Some(counted) = connections.open(peer.clone(), expires.filter(|_| !is_expired)) else { return };
+            let Some((peer, counted)) = count(&connections, addr, &stream) else { return };
             servers.pass(Connection::new(stream, peer, counted)).await;
         });
     }
 }
 
+/// Hosts and users share a port.
+#[derive(Clone)]
+struct Configs {
+    hosts: Arc<ServerConfig>,
+    users: Arc<ServerConfig>,
+}
+
+impl Configs {
+    fn of(identity: &Identity) -> Result<Self, tls::SetupError> {
+        Ok(Self { hosts: tls::server(identity)?, users: tls::user::server(identity)? })
+    }
+
+    async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        let is_user = begun.client_hello().alpn().is_some_and(|mut offered| offered.any(|p| p == tls::user::PROTOCOL));
+        begun.into_stream(Arc::clone(if is_user { &self.users } else { &self.hosts })).await
+    }
+}
+
+/// Finds out who the peer is. `None`: the connection is refused.
+fn count(connections: &Connections, addr: SocketAddr, stream: &TlsStream<TcpStream>) -> Option<(Peer, Counted)> {
+    let session = stream.get_ref().1;
+    let certificate = session.peer_certificates().and_then(<[_]>::first);
+    // No CA has signed a user's certificate, so the names in it mean nothing.
+    if session.alpn_protocol() == Some(tls::user::PROTOCOL) {
+        let user = UserPeer { key: tls::user::key_of(certificate?)?, admitted: Arc::default() };
+        let peer = Peer { addr, identity: None, expired: None, user: Some(user) };
+        return Some((peer.clone(), connections.open(peer, None, None)?));
+    }
+    let (identity, expires) = certificate.and_then(|certificate| peer_identity(certificate)).unzip();
+    let is_expired = expires.is_some_and(|at| at <= clock::now());
+    let (identity, expired) = if is_expired { (None, identity) } else { (identity, None) };
+    let peer = Peer { addr, identity, expired, user: None };
+    let issuer = certificate.and_then(|certificate| issuer(certificate));
+    Some((peer.clone(), connections.open(peer, expires.filter(|_| !is_expired), issuer)?))
+}
+
 /// The handshake, once it has a turn. The time limit begins then.
 async fn shake(
-    acceptor: &TlsAcceptor,
+    acceptor: &Configs,
     stream: TcpStream,
     turns: &Semaphore,
 ) -> Result<io::Result<TlsStream<TcpStream>>, Elapsed> {
@@ -237,8 +280,7 @@ async fn shake(
 }
 
 /// The identity of the peer, and when its certificate expires.
-fn peer_identity(stream: &TlsStream<TcpStream>) -> Option<(PeerIdentity, Timestamp)> {
-    let certificate = stream.get_ref().1.peer_certificates()?.first()?;
+fn peer_identity(certificate: &[u8]) -> Option<(PeerIdentity, Timestamp)> {
     match PeerIdentity::of_certificate(certificate) {
         Ok((identity, (_, expires))) => Some((identity, expires)),
         Err(error) => {

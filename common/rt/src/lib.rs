@@ -23,6 +23,7 @@ mod tempo;
 pub mod tls;
 pub mod token;
 mod turns;
+mod user_key;
 
 pub use backoff::Backoff;
 pub use bucket::{Buckets, Rate};
@@ -32,8 +33,9 @@ pub use connections::Connections;
 pub use identity::{Credentials, Identity};
 pub use incoming::Incoming;
 pub use paced::Paced;
-pub use peer::{Peer, PeerIdentity};
+pub use peer::{Peer, PeerIdentity, UserPeer};
 pub use removed::Removed;
 pub use tasks::{Fatal, Tasks};
 pub use tempo::Tempo;
 pub use token::JoinToken;
+pub use user_key::UserKey;

@@ -4,8 +4,11 @@
 //! managers, so that a client can demand one node, or any manager.
 
 use rustls::pki_types::ServerName;
-use shoal_common::{NodeId, Timestamp, node::Role};
-use std::net::SocketAddr;
+use shoal_common::{LogIndex, NodeId, Timestamp, node::Role, user::KeyDigest};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, OnceLock},
+};
 use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
 
 /// Any manager of the cluster.
@@ -33,6 +36,22 @@ pub struct Peer {
     /// `None`: the peer has sent no valid certificate. It can only call `Join` and, with an expired one, `Renew`.
     pub identity: Option<PeerIdentity>,
     pub expired: Option<PeerIdentity>,
+    /// Set if it has come as a user. It then has no identity.
+    pub user: Option<UserPeer>,
+}
+
+impl Peer {
+    /// Whether nobody knows who it is.
+    pub(crate) fn is_stranger(&self) -> bool {
+        self.identity.is_none() && self.user.as_ref().is_none_or(|user| user.admitted.get().is_none())
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct UserPeer {
+    pub key: KeyDigest,
+    /// The entry of the log at which its first call was admitted. Until then it has the limits of a stranger.
+    pub admitted: Arc<OnceLock<LogIndex>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -56,4 +75,9 @@ impl PeerIdentity {
         let validity = cert.validity();
         Ok((Self { node, role }, (ms(validity.not_before.timestamp()), ms(validity.not_after.timestamp()))))
     }
+}
+
+/// The name of the CA that has signed the certificate, as DER. Each CA of a cluster has another one.
+pub(crate) fn issuer(der: &[u8]) -> Option<Vec<u8>> {
+    X509Certificate::from_der(der).ok().map(|(_, certificate)| certificate.issuer().as_raw().to_vec())
 }

@@ -1,14 +1,14 @@
 //! TLS 1.3 between hosts, both sides with certificates of the cluster's CA.
 
+mod pinned;
+pub(crate) mod user;
+
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error as TlsError, RootCertStore,
     ServerConfig, SignatureScheme,
-    client::{
-        WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    },
+    client::danger::HandshakeSignatureValid,
     crypto::CryptoProvider,
-    pki_types::{CertificateDer, ServerName, UnixTime},
+    pki_types::{CertificateDer, UnixTime},
     server::{
         WebPkiClientVerifier,
         danger::{ClientCertVerified, ClientCertVerifier},
@@ -16,7 +16,9 @@ use rustls::{
 };
 use std::{sync::Arc, time::Duration};
 
-use crate::{identity::Identity, peer::PeerIdentity, token::CaDigest};
+use crate::{identity::Identity, peer::PeerIdentity};
+
+pub use pinned::{WRONG_CA, joiner, successor_name};
 
 /// What a connection is for. The client says so in the handshake (ALPN, RFC 7301), and the server divides its
 /// connections by it.
@@ -60,27 +62,31 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-fn roots(ca: &CertificateDer<'static>) -> Result<Arc<RootCertStore>, TlsError> {
+fn roots(cas: Vec<CertificateDer<'static>>) -> Result<Arc<RootCertStore>, TlsError> {
     let mut store = RootCertStore::empty();
-    store.add(ca.clone())?;
+    cas.into_iter().try_for_each(|ca| store.add(ca))?;
     Ok(Arc::new(store))
+}
+
+/// What a server sends. Joining hosts and users know only the digest of a CA, and perhaps of an earlier one.
+fn chain(identity: &Identity) -> Vec<CertificateDer<'static>> {
+    let lineage = identity.trust.lineage.iter().map(|certificate| certificate.0.clone().into());
+    [identity.certificate.clone()].into_iter().chain(identity.roots()).chain(lineage).collect()
 }
 
 /// The handshake accepts a client without a certificate, because a joining host has none yet, and one whose certificate
 /// has expired, because it was off for long. Their calls are limited later ([`crate::Peer::identity`] is `None`). A
 /// client with any other invalid certificate is refused.
 pub fn server(identity: &Identity) -> Result<Arc<ServerConfig>, SetupError> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots(&identity.ca).map_err(setup)?, provider())
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots(identity.roots()).map_err(setup)?, provider())
         .allow_unauthenticated()
         .build()
         .map_err(setup)?;
-    // Also send the CA, because a joining host only knows its digest.
-    let chain = vec![identity.certificate.clone(), identity.ca.clone()];
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(setup)?
         .with_client_cert_verifier(Arc::new(AlsoExpired(verifier)))
-        .with_single_cert(chain, identity.key())
+        .with_single_cert(chain(identity), identity.key())
         .map_err(setup)?;
     config.alpn_protocols = Purpose::ALL.map(Purpose::protocol).into();
     Ok(Arc::new(config))
@@ -148,76 +154,11 @@ pub fn client(identity: &Identity, purpose: Purpose) -> Result<Arc<ClientConfig>
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(setup)?
-        .with_root_certificates(roots(&identity.ca).map_err(setup)?)
+        .with_root_certificates(roots(identity.roots()).map_err(setup)?)
         .with_client_auth_cert(vec![identity.certificate.clone()], identity.key())
         .map_err(setup)?;
     config.alpn_protocols = vec![purpose.protocol()];
     // Managers of earlier releases take heartbeats as calls.
     config.alpn_protocols.extend((purpose == Purpose::Heartbeats).then(|| Purpose::Calls.protocol()));
     Ok(Arc::new(config))
-}
-
-/// For a joining host, which has no certificate and only knows the digest of the CA. It sends nothing before the digest
-/// has matched.
-pub fn joiner(ca: CaDigest) -> Result<Arc<ClientConfig>, SetupError> {
-    let mut config = ClientConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(setup)?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(PinnedCa { ca, provider: provider() }))
-        .with_no_client_auth();
-    config.alpn_protocols = vec![Purpose::Calls.protocol()];
-    Ok(Arc::new(config))
-}
-
-/// Accepts a server whose chain ends in the CA with the pinned digest, and is valid under it.
-#[derive(Debug)]
-struct PinnedCa {
-    ca: CaDigest,
-    provider: Arc<CryptoProvider>,
-}
-
-/// The error if the other side belongs to another cluster, or is an impostor.
-pub const WRONG_CA: &str = "the manager's CA is not the one in the join token";
-
-impl ServerCertVerifier for PinnedCa {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, TlsError> {
-        let ca = intermediates
-            .iter()
-            .find(|c| CaDigest::of(c) == self.ca)
-            .ok_or_else(|| TlsError::General(WRONG_CA.to_owned()))?;
-        WebPkiServerVerifier::builder_with_provider(roots(&ca.clone().into_owned())?, self.provider.clone())
-            .build()
-            .map_err(|e| TlsError::General(e.to_string()))?
-            .verify_server_cert(end_entity, &[], server_name, ocsp, now)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, TlsError> {
-        Err(TlsError::General("TLS 1.2 is not offered".to_owned()))
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, TlsError> {
-        rustls::crypto::verify_tls13_signature(message, cert, signed, &self.provider.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
 }

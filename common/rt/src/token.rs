@@ -43,7 +43,11 @@ impl JoinToken {
     }
 }
 
-fn base32(bytes: &[u8]) -> String {
+pub(crate) fn from_base32(text: &str) -> Option<[u8; 32]> {
+    BASE32_NOPAD.decode(text.to_ascii_uppercase().as_bytes()).ok()?.try_into().ok()
+}
+
+pub(crate) fn base32(bytes: &[u8]) -> String {
     BASE32_NOPAD.encode(bytes).to_ascii_lowercase()
 }
 
@@ -67,8 +71,7 @@ impl FromStr for JoinToken {
             || Invalid::new("token", "(not shown)", "SHOAL-1-…-… as printed by 'shoal join-token worker|manager'");
         let rest = s.trim().strip_prefix("SHOAL-1-").ok_or_else(bad)?;
         let (digest, secret) = rest.split_once('-').ok_or_else(bad)?;
-        let digest = BASE32_NOPAD.decode(digest.to_ascii_uppercase().as_bytes()).map_err(|_| bad())?;
-        let ca = CaDigest(digest.try_into().map_err(|_| bad())?);
+        let ca = CaDigest(from_base32(digest).ok_or_else(bad)?);
         let fits = secret.len() == 26 && secret.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit());
         if fits { Ok(Self { ca, secret: secret.to_owned() }) } else { Err(bad()) }
     }

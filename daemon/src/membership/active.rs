@@ -1,5 +1,6 @@
 //! The parts of a membership: the agent, the manager if there is one, and the server for other hosts.
 
+use futures::StreamExt as _;
 use shoal_agent::{Agent, Membership};
 use shoal_common::{NodeId, node::NodeDescription};
 use shoal_manager::{Manager, access, ca::service, dispatcher};
@@ -52,12 +53,24 @@ impl Cluster {
         };
         let known = access::Known::new(self.handle.clone(), Arc::new(is_manager));
         let threads = self.threads.clone();
-        let incoming::Divided { calls, raft, heartbeats } =
+        let incoming::Divided { calls, raft, heartbeats, mut users } =
             Incoming::divided(listener, credentials.clone(), tasks.shutdown(), threads);
         let departed = access::close_departed(known.clone(), calls.connections());
         let ended = tasks.shutdown();
         tasks.forever("closing of connections", async move {
             ended.run_until_cancelled(departed).await;
+        });
+        let (ended, revoked) = (tasks.shutdown(), access::close_revoked(self.handle.clone(), users.connections()));
+        let server = self.users.clone();
+        tasks.forever("connections of users", async move {
+            let passed = async {
+                while let Some(connection) = users.next().await {
+                    // This fails if the daemon is ending. The connection is then closed.
+                    let _ = server.send(connection).await;
+                }
+            };
+            ended.run_until_cancelled(futures::future::join(passed, revoked)).await;
+            users.connections().close_users();
         });
         let dispatcher = dispatcher::service(self.handle.clone(), self.heard.clone(), &tasks);
         let server = incoming::server()
@@ -77,6 +90,7 @@ impl Cluster {
             .add_service(dispatcher)
             .add_service(service::service(self.handle.clone()))
             .add_service(shoal_manager::api::for_hosts(self.handle.clone()))
+            .add_service(shoal_manager::api::service(self.handle.clone()))
             .add_service(shoal_agent::logs_service(self.host.clone()))
             .add_service(shoal_agent::containers_service(self.host.clone()))
             .add_service(disk::service(self.disk.clone()))

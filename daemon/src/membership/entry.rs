@@ -65,7 +65,10 @@ impl Cluster {
         let managers = shoal_proto::convert::managers(&reply.managers)
             .map_err(|e| Status::internal(format!("cannot parse the answer of {remote}: {e}")))?;
         let identity = Identity::new(key, reply.certificate_der, reply.ca_der).map_err(failed)?;
-        if CaDigest::of(&identity.ca) != token.ca {
+        let identity = identity.trusting(&shoal_proto::convert::trust(reply.trust));
+        // After a rotation, the token may name an earlier CA. TLS has checked that this one succeeds it.
+        let earlier = identity.trust.lineage.iter().map(|certificate| &certificate.0[..]);
+        if !earlier.chain([&identity.ca[..]]).any(|ca| CaDigest::of(ca) == token.ca) {
             return Err(Status::unavailable(format!("{remote} answers with the certificate of another CA")));
         }
         let joined = Joined { control_addr, managers, seated: None, stage: Stage::Entering };

@@ -1,6 +1,7 @@
 //! This host's membership in a cluster. `init`, `join` and `leave` change it, one at a time.
 
 mod active;
+mod certificate;
 mod departure;
 mod entry;
 mod joined;
@@ -20,16 +21,18 @@ use shoal_proto::pb::{self};
 use shoal_rt::{
     Credentials, Fatal, Identity, JoinToken,
     apart::{self, Threads},
-    durable, incoming,
+    durable,
+    incoming::{self, Connection},
 };
 use std::{
     collections::BTreeMap,
+    io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
     time::Duration,
 };
 use tokio::{
     net::TcpListener,
-    sync::{Mutex, watch},
+    sync::{Mutex, mpsc, watch},
 };
 use tonic::{Status, transport::Channel};
 
@@ -67,6 +70,8 @@ pub(crate) struct Cluster {
     heard: Heard,
     fatal: Fatal,
     threads: Threads,
+    /// To the server for users, which outlives memberships.
+    users: mpsc::Sender<io::Result<Connection>>,
     active: Mutex<Option<Active>>,
 }
 
@@ -97,12 +102,18 @@ pub(crate) struct Standing {
 }
 
 impl Cluster {
-    pub(crate) fn new(config: Config, host: Host, fatal: Fatal, threads: Threads) -> Self {
+    pub(crate) fn new(
+        config: Config,
+        host: Host,
+        fatal: Fatal,
+        threads: Threads,
+        users: mpsc::Sender<io::Result<Connection>>,
+    ) -> Self {
         let (slot, handle) = shoal_manager::handle();
         let (heard, active) = (Heard::default(), Mutex::new(None));
         let joined = config.joined();
         let disk = Disk::new(host.clone(), config.image_marks, move || joined.try_exists().unwrap_or(true));
-        Self { config, host, disk, slot, handle, heard, fatal, threads, active }
+        Self { config, host, disk, slot, handle, heard, fatal, threads, users, active }
     }
 
     pub(crate) fn handle(&self) -> ManagerHandle {
@@ -336,7 +347,7 @@ impl Cluster {
 
     /// Marks the membership as complete once the identity is stored. Without this, a host that loses its identity later
     /// would delete its log, and a host that leaves would join again as the node that has left.
-    fn entered(&self, mut joined: Joined) -> std::io::Result<Joined> {
+    fn entered(&self, mut joined: Joined) -> io::Result<Joined> {
         if joined.stage == Stage::Entering {
             joined.stage = Stage::Member;
             joined.store(&self.config.joined())?;

@@ -5,12 +5,11 @@ use anyhow::Context;
 use shoal_agent::Agent;
 use shoal_common::{LogIndex, NodeId, Timestamp, node::Role};
 use shoal_manager::{
-    Fault, Heard, Manager, ManagerHandle, OpenError, ca, checkpoint, leader,
+    Fault, Heard, Manager, ManagerHandle, OpenError, audit, checkpoint, leader,
     membership::{bootstrap, epoch, lock},
 };
-use shoal_proto::pb::{self, certificate_authority_client::CertificateAuthorityClient};
-use shoal_rt::{Backoff, Credentials, Expect, Identity, Tasks, apart, clock, durable};
-use std::{net::SocketAddr, time::Duration};
+use shoal_rt::{Backoff, Credentials, Identity, Tasks, apart, clock, durable};
+use std::time::Duration;
 use tokio::{
     runtime::Handle,
     sync::{mpsc, watch},
@@ -25,7 +24,6 @@ pub(super) const LOCKED: &str = "E-LOCKED: this manager is locked: run 'shoal un
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 /// How often to check the certificate's age.
 const AGE_CHECK: Duration = Duration::from_secs(60);
-const RENEW_LIMIT: Duration = Duration::from_secs(10);
 /// How long the leader's tasks may take to end before they are aborted.
 const END_LIMIT: Duration = Duration::from_secs(2);
 
@@ -36,6 +34,10 @@ enum Step {
     /// Stop being a manager, and remove the log.
     Unseat,
     Renew,
+    /// Store the CAs that the assignment names.
+    Trust,
+    /// Tell the managers that the host has taken the last step of a rotation of the CA.
+    Confirm,
     Rest,
 }
 
@@ -54,9 +56,10 @@ fn next(wanted: Option<Role>, certified: Role, seated: bool, faulty: bool, old: 
     }
 }
 
-/// True if half of the certificate's lifetime has passed.
+/// True if half of the certificate's lifetime has passed, or another CA issues now.
 fn is_old(identity: &Identity, now: Timestamp) -> bool {
-    now.0 > identity.issued.0 + identity.expires.0.saturating_sub(identity.issued.0) / 2
+    !identity.has_present_issuer()
+        || now.0 > identity.issued.0 + identity.expires.0.saturating_sub(identity.issued.0) / 2
 }
 
 /// This host may not use its log any more: its state differs from that of the others, or the cluster goes on without
@@ -85,15 +88,22 @@ impl Keeper {
         let mut assigned = self.agent.node();
         let mut unlocks = self.handle.unlocks();
         let mut backoff = Backoff::new(RETRY.0, RETRY.1);
+        let mut confirmed = LogIndex(0);
         loop {
-            let wanted = assigned.borrow_and_update().as_ref().map(|n| n.role);
+            let told = assigned.borrow_and_update().as_ref().map(|n| (n.role, n.trust.clone()));
+            let (wanted, trust) =
+                (told.as_ref().map(|(role, _)| *role), told.map(|(_, trust)| trust).unwrap_or_default());
             let identity = self.credentials.current();
             // A worker with a log: its demotion was interrupted.
             let faulty = self.handle.fault().is_some();
             let left = identity.role == Role::Worker && (faulty || self.config.raft_dir().exists());
             let seated = leading.is_some() || left;
             let removed = self.agent.status().removed;
-            let step = next(wanted, identity.role, seated, faulty, is_old(&identity, clock::now()), removed);
+            let step = match next(wanted, identity.role, seated, faulty, is_old(&identity, clock::now()), removed) {
+                _ if trust.step > identity.trust.step => Step::Trust,
+                Step::Rest if !removed && identity.trust.step > confirmed => Step::Confirm,
+                step => step,
+            };
             self.handle.set_opening(matches!(step, Step::Seat));
             let done = match step {
                 Step::Rest => Ok(()),
@@ -112,6 +122,8 @@ impl Keeper {
                     self.stand_up().await
                 }
                 Step::Renew => self.renew().await,
+                Step::Trust => self.keep(identity.trusting(&trust)),
+                Step::Confirm => self.confirm(identity.trust.step).await.map(|()| confirmed = identity.trust.step),
             };
             let pause = match (step, done) {
                 (Step::Rest, _) => AGE_CHECK,
@@ -225,6 +237,9 @@ impl Keeper {
         let full = lost.clone();
         let (ended, locking) = (leading.shutdown(), lock::run(manager.clone(), self.config.raft_dir()));
         leading.forever("lock of the log", async move { ended.run_until_cancelled(locking).await.unwrap_or(()) });
+        let (ended, copying) =
+            (leading.shutdown(), audit::run(manager.clone(), self.config.data_dir.join(crate::AUDIT)));
+        leading.forever("audit", async move { ended.run_until_cancelled(copying).await.unwrap_or(()) });
         let ended = leading.shutdown();
         leading.forever("watch over Raft", async move {
             if let Some(why) = ended.run_until_cancelled(member.fatal()).await {
@@ -290,46 +305,6 @@ impl Keeper {
         }
         self.handle.set_fault(None);
         tracing::info!("this host is no longer a manager");
-        Ok(())
-    }
-
-    async fn renew(&self) -> anyhow::Result<()> {
-        if self.credentials.current().expires <= clock::now()
-            && let Some(renewed) = self.handle.manager().ok().and_then(|manager| bootstrap::renewed(&manager))
-        {
-            return self.keep(renewed?);
-        }
-        let mut last = anyhow::anyhow!("no manager is known");
-        for (node, addr) in self.agent.managers() {
-            match tokio::time::timeout(RENEW_LIMIT, self.renew_at(node, addr)).await {
-                Ok(Ok(())) => return Ok(()),
-                Ok(Err(error)) => last = error,
-                Err(_) => last = anyhow::anyhow!("{node} does not answer"),
-            }
-        }
-        Err(last.context("cannot get a new certificate"))
-    }
-
-    async fn renew_at(&self, node: NodeId, addr: SocketAddr) -> anyhow::Result<()> {
-        let channel = shoal_rt::connect(addr, Expect::Node(node), &self.credentials).await?;
-        let (key, request) = ca::signing_request()?;
-        let request = pb::RenewRequest { signing_request_der: request };
-        let reply = CertificateAuthorityClient::new(channel)
-            .renew(request)
-            .await
-            .map_err(|status| anyhow::anyhow!("{node}: {}", status.message()))?
-            .into_inner();
-        let identity = Identity::new(key, reply.certificate_der, reply.ca_der)?;
-        let present = self.credentials.current();
-        anyhow::ensure!(identity.node == present.node, "{node} sent the certificate of {}", identity.node);
-        anyhow::ensure!(identity.ca == present.ca, "{node} sent the certificate of another CA");
-        self.keep(identity)
-    }
-
-    fn keep(&self, identity: Identity) -> anyhow::Result<()> {
-        identity.store(&self.config.identity()).context("cannot keep the new certificate")?;
-        tracing::info!(role = %identity.role, "this host has a new certificate");
-        self.credentials.replace(identity);
         Ok(())
     }
 }

@@ -302,7 +302,7 @@ mod tests {
 
     fn entry(index: u64, bytes: usize) -> Entry {
         let command = Command::RotateJoinToken { role: Role::Worker, secret: "s".repeat(bytes) };
-        let proposal = Proposal { at: Timestamp(1), request: None, command };
+        let proposal = Proposal { by: None, at: Timestamp(1), request: None, command };
         let term = LeaderId { term: 1, voted_for: 1 }.to_committed();
         Entry { log_id: LogId::new(term, index), payload: EntryPayload::Normal(Logged(Arc::new(proposal))) }
     }

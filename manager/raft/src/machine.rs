@@ -263,7 +263,7 @@ mod tests {
         for (index, (command, is_here)) in (1..).zip([(&brief, false), (&brief, true), (&long, false)]) {
             let (release, held) = std::sync::mpsc::sync_channel::<()>(0);
             let other_thread = runtime.spawn_blocking(move || held.recv());
-            let proposal = Proposal { at: Timestamp(1), request: None, command: command.clone() };
+            let proposal = Proposal { by: None, at: Timestamp(1), request: None, command: command.clone() };
             runtime.block_on(async {
                 let mut applying = machine.apply(stream::iter([Ok((entry(index, &proposal), None))])).boxed();
                 let done = (&mut applying).now_or_never();

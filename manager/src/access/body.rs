@@ -1,6 +1,6 @@
-//! Request bodies that end at a limit, and response bodies that hold their permit.
+//! Request bodies that end at a limit or were begun, and response bodies that hold their permit.
 
-use http_body::{Frame, SizeHint};
+use http_body::{Body as _, Frame, SizeHint};
 use std::{
     pin::Pin,
     task::{Context, Poll},
@@ -8,6 +8,53 @@ use std::{
 use tonic::{Status, body::Body, codegen::Bytes};
 
 use super::in_flight::Permit;
+
+/// The length of gRPC's header before each message: a flag for compression, and the length.
+pub(super) const MESSAGE_HEAD: usize = 5;
+/// The largest first message that is read ahead. It is the limit of the services that take such messages.
+const FIRST_BYTES: usize = 4 << 20;
+
+/// Reads the first message, and leaves the body as it was.
+pub(super) async fn first_message(body: &mut Body) -> Result<Bytes, Status> {
+    let mut read = Vec::new();
+    let end = loop {
+        if let Some(&[compressed, a, b, c, d]) = read.first_chunk::<MESSAGE_HEAD>() {
+            let length = u32::from_be_bytes([a, b, c, d]) as usize;
+            if compressed != 0 || length > FIRST_BYTES {
+                return Err(Status::invalid_argument(format!(
+                    "expected a plain message of at most {FIRST_BYTES} bytes"
+                )));
+            }
+            if read.len() >= MESSAGE_HEAD + length {
+                break MESSAGE_HEAD + length;
+            }
+        }
+        let frame = std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await;
+        let data = frame.transpose()?.and_then(|frame| frame.into_data().ok());
+        read.extend_from_slice(&data.ok_or_else(|| Status::invalid_argument("the request has no message"))?);
+    };
+    let read = Bytes::from(read);
+    *body = Body::new(Begun { read: Some(read.clone()), rest: std::mem::take(body) });
+    Ok(read.slice(MESSAGE_HEAD..end))
+}
+
+/// A request body whose beginning was read already.
+struct Begun {
+    read: Option<Bytes>,
+    rest: Body,
+}
+
+impl http_body::Body for Begun {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        match self.read.take() {
+            Some(read) => Poll::Ready(Some(Ok(Frame::data(read)))),
+            None => Pin::new(&mut self.rest).poll_frame(cx),
+        }
+    }
+}
 
 /// A request body with a limit. Reading stops there: tonic would otherwise hold a whole message in memory before the
 /// handler sees its first byte.

@@ -1,7 +1,8 @@
 //! The layer before the router. It sees the path of a call and the certificate of its connection, and reads nothing of
 //! the request.
 
-use shoal_proto::{Call, Who};
+use shoal_common::WorkloadId;
+use shoal_proto::{Call, FOR_TASK, Who};
 use shoal_rt::Peer;
 use std::{
     convert::Infallible,
@@ -16,16 +17,13 @@ use tower::Layer;
 
 use super::{
     Known,
-    body::{Bounded, Held},
+    body::{Bounded, Held, MESSAGE_HEAD},
     in_flight::{InFlight, Permit},
     pace,
 };
 
 type Request = http::Request<Body>;
 type Response = http::Response<Body>;
-
-/// The length of gRPC's header before each message.
-const MESSAGE_HEAD: usize = 5;
 
 /// Adds the access check to a server.
 #[derive(Debug, Clone)]
@@ -52,7 +50,9 @@ impl Guard {
         }
         let identity = match call.who() {
             Who::Holder => peer.identity.or(peer.expired),
-            Who::Local | Who::Stranger | Who::Former | Who::Node | Who::Manager | Who::Member => peer.identity,
+            Who::Local | Who::Stranger | Who::Former | Who::Node | Who::Relay | Who::Manager | Who::Member => {
+                peer.identity
+            }
         };
         self.known.admit(call.who(), identity).await.inspect_err(|status| {
             tracing::debug!(addr = %peer.addr, identity = ?peer.identity, path, told = status.message(), "a call is refused");
@@ -89,7 +89,7 @@ where
         self.inner.poll_ready(cx)
     }
 
-    fn call(&mut self, request: Request) -> Self::Future {
+    fn call(&mut self, mut request: Request) -> Self::Future {
         // `poll_ready` made this instance ready, not its clone, so this one has to be called.
         let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
@@ -100,6 +100,13 @@ where
                 Ok(admitted) => admitted,
                 Err(status) => return Ok(status.into_http()),
             };
+            if let Some(host) = peer.and_then(|peer| peer.identity).filter(|_| call.who() == Who::Relay) {
+                let task = request.headers().get(FOR_TASK).and_then(|id| id.to_str().ok()?.parse().ok());
+                match guard.known.relayed(host.node, task.map(WorkloadId)) {
+                    Ok(calling) => drop(request.extensions_mut().insert(calling)),
+                    Err(status) => return Ok(status.into_http()),
+                }
+            }
             let request = match call.request_bytes() {
                 Some(limit) => request.map(|body| Body::new(Bounded::new(body, limit + MESSAGE_HEAD))),
                 None => request,

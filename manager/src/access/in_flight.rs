@@ -84,6 +84,7 @@ mod tests {
             addr: ([192, 0, 2, last], 1).into(),
             identity: node.map(|n| PeerIdentity { node: NodeId(n), role: Role::Worker }),
             expired: None,
+            user: None,
         };
         let strangers: Vec<_> = (0..10).filter_map(|_| all.begin(&peer(1, None)).ok()).collect();
         let workers: Vec<_> = (0..1000).filter_map(|_| all.begin(&peer(1, Some(1))).ok()).collect();

@@ -1,15 +1,23 @@
 //! Which calls other hosts may make: the table of [`shoal_proto::access`], enforced before the router.
 //!
 //! A certificate is valid for months, and says only what its node was when it was issued. So each call looks up the
-//! membership: on a manager in the state, on other hosts in the managers' last assignment.
+//! membership: on a manager in the state, on other hosts in the managers' last assignment. For users, see [`Gate`].
 
 mod body;
 mod close;
 mod guard;
 mod in_flight;
+mod named;
 mod pace;
+mod revoke;
+mod users;
 
-use shoal_common::{NodeId, node::Role};
+use shoal_common::{
+    NodeId, WorkloadId,
+    docker_socket::DockerSocket,
+    node::Role,
+    user::{Access, Origin, Principal},
+};
 use shoal_proto::Who;
 use shoal_rt::PeerIdentity;
 use std::{fmt, sync::Arc};
@@ -19,6 +27,8 @@ use crate::{ManagerHandle, refused, removed};
 
 pub use close::close_departed;
 pub use guard::{Guard, Guarded};
+pub use revoke::close_revoked;
+pub use users::{Calling, Gate, Gated};
 
 /// Whether a node is among the managers in this host's last assignment.
 pub type Told = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
@@ -94,6 +104,23 @@ impl Known {
         leadership.voters.contains(&node) || leadership.learners.contains(&node)
     }
 
+    /// A host reads the cluster only for a task that runs there and mounts Docker's socket. A standalone container does not
+    /// count, because the host could create one itself.
+    fn relayed(&self, node: NodeId, task: Option<WorkloadId>) -> Result<Calling, Status> {
+        let state = self.handle.manager()?.consensus.state().borrow().clone();
+        let reads = |id: &WorkloadId| {
+            let task = state.task_with(*id).filter(|task| task.node == Some(node) && !task.status.state.is_terminal());
+            task.is_some_and(|task| {
+                let sidecar = task.sidecars().find(|(sidecar, _)| sidecar == id).map(|(_, sidecar)| &sidecar.container);
+                DockerSocket::of(sidecar.unwrap_or(&task.spec.container)).and_then(DockerSocket::access).is_some()
+            })
+        };
+        let refusal =
+            || Status::permission_denied("a host can make this call only for a task that mounts Docker's socket");
+        let task = task.filter(reads).ok_or_else(refusal)?;
+        Ok(Calling { principal: Principal::Container(task, Access::Read), origin: Origin::Host })
+    }
+
     async fn admit(&self, who: Who, identity: Option<PeerIdentity>) -> Result<(), Status> {
         match verdict(who, identity, |node| self.standing(node)) {
             Verdict::Admitted => Ok(()),
@@ -127,11 +154,11 @@ fn verdict(who: Who, identity: Option<PeerIdentity>, standing: impl Fn(NodeId) -
             return Verdict::Refused(Status::permission_denied("this call is only possible on the host's own socket"));
         }
         (Who::Stranger, _) => return Verdict::Admitted,
-        (Who::Former | Who::Holder | Who::Node | Who::Manager | Who::Member, None) => {
+        (Who::Former | Who::Holder | Who::Node | Who::Relay | Who::Manager | Who::Member, None) => {
             return Verdict::Refused(no_certificate());
         }
         (Who::Former, Some(_)) => return Verdict::Admitted,
-        (Who::Holder | Who::Node | Who::Manager | Who::Member, Some(identity)) => identity,
+        (Who::Holder | Who::Node | Who::Relay | Who::Manager | Who::Member, Some(identity)) => identity,
     };
     let node = identity.node;
     let worker = identity.role == Role::Worker;
@@ -139,11 +166,11 @@ fn verdict(who: Who, identity: Option<PeerIdentity>, standing: impl Fn(NodeId) -
         (_, Standing::Removed) => Verdict::Refused(removed(node)),
         (Who::Manager | Who::Member, _) if worker => Verdict::Refused(no_manager(node)),
         (Who::Local | Who::Stranger | Who::Former | Who::Member, _) => Verdict::Admitted,
-        (Who::Holder | Who::Node | Who::Manager, Standing::Manager) => Verdict::Admitted,
-        (Who::Holder | Who::Node, Standing::Worker) => Verdict::Admitted,
+        (Who::Holder | Who::Node | Who::Relay | Who::Manager, Standing::Manager) => Verdict::Admitted,
+        (Who::Holder | Who::Node | Who::Relay, Standing::Worker) => Verdict::Admitted,
         // The node may have been promoted since.
         (Who::Manager, Standing::Worker) => Verdict::Ask,
-        (Who::Holder | Who::Node | Who::Manager, Standing::Unknown) => Verdict::Ask,
+        (Who::Holder | Who::Node | Who::Relay | Who::Manager, Standing::Unknown) => Verdict::Ask,
     }
 }
 

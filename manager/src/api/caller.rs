@@ -1,12 +1,16 @@
 //! Who makes a request, and about which hosts it may ask.
 
-use shoal_common::{NodeId, node::Role};
-use shoal_proto::User;
-use shoal_state::State;
+use shoal_common::{
+    NodeId,
+    node::Role,
+    user::{Access, Actor, Origin, Principal},
+};
+use shoal_rt::Peer;
+use shoal_state::{Rights, State};
 use tonic::Request;
 
 use super::{find, status::Refusal};
-use crate::Manager;
+use crate::{Manager, access::Calling};
 
 /// Who makes a request: a user of this manager, or another host for its users.
 #[derive(Debug, Clone, Copy)]
@@ -14,19 +18,30 @@ pub(crate) struct Caller {
     pub(crate) node: NodeId,
     /// Users of a manager may ask about every host.
     pub(crate) role: Role,
-    /// `None`: another host.
-    pub(crate) user: Option<User>,
+    pub(crate) actor: Actor,
 }
 
 impl Caller {
     /// A request names no user only if the daemon makes it itself.
     pub(crate) fn user<T>(manager: &Manager, request: &Request<T>) -> Self {
-        let user = request.extensions().get().copied().unwrap_or(User::Root);
-        Self { node: manager.node, role: Role::Manager, user: Some(user) }
+        let unnamed = if request.extensions().get::<Peer>().is_some() { Principal::Stranger } else { Principal::Root };
+        let calling = request.extensions().get().copied();
+        let calling = calling.unwrap_or(Calling { principal: unnamed, origin: Origin::Host });
+        Self { node: manager.node, role: Role::Manager, actor: calling.at(manager) }
     }
 
     pub(crate) fn host(node: NodeId, role: Role) -> Self {
-        Self { node, role, user: None }
+        Self { node, role, actor: Actor::root(node) }
+    }
+
+    pub(crate) fn rights(self, state: &State) -> Rights<'_> {
+        state.rights(self.actor.principal)
+    }
+
+    /// Whether it sees environments and the contents of configs. They may hold passwords, and containers that read Docker's
+    /// API often face the internet.
+    pub(crate) fn sees_contents(self) -> bool {
+        !matches!(self.actor.principal, Principal::Container(_, Access::Read))
     }
 
     /// The host that the request names, or the caller's own.

@@ -4,15 +4,16 @@ use data_encoding::HEXLOWER;
 use shoal_common::{UnlockKey, node::Role};
 use shoal_proto::{convert::enumerated, pb};
 use shoal_rt::{JoinToken, token::CaDigest};
-use shoal_state::{ClusterSettings, Command, Rejection, State};
+use shoal_state::{CaStep, ClusterSettings, Command, Rejection, State};
 
 use super::{
+    caller::Caller,
     find,
     status::Refusal,
     view::count,
     write::{new_request, write},
 };
-use crate::Manager;
+use crate::{Manager, ca};
 
 pub(super) async fn get(manager: &Manager) -> Result<pb::GetClusterReply, Refusal> {
     let state = manager.consensus.read().await?;
@@ -40,24 +41,32 @@ pub(super) async fn get(manager: &Manager) -> Result<pb::GetClusterReply, Refusa
         keys_since_ms: cluster.keys.since.0,
         names: cluster.views.to_string(),
         autolock: cluster.unlock_key.is_some(),
+        ca_rotation: match cluster.rotation.as_ref().map(|rotation| rotation.issues) {
+            None => "",
+            Some(false) => "trusting",
+            Some(true) => "issuing",
+        }
+        .to_owned(),
+        ca_behind: state.behind_in_trust().map(|node| node.id.0).collect(),
         task_history_limit: cluster.history_limit.unwrap_or(count(shoal_control::HISTORY_PER_SLOT)),
     })
 }
 
 pub(super) async fn update(
     manager: &Manager,
+    caller: Caller,
     asked: pb::UpdateClusterRequest,
 ) -> Result<pb::UpdateClusterReply, Refusal> {
     if let Some(names) = asked.names {
-        write(manager, new_request(), Command::ShowNames { views: names.parse()? }).await?;
+        write(manager, caller, new_request(), Command::ShowNames { views: names.parse()? }).await?;
     }
     if let Some(tasks) = asked.task_history_limit {
-        write(manager, new_request(), Command::LimitHistory { tasks }).await?;
+        write(manager, caller, new_request(), Command::LimitHistory { tasks }).await?;
     }
     if let Some(autolock) = asked.autolock {
         let is_locked = unlock_key(manager).await?.is_some();
         if autolock != is_locked {
-            write(manager, new_request(), Command::LockManagers { with: autolock.then(new_key) }).await?;
+            write(manager, caller, new_request(), Command::LockManagers { with: autolock.then(new_key) }).await?;
         }
     }
     Ok(pb::UpdateClusterReply {})
@@ -65,10 +74,11 @@ pub(super) async fn update(
 
 pub(super) async fn get_unlock_key(
     manager: &Manager,
+    caller: Caller,
     asked: pb::GetUnlockKeyRequest,
 ) -> Result<pb::GetUnlockKeyReply, Refusal> {
     if asked.rotate && unlock_key(manager).await?.is_some() {
-        write(manager, new_request(), Command::LockManagers { with: Some(new_key()) }).await?;
+        write(manager, caller, new_request(), Command::LockManagers { with: Some(new_key()) }).await?;
     }
     let key = unlock_key(manager).await?;
     Ok(pb::GetUnlockKeyReply { key: key.map(|key| key.to_string()).unwrap_or_default() })
@@ -85,12 +95,13 @@ fn new_key() -> UnlockKey {
 
 pub(super) async fn join_token(
     manager: &Manager,
+    caller: Caller,
     asked: pb::GetJoinTokenRequest,
 ) -> Result<pb::GetJoinTokenReply, Refusal> {
     let role = enumerated::<pb::Role, Role>("role", asked.role)?;
     if asked.rotate {
         let secret = JoinToken::new_secret();
-        write(manager, new_request(), Command::RotateJoinToken { role, secret }).await?;
+        write(manager, caller, new_request(), Command::RotateJoinToken { role, secret }).await?;
     }
     let state = manager.consensus.read().await?;
     let settings = settings(&state)?;
@@ -100,9 +111,36 @@ pub(super) async fn join_token(
     };
     let this = find::node(&state, &manager.node.to_string())?;
     Ok(pb::GetJoinTokenReply {
-        token: JoinToken { ca: ca_digest(settings)?, secret }.to_string(),
+        token: JoinToken { ca: pinned_ca(&state)?, secret }.to_string(),
         manager_addr: this.description.control_addr.to_string(),
     })
+}
+
+pub(super) async fn rotate_ca(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::RotateCaRequest,
+) -> Result<pb::RotateCaReply, Refusal> {
+    let state = manager.consensus.read().await?;
+    let cluster = state.cluster.as_ref().ok_or(Rejection::NotInitialised)?;
+    if cluster.rotation.is_none() {
+        let step = ca::rotation::begin(cluster).map_err(|e| Refusal::BadCertificate(e.to_string()))?;
+        write(manager, caller, new_request(), Command::RotateCa { step }).await?;
+    }
+    if asked.force {
+        write(manager, caller, new_request(), Command::RotateCa { step: CaStep::Force }).await?;
+    }
+    Ok(pb::RotateCaReply {})
+}
+
+/// The CA by which tokens recognize the cluster. During a rotation it is the old one: that has named the new one, and some
+/// managers still have its certificates.
+pub(super) fn pinned_ca(state: &State) -> Result<CaDigest, Refusal> {
+    let cluster = state.cluster.as_ref().ok_or(Rejection::NotInitialised)?;
+    match (&cluster.rotation, cluster.trust.roots.last()) {
+        (Some(rotation), Some(old)) if rotation.issues => Ok(CaDigest::of(&old.0)),
+        _ => ca_digest(&cluster.settings),
+    }
 }
 
 fn settings(state: &State) -> Result<&ClusterSettings, Rejection> {
@@ -110,6 +148,6 @@ fn settings(state: &State) -> Result<&ClusterSettings, Rejection> {
 }
 
 fn ca_digest(settings: &ClusterSettings) -> Result<CaDigest, Refusal> {
-    let der = crate::ca::certificate_der(settings).map_err(|e| Refusal::BadCertificate(e.to_string()))?;
+    let der = ca::certificate_der(settings).map_err(|e| Refusal::BadCertificate(e.to_string()))?;
     Ok(CaDigest::of(&der))
 }

@@ -16,12 +16,17 @@ use super::{
 };
 use crate::Manager;
 
-pub(super) async fn list(manager: &Manager, asked: pb::ListClaimsRequest) -> Result<pb::ListClaimsReply, Refusal> {
+pub(super) async fn list(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::ListClaimsRequest,
+) -> Result<pb::ListClaimsReply, Refusal> {
     let state = manager.consensus.read().await?;
     let mut claims: Vec<(&Claim, &Data)> = match asked.node.as_str() {
         "" => state.claims.values().filter_map(|claim| Some((claim, claim.data.as_ref()?))).collect(),
         node => state.claims_on(find::node(&state, node)?.id).collect(),
     };
+    claims.retain(|(claim, _)| caller.rights(&state).sees(state.object_of_service(claim.of.service.as_str())));
     claims.sort_by_key(|(claim, data)| (&claim.of, &data.volume));
     Ok(pb::ListClaimsReply { claims: claims.into_iter().map(|(claim, data)| shown(&state, claim, data)).collect() })
 }
@@ -51,8 +56,13 @@ pub(super) async fn abandon(
 ) -> Result<pb::AbandonDataReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlAbandonData, &asked)?;
     let volume = (!asked.volume.is_empty()).then(|| asked.volume.parse()).transpose()?;
-    write(manager, request, Command::ChangeData { change: DataChange::Abandon { slot: asked.slot.parse()?, volume } })
-        .await?;
+    write(
+        manager,
+        caller,
+        request,
+        Command::ChangeData { change: DataChange::Abandon { slot: asked.slot.parse()?, volume } },
+    )
+    .await?;
     Ok(pb::AbandonDataReply {})
 }
 
@@ -75,7 +85,7 @@ pub(super) async fn step(
         Step::Cancel => DataChange::Release { token, node: from },
         Step::Finish => DataChange::Move { token, from, to, copies: convert::copies(&asked.copies)? },
     };
-    write(manager, request, Command::ChangeData { change }).await?;
+    write(manager, caller, request, Command::ChangeData { change }).await?;
     let state = manager.consensus.read().await?;
     let held = state.claims_on(from).filter(|(_, data)| data.hold.is_some_and(|hold| hold.token == token));
     let slots: BTreeSet<_> = held.filter(|(claim, _)| state.is_used(claim)).map(|(claim, _)| &claim.of).collect();

@@ -3,9 +3,10 @@
 use shoal_common::{
     Invalid,
     file::{Content, FileKind, FileName},
+    user::Right,
 };
 use shoal_proto::{Call, pb};
-use shoal_state::{Command, File, Reply, State};
+use shoal_state::{Command, File, Object, Reply, State};
 
 use super::{
     caller::Caller,
@@ -24,7 +25,7 @@ pub(super) async fn create(
     let pb::CreateFileRequest { kind, name, labels, content, template, request_id: _ } = asked;
     let (kind, name, content) = (kind.parse()?, name.parse()?, Content(content));
     let command = Command::CreateFile { kind, name, labels, content, template };
-    write(manager, request, command).await?;
+    write(manager, caller, request, command).await?;
     Ok(pb::CreateFileReply {})
 }
 
@@ -37,24 +38,32 @@ pub(super) async fn update(
     let pb::UpdateFileRequest { kind, name, labels_add, labels_remove, content, request_id: _ } = asked;
     let (kind, name) = (kind.parse()?, name.parse()?);
     let command = Command::UpdateFile { kind, name, labels_add, labels_remove, content: content.map(Content) };
-    let Reply::File { version, services } = write(manager, request, command).await? else {
+    let Reply::File { version, services } = write(manager, caller, request, command).await? else {
         return Err(reused(request));
     };
     Ok(pb::UpdateFileReply { version, services: services.into_iter().map(Into::into).collect() })
 }
 
-pub(super) async fn list(manager: &Manager, asked: pb::ListFilesRequest) -> Result<pb::ListFilesReply, Refusal> {
+pub(super) async fn list(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::ListFilesRequest,
+) -> Result<pb::ListFilesReply, Refusal> {
     let state = manager.consensus.read().await?;
     let kind: FileKind = asked.kind.parse()?;
+    let knows = |key: &(FileKind, FileName)| caller.rights(&state).knows_of(Object::File(key));
     let names = match asked.names.is_empty() {
-        true => state.files.keys().filter(|(of, _)| *of == kind).map(|(_, name)| name.clone()).collect(),
+        true => state.files.keys().filter(|key| key.0 == kind && knows(key)).map(|(_, name)| name.clone()).collect(),
         false => names(&asked.names)?,
     };
-    let shows_content = kind == FileKind::Config && !asked.names.is_empty();
+    let shows_content = kind == FileKind::Config && !asked.names.is_empty() && caller.sees_contents();
     let files = names.into_iter().map(|name| {
         let key = (kind, name);
-        let file = state.files.get(&key).ok_or_else(|| find::unknown(&asked.kind, key.1.as_str()))?;
-        let services = state.users_of_file(&key).into_iter().map(|(_, service)| service.into()).collect();
+        let file =
+            state.files.get(&key).filter(|_| knows(&key)).ok_or_else(|| find::unknown(&asked.kind, key.1.as_str()))?;
+        let users = state.users_of_file(&key).into_iter();
+        let users = users.filter(|(_, name)| caller.rights(&state).sees(state.object_of_service(name.as_str())));
+        let services = users.map(|(_, service)| service.into()).collect();
         Ok(pb::File { name: key.1.into(), services, ..shown(file, shows_content) })
     });
     Ok(pb::ListFilesReply { files: files.collect::<Result<_, Refusal>>()? })
@@ -86,13 +95,16 @@ pub(super) async fn remove(
     let kind: FileKind = asked.kind.parse()?;
     let make = |state: &State| {
         let unused = || {
-            let all = state.files.keys().filter(|key| key.0 == kind);
+            let all = state
+                .files
+                .keys()
+                .filter(|key| key.0 == kind && caller.rights(state).has(Right::Deploy, Object::File(key)));
             all.filter(|key| state.users_of_file(key).is_empty()).map(|(_, name)| name.clone()).collect()
         };
         let names = if asked.unused { unused() } else { names(&asked.names)? };
         Ok((Command::RemoveFiles { kind, names: names.clone() }, names))
     };
-    let (_, names) = write_on(manager, request, here(manager), 1, make).await?;
+    let (_, names) = write_on(manager, caller, request, here(manager), 1, make).await?;
     Ok(pb::RemoveFilesReply { names: names.into_iter().map(Into::into).collect() })
 }
 

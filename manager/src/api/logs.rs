@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
 
 use self::{ask::Hosts, subject::Subject};
-use super::status::Refusal;
+use super::{caller::Caller, find, status::Refusal};
 use crate::Manager;
 
 pub(super) type Lines = BoxStream<'static, Result<pb::ServiceLogsReply, Status>>;
@@ -21,9 +21,16 @@ const MAX_MERGED: usize = 256;
 /// Tasks that one call follows at a time. Those on one host share a connection and its 5 MiB.
 const MAX_FOLLOWED: usize = 2000;
 
-pub(super) async fn service(manager: &Manager, asked: pb::ServiceLogsRequest) -> Result<Lines, Refusal> {
+pub(super) async fn service(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::ServiceLogsRequest,
+) -> Result<Lines, Refusal> {
     let state = manager.consensus.read().await?;
     let subject = Subject::find(&state, &asked.service, &asked.sidecar)?;
+    if !subject.is_seen(&state, caller.rights(&state)) {
+        return Err(find::unknown("service or task", &asked.service).into());
+    }
     let sources = subject.sources(&state, !asked.follow);
     let most = if asked.follow { MAX_FOLLOWED } else { MAX_MERGED };
     if sources.len() > most {

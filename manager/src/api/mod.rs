@@ -21,6 +21,7 @@ pub(crate) mod status;
 mod task;
 #[cfg(test)]
 mod tests;
+pub mod users;
 mod view;
 mod volume;
 mod watch;
@@ -37,7 +38,7 @@ use caller::Caller;
 
 pub use host::{HostControl, LocalContainers, ManagerDialer, for_hosts, local};
 
-/// Served on the local socket of every host. A host that is not a manager refuses all calls.
+/// Served to the users of every host, and to hosts that relay for a task. A host that is not a manager refuses all calls.
 pub fn service(handle: ManagerHandle) -> control_server::ControlServer<Control> {
     control_server::ControlServer::new(Control { handle })
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -76,11 +77,15 @@ impl control_server::Control for Control {
     }
 
     async fn get_join_token(&self, r: Request<pb::GetJoinTokenRequest>) -> Answer<pb::GetJoinTokenReply> {
-        answer!(self, cluster::join_token, r)
+        answer!(self, cluster::join_token, for caller of r)
     }
 
     async fn backup(&self, _: Request<pb::BackupRequest>) -> Answer<backup::Pieces> {
         answer!(self, backup::take)
+    }
+
+    async fn rotate_ca(&self, r: Request<pb::RotateCaRequest>) -> Answer<pb::RotateCaReply> {
+        answer!(self, cluster::rotate_ca, for caller of r)
     }
 
     async fn list_nodes(&self, r: Request<pb::ListNodesRequest>) -> Answer<pb::ListNodesReply> {
@@ -88,11 +93,11 @@ impl control_server::Control for Control {
     }
 
     async fn update_cluster(&self, r: Request<pb::UpdateClusterRequest>) -> Answer<pb::UpdateClusterReply> {
-        answer!(self, cluster::update, r)
+        answer!(self, cluster::update, for caller of r)
     }
 
     async fn get_unlock_key(&self, r: Request<pb::GetUnlockKeyRequest>) -> Answer<pb::GetUnlockKeyReply> {
-        answer!(self, cluster::get_unlock_key, r)
+        answer!(self, cluster::get_unlock_key, for caller of r)
     }
 
     async fn update_node(&self, r: Request<pb::UpdateNodeRequest>) -> Answer<pb::UpdateNodeReply> {
@@ -124,7 +129,7 @@ impl control_server::Control for Control {
     }
 
     async fn list_services(&self, r: Request<pb::ListServicesRequest>) -> Answer<pb::ListServicesReply> {
-        answer!(self, service::list, r)
+        answer!(self, service::list, for caller of r)
     }
 
     async fn remove_service(&self, r: Request<pb::RemoveServiceRequest>) -> Answer<pb::RemoveServiceReply> {
@@ -136,15 +141,15 @@ impl control_server::Control for Control {
     }
 
     async fn watch_service(&self, r: Request<pb::WatchServiceRequest>) -> Answer<watch::Changes> {
-        answer!(self, watch::service, r)
+        answer!(self, watch::service, for caller of r)
     }
 
     async fn list_tasks(&self, r: Request<pb::ListTasksRequest>) -> Answer<pb::ListTasksReply> {
-        answer!(self, task::list, r)
+        answer!(self, task::list, for caller of r)
     }
 
     async fn service_logs(&self, r: Request<pb::ServiceLogsRequest>) -> Answer<logs::Lines> {
-        answer!(self, logs::service, r)
+        answer!(self, logs::service, for caller of r)
     }
 
     async fn deploy_stack(&self, r: Request<pb::DeployStackRequest>) -> Answer<pb::StackReply> {
@@ -160,7 +165,7 @@ impl control_server::Control for Control {
     }
 
     async fn list_stacks(&self, r: Request<pb::ListStacksRequest>) -> Answer<pb::ListStacksReply> {
-        answer!(self, stack::list, r)
+        answer!(self, stack::list, for caller of r)
     }
 
     async fn set_registry(&self, r: Request<pb::SetRegistryRequest>) -> Answer<pb::SetRegistryReply> {
@@ -176,7 +181,7 @@ impl control_server::Control for Control {
     }
 
     async fn list_claims(&self, r: Request<pb::ListClaimsRequest>) -> Answer<pb::ListClaimsReply> {
-        answer!(self, data::list, r)
+        answer!(self, data::list, for caller of r)
     }
 
     async fn abandon_data(&self, r: Request<pb::AbandonDataRequest>) -> Answer<pb::AbandonDataReply> {
@@ -196,7 +201,7 @@ impl control_server::Control for Control {
     }
 
     async fn list_files(&self, r: Request<pb::ListFilesRequest>) -> Answer<pb::ListFilesReply> {
-        answer!(self, file::list, r)
+        answer!(self, file::list, for caller of r)
     }
 
     async fn remove_files(&self, r: Request<pb::RemoveFilesRequest>) -> Answer<pb::RemoveFilesReply> {

@@ -1,8 +1,13 @@
 //! Networks.
 
-use shoal_common::{Invalid, NetworkId, network::NetworkSpec, node::Role, task::Endpoint};
+use shoal_common::{
+    Invalid, NetworkId,
+    network::{Driver, NetworkSpec},
+    node::Role,
+    task::Endpoint,
+};
 use shoal_proto::{Call, convert::network_spec, pb};
-use shoal_state::{Command, Rejection, Reply, State};
+use shoal_state::{Command, Network, Object, Rejection, Reply, State};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::timeout;
 
@@ -44,7 +49,7 @@ pub(super) async fn create(
     };
     let names_a_host = spec.macvlan.is_some() || spec.bridge.as_ref().is_some_and(|bridge| !bridge.node.is_empty());
     let first = here(manager).filter(|_| !names_a_host);
-    let (Reply::Network(id), ()) = write_on(manager, request, first, 1, make).await? else {
+    let (Reply::Network(id), ()) = write_on(manager, caller, request, first, 1, make).await? else {
         return Err(reused(request));
     };
     Ok(pb::CreateNetworkReply { id: id.0 })
@@ -57,9 +62,17 @@ pub(super) async fn list(
 ) -> Result<pb::ListNetworksReply, Refusal> {
     let state = manager.consensus.read().await?;
     let node = caller.node(&state, &asked.node)?;
-    let here = state.networks.values().filter(|n| n.spec.driver.node().is_none_or(|on| on == node));
-    let networks = find::each_or_all(&asked.networks, here, |name| find::network(&state, name, node))?;
-    let ids: BTreeSet<_> = networks.iter().map(|n| n.id).filter(|id| sees_users(&state, caller, *id)).collect();
+    let rights = caller.rights(&state);
+    let knows = |network: &Network| {
+        matches!(&network.spec.driver, Driver::Bridge(bridge) if bridge.is_default)
+            || rights.knows_of(Object::Network(network))
+    };
+    let here = state.networks.values().filter(|n| n.spec.driver.node().is_none_or(|on| on == node) && knows(n));
+    let networks = find::each_or_all(&asked.networks, here, |name| {
+        Some(find::network(&state, name, node)?).filter(|n| knows(n)).ok_or_else(|| find::unknown("network", name))
+    })?;
+    let seen = networks.iter().filter(|network| rights.sees(Object::Network(network)));
+    let ids: BTreeSet<_> = seen.map(|n| n.id).filter(|id| sees_users(&state, caller, *id)).collect();
     let users = view::users(&state, &ids);
     let networks =
         networks.into_iter().map(|n| view::network(&state, n, users.get(&n.id).cloned().unwrap_or_default())).collect();
@@ -95,7 +108,7 @@ pub(super) async fn remove(
         }
         Ok(network.id)
     };
-    let remove = async |network| match write(manager, new_request(), Command::RemoveNetwork { network }).await {
+    let remove = async |network| match write(manager, caller, new_request(), Command::RemoveNetwork { network }).await {
         Ok(_) => Ok(pb::RemoveNetworkReply { id: network.0 }),
         Err(refusal) => Err(refusal),
     };

@@ -63,7 +63,7 @@ pub(super) async fn update(
         }
         _ => command,
     };
-    write(manager, request, command).await?;
+    write(manager, caller, request, command).await?;
     Ok(pb::UpdateNodeReply {})
 }
 
@@ -74,6 +74,6 @@ pub(super) async fn remove(
 ) -> Result<pb::RemoveNodeReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlRemoveNode, &asked)?;
     let node = find::node(&*manager.consensus.read().await?, &asked.node)?.id;
-    write(manager, request, Command::RemoveNode { node, force: asked.force }).await?;
+    write(manager, caller, request, Command::RemoveNode { node, force: asked.force }).await?;
     Ok(pb::RemoveNodeReply {})
 }

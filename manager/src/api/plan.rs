@@ -46,7 +46,7 @@ pub(super) fn plan(state: &State, command: Command, now: Timestamp) -> Result<Ve
 
 fn try_on(state: &mut State, command: Command, at: Timestamp) -> Result<shoal_state::Reply, Refusal> {
     let next = LogIndex(state.applied.0 + 1);
-    Ok(state.apply(next, &Proposal { at, request: None, command })?)
+    Ok(state.apply(next, &Proposal { by: None, at, request: None, command })?)
 }
 
 /// What the managers would choose for the new version of a service.

@@ -19,7 +19,7 @@ pub(super) async fn set(
 ) -> Result<pb::SetRegistryReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlSetRegistry, &asked)?;
     let settings = Box::new(asked.settings.unwrap_or_default().try_into()?);
-    write(manager, request, Command::SetRegistry { name: asked.name.parse()?, settings }).await?;
+    write(manager, caller, request, Command::SetRegistry { name: asked.name.parse()?, settings }).await?;
     Ok(pb::SetRegistryReply {})
 }
 
@@ -43,6 +43,6 @@ pub(super) async fn remove(
     asked: pb::RemoveRegistryRequest,
 ) -> Result<pb::RemoveRegistryReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlRemoveRegistry, &asked)?;
-    write(manager, request, Command::RemoveRegistry { name: asked.name.parse()? }).await?;
+    write(manager, caller, request, Command::RemoveRegistry { name: asked.name.parse()? }).await?;
     Ok(pb::RemoveRegistryReply {})
 }

@@ -1,6 +1,6 @@
 //! Services.
 
-use shoal_common::{Invalid, Level, LogIndex, NodeId, service::ServiceSpec};
+use shoal_common::{Invalid, Level, LogIndex, NodeId, docker_socket::DockerSocket, service::ServiceSpec};
 use shoal_control::{check_spare_place, sharing, uneven::steps};
 use shoal_proto::{Call, convert::service_spec, pb};
 use shoal_state::{Command, Rejection, Reply, Service, State};
@@ -28,7 +28,8 @@ pub(super) async fn create(
         let warnings = warnings(state, &spec, None);
         Ok((Command::CreateService { spec }, warnings))
     };
-    let (Reply::Service(id, version), warnings) = write_on(manager, request, here(manager), 1, make).await? else {
+    let (Reply::Service(id, version), warnings) = write_on(manager, caller, request, here(manager), 1, make).await?
+    else {
         return Err(reused(request));
     };
     Ok(pb::CreateServiceReply { id: id.0, version: version.0, warnings })
@@ -53,7 +54,9 @@ pub(super) async fn update(
         Ok((Command::UpdateService { service: service.id, version, spec, rollback }, warnings))
     };
     let tries = if asked.version == 0 { ANY_VERSION_TRIES } else { 1 };
-    let (Reply::Service(id, version), warnings) = write_on(manager, request, here(manager), tries, make).await? else {
+    let (Reply::Service(id, version), warnings) =
+        write_on(manager, caller, request, here(manager), tries, make).await?
+    else {
         return Err(reused(request));
     };
     Ok(pb::UpdateServiceReply { id: id.0, version: version.0, warnings })
@@ -68,14 +71,25 @@ fn check_rollback(service: &Service, to: &ServiceSpec) -> Result<(), Rejection> 
     Err(Invalid::new("rollback", last.version, expected).into())
 }
 
-pub(super) async fn list(manager: &Manager, asked: pb::ListServicesRequest) -> Result<pb::ListServicesReply, Refusal> {
+pub(super) async fn list(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::ListServicesRequest,
+) -> Result<pb::ListServicesReply, Refusal> {
     let state = manager.consensus.read().await?;
-    let services = find::each_or_all(&asked.services, state.services.values(), |name| find::service(&state, name))?;
+    let services = visible(&state, caller, &asked.services)?;
     let shown = |service| {
         let earlier = if asked.services.is_empty() { Vec::new() } else { view::earlier(service) };
-        pb::Service { earlier, ..view::service(&state, service) }
+        view::for_caller(caller, pb::Service { earlier, ..view::service(&state, service) })
     };
     Ok(pb::ListServicesReply { services: services.into_iter().map(shown).collect() })
+}
+
+/// Those that are named, or all that the caller may see.
+fn visible<'a>(state: &'a State, caller: Caller, names: &[String]) -> Result<Vec<&'a Service>, Rejection> {
+    let rights = caller.rights(state);
+    let all = state.services.values().filter(|service| rights.sees(*service));
+    find::each_or_all(names, all, |name| find::visible_service(state, rights, name))
 }
 
 pub(super) async fn remove(
@@ -88,7 +102,7 @@ pub(super) async fn remove(
         let service = find::service(state, &asked.service)?.id;
         Ok((Command::RemoveService { service }, service))
     };
-    let (_, service) = write_on(manager, request, here(manager), 1, make).await?;
+    let (_, service) = write_on(manager, caller, request, here(manager), 1, make).await?;
     Ok(pb::RemoveServiceReply { id: service.0 })
 }
 
@@ -100,7 +114,7 @@ pub(super) async fn rebalance(
 ) -> Result<pb::RebalanceServicesReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlRebalanceServices, &asked)?;
     let state = manager.consensus.read().await?;
-    let services = find::each_or_all(&asked.services, state.services.values(), |name| find::service(&state, name))?;
+    let services = visible(&state, caller, &asked.services)?;
     let hostname = |node| state.nodes.get(&node).map_or_else(String::new, |node| node.description.hostname.clone());
     let (mut moves, mut uneven) = (Vec::new(), Vec::new());
     for service in services {
@@ -114,14 +128,17 @@ pub(super) async fn rebalance(
         }));
     }
     if !asked.dry_run && !uneven.is_empty() {
-        write(manager, request, Command::RebalanceServices { services: uneven }).await?;
+        write(manager, caller, request, Command::RebalanceServices { services: uneven }).await?;
     }
     Ok(pb::RebalanceServicesReply { moves })
 }
 
 /// Those that did not hold for the present spec already.
 fn warnings(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Vec<String> {
-    let of = |spec| sharing(state, spec, state.services.values().map(|service| &service.spec));
+    let of = |spec| {
+        let others = state.services.values().map(|service| &service.spec);
+        sharing(state, spec, others).into_iter().chain(DockerSocket::note(spec)).collect::<Vec<_>>()
+    };
     let known = before.map(of).unwrap_or_default();
     of(spec).into_iter().filter(|warning| !known.contains(warning)).collect()
 }

@@ -2,6 +2,7 @@
 
 use shoal_common::{
     Invalid, Name, NetworkId, NodeId,
+    docker_socket::DockerSocket,
     file::{Content, FileKind},
 };
 use shoal_proto::{
@@ -10,7 +11,9 @@ use shoal_proto::{
     pb,
 };
 use shoal_rt::clock;
-use shoal_state::{Command, FileSpec, Proposal, Rejection, Stack, StackNetwork, StackService, StackSpec, State};
+use shoal_state::{
+    Command, FileSpec, Object, Proposal, Rejection, Stack, StackNetwork, StackService, StackSpec, State,
+};
 use std::cell::RefCell;
 
 use super::{
@@ -22,7 +25,7 @@ use super::{
     volume,
     write::{request, reused, write},
 };
-use crate::Manager;
+use crate::{Manager, audit};
 
 /// Names of networks are resolved in the newest state, because the request may refer to networks that were just created.
 pub(super) async fn deploy(
@@ -33,22 +36,31 @@ pub(super) async fn deploy(
     let request = request(&asked.request_id, caller, Call::ControlDeployStack, &asked)?;
     let state = manager.consensus.read().await?;
     let (name, prune, dry_run, expected) = (asked.name.parse()?, asked.prune, asked.dry_run, asked.expected.clone());
+    let asked_name = asked.name.clone();
     let spec = Box::new(spec(&state, asked, manager.node)?);
     let own = || spec.services.iter().map(|service| &service.spec);
     limits::check_count(&state, own())?;
-    let warnings = own().flat_map(|service| shoal_control::sharing(&state, service, own())).collect();
+    let shared = own().flat_map(|service| shoal_control::sharing(&state, service, own()));
+    let warnings = shared.chain(own().filter_map(DockerSocket::note)).collect();
     let command = Command::DeployStack { name, spec, prune };
     if dry_run || !expected.is_empty() {
+        // A plan shows what the services are now, and never comes to `apply`.
+        if let Err(forbidden) = caller.rights(&state).permit(&command) {
+            let (call, target) = (Call::ControlDeployStack, asked_name);
+            // The caller is refused either way.
+            let _ = audit::note(manager, caller.actor, call, target, Some(forbidden.to_string())).await;
+            return Err(forbidden.into());
+        }
         let planned = plan(&state, command.clone(), clock::now())?;
         if dry_run {
-            manager.consensus.check(Proposal { at: clock::now(), request: Some(request), command }).await?;
+            manager.consensus.check(Proposal { by: None, at: clock::now(), request: Some(request), command }).await?;
             return Ok(pb::StackReply { changes: planned, warnings, ..Default::default() });
         }
         if planned != expected {
             return Err(Refusal::PlanOutdated);
         }
     }
-    let reply = changes(write(manager, request, command).await?).ok_or_else(|| reused(request))?;
+    let reply = changes(write(manager, caller, request, command).await?).ok_or_else(|| reused(request))?;
     Ok(pb::StackReply { warnings, ..reply })
 }
 
@@ -72,7 +84,7 @@ pub(super) async fn roll_back(
             until: until.to_string(),
         }));
     }
-    let reply = write(manager, request, Command::RollBackStack { name }).await?;
+    let reply = write(manager, caller, request, Command::RollBackStack { name }).await?;
     Ok(pb::StackReply { dependencies, ..changes(reply).ok_or_else(|| reused(request))? })
 }
 
@@ -82,19 +94,27 @@ pub(super) async fn remove(
     asked: pb::RemoveStackRequest,
 ) -> Result<pb::StackReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlRemoveStack, &asked)?;
-    let reply = write(manager, request, Command::RemoveStack { name: asked.name.parse()? }).await?;
+    let reply = write(manager, caller, request, Command::RemoveStack { name: asked.name.parse()? }).await?;
     changes(reply).ok_or_else(|| reused(request))
 }
 
-pub(super) async fn list(manager: &Manager, asked: pb::ListStacksRequest) -> Result<pb::ListStacksReply, Refusal> {
+pub(super) async fn list(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::ListStacksRequest,
+) -> Result<pb::ListStacksReply, Refusal> {
     let state = manager.consensus.read().await?;
+    let sees = |name: &Name| caller.rights(&state).sees(Object::Stack(name.as_str()));
     let find = |name: &String| -> Result<pb::Stack, Refusal> {
         let name: Name = name.parse()?;
-        let stack = state.stacks.get(&name).ok_or_else(|| find::unknown("stack", name.as_str()))?;
+        let stack =
+            state.stacks.get(&name).filter(|_| sees(&name)).ok_or_else(|| find::unknown("stack", name.as_str()))?;
         Ok(shown(&state, &name, stack))
     };
     let stacks = match asked.stacks.is_empty() {
-        true => state.stacks.iter().map(|(name, stack)| shown(&state, name, stack)).collect(),
+        true => {
+            state.stacks.iter().filter(|(name, _)| sees(name)).map(|(name, stack)| shown(&state, name, stack)).collect()
+        }
         false => asked.stacks.iter().map(find).collect::<Result<_, _>>()?,
     };
     Ok(pb::ListStacksReply { stacks })

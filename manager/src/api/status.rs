@@ -124,8 +124,9 @@ fn of_rejection(rejection: &Rejection) -> Code {
         | Rejection::NodeIsReady { .. }
         | Rejection::NodeIsManager { .. }
         | Rejection::LastManager { .. }
+        | Rejection::Rotating
         | Rejection::LevelUnknown { .. } => Code::FailedPrecondition,
-        Rejection::NotYourTask { .. } => Code::PermissionDenied,
+        Rejection::NotYourTask { .. } | Rejection::Forbidden { .. } => Code::PermissionDenied,
         Rejection::NodeDown { .. } => Code::Unavailable,
     }
 }

@@ -2,16 +2,25 @@
 
 use shoal_common::Invalid;
 use shoal_proto::pb;
+use shoal_state::Task;
 
-use super::{find, status::Refusal, view};
+use super::{caller::Caller, find, status::Refusal, view};
 use crate::Manager;
 
-pub(super) async fn list(manager: &Manager, asked: pb::ListTasksRequest) -> Result<pb::ListTasksReply, Refusal> {
+pub(super) async fn list(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::ListTasksRequest,
+) -> Result<pb::ListTasksReply, Refusal> {
     let state = manager.consensus.read().await?;
+    let rights = caller.rights(&state);
+    let sees = |task: &&Task| rights.sees(*task);
     let tasks = match (asked.service.as_str(), asked.node.as_str()) {
-        ("", "") => view::tasks(&state, state.tasks.values().map(AsRef::as_ref)),
-        (service, "") => view::tasks(&state, state.tasks_of_service(find::service(&state, service)?.id)),
-        ("", node) => view::tasks(&state, state.tasks_of_node(find::node(&state, node)?.id)),
+        ("", "") => view::tasks(&state, state.tasks.values().map(AsRef::as_ref).filter(sees)),
+        (service, "") => {
+            view::tasks(&state, state.tasks_of_service(find::visible_service(&state, rights, service)?.id))
+        }
+        ("", node) => view::tasks(&state, state.tasks_of_node(find::node(&state, node)?.id).filter(sees)),
         (_, node) => return Err(Invalid::new("node", node, "no node together with a service").into()),
     };
     Ok(pb::ListTasksReply { tasks })

@@ -17,6 +17,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::schedule;
 
+/// Without what the caller must not see.
+pub(super) fn for_caller(caller: super::Caller, mut service: pb::Service) -> pb::Service {
+    if !caller.sees_contents() {
+        let earlier = service.earlier.iter_mut().filter_map(|earlier| earlier.spec.as_mut());
+        for spec in service.spec.iter_mut().chain(earlier) {
+            let sidecars = spec.sidecars.iter_mut().filter_map(|sidecar| sidecar.container.as_mut());
+            spec.container.iter_mut().chain(sidecars).for_each(|container| container.env.clear());
+        }
+    }
+    service
+}
+
 /// `fault`: why the node does not answer the leader as a manager.
 pub(super) fn node(
     state: &State,

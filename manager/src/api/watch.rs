@@ -8,15 +8,23 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tonic::Status;
 
-use super::{find, status::Refusal, view};
+use super::{caller::Caller, find, status::Refusal, view};
 use crate::Manager;
 
 pub(super) type Changes = BoxStream<'static, Result<pb::WatchServiceReply, Status>>;
 
-pub(super) async fn service(manager: &Manager, asked: pb::WatchServiceRequest) -> Result<Changes, Refusal> {
+pub(super) async fn service(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::WatchServiceRequest,
+) -> Result<Changes, Refusal> {
     let state = manager.consensus.read().await?;
-    let id = find::service(&state, &asked.service)?.id;
-    Ok(changes(id, manager.consensus.state()))
+    let id = find::visible_service(&state, caller.rights(&state), &asked.service)?.id;
+    let shown = move |reply: pb::WatchServiceReply| pb::WatchServiceReply {
+        service: reply.service.map(|service| view::for_caller(caller, service)),
+        ..reply
+    };
+    Ok(changes(id, manager.consensus.state()).map(move |reply| reply.map(shown)).boxed())
 }
 
 /// The state of a watch.

@@ -1,7 +1,7 @@
 //! Turns a user's request into a log entry.
 
 use sha2::{Digest as _, Sha256};
-use shoal_common::{Invalid, node::Role};
+use shoal_common::{Invalid, Level, node::Role, user::Principal};
 use shoal_proto::Call;
 use shoal_rt::clock;
 use shoal_state::{Command, Proposal, Rejection, Reply, RequestId, State};
@@ -12,8 +12,14 @@ use super::{caller::Caller, status::Refusal};
 use crate::Manager;
 
 /// Returns once the change is committed and applied.
-pub(super) async fn write(manager: &Manager, request: RequestId, command: Command) -> Result<Reply, Refusal> {
-    let proposal = Proposal { at: clock::now(), request: Some(request), command };
+pub(super) async fn write(
+    manager: &Manager,
+    caller: Caller,
+    request: RequestId,
+    command: Command,
+) -> Result<Reply, Refusal> {
+    let by = (manager.consensus.state().borrow().level >= Level::HAS_USERS).then_some(caller.actor);
+    let proposal = Proposal { by, at: clock::now(), request: Some(request), command };
     let (_, outcome) = manager.consensus.propose(proposal).await?;
     Ok(outcome?)
 }
@@ -30,6 +36,7 @@ pub(super) fn here(manager: &Manager) -> Option<Arc<State>> {
 /// not resolve hostnames there, because they can.
 pub(super) async fn write_on<T>(
     manager: &Manager,
+    caller: Caller,
     request: RequestId,
     first: Option<Arc<State>>,
     tries: u32,
@@ -43,10 +50,12 @@ pub(super) async fn write_on<T>(
             Some(made) => made,
             None => make(&*manager.consensus.read().await?)?,
         };
-        let answer = write(manager, nth_try(request, tried), command).await;
+        let answer = write(manager, caller, nth_try(request, tried), command).await;
         tried += 1;
         match answer {
             Ok(reply) => return Ok((reply, also)),
+            // A second attempt would be a second refusal in the audit.
+            Err(forbidden @ Refusal::Rejected(Rejection::Forbidden { .. })) => return Err(forbidden),
             Err(Refusal::Rejected(_)) if !is_newest => {}
             Err(Refusal::Rejected(Rejection::VersionConflict { .. })) if tried < tries => {}
             Err(refusal) => return Err(refusal),
@@ -73,7 +82,7 @@ pub(super) fn request(
     call: Call,
     asked: &impl prost::Message,
 ) -> Result<RequestId, Invalid> {
-    tracing::debug!(?call, node = %caller.node, user = ?caller.user, "a change is requested");
+    tracing::debug!(?call, node = %caller.node, user = ?caller.actor.principal, "a change is requested");
     if text.is_empty() {
         return Ok(new_request());
     }
@@ -86,6 +95,9 @@ pub(super) fn request(
     // The users of all managers share their ids, so that a retry may go to another manager.
     sum.update(if caller.role == Role::Manager { 0 } else { caller.node.0 }.to_be_bytes());
     sum.update(call.path());
+    if let Principal::User(user) = caller.actor.principal {
+        sum.update(user.0.to_be_bytes());
+    }
     sum.update(asked.encode_to_vec());
     let id = sum.finalize().iter().take(16).fold(0, |id, byte| id << 8 | u128::from(*byte));
     Ok(RequestId(id))

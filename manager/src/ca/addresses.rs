@@ -118,7 +118,7 @@ mod tests {
 
     fn apply(state: &mut State, command: Command) {
         let index = LogIndex(state.applied.0 + 1);
-        state.apply(index, &Proposal { at: Timestamp(1), request: None, command }).unwrap();
+        state.apply(index, &Proposal { by: None, at: Timestamp(1), request: None, command }).unwrap();
     }
 
     #[test]

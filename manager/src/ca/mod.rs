@@ -4,6 +4,7 @@
 //! [`shoal_rt::peer`]).
 
 pub(crate) mod addresses;
+pub(crate) mod rotation;
 pub mod service;
 
 use rcgen::{
@@ -49,7 +50,9 @@ impl std::fmt::Debug for CaMaterial {
 pub fn generate(cluster_id: &str) -> Result<CaMaterial, Error> {
     let key = KeyPair::generate()?;
     let mut params = CertificateParams::default();
-    params.distinguished_name = name(&[(DnType::OrganizationName, cluster_id), (DnType::CommonName, "shoal CA")]);
+    // By the name, hosts tell the certificates of one CA from those of the next.
+    let own = format!("shoal CA {:016x}", rand::random::<u64>());
+    params.distinguished_name = name(&[(DnType::OrganizationName, cluster_id), (DnType::CommonName, &own)]);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     (params.not_before, params.not_after) = life(clock::now(), CA_LIFE);
@@ -131,8 +134,11 @@ impl Ca {
 
 /// The CA's certificate, of which join tokens contain the digest.
 pub fn certificate_der(settings: &ClusterSettings) -> Result<Vec<u8>, Error> {
-    let (_, pem) = x509_parser::pem::parse_x509_pem(settings.ca_certificate_pem.as_bytes())
-        .map_err(|e| Error::Authority(e.to_string()))?;
+    der(&settings.ca_certificate_pem)
+}
+
+fn der(pem: &str) -> Result<Vec<u8>, Error> {
+    let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).map_err(|e| Error::Authority(e.to_string()))?;
     Ok(pem.contents)
 }
 

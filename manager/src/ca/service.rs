@@ -2,11 +2,11 @@
 
 use sha2::{Digest, Sha256};
 use shoal_common::{
-    NodeId,
+    LogIndex, NodeId,
     node::{Availability, Liveness, NodeDescription, Role},
 };
 use shoal_proto::{
-    convert::enumerated_unless_unspecified,
+    convert::{enumerated_unless_unspecified, trust_message},
     pb::{
         self,
         certificate_authority_server::{CertificateAuthority, CertificateAuthorityServer},
@@ -14,7 +14,7 @@ use shoal_proto::{
 };
 use shoal_raft::Leadership;
 use shoal_rt::{Buckets, Peer, Rate, clock};
-use shoal_state::{Cluster, Command, Reply, State};
+use shoal_state::{CaStep, Cluster, Command, Reply, State};
 use std::{
     net::{IpAddr, SocketAddr},
     sync::{Mutex, MutexGuard, PoisonError},
@@ -141,6 +141,18 @@ impl CertificateAuthority for Authority {
         }
         granted(&manager, &state, node, &request.get_ref().signing_request_der)
     }
+
+    async fn confirm_trust(
+        &self,
+        request: Request<pb::ConfirmTrustRequest>,
+    ) -> Result<Response<pb::ConfirmTrustReply>, Status> {
+        let (manager, node, step) =
+            (self.seat.manager()?, peer::node(&request)?.node, LogIndex(request.get_ref().step));
+        if manager.consensus.read().await.map_err(refused)?.awaits_confirmation(node, step) {
+            propose_once(&manager, Command::RotateCa { step: CaStep::Confirm { node, step } }).await?;
+        }
+        Ok(Response::new(pb::ConfirmTrustReply {}))
+    }
 }
 
 /// The certificate to which a node is entitled now, whether it joins or renews.
@@ -211,6 +223,7 @@ fn certificate(
         role: pb::Role::from(role).into(),
         certificate_der,
         ca_der: ca.certificate_der().to_vec(),
+        trust: trust_message(cluster(state)?.trust.clone()),
         managers: state.managers().map(|m| (m.id.0, m.description.control_addr.to_string())).collect(),
     }))
 }

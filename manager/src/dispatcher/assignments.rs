@@ -213,7 +213,7 @@ mod tests {
 
         fn add(&mut self, command: Command) {
             self.1 += 1;
-            let proposal = Proposal { at: Timestamp(1), request: None, command };
+            let proposal = Proposal { by: None, at: Timestamp(1), request: None, command };
             self.0.apply(shoal_common::LogIndex(self.1), &proposal).unwrap();
         }
     }

@@ -125,7 +125,7 @@ mod tests {
         };
         let mut state = State::default();
         let command = Command::InitCluster { cluster: Box::new(settings), node };
-        state.apply(LogIndex(1), &Proposal { at: Timestamp(1), request: None, command }).unwrap();
+        state.apply(LogIndex(1), &Proposal { by: None, at: Timestamp(1), request: None, command }).unwrap();
         state
     }
 

@@ -9,6 +9,7 @@ mod liveness;
 mod membership;
 mod orchestrate;
 mod relay;
+mod rotation;
 
 use shoal_rt::{Backoff, Tasks, clock};
 use shoal_state::{Command, Proposal};
@@ -41,6 +42,7 @@ pub async fn run(manager: Manager, heard: Heard, tasks: Tasks) {
             begin(&duties, "leader: orchestration", orchestrate::run(manager.clone()));
             begin(&duties, "leader: jobs", jobs::run(manager.clone()));
             begin(&duties, "leader: keys", keys::run(manager.clone()));
+            begin(&duties, "leader: rotation of the CA", rotation::run(manager.clone()));
             begin(&duties, "leader: membership", membership::run(manager.clone()));
         } else {
             begin(&duties, "relay of heartbeats", relay::run(manager.clone(), heard.clone()));
@@ -82,7 +84,7 @@ fn retry() -> Backoff {
 /// Returns whether the command was applied. A failure is logged, and the caller tries again later. Only this leader may
 /// log the proposal: the next one would decide differently, above all on which nodes are alive.
 async fn propose(manager: &Manager, command: Command) -> bool {
-    let proposal = Proposal { at: clock::now(), request: None, command };
+    let proposal = Proposal { by: None, at: clock::now(), request: None, command };
     match manager.consensus.propose_leading(proposal).await {
         Ok((_, Ok(_))) => true,
         Ok((_, Err(rejection))) => {

@@ -111,7 +111,7 @@ pub async fn create(raft_dir: &Path, credentials: &Credentials, incarnation: Str
 
 fn owner(credentials: &Credentials, incarnation: String) -> Owner {
     let identity = credentials.current();
-    Owner { cluster: CaDigest::of(&identity.ca).to_string(), node: identity.node.0, incarnation }
+    Owner { cluster: identity.first_ca.to_string(), node: identity.node.0, incarnation }
 }
 
 /// Opens this host's member of the Raft group, with the store of that incarnation. A new member waits until the leader
@@ -176,7 +176,7 @@ fn own_identity(settings: &ClusterSettings, node: NodeId) -> Result<Identity, Er
 pub fn renewed(manager: &Manager) -> Option<Result<Identity, Error>> {
     let state = manager.consensus.state().borrow().clone();
     let cluster = state.cluster.as_ref().filter(|_| state.is_manager(manager.node))?;
-    Some(own_identity(&cluster.settings, manager.node))
+    Some(own_identity(&cluster.settings, manager.node).map(|identity| identity.trusting(&cluster.trust)))
 }
 
 /// The join tokens for workers and for managers.
@@ -235,7 +235,8 @@ pub async fn restore(raft_dir: &Path, restoring: Restoring, incarnation: String)
     let settings = restoring.state.cluster.as_ref().ok_or(Rejection::NotInitialised)?.settings.clone();
     restoring.refuse_beside_a_quorum(&settings).await?;
     let Restoring { node, control_addr, state, .. } = restoring;
-    let credentials = Credentials::new(own_identity(&settings, node)?);
+    let trust = state.cluster.as_ref().map(|cluster| cluster.trust.clone()).unwrap_or_default();
+    let credentials = Credentials::new(own_identity(&settings, node)?.trusting(&trust));
     let [worker_token, manager_token] = tokens(&credentials, &settings);
     let incarnation = create(raft_dir, &credentials, incarnation).await?;
     let owner = owner(&credentials, incarnation.clone());
@@ -253,7 +254,10 @@ fn first_entries(cluster: ClusterSettings, node: NodeDescription, availability: 
         commands.push(Command::set_availability(FIRST, availability));
     }
     let at = clock::now();
-    commands.into_iter().map(|command| Proposal { at, request: Some(RequestId(rand::random())), command }).collect()
+    commands
+        .into_iter()
+        .map(|command| Proposal { by: None, at, request: Some(RequestId(rand::random())), command })
+        .collect()
 }
 
 async fn begin(consensus: &Consensus, control_addr: SocketAddr, entries: Vec<Proposal>) -> Result<(), Error> {
@@ -326,7 +330,7 @@ pub(crate) mod tests {
         };
         let mut state = State::default();
         let command = Command::InitCluster { cluster: Box::new(settings), node: description };
-        state.apply(LogIndex(1), &Proposal { at: clock::now(), request: None, command }).unwrap();
+        state.apply(LogIndex(1), &Proposal { by: None, at: clock::now(), request: None, command }).unwrap();
         state
     }
 
@@ -347,7 +351,7 @@ pub(crate) mod tests {
         let now = founded.manager.consensus.read().await.unwrap();
         assert_eq!(now.nodes.keys().copied().collect::<Vec<_>>(), [node]);
         let command = Command::RotateJoinToken { role: Role::Worker, secret: "new".to_owned() };
-        let proposal = Proposal { at: clock::now(), request: None, command };
+        let proposal = Proposal { by: None, at: clock::now(), request: None, command };
         founded.manager.consensus.propose(proposal).await.unwrap().1.unwrap();
         founded.manager.consensus.shutdown().await;
     }

@@ -21,7 +21,7 @@ impl Manager {
     /// Makes this manager a worker. Once it has left the Raft group, it gets a worker's certificate.
     pub async fn step_down(&self) -> Result<(), String> {
         let command = Command::set_role(self.node, Role::Worker);
-        let proposal = Proposal { at: clock::now(), request: Some(RequestId(rand::random())), command };
+        let proposal = Proposal { by: None, at: clock::now(), request: Some(RequestId(rand::random())), command };
         let (_, outcome) = self.consensus.propose(proposal).await.map_err(|e| e.to_string())?;
         outcome.map(drop).map_err(|rejection| rejection.to_string())
     }

@@ -24,6 +24,7 @@ impl State {
                 !spec.files().any(FileMount::is_live) && before == Some(spec.restart.condition)
             }
             Command::CreateService { .. }
+            | Command::Note { .. }
             | Command::CreateNetwork { .. }
             | Command::RemoveNetwork { .. }
             | Command::CreateContainer { .. }

@@ -177,6 +177,8 @@ impl State {
         touched.all |= before.visible().key_turn(before) != visible.key_turn(self);
         let views = |state: &State| state.cluster.as_ref().map(|cluster| cluster.views.clone());
         touched.all |= views(before) != views(self);
+        let trust = |state: &State| state.cluster.as_ref().map(|cluster| cluster.trust.step);
+        touched.all |= trust(before) != trust(self);
         let port = |state: &State| state.cluster.as_ref().map(|cluster| cluster.settings.data_path_port);
         touched.all |= port(before) != port(self);
         touched.all |= (before.level >= Level::HAS_GUESTS) != (self.level >= Level::HAS_GUESTS);

@@ -28,6 +28,9 @@ pub fn violations(state: &State) -> Vec<String> {
     ports(state, &mut found);
     files(state, &mut found);
     indexes(state, &mut found);
+    for (digest, key) in state.keys.iter().filter(|(_, key)| !state.users.contains_key(&key.user)) {
+        found.push(format!("key {digest} belongs to {}, which does not exist", key.user));
+    }
     found
 }
 

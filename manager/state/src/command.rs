@@ -1,8 +1,10 @@
 //! The entries of the log. A command carries everything that `apply` needs, time and random values included.
 
+mod authority;
 mod change;
 mod data;
 mod report;
+mod user;
 
 use serde::{Deserialize, Serialize};
 use std::{
@@ -22,12 +24,15 @@ use shoal_common::{
     registry::{RegistryName, RegistrySettings},
     service::{Milestone, ServiceSpec},
     tunnel::Turn,
+    user::Actor,
     views::Views,
 };
 
+pub use authority::{CaSecrets, CaStep};
 pub use change::TaskChange;
 pub use data::DataChange;
 pub use report::{ContainerReport, PullReport, TaskReport, VolumesReport};
+pub use user::UserChange;
 
 /// The entry that is being applied.
 #[derive(Debug, Clone, Copy)]
@@ -53,6 +58,9 @@ pub struct Proposal {
     pub at: Timestamp,
     /// Set if the client may retry: a repeated request gets the first answer again and changes nothing.
     pub request: Option<RequestId>,
+    /// Who has asked for it. `None`: Shoal itself, or the cluster is below [`Level::HAS_USERS`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by: Option<Actor>,
     pub command: Command,
 }
 
@@ -125,6 +133,19 @@ pub enum Command {
     RotateJoinToken {
         role: Role,
         secret: String,
+    },
+    RotateCa {
+        step: CaStep,
+    },
+    ChangeUser {
+        change: UserChange,
+    },
+    /// For the audit: a call that changes nothing in the state, such as an exec, or that was refused before it came to a
+    /// proposal.
+    Note {
+        action: String,
+        target: String,
+        refusal: Option<String>,
     },
     CreateNetwork {
         spec: NetworkSpec,
@@ -351,7 +372,7 @@ pub enum StackNetwork {
     Existing(NetworkId),
 }
 
-/// Set at `shoal init`. Only the join secrets change later.
+/// Set at `shoal init`. Only the join secrets and the CA change later.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterSettings {

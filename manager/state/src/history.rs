@@ -14,6 +14,7 @@ use shoal_common::{LogIndex, Timestamp};
 use std::sync::Arc;
 
 use crate::{
+    audit::Record,
     command::Entry,
     state::{Container, State, Task},
     table::sides,
@@ -28,6 +29,8 @@ const CHANGES: usize = 16_384;
 pub struct Happened {
     pub entry: LogIndex,
     pub at: Timestamp,
+    /// Who has asked for it.
+    pub by: Option<Arc<Record>>,
     changes: Vec<Change>,
 }
 
@@ -85,7 +88,7 @@ impl State {
         self.history.begins.unwrap_or(self.applied)
     }
 
-    pub(crate) fn note_events(&mut self, before: &State, entry: Entry) {
+    pub(crate) fn note_events(&mut self, before: &State, entry: Entry, by: Option<Arc<Record>>) {
         let mut changes = Vec::new();
         let mut other = |event: Option<Event>| changes.extend(event.map(Change::Other));
         rows(before.nodes.diff(&self.nodes), |_, row| other(event::node(row)));
@@ -102,7 +105,7 @@ impl State {
         });
         self.history.begins.get_or_insert(before.applied);
         if !changes.is_empty() {
-            self.history.push(Happened { entry: entry.index, at: entry.at, changes });
+            self.history.push(Happened { entry: entry.index, at: entry.at, by, changes });
         }
     }
 }
@@ -144,7 +147,7 @@ mod tests {
         state.history.begins = Some(LogIndex(7));
         let push = |state: &mut State, entry, changes| {
             let changes = vec![Change::Other(event::sample()); changes];
-            state.history.push(Happened { entry: LogIndex(entry), at: Timestamp(0), changes });
+            state.history.push(Happened { entry: LogIndex(entry), at: Timestamp(0), by: None, changes });
         };
         (8..=11).for_each(|entry| push(&mut state, entry, CHANGES / 2));
         assert_eq!(state.history_begins(), LogIndex(9));

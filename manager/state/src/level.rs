@@ -81,6 +81,8 @@ impl Command {
                 volumes.iter().map(VolumesReport::level).max().unwrap_or_default()
             }
             Command::ChangeData { .. } => Level::KEEPS_DATA,
+            Command::RotateCa { .. } => Level::ROTATES_CA,
+            Command::ChangeUser { .. } | Command::Note { .. } => Level::HAS_USERS,
             Command::LimitHistory { .. } => Level::LIMITS_HISTORY,
             Command::RollBackStack { .. } => Level::KNOWS_FAILURES,
             Command::CreateContainer { spec, .. }
@@ -128,6 +130,9 @@ impl Command {
             Command::LeaveCluster { .. } => "LeaveCluster",
             Command::TurnKeys { .. } => "TurnKeys",
             Command::RotateJoinToken { .. } => "RotateJoinToken",
+            Command::RotateCa { .. } => "RotateCa",
+            Command::ChangeUser { .. } => "ChangeUser",
+            Command::Note { .. } => "Note",
             Command::CreateNetwork { .. } => "CreateNetwork",
             Command::RemoveNetwork { .. } => "RemoveNetwork",
             Command::CreateService { .. } => "CreateService",

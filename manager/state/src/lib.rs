@@ -8,6 +8,7 @@
 
 mod apply;
 pub mod assign;
+mod audit;
 mod brief;
 mod changes;
 pub mod check;
@@ -19,6 +20,7 @@ mod history;
 pub mod ipam;
 mod level;
 pub mod reply;
+mod rights;
 pub mod rows;
 mod specs;
 pub mod state;
@@ -28,20 +30,23 @@ mod visible;
 
 pub use apply::epoch::Founder;
 pub use assign::network_mtu;
+pub use audit::Record;
 pub use check::violations;
 pub use checkpoint::Verdict;
 pub use command::{
-    Checkpoint, ClusterSettings, Command, ContainerReport, DataChange, Encryption, FileSpec, LeaseSpec, Proposal,
-    PullReport, RequestId, StackNetwork, StackService, StackSpec, TaskChange, TaskReport, VolumesReport,
+    CaSecrets, CaStep, Checkpoint, ClusterSettings, Command, ContainerReport, DataChange, Encryption, FileSpec,
+    LeaseSpec, Proposal, PullReport, RequestId, StackNetwork, StackService, StackSpec, TaskChange, TaskReport,
+    UserChange, VolumesReport,
 };
 pub use digest::digest;
 pub use first_level::FirstState;
 pub use history::{Event, Happened, Subject, Workload};
 pub use reply::{Did, Outcome, Rejection, Reply, StackChange};
+pub use rights::{Object, Rights};
 pub use specs::TaskSpec;
 pub use state::{
-    Claim, Cluster, Container, Data, File, FileVersion, Guest, Network, Node, Pull, Service, Stack, State, Task,
-    UpdateStatus, called,
+    Claim, Cluster, Container, Data, File, FileVersion, Guest, Key, Network, Node, Pull, Rotation, Service, Stack,
+    State, Task, UpdateStatus, User, called,
 };
 pub use table::Table;
 pub use view::{View, assignment, view, view_after};

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use shoal_common::{
     Invalid, Level, LogIndex, Name, NetworkId, NodeId, ServiceId, TaskId, WorkloadId,
     file::{FileKind, FileName},
+    user::Grant,
 };
 
 /// The answer to a proposal.
@@ -171,6 +172,10 @@ pub enum Rejection {
     NotOfStack { kind: String, name: String, stack: Name, owner: Option<Name> },
     #[error("no earlier deploy of stack {stack} is on record that has not failed; deploy the file that you want")]
     NoEarlierDeploy { stack: Name },
+    #[error("{caller} lacks the grant {grant} for {what}")]
+    Forbidden { caller: String, grant: Grant, what: String },
+    #[error("the CA is being rotated already")]
+    Rotating,
 }
 
 fn not_of_stack(kind: &str, name: &str, stack: &Name, owner: Option<&Name>) -> String {

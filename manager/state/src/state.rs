@@ -9,6 +9,7 @@ mod node;
 mod pull;
 mod service;
 mod task;
+mod user;
 
 use serde::{Deserialize, Serialize};
 use std::{
@@ -20,7 +21,7 @@ use std::{
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use shoal_common::{
-    Level, LogIndex, Name, NetworkId, NodeId, ServiceId, TaskId, Timestamp, UnlockKey, Vni, WorkloadId,
+    Level, LogIndex, Name, NetworkId, NodeId, ServiceId, TaskId, Timestamp, UnlockKey, UserId, Vni, WorkloadId,
     assignment::GuestAssignment,
     data::Copies,
     file::{FileKind, FileName},
@@ -31,14 +32,17 @@ use shoal_common::{
         generic::{Given, Need, Offer},
     },
     task::Slot,
+    trust::Trust,
     tunnel::Turn,
+    user::KeyDigest,
     views::Views,
 };
 
 use crate::{
+    audit::Record,
     changes::Changes,
     checkpoint::Boundary,
-    command::{Checkpoint, ClusterSettings, RequestId},
+    command::{CaSecrets, Checkpoint, ClusterSettings, RequestId},
     history::History,
     reply::Outcome,
     rows::Rows,
@@ -55,6 +59,7 @@ pub use node::{Node, NodeKey};
 pub use pull::Pull;
 pub use service::{Earlier, Run, Service, UpdateStatus, Vip};
 pub use task::Task;
+pub use user::{Key, User};
 
 /// Everything that the managers agree on. Cloning it is cheap.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -108,6 +113,16 @@ pub struct State {
     pub deploys: Table<Name, Deploys>,
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub registries: Table<RegistryName, Arc<RegistrySettings>>,
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub users: Table<UserId, Arc<User>>,
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub keys: Table<KeyDigest, Key>,
+    /// The newest records, oldest first.
+    #[serde(default, skip_serializing_if = "imbl::Vector::is_empty")]
+    pub audit: imbl::Vector<Arc<Record>>,
+    /// The hosts that have taken the last step of [`Cluster::trust`].
+    #[serde(default, skip_serializing_if = "Index::is_empty")]
+    pub(crate) confirmed: Index<NodeId>,
     /// The slots whose next task has a node already, because an update is about to replace their present task.
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub pulls: Table<(ServiceId, Slot), Arc<Pull>>,
@@ -174,6 +189,21 @@ pub struct Cluster {
     /// Ended tasks that are kept for each slot. `None`: the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_limit: Option<u32>,
+    #[serde(default, skip_serializing_if = "Trust::is_empty")]
+    pub trust: Trust,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rotation: Option<Rotation>,
+}
+
+/// A rotation of the CA that is under way.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Rotation {
+    pub next: Box<CaSecrets>,
+    /// The next CA issues the certificates already.
+    pub issues: bool,
+    /// It does not wait for hosts that are down.
+    pub is_forced: bool,
 }
 
 impl Cluster {
@@ -274,6 +304,17 @@ impl State {
     pub(crate) fn task_rows_of_node(&self, node: NodeId) -> impl Iterator<Item = &Arc<Task>> {
         let ids = self.tasks_by_node.range((node, TaskId(0))..=(node, TaskId(u64::MAX)));
         ids.filter_map(|(_, id)| self.tasks.get(id))
+    }
+
+    /// The task with this id, or with a sidecar that has it.
+    pub fn task_with(&self, id: WorkloadId) -> Option<&Task> {
+        let of_sidecar = || self.tasks.values().find(|task| task.sidecars.contains(&id));
+        self.tasks.get(&id).or_else(of_sidecar).map(AsRef::as_ref)
+    }
+
+    /// Whether a task, a sidecar or a standalone container has this id.
+    pub fn has_workload(&self, id: WorkloadId) -> bool {
+        self.containers.contains_key(&id) || self.task_with(id).is_some()
     }
 
     /// How many slots have a live task.

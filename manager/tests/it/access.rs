@@ -83,7 +83,7 @@ async fn an_expired_certificate_is_renewed_while_its_node_is_not_up() {
 
 /// Sends an empty request. The connections of removed nodes are closed, even during a call, so a broken connection is
 /// not an answer.
-async fn ask(channel: &Channel, call: Call) -> Result<(), Status> {
+pub(crate) async fn ask(channel: &Channel, call: Call) -> Result<(), Status> {
     loop {
         match ask_once(channel, call).await {
             Err(status) if std::error::Error::source(&status).is_some() => {}
@@ -146,6 +146,8 @@ async fn every_call_with_every_certificate() {
             Who::Former => [stranger, yes, yes, yes, yes, yes, stranger],
             Who::Holder => [stranger, yes, yes, yes, no, no, yes],
             Who::Node => [stranger, yes, yes, yes, no, no, stranger],
+            // Without a task.
+            Who::Relay => [stranger, no, no, no, no, no, stranger],
             Who::Manager => [stranger, no, yes, no, no, no, stranger],
             // The leader knows that m3 is not a manager any more.
             Who::Member => [stranger, no, yes, no, no, no, stranger],

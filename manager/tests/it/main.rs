@@ -6,3 +6,4 @@ mod access;
 mod divergence;
 mod one_manager;
 mod stage;
+mod users;

@@ -51,6 +51,7 @@ impl TryFrom<pb::NodeAssignment> for NodeAssignment {
             hostname: n.hostname,
             labels: n.labels,
             claimed: claimed(n.claimed)?,
+            trust: super::trust(n.trust),
         })
     }
 }
@@ -80,6 +81,7 @@ impl From<NodeAssignment> for pb::NodeAssignment {
             hostname: n.hostname,
             labels: n.labels,
             claimed: claimed_entries(n.claimed),
+            trust: super::trust_message(n.trust),
         }
     }
 }

@@ -39,6 +39,7 @@ pub(super) fn host() -> Assignment {
         data_path_port: 4789,
         managers: managers.into(),
         key_turn: None,
+        trust: Default::default(),
         views: Default::default(),
         hostname: String::new(),
         labels: Default::default(),

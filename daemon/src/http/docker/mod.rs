@@ -34,6 +34,10 @@ pub(crate) async fn serve(client: Client, at: PathBuf, writes: bool) {
     http::serve(CLIENTS, http::listen(CLIENTS, || open(&at)).await, route::router(Engine { client, writes })).await;
 }
 
+pub(crate) fn router(client: Client, writes: bool) -> axum::Router {
+    route::router(Engine { client, writes })
+}
+
 /// Does not take the socket of a running Docker Engine.
 fn open(at: &Path) -> io::Result<UnixListener> {
     if StdUnixStream::connect(at).is_ok() {

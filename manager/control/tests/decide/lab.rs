@@ -69,7 +69,7 @@ impl Lab {
 
     pub fn propose(&mut self, command: Command) -> Outcome {
         let index = LogIndex(self.state.applied.0 + 1);
-        self.state.apply(index, &Proposal { at: self.now, request: None, command })
+        self.state.apply(index, &Proposal { by: None, at: self.now, request: None, command })
     }
 
     pub fn liveness(&mut self, node: u64, liveness: Liveness) {

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use super::dice::Dice;
 
 pub(super) fn proposal(request: u128, command: Command) -> Proposal {
-    Proposal { at: Timestamp(1_000), request: Some(RequestId(request)), command }
+    Proposal { by: None, at: Timestamp(1_000), request: Some(RequestId(request)), command }
 }
 
 pub(super) fn init(level: Level) -> Command {

@@ -30,7 +30,7 @@ pub(super) fn log_id(term: u64, index: u64) -> LogId {
 
 fn entry(term: u64, index: u64, bytes: usize) -> Entry {
     let command = Command::RotateJoinToken { role: Role::Worker, secret: "s".repeat(bytes) };
-    let proposal = Proposal { at: Timestamp(index), request: None, command };
+    let proposal = Proposal { by: None, at: Timestamp(index), request: None, command };
     Entry { log_id: log_id(term, index), payload: EntryPayload::Normal(Logged(Arc::new(proposal))) }
 }
 

@@ -95,7 +95,7 @@ impl Group {
                 let says =
                     request.metadata().get(SPEAKER).and_then(|v| v.to_str().ok()?.split(' ').next()?.parse().ok());
                 let identity = says.map(|node| PeerIdentity { node: NodeId(node), role: Role::Manager });
-                request.extensions_mut().insert(Peer { addr, identity, expired: None });
+                request.extensions_mut().insert(Peer { addr, identity, expired: None, user: None });
                 Ok(request)
             });
         tokio::spawn(async move {
@@ -235,7 +235,7 @@ pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool)
 
 /// With a request id, like all proposals that must happen once: if the answer is lost, the proposal is repeated.
 pub(crate) fn proposal(command: Command) -> Proposal {
-    Proposal { at: Timestamp(1_000), request: Some(RequestId(rand::random())), command }
+    Proposal { by: None, at: Timestamp(1_000), request: Some(RequestId(rand::random())), command }
 }
 
 pub(crate) fn network(name: &str) -> Proposal {

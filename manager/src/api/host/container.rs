@@ -6,7 +6,7 @@ use shoal_proto::{
     convert::{attachment, run_spec},
     pb,
 };
-use shoal_state::{Command, Container, Rejection, Reply, RequestId, State, Task};
+use shoal_state::{Command, Container, Object, Rejection, Reply, RequestId, State, Task};
 use std::time::Duration;
 
 use super::task;
@@ -44,7 +44,7 @@ pub(super) async fn create(
         caller.may(found.node()).map(|()| found.id())
     };
     let spec = Box::new(run_spec(spec, |name| network(name).map_err(Refusal::from), container)?);
-    reply(manager, request, Command::CreateContainer { node, spec }).await
+    reply(manager, caller, request, Command::CreateContainer { node, spec }).await
 }
 
 pub(super) async fn start(
@@ -54,7 +54,7 @@ pub(super) async fn start(
 ) -> Result<pb::ContainerReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::HostControlStartContainer, &asked)?;
     let container = by_hand(manager, caller, asked.container, "started").await?.0;
-    reply(manager, request, Command::StartContainer { container, again: asked.again }).await
+    reply(manager, caller, request, Command::StartContainer { container, again: asked.again }).await
 }
 
 pub(super) async fn stop(
@@ -65,13 +65,13 @@ pub(super) async fn stop(
     let request = request(&asked.request_id, caller, Call::HostControlStopContainer, &asked)?;
     let container = match (named(manager, caller, asked.container).await?, asked.grace_ms) {
         (Named::Container(id, _), _) => id,
-        (Named::Task(id, _), None) => return task::stop(manager, id).await,
+        (Named::Task(id, _), None) => return task::stop(manager, caller, id).await,
         (Named::Task(task, service), Some(_)) => {
             return Err(Refusal::TaskOfService { task, service, what: "stopped with another grace period" });
         }
     };
     let grace = asked.grace_ms.map(Duration::from_millis);
-    reply(manager, request, Command::StopContainer { container, grace }).await
+    reply(manager, caller, request, Command::StopContainer { container, grace }).await
 }
 
 pub(super) async fn remove(
@@ -82,10 +82,10 @@ pub(super) async fn remove(
     let request = request(&asked.request_id, caller, Call::HostControlRemoveContainer, &asked)?;
     let container = match named(manager, caller, asked.container).await? {
         Named::Container(id, _) => id,
-        Named::Task(id, _) => return task::remove(manager, id, asked.force).await,
+        Named::Task(id, _) => return task::remove(manager, caller, id, asked.force).await,
     };
     let (force, volumes) = (asked.force, asked.volumes);
-    reply(manager, request, Command::RemoveContainer { container, force, volumes }).await
+    reply(manager, caller, request, Command::RemoveContainer { container, force, volumes }).await
 }
 
 pub(super) async fn rename(
@@ -96,7 +96,7 @@ pub(super) async fn rename(
     let request = request(&asked.request_id, caller, Call::HostControlRenameContainer, &asked)?;
     let container = by_hand(manager, caller, asked.container, "renamed").await?.0;
     let name = asked.name.parse().map_err(|e: Invalid| e.at("name"))?;
-    reply(manager, request, Command::RenameContainer { container, name }).await
+    reply(manager, caller, request, Command::RenameContainer { container, name }).await
 }
 
 pub(super) async fn connect(
@@ -110,7 +110,7 @@ pub(super) async fn connect(
     find::refuse_stack(&wish.network, Refusal::StackJoined)?;
     let state = manager.consensus.read().await?;
     let attachment: Attachment = attachment(wish, |name| find::network(&state, name, node).map(|n| n.id))?;
-    reply(manager, request, Command::ConnectContainer { container, attachment }).await
+    reply(manager, caller, request, Command::ConnectContainer { container, attachment }).await
 }
 
 pub(super) async fn disconnect(
@@ -122,7 +122,7 @@ pub(super) async fn disconnect(
     let (container, node) = by_hand(manager, caller, asked.container, "disconnected from a network").await?;
     find::refuse_stack(&asked.network, Refusal::StackLeft)?;
     let network = find::network(&*manager.consensus.read().await?, &asked.network, node)?.id;
-    reply(manager, request, Command::DisconnectContainer { container, network }).await
+    reply(manager, caller, request, Command::DisconnectContainer { container, network }).await
 }
 
 pub(super) async fn list(
@@ -133,8 +133,12 @@ pub(super) async fn list(
     let state = manager.consensus.read().await?;
     let node = caller.node(&state, &asked.node)?;
     let anywhere = is_anywhere(caller, &asked.node);
-    let found: Vec<Found> = if !asked.containers.is_empty() {
-        asked.containers.iter().map(|name| either(&state, name, node, anywhere)).collect::<Result<_, _>>()?
+    let sees = |found: &Found| caller.rights(&state).sees(found.object());
+    let mut found: Vec<Found> = if !asked.containers.is_empty() {
+        let visible = |name: &String| {
+            Some(either(&state, name, node, anywhere)?).filter(sees).ok_or_else(|| find::unknown("container", name))
+        };
+        asked.containers.iter().map(visible).collect::<Result<_, _>>()?
     } else if asked.all_nodes {
         let tasks = state.tasks.values().filter(|task| task.node.is_some());
         let containers = state.containers.values().map(|c| Found::Container(c.as_ref()));
@@ -143,6 +147,7 @@ pub(super) async fn list(
         let containers = state.containers_of_node(node).map(Found::Container);
         containers.chain(state.tasks_of_node(node).map(Found::Task)).collect()
     };
+    found.retain(sees);
     for one in &found {
         caller.may(one.node())?;
     }
@@ -171,6 +176,13 @@ impl Found<'_> {
         match self {
             Found::Container(container) => container.id,
             Found::Task(task) => task.id,
+        }
+    }
+
+    fn object(&self) -> Object<'_> {
+        match self {
+            Found::Container(container) => Object::Named(container.spec.name.as_str()),
+            Found::Task(task) => Object::from(*task),
         }
     }
 
@@ -230,7 +242,14 @@ async fn by_hand(
     }
 }
 
-async fn reply(manager: &Manager, request: RequestId, command: Command) -> Result<pb::ContainerReply, Refusal> {
-    let Reply::Container(id, start) = write(manager, request, command).await? else { return Err(reused(request)) };
+async fn reply(
+    manager: &Manager,
+    caller: Caller,
+    request: RequestId,
+    command: Command,
+) -> Result<pb::ContainerReply, Refusal> {
+    let Reply::Container(id, start) = write(manager, caller, request, command).await? else {
+        return Err(reused(request));
+    };
     Ok(pb::ContainerReply { id: id.0, start })
 }

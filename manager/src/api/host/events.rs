@@ -5,7 +5,7 @@ use shoal_common::{LogIndex, Timestamp, name::Labels, node::Role};
 use shoal_proto::pb;
 use shoal_raft::Consensus;
 use shoal_rt::clock;
-use shoal_state::{Event, Happened, State, Workload};
+use shoal_state::{Event, Happened, Object, State, Subject, Workload};
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::sleep};
 use tonic::Status;
@@ -18,6 +18,9 @@ use crate::{
 };
 
 pub(super) type Events = BoxStream<'static, Result<pb::WatchEventsReply, Status>>;
+
+/// The attribute that says who has caused an event. Labels of containers are attributes too, so it has a prefix.
+const USER: &str = "shoal.user";
 
 struct Watch {
     caller: Caller,
@@ -89,7 +92,7 @@ impl Watch {
             happened.at >= self.since && self.until.is_none_or(|until| happened.at <= until)
         };
         let events = happened.iter().filter(is_wanted).flat_map(|happened| {
-            let visible = happened.events().into_iter().filter(|event| sees(self.caller, event));
+            let visible = happened.events().into_iter().filter(|event| sees(state, self.caller, event));
             visible.map(|event| shown(happened, event))
         });
         let reaches_back = happened.first().is_some_and(|oldest| oldest.at < self.since);
@@ -103,8 +106,22 @@ impl Watch {
     }
 }
 
-fn sees(caller: Caller, event: &Event) -> bool {
-    caller.role == Role::Manager || event.host == Some(caller.node)
+fn sees(state: &State, caller: Caller, event: &Event) -> bool {
+    (caller.role == Role::Manager || event.host == Some(caller.node)) && is_granted(state, caller, event)
+}
+
+/// What has been removed goes by its name.
+fn is_granted(state: &State, caller: Caller, event: &Event) -> bool {
+    let (rights, named) = (caller.rights(state), Object::Named(&event.name));
+    match (&event.subject, &event.workload) {
+        (_, Some(Workload::Task(task))) => rights.sees(&**task),
+        (Subject::Node(_), _) => true,
+        (Subject::Network(id), _) => rights.sees(state.networks.get(id).map_or(named, Object::Network)),
+        (Subject::Service(id), _) => rights.sees(Object::Service(*id, &event.name)),
+        (Subject::Task(_), _) => rights.sees(state.object_of_service(event.name.split('.').next().unwrap_or_default())),
+        (Subject::File(kind, name), _) => rights.sees(Object::File(&(*kind, name.clone()))),
+        (Subject::Container(_) | Subject::Pod(_), _) => rights.sees(named),
+    }
 }
 
 fn shown(happened: &Happened, event: Event) -> pb::Event {
@@ -114,6 +131,7 @@ fn shown(happened: &Happened, event: Event) -> pb::Event {
         None => Labels::new(),
     };
     let known = event.attributes.into_iter().map(|(key, value)| (key.to_owned(), value));
+    let by = happened.by.as_ref().map(|record| (USER.to_owned(), record.user.clone()));
     pb::Event {
         index: happened.entry.0,
         time_ms: happened.at.0,
@@ -121,7 +139,7 @@ fn shown(happened: &Happened, event: Event) -> pb::Event {
         id: event.subject.to_string(),
         name: event.name,
         action: event.action.to_owned(),
-        attributes: labels.into_iter().chain(known).collect(),
+        attributes: labels.into_iter().chain(known).chain(by).collect(),
         node: event.host.map_or(0, |node| node.0),
     }
 }

@@ -29,7 +29,7 @@ pub(super) async fn take(
         let spec = guest_spec(spec.clone(), |name| find::network(state, name, node).map(|n| n.id))?;
         Ok((Command::TakeGuest { node, spec: Box::new(spec) }, ()))
     };
-    let (Reply::Guest(id), ()) = write_on(manager, request, here(manager), 1, make).await? else {
+    let (Reply::Guest(id), ()) = write_on(manager, caller, request, here(manager), 1, make).await? else {
         return Err(reused(request));
     };
     let state = manager.consensus.state().borrow().clone();
@@ -52,7 +52,7 @@ pub(super) async fn release(
         return Ok(pb::ReleaseGuestsReply { released: 0 });
     }
     let request = new_request();
-    let Reply::Made(released) = write(manager, request, Command::ReleaseGuests { node, guests }).await? else {
+    let Reply::Made(released) = write(manager, caller, request, Command::ReleaseGuests { node, guests }).await? else {
         return Err(reused(request));
     };
     Ok(pb::ReleaseGuestsReply { released: u32::try_from(released).unwrap_or(u32::MAX) })

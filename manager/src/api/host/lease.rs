@@ -37,7 +37,7 @@ pub(super) async fn reserve(
     if is_new && state.leases_of(network.id).count() >= LEASES {
         return Err(Refusal::TooMuch(format!("network {} already has {LEASES} leases", network.name())));
     }
-    write(manager, new_request(), Command::ReserveAddress { network: network.id, lease }).await?;
+    write(manager, caller, new_request(), Command::ReserveAddress { network: network.id, lease }).await?;
     let state = manager.consensus.read().await?;
     let found =
         state.leases_of(network.id).find(|(other, _)| *other == key).map(|(_, lease)| shown(network, &key, lease));
@@ -51,7 +51,7 @@ pub(super) async fn release(
 ) -> Result<pb::ReleaseAddressReply, Refusal> {
     let state = manager.consensus.read().await?;
     let network = network(&state, caller, &asked.network)?.id;
-    write(manager, new_request(), Command::ReleaseAddress { network, key: asked.key }).await?;
+    write(manager, caller, new_request(), Command::ReleaseAddress { network, key: asked.key }).await?;
     Ok(pb::ReleaseAddressReply {})
 }
 

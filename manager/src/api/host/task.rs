@@ -15,6 +15,7 @@ use shoal_state::{Command, State, Task, TaskChange, called};
 use crate::{
     Manager,
     api::{
+        caller::Caller,
         status::Refusal,
         view,
         write::{new_request, write},
@@ -122,28 +123,33 @@ pub(super) fn shown(state: &State, task: &Task) -> pb::Container {
 }
 
 /// Ends the task; its service creates another one in its place. Does not wait for the end.
-pub(super) async fn stop(manager: &Manager, task: WorkloadId) -> Result<pb::ContainerReply, Refusal> {
-    change(manager, TaskChange::Shutdown { task, why: "stopped by hand on its host".to_owned() }).await?;
+pub(super) async fn stop(manager: &Manager, caller: Caller, task: WorkloadId) -> Result<pb::ContainerReply, Refusal> {
+    change(manager, caller, TaskChange::Shutdown { task, why: "stopped by hand on its host".to_owned() }).await?;
     Ok(pb::ContainerReply { id: task.0, start: 1 })
 }
 
 /// Forgets a task that has ended. `force` ends it first, and waits for the end.
-pub(super) async fn remove(manager: &Manager, task: WorkloadId, force: bool) -> Result<pb::ContainerReply, Refusal> {
+pub(super) async fn remove(
+    manager: &Manager,
+    caller: Caller,
+    task: WorkloadId,
+    force: bool,
+) -> Result<pb::ContainerReply, Refusal> {
     let mut states = manager.consensus.state();
     let has_ended = |state: &State| state.tasks.get(&task).is_none_or(|t| t.status.state.is_terminal());
     if !has_ended(&*manager.consensus.read().await?) {
         if !force {
             return Err(Refusal::TaskRuns(task));
         }
-        stop(manager, task).await?;
+        stop(manager, caller, task).await?;
         states.wait_for(|state| has_ended(state)).await.map_err(|_| Refusal::Ending)?;
     }
-    change(manager, TaskChange::Forget { task }).await?;
+    change(manager, caller, TaskChange::Forget { task }).await?;
     Ok(pb::ContainerReply { id: task.0, start: 1 })
 }
 
-async fn change(manager: &Manager, change: TaskChange) -> Result<(), Refusal> {
-    write(manager, new_request(), Command::Orchestrate { changes: vec![change] }).await.map(drop)
+async fn change(manager: &Manager, caller: Caller, change: TaskChange) -> Result<(), Refusal> {
+    write(manager, caller, new_request(), Command::Orchestrate { changes: vec![change] }).await.map(drop)
 }
 
 #[cfg(test)]

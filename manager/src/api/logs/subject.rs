@@ -4,7 +4,7 @@ use shoal_common::{
     Level, Name, NodeId, ServiceId, TaskId,
     task::{Slot, TaskState},
 };
-use shoal_state::{Rejection, State, Task};
+use shoal_state::{Object, Rejection, Rights, State, Task};
 use std::net::SocketAddr;
 
 use crate::api::{find, view};
@@ -48,6 +48,14 @@ impl Subject {
             return Err(find::unknown("sidecar", sidecar));
         }
         Ok(found)
+    }
+
+    pub(super) fn is_seen(&self, state: &State, rights: Rights<'_>) -> bool {
+        match &self.of {
+            Of::Service(id) => state.services.get(id).is_some_and(|service| rights.sees(service)),
+            Of::Slot { service, name, .. } => rights.sees(Object::Service(*service, name.as_str())),
+            Of::Task(id) => state.tasks.get(id).is_some_and(|task| rights.sees(&**task)),
+        }
     }
 
     /// Ordered by id, so the oldest comes first. `early`: also sidecars of tasks that have not started. They may not have

@@ -89,9 +89,27 @@ async fn a_write_through_a_manager_that_is_behind_uses_the_newest_state() {
         let network = find::network(state, "blue", NodeId(1))?.id;
         Ok((Command::RemoveNetwork { network }, network))
     };
-    let (_, removed) = write_on(&stage.manager, new_request(), Some(behind.clone()), 1, remove).await.unwrap();
+    let (_, removed) = write_on(
+        &stage.manager,
+        super::Caller::host(stage.manager.node, shoal_common::node::Role::Manager),
+        new_request(),
+        Some(behind.clone()),
+        1,
+        remove,
+    )
+    .await
+    .unwrap();
     assert_eq!(removed.0, blue);
-    let gone = write_on(&stage.manager, new_request(), Some(behind), 1, remove).await.unwrap_err();
+    let gone = write_on(
+        &stage.manager,
+        super::Caller::host(stage.manager.node, shoal_common::node::Role::Manager),
+        new_request(),
+        Some(behind),
+        1,
+        remove,
+    )
+    .await
+    .unwrap_err();
     assert_eq!(gone.to_string(), "there is no network blue");
 }
 

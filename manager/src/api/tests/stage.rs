@@ -74,7 +74,7 @@ impl Stage {
     }
 
     pub(super) async fn propose(&self, command: Command) -> Reply {
-        let proposal = Proposal { at: clock::now(), request: None, command };
+        let proposal = Proposal { by: None, at: clock::now(), request: None, command };
         self.manager.consensus.propose(proposal).await.unwrap().1.unwrap()
     }
 

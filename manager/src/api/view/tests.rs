@@ -54,7 +54,7 @@ const BLUE: NetworkId = NetworkId(3);
 
 fn apply(state: &mut State, command: Command) -> Reply {
     let index = LogIndex(state.applied.0 + 1);
-    state.apply(index, &Proposal { at: Timestamp(index.0 * 1000), request: None, command }).unwrap()
+    state.apply(index, &Proposal { by: None, at: Timestamp(index.0 * 1000), request: None, command }).unwrap()
 }
 
 fn description(hostname: &str) -> NodeDescription {

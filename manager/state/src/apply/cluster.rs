@@ -33,6 +33,8 @@ impl State {
             views: Views::default(),
             history_limit: None,
             unlock_key: None,
+            trust: Default::default(),
+            rotation: None,
         });
         self.level = description.level;
         let id = NodeId(self.next_id());

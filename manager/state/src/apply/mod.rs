@@ -1,5 +1,6 @@
 //! The only way to change the state. One file for each noun; each function here carries out a committed command.
 
+mod authority;
 mod claim;
 mod cluster;
 mod container;
@@ -20,9 +21,11 @@ mod shared;
 mod stack;
 mod task;
 mod update;
+mod user;
 mod volume;
 
 use shoal_common::LogIndex;
+use std::sync::Arc;
 
 use crate::{
     command::{Command, Entry, Proposal, RequestId},
@@ -31,7 +34,7 @@ use crate::{
 };
 
 impl State {
-    /// Applies one entry of the log. A [`Rejection`] changes only `applied` and the remembered answers.
+    /// Applies one entry of the log. A [`Rejection`] changes only `applied`, the remembered answers and the audit.
     ///
     /// # Panics
     /// If `index` is not after [`State::applied`], or an invariant is broken: a manager stops rather than diverge.
@@ -46,15 +49,20 @@ impl State {
         // `self` shares this lazily computed value with `before`, so it has to be computed before `self` changes.
         before.visible();
         let entry = Entry { index, at: proposal.at };
-        let outcome = self.execute(entry, &proposal.command);
+        let permitted = proposal.by.map_or(Ok(()), |by| before.rights(by.principal).permit(&proposal.command));
+        let outcome = permitted.and_then(|()| self.execute(entry, &proposal.command));
+        let record = proposal.by.and_then(|by| before.record(entry, by, &proposal.command, &outcome)).map(Arc::new);
         if outcome.is_err() {
             *self = before;
         } else {
             self.remove_leaving(entry);
             self.note_changes(&before, index);
-            self.note_events(&before, entry);
+            self.note_events(&before, entry, record.clone());
             // While it exists, each change copies a path of a tree.
             drop(before);
+        }
+        if let Some(record) = record {
+            self.keep_record(record);
         }
         self.applied = index;
         if let Some(id) = proposal.request {
@@ -87,6 +95,9 @@ impl State {
             Command::LimitHistory { tasks } => self.limit_history(*tasks),
             Command::LockManagers { with } => self.lock_managers(with.as_ref()),
             Command::RotateJoinToken { role, secret } => self.rotate_join_token(*role, secret),
+            Command::RotateCa { step } => self.rotate_ca(entry, step),
+            Command::ChangeUser { change } => self.change_user(entry, change),
+            Command::Note { .. } => Ok(Reply::Done),
             Command::CreateNetwork { spec } => self.create_network(entry, spec),
             Command::RemoveNetwork { network } => self.remove_network(*network),
             Command::CreateService { spec } => self.create_service(entry, spec),

@@ -144,6 +144,7 @@ impl State {
         guests.into_iter().for_each(|guest| self.forget_guest(guest));
         self.forget_networks_of(id);
         self.checkpoints.remove(&id);
+        self.confirmed.remove(&id);
         self.forget_volumes_of(id);
         self.nodes.remove(&id);
         Ok(Reply::Done)

@@ -71,7 +71,7 @@ fn no_index_or_id_of_an_earlier_epoch_is_used_again() {
     let epoch = Epoch(0).after(NOW);
     assert_eq!(state.applied, epoch.start());
     let command = Command::CreateNetwork { spec: network("green", &[]) };
-    let created = state.apply(LogIndex(epoch.start().0 + 1), &Proposal { at: NOW, request: None, command });
+    let created = state.apply(LogIndex(epoch.start().0 + 1), &Proposal { by: None, at: NOW, request: None, command });
     assert!(matches!(created, Ok(Reply::Network(green)) if green.0 > epoch.last_id_before(0)), "{created:?}");
     // At once again: the clock has not moved.
     let (again, _) = next(&state, &Founder::Survivor { node: NodeId(3), answering: BTreeSet::new() });

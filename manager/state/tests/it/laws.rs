@@ -315,7 +315,7 @@ proptest! {
             let of_user = !matches!(command, Command::Orchestrate { .. } | Command::ReportStatus { .. });
             let request = (roll.3 == 1 && of_user).then_some(RequestId(u128::from(roll.1)));
             let index = LogIndex(n as u64 + 1);
-            let proposal = Proposal { at: Timestamp(index.0), request, command };
+            let proposal = Proposal { by: None, at: Timestamp(index.0), request, command };
             let known = request.is_some_and(|r| log.iter().any(|p| p.request == Some(r)));
             let before = state.clone();
             let outcome = state.apply(index, &proposal);

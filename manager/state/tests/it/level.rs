@@ -95,7 +95,7 @@ fn managers_digest_the_same_entry_even_after_reading_a_snapshot() {
             1 => init(),
             _ => Command::RotateJoinToken { role: Role::Worker, secret: n.to_string() },
         };
-        Proposal { at: Timestamp(n), request: None, command }
+        Proposal { by: None, at: Timestamp(n), request: None, command }
     };
     // Some indexes have an entry of Raft's own, which is never applied here. The multiples are among them.
     let entries: Vec<u64> = (1..=2 * EVERY + 5).filter(|n| *n % EVERY > 2 || *n < EVERY).collect();

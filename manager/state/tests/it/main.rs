@@ -14,6 +14,8 @@ mod level;
 mod pods;
 mod ports;
 mod projection;
+mod rights;
+mod rotation;
 mod stacks;
 mod story;
 mod volumes;

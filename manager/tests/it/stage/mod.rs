@@ -15,8 +15,8 @@ use shoal_proto::pb::{
     self, certificate_authority_client::CertificateAuthorityClient, dispatcher_client::DispatcherClient,
 };
 use shoal_rt::{
-    Connections, Credentials, Expect, Fatal, Identity, Incoming, JoinToken, Tasks, clock, connect::connect_joiner,
-    incoming,
+    Connections, Credentials, Expect, Fatal, Identity, Incoming, JoinToken, Tasks, apart::Threads, clock,
+    connect::connect_joiner, incoming,
 };
 use shoal_state::{Command, Proposal, Rejection, Reply, RequestId, State};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -55,8 +55,19 @@ impl Stage {
         let shutdown = tasks.shutdown();
         let heard = Heard::default();
         handle.send_replace(Some(founded.manager.clone()));
-        let incoming = Incoming::new(listener, founded.manager.credentials.clone(), shutdown.clone());
-        let connections = incoming.connections();
+        let here = tokio::runtime::Handle::current;
+        let threads = Threads { raft: here(), hosts: here(), heartbeats: here() };
+        let incoming::Divided { calls, raft, heartbeats, users } =
+            Incoming::divided(listener, founded.manager.credentials.clone(), shutdown.clone(), threads);
+        let connections = calls.connections();
+        let incoming = futures::stream::select_all([calls, raft, heartbeats]);
+        tokio::spawn(access::close_revoked(handles.clone(), connections.clone()));
+        let server = incoming::server()
+            .layer(access::Gate::of_keys(handles.clone()))
+            .add_service(api::service(handles.clone()))
+            .add_service(api::users::service(handles.clone(), dir.path().join("audit")))
+            .serve_with_incoming_shutdown(users, shutdown.clone().cancelled_owned());
+        tokio::spawn(server);
         let known = access::Known::new(handles.clone(), Arc::new(|_| false));
         tokio::spawn(access::close_departed(known.clone(), connections.clone()));
         let server = incoming::server()
@@ -127,7 +138,7 @@ impl Stage {
     }
 
     pub(crate) async fn propose(&self, command: Command) -> Result<Reply, Rejection> {
-        let proposal = Proposal { at: clock::now(), request: Some(RequestId(rand::random())), command };
+        let proposal = Proposal { by: None, at: clock::now(), request: Some(RequestId(rand::random())), command };
         self.manager.consensus.propose(proposal).await.unwrap().1
     }
 

@@ -69,7 +69,9 @@ fn the_next_level_frees_the_vips_of_macvlan_networks() {
     node.description.level = Level::KNOWN;
     let describe = Command::DescribeNode { node: node.id, description: node.description };
     for command in [describe, Command::RaiseLevel { level: Level::KNOWN }] {
-        state.apply(LogIndex(state.applied.0 + 1), &Proposal { at: node.joined, request: None, command }).unwrap();
+        state
+            .apply(LogIndex(state.applied.0 + 1), &Proposal { by: None, at: node.joined, request: None, command })
+            .unwrap();
     }
     assert_eq!((vips(&state), violations(&state)), ([0, 1], Vec::new()));
 }

@@ -1,0 +1,38 @@
+//! Which certificate authorities the hosts of a cluster trust.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+use crate::LogIndex;
+
+/// Empty until the first rotation of the CA: a host then trusts the CA that signed its certificate.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Trust {
+    /// The entry that last changed it. A host never goes back to a lower one.
+    pub step: LogIndex,
+    /// The first one issues certificates. During a rotation there are two.
+    pub roots: Vec<Certificate>,
+    /// Earlier CAs, each followed by the certificate with which it has named its successor. By them, a client that only
+    /// knows an earlier CA recognizes the cluster.
+    pub lineage: Vec<Certificate>,
+}
+
+impl Trust {
+    /// The lineage reaches back over so many rotations. Each adds about 1 KiB to a TLS handshake.
+    pub const ROTATIONS: usize = 4;
+
+    pub fn is_empty(&self) -> bool {
+        self.roots.is_empty()
+    }
+}
+
+/// X.509, as DER.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Certificate(#[serde(with = "serde_bytes")] pub Vec<u8>);
+
+impl fmt::Debug for Certificate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes", self.0.len())
+    }
+}

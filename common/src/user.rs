@@ -1,0 +1,293 @@
+//! Users, what they are granted, and on whose behalf a call is made.
+
+use data_encoding::HEXLOWER;
+use serde::{Deserialize, Serialize};
+use std::{fmt, net::IpAddr, str::FromStr, time::Duration};
+
+use crate::{Invalid, Name, NodeId, UserId, WorkloadId};
+
+/// A role, or one way out of the stacks that a role is granted for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Right {
+    /// Lists, details, events and logs. No secret, token or key.
+    View,
+    /// Changes what runs, and enters it.
+    Deploy,
+    /// Everything: also hosts, users, keys, backups and the settings of the cluster.
+    Admin,
+    /// The networks, secrets, configs and volumes of these stacks, for the services of others.
+    Use,
+    /// Paths of the host, and volumes with options of mount(8).
+    Mounts,
+    Devices,
+    /// More than a container has by default: `--privileged`, capabilities, no seccomp, another AppArmor profile.
+    Capabilities,
+    /// The host's namespaces, and networks on its links.
+    Host,
+    /// A socket at which a container reads Docker's API, which shows all stacks.
+    DockerApi,
+    /// Loads, tags and removes the images of hosts. All stacks share them.
+    Images,
+}
+
+impl Right {
+    pub const ALL: [Self; 10] = [
+        Self::View,
+        Self::Deploy,
+        Self::Admin,
+        Self::Use,
+        Self::Mounts,
+        Self::Devices,
+        Self::Capabilities,
+        Self::Host,
+        Self::DockerApi,
+        Self::Images,
+    ];
+
+    fn word(self) -> &'static str {
+        match self {
+            Self::View => "view",
+            Self::Deploy => "deploy",
+            Self::Admin => "admin",
+            Self::Use => "use",
+            Self::Mounts => "mounts",
+            Self::Devices => "devices",
+            Self::Capabilities => "capabilities",
+            Self::Host => "host",
+            Self::DockerApi => "docker-api",
+            Self::Images => "images",
+        }
+    }
+
+    pub fn includes(self, other: Self) -> bool {
+        self == other || self == Self::Admin || (self == Self::Deploy && matches!(other, Self::View | Self::Use))
+    }
+
+    /// Whether it concerns the whole cluster, so that it cannot be limited to some stacks.
+    pub fn is_global(self) -> bool {
+        matches!(self, Self::Admin | Self::Images)
+    }
+}
+
+impl fmt::Display for Right {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.word())
+    }
+}
+
+/// The stacks that a grant is for, also those that are created later.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stacks {
+    /// `*`
+    All,
+    /// `shop*`
+    Beginning(String),
+    Named(Name),
+}
+
+impl Stacks {
+    pub fn contain(&self, stack: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Beginning(beginning) => stack.starts_with(beginning),
+            Self::Named(name) => name.as_str() == stack,
+        }
+    }
+}
+
+/// `deploy:shop*`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Grant {
+    pub right: Right,
+    pub stacks: Stacks,
+}
+
+impl FromStr for Grant {
+    type Err = Invalid;
+
+    fn from_str(s: &str) -> Result<Self, Invalid> {
+        let bad = |expected: &str| Invalid::new("grant", s, expected);
+        let (word, stacks) = s.split_once(':').map_or((s, None), |(word, stacks)| (word, Some(stacks)));
+        let Some(right) = Right::ALL.into_iter().find(|right| right.word() == word) else {
+            return Err(bad(&format!("ROLE:STACKS, where ROLE is one of {}", Right::ALL.map(Right::word).join(", "))));
+        };
+        let of_stacks = || bad("ROLE:STACKS, where STACKS is a name such as shop, a beginning such as shop*, or *");
+        let stacks = match (stacks, right.is_global()) {
+            (Some("*"), _) | (None, true) => Stacks::All,
+            (Some(_), true) => return Err(bad(&format!("{right} alone, because it concerns all stacks"))),
+            (None, false) => return Err(of_stacks()),
+            (Some(stacks), false) => match stacks.strip_suffix('*') {
+                Some(beginning) if format!("{beginning}a").parse::<Name>().is_ok() => {
+                    Stacks::Beginning(beginning.to_owned())
+                }
+                Some(_) => return Err(of_stacks()),
+                None => Stacks::Named(stacks.parse().map_err(|_| of_stacks())?),
+            },
+        };
+        Ok(Self { right, stacks })
+    }
+}
+
+impl fmt::Display for Grant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.stacks {
+            Stacks::All if self.right.is_global() => write!(f, "{}", self.right),
+            Stacks::All => write!(f, "{}:*", self.right),
+            Stacks::Beginning(beginning) => write!(f, "{}:{beginning}*", self.right),
+            Stacks::Named(name) => write!(f, "{}:{name}", self.right),
+        }
+    }
+}
+
+impl TryFrom<String> for Grant {
+    type Error = Invalid;
+
+    fn try_from(s: String) -> Result<Self, Invalid> {
+        s.parse()
+    }
+}
+
+impl From<Grant> for String {
+    fn from(grant: Grant) -> Self {
+        grant.to_string()
+    }
+}
+
+/// SHA-256 of a user's public key (SubjectPublicKeyInfo, DER). The managers know nothing else of a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct KeyDigest(pub [u8; 32]);
+
+impl FromStr for KeyDigest {
+    type Err = Invalid;
+
+    fn from_str(s: &str) -> Result<Self, Invalid> {
+        let bytes = HEXLOWER.decode(s.as_bytes()).ok().and_then(|bytes| bytes.try_into().ok());
+        bytes.map(Self).ok_or_else(|| Invalid::new("key", s, "64 hexadecimal digits"))
+    }
+}
+
+impl fmt::Display for KeyDigest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&HEXLOWER.encode(&self.0))
+    }
+}
+
+impl TryFrom<String> for KeyDigest {
+    type Error = Invalid;
+
+    fn try_from(s: String) -> Result<Self, Invalid> {
+        s.parse()
+    }
+}
+
+impl From<KeyDigest> for String {
+    fn from(digest: KeyDigest) -> Self {
+        digest.to_string()
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeyKind {
+    /// Can only be exchanged for a certificate, once.
+    Invitation,
+    /// Stays on its user's machine, and is valid until it is removed.
+    Certificate,
+    /// For a pipeline.
+    Token,
+}
+
+impl KeyKind {
+    /// How long a token or an invitation may be valid.
+    pub fn check_life(life: Duration) -> Result<(), Invalid> {
+        match life.as_secs() {
+            1..=LONGEST_LIFE_S => Ok(()),
+            _ => Err(Invalid::new("ttl", humantime::format_duration(life), "1 s to 366 days")),
+        }
+    }
+}
+
+const LONGEST_LIFE_S: u64 = 366 * 24 * 3600;
+
+impl fmt::Display for KeyKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Invitation => "invitation",
+            Self::Certificate => "certificate",
+            Self::Token => "token",
+        })
+    }
+}
+
+/// On whose behalf a call is made.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Principal {
+    /// Whoever can open the local socket of a host.
+    Root,
+    /// A client of the socket `docker-api`.
+    DockerApi(Access),
+    /// A container, at its own socket of Docker's API.
+    Container(WorkloadId, Access),
+    User(UserId),
+    /// Has a key that the managers do not know.
+    Stranger,
+}
+
+/// What the clients of a socket may do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Access {
+    Read,
+    /// All that root may.
+    Write,
+}
+
+/// Who makes a call, and from where.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Actor {
+    pub principal: Principal,
+    /// The host that has taken the call.
+    pub node: NodeId,
+    pub origin: Origin,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Origin {
+    /// The host itself.
+    Host,
+    /// A process of the host that does not run as root, such as a login by ssh.
+    Uid(u32),
+    Address(IpAddr),
+}
+
+impl Actor {
+    pub fn root(node: NodeId) -> Self {
+        Self { principal: Principal::Root, node, origin: Origin::Host }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_grant_reads_back_what_it_prints() {
+        for text in ["admin", "images", "view:*", "deploy:shop", "deploy:shop*", "use:team-*", "docker-api:proxy"] {
+            assert_eq!(text.parse::<Grant>().map(String::from).as_deref(), Ok(text));
+        }
+        assert_eq!("admin:*".parse::<Grant>(), "admin".parse());
+        for bad in ["", "deploy", "deploy:", "admin:shop", "root:*", "view:*shop", "view:a*b*", "view:Shop", "view:a,b"]
+        {
+            assert!(bad.parse::<Grant>().is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn only_admin_includes_a_way_out_of_a_stack() {
+        let included = |right: Right| Right::ALL.into_iter().filter(|other| right.includes(*other)).collect::<Vec<_>>();
+        assert_eq!(included(Right::Admin), Right::ALL);
+        assert_eq!(included(Right::Deploy), [Right::View, Right::Deploy, Right::Use]);
+        assert_eq!(included(Right::Mounts), [Right::Mounts]);
+    }
+}

@@ -1,0 +1,146 @@
+//! What a call to a host is about. Hosts know no users, so the manager reads the first message before it passes it on.
+
+use prost::Message;
+use shoal_common::{WorkloadId, user::Right};
+use shoal_proto::{Call, Needs, pb};
+use shoal_state::{Object, Rejection, Rights, State};
+use tonic::{Status, body::Body, codegen::http};
+
+use super::body::first_message;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Named {
+    /// The call is decided without its request.
+    Nothing,
+    /// Images, for the audit.
+    Images(Vec<String>),
+    /// The caller looks at these containers.
+    Seen(Vec<u64>),
+    /// The caller needs this right for one container, and stays outside of it.
+    One(Right, u64),
+    /// The caller runs a program in the container, or reads or changes its files.
+    Entered { container: u64, detail: String, privileged: bool },
+    /// None: all.
+    Volumes { right: Right, names: Vec<String>, has_options: bool },
+}
+
+impl Named {
+    pub(super) async fn read(call: Call, request: &mut http::Request<Body>) -> Result<Self, Status> {
+        let names_images = matches!(
+            call,
+            Call::LocalNodePullImage
+                | Call::LocalNodeRemoveImage
+                | Call::NodeDiskRemoveImage
+                | Call::NodeDiskTagImage
+                | Call::NodeDiskSaveImages
+        );
+        if !names_images && !matches!(call.needs(), Needs::Named(_)) {
+            return Ok(Self::Nothing);
+        }
+        Self::decode(call, &first_message(request.body_mut()).await?)
+    }
+
+    fn decode(call: Call, bytes: &[u8]) -> Result<Self, Status> {
+        fn read<M: Message + Default>(bytes: &[u8]) -> Result<M, Status> {
+            M::decode(bytes).map_err(|e| Status::invalid_argument(format!("cannot decode the request: {e}")))
+        }
+        let entered = |container, detail| Self::Entered { container, detail, privileged: false };
+        let volume = |name, has_options| Self::Volumes { right: Right::Deploy, names: vec![name], has_options };
+        Ok(match call {
+            Call::LocalNodePullImage => Self::Images(vec![read::<pb::PullImageRequest>(bytes)?.reference]),
+            Call::LocalNodeRemoveImage | Call::NodeDiskRemoveImage => {
+                Self::Images(vec![read::<pb::RemoveImageRequest>(bytes)?.reference])
+            }
+            Call::NodeDiskTagImage => read(bytes).map(|r: pb::TagImageRequest| Self::Images(vec![r.image, r.name]))?,
+            Call::NodeDiskSaveImages => Self::Images(read::<pb::SaveImagesRequest>(bytes)?.images),
+
+            Call::HostControlAwaitContainer => Self::Seen(vec![read::<pb::AwaitContainerRequest>(bytes)?.id]),
+            Call::NodeContainersStats => Self::Seen(read::<pb::StatsRequest>(bytes)?.containers),
+            Call::NodeContainersDescribeContainers => {
+                let asked = read::<pb::DescribeContainersRequest>(bytes)?.containers;
+                Self::Seen(asked.iter().map(|one| one.container).collect())
+            }
+            Call::NodeContainersContainerLogs => Self::One(Right::View, read::<pb::TaskLogsRequest>(bytes)?.task),
+            Call::NodeContainersSignal => Self::One(Right::Deploy, read::<pb::SignalRequest>(bytes)?.container),
+            Call::NodeContainersPause => Self::One(Right::Deploy, read::<pb::PauseRequest>(bytes)?.container),
+
+            Call::NodeContainersExec => {
+                let start = read::<pb::ExecInput>(bytes)?.start.unwrap_or_default();
+                // Only the program: its arguments may be secret.
+                let detail = start.args.into_iter().next().unwrap_or_default();
+                Self::Entered { container: start.container, detail, privileged: start.privileged }
+            }
+            Call::NodeContainersAttach => entered(read::<pb::AttachInput>(bytes)?.container, String::new()),
+            Call::NodeDiskCopyFromContainer => {
+                read(bytes).map(|r: pb::CopyFromContainerRequest| entered(r.container, r.path))?
+            }
+            Call::NodeDiskCopyToContainer => {
+                read(bytes).map(|r: pb::CopyToContainerRequest| entered(r.container, r.path))?
+            }
+            Call::NodeDiskCreateContainerFiles => {
+                entered(read::<pb::CreateContainerFilesRequest>(bytes)?.container, String::new())
+            }
+
+            Call::NodeContainersListVolumes => {
+                let names = read::<pb::ListVolumesRequest>(bytes)?.volumes;
+                Self::Volumes { right: Right::View, names, has_options: false }
+            }
+            Call::NodeContainersCreateVolume => {
+                read(bytes).map(|r: pb::CreateVolumeRequest| volume(r.name, !r.options.is_empty()))?
+            }
+            Call::NodeContainersRemoveVolume => volume(read::<pb::RemoveVolumeRequest>(bytes)?.name, false),
+            Call::NodeDiskExportVolume => volume(read::<pb::ExportVolumeRequest>(bytes)?.name, false),
+            Call::NodeDiskImportVolume => volume(read::<pb::VolumeChunk>(bytes)?.name, false),
+            _ => return Err(Status::internal(format!("this daemon cannot tell what {} is about", call.path()))),
+        })
+    }
+
+    pub(super) fn permit(&self, state: &State, rights: Rights<'_>) -> Result<(), Rejection> {
+        match self {
+            Self::Nothing | Self::Images(_) => Ok(()),
+            // One that has just been removed belongs to no stack any more, and shows nothing.
+            Self::Seen(containers) => containers
+                .iter()
+                .map(|id| WorkloadId(*id))
+                .filter(|id| state.has_workload(*id))
+                .try_for_each(|id| rights.need_for_workload(Right::View, id)),
+            Self::One(right, container) => rights.need_for_workload(*right, WorkloadId(*container)),
+            Self::Entered { container, privileged, .. } => {
+                let id = WorkloadId(*container);
+                rights.may_enter(id)?;
+                let mut more = [Right::Capabilities, Right::Devices].into_iter().filter(|_| *privileged);
+                more.try_for_each(|right| rights.need_for_workload(right, id))
+            }
+            Self::Volumes { right, names, .. } if names.is_empty() => rights.need(*right, Object::All, &"all volumes"),
+            Self::Volumes { right, names, has_options } => names.iter().try_for_each(|name| {
+                let what = format!("volume {name:?}");
+                rights.need(*right, Object::Named(name), &what)?;
+                if *has_options { rights.need(Right::Mounts, Object::Named(name), &what) } else { Ok(()) }
+            }),
+        }
+    }
+
+    /// For the audit.
+    pub(super) fn target(&self, state: &State) -> String {
+        let name = |id: &u64| state.workload_name(WorkloadId(*id));
+        match self {
+            Self::Nothing => String::new(),
+            Self::Seen(containers) => containers.first().map(name).unwrap_or_default(),
+            Self::One(_, container) => name(container),
+            Self::Entered { container, detail, .. } => format!("{} {detail}", name(container)).trim_end().to_owned(),
+            Self::Images(names) | Self::Volumes { names, .. } => names.join(" "),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_call_that_is_decided_by_its_request_can_be_read() {
+        for call in Call::ALL.iter().filter(|call| matches!(call.needs(), Needs::Named(_))) {
+            assert!(Named::decode(*call, &[]).is_ok(), "{call:?}");
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! Which calls users may make: the table of [`Call::needs`], enforced before the router of each listener for them.
+//!
+//! A key says only who calls. The rights are looked up at each call, in the newest state.
+
+use shoal_common::{
+    Invalid,
+    user::{Actor, KeyKind, Origin, Principal},
+};
+use shoal_proto::{Call, Needs};
+use shoal_rt::{Buckets, Peer, Rate, UserPeer, clock, mutex::lock, tasks};
+use shoal_state::{Object, Rejection, Rights, State};
+use std::{
+    convert::Infallible,
+    net::IpAddr,
+    sync::{Arc, Mutex},
+    task::{Context, Poll},
+    time::Duration,
+};
+use tonic::{
+    Status,
+    body::Body,
+    codegen::{BoxFuture, Service, http},
+    transport::server::UdsConnectInfo,
+};
+use tower::Layer;
+
+use super::named::Named;
+use crate::{Manager, ManagerHandle, audit, refused};
+
+type Request = http::Request<Body>;
+type Response = http::Response<Body>;
+
+/// Refusals of one address that are recorded. Each is an entry of the log, and anybody who reaches the port can cause one.
+const REFUSALS: Rate = Rate { at_once: 100, period: Duration::from_secs(10) };
+/// The same for all addresses together, if the key is unknown.
+const STRANGERS: Rate = Rate { at_once: 20, period: Duration::from_secs(10) };
+/// A key that this manager does not know may be a new one. So it asks the leader, but not for each guess of an address.
+const GUESSES: Rate = Rate { at_once: 20, period: Duration::from_secs(1) };
+
+/// Each admitted request carries this as an extension.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Calling {
+    pub principal: Principal,
+    pub origin: Origin,
+}
+
+impl Calling {
+    pub(crate) fn at(self, manager: &Manager) -> Actor {
+        Actor { principal: self.principal, node: manager.node, origin: self.origin }
+    }
+}
+
+/// Adds the check to a server.
+#[derive(Debug, Clone)]
+pub struct Gate {
+    handle: ManagerHandle,
+    /// Whose socket it is. `None`: the key of each connection says who calls.
+    socket: Option<Principal>,
+    limits: Arc<Mutex<Limits>>,
+}
+
+#[derive(Debug)]
+struct Limits {
+    refusals: Buckets<IpAddr>,
+    strangers: Buckets<()>,
+    guesses: Buckets<IpAddr>,
+}
+
+impl Gate {
+    /// For a listener that only this principal can reach.
+    pub fn of_socket(handle: ManagerHandle, principal: Principal) -> Self {
+        Self { socket: Some(principal), ..Self::of_keys(handle) }
+    }
+
+    /// For the connections of users.
+    pub fn of_keys(handle: ManagerHandle) -> Self {
+        let limits = Limits {
+            refusals: Buckets::new(REFUSALS),
+            strangers: Buckets::new(STRANGERS),
+            guesses: Buckets::new(GUESSES),
+        };
+        Self { handle, socket: None, limits: Arc::new(Mutex::new(limits)) }
+    }
+
+    async fn admit(&self, mut request: Request) -> Result<Request, Status> {
+        let path = request.uri().path();
+        let call =
+            Call::of_path(path).ok_or_else(|| Status::unimplemented(format!("this daemon does not know {path}")))?;
+        let calling = match self.socket {
+            Some(principal) => self.at_socket(call, principal, &mut request).await?,
+            None => self.with_key(call, &mut request).await?,
+        };
+        request.extensions_mut().insert(calling);
+        Ok(request)
+    }
+
+    /// This needs no state and waits for no quorum: root must be able to repair a cluster that has neither.
+    async fn at_socket(&self, call: Call, principal: Principal, request: &mut Request) -> Result<Calling, Status> {
+        let uid = request.extensions().get::<UdsConnectInfo>().and_then(|peer| peer.peer_cred).map(|peer| peer.uid());
+        let calling = Calling { principal, origin: uid.filter(|uid| *uid != 0).map_or(Origin::Host, Origin::Uid) };
+        permit(Rights::of_socket(principal), call).map_err(refused)?;
+        if let Some(manager) = self.handle.manager().ok().filter(|_| call.is_noted()) {
+            let named = Named::read(call, request).await?;
+            let target = named.target(&manager.consensus.state().borrow());
+            tasks::detached("a record of the audit", async move {
+                if let Err(status) = audit::note(&manager, calling.at(&manager), call, target, None).await {
+                    tracing::warn!(?call, why = status.message(), "this call is missing in the audit");
+                }
+            });
+        }
+        Ok(calling)
+    }
+
+    async fn with_key(&self, call: Call, request: &mut Request) -> Result<Calling, Status> {
+        let peer = request.extensions().get::<Peer>().and_then(|peer| Some((peer.addr.ip(), peer.user.clone()?)));
+        let (address, user) = peer.ok_or_else(|| Status::unauthenticated("this call needs a user's key"))?;
+        let (address, manager) = (address.to_canonical(), self.handle.manager_once_known().await?);
+        let is_known = manager.consensus.state().borrow().keys.contains_key(&user.key);
+        if !is_known && !lock(&self.limits).guesses.allows(address) {
+            return Err(unknown_key());
+        }
+        let state = manager.consensus.read().await.map_err(refused)?;
+        let principal = state.keys.get(&user.key).map_or(Principal::Stranger, |key| Principal::User(key.user));
+        let calling = Calling { principal, origin: Origin::Address(address) };
+        let mut target = String::new();
+        let checked = async {
+            authenticate(&state, &user, call)?;
+            let rights = state.rights(principal);
+            permit(rights, call).map_err(refused)?;
+            let named = Named::read(call, request).await?;
+            target = named.target(&state);
+            named.permit(&state, rights).map_err(refused)
+        };
+        let refusal = checked.await.err();
+        match refusal {
+            // What is not on record does not happen.
+            None if call.is_noted() => audit::note(&manager, calling.at(&manager), call, target, None).await?,
+            None => {}
+            Some(refusal) => {
+                if self.may_record(principal, address) {
+                    let why = Some(refusal.message().to_owned());
+                    // The caller is refused either way.
+                    let _ = audit::note(&manager, calling.at(&manager), call, target, why).await;
+                }
+                tracing::info!(%address, user = state.name_of(principal), ?call, why = refusal.message(), "a user is refused");
+                return Err(refusal);
+            }
+        }
+        Ok(calling)
+    }
+
+    fn may_record(&self, principal: Principal, address: IpAddr) -> bool {
+        let mut limits = lock(&self.limits);
+        match principal {
+            Principal::Stranger => limits.strangers.allows(()),
+            _ => limits.refusals.allows(address),
+        }
+    }
+}
+
+fn authenticate(state: &State, user: &UserPeer, call: Call) -> Result<(), Status> {
+    let key = state.keys.get(&user.key).ok_or_else(unknown_key)?;
+    if key.has_expired(clock::now()) {
+        return Err(Status::unauthenticated(format!("this {} has expired: ask an admin for a new one", key.kind)));
+    }
+    if key.kind == KeyKind::Invitation && call.needs() != Needs::Key {
+        return Err(Status::unauthenticated("this is an invitation: use it with 'shoal context create --invitation'"));
+    }
+    user.admitted.get_or_init(|| state.applied);
+    Ok(())
+}
+
+fn unknown_key() -> Status {
+    Status::unauthenticated(
+        "the managers do not know this key: it was removed with its user, or it is an invitation that was used already",
+    )
+}
+
+/// All that can be said before the request is read.
+fn permit(rights: Rights<'_>, call: Call) -> Result<(), Rejection> {
+    match call.needs() {
+        Needs::Host => {
+            Err(Invalid::new("call", call.path(), "a call for users, because only hosts make this one").into())
+        }
+        Needs::Key => Ok(()),
+        Needs::Somewhere(right) | Needs::Named(right) if rights.has_somewhere(right) => Ok(()),
+        Needs::Somewhere(right) | Needs::Named(right) | Needs::Everywhere(right) => {
+            rights.need(right, Object::All, &call.method())
+        }
+    }
+}
+
+impl<S> Layer<S> for Gate {
+    type Service = Gated<S>;
+
+    fn layer(&self, inner: S) -> Gated<S> {
+        Gated { inner, gate: self.clone() }
+    }
+}
+
+/// A server behind the check.
+#[derive(Debug, Clone)]
+pub struct Gated<S> {
+    inner: S,
+    gate: Gate,
+}
+
+impl<S> Service<Request> for Gated<S>
+where
+    S: Service<Request, Response = Response, Error = Infallible> + Clone + Send + 'static,
+    S::Future: Send,
+{
+    type Response = Response;
+    type Error = Infallible;
+    type Future = BoxFuture<Response, Infallible>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request) -> Self::Future {
+        // `poll_ready` made this instance ready, not its clone, so this one has to be called.
+        let next = self.inner.clone();
+        let (mut inner, gate) = (std::mem::replace(&mut self.inner, next), self.gate.clone());
+        Box::pin(async move {
+            match gate.admit(request).await {
+                Ok(request) => inner.call(request).await,
+                Err(status) => Ok(status.into_http()),
+            }
+        })
+    }
+}

@@ -1,0 +1,199 @@
+//! Who changed what, from where, and who was refused.
+//!
+//! `apply` writes a record for each entry that has an actor, so every manager has the same records, each once. The state
+//! keeps the newest ones, and the managers copy them into files. A record has names, and never a content.
+
+use serde::{Deserialize, Serialize};
+use shoal_common::{
+    LogIndex, NodeId, Timestamp, WorkloadId,
+    user::{Actor, KeyDigest, Origin, Principal},
+};
+use std::{fmt::Display, sync::Arc};
+
+use crate::{
+    command::{CaStep, Command, DataChange, Entry, TaskChange, UserChange},
+    reply::{Outcome, Rejection},
+    state::State,
+};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Record {
+    /// Counts the records, so that a reader notices a gap.
+    pub number: u64,
+    pub entry: LogIndex,
+    pub at: Timestamp,
+    pub user: String,
+    /// The host that took the call, and where it came from.
+    pub from: String,
+    /// The name of the command or the call: `CreateService`.
+    pub action: String,
+    pub target: String,
+    pub refusal: Option<String>,
+}
+
+impl Record {
+    /// Records in the state. A manager that misses more than these has a gap in its file.
+    pub const KEPT: usize = 2048;
+    /// Longer texts are cut.
+    pub const TEXT_CHARS: usize = 200;
+}
+
+impl State {
+    /// The record of a command that is about to be applied to this state. `None`: it is routine.
+    pub(crate) fn record(&self, entry: Entry, by: Actor, command: &Command, outcome: &Outcome) -> Option<Record> {
+        let refusal = match (command, outcome) {
+            (Command::Note { refusal, .. }, _) => refusal.clone(),
+            (_, Ok(_)) => None,
+            (_, Err(forbidden @ Rejection::Forbidden { .. })) => Some(forbidden.to_string()),
+            // It has changed nothing, and somebody else would have got the same answer.
+            (_, Err(_)) => return None,
+        };
+        let (action, target) = self.deed(command)?;
+        let host = self.host_name(by.node);
+        Some(Record {
+            number: self.audit.back().map_or(0, |last| last.number) + 1,
+            entry: entry.index,
+            at: entry.at,
+            user: self.name_of(by.principal),
+            from: match by.origin {
+                Origin::Host => host,
+                Origin::Uid(uid) => format!("uid {uid} on {host}"),
+                Origin::Address(address) => format!("{address} via {host}"),
+            },
+            action: cut(action),
+            target: cut(&target),
+            refusal: refusal.as_deref().map(cut),
+        })
+    }
+
+    pub(crate) fn keep_record(&mut self, record: Arc<Record>) {
+        self.audit.push_back(record);
+        if self.audit.len() > Record::KEPT {
+            self.audit.pop_front();
+        }
+    }
+
+    pub fn name_of(&self, principal: Principal) -> String {
+        match principal {
+            Principal::Root => "root".to_owned(),
+            Principal::DockerApi(_) => "docker-api".to_owned(),
+            Principal::Container(id, _) => format!("container:{}", self.workload_name(id)),
+            Principal::User(id) => self.users.get(&id).map_or_else(|| id.to_string(), |user| user.name.to_string()),
+            Principal::Stranger => "unknown".to_owned(),
+        }
+    }
+
+    pub fn workload_name(&self, id: WorkloadId) -> String {
+        match (self.containers.get(&id), self.tasks.get(&id)) {
+            (Some(container), _) => container.spec.name.to_string(),
+            (None, Some(task)) => task.name(),
+            (None, None) => id.to_string(),
+        }
+    }
+
+    fn host_name(&self, node: NodeId) -> String {
+        self.nodes.get(&node).map_or_else(|| node.to_string(), |node| node.description.hostname.clone())
+    }
+
+    /// What a command does, and to what.
+    fn deed<'c>(&self, command: &'c Command) -> Option<(&'c str, String)> {
+        let service =
+            |id| self.services.get(id).map_or_else(|| id.to_string(), |service| service.spec.name.to_string());
+        let target = match command {
+            Command::Note { action, target, .. } => return Some((action, target.clone())),
+            Command::ChangeUser { change } => return Some(self.user_deed(change)),
+            Command::ChangeData { change: DataChange::Abandon { slot, .. } } => {
+                return Some(("AbandonData", slot.to_string()));
+            }
+            Command::ChangeData { change: DataChange::Hold { volumes, renews: false, .. } } => {
+                return Some(("MoveData", listed(volumes)));
+            }
+            Command::Orchestrate { changes } => {
+                return match changes.first()? {
+                    TaskChange::Shutdown { task, .. } => Some(("StopContainer", self.workload_name(*task))),
+                    TaskChange::Forget { task } => Some(("RemoveContainer", self.workload_name(*task))),
+                    _ => None,
+                };
+            }
+            Command::CreateService { spec } | Command::UpdateService { spec, .. } => {
+                format!("{} {}", spec.name, spec.container.image)
+            }
+            Command::RemoveService { service: id } => service(id),
+            Command::RebalanceServices { services } => listed(services.iter().map(service)),
+            Command::DeployStack { name, .. } | Command::RollBackStack { name } | Command::RemoveStack { name } => {
+                name.to_string()
+            }
+            Command::CreateNetwork { spec } => spec.name.to_string(),
+            Command::RemoveNetwork { network } => self.networks.get(network)?.name().to_string(),
+            Command::CreateFile { kind, name, .. } | Command::UpdateFile { kind, name, .. } => format!("{kind} {name}"),
+            Command::RemoveFiles { kind, names } => format!("{kind} {}", listed(names)),
+            Command::CreateContainer { spec, .. } => format!("{} {}", spec.name, spec.container.image),
+            Command::StartContainer { container, .. }
+            | Command::StopContainer { container, .. }
+            | Command::RemoveContainer { container, .. }
+            | Command::RenameContainer { container, .. }
+            | Command::ConnectContainer { container, .. }
+            | Command::DisconnectContainer { container, .. } => self.workload_name(*container),
+            Command::UpdateNode { node, .. } | Command::RemoveNode { node, .. } => self.host_name(*node),
+            Command::SetRegistry { name, .. } | Command::RemoveRegistry { name } => name.to_string(),
+            Command::RotateJoinToken { role, .. } => role.to_string(),
+            Command::RotateCa { step: CaStep::Force } => "--force".to_owned(),
+            Command::RotateCa { .. }
+            | Command::ShowNames { .. }
+            | Command::LimitHistory { .. }
+            | Command::LockManagers { .. } => String::new(),
+
+            // Programs send these all the time, and they would push the rest out.
+            Command::ChangeData { .. }
+            | Command::ReserveAddress { .. }
+            | Command::ReleaseAddress { .. }
+            | Command::TakeGuest { .. }
+            | Command::ReleaseGuests { .. }
+            // No user sends these.
+            | Command::InitCluster { .. }
+            | Command::RegisterNode { .. }
+            | Command::DescribeNode { .. }
+            | Command::SetLiveness { .. }
+            | Command::LeaveCluster { .. }
+            | Command::TurnKeys { .. }
+            | Command::RunJob { .. }
+            | Command::RaiseLevel { .. }
+            | Command::Checkpoint { .. }
+            | Command::ReportContainers { .. }
+            | Command::ReportStatus { .. }
+            | Command::ReportPulls { .. } => return None,
+            #[cfg(feature = "next-level")]
+            Command::NextLevel { .. } => return None,
+        };
+        Some((command.name(), target))
+    }
+
+    fn user_deed(&self, change: &UserChange) -> (&'static str, String) {
+        let owner = |key: &KeyDigest| self.keys.get(key).map(|key| self.name_of(Principal::User(key.user)));
+        let of = |owner: &dyn Display, key: &KeyDigest| format!("{owner} {key:.12}");
+        match change {
+            UserChange::Create { name, grants } => ("CreateUser", format!("{name} {}", listed(grants))),
+            UserChange::Update { name, add, remove } => {
+                let changes = add.iter().map(|grant| format!("+{grant}"));
+                let changes = changes.chain(remove.iter().map(|grant| format!("-{grant}")));
+                ("UpdateUser", format!("{name} {}", listed(changes)))
+            }
+            UserChange::Remove { name } => ("RemoveUser", name.to_string()),
+            UserChange::Invite { name, key, .. } => ("InviteUser", of(name, key)),
+            UserChange::AddToken { name, key, .. } => ("CreateToken", of(name, key)),
+            UserChange::Accept { invitation, certificate } => {
+                ("AcceptInvitation", of(&owner(invitation).unwrap_or_default(), certificate))
+            }
+            UserChange::RemoveKey { key } => ("RemoveKey", of(&owner(key).unwrap_or_default(), key)),
+        }
+    }
+}
+
+fn listed(items: impl IntoIterator<Item = impl Display>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(" ")
+}
+
+fn cut(text: &str) -> String {
+    text.chars().take(Record::TEXT_CHARS).collect()
+}

@@ -1,0 +1,42 @@
+//! The steps of a rotation of the CA.
+
+use serde::{Deserialize, Serialize};
+use shoal_common::{LogIndex, NodeId, trust::Certificate};
+use std::fmt;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub enum CaStep {
+    /// Hosts also trust the next CA. Refused unless the trust is still at `after`.
+    Begin {
+        after: LogIndex,
+        present: Certificate,
+        next: Certificate,
+        /// The present CA names the next one.
+        succession: Certificate,
+        secrets: Box<CaSecrets>,
+    },
+    /// The rotation does not wait for hosts that are down.
+    Force,
+    /// The host has stored the trust of that step, and has a certificate of the CA that issues in it.
+    Confirm { node: NodeId, step: LogIndex },
+    /// The next CA issues; or, if it does already, the old one is dropped. Skipped unless the trust is still at `after`,
+    /// and no host is awaited.
+    Advance { after: LogIndex },
+}
+
+/// What replaces the secrets of [`super::ClusterSettings`].
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CaSecrets {
+    pub certificate_pem: String,
+    pub key_pem: String,
+    pub worker_join_secret: String,
+    pub manager_join_secret: String,
+}
+
+impl fmt::Debug for CaSecrets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CaSecrets").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,163 @@
+//! Which rights each command needs. `apply` asks this, so a grant that was just taken away counts on every manager.
+
+use shoal_common::{
+    NetworkId, ServiceId,
+    file::{FileKind, FileName},
+    user::Right,
+};
+
+use super::{Object, Rights};
+use crate::{
+    command::{Command, DataChange, StackNetwork, StackSpec, TaskChange, UserChange},
+    reply::Rejection,
+};
+
+type Checked = Result<(), Rejection>;
+
+impl Rights<'_> {
+    /// A command about something that does not exist passes, because it is refused anyway.
+    pub fn permit(self, command: &Command) -> Checked {
+        if self.has(Right::Admin, Object::All) {
+            return Ok(());
+        }
+        let admin = || self.need(Right::Admin, Object::All, &command.name());
+        match command {
+            Command::CreateService { spec } => self.may_serve(Object::Named(spec.name.as_str()), spec),
+            Command::UpdateService { service, spec, .. } => {
+                let present = self.state.services.get(service);
+                present.map_or(Ok(()), |present| self.may_serve(present.into(), spec))
+            }
+            Command::RemoveService { service } => self.may_change_service(*service),
+            Command::RebalanceServices { services } => services.iter().try_for_each(|id| self.may_change_service(*id)),
+            Command::Orchestrate { changes } => changes.iter().try_for_each(|change| match change {
+                TaskChange::Shutdown { task, .. } | TaskChange::Forget { task } => {
+                    self.need_for_workload(Right::Deploy, *task)
+                }
+                _ => admin(),
+            }),
+
+            Command::DeployStack { name, spec, .. } => self.may_deploy(name.as_str(), spec),
+            Command::RollBackStack { name } => {
+                self.may_change_stack(name.as_str())?;
+                self.may_deploy(name.as_str(), &self.state.deploy_before(name)?.spec)
+            }
+            Command::RemoveStack { name } => self.may_change_stack(name.as_str()),
+
+            Command::CreateNetwork { spec } => self.may_lay(Object::Named(spec.name.as_str()), spec),
+            Command::RemoveNetwork { network }
+            | Command::ReserveAddress { network, .. }
+            | Command::ReleaseAddress { network, .. } => self.may_change_network(*network),
+
+            Command::CreateFile { kind, name, .. } | Command::UpdateFile { kind, name, .. } => {
+                self.may_change_file(*kind, name)
+            }
+            Command::RemoveFiles { kind, names } => names.iter().try_for_each(|name| self.may_change_file(*kind, name)),
+            Command::ChangeData { change } => self.may_change_data(change),
+
+            Command::CreateContainer { spec, .. } => self.may_run(spec),
+            Command::StartContainer { container, .. } => self.may_enter(*container),
+            Command::StopContainer { container, .. }
+            | Command::RemoveContainer { container, .. }
+            | Command::DisconnectContainer { container, .. } => self.need_for_workload(Right::Deploy, *container),
+            Command::RenameContainer { container, name } => {
+                self.may_enter(*container)?;
+                self.need(Right::Deploy, Object::Named(name.as_str()), &format_args!("container {name}"))
+            }
+            Command::ConnectContainer { container, attachment } => {
+                self.need_for_workload(Right::Deploy, *container)?;
+                self.may_join(attachment.network)
+            }
+
+            // The invitation is the right.
+            Command::ChangeUser { change: UserChange::Accept { .. } } | Command::Note { .. } => Ok(()),
+
+            Command::ChangeUser { .. }
+            | Command::RotateCa { .. }
+            | Command::InitCluster { .. }
+            | Command::RegisterNode { .. }
+            | Command::DescribeNode { .. }
+            | Command::UpdateNode { .. }
+            | Command::RemoveNode { .. }
+            | Command::SetLiveness { .. }
+            | Command::LeaveCluster { .. }
+            | Command::TurnKeys { .. }
+            | Command::ShowNames { .. }
+            | Command::LimitHistory { .. }
+            | Command::LockManagers { .. }
+            | Command::RotateJoinToken { .. }
+            | Command::RunJob { .. }
+            | Command::SetRegistry { .. }
+            | Command::RemoveRegistry { .. }
+            | Command::TakeGuest { .. }
+            | Command::ReleaseGuests { .. }
+            | Command::RaiseLevel { .. }
+            | Command::Checkpoint { .. }
+            | Command::ReportContainers { .. }
+            | Command::ReportStatus { .. }
+            | Command::ReportPulls { .. } => admin(),
+            #[cfg(feature = "next-level")]
+            Command::NextLevel { .. } => admin(),
+        }
+    }
+
+    fn may_deploy(self, name: &str, spec: &StackSpec) -> Checked {
+        self.may_change_stack(name)?;
+        // A new member may have any name, but not one from the names of other stacks.
+        for file in &spec.files {
+            self.may_change_file(file.kind, &file.name)?;
+        }
+        for network in &spec.networks {
+            let present = self.state.find_network(network.name.as_str(), None);
+            self.may_lay(present.map_or(Object::Named(network.name.as_str()), Object::Network), network)?;
+        }
+        for service in &spec.services {
+            self.may_serve(self.state.object_of_service(service.spec.name.as_str()), &service.spec)?;
+            for (network, _) in &service.networks {
+                match network {
+                    StackNetwork::Own(own) => {
+                        let present = self.state.find_network(own.as_str(), None);
+                        present.map_or(Ok(()), |present| self.may_join(present.id))?;
+                    }
+                    StackNetwork::Existing(id) => self.may_join(*id)?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn may_change_stack(self, name: &str) -> Checked {
+        self.need(Right::Deploy, Object::Stack(name), &format_args!("stack {name}"))
+    }
+
+    fn may_change_service(self, id: ServiceId) -> Checked {
+        let Some(service) = self.state.services.get(&id) else { return Ok(()) };
+        self.need(Right::Deploy, service.into(), &format_args!("service {}", service.spec.name))
+    }
+
+    fn may_change_network(self, id: NetworkId) -> Checked {
+        let Some(network) = self.state.networks.get(&id) else { return Ok(()) };
+        self.need(Right::Deploy, Object::Network(network), &format_args!("network {}", network.name()))
+    }
+
+    fn may_change_file(self, kind: FileKind, name: &FileName) -> Checked {
+        let right = match kind {
+            FileKind::Secret | FileKind::Config => Right::Deploy,
+            FileKind::Login => Right::Admin,
+        };
+        self.need(right, Object::File(&(kind, name.clone())), &format_args!("{kind} {name}"))
+    }
+
+    fn may_change_data(self, change: &DataChange) -> Checked {
+        let volume = |name: &str| self.need(Right::Deploy, Object::Named(name), &format_args!("volume {name}"));
+        match change {
+            DataChange::Abandon { slot, .. } => {
+                let object = self.state.object_of_service(slot.service.as_str());
+                self.need(Right::Deploy, object, &format_args!("the data of {slot}"))
+            }
+            DataChange::Hold { volumes, .. } => volumes.iter().try_for_each(|name| volume(name.as_str())),
+            // Only the caller that holds the volumes knows the token.
+            DataChange::Release { .. } => Ok(()),
+            DataChange::Move { copies, .. } => copies.keys().try_for_each(|name| volume(name.as_str())),
+        }
+    }
+}
