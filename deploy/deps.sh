@@ -65,6 +65,9 @@ missing_for_test() {
     have dpkg-shlibdeps || echo dpkg-dev
     have rpmbuild || echo rpm
     have git || echo git
+    have ssh && have ssh-keygen || echo openssh-client
+    # For the sshd that `deps` unpacks.
+    ldconfig -p | grep -q libwrap.so || echo libwrap0
     have shellcheck || echo shellcheck
 }
 
@@ -98,8 +101,8 @@ install_packages() {
     apt-get update -qq && apt-get install -y -qq --no-install-recommends "$@" >/dev/null
 }
 
-# The packages of Docker and of its registry would start their services on this machine, and Docker would change its
-# firewall. The tests only need the programs.
+# The packages of Docker, of its registry and of sshd would start their services on this machine, and Docker would change
+# its firewall. The tests only need the programs.
 docker_files=$deps_repo/target/docker
 PATH=$PATH:$docker_files/usr/sbin:$docker_files/usr/bin
 unpack() {
@@ -150,6 +153,7 @@ deps() {
     if [[ " $* " == *" test "* ]]; then
         have dockerd && have docker || (unpack docker.io) || { echo "deps: cannot unpack docker.io" >&2; return 1; }
         have docker-registry || (unpack docker-registry) || { echo "deps: cannot unpack docker-registry" >&2; return 1; }
+        have sshd || (unpack openssh-server) || { echo "deps: cannot unpack openssh-server" >&2; return 1; }
     fi
     [[ " $* " != *" build "* ]] || rust_is_new_enough || install_rust ||
         { echo "deps: no Rust toolchain of $(rust_wanted) or newer" >&2; return 1; }

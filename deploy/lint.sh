@@ -18,6 +18,8 @@ scripts() {
 if have shellcheck; then step scripts scripts; else echo "== scripts: SKIPPED, because shellcheck is not installed"; fi
 step fmt cargo fmt "${packages[@]/#--workspace/--all}" --check
 step clippy cargo clippy --locked "${packages[@]}" --all-targets --quiet -- -D warnings
+# The program without its feature `host`. With the whole workspace selected, no dependency is checked again.
+[ $# -gt 0 ] || step client cargo clippy --locked --workspace --no-default-features --all-targets --quiet -- -D warnings
 # Include private items, because readers mostly look up those.
 step docs env RUSTDOCFLAGS=-Dwarnings cargo doc --locked "${packages[@]}" --no-deps --document-private-items --quiet
 step examples cargo test --locked "${packages[@]}" --no-fail-fast --doc --quiet

@@ -2,10 +2,15 @@
 
 use clap::{Command, CommandFactory as _};
 use clap_complete::{ArgValueCandidates, CompleteEnv, CompletionCandidate, env::Shells};
-use std::io;
+use shoal_client::{
+    context::store::{DEFAULT, Store},
+    endpoint::Attendance,
+};
+use std::{env, io};
 
 use crate::{
-    args::{Cli, default_socket},
+    args::{self, Cli, Destination},
+    connection::Connection,
     failure::Failure,
     names, out,
 };
@@ -38,6 +43,7 @@ fn with_names(command: Command) -> Command {
             "container" | "containers" | "volumes_from" => "container",
             "stack" | "stacks" => "stack",
             "image" | "images" => "image",
+            "context_name" | "context_names" => return arg.add(ArgValueCandidates::new(contexts)),
             _ => return arg,
         };
         arg.add(ArgValueCandidates::new(move || candidates(kind)))
@@ -46,6 +52,28 @@ fn with_names(command: Command) -> Command {
 
 fn candidates(kind: &str) -> Vec<CompletionCandidate> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let names = runtime.map(|runtime| runtime.block_on(names::of(&default_socket(), kind))).unwrap_or_default();
-    names.into_iter().map(CompletionCandidate::new).collect()
+    let line: Vec<String> = env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
+    let daemon = Connection::new(destination(&line), Attendance::Unattended);
+    let names = names::of(async { daemon.client().await.ok() }, kind);
+    runtime
+        .map(|runtime| runtime.block_on(names))
+        .unwrap_or_default()
+        .into_iter()
+        .map(CompletionCandidate::new)
+        .collect()
+}
+
+/// The flags that choose a daemon, in a line that is not complete enough for clap.
+fn destination(line: &[String]) -> Destination {
+    let words: Vec<&str> = line.iter().flat_map(|word| word.splitn(2, '=')).collect();
+    let value = |flags: &[&str]| words.windows(2).find(|pair| flags.contains(&pair[0])).map(|pair| pair[1]);
+    Destination {
+        host: value(&["-H", "--host", "--socket"]).and_then(|text| args::endpoint(text).ok()),
+        context: value(&["--context"]).and_then(|name| name.parse().ok()),
+    }
+}
+
+fn contexts() -> Vec<CompletionCandidate> {
+    let stored = Store::of_user().names().unwrap_or_default().into_iter().map(String::from);
+    stored.chain([DEFAULT.to_owned()]).map(CompletionCandidate::new).collect()
 }

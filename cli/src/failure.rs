@@ -1,5 +1,9 @@
 //! The errors of commands: a sentence for people, and an exit status for scripts.
 
+use shoal_client::{
+    context::{self, store},
+    endpoint,
+};
 use shoal_common::Invalid;
 use shoal_flags::{Usage, of_a_flag};
 use std::{error::Error as _, fmt};
@@ -96,8 +100,37 @@ impl From<std::io::Error> for Failure {
 
 impl From<shoal_client::Error> for Failure {
     fn from(e: shoal_client::Error) -> Self {
-        let is_forbidden = matches!(e, shoal_client::Error::Forbidden(_));
-        Self::new(if is_forbidden { Exit::NotAllowed } else { Exit::NoManager }, e.to_string())
+        endpoint::Error::from(e).into()
+    }
+}
+
+impl From<endpoint::Error> for Failure {
+    fn from(e: endpoint::Error) -> Self {
+        Self::new(if e.is_forbidden() { Exit::NotAllowed } else { Exit::NoManager }, e.to_string())
+    }
+}
+
+impl From<context::Error> for Failure {
+    fn from(e: context::Error) -> Self {
+        let exit = match e {
+            context::Error::Dial(e) => return e.into(),
+            context::Error::Count | context::Error::Relative(_) => Exit::Usage,
+            context::Error::NoManager(..) => Exit::NoManager,
+            context::Error::OtherCluster { .. } => Exit::Conflict,
+        };
+        Self::new(exit, e.to_string())
+    }
+}
+
+impl From<store::Error> for Failure {
+    fn from(e: store::Error) -> Self {
+        let exit = match e {
+            store::Error::NotFound(_) => Exit::NotFound,
+            store::Error::Exists(_) => Exit::Conflict,
+            store::Error::BuiltIn | store::Error::NoHome => Exit::Usage,
+            store::Error::File { .. } => Exit::General,
+        };
+        Self::new(exit, e.to_string())
     }
 }
 

@@ -1,15 +1,18 @@
 //! The `shoal` binary: the user's commands and the daemon.
 //!
-//! `main` handles `supervise` first. One such process runs for the whole life of each container, so it loads neither
-//! the argument parser nor the async runtime.
+//! Without the cargo feature `host` it is only a client, which needs no Linux.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod args;
 mod command;
 mod completion;
+mod connection;
 mod failure;
+#[cfg(feature = "host")]
+mod host;
 mod inert;
+#[cfg(feature = "host")]
 mod lab;
 mod manual;
 mod names;
@@ -19,61 +22,30 @@ mod table;
 
 use args::{Cli, unbuilt};
 use clap::{CommandFactory as _, FromArgMatches as _};
+use connection::Connection;
 use failure::{Exit, Failure};
-use std::{path::Path, process::ExitCode};
-
-/// With it, a busy manager answers more writes than with glibc's allocator: see `docs/performance.md`.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+use std::process::ExitCode;
 
 /// A digest of the sources of this program (`build.rs`).
 const BUILD: &str = env!("SHOAL_BUILD");
 
 fn main() -> ExitCode {
-    if let Some(code) = shoal_daemon::plugin::answer() {
+    #[cfg(feature = "host")]
+    if let Some(code) = host::internal() {
         return code;
     }
     let mut argv = std::env::args_os().skip(1);
-    if argv.next().is_some_and(|verb| verb == "supervise") {
-        return match (argv.next(), argv.next()) {
-            (Some(dir), None) => shoal_runtime::supervise(Path::new(&dir)),
-            _ => end(&Failure::usage("supervise DIR is an internal command: only the daemon runs it")),
-        };
-    }
-    let mut argv = std::env::args_os().skip(1);
-    match argv.next() {
-        Some(verb) if verb == shoal_agent::resolver::VERB => {
-            shoal_rt::telemetry::init();
-            return match (argv.next(), argv.next(), argv.next()) {
-                (Some(run_dir), Some(resolv_conf), None) => {
-                    shoal_agent::resolver::resolve(Path::new(&run_dir), Path::new(&resolv_conf))
-                }
-                _ => {
-                    end(&Failure::usage("resolve RUN_DIR RESOLV_CONF is an internal command: only the daemon runs it"))
-                }
-            };
-        }
-        Some(verb) if verb == shoal_tunnel::VERB => return shoal_tunnel::main(argv),
-        Some(verb) if verb == shoal_daemon::plugin::docker::VERB => return shoal_daemon::plugin::docker::main(argv),
-        Some(verb) if verb == manual::VERB => return manual::main(argv),
-        Some(verb) if verb == lab::init::VERB => return lab::init::main(argv),
-        Some(verb) if verb == lab::enter::VERB => return lab::enter::main(argv),
-        Some(_) | None => {}
+    if argv.next().is_some_and(|verb| verb == manual::VERB) {
+        return manual::main(argv);
     }
     completion::answer();
     let cli = match parse() {
         Ok(cli) => cli,
         Err(e) => return not_understood(&e),
     };
-    if let args::Command::Lab(lab) = &cli.command {
-        return lab::run(lab).unwrap_or_else(|f| end(&f));
-    }
-    if let args::Command::Daemon(args) = &cli.command {
-        return shoal_daemon::run(args, &cli.host, BUILD)
-            .map_or_else(|e| end(&Failure::new(Exit::General, format!("{e:#}"))), |()| ExitCode::SUCCESS);
-    }
-    if let args::Command::Config(shoal_flags::args::secret::Config::Check { file }) = &cli.command {
-        return check(file).map_or_else(|f| end(&f), |()| ExitCode::SUCCESS);
+    #[cfg(feature = "host")]
+    if let Some(code) = host::run(&cli) {
+        return code;
     }
     run(cli).unwrap_or_else(|f| end(&f))
 }
@@ -90,19 +62,12 @@ fn parse() -> Result<Cli, clap::Error> {
     Cli::from_arg_matches(&matches)
 }
 
-fn check(file: &Path) -> Result<(), Failure> {
-    for misfit in shoal_daemon::check(file).map_err(|e| Failure::usage(format!("{e:#}")))? {
-        out::note(format!("warning: {misfit}"));
-    }
-    out::line(format!("{} is valid", file.display()))
-}
-
 fn run(cli: Cli) -> Result<ExitCode, Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-    let host = cli.host.clone();
+    let daemon = Connection::new(cli.to, connection::ATTENDED);
     let done = runtime.block_on(async {
-        match command::run(cli).await {
-            Err(failure) => Err(names::with_suggestion(&host, failure).await),
+        match command::run(&daemon, cli.command).await {
+            Err(failure) => Err(names::with_suggestion(daemon.established(), failure).await),
             done => done,
         }
     });

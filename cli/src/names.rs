@@ -2,7 +2,7 @@
 
 use shoal_client::Client;
 use shoal_proto::pb;
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 use tonic::Status;
 
 use crate::failure::{Exit, Failure};
@@ -11,8 +11,8 @@ use crate::failure::{Exit, Failure};
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Empty if the daemon does not say them.
-pub(crate) async fn of(host: &Path, kind: &str) -> Vec<String> {
-    let asked = async { listed(&Client::connect(host).await.ok()?, kind).await.ok() };
+pub(crate) async fn of(client: impl Future<Output = Option<Client>>, kind: &str) -> Vec<String> {
+    let asked = async { listed(&client.await?, kind).await.ok() };
     tokio::time::timeout(PATIENCE, asked).await.ok().flatten().unwrap_or_default()
 }
 
@@ -49,10 +49,10 @@ async fn listed(client: &Client, kind: &str) -> Result<Vec<String>, Status> {
 }
 
 /// Adds a similar name to "there is no KIND NAME".
-pub(crate) async fn with_suggestion(host: &Path, failure: Failure) -> Failure {
+pub(crate) async fn with_suggestion(client: Option<&Client>, failure: Failure) -> Failure {
     let missing = failure.message.strip_prefix("there is no ").filter(|_| failure.exit == Exit::NotFound);
     let Some((kind, typed)) = missing.and_then(|rest| rest.split_once(' ')) else { return failure };
-    match similar(typed, &of(host, kind).await) {
+    match similar(typed, &of(async { client.cloned() }, kind).await) {
         Some(name) => Failure { message: format!("{}: did you mean {name}?", failure.message), ..failure },
         None => failure,
     }

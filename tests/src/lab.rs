@@ -185,9 +185,20 @@ impl Lab {
         rows: u16,
         columns: u16,
     ) -> anyhow::Result<Terminal> {
+        self.exec_at_terminal(host, [self.shoal.clone().into_os_string()].into_iter().chain(own(args)), rows, columns)
+    }
+
+    /// Like [`Lab::exec`], but on a terminal of this size.
+    pub fn exec_at_terminal(
+        &self,
+        host: &str,
+        command: impl IntoIterator<Item = impl AsRef<OsStr>>,
+        rows: u16,
+        columns: u16,
+    ) -> anyhow::Result<Terminal> {
         let shoal = self.shoal.clone().into_os_string();
         let exec = ["lab", "--name", &self.name, "exec", host, "--"].map(OsString::from);
-        let words: Vec<_> = [shoal.clone()].into_iter().chain(exec).chain([shoal]).chain(own(args)).collect();
+        let words: Vec<_> = [shoal].into_iter().chain(exec).chain(own(command)).collect();
         Terminal::run(&words, rows, columns)
     }
 

@@ -11,8 +11,8 @@ const GROUPS: [(&str, &str); 6] = [
         "run create ps inspect logs exec attach start stop restart kill pause unpause rm wait cp port stats top rename pod container",
     ),
     ("Image", "images pull load import save tag rmi image login logout registry"),
-    ("Host", "daemon system version"),
-    ("Other", "lab completion"),
+    ("Host", "daemon system version dial-stdio"),
+    ("Other", "context lab completion"),
 ];
 
 const START: &str = "\
@@ -104,6 +104,7 @@ mod tests {
         let shoal = crate::args::Cli::command();
         let mut all: Vec<&str> = shoal.get_subcommands().map(Command::get_name).collect();
         let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.split(' ')).collect();
+        grouped.retain(|name| cfg!(feature = "host") || !["daemon", "dial-stdio", "lab"].contains(name));
         all.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(grouped, all);

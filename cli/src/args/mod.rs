@@ -5,40 +5,54 @@
 #[cfg(test)]
 mod fuzz;
 pub(crate) mod help;
+#[cfg(feature = "host")]
 pub(crate) mod lab;
 pub(crate) mod late;
 pub(crate) mod unbuilt;
 
-use clap::{Parser, Subcommand};
-use shoal_client::DEFAULT_SOCKET;
+use clap::{Args, Parser, Subcommand};
+use shoal_client::endpoint::Endpoint;
+use shoal_common::Name;
 use shoal_flags::args::{
-    Format, cluster, container, events, image, ipam, login, network, node, pod, registry, secret, service, stack,
-    system, volume,
+    Format, cluster, container, context, events, image, ipam, login, network, node, pod, registry, secret, service,
+    stack, system, volume,
 };
-use std::{any::TypeId, path::PathBuf, time::Duration};
+use std::{any::TypeId, time::Duration};
 
 #[derive(Debug, Parser)]
 #[command(name = "shoal", version = shoal_common::VERSION, about = "Containers and networks over many hosts", propagate_version = false)]
 pub(crate) struct Cli {
-    /// The daemon's socket: PATH or unix:///PATH; overrides the environment variable SHOAL_HOST
-    // Not clap's `env`: clap would show the variable as a typed flag in the usage line of every error.
-    #[arg(
-        short = 'H',
-        long = "host",
-        visible_alias = "socket",
-        default_value_os_t = default_socket(),
-        value_parser = socket,
-        global = true
-    )]
-    pub(crate) host: PathBuf,
+    #[command(flatten)]
+    pub(crate) to: Destination,
     #[command(subcommand)]
     pub(crate) command: Command,
+}
+
+// The flags that choose a daemon. They do not use clap's `env`: clap would show the variable as a typed flag in the usage
+// line of every error.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct Destination {
+    /// The daemon: ssh://USER@HOST:PORT, or its socket as PATH or unix:///PATH; overrides the environment variable
+    /// SHOAL_HOST [default: that of the current context, else /run/shoal/shoal.sock]
+    #[arg(short = 'H', long, visible_alias = "socket", value_parser = endpoint, global = true)]
+    pub(crate) host: Option<Endpoint>,
+    /// The context for this command; overrides SHOAL_HOST, SHOAL_CONTEXT and 'shoal context use'
+    // Not global: in `run IMAGE --context DIR`, it belongs to the container's program.
+    #[arg(id = "context_name", long = "context", value_name = "NAME")]
+    pub(crate) context: Option<Name>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run the daemon of this host
+    #[cfg(feature = "host")]
     Daemon(shoal_daemon::Daemon),
+    /// Connect stdin and stdout to the daemon of this host; commands on other machines run it through ssh
+    #[cfg(feature = "host")]
+    DialStdio,
+    /// Manage contexts: the clusters that commands on this machine can reach
+    #[command(subcommand)]
+    Context(context::Context),
     /// Create a cluster with this host as its first manager
     Init(cluster::Init),
     /// Join this host to a cluster
@@ -165,6 +179,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     System(system::System),
     /// Run a test cluster of several hosts on this machine
+    #[cfg(feature = "host")]
     Lab(lab::Lab),
     /// Print the script with which a shell completes commands, flags and names
     Completion {
@@ -184,23 +199,13 @@ pub(crate) fn with_negatives(command: clap::Command) -> clap::Command {
     command.allow_negative_numbers(true).mut_subcommands(with_negatives)
 }
 
-pub(crate) fn default_socket() -> PathBuf {
-    std::env::var_os("SHOAL_HOST").map_or_else(|| DEFAULT_SOCKET.into(), PathBuf::from)
-}
-
-fn socket(s: &str) -> Result<PathBuf, String> {
-    match s.split_once("://") {
-        Some(("unix", path)) if path.starts_with('/') => Ok(path.into()),
-        Some(("unix", _)) => Err("expected an absolute path after unix://: unix:///run/shoal/shoal.sock".to_owned()),
-        Some((scheme, _)) => Err(format!("{scheme}:// is not supported yet: give the path of a local socket")),
-        None if s.is_empty() => Err("expected the path of the daemon's socket".to_owned()),
-        // Docker's `service create --host NAME:IP`. Taken as a socket, it would fail with "no such file".
-        None if s.contains(':') && !s.contains('/') => {
-            Err("expected the path of the daemon's socket. For NAME:IP as in Docker's 'service create', use --add-host"
-                .to_owned())
-        }
-        None => Ok(s.into()),
+pub(crate) fn endpoint(text: &str) -> Result<Endpoint, String> {
+    // Docker's `service create --host NAME:IP`. Taken as a socket, it would fail with "no such file".
+    if text.contains(':') && !text.contains('/') {
+        let expected = "expected ssh://HOST or the path of the daemon's socket";
+        return Err(format!("{expected}. For NAME:IP as in Docker's 'service create', use --add-host"));
     }
+    text.parse()
 }
 
 #[cfg(test)]
@@ -218,6 +223,14 @@ mod tests {
         for given in ["/run/a:b.sock", "unix:///run/s.sock", "s.sock"] {
             assert!(Cli::try_parse_from(["shoal", "--host", given, "info"]).is_ok(), "{given}");
         }
+    }
+
+    #[test]
+    fn a_context_after_the_image_belongs_to_the_program() {
+        let cli = Cli::try_parse_from("shoal --context prod run builder --context src".split(' ')).unwrap();
+        let Command::Run(run) = cli.command else { panic!("{cli:?}") };
+        assert_eq!(cli.to.context, Some("prod".parse().unwrap()));
+        assert_eq!(run.create.command, ["--context", "src"]);
     }
 
     #[test]

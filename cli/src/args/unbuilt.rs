@@ -3,6 +3,10 @@
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
+/// Why a build without the feature `host` lacks a command.
+#[cfg(not(feature = "host"))]
+pub(crate) const ONLY_A_CLIENT: &str = "this build of shoal is only a client: run the command on a host";
+
 const CSI: &str = "volumes of CSI plugins are not supported: use NFS or CIFS with --opt";
 
 /// Docker's flags, with what to use instead.
@@ -30,6 +34,7 @@ const FLAGS: &[(&str, &str)] = &[
     ("--driver-opt", "only the network itself has options: see 'network create --opt'"),
     ("--link-local-ip", "additional link-local addresses are not supported"),
     ("--host", "it is the daemon's socket here: use --add-host"),
+    ("--context", "put it before the command: shoal --context NAME …"),
     ("--no-trunc", "nothing is shortened here"),
     ("--signal", "set the signal with --stop-signal when you create the container, or use 'shoal kill --signal'"),
     ("--size", "use 'shoal system df --verbose'"),
@@ -108,6 +113,7 @@ const FLAGS_OF: &[(&str, &[(&str, &str)])] = &[
     ("run", RUN_FLAGS),
     ("create", RUN_FLAGS),
     ("volume", VOLUME_FLAGS),
+    ("context", &[("--docker", "give the endpoints as arguments: shoal context create NAME ssh://HOST")]),
     ("rm", &[("--link", "remove the container that has the link")]),
     ("secret", &[("--driver", "plugins for secrets are not supported: give the content")]),
 ];
@@ -137,7 +143,10 @@ const VERBS: &[(&str, &str)] = &[
     ("trust", "content trust is not supported: use a digest, as in web@sha256:…"),
     ("history", "image histories are not supported yet"),
     ("compose", "use 'shoal stack deploy -c FILE NAME', which runs the file on all hosts"),
-    ("context", "contexts are not supported yet: see --host"),
+    #[cfg(not(feature = "host"))]
+    ("daemon", ONLY_A_CLIENT),
+    #[cfg(not(feature = "host"))]
+    ("lab", ONLY_A_CLIENT),
     ("ca", "rotating the CA is not supported yet"),
 ];
 
@@ -146,7 +155,7 @@ pub(crate) fn verb(line: impl IntoIterator<Item = String>) -> Option<String> {
     let mut words = line.into_iter().skip(1);
     while let Some(word) = words.next() {
         match word.as_str() {
-            "-H" | "--host" | "--socket" => drop(words.next()),
+            "-H" | "--host" | "--socket" | "--context" => drop(words.next()),
             "container" => {}
             flag if flag.starts_with('-') => {}
             _ => return Some(word),

@@ -1,9 +1,14 @@
 //! `backup` and `restore`.
 
+#[cfg(any(test, not(feature = "host")))]
+mod envelope;
+#[cfg(feature = "host")]
+mod state;
+
 use futures::{StreamExt as _, stream};
 use shoal_client::Client;
+use shoal_common::{LogIndex, Timestamp};
 use shoal_flags::{args::cluster, bounded::read_at_most};
-use shoal_manager::membership::backup::{self, Backup};
 use shoal_proto::pb;
 use std::{
     fs::{self, File},
@@ -14,7 +19,11 @@ use std::{
 use tokio_util::io::ReaderStream;
 
 use super::cluster::invite;
-use crate::{failure::Failure, out};
+use crate::{connection::Connection, failure::Failure, out};
+#[cfg(not(feature = "host"))]
+use envelope as format;
+#[cfg(feature = "host")]
+use state as format;
 
 const PIECE_BYTES: usize = 256 << 10;
 /// It is held in memory, as the state is.
@@ -30,11 +39,11 @@ pub(super) async fn take(client: &Client, a: &cluster::Backup) -> Result<(), Fai
     let written = async {
         fetch(client, |piece| file.write_all(piece)).await?;
         file.sync_all().map_err(cannot)?;
-        parse(path, &read(path)?)
+        summary(path, &read(path)?)
     };
     match written.await {
-        Ok(backup) => {
-            out::line(summary(&backup))?;
+        Ok(summary) => {
+            out::line(summary)?;
             out::line(format!("Keep {} secret: it contains the key of the cluster's CA.", path.display()))
         }
         Err(failure) => {
@@ -62,36 +71,27 @@ fn read(path: &Path) -> Result<Vec<u8>, Failure> {
 /// Only the beginning, if that shows that it is no backup.
 fn whole(mut from: impl io::Read) -> io::Result<Vec<u8>> {
     let mut head = Vec::new();
-    from.by_ref().take(backup::HEAD_BYTES).read_to_end(&mut head)?;
-    match backup::read(&head[..]) {
-        Err(backup::Error::NoBackup) => Ok(head),
-        Ok(_) | Err(_) => read_at_most(head.chain(from), BACKUP_MAX_BYTES),
-    }
+    from.by_ref().take(format::HEAD_BYTES).read_to_end(&mut head)?;
+    if format::begins_a_backup(&head) { read_at_most(head.chain(from), BACKUP_MAX_BYTES) } else { Ok(head) }
 }
 
-fn parse(path: &Path, bytes: &[u8]) -> Result<Backup, Failure> {
-    backup::read(bytes).map_err(|e| Failure::usage(format!("cannot use {}: {e}", path.display())))
+/// Fails unless the bytes are a whole backup.
+fn summary(path: &Path, bytes: &[u8]) -> Result<String, Failure> {
+    format::summary(bytes).map_err(|why| Failure::usage(format!("cannot use {}: {why}", path.display())))
 }
 
-fn summary(backup: &Backup) -> String {
-    let (nodes, networks, services) = backup.counts();
-    let head = &backup.head;
-    format!(
-        "Cluster: {}\nTaken: {}\nIndex: {}\nDigest: sha256:{}\nNodes: {nodes}\nNetworks: {networks}\nServices: {services}",
-        head.cluster,
-        shoal_docker::text::rfc3339(head.taken.0),
-        head.index,
-        head.sha256
-    )
+fn heading(cluster: &str, taken: Timestamp, index: LogIndex, sha256: &str) -> String {
+    let taken = shoal_docker::text::rfc3339(taken.0);
+    format!("Cluster: {cluster}\nTaken: {taken}\nIndex: {index}\nDigest: sha256:{sha256}")
 }
 
-pub(super) async fn restore(host: &Path, a: &cluster::Restore) -> Result<(), Failure> {
+pub(super) async fn restore(daemon: &Connection, a: &cluster::Restore) -> Result<(), Failure> {
     let bytes = read(&a.file)?;
-    out::line(summary(&parse(&a.file, &bytes)?))?;
+    out::line(summary(&a.file, &bytes)?)?;
     if a.dry_run {
         return out::line("The file is whole. Nothing was changed.");
     }
-    let client = Client::connect(host).await?;
+    let client = daemon.client_of_one_host().await?;
     let first = pb::RestoreRequest {
         advertise_addr: a.advertise_addr.clone(),
         availability: a.availability.to_string(),
@@ -117,6 +117,6 @@ mod tests {
     #[test]
     fn a_file_without_an_end_is_no_backup() {
         let path = Path::new("/dev/zero");
-        assert!(parse(path, &read(path).unwrap()).unwrap_err().message.contains("it is no backup"));
+        assert!(summary(path, &read(path).unwrap()).unwrap_err().message.contains("it is no backup"));
     }
 }

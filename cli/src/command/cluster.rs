@@ -8,14 +8,12 @@ use shoal_flags::args::{
     cluster::{Init, Join, JoinToken, Leave, UnlockKey, Update},
 };
 use shoal_proto::{convert::enumerated, pb};
-use std::{
-    io::{IsTerminal as _, stdin},
-    path::Path,
-};
+use std::io::{IsTerminal as _, stdin};
 use tonic::Code;
 
 use super::show;
 use crate::{
+    connection::Connection,
     failure::{Exit, Failure},
     out,
 };
@@ -278,13 +276,13 @@ impl std::fmt::Display for Version {
     }
 }
 
-pub(super) async fn version(host: &Path, format: &Format) -> Result<(), Failure> {
+pub(super) async fn version(daemon: &Connection, format: &Format) -> Result<(), Failure> {
     let client = Version {
         version: shoal_common::VERSION.to_owned(),
         build: crate::BUILD.to_owned(),
         feature_level: shoal_common::Level::KNOWN.0,
     };
-    let answer = async { Ok::<_, Failure>(Client::connect(host).await?.local().status(pb::StatusRequest {}).await?) };
+    let answer = async { Ok::<_, Failure>(daemon.client().await?.local().status(pb::StatusRequest {}).await?) };
     let (server, failed) = match answer.await.map(tonic::Response::into_inner) {
         Ok(pb::StatusReply { version, build, level, .. }) => {
             (Some(Version { version, build, feature_level: level }), None)

@@ -1,6 +1,6 @@
 //! `network export`: what another container runtime of this host needs to use one of Shoal's networks.
 
-use shoal_client::DEFAULT_SOCKET;
+use shoal_client::{DEFAULT_SOCKET, endpoint::Endpoint, networks};
 use shoal_flags::args::network::Export;
 use shoal_guest::cni;
 use shoal_proto::pb;
@@ -10,7 +10,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{failure::Failure, out};
+use crate::{
+    connection::{Choice, Connection},
+    failure::Failure,
+    out,
+};
 
 /// Where runtimes look for networks.
 const CNI_NETWORKS: &str = "/etc/cni/net.d";
@@ -23,7 +27,12 @@ const PLUGIN: &str = "shoal";
 /// The same program under this name gives addresses to the links of other CNI plugins.
 const IPAM_PLUGIN: &str = "shoal-ipam";
 
-pub(super) fn run(network: pb::Network, socket: &Path, a: &Export) -> Result<(), Failure> {
+pub(super) async fn run(daemon: &Connection, a: &Export) -> Result<(), Failure> {
+    let Choice::Endpoint(Endpoint::Unix(socket)) = daemon.choice()? else {
+        return Err(Failure::usage("network export is for the runtimes of one host: run it there, without a context"));
+    };
+    let found = networks::list(&daemon.client().await?, std::slice::from_ref(&a.network), "").await?;
+    let network = found.into_iter().next().unwrap_or_default();
     let spec = network.spec.clone().unwrap_or_default();
     refuse_closed(&spec)?;
     let socket = socket.to_str().filter(|socket| *socket != DEFAULT_SOCKET);

@@ -1,6 +1,6 @@
 //! `image …`. Archives are streamed in chunks, from a file or from stdin, and never held in memory as a whole.
 
-use futures::TryStreamExt as _;
+use futures::{TryStreamExt as _, stream};
 use shoal_client::Client;
 use shoal_docker::{
     filters::Filters,
@@ -9,17 +9,14 @@ use shoal_docker::{
 use shoal_flags::args::image::{Image, Import, Load, Ls, Rm};
 use shoal_proto::pb;
 use shoal_rt::clock::now;
-use std::{
-    io,
-    os::fd::AsRawFd as _,
-    path::{Path, PathBuf},
-    pin::Pin,
-};
+use std::{fs::File, io, os::unix::fs::FileExt as _, path::Path, pin::Pin, sync::Arc};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _},
     sync::mpsc,
+    task::spawn_blocking,
 };
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::io::StreamReader;
 
 use super::{
     archive, inspect_each,
@@ -36,6 +33,8 @@ use crate::{
 pub(super) const PIECE_BYTES: usize = 256 << 10;
 /// Chunks that may be read before the daemon takes them.
 pub(super) const PIECES_AHEAD: usize = 8;
+
+type Reader = Pin<Box<dyn AsyncRead + Send>>;
 
 pub(super) async fn run(client: &Client, verb: &Image) -> Result<(), Failure> {
     match verb {
@@ -78,14 +77,19 @@ async fn load(client: &Client, l: &Load) -> Result<(), Failure> {
     // Each host reads the archive at its own pace, and a pipe can be read only once.
     let is_pipe = given == Path::new("-") || given.metadata().is_ok_and(|file| !file.is_file());
     let copy = if targets.len() > 1 && is_pipe { Some(copied(given).await?) } else { None };
-    let from = copy.as_ref().map_or(given, |(_, path)| path);
-    if targets.len() > 1 {
+    if targets.len() > 1 && copy.is_none() {
         // One error, not one for each host.
-        open(from).await?;
+        open(given).await?;
     }
-    let load = async |target: &Target| match target.id {
-        None => send(from, None, |pieces| async move { client.local().load_image(pieces).await }).await,
-        id => send(from, None, |pieces| async move { client.disk(id).load_image(pieces).await }).await,
+    let load = async |target: &Target| {
+        let reader = match &copy {
+            Some(copy) => from_the_start(Arc::clone(copy)),
+            None => open(given).await?,
+        };
+        match target.id {
+            None => send(given, reader, None, |pieces| async move { client.local().load_image(pieces).await }).await,
+            id => send(given, reader, None, |pieces| async move { client.disk(id).load_image(pieces).await }).await,
+        }
     };
     let show = |target: &Target, reply: pb::ListImagesReply| {
         for image in reply.images {
@@ -102,16 +106,29 @@ async fn load(client: &Client, l: &Load) -> Result<(), Failure> {
     on_each(&targets, load, show).await
 }
 
-/// Copies an archive into a temporary file without a name, which goes with this process. Returns a path that opens it.
-async fn copied(from: &Path) -> Result<(tokio::fs::File, PathBuf), Failure> {
+/// Copies an archive into a temporary file without a name, which goes with this process.
+async fn copied(from: &Path) -> Result<Arc<File>, Failure> {
     let cannot = |e: io::Error| {
         let dir = std::env::temp_dir();
         Failure::new(Exit::General, format!("cannot copy the archive to {}: {e}; use --input FILE", dir.display()))
     };
     let mut copy = tokio::fs::File::from_std(tempfile::tempfile().map_err(cannot)?);
     tokio::io::copy(&mut open(from).await?, &mut copy).await.map_err(cannot)?;
-    let path = format!("/proc/self/fd/{}", copy.as_raw_fd()).into();
-    Ok((copy, path))
+    Ok(Arc::new(copy.into_std().await))
+}
+
+/// Reads at a position of its own, so that several readers can share the file.
+fn from_the_start(file: Arc<File>) -> Reader {
+    let pieces = stream::try_unfold((file, 0), |(file, at)| async move {
+        let read = move || {
+            let mut piece = vec![0; PIECE_BYTES];
+            let length = file.read_at(&mut piece, at)?;
+            piece.truncate(length);
+            io::Result::Ok((length > 0).then(|| (io::Cursor::new(piece), (file, at + length as u64))))
+        };
+        spawn_blocking(read).await?
+    });
+    Box::pin(StreamReader::new(pieces))
 }
 
 async fn rm(client: &Client, a: &Rm) -> Result<(), Failure> {
@@ -158,20 +175,22 @@ async fn shared_id(client: &Client, target: &Target, reference: &str) -> Result<
 async fn import(client: &Client, i: &Import) -> Result<(), Failure> {
     let options = pb::ImportOptions { reference: i.reference.clone(), changes: i.change.clone() };
     let mut local = client.local();
-    let reply = send(&i.file, Some(options), |pieces| async move { local.import_image(pieces).await }).await?;
+    let reply =
+        send(&i.file, open(&i.file).await?, Some(options), |pieces| async move { local.import_image(pieces).await })
+            .await?;
     out::line(reply.image.unwrap_or_default().id)
 }
 
-/// Streams a file (`-`: stdin) to an rpc.
+/// Streams an archive to an rpc. `from` names it in errors.
 async fn send<R, F>(
     from: &Path,
+    reader: Reader,
     import: Option<pb::ImportOptions>,
     call: impl FnOnce(ReceiverStream<pb::ImageChunk>) -> F,
 ) -> Result<R, Failure>
 where
     F: Future<Output = Result<tonic::Response<R>, tonic::Status>>,
 {
-    let reader = open(from).await?;
     let (tx, rx) = mpsc::channel(PIECES_AHEAD);
     let call = call(ReceiverStream::new(rx));
     tokio::pin!(call);
@@ -186,7 +205,7 @@ where
     }
 }
 
-pub(super) async fn open(from: &Path) -> Result<Pin<Box<dyn AsyncRead + Send>>, Failure> {
+pub(super) async fn open(from: &Path) -> Result<Reader, Failure> {
     if from == Path::new("-") {
         return Ok(Box::pin(tokio::io::stdin()));
     }
@@ -200,7 +219,7 @@ pub(super) fn unreadable(from: &Path, e: &io::Error) -> Failure {
 type Broken = (mpsc::Sender<pb::ImageChunk>, io::Error);
 
 async fn feed(
-    mut reader: Pin<Box<dyn AsyncRead + Send>>,
+    mut reader: Reader,
     mut import: Option<pb::ImportOptions>,
     tx: mpsc::Sender<pb::ImageChunk>,
 ) -> Result<(), Broken> {

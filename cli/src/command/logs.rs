@@ -7,15 +7,15 @@ use shoal_docker::{task::row, text::rfc3339};
 use shoal_flags::args::service::{Lines, Logs};
 use shoal_proto::pb;
 use shoal_rt::clock::now;
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
 use super::log_output::{Line, LogOutput};
-use crate::{failure::Failure, out};
+use crate::{connection::Connection, failure::Failure, out};
 
 /// After this time without a line, print which tasks have not started.
 const SILENCE: Duration = Duration::from_secs(1);
 
-pub(super) async fn run(host: &Path, a: &Logs) -> Result<(), Failure> {
+pub(super) async fn run(daemon: &Connection, a: &Logs) -> Result<(), Failure> {
     let since_ms = a.lines.since.map_or(0, |since| since.epoch_ms(now()));
     let request = pb::ServiceLogsRequest {
         service: a.service.clone(),
@@ -24,7 +24,7 @@ pub(super) async fn run(host: &Path, a: &Logs) -> Result<(), Failure> {
         since_ms,
         sidecar: a.sidecar.clone(),
     };
-    let client = Client::connect(host).await?;
+    let client = daemon.client().await?;
     let mut stream = client.control().service_logs(request).await?.into_inner();
     // Grows with the longest name seen, so that the `|` of most lines are aligned.
     let mut width = 0;

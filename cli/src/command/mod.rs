@@ -5,8 +5,10 @@ mod backup;
 mod clear_ports;
 mod cluster;
 mod container;
+mod context;
 mod df;
 mod events;
+#[cfg(feature = "host")]
 mod export;
 mod file;
 mod image;
@@ -38,11 +40,7 @@ use shoal_flags::args::{
     system::System,
 };
 
-use crate::{
-    args::{Cli, Command},
-    failure::Failure,
-    out,
-};
+use crate::{args::Command, connection::Connection, failure::Failure, out};
 use futures::{StreamExt as _, stream};
 use serde::Serialize;
 use shoal_common::file::FileKind;
@@ -54,22 +52,19 @@ use std::{
 /// How many containers one command changes at the same time. More would only wait for each other on the host.
 const AT_ONCE: usize = 16;
 
-pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Failure> {
-    // Works without a daemon.
-    if let Command::Version(format) = &cli.command {
-        return cluster::version(&cli.host, format).await.map(|()| ExitCode::SUCCESS);
-    }
-    let host = cli.host.as_path();
-    let client = || Client::connect(host);
-    match cli.command {
-        Command::Init(a) | Command::Swarm(Swarm::Init(a)) => cluster::init(&client().await?, &a).await,
-        Command::Join(a) | Command::Swarm(Swarm::Join(a)) => cluster::join(&client().await?, &a).await,
+pub(crate) async fn run(daemon: &Connection, command: Command) -> Result<ExitCode, Failure> {
+    let (client, one_host) = (|| daemon.client(), || daemon.client_of_one_host());
+    match command {
+        Command::Version(format) => cluster::version(daemon, &format).await,
+        Command::Context(verb) => context::run(daemon, &verb).await,
+        Command::Init(a) | Command::Swarm(Swarm::Init(a)) => cluster::init(&one_host().await?, &a).await,
+        Command::Join(a) | Command::Swarm(Swarm::Join(a)) => cluster::join(&one_host().await?, &a).await,
         Command::JoinToken(a) | Command::Swarm(Swarm::JoinToken(a)) => cluster::join_token(&client().await?, &a).await,
-        Command::Leave(a) | Command::Swarm(Swarm::Leave(a)) => cluster::leave(&client().await?, &a).await,
-        Command::Unlock | Command::Swarm(Swarm::Unlock) => cluster::unlock(&client().await?).await,
+        Command::Leave(a) | Command::Swarm(Swarm::Leave(a)) => cluster::leave(&one_host().await?, &a).await,
+        Command::Unlock | Command::Swarm(Swarm::Unlock) => cluster::unlock(&one_host().await?).await,
         Command::UnlockKey(a) | Command::Swarm(Swarm::UnlockKey(a)) => cluster::unlock_key(&client().await?, &a).await,
         Command::Backup(a) => backup::take(&client().await?, &a).await,
-        Command::Restore(a) => backup::restore(host, &a).await,
+        Command::Restore(a) => backup::restore(daemon, &a).await,
         Command::Cluster(Cluster::Update(a)) | Command::Swarm(Swarm::Update(a)) => {
             cluster::update(&client().await?, &a).await
         }
@@ -77,12 +72,15 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Failure> {
         Command::Ipam(verb) => ipam::run(&client().await?, &verb).await,
         Command::Info(f) | Command::System(System::Info(f)) => cluster::info(&client().await?, &f).await,
         // `main` has handled these before it started the async runtime.
-        Command::Version(_) | Command::Lab(_) | Command::Daemon(_) | Command::Config(Config::Check { .. }) => Ok(()),
+        #[cfg(feature = "host")]
+        Command::Lab(_) | Command::Daemon(_) | Command::DialStdio | Command::Config(Config::Check { .. }) => Ok(()),
+        #[cfg(not(feature = "host"))]
+        Command::Config(Config::Check { .. }) => Err(Failure::usage(crate::args::unbuilt::ONLY_A_CLIENT)),
         Command::Secret(verb) => file::run(&client().await?, FileKind::Secret, &verb).await,
         Command::Config(Config::File(verb)) => file::run(&client().await?, FileKind::Config, &verb).await,
-        Command::Node(a) => node::run(host, &a).await,
-        Command::Network(a) => network::run(host, &a).await,
-        Command::Service(a) => service::run(host, &a).await,
+        Command::Node(a) => node::run(daemon, &a).await,
+        Command::Network(a) => network::run(daemon, &a).await,
+        Command::Service(a) => service::run(daemon, &a).await,
         Command::Pod(verb) => pod::run(&client().await?, &verb).await,
         Command::Events(a) | Command::System(System::Events(a)) => events::run(&client().await?, &a).await,
         Command::Volume(a) => volume::run(&client().await?, &a).await,
@@ -100,28 +98,28 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Failure> {
         Command::Login(a) => login::login(&client().await?, &a).await,
         Command::Logout(a) => login::logout(&client().await?, &a).await,
         Command::Registry(verb) => registry::run(&client().await?, &verb).await,
-        Command::Stack(verb) => return stack::run(host, &verb).await,
-        Command::Inspect(a) => container::inspect_any(host, &a).await,
-        Command::Container(a) => return container::run(host, &a).await,
-        Command::Run(a) => return container::run(host, &Container::Run(a)).await,
-        Command::Create(a) => return container::run(host, &Container::Create(a)).await,
-        Command::Ps(a) => return container::run(host, &Container::Ls(a)).await,
-        Command::Start(a) => return container::run(host, &Container::Start(a)).await,
-        Command::Stop(a) => return container::run(host, &Container::Stop(a)).await,
-        Command::Restart(a) => return container::run(host, &Container::Restart(a)).await,
-        Command::Kill(a) => return container::run(host, &Container::Kill(a)).await,
-        Command::Rm(a) => return container::run(host, &Container::Rm(a)).await,
-        Command::Exec(a) => return container::run(host, &Container::Exec(a)).await,
-        Command::Attach(a) => return container::run(host, &Container::Attach(a)).await,
-        Command::Logs(a) => return container::run(host, &Container::Logs(a)).await,
-        Command::Wait(a) => return container::run(host, &Container::Wait(a)).await,
-        Command::Port(a) => return container::run(host, &Container::Port(a)).await,
-        Command::Stats(a) => return container::run(host, &Container::Stats(a)).await,
-        Command::Top(a) => return container::run(host, &Container::Top(a)).await,
-        Command::Pause(a) => return container::run(host, &Container::Pause(a)).await,
-        Command::Unpause(a) => return container::run(host, &Container::Unpause(a)).await,
-        Command::Cp(a) => return container::run(host, &Container::Cp(a)).await,
-        Command::Rename(a) => return container::run(host, &Container::Rename(a)).await,
+        Command::Stack(verb) => return stack::run(daemon, &verb).await,
+        Command::Inspect(a) => container::inspect_any(daemon, &a).await,
+        Command::Container(a) => return container::run(daemon, &a).await,
+        Command::Run(a) => return container::run(daemon, &Container::Run(a)).await,
+        Command::Create(a) => return container::run(daemon, &Container::Create(a)).await,
+        Command::Ps(a) => return container::run(daemon, &Container::Ls(a)).await,
+        Command::Start(a) => return container::run(daemon, &Container::Start(a)).await,
+        Command::Stop(a) => return container::run(daemon, &Container::Stop(a)).await,
+        Command::Restart(a) => return container::run(daemon, &Container::Restart(a)).await,
+        Command::Kill(a) => return container::run(daemon, &Container::Kill(a)).await,
+        Command::Rm(a) => return container::run(daemon, &Container::Rm(a)).await,
+        Command::Exec(a) => return container::run(daemon, &Container::Exec(a)).await,
+        Command::Attach(a) => return container::run(daemon, &Container::Attach(a)).await,
+        Command::Logs(a) => return container::run(daemon, &Container::Logs(a)).await,
+        Command::Wait(a) => return container::run(daemon, &Container::Wait(a)).await,
+        Command::Port(a) => return container::run(daemon, &Container::Port(a)).await,
+        Command::Stats(a) => return container::run(daemon, &Container::Stats(a)).await,
+        Command::Top(a) => return container::run(daemon, &Container::Top(a)).await,
+        Command::Pause(a) => return container::run(daemon, &Container::Pause(a)).await,
+        Command::Unpause(a) => return container::run(daemon, &Container::Unpause(a)).await,
+        Command::Cp(a) => return container::run(daemon, &Container::Cp(a)).await,
+        Command::Rename(a) => return container::run(daemon, &Container::Rename(a)).await,
     }
     .map(|()| ExitCode::SUCCESS)
 }

@@ -17,14 +17,14 @@ use shoal_flags::{
     units::KeyValue,
 };
 use shoal_proto::pb;
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
-use super::{confirmed, each, export, inspect_each, show, told};
-use crate::{failure::Failure, out, table::value};
+use super::{confirmed, each, inspect_each, show, told};
+use crate::{connection::Connection, failure::Failure, out, table::value};
 
 /// After this time, `network rm` says what it is waiting for.
 const SILENT: Duration = Duration::from_secs(1);
-pub(super) async fn run(host: &Path, verb: &Network) -> Result<(), Failure> {
+pub(super) async fn run(daemon: &Connection, verb: &Network) -> Result<(), Failure> {
     // Check the arguments first, so that a mistake is reported even if no daemon answers.
     let created = match verb {
         Network::Create(c) => Some(shoal_flags::network::spec(c)?),
@@ -34,17 +34,17 @@ pub(super) async fn run(host: &Path, verb: &Network) -> Result<(), Failure> {
         Network::Connect(c) => Some(shoal_flags::networking::connected(c)?),
         _ => None,
     };
-    let client = &Client::connect(host).await?;
+    let client = &daemon.client().await?;
     match verb {
         Network::Create(_) => {
             let request = pb::CreateNetworkRequest { spec: created, request_id: request_id() };
             let id = client.hosts().create_host_network(request).await?.into_inner().id;
             out::line(format!("net-{id}"))
         }
-        Network::Export(e) => {
-            let found = list(client, std::slice::from_ref(&e.network), "").await?;
-            export::run(found.into_iter().next().unwrap_or_default(), host, e)
-        }
+        #[cfg(feature = "host")]
+        Network::Export(e) => super::export::run(daemon, e).await,
+        #[cfg(not(feature = "host"))]
+        Network::Export(_) => Err(Failure::usage(crate::args::unbuilt::ONLY_A_CLIENT)),
         Network::Ls(a) => ls(client, a).await,
         Network::Inspect(i) => {
             inspect_each(

@@ -11,10 +11,7 @@ use shoal_flags::args::{
     node::{Node, Update},
 };
 use shoal_proto::pb;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::Path,
-};
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::sleep;
 
 use super::{
@@ -22,10 +19,10 @@ use super::{
     each, inspect_each, show, tasks,
     volume::{claims, moving},
 };
-use crate::{failure::Failure, out};
+use crate::{connection::Connection, failure::Failure, out};
 
-pub(super) async fn run(host: &Path, verb: &Node) -> Result<(), Failure> {
-    let client = &Client::connect(host).await?;
+pub(super) async fn run(daemon: &Connection, verb: &Node) -> Result<(), Failure> {
+    let client = &daemon.client().await?;
     match verb {
         Node::Ls(rows) => ls(client, rows).await,
         Node::Inspect(i) => {

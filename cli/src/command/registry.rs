@@ -1,9 +1,8 @@
 //! `registry …`. The managers keep the settings, and give them to hosts that pull an image.
 
 use shoal_client::{Client, request_id};
-use shoal_common::{chain, registry::RegistrySettings};
+use shoal_common::registry::RegistrySettings;
 use shoal_flags::args::registry::{Registry, Set};
-use shoal_image::check_settings;
 use shoal_proto::pb;
 use std::{fs::File, io::Read as _, path::Path};
 
@@ -65,9 +64,11 @@ fn settings(a: &Set) -> Result<pb::RegistrySettings, Failure> {
     }
     let [ca, cert, key] = [&a.ca, &a.cert, &a.key].map(|file| file.as_deref().map_or(Ok(String::new()), pem));
     let settings = pb::RegistrySettings { http: a.http, ca: ca?, cert: cert?, key: key?, mirrors: a.mirror.clone() };
+    #[cfg_attr(not(feature = "host"), expect(unused_variables, reason = "only a host's code parses certificates"))]
     let checked =
         RegistrySettings::try_from(settings.clone()).map_err(|invalid| Failure::usage(invalid.to_string()))?;
-    check_settings(&checked).map_err(|error| Failure::usage(chain(&error)))?;
+    #[cfg(feature = "host")]
+    shoal_image::check_settings(&checked).map_err(|error| Failure::usage(shoal_common::chain(&error)))?;
     Ok(settings)
 }
 

@@ -16,17 +16,17 @@ use shoal_flags::{
     service::Spec,
 };
 use shoal_proto::pb;
-use std::{cell::Cell, collections::BTreeSet, path::Path};
+use std::{cell::Cell, collections::BTreeSet};
 
 use super::{clear_ports, each, inspect_each, logs, pinned, show, tasks};
-use crate::{failure::Failure, out, progress::follow::follow};
+use crate::{connection::Connection, failure::Failure, out, progress::follow::follow};
 
-pub(super) async fn run(host: &Path, verb: &Service) -> Result<(), Failure> {
+pub(super) async fn run(daemon: &Connection, verb: &Service) -> Result<(), Failure> {
     match verb {
-        Service::Create(c) => create(host, c).await,
-        Service::Ls(rows) => ls(&Client::connect(host).await?, &[], rows).await,
+        Service::Create(c) => create(daemon, c).await,
+        Service::Ls(rows) => ls(&daemon.client().await?, &[], rows).await,
         Service::Ps(ps) => {
-            let client = Client::connect(host).await?;
+            let client = daemon.client().await?;
             let mut all = Vec::new();
             for service in &ps.services {
                 let request = pb::ListTasksRequest { service: service.clone(), ..Default::default() };
@@ -40,19 +40,19 @@ pub(super) async fn run(host: &Path, verb: &Service) -> Result<(), Failure> {
             Ok(())
         }
         Service::Inspect(i) => {
-            let client = &Client::connect(host).await?;
+            let client = &daemon.client().await?;
             inspect_each(i.format.form(), &i.services, |service| async move {
                 Ok(list(client, &[service]).await?.iter().map(inspected).collect())
             })
             .await
         }
-        Service::Scale(s) => scale(&Client::connect(host).await?, s).await,
-        Service::Update(u) => update(&Client::connect(host).await?, u).await,
-        Service::Rollback(r) => roll_back(&Client::connect(host).await?, &r.service, r.to, &r.wait).await,
-        Service::Rebalance(r) => rebalance(&Client::connect(host).await?, r).await,
-        Service::Logs(l) => logs::run(host, l).await,
+        Service::Scale(s) => scale(&daemon.client().await?, s).await,
+        Service::Update(u) => update(&daemon.client().await?, u).await,
+        Service::Rollback(r) => roll_back(&daemon.client().await?, &r.service, r.to, &r.wait).await,
+        Service::Rebalance(r) => rebalance(&daemon.client().await?, r).await,
+        Service::Logs(l) => logs::run(daemon, l).await,
         Service::Rm(rm) => {
-            let client = &Client::connect(host).await?;
+            let client = &daemon.client().await?;
             each(&rm.services, |service| async move {
                 client
                     .control()
@@ -65,11 +65,11 @@ pub(super) async fn run(host: &Path, verb: &Service) -> Result<(), Failure> {
     }
 }
 
-async fn create(host: &Path, c: &Create) -> Result<(), Failure> {
+async fn create(daemon: &Connection, c: &Create) -> Result<(), Failure> {
     let spec = shoal_flags::service::create(c, rand::random())?;
     warn_of_hostname(c.settings.hostname.as_deref());
     shoal_flags::service::longer_watch(&spec).into_iter().for_each(out::note);
-    let (client, mut spec) = (&Client::connect(host).await?, pb::ServiceSpec::from(spec));
+    let (client, mut spec) = (&daemon.client().await?, pb::ServiceSpec::from(spec));
     let name = spec.name.clone();
     if let Some(container) = spec.container.as_ref().filter(|_| !c.settings.no_resolve_image) {
         pinned(client, &container.image).await.map_err(or_without_digest)?.put_into(&mut spec);

@@ -17,12 +17,13 @@ use shoal_flags::args::{
 use shoal_proto::pb;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::ExitCode,
 };
 
 use super::{pinned, service, show, tasks};
 use crate::{
+    connection::Connection,
     failure::{Exit, Failure},
     out,
     progress::follow::{follow, follow_kept},
@@ -33,14 +34,14 @@ use files::StackFiles;
 /// The exit status of a dry run that found changes.
 const CHANGES: u8 = 2;
 
-pub(super) async fn run(host: &Path, verb: &Stack) -> Result<ExitCode, Failure> {
+pub(super) async fn run(daemon: &Connection, verb: &Stack) -> Result<ExitCode, Failure> {
     // These need no daemon.
     if let Stack::Config(a) = verb {
         let files = StackFiles::read(&a.files)?;
         let text = if a.skip_interpolation { files.merged()? } else { files.checked()? };
         return out::line(text.trim_end()).map(|()| ExitCode::SUCCESS);
     }
-    let client = &Client::connect(host).await?;
+    let client = &daemon.client().await?;
     match verb {
         Stack::Config(_) => Ok(()),
         Stack::Deploy(a) => return deploy(client, a).await,
@@ -77,7 +78,7 @@ pub(super) async fn run(host: &Path, verb: &Stack) -> Result<ExitCode, Failure> 
             let names = services(client, &a.stack).await?;
             let logs = names.into_iter().map(|service| Logs { lines: a.how.clone(), sidecar: String::new(), service });
             let logs: Vec<Logs> = logs.collect();
-            futures::future::try_join_all(logs.iter().map(|logs| super::logs::run(host, logs))).await.map(drop)
+            futures::future::try_join_all(logs.iter().map(|logs| super::logs::run(daemon, logs))).await.map(drop)
         }
         Stack::Rm(a) => {
             let mut removed = BTreeSet::new();
@@ -118,7 +119,11 @@ async fn dry_run(client: &Client, a: &Wanted) -> Result<ExitCode, Failure> {
 }
 
 async fn wanted(client: &Client, a: &Wanted) -> Result<pb::DeployStackRequest, Failure> {
-    let request = StackFiles::read(&a.files)?.request(&a.stack)?;
+    let files = StackFiles::read(&a.files)?;
+    let request = files.request(&a.stack)?;
+    if client.is_remote() {
+        out::warnings(&files.local_binds(&request));
+    }
     let mut request = pb::DeployStackRequest { prune: a.prune, ..request };
     if a.resolve_image != "never" {
         pin(client, &mut request, a.resolve_image == "changed").await?;

@@ -2,7 +2,9 @@
 //! returned. The commands use it, and so do Docker's API and the plugins of other runtimes.
 
 pub mod containers;
+pub mod context;
 pub mod convergence;
+pub mod endpoint;
 pub mod events;
 pub mod images;
 pub mod networks;
@@ -39,12 +41,13 @@ pub const DEFAULT_SOCKET: &str = "/run/shoal/shoal.sock";
 #[derive(Debug, Clone)]
 pub struct Client {
     channel: Channel,
+    is_remote: bool,
 }
 
 /// Why there is no connection. A call that fails returns a [`Status`].
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("this user may not open {0}: run the command as root")]
+    #[error("this user may not open {0}: run the command as root, or as a member of the daemon's socket-group")]
     Forbidden(PathBuf),
     #[error("no shoal daemon answers at {0}: start one with 'shoal daemon' (or set SHOAL_HOST)")]
     NoDaemon(PathBuf),
@@ -54,18 +57,22 @@ pub enum Error {
     OtherProgram(PathBuf, transport::Error),
 }
 
+impl Error {
+    /// For a socket that could not be connected.
+    pub fn of_socket(socket: &Path, error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::PermissionDenied => Self::Forbidden(socket.to_owned()),
+            io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => Self::NoDaemon(socket.to_owned()),
+            _ => Self::Socket(socket.to_owned(), error),
+        }
+    }
+}
+
 impl Client {
     pub async fn connect(socket: &Path) -> Result<Self, Error> {
         let path = socket.to_owned();
         // Connect to the socket here first: tonic would hide the cause if the socket refuses.
-        let mut first = match UnixStream::connect(socket).await {
-            Ok(stream) => Some(stream),
-            Err(e) if e.kind() == io::ErrorKind::PermissionDenied => return Err(Error::Forbidden(path)),
-            Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => {
-                return Err(Error::NoDaemon(path));
-            }
-            Err(e) => return Err(Error::Socket(path, e)),
-        };
+        let mut first = Some(UnixStream::connect(socket).await.map_err(|e| Error::of_socket(socket, e))?);
         let dial = move || {
             let (first, path) = (first.take(), path.clone());
             async move {
@@ -85,7 +92,17 @@ impl Client {
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let connector = tower::service_fn(move |_: Uri| dial().map_ok(TokioIo::new));
-        Ok(Self { channel: Endpoint::from_static("http://shoal.local").connect_with_connector(connector).await? })
+        let channel = Endpoint::from_static("http://shoal.local").connect_with_connector(connector).await?;
+        Ok(Self { channel, is_remote: false })
+    }
+
+    fn remote(self) -> Self {
+        Self { is_remote: true, ..self }
+    }
+
+    /// True if the daemon runs on another machine, which has other files and maybe another architecture.
+    pub fn is_remote(&self) -> bool {
+        self.is_remote
     }
 
     pub fn control(&self) -> ControlClient<Channel> {

@@ -14,6 +14,8 @@ use std::{
     path::PathBuf,
 };
 
+use super::group::Group;
+
 #[derive(Debug, Clone, Default, Args)]
 pub struct Daemon {
     /// TOML file with the settings below, under the same names [default: /etc/shoal/daemon.toml, if it exists]
@@ -35,6 +37,10 @@ pub(crate) struct Settings {
     /// The local socket. On the command line it is --socket or the environment variable SHOAL_HOST.
     #[arg(skip)]
     pub(crate) socket: Option<PathBuf>,
+    /// Group, by name or number, whose members may open the local socket and that of --docker-api. They are then root on
+    /// every host [default: none]
+    #[arg(long, value_name = "GROUP")]
+    pub(crate) socket_group: Option<Group>,
     /// Directory for cluster state, images and containers [default: /var/lib/shoal]
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,

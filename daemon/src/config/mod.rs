@@ -2,6 +2,7 @@
 
 mod file;
 pub(crate) mod flags;
+pub(crate) mod group;
 
 use anyhow::{Context, bail};
 use shoal_agent::Marks;
@@ -15,7 +16,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{Daemon, config::flags::Settings};
+use crate::{
+    Daemon,
+    config::{flags::Settings, group::Group},
+};
 
 pub const DEFAULT_PORT: u16 = 2377;
 pub(crate) const DEFAULT_DATA_PATH_PORT: u16 = 4789;
@@ -23,6 +27,8 @@ pub(crate) const DEFAULT_DATA_PATH_PORT: u16 = 4789;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Config {
     pub(crate) socket: PathBuf,
+    /// Who may open `socket` and `docker_api`, besides root.
+    pub(crate) socket_group: Option<Group>,
     pub(crate) data_dir: PathBuf,
     pub(crate) run_dir: PathBuf,
     pub(crate) listen_addr: SocketAddr,
@@ -42,6 +48,16 @@ pub(crate) struct Config {
     pub(crate) unlock_command: Option<String>,
     /// `None` with `--bridge none`.
     pub(crate) default_bridge: Option<DefaultBridge>,
+}
+
+impl Daemon {
+    /// The socket at which a daemon with these flags serves Docker's API.
+    pub fn docker_api(&self) -> anyhow::Result<PathBuf> {
+        Config::read(self, Path::new(DEFAULT_SOCKET))?.docker_api.with_context(|| {
+            let file = self.config.as_deref().unwrap_or(Path::new(DEFAULT_CONFIG));
+            format!("Shoal does not serve Docker's API on this host: set docker-api in {}", file.display())
+        })
+    }
 }
 
 impl Config {
@@ -78,6 +94,7 @@ impl Config {
         let socket = if socket == Path::new(DEFAULT_SOCKET) { file.socket } else { Some(socket.to_owned()) };
         let config = Self {
             socket: socket.unwrap_or_else(|| DEFAULT_SOCKET.into()),
+            socket_group: flags.socket_group.clone().or(file.socket_group),
             data_dir: flags.data_dir.clone().or(file.data_dir).unwrap_or_else(|| "/var/lib/shoal".into()),
             run_dir: flags.run_dir.clone().or(file.run_dir).unwrap_or_else(|| "/run/shoal".into()),
             listen_addr: flags
@@ -128,7 +145,8 @@ impl Config {
             let refused = UdpSocket::bind((ip, 0)).err()?;
             Some(format!("{name}: this host cannot use {ip}: {refused}"))
         });
-        misfits.collect()
+        let group = self.socket_group.as_ref().and_then(|group| group.id().err());
+        misfits.chain(group.map(|missing| format!("socket-group: {missing}"))).collect()
     }
 
     pub(crate) fn identity(&self) -> PathBuf {
@@ -289,6 +307,7 @@ mod tests {
         let set = uncommented.collect::<Vec<_>>().join("\n");
         let Settings {
             socket,
+            socket_group,
             data_dir,
             run_dir,
             listen_addr,
@@ -321,7 +340,7 @@ mod tests {
                 && fixed_cidr_v6.is_some()
                 && dns_listen.is_some()
         );
-        assert!(image_gc_high.is_some() && image_gc_low.is_some());
+        assert!(socket_group.is_some() && image_gc_high.is_some() && image_gc_low.is_some());
         assert!(
             docker_plugin.is_some() && docker_api.is_some() && docker_api_write.is_some() && mesos_listen.is_some()
         );

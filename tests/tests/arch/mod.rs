@@ -1,6 +1,7 @@
 //! Which crate may import which: the column "May import" of ARCHITECTURE.md, checked with `cargo metadata`. A new
 //! dependency between crates is a design decision, which is made by changing these tables.
 
+mod client;
 mod docs;
 
 use std::{
@@ -48,7 +49,8 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
         ],
     ),
     ("shoal-docker", &["shoal-common", "shoal-proto"]),
-    ("shoal-client", &["shoal-common", "shoal-proto", "shoal-docker"]),
+    // rt for the files of contexts, and the task that attends to ssh.
+    ("shoal-client", &["shoal-common", "shoal-rt", "shoal-proto", "shoal-docker"]),
     (
         "shoal-daemon",
         &[

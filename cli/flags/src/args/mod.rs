@@ -2,6 +2,7 @@
 
 pub mod cluster;
 pub mod container;
+pub mod context;
 pub mod events;
 mod form;
 pub mod image;

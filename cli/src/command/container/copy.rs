@@ -8,7 +8,7 @@ use shoal_rt::copy::{Unpack, pack};
 use std::{
     future::ready,
     io::{self, BufWriter},
-    path::{Path, PathBuf},
+    path::PathBuf,
 };
 use tokio::{io::AsyncWriteExt as _, task::spawn_blocking};
 use tokio_util::io::{ReaderStream, SyncIoBridge};
@@ -16,16 +16,17 @@ use tokio_util::io::{ReaderStream, SyncIoBridge};
 use super::{CONTAINER, of_type};
 use crate::{
     command::{archive, image::PIECE_BYTES},
+    connection::Connection,
     failure::{Exit, Failure},
 };
 
-pub(super) async fn run(host: &Path, a: &Cp) -> Result<(), Failure> {
+pub(super) async fn run(daemon: &Connection, a: &Cp) -> Result<(), Failure> {
     let ((name, path), is_source) = match (in_container(&a.source), in_container(&a.destination)) {
         (Some(source), None) => (source, true),
         (None, Some(destination)) => (destination, false),
         _ => return Err(Failure::usage("exactly one of SOURCE and DESTINATION has to be CONTAINER:PATH")),
     };
-    let client = Client::connect(host).await?;
+    let client = daemon.client().await?;
     let found = of_type(&client, name, &a.on.node, CONTAINER).await?;
     let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
     let done = if is_source { fetch(&client, &found, path, a).await } else { send(&client, &found, path, a).await };

@@ -4,11 +4,12 @@ use serde_json::Value;
 use shoal_client::{Client, containers::details};
 use shoal_flags::args::container::Inspect;
 use shoal_proto::pb;
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::{
     command::{inspect_each, network::inspected},
+    connection::Connection,
     failure::{Exit, Failure},
     table::value,
 };
@@ -16,8 +17,8 @@ use crate::{
 /// A manager without a quorum still shows its own containers.
 const TASK_PATIENCE: Duration = Duration::from_secs(2);
 
-pub(in crate::command) async fn run(host: &Path, a: &Inspect) -> Result<(), Failure> {
-    let client = Client::connect(host).await?;
+pub(in crate::command) async fn run(daemon: &Connection, a: &Inspect) -> Result<(), Failure> {
+    let client = daemon.client().await?;
     let client = &client;
     inspect_each(a.format.form(), &a.names, |name| async move { find(client, a, &name).await.map(|found| vec![found]) })
         .await

@@ -16,11 +16,12 @@ use shoal_client::{
 };
 use shoal_flags::args::container::{Container, Inspect, Kill, Named, One, Port, Ps, Rename, Rm, Start, Stats, Stop};
 use shoal_proto::pb;
-use std::{path::Path, process::ExitCode, sync::Once, time::Duration};
+use std::{process::ExitCode, sync::Once, time::Duration};
 use tokio::time::sleep;
 
 use super::each_at_once;
 use crate::{
+    connection::Connection,
     failure::{Exit, Failure},
     out,
 };
@@ -34,16 +35,16 @@ const CONTAINER: &str = "container";
 /// Time between two measurements of `stats`.
 const STATS_EVERY: Duration = Duration::from_secs(1);
 
-pub(super) async fn run(host: &Path, verb: &Container) -> Result<ExitCode, Failure> {
-    let client = || Client::connect(host);
+pub(super) async fn run(daemon: &Connection, verb: &Container) -> Result<ExitCode, Failure> {
+    let client = || daemon.client();
     match verb {
-        Container::Run(a) => return run::run(host, a).await.map_err(Failure::of_run),
-        Container::Create(a) => run::create(host, a).await?,
-        Container::Ls(a) => ps(host, a).await?,
+        Container::Run(a) => return run::run(daemon, a).await.map_err(Failure::of_run),
+        Container::Create(a) => run::create(daemon, a).await?,
+        Container::Ls(a) => ps(daemon, a).await?,
         Container::Inspect(a) => {
             let kind = Some("container".to_owned());
             let a = Inspect { format: a.format.clone(), kind, on: a.on.clone(), names: a.names.clone() };
-            inspect::run(host, &a).await?;
+            inspect::run(daemon, &a).await?;
         }
         Container::Start(a) => return start(&client().await?, a).await,
         Container::Stop(a) => stop(&client().await?, a).await?,
@@ -76,7 +77,7 @@ pub(super) async fn run(host: &Path, verb: &Container) -> Result<ExitCode, Failu
         Container::Top(a) => top(&client().await?, a).await?,
         Container::Pause(a) => pause(&client().await?, a, true).await?,
         Container::Unpause(a) => pause(&client().await?, a, false).await?,
-        Container::Cp(a) => copy::run(host, a).await?,
+        Container::Cp(a) => copy::run(daemon, a).await?,
         Container::Prune(a) => super::prune::containers(&client().await?, a).await?,
         Container::Rename(a) => rename(&client().await?, a).await?,
     }
@@ -376,6 +377,6 @@ async fn stats(client: &Client, a: &Stats) -> Result<(), Failure> {
     }
 }
 
-async fn ps(host: &Path, a: &Ps) -> Result<(), Failure> {
-    list::ps(&Client::connect(host).await?, a).await
+async fn ps(daemon: &Connection, a: &Ps) -> Result<(), Failure> {
+    list::ps(&daemon.client().await?, a).await
 }

@@ -10,7 +10,7 @@ use shoal_flags::{
     },
 };
 use shoal_proto::pb;
-use std::{path::Path, pin::pin, process::ExitCode, time::Duration};
+use std::{pin::pin, process::ExitCode, time::Duration};
 use tokio::time::timeout;
 use tonic::Code;
 
@@ -22,6 +22,7 @@ use super::{
     until,
 };
 use crate::{
+    connection::Connection,
     failure::{Exit, Failure},
     out,
     progress::pull::{Shown, pull},
@@ -32,10 +33,10 @@ const NAMES: usize = 8;
 /// How long `create` waits for the container's host, which may be down.
 const FILES_WITHIN: Duration = Duration::from_secs(5);
 
-pub(super) async fn create(host: &Path, a: &Create) -> Result<(), Failure> {
+pub(super) async fn create(daemon: &Connection, a: &Create) -> Result<(), Failure> {
     // Check the arguments first, so that a mistake is reported even if no daemon answers.
     asked(a, &[], 0)?;
-    let client = Client::connect(host).await?;
+    let client = daemon.client().await?;
     let created = made(&client, a).await?;
     // If this fails, the container still exists. What it lacks may come before its start, which reports it otherwise.
     let request = pb::CreateContainerFilesRequest { container: created.id };
@@ -45,9 +46,9 @@ pub(super) async fn create(host: &Path, a: &Create) -> Result<(), Failure> {
     out::line(format!("task-{}", created.id))
 }
 
-pub(super) async fn run(host: &Path, a: &Run) -> Result<ExitCode, Failure> {
+pub(super) async fn run(daemon: &Connection, a: &Run) -> Result<ExitCode, Failure> {
     asked(&a.create, &[], 0)?;
-    let client = Client::connect(host).await?;
+    let client = daemon.client().await?;
     let foreground = !a.detach;
     let (stdin, tty, detach) = (a.create.interactive, a.create.tty, Keys::parse(&a.detach_keys)?);
     let input = session::Input { stdin, tty, detach, redraw: false };
@@ -128,7 +129,10 @@ async fn made(client: &Client, a: &Create) -> Result<pb::ContainerReply, Failure
         refuse_without_command(a, &image)?;
         let platforms =
             image.platform.parse::<Platform>().ok().zip(Platform::new("linux", std::env::consts::ARCH, "").ok());
-        if let Some((own, host)) = platforms.filter(|(own, host)| a.platform.is_none() && !host.runs(own)) {
+        // The architecture of this program says nothing about that of another machine.
+        if let Some((own, host)) =
+            platforms.filter(|_| !client.is_remote()).filter(|(own, host)| a.platform.is_none() && !host.runs(own))
+        {
             out::note(format!("warning: image {} is built for {own}, and this host is {host}", a.image));
         }
         image.exposed_ports

@@ -67,6 +67,25 @@ impl StackFiles {
         Ok(self.load(stack.as_str(), &|file| self.content(file))?.1)
     }
 
+    /// A warning for each bind mount from the stack's directory or the user's home. `./site` and `~/site` have become
+    /// paths of this machine, which a remote cluster hardly has.
+    pub(super) fn local_binds(&self, request: &pb::DeployStackRequest) -> Vec<String> {
+        let own = [&self.around.directory].into_iter().chain(self.around.environment.get("HOME"));
+        let is_local =
+            |source: &str| own.clone().any(|dir| dir != "/" && !dir.is_empty() && Path::new(source).starts_with(dir));
+        let mut warnings = Vec::new();
+        for service in &request.services {
+            let mounts = service.container.iter().flat_map(|container| &container.mounts);
+            warnings.extend(mounts.filter(|mount| mount.r#type == "bind" && is_local(&mount.source)).map(|mount| {
+                format!(
+                    "{} mounts {} of its host, not of this machine: to send a file, make it a config",
+                    service.name, mount.source
+                )
+            }));
+        }
+        warnings
+    }
+
     fn content(&self, file: &Spanned<Payload>) -> Result<Vec<u8>, Diagnostic> {
         file.read(&file.at, &self.around.environment, &read)
     }

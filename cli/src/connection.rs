@@ -1,0 +1,102 @@
+//! Which daemon a command talks to, and its one connection to it.
+
+use shoal_client::{
+    Client, DEFAULT_SOCKET,
+    context::store::{DEFAULT, Store},
+    endpoint::{Attendance, Endpoint},
+};
+use shoal_common::Name;
+use std::env;
+use tokio::sync::OnceCell;
+
+use crate::{
+    args::{self, Destination},
+    failure::Failure,
+    out,
+};
+
+/// Shows ssh's messages to the user.
+pub(crate) const ATTENDED: Attendance = Attendance::Attended(|line| out::note(line));
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Choice {
+    Endpoint(Endpoint),
+    Context(Name),
+}
+
+impl Choice {
+    /// The flags come first, then SHOAL_HOST, SHOAL_CONTEXT, and the current context. A lab relies on this order: it sets
+    /// SHOAL_HOST for all that runs in it.
+    pub(crate) fn of(flags: &Destination) -> Result<Self, Failure> {
+        let context = match (&flags.host, &flags.context) {
+            (Some(_), Some(_)) => return Err(Failure::usage("give either --host or --context, not both")),
+            (None, Some(name)) => Some(name.clone()),
+            (_, None) => match (flags.endpoint()?, variable("SHOAL_CONTEXT")) {
+                (Some(endpoint), _) => return Ok(Self::Endpoint(endpoint)),
+                (None, Some(name)) => Some(name.parse().map_err(|e| Failure::usage(format!("SHOAL_CONTEXT: {e}")))?),
+                (None, None) => Store::of_user().current()?,
+            },
+        };
+        Ok(context.filter(|name| name.as_str() != DEFAULT).map_or_else(|| Self::Endpoint(local()), Self::Context))
+    }
+}
+
+impl Destination {
+    /// Of `--host`, else of SHOAL_HOST.
+    pub(crate) fn endpoint(&self) -> Result<Option<Endpoint>, Failure> {
+        let parse = |text: String| args::endpoint(&text).map_err(|why| Failure::usage(format!("SHOAL_HOST: {why}")));
+        self.host.clone().map(Ok).or_else(|| variable("SHOAL_HOST").map(parse)).transpose()
+    }
+}
+
+/// The endpoint of the context `default`.
+pub(crate) fn local() -> Endpoint {
+    Endpoint::Unix(DEFAULT_SOCKET.into())
+}
+
+fn variable(name: &str) -> Option<String> {
+    env::var_os(name).filter(|value| !value.is_empty()).map(|value| value.to_string_lossy().into_owned())
+}
+
+/// Nothing is read or dialed before a command needs it, so a broken context stops no command that works without a daemon.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    flags: Destination,
+    attendance: Attendance,
+    client: OnceCell<Client>,
+}
+
+impl Connection {
+    pub(crate) fn new(flags: Destination, attendance: Attendance) -> Self {
+        Self { flags, attendance, client: OnceCell::new() }
+    }
+
+    pub(crate) fn choice(&self) -> Result<Choice, Failure> {
+        Choice::of(&self.flags)
+    }
+
+    pub(crate) async fn client(&self) -> Result<Client, Failure> {
+        let dial = async || match self.choice()? {
+            Choice::Endpoint(endpoint) => Ok::<_, Failure>(endpoint.dial(self.attendance).await?),
+            Choice::Context(name) => Ok(Store::of_user().get(&name)?.dial(self.attendance).await?),
+        };
+        self.client.get_or_try_init(dial).await.cloned()
+    }
+
+    /// For commands that change which cluster a host is in, or need a host that does not answer as a manager. A context
+    /// would give them whichever manager answers first.
+    pub(crate) async fn client_of_one_host(&self) -> Result<Client, Failure> {
+        match self.choice()? {
+            Choice::Endpoint(_) => self.client().await,
+            Choice::Context(name) => Err(Failure::usage(format!(
+                "this command is about one host, and context {name} is a cluster: use -H ssh://HOST, or --context \
+                 {DEFAULT} for this machine"
+            ))),
+        }
+    }
+
+    /// `None` if the command has not connected.
+    pub(crate) fn established(&self) -> Option<&Client> {
+        self.client.get()
+    }
+}
