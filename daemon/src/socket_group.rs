@@ -2,26 +2,29 @@
 
 use std::{
     fs::{self, Permissions},
-    io,
     os::unix::fs::{PermissionsExt as _, chown},
     path::Path,
 };
 
 use crate::config::group::Group;
 
-/// After a failure the socket stays root's alone, and the daemon runs on: a missing group must not take a host down.
 pub(crate) fn admit(group: Option<&Group>, socket: &Path) {
-    if let Some(group) = group
-        && let Err(error) = share(group, socket)
-    {
-        tracing::warn!(%error, %group, socket = %socket.display(), "socket-group: only root can open the socket");
-    }
+    share(group, socket, 0o660);
 }
 
-fn share(group: &Group, socket: &Path) -> io::Result<()> {
-    // In this order, the group that the socket had before never gets access.
-    chown(socket, None, Some(group.id()?.as_raw()))?;
-    fs::set_permissions(socket, Permissions::from_mode(0o660))
+/// Lets the group reach the sockets in the run directory. The agent closes that directory at each start, so this comes later.
+pub(crate) fn let_through(group: Option<&Group>, run_dir: &Path) {
+    share(group, run_dir, 0o710);
+}
+
+/// After a failure only root has access, and the daemon runs on: a missing group must not take a host down.
+fn share(group: Option<&Group>, path: &Path, mode: u32) {
+    let Some(group) = group else { return };
+    // In this order, the group that the file had before never gets access.
+    let owned = group.id().and_then(|id| chown(path, None, Some(id.as_raw())));
+    if let Err(error) = owned.and_then(|()| fs::set_permissions(path, Permissions::from_mode(mode))) {
+        tracing::warn!(%error, %group, path = %path.display(), "socket-group: only root has access");
+    }
 }
 
 #[cfg(test)]

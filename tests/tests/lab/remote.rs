@@ -37,7 +37,9 @@ fn a_user_works_from_another_machine() -> anyhow::Result<()> {
             lab.lab(["stop", host])?.success()?;
             lab.lab(["start", host])?.success()?;
             eventually("it is a manager again", SETTLES_WITHIN, || lab.shoal(host, ["node", "ls"])?.success())?;
-            let share = format!("chgrp {GROUP} $SHOAL_HOST {DOCKER_API} && chmod 660 $SHOAL_HOST {DOCKER_API}");
+            let share = format!(
+                "chgrp {GROUP} /run/shoal $SHOAL_HOST {DOCKER_API} && chmod 710 /run/shoal && chmod 660 $SHOAL_HOST {DOCKER_API}"
+            );
             eventually("the group has the sockets", SETTLES_WITHIN, || {
                 lab.exec(host, ["sh", "-c", &share])?.success()
             })?;
