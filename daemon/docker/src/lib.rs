@@ -11,6 +11,8 @@ pub mod cluster;
 pub mod container;
 pub mod event;
 pub mod filters;
+pub mod host;
+pub mod id;
 pub mod image;
 mod merged;
 pub mod mount;

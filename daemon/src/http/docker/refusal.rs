@@ -51,13 +51,21 @@ impl From<Status> for Refusal {
             Code::NotFound => Self::new(StatusCode::NOT_FOUND, message),
             Code::InvalidArgument => Self::new(StatusCode::BAD_REQUEST, message),
             Code::PermissionDenied => Self::new(StatusCode::FORBIDDEN, message),
-            // Reading fails with this only on a host that is not a manager. Clients look for Docker's first sentence.
-            Code::FailedPrecondition => Self::new(
+            // Clients look for Docker's first sentence.
+            Code::FailedPrecondition if is_about_the_host(message) => Self::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 format!("This node is not a swarm manager. Shoal says: {message}"),
             ),
+            Code::FailedPrecondition | Code::AlreadyExists | Code::Aborted => Self::new(StatusCode::CONFLICT, message),
             Code::Unavailable | Code::DeadlineExceeded => Self::new(StatusCode::SERVICE_UNAVAILABLE, message),
             _ => Self::new(StatusCode::INTERNAL_SERVER_ERROR, message),
         }
     }
+}
+
+/// Whether the host cannot answer because it is no manager, or in no cluster. Other preconditions are about an object.
+fn is_about_the_host(message: &str) -> bool {
+    ["this host is not a manager", "this host is in no cluster", "this host was removed", "this manager has no cluster"]
+        .iter()
+        .any(|beginning| message.starts_with(beginning))
 }

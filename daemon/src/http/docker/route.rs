@@ -72,10 +72,16 @@ pub(super) fn router(engine: Engine) -> Router {
         .route("/secrets/{name}", file(FileKind::Secret))
         .route("/configs", files(FileKind::Config))
         .route("/configs/{name}", file(FileKind::Config))
-        .merge(local::routes(engine.writes))
-        .method_not_allowed_fallback(async || read_only())
-        .fallback(async |method: Method, uri: Uri| unknown(&method, &uri))
-        .with_state(engine);
+        .merge(local::routes(engine.writes));
+    let routes = match engine.writes {
+        true => routes
+            .method_not_allowed_fallback(async |method: Method, uri: Uri| unserved(&method, &uri))
+            .fallback(async |method: Method, uri: Uri| unserved(&method, &uri)),
+        false => routes
+            .method_not_allowed_fallback(async || read_only())
+            .fallback(async |method: Method, uri: Uri| unknown(&method, &uri)),
+    };
+    let routes = routes.with_state(engine);
     // A layer of a router runs after its routing, so the version is taken off by an outer one.
     Router::new().fallback_service(routes).layer(middleware::from_fn(versioned))
 }
@@ -90,6 +96,15 @@ fn file(kind: FileKind) -> MethodRouter<Engine> {
 
 pub(super) fn json(answer: Answer<impl Serialize>) -> Response {
     answer.map(|value| http::json(StatusCode::OK, &value)).into_response()
+}
+
+pub(super) fn created(answer: Answer<impl Serialize>) -> Response {
+    answer.map(|value| http::json(StatusCode::CREATED, &value)).into_response()
+}
+
+/// An answer without a body.
+pub(super) fn done(status: StatusCode, answer: Answer<()>) -> Response {
+    answer.map(|()| status).into_response()
 }
 
 /// Takes the version off the path, and gives every answer the headers that clients look for.
@@ -137,6 +152,24 @@ pub(super) fn is_read(method: &Method) -> bool {
 
 pub(super) fn read_only() -> Response {
     ([(header::ALLOW, "GET, HEAD")], Refusal::new(StatusCode::METHOD_NOT_ALLOWED, READ_ONLY)).into_response()
+}
+
+/// For a path that is not served although the socket writes.
+pub(super) fn unserved(method: &Method, uri: &Uri) -> Response {
+    let why = match uri.path() {
+        "/build" | "/build/prune" | "/session" | "/grpc" | "/commit" => {
+            "Shoal builds no images: build them elsewhere, and push them to a registry or use 'shoal image load'".into()
+        }
+        path @ ("/swarm/init" | "/swarm/join" | "/swarm/leave") => {
+            format!(
+                "hosts do not enter or leave a cluster through this socket: use 'shoal {}'",
+                &path["/swarm/".len()..]
+            )
+        }
+        _ if is_read(method) => return unknown(method, uri),
+        path => format!("Shoal does not serve {method} {path} of Docker's API"),
+    };
+    Refusal::new(StatusCode::NOT_IMPLEMENTED, why).into_response()
 }
 
 pub(super) fn unknown(method: &Method, uri: &Uri) -> Response {

@@ -1,0 +1,1 @@
+//! What clients send about the containers, images and volumes of one host.

@@ -1,0 +1,85 @@
+//! Ids on Docker's API. Docker's clients cut an id to 12 letters, some without a look at its length, and send that back.
+//!
+//! So `task-73` is `ca0000000049000…` there: two letters for the kind, ten hex digits of the number, its six higher
+//! digits, and zeros up to Docker's length. Nothing is stored or searched. Numbers need the higher digits after 200 years
+//! of epochs (`shoal_common::version`), so the first 12 letters are unique.
+
+use shoal_common::file::FileKind;
+
+/// What Docker's clients keep of an id.
+pub const SHORT_LETTERS: usize = 12;
+const LOW_BITS: u32 = 40;
+/// The letters that hold the kind and the whole number.
+const MEANT_LETTERS: usize = 18;
+
+/// Shoal's prefix, the first two letters here, and the length. A letter comes first, so that YAML reads no number.
+const KINDS: [(&str, &str, usize); 4] =
+    [("node-", "da", 25), ("svc-", "ac", 25), ("net-", "be", 64), ("task-", "ca", 64)];
+
+/// The id for Docker's clients of `node-1`, `svc-2`, `net-3` or `task-4`. Any other text stays as it is.
+pub fn long(id: &str) -> String {
+    let of_kind = |(prefix, mark, letters): &(&str, &str, usize)| {
+        let number: u64 = id.strip_prefix(prefix)?.parse().ok()?;
+        let meant = format!("{mark}{:010x}{:06x}", number % (1 << LOW_BITS), number >> LOW_BITS);
+        Some(format!("{meant:0<letters$}"))
+    };
+    KINDS.iter().find_map(of_kind).unwrap_or_else(|| id.to_owned())
+}
+
+/// Shoal's id for a long one, or for at least 12 letters of it. Any other text is a name or Shoal's id, and stays as it is.
+pub fn own(text: &str) -> String {
+    let of_kind = |(prefix, mark, _): &(&str, &str, usize)| {
+        let digits = |range| u64::from_str_radix(text.get(range)?, 16).ok();
+        let high = digits(SHORT_LETTERS..MEANT_LETTERS).unwrap_or(0);
+        let id = format!("{prefix}{}", (high << LOW_BITS) | digits(mark.len()..SHORT_LETTERS)?);
+        long(&id).starts_with(text).then_some(id)
+    };
+    KINDS.iter().find_map(of_kind).unwrap_or_else(|| text.to_owned())
+}
+
+/// Secrets and configs have no number. Their id is a hash of 12 letters, a dash and the name.
+pub fn of_file(kind: FileKind, name: &str) -> String {
+    // FNV-1a. Clients store ids, so the hash must never change.
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    let hash = format!("{name}/{kind}").bytes().fold(0xcbf2_9ce4_8422_2325, step);
+    format!("f{:011x}-{name}", hash >> 20)
+}
+
+/// The name in the whole id of a secret or a config. Any other text stays as it is.
+pub fn file_name(kind: FileKind, text: &str) -> &str {
+    text.get(SHORT_LETTERS + 1..).filter(|name| of_file(kind, name) == text).unwrap_or(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_beginning_of_at_least_12_letters_leads_back() {
+        for id in ["node-1", "svc-255", "net-5256000000", "task-73", "task-1099511627775"] {
+            let long = long(id);
+            assert!(long.len() >= 25 && long.bytes().all(|letter| letter.is_ascii_hexdigit()), "{long}");
+            (SHORT_LETTERS..=long.len()).for_each(|letters| assert_eq!(own(&long[..letters]), id));
+        }
+        let highest = format!("task-{}", u64::MAX);
+        assert_eq!(own(&long(&highest)), highest);
+        assert_eq!(long("svc-73"), "ac00000000490000000000000");
+    }
+
+    #[test]
+    fn names_stay_names() {
+        for name in ["", "web", "task-", "ca000000004", "cafe0000babe1", "ca+000000049", "CA0000000049", "caéééééééé"]
+        {
+            assert_eq!((own(name).as_str(), long(name).as_str()), (name, name));
+        }
+        assert_eq!(own("task-73"), "task-73");
+    }
+
+    #[test]
+    fn the_id_of_a_file_holds_its_name() {
+        let id = of_file(FileKind::Secret, "key");
+        assert_eq!((file_name(FileKind::Secret, &id), file_name(FileKind::Config, &id)), ("key", id.as_str()));
+        assert_ne!(id[..SHORT_LETTERS], of_file(FileKind::Secret, "kez")[..SHORT_LETTERS]);
+        assert_eq!(file_name(FileKind::Secret, "f00000000000-key"), "f00000000000-key");
+    }
+}
