@@ -2,6 +2,7 @@
 
 use ipnet::IpNet;
 use shoal_common::{Invalid, NodeId};
+use shoal_docker::network::DriverOptions;
 use shoal_proto::{convert::network_spec, pb};
 
 use crate::Usage;
@@ -86,62 +87,9 @@ fn owner<'a>(
 }
 
 /// The driver's options from `--opt`.
-#[derive(Debug)]
-pub struct Options {
-    pub mtu: u32,
-    pub encrypted: Option<bool>,
-    pub bridge: Option<pb::BridgeOptions>,
-    pub macvlan: Option<pb::MacvlanOptions>,
-}
-
-const BRIDGE: &str = "com.docker.network.bridge.";
-
-pub fn options(driver: &str, node: &str, options: &[KeyValue]) -> Result<Options, Usage> {
-    let mut out = Options {
-        mtu: 0,
-        encrypted: None,
-        bridge: (driver == "bridge").then(|| pb::BridgeOptions { node: node.to_owned(), ..Default::default() }),
-        macvlan: (driver == "macvlan").then(pb::MacvlanOptions::default),
-    };
-    for KeyValue { key, value } in options {
-        let bad = |expected: &str| Usage::new(format!("opt {key}: {value:?} is not accepted: {expected}"));
-        let yes = || match value.as_str() {
-            // `--opt encrypted`, as in Docker.
-            "" if key == "encrypted" => Ok(true),
-            "true" | "1" => Ok(true),
-            "false" | "0" => Ok(false),
-            _ => Err(bad("true or false")),
-        };
-        match (key.as_str(), &mut out) {
-            ("mtu" | "com.docker.network.driver.mtu", out) => {
-                out.mtu = value.parse().ok().filter(|n| *n > 0).ok_or_else(|| bad("a number from 1280 to 65535"))?;
-            }
-            ("encrypted", out) if driver == "overlay" => out.encrypted = Some(yes()?),
-            ("parent", Options { macvlan: Some(macvlan), .. }) => value.clone_into(&mut macvlan.parent),
-            ("macvlan_mode", Options { macvlan: Some(macvlan), .. }) => value.clone_into(&mut macvlan.mode),
-            (key, Options { macvlan: Some(macvlan), .. }) if key.starts_with("parent@") => {
-                macvlan.parents.insert(key["parent@".len()..].to_owned(), value.clone());
-            }
-            (key, Options { bridge: Some(bridge), .. }) => match key.strip_prefix(BRIDGE).unwrap_or_default() {
-                "name" => value.clone_into(&mut bridge.link),
-                "enable_icc" => bridge.no_icc = !yes()?,
-                "enable_ip_masquerade" => bridge.no_masquerade = !yes()?,
-                "host_binding_ipv4" => value.clone_into(&mut bridge.host_binding),
-                _ => return Err(unknown(key, driver)),
-            },
-            (key, _) => return Err(unknown(key, driver)),
-        }
-    }
-    Ok(out)
-}
-
-fn unknown(key: &str, driver: &str) -> Usage {
-    let known = match driver {
-        "bridge" => "mtu, com.docker.network.bridge.name, .enable_icc, .enable_ip_masquerade or .host_binding_ipv4",
-        "macvlan" => "mtu, parent, parent@HOST or macvlan_mode",
-        _ => "mtu or encrypted",
-    };
-    Usage::new(format!("opt {key}: not an option of {driver} networks: expected {known}"))
+pub fn options(driver: &str, node: &str, options: &[KeyValue]) -> Result<DriverOptions, Usage> {
+    let pairs = options.iter().map(|KeyValue { key, value }| (key, value));
+    DriverOptions::read(driver, node, pairs).map_err(|invalid| Usage::new(format!("opt {invalid}")))
 }
 
 #[cfg(test)]
@@ -222,7 +170,7 @@ mod tests {
             ("--aux-address a=10.0.1.1 --subnet 10.0.1.0/24 n", "aux-address: \"a=10.0.1.1\" is not accepted"),
             ("--aux-address a=x --subnet 10.0.1.0/24 n", "aux-address"),
             ("-d overlay -o encrypted=perhaps n", "opt encrypted: \"perhaps\" is not accepted: true or false"),
-            ("-o encrypted n", "opt encrypted: not an option of bridge networks"),
+            ("-o encrypted n", "not an option of bridge networks"),
             ("-o parent=eth0 n", "opt parent"),
             ("-d overlay -o com.docker.network.bridge.name=x n", "expected mtu"),
             ("-d macvlan n", "parent@HOST"),

@@ -96,6 +96,9 @@ pub struct ClusterInfo {
     pub default_addr_pool: Vec<String>,
     pub subnet_size: u32,
     pub data_path_port: u32,
+    /// Only in the API.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spec: Option<serde_json::Value>,
     // Shoal's own fields.
     pub leader: String,
     pub term: u64,
@@ -159,6 +162,7 @@ impl Cluster {
             default_addr_pool: self.address_pools.clone(),
             subnet_size: self.subnet_prefix_len,
             data_path_port: self.data_path_port,
+            spec: None,
             leader: self.leader.clone(),
             term: self.term,
             applied: self.applied,

@@ -4,7 +4,7 @@ use serde::Serialize;
 use shoal_proto::pb;
 
 use crate::{
-    Labels,
+    Labels, id,
     text::{nanos, time},
 };
 
@@ -60,6 +60,11 @@ pub fn shown(event: &pb::Event) -> Event {
         legacy: (event.kind == "container").then(legacy),
         index: event.index,
     }
+}
+
+/// The id of its object on Docker's API.
+pub fn long_id(event: &pb::Event) -> String {
+    event.kind.parse().map_or_else(|_| id::long(&event.id), |kind| id::of_file(kind, &event.name))
 }
 
 /// Docker calls the cluster's scope swarm.

@@ -37,12 +37,31 @@ pub fn own(text: &str) -> String {
     KINDS.iter().find_map(of_kind).unwrap_or_else(|| text.to_owned())
 }
 
+/// Whether the text is the beginning of Shoal's id, or of the long one.
+pub fn begins(id: &str, text: &str) -> bool {
+    id.starts_with(text) || long(id).starts_with(text)
+}
+
+/// Whether the text may be the beginning of an id with this prefix, such as `svc-`.
+pub fn may_begin(prefix: &str, text: &str) -> bool {
+    let fits = |start: &str| start.starts_with(text) || text.starts_with(start);
+    let is_hex = text.bytes().all(|letter| letter.is_ascii_hexdigit());
+    fits(prefix) || KINDS.iter().any(|(own, mark, _)| *own == prefix && is_hex && fits(mark))
+}
+
 /// Secrets and configs have no number. Their id is a hash of 12 letters, a dash and the name.
 pub fn of_file(kind: FileKind, name: &str) -> String {
-    // FNV-1a. Clients store ids, so the hash must never change.
-    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-    let hash = format!("{name}/{kind}").bytes().fold(0xcbf2_9ce4_8422_2325, step);
-    format!("f{:011x}-{name}", hash >> 20)
+    format!("f{:011x}-{name}", hash(&format!("{name}/{kind}")) >> 20)
+}
+
+/// Whether the text may be at least 12 letters of the id of a secret or a config.
+pub fn may_begin_file(text: &str) -> bool {
+    text.get(..SHORT_LETTERS).is_some_and(|hash| hash.starts_with('f') && hash.bytes().all(|it| it.is_ascii_hexdigit()))
+}
+
+/// FNV-1a. Clients store ids, so it must never change.
+pub(crate) fn hash(text: &str) -> u64 {
+    text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3))
 }
 
 /// The name in the whole id of a secret or a config. Any other text stays as it is.

@@ -21,6 +21,7 @@ pub mod node;
 pub mod pod;
 pub mod secret;
 pub mod service;
+pub mod swarm;
 pub mod system;
 pub mod task;
 pub mod text;

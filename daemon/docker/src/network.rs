@@ -1,5 +1,7 @@
 //! Networks.
 
+mod options;
+
 use ipnet::IpNet;
 use serde::Serialize;
 use shoal_proto::pb;
@@ -9,6 +11,7 @@ use crate::{
     Empty, Labels, is_default,
     text::{listed, some_id, time},
 };
+pub use options::DriverOptions;
 
 /// A row of `network ls`.
 #[derive(Debug, Serialize)]

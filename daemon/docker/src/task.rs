@@ -68,10 +68,6 @@ pub fn row(t: &pb::Task, now_ms: u64) -> Row {
         None => (String::new(), (0, 0)),
     };
     let state = word::<pb::TaskState, TaskState>(status.state);
-    let error = match (state.as_str(), status.exit_code) {
-        ("failed", Some(code)) if status.message.is_empty() => format!("ended with exit code {code}"),
-        _ => status.message.clone(),
-    };
     Row {
         id: some_id("task", t.id),
         name: t.name.clone(),
@@ -79,7 +75,7 @@ pub fn row(t: &pb::Task, now_ms: u64) -> Row {
         node: t.node_name.clone(),
         desired_state: capital(&desired(t)),
         current_state: format!("{} {}", capital(&state), ago(status.since_ms, now_ms)),
-        error: if t.failures > 1 { format!("{error} ({} failures in a row)", t.failures) } else { error },
+        error: error(t),
         failures: t.failures,
         ports: ports(t).join(", "),
         state,
@@ -95,7 +91,16 @@ pub fn row(t: &pb::Task, now_ms: u64) -> Row {
     }
 }
 
-fn desired(t: &pb::Task) -> String {
+pub(crate) fn error(t: &pb::Task) -> String {
+    let status = t.status.clone().unwrap_or_default();
+    let error = match (status.state(), status.exit_code) {
+        (pb::TaskState::Failed, Some(code)) if status.message.is_empty() => format!("ended with exit code {code}"),
+        _ => status.message,
+    };
+    if t.failures > 1 { format!("{error} ({} failures in a row)", t.failures) } else { error }
+}
+
+pub(crate) fn desired(t: &pb::Task) -> String {
     let state = t.status.clone().unwrap_or_default().state;
     // Show Shutdown for an ended task: it never runs again, another task replaces it.
     if enumerated::<pb::TaskState, TaskState>("state", state).is_ok_and(TaskState::is_terminal) {
@@ -114,11 +119,11 @@ fn endpoint(e: &pb::Endpoint) -> Endpoint {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Task {
+pub struct Task<S = Spec> {
     #[serde(rename = "ID")]
     pub id: String,
     pub created_at: String,
-    pub spec: Spec,
+    pub spec: S,
     #[serde(rename = "ServiceID")]
     pub service_id: String,
     /// 0 for a global service.
@@ -154,6 +159,9 @@ pub struct Status {
     pub timestamp: String,
     pub state: String,
     pub message: String,
+    /// Only in the API.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub err: Option<String>,
     pub container_status: ContainerStatus,
     pub port_status: PortStatus,
 }
@@ -200,6 +208,10 @@ pub struct NetworkSpec {
 }
 
 pub fn inspected(t: &pb::Task) -> Task {
+    with_spec(t, Spec { container_spec: ContainerSpec { image: t.image.clone() } })
+}
+
+pub(crate) fn with_spec<S>(t: &pb::Task, spec: S) -> Task<S> {
     let status = t.status.clone().unwrap_or_default();
     let published = |p: &pb::PortSpec| PortConfig {
         protocol: p.protocol.clone(),
@@ -216,7 +228,7 @@ pub fn inspected(t: &pb::Task) -> Task {
     Task {
         id: some_id("task", t.id),
         created_at: time(t.created_ms),
-        spec: Spec { container_spec: ContainerSpec { image: t.image.clone() } },
+        spec,
         service_id: some_id("svc", t.service),
         slot: match t.slot.and_then(|s| s.slot) {
             Some(pb::slot::Slot::Replica(n)) => n,
@@ -227,6 +239,7 @@ pub fn inspected(t: &pb::Task) -> Task {
             timestamp: time(status.since_ms),
             state: word::<pb::TaskState, TaskState>(status.state),
             message: status.message,
+            err: None,
             container_status: ContainerStatus { container_id: some_id("task", t.id), exit_code: status.exit_code },
             port_status: PortStatus { ports: t.ports.iter().map(published).collect() },
         },

@@ -1,6 +1,7 @@
 //! The rows: each measures one thing.
 
 mod agents;
+mod api;
 mod beside;
 mod burn;
 mod failover;
@@ -86,6 +87,12 @@ pub(crate) const ROWS: &[Row] = &[
         what: "SERVICESxTASKS: a stack file is deployed on five lab hosts; with --peer swarm beside Docker Swarm",
         sizes: "30x100",
         run: stack::run,
+    },
+    Row {
+        name: "api",
+        what: "SERVICESxTASKS that wait for a host are read by Docker's command; with --peer swarm beside Docker Swarm",
+        sizes: "10x100,1000x10000",
+        run: api::run,
     },
     Row {
         name: "traffic",

@@ -17,14 +17,14 @@ use shoal_tests::{Lab, Output, Shape, eventually, image, story};
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/compose/testdata/stacks");
 const RUNS_WITHIN: Duration = Duration::from_secs(20);
 /// The variables that the files expect of their user.
-const VARIABLES: &[&str] = &["DOMAIN=example.com", "KEY=secret", "USERNAME=admin", "HASHED_PASSWORD=$apr1$x"];
+pub(super) const VARIABLES: &[&str] = &["DOMAIN=example.com", "KEY=secret", "USERNAME=admin", "HASHED_PASSWORD=$apr1$x"];
 /// Why a task may fail here: the lab lacks files and devices of real hosts, and its root may not raise limits.
 const LACKING: &[&str] = &["does not exist on this host", "cannot set the limit", "too few gpu left", "has no device"];
 /// A file that other files name. It runs if it is the first process, and is a health check that succeeds otherwise.
 const SCRIPT: &str = "#!/bin/sh\n[ $$ = 1 ] && exec idle\nexit 0\n";
 
 /// The files that must deploy. The others have mistakes.
-const DEPLOYED: &str = "
+pub(super) const DEPLOYED: &str = "
     awaited blog broker build-and-image canonical-output cloud-files compose-only config-scripts dashboard-agent
     database-cluster decimal-modes default-external edge-proxy edge-proxy-hash edge-proxy-hash-single
     environment-from-caller extends generic-resources ha-postgres host-network host-ports include ipv6 jobs links
@@ -33,7 +33,7 @@ const DEPLOYED: &str = "
     voting";
 
 /// Copies the stack files, and creates what they name.
-fn copy(to: &Path) -> anyhow::Result<()> {
+pub(super) fn copy(to: &Path) -> anyhow::Result<()> {
     let done = Command::new("cp").args(["-r", FILES]).arg(to).status()?;
     ensure!(done.success(), "cp: {done}");
     let named = Regex::new(r"(?:\./)?(files/[A-Za-z0-9_.-]+)")?;
@@ -61,7 +61,7 @@ fn texts(dir: &Path) -> anyhow::Result<Vec<String>> {
 }
 
 /// Imports the tests' image under every name in the files. It ignores its arguments, and has the programs of health checks.
-fn import(lab: &Lab, files: &Path) -> anyhow::Result<()> {
+pub(super) fn import(lab: &Lab, files: &Path) -> anyhow::Result<()> {
     let (dir, tar) = (tempfile::tempdir()?, lab.dir("m1")?.join("any.tar"));
     image::write(&tar)?;
     fs::create_dir(dir.path().join("bin"))?;
@@ -86,13 +86,24 @@ fn import(lab: &Lab, files: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+pub(super) fn label_nodes(lab: &Lab) -> anyhow::Result<()> {
+    for (label, host) in [("edge.certificates=true", "m1"), ("web=1", "w1")] {
+        lab.shoal("m1", ["node", "update", "--label-add", label, host])?.success()?;
+    }
+    Ok(())
+}
+
+/// The file of a stack, and the one that overrides it.
+pub(super) fn files(dir: &Path, name: &str) -> Vec<String> {
+    [format!("{name}.yaml"), format!("{name}.2.yaml")].into_iter().filter(|file| dir.join(file).exists()).collect()
+}
+
 /// Deploys a file. What is external to it is created first.
-fn deploy(lab: &Lab, dir: &Path, name: &str) -> anyhow::Result<Output> {
+pub(super) fn deploy(lab: &Lab, dir: &Path, name: &str) -> anyhow::Result<Output> {
     let missing = Regex::new("there is no (network|secret|config) ([^\\s;:,]+)")?;
     let shoal = shoal_tests::built()?;
-    let second = format!("{name}.2.yaml");
-    let more = if dir.join(&second).exists() { format!("-c {second}") } else { String::new() };
-    let line = format!("cd \"$0\" && \"$1\" stack deploy -c {name}.yaml {more} --resolve-image never --detach {name}");
+    let files = files(dir, name).join(" -c ");
+    let line = format!("cd \"$0\" && \"$1\" stack deploy -c {files} --resolve-image never --detach {name}");
     let words = [&["env"], VARIABLES, &["sh", "-c", &line]].concat().into_iter().map(str::to_owned);
     let paths = [dir, &shoal].map(|path| path.to_string_lossy().into_owned());
     let words: Vec<String> = words.chain(paths).collect();
@@ -110,10 +121,11 @@ fn deploy(lab: &Lab, dir: &Path, name: &str) -> anyhow::Result<Output> {
     }
 }
 
-/// Waits until every slot has a task that runs, is complete, or lacks what the lab lacks.
-fn runs(lab: &Lab, name: &str) -> anyhow::Result<()> {
-    eventually(&format!("the tasks of {name} run"), RUNS_WITHIN, || {
-        let tasks = lab.shoal("m1", ["stack", "ps", "--format", "json", name])?.json::<Value>()?;
+/// Waits until every slot has a task that runs, is complete, or lacks what the lab lacks. `ps` is the command that
+/// lists the tasks.
+pub(super) fn runs(lab: &Lab, ps: &[&str]) -> anyhow::Result<()> {
+    eventually(&format!("the tasks of {} run", ps.join(" ")), RUNS_WITHIN, || {
+        let tasks = lab.shoal("m1", [ps, &["--format", "json"]].concat())?.json::<Value>()?;
         let mut slots: BTreeMap<String, Option<String>> = BTreeMap::new();
         for task in tasks {
             let text = |key: &str| task[key].as_str().unwrap_or_default().to_owned();
@@ -135,9 +147,7 @@ fn every_stack_file_runs_or_is_refused_with_the_place() -> anyhow::Result<()> {
         let dir: PathBuf = lab.dir("m1")?.join("stacks");
         copy(&dir)?;
         import(lab, &dir)?;
-        for (label, host) in [("edge.certificates=true", "m1"), ("web=1", "w1")] {
-            lab.shoal("m1", ["node", "update", "--label-add", label, host])?.success()?;
-        }
+        label_nodes(lab)?;
         let mut names: Vec<String> = fs::read_dir(&dir)?
             .filter_map(|entry| Some(entry.ok()?.file_name().to_str()?.strip_suffix(".yaml")?.to_owned()))
             .filter(|name| !name.contains('.'))
@@ -154,7 +164,7 @@ fn every_stack_file_runs_or_is_refused_with_the_place() -> anyhow::Result<()> {
                 continue;
             }
             deployed.push(name.as_str());
-            failures.extend(runs(lab, name).err().map(|why| format!("{why:#}")));
+            failures.extend(runs(lab, &["stack", "ps", name]).err().map(|why| format!("{why:#}")));
             lab.shoal("m1", ["stack", "rm", name])?.success()?;
         }
         ensure!(failures.is_empty(), "{}", failures.join("\n"));

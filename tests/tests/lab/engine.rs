@@ -100,7 +100,7 @@ fn dockers_command_and_python_sdk_read_the_cluster_and_change_nothing() -> anyho
             ("network ls --filter driver=overlay", &["blue", "swarm"]),
             ("network inspect blue", &["10.80.0.0/24", "solo", "web.1"]),
             ("logs solo", &["out"]),
-            ("service logs web", &["web.1.task-", "@m1", "@w1", "| hello"]),
+            ("service logs web", &["web.1.", "@m1", "@w1", "| hello"]),
             ("config ls", &["motd"]),
             ("images", &["page", "latest"]),
             ("info", &["Swarm: active", "Is Manager: true", "Nodes: 2"]),

@@ -4,7 +4,7 @@ use shoal_common::Invalid;
 use shoal_proto::pb;
 
 use super::Filters;
-use crate::event::scope;
+use crate::event::{long_id, scope};
 
 /// Those of Docker that Shoal's events can have, and `pod` and `task`.
 const KEYS: [&str; 13] = [
@@ -29,9 +29,10 @@ pub fn check(filters: &Filters) -> Result<(), Invalid> {
 
 pub fn is_wanted(filters: &Filters, event: &pb::Event) -> bool {
     let image = event.attributes.get("image").map_or("", String::as_str);
+    let long = long_id(event);
     // A key with the name of a type selects one object, and so that type. A service has its tasks too.
     let is_object = |kind: &str| {
-        let own = [&event.id, &event.name].into_iter().filter(|_| event.kind == kind);
+        let own = [&event.id, &long, &event.name].into_iter().filter(|_| event.kind == kind);
         let service = event.attributes.get("service").filter(|_| kind == "service");
         let texts: Vec<&str> = own.chain(service).map(String::as_str).collect();
         filters.begins(kind, &texts)

@@ -81,6 +81,20 @@ impl Filters {
         self.any(key, |start| texts.iter().any(|text| text.starts_with(start)))
     }
 
+    /// Whether a value is the beginning of this id, in either of its forms.
+    pub fn begins_id(&self, key: &str, id: &str) -> bool {
+        self.any(key, |start| crate::id::begins(id, start))
+    }
+
+    /// Whether a value is this name, or this id in either of its forms.
+    pub fn names(&self, key: &str, name: &str, id: &str) -> bool {
+        self.any(key, |value| value == name || crate::id::own(value) == id)
+    }
+
+    pub fn values(&self, key: &str) -> impl Iterator<Item = &str> {
+        self.0.get(key).into_iter().flatten().map(String::as_str)
+    }
+
     /// Whether one of the texts is a value.
     pub fn is(&self, key: &str, texts: &[&str]) -> bool {
         self.any(key, |value| texts.contains(&value))

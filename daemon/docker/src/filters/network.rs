@@ -9,7 +9,7 @@ pub fn fits(n: &pb::Network, key: &str, value: &str) -> bool {
     match key {
         "driver" => row.driver == value,
         "name" => row.name.contains(value),
-        "id" => row.id.starts_with(value),
+        "id" => crate::id::begins(&row.id, value),
         "scope" => row.scope == value || n.scope == value,
         "label" => n.spec.as_ref().is_some_and(|s| has_label(&s.labels, value)),
         "dangling" => truth(value) == Some(!is_predefined(n) && n.users.is_empty()),

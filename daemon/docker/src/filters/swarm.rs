@@ -1,18 +1,18 @@
 //! Docker's filters for what managers know: nodes, services, tasks, secrets and configs.
 
-use shoal_common::Invalid;
+use shoal_common::{Invalid, file::FileKind};
 use shoal_proto::pb;
 use std::collections::BTreeMap;
 
 use super::Filters;
-use crate::{node, service, task};
+use crate::{id, node, service, task, text::some_id};
 
 impl Filters {
     pub fn nodes(&self, found: &mut Vec<pb::Node>) -> Result<(), Invalid> {
         self.allow(&["id", "label", "membership", "name", "node.label", "role"])?;
         found.retain(|found| {
             let row = node::row(found);
-            self.begins("id", &[&row.id])
+            self.begins_id("id", &row.id)
                 && self.begins("name", &[&row.hostname])
                 && self.is("role", &[&row.role])
                 && self.is("membership", &["accepted"])
@@ -26,12 +26,12 @@ impl Filters {
     pub fn services(&self, found: &mut Vec<pb::Service>) -> Result<(), Invalid> {
         self.allow(&["id", "label", "mode", "name", "runtime"])?;
         found.retain(|found| {
-            let row = service::row(found);
-            self.begins("id", &[&row.id])
-                && self.begins("name", &[&row.name])
-                && self.is("mode", &[&row.mode])
+            let Some(spec) = &found.spec else { return false };
+            self.begins("name", &[&spec.name])
+                && self.labels("label", &spec.labels)
+                && self.begins_id("id", &some_id("svc", found.id))
+                && self.any("mode", |mode| service::row(found).mode == mode)
                 && self.is("runtime", &["container"])
-                && found.spec.as_ref().is_some_and(|spec| self.labels("label", &spec.labels))
         });
         Ok(())
     }
@@ -41,14 +41,14 @@ impl Filters {
         self.allow(&["_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service"])?;
         let services: BTreeMap<u64, &pb::Service> = services.iter().map(|service| (service.id, service)).collect();
         found.retain(|found| {
-            let (row, service) = (task::row(found, 0), services.get(&found.service));
+            let service = services.get(&found.service);
             let labels = service.and_then(|service| service.spec.as_ref()).map(|spec| &spec.labels);
             let is_up_to_date = service.is_some_and(|service| service.spec_version == found.spec_version);
-            self.begins("id", &[&row.id])
-                && self.begins("name", &[&row.name])
-                && self.is("node", &[&row.node, &row.node_id])
-                && self.is("service", &[&row.service, &format!("svc-{}", found.service)])
-                && self.is("desired-state", &[&row.desired_state.to_lowercase()])
+            self.begins_id("id", &some_id("task", found.id))
+                && self.begins("name", &[&found.name])
+                && self.names("node", &found.node_name, &some_id("node", found.node))
+                && self.names("service", &found.service_name, &some_id("svc", found.service))
+                && self.any("desired-state", |state| task::desired(found) == state)
                 && self.is("runtime", &["container"])
                 && (!self.has("_up-to-date") || is_up_to_date)
                 && self.labels("label", labels.unwrap_or(&BTreeMap::new()))
@@ -59,7 +59,8 @@ impl Filters {
     pub fn files(&self, found: &mut Vec<pb::File>) -> Result<(), Invalid> {
         self.allow(&["id", "label", "name", "names"])?;
         found.retain(|found| {
-            self.begins("id", &[&found.name])
+            let ids = [FileKind::Secret, FileKind::Config].map(|kind| id::of_file(kind, &found.name));
+            self.begins("id", &[&found.name, &ids[0], &ids[1]])
                 && self.begins("name", &[&found.name])
                 && self.is("names", &[&found.name])
                 && self.labels("label", &found.labels)

@@ -4,7 +4,7 @@ use axum::response::Response;
 use futures::{StreamExt as _, future::ready, stream};
 use shoal_client::events::follow;
 use shoal_docker::{
-    event::shown,
+    event::{Event, long_id, shown},
     filters::{
         Filters,
         event::{check, is_wanted},
@@ -31,10 +31,14 @@ impl Engine {
         let events = messages.filter_map(|message| ready(message.ok())).flat_map(|m| stream::iter(m.events));
         let lines = events.filter_map(move |event| {
             let is_wanted = belongs(&event, host) && is_wanted(&filters, &event);
-            ready(is_wanted.then(|| Bytes::from(serde_json::to_string(&shown(&event)).unwrap_or_default() + "\n")))
+            ready(is_wanted.then(|| Bytes::from(serde_json::to_string(&with_long_id(&event)).unwrap_or_default() + "\n")))
         });
         Ok(http::streamed("application/json", lines))
     }
+}
+
+fn with_long_id(event: &pb::Event) -> Event {
+    shown(&pb::Event { id: long_id(event), ..event.clone() })
 }
 
 /// Docker's clients expect the containers and local networks of one host, and all objects of the cluster.

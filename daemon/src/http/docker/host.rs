@@ -41,13 +41,13 @@ impl Engine {
     pub(super) async fn info(&self) -> Answer<HostInfo> {
         let status = self.status().await?;
         let cluster = match self.client.control().get_cluster(pb::GetClusterRequest {}).await {
-            Ok(reply) => Some(shoal_docker::cluster::Cluster::from(reply.into_inner())),
+            Ok(reply) => Some(reply.into_inner()),
             // This host is no manager, or the managers have no quorum.
             Err(status) if matches!(status.code(), Code::FailedPrecondition | Code::Unavailable) => None,
             Err(status) => return Err(status.into()),
         };
         Ok(HostInfo {
-            info: shoal_docker::cluster::Info { host: status.into(), cluster }.shown(),
+            info: shoal_docker::swarm::cluster::info(status, cluster),
             cpus: thread::available_parallelism().map_or(1, usize::from),
             mem_total: memory_bytes(&read("/proc/meminfo")),
             kernel_version: kernel(),

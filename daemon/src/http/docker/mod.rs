@@ -3,16 +3,19 @@
 //! Each answer comes from the daemon's own services, called in this process as the socket's user. So a host answers
 //! what its commands answer: a worker knows its own containers and networks only.
 
+mod cluster;
 mod event;
+mod file;
 mod host;
 mod local;
 mod log;
 mod network;
-mod node;
 mod query;
 mod refusal;
 mod route;
+mod registry;
 mod service;
+mod task;
 
 use shoal_client::Client;
 use std::{
@@ -31,7 +34,7 @@ type Answer<T> = Result<T, Refusal>;
 
 /// Never ends.
 pub(crate) async fn serve(client: Client, at: PathBuf, writes: bool) {
-    http::serve(CLIENTS, http::listen(CLIENTS, || open(&at)).await, route::router(Engine { client, writes })).await;
+    http::serve(CLIENTS, http::listen(CLIENTS, || open(&at)).await, route::router(Engine::new(client, writes))).await;
 }
 
 /// Does not take the socket of a running Docker Engine.
@@ -48,4 +51,11 @@ struct Engine {
     client: Client,
     /// Whether the routes that change something are served.
     writes: bool,
+    networks: network::Cache,
+}
+
+impl Engine {
+    fn new(client: Client, writes: bool) -> Self {
+        Self { client, writes, networks: network::Cache::default() }
+    }
 }

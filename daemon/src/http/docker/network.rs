@@ -1,60 +1,157 @@
 //! Networks.
 
+use futures::future::join_all;
+use serde_json::{Value, json};
+use shoal_client::{networks, request_id};
 use shoal_docker::{
-    filters::{Filters, network::fits},
-    network::{Heard, Network, PREDEFINED, inspected, predefined, with_length},
-    text::NEVER,
+    filters::{
+        Filters,
+        network::{fits, has_label, is_predefined},
+    },
+    id,
+    network::{Network, PREDEFINED, predefined},
+    swarm::network::{self, Networks},
 };
 use shoal_proto::pb;
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+use tonic::{Code, Status};
 
-use super::{Answer, Engine, query::Query, refusal::Refusal};
+use super::{Answer, Engine, log::time, query::Query, refusal::Refusal};
 
-/// The networks of the cluster and of this host, by id.
-pub(super) struct Networks(BTreeMap<String, pb::Network>);
+/// Networks that [`Cache`] holds before it begins again: more than one for each host of the largest cluster.
+const CACHED_MAX: usize = 1 << 15;
 
-impl FromIterator<pb::Network> for Networks {
-    fn from_iter<I: IntoIterator<Item = pb::Network>>(networks: I) -> Self {
-        Self(networks.into_iter().map(|network| (format!("net-{}", network.id), network)).collect())
+/// The networks that services and tasks have named. A manager reads all tasks to describe one network. But its name and
+/// subnets never change, and its id is never used again.
+#[derive(Clone, Default)]
+pub(super) struct Cache(Arc<Mutex<Networks>>);
+
+impl Cache {
+    fn lock(&self) -> MutexGuard<'_, Networks> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
 
-impl Networks {
-    pub(super) fn get(&self, id: &str) -> Option<&pb::Network> {
-        self.0.get(id)
+    fn some(&self, ids: &BTreeSet<u64>) -> Networks {
+        let all = self.lock();
+        Networks(ids.iter().filter_map(|id| Some((*id, Arc::clone(all.0.get(id)?)))).collect())
     }
-}
 
-/// `10.0.1.3/24`
-pub(super) fn with_prefix(network: Option<&pb::Network>, address: &str) -> String {
-    network.map_or_else(|| address.to_owned(), |network| with_length(network, address))
+    fn add(&self, new: &Networks) {
+        let mut all = self.lock();
+        if all.0.len() + new.0.len() > CACHED_MAX {
+            all.0.clear();
+        }
+        all.0.extend(new.0.clone());
+    }
 }
 
 impl Engine {
-    pub(super) async fn all_networks(&self) -> Answer<Networks> {
-        Ok(shoal_client::networks::list(&self.client, &[], "").await?.into_iter().collect())
+    /// Leaves out those that were removed.
+    pub(super) async fn networks_of(&self, ids: BTreeSet<u64>) -> Answer<Networks> {
+        let mut known = self.networks.some(&ids);
+        let missing: Vec<_> = ids.iter().filter(|id| !known.0.contains_key(id)).map(|id| format!("net-{id}")).collect();
+        if missing.is_empty() {
+            return Ok(known);
+        }
+        let is_gone = |found: &Result<_, Status>| found.as_ref().is_err_and(|status| status.code() == Code::NotFound);
+        let mut found = vec![networks::list(&self.client, &missing, "").await];
+        if found.iter().any(is_gone) {
+            found = join_all(missing.chunks(1).map(|one| networks::list(&self.client, one, ""))).await;
+            found.retain(|found| !is_gone(found));
+        }
+        let found: Networks = found.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect();
+        self.networks.add(&found);
+        known.0.extend(found.0);
+        Ok(known)
     }
 
     pub(super) async fn networks(&self, query: &Query) -> Answer<Vec<Network>> {
         let filters = Filters::parse(query.text("filters"))?;
         filters.allow(&["dangling", "driver", "id", "label", "name", "scope", "type"])?;
-        let all = self.all_networks().await?.0.into_values();
+        let all = networks::list(&self.client, &[], "").await?.into_iter();
         let all = all.chain(PREDEFINED.map(|(name, driver)| predefined(name, driver)));
         let mut wanted: Vec<_> = all.filter(|network| is_wanted(&filters, network)).collect();
         // As in Docker, only `inspect` lists the containers.
         wanted.iter_mut().for_each(|network| network.users.clear());
-        Ok(wanted.iter().map(shown).collect())
+        Ok(wanted.iter().map(network::shown).collect())
     }
 
-    pub(super) async fn network(&self, name: &str) -> Answer<Network> {
-        if let Some((name, driver)) = PREDEFINED.iter().find(|(known, _)| *known == name) {
-            return Ok(shown(&predefined(name, driver)));
-        }
-        let request = pb::ListNetworksRequest { networks: vec![name.to_owned()], ..Default::default() };
-        let found = self.client.hosts().list_host_networks(request).await;
-        let found = found.map_err(|status| Refusal::from(status).about("network", name))?.into_inner().networks;
-        found.first().map(shown).ok_or_else(|| Refusal::missing("network", name))
+    pub(super) async fn network(&self, name: &str, query: &Query) -> Answer<Network> {
+        let found = match PREDEFINED.iter().find(|(known, _)| *known == name) {
+            Some((name, driver)) => vec![predefined(name, driver)],
+            None => networks::list(&self.client, &[id::own(name)], "").await.map_err(about(name))?,
+        };
+        // Docker's command asks for the scope `swarm` before it creates a service, also on the network of the host.
+        let is_in_scope = |network: &&pb::Network| match query.text("scope") {
+            "" => true,
+            scope => network.id == 0 || fits(network, "scope", scope),
+        };
+        found.first().filter(is_in_scope).map(network::shown).ok_or_else(|| missing(name))
     }
+
+    pub(super) async fn create_network(&self, body: &[u8]) -> Answer<Value> {
+        let request = pb::CreateNetworkRequest { spec: Some(network::created(body)?), request_id: request_id() };
+        let id = self.client.hosts().create_host_network(request).await?.into_inner().id;
+        Ok(json!({ "Id": id::long(&format!("net-{id}")), "Warning": "" }))
+    }
+
+    pub(super) async fn remove_network(&self, name: &str) -> Answer<()> {
+        let request = pb::RemoveNetworkRequest { network: id::own(name), node: String::new() };
+        self.client.hosts().remove_host_network(request).await.map(drop).map_err(about(name))
+    }
+
+    pub(super) async fn prune_networks(&self, query: &Query) -> Answer<Value> {
+        let filters = Filters::parse(query.text("filters"))?;
+        filters.allow(&["label", "label!", "until"])?;
+        let until = filters.values("until").map(until_ms).collect::<Answer<Vec<_>>>()?.into_iter().min();
+        let mut removed = Vec::new();
+        for network in networks::list(&self.client, &[], "").await? {
+            let Some(spec) = &network.spec else { continue };
+            let is_wanted = filters.labels("label", &spec.labels)
+                && !filters.values("label!").any(|label| has_label(&spec.labels, label))
+                && until.is_none_or(|until| network.created_ms < until);
+            if !is_wanted || is_predefined(&network) || !network.users.is_empty() {
+                continue;
+            }
+            let request = pb::RemoveNetworkRequest { network: format!("net-{}", network.id), node: String::new() };
+            match self.client.hosts().remove_host_network(request).await {
+                Ok(_) => removed.push(spec.name.clone()),
+                // A service without tasks uses it, or this host is no manager, or somebody else was faster.
+                Err(s) if matches!(s.code(), Code::FailedPrecondition | Code::PermissionDenied | Code::NotFound) => {}
+                Err(status) => return Err(status.into()),
+            }
+        }
+        Ok(json!({ "NetworksDeleted": removed }))
+    }
+
+    pub(super) async fn connect(&self, name: &str, body: &[u8]) -> Answer<()> {
+        let request = pb::ConnectContainerRequest { request_id: request_id(), ..network::connected(body, name)? };
+        Ok(self.client.hosts().connect_container(request).await.map(drop)?)
+    }
+
+    pub(super) async fn disconnect(&self, name: &str, body: &[u8]) -> Answer<()> {
+        let request = pb::DisconnectContainerRequest { request_id: request_id(), ..network::disconnected(body, name)? };
+        Ok(self.client.hosts().disconnect_container(request).await.map(drop)?)
+    }
+}
+
+/// Clients look for either of Docker's two sentences.
+fn missing(name: &str) -> Refusal {
+    let mut missing = Refusal::missing("network", name);
+    missing.message += &format!(" (network {name} not found)");
+    missing
+}
+
+fn about(name: &str) -> impl Fn(Status) -> Refusal {
+    move |status| if status.code() == Code::NotFound { missing(name) } else { status.into() }
+}
+
+/// A time, or how long ago.
+fn until_ms(text: &str) -> Answer<u64> {
+    Ok(time("until", text)?)
 }
 
 fn is_wanted(filters: &Filters, network: &pb::Network) -> bool {
@@ -65,18 +162,10 @@ fn is_wanted(filters: &Filters, network: &pb::Network) -> bool {
         && filters.labels("label", &spec.labels)
 }
 
-/// Docker's clients need an id and a time, also of `host` and `none`.
-fn shown(network: &pb::Network) -> Network {
-    let mut shown = inspected(network, &Heard::new());
-    if network.id == 0 {
-        (shown.id, shown.created) = (shown.name.clone(), NEVER.to_owned());
-    }
-    shown
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_docker::text::NEVER;
 
     #[test]
     fn networks_are_found_as_dockers_clients_ask_for_them() {
@@ -94,7 +183,7 @@ mod tests {
             let filters = Filters::parse(filters).unwrap();
             assert_eq!([&blue, &host].map(|network| is_wanted(&filters, network)), found, "{filters:?}");
         }
-        let host = shown(&host);
+        let host = network::shown(&host);
         assert_eq!((&*host.id, &*host.created), ("host", NEVER));
     }
 }

@@ -5,7 +5,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use shoal_common::Invalid;
-use shoal_docker::system::ErrorResponse;
+use shoal_docker::{swarm::Refused, system::ErrorResponse};
 use tonic::{Code, Status};
 
 use crate::http;
@@ -41,6 +41,18 @@ impl IntoResponse for Refusal {
 impl From<Invalid> for Refusal {
     fn from(invalid: Invalid) -> Self {
         Self::new(StatusCode::BAD_REQUEST, invalid.to_string())
+    }
+}
+
+impl From<Refused> for Refusal {
+    fn from(refused: Refused) -> Self {
+        match refused {
+            Refused::Invalid(invalid) => invalid.into(),
+            // Ansible tries again only after these words.
+            Refused::OutOfSequence => {
+                Self::new(StatusCode::CONFLICT, "update out of sequence: the object has changed since it was read")
+            }
+        }
     }
 }
 

@@ -2,14 +2,16 @@
 
 use axum::{
     Extension, Router,
+    body::Bytes,
     extract::{Path, Request, State},
-    http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header},
+    http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header},
     middleware::{self, Next},
     response::{IntoResponse as _, Response},
-    routing::{MethodRouter, get},
+    routing::{MethodRouter, delete, get, post},
 };
 use serde::Serialize;
 use shoal_common::file::FileKind;
+use shoal_docker::id;
 use std::{fmt, str::FromStr};
 
 use super::{Answer, Engine, local, query::Query, refusal::Refusal};
@@ -43,9 +45,10 @@ impl FromStr for Version {
     }
 }
 
+type Of = State<Engine>;
+type Name = Path<String>;
+
 pub(super) fn router(engine: Engine) -> Router {
-    type Of = State<Engine>;
-    type Name = Path<String>;
     let routes = Router::new()
         .route("/_ping", get(async |e: Of| e.ping().await))
         .route("/version", get(async |e: Of| json(Ok(e.version()))))
@@ -53,20 +56,22 @@ pub(super) fn router(engine: Engine) -> Router {
         .route("/swarm", get(async |e: Of| json(e.swarm().await)))
         .route("/events", get(async |e: Of, q: Query| e.events(&q).await))
         .route("/networks", get(async |e: Of, q: Query| json(e.networks(&q).await)))
-        .route("/networks/{name}", get(async |e: Of, name: Name| json(e.network(&name).await)))
+        .route("/networks/{name}", get(async |e: Of, name: Name, q: Query| json(e.network(&name, &q).await)))
         .route("/nodes", get(async |e: Of, q: Query| json(e.nodes(&q).await)))
         .route("/nodes/{name}", get(async |e: Of, name: Name| json(e.node(&name).await)))
         .route("/services", get(async |e: Of, q: Query| json(e.services(&q).await)))
-        .route("/services/{name}", get(async |e: Of, name: Name| json(e.service(&name).await)))
+        .route("/services/{name}", get(async |e: Of, name: Name, q: Query| json(e.service(&name, &q).await)))
         .route(
             "/services/{name}/logs",
-            get(async |e: Of, name: Name, q: Query, Extension(v)| e.service_logs(&name, &name, &q, v).await),
+            get(async |e: Of, name: Name, q: Query, Extension(v)| {
+                e.service_logs(&name, &id::own(&name), &q, v).await
+            }),
         )
-        .route("/tasks", get(async |e: Of, q: Query| json(e.tasks(&q).await)))
-        .route("/tasks/{name}", get(async |e: Of, name: Name| json(e.task(&name).await)))
+        .route("/tasks", get(async |e: Of, q: Query| e.tasks(&q).await))
+        .route("/tasks/{name}", get(async |e: Of, name: Name| e.task(&name).await))
         .route(
             "/tasks/{name}/logs",
-            get(async |e: Of, name: Name, q: Query, Extension(v)| e.task_logs(&name, &q, v).await),
+            get(async |e: Of, name: Name, q: Query, Extension(v)| e.task_logs(&id::own(&name), &q, v).await),
         )
         .route("/secrets", files(FileKind::Secret))
         .route("/secrets/{name}", file(FileKind::Secret))
@@ -75,6 +80,7 @@ pub(super) fn router(engine: Engine) -> Router {
         .merge(local::routes(engine.writes));
     let routes = match engine.writes {
         true => routes
+            .merge(writes())
             .method_not_allowed_fallback(async |method: Method, uri: Uri| unserved(&method, &uri))
             .fallback(async |method: Method, uri: Uri| unserved(&method, &uri)),
         false => routes
@@ -84,6 +90,64 @@ pub(super) fn router(engine: Engine) -> Router {
     let routes = routes.with_state(engine);
     // A layer of a router runs after its routing, so the version is taken off by an outer one.
     Router::new().fallback_service(routes).layer(middleware::from_fn(versioned))
+}
+
+/// The paths that only a socket that writes has.
+fn writes() -> Router<Engine> {
+    let (ok, gone) = (|answer| done(StatusCode::OK, answer), |answer| done(StatusCode::NO_CONTENT, answer));
+    let mut routes = Router::new()
+        .route("/distribution/{*rest}", get(async |e: Of, rest: Name| json(e.distribution(&rest).await)))
+        .route("/networks/{name}", delete(async move |e: Of, name: Name| gone(e.remove_network(&name).await)))
+        .route(
+            "/networks/{name}/connect",
+            post(async move |e: Of, name: Name, body: Bytes| ok(e.connect(&name, &body).await)),
+        )
+        .route(
+            "/networks/{name}/disconnect",
+            post(async move |e: Of, name: Name, body: Bytes| ok(e.disconnect(&name, &body).await)),
+        )
+        .route("/nodes/{name}", delete(async move |e: Of, name: Name, q: Query| ok(e.remove_node(&name, &q).await)))
+        .route(
+            "/nodes/{name}/update",
+            post(async move |e: Of, name: Name, q: Query, body: Bytes| ok(e.update_node(&name, &q, &body).await)),
+        )
+        .route("/services/{name}", delete(async move |e: Of, name: Name| ok(e.remove_service(&name).await)))
+        .route(
+            "/services/{name}/update",
+            post(async |e: Of, name: Name, q: Query, Extension(v), headers: HeaderMap, body: Bytes| {
+                json(e.update_service(&name, &q, v, &headers, &body).await)
+            }),
+        )
+        .route("/swarm/unlockkey", get(async |e: Of| json(e.unlock_key().await)))
+        .route("/swarm/update", post(async move |e: Of, q: Query, body: Bytes| ok(e.update_swarm(&q, &body).await)))
+        // `create` and `prune` are no paths of their own: an object may have such a name.
+        .route(
+            "/networks/{name}",
+            post(async |e: Of, name: Name, q: Query, uri: Uri, body: Bytes| match name.as_str() {
+                "create" => created(e.create_network(&body).await),
+                "prune" => json(e.prune_networks(&q).await),
+                _ => unserved(&Method::POST, &uri),
+            }),
+        )
+        .route(
+            "/services/{name}",
+            post(async |e: Of, name: Name, uri: Uri, headers: HeaderMap, body: Bytes| match name.as_str() {
+                "create" => created(e.create_service(&headers, &body).await),
+                _ => unserved(&Method::POST, &uri),
+            }),
+        );
+    for kind in [FileKind::Secret, FileKind::Config] {
+        let create = move |e: Of, name: Name, uri: Uri, body: Bytes| async move {
+            if *name == "create" { created(e.create_file(kind, &body).await) } else { unserved(&Method::POST, &uri) }
+        };
+        let remove = move |e: Of, name: Name| async move { gone(e.remove_file(kind, &name).await) };
+        let update =
+            move |e: Of, name: Name, q: Query, body: Bytes| async move { ok(e.update_file(kind, &name, &q, &body).await) };
+        routes = routes
+            .route(&format!("/{kind}s/{{name}}"), post(create).delete(remove))
+            .route(&format!("/{kind}s/{{name}}/update"), post(update));
+    }
+    routes
 }
 
 fn files(kind: FileKind) -> MethodRouter<Engine> {
@@ -192,7 +256,7 @@ mod tests {
     async fn paths_lead_where_dockers_clients_expect() {
         let (dial, incoming) = crate::access::in_process();
         tokio::spawn(tonic::transport::Server::builder().add_routes(Default::default()).serve_with_incoming(incoming));
-        let router = router(Engine { client: Client::over(dial).await.unwrap(), writes: false });
+        let router = router(Engine::new(Client::over(dial).await.unwrap(), false));
         for (line, status) in [
             ("GET /_ping", 500),
             ("HEAD /v1.41/version", 200),

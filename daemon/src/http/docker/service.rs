@@ -1,120 +1,132 @@
-//! Services and their tasks.
+//! Services.
 
-use shoal_docker::{filters::Filters, service, task};
-use shoal_proto::pb;
-
-use super::{
-    Answer, Engine,
-    network::{Networks, with_prefix},
-    query::Query,
-    refusal::Refusal,
+use axum::http::HeaderMap;
+use futures::future::try_join_all;
+use serde_json::{Value, json};
+use shoal_client::{request_id, services};
+use shoal_common::Invalid;
+use shoal_docker::{
+    filters::Filters,
+    id,
+    service::ServiceStatus,
+    swarm::{Refused, Written, check_version, service},
+    text::host,
 };
+use shoal_proto::pb;
+use tonic::Code;
+
+use super::{Answer, Engine, query::Query, refusal::Refusal, route::Version};
+
+/// A filter with more names than this is answered from one list of all objects, and not by a call for each.
+pub(super) const LOOKUPS_MAX: usize = 32;
 
 impl Engine {
-    pub(super) async fn services(&self, query: &Query) -> Answer<Vec<service::Service>> {
+    pub(super) async fn services(&self, query: &Query) -> Answer<Vec<Value>> {
         let filters = Filters::parse(query.text("filters"))?;
-        let (mut found, networks) = tokio::try_join!(self.all_services(), self.all_networks())?;
+        // Docker's command tries each name as an id first.
+        let ids: Vec<&str> = filters.values("id").filter(|text| id::may_begin("svc-", text)).collect();
+        let are_whole = ids.len() <= LOOKUPS_MAX && ids.iter().all(|text| id::own(text) != *text);
+        let mut found = match filters.values("id").next() {
+            Some(_) if are_whole => self.some_services(ids).await?,
+            Some(_) | None => services::list(&self.client, &[]).await?,
+        };
         filters.services(&mut found)?;
-        let shown = found.iter().map(|found| {
-            let status = service::ServiceStatus {
+        let mut shown = self.shown(&found, false).await?;
+        for (shown, found) in shown.iter_mut().zip(&found).filter(|_| query.is_set("status")) {
+            shown["ServiceStatus"] = json!(ServiceStatus {
                 running_tasks: found.running,
                 desired_tasks: found.wanted,
                 completed_tasks: found.completed,
-            };
-            service::Service { service_status: query.is_set("status").then_some(status), ..described(found, &networks) }
-        });
-        Ok(shown.collect())
+            });
+        }
+        Ok(shown)
     }
 
-    pub(super) async fn service(&self, name: &str) -> Answer<service::Service> {
-        let (found, networks) = tokio::try_join!(self.one_service(name), self.all_networks())?;
-        Ok(described(&found, &networks))
+    pub(super) async fn service(&self, name: &str, query: &Query) -> Answer<Value> {
+        let found = [self.one_service(name).await?];
+        Ok(self.shown(&found, query.is_set("insertDefaults")).await?.pop().unwrap_or_default())
     }
 
-    pub(super) async fn tasks(&self, query: &Query) -> Answer<Vec<task::Task>> {
-        let filters = Filters::parse(query.text("filters"))?;
-        let (mut found, networks) = tokio::try_join!(self.all_tasks(), self.all_networks())?;
-        let services = match filters.has("label") || filters.has("_up-to-date") {
-            true => self.all_services().await?,
-            false => Vec::new(),
+    pub(super) async fn create_service(&self, headers: &HeaderMap, body: &[u8]) -> Answer<Written> {
+        let request_id = request_id();
+        let spec = service::created(body, format!("service-{}", &request_id[..8]))?;
+        let login = self.unused_login(headers, &spec).await;
+        let reply = self.client.control().create_service(pb::CreateServiceRequest { spec: Some(spec), request_id }).await;
+        let pb::CreateServiceReply { id, mut warnings, .. } = reply?.into_inner();
+        warnings.extend(login);
+        Ok(Written { id: id::long(&format!("svc-{id}")), warnings })
+    }
+
+    pub(super) async fn update_service(
+        &self,
+        name: &str,
+        query: &Query,
+        Version(_, minor): Version,
+        headers: &HeaderMap,
+        body: &[u8],
+    ) -> Answer<Written> {
+        let present = self.one_service(name).await?;
+        check_version(query.text("version"), present.version)?;
+        let mut spec = present.spec.unwrap_or_default();
+        let rollback = query.text("rollback") == "previous";
+        match query.text("rollback") {
+            "" | "none" => spec = service::updated(body, &spec, minor)?,
+            "previous" => services::roll_back(&mut spec, &present.earlier, None)?,
+            other => return Err(Invalid::new("rollback", other, "previous or none").into()),
+        }
+        let login = self.unused_login(headers, &spec).await;
+        let request = pb::UpdateServiceRequest {
+            service: format!("svc-{}", present.id),
+            version: present.version,
+            spec: Some(spec),
+            request_id: request_id(),
+            rollback,
+            revision: shoal_proto::SPEC_REVISION,
         };
-        filters.tasks(&mut found, &services)?;
-        Ok(found.iter().map(|found| with_networks(found, &networks)).collect())
+        match self.client.control().update_service(request).await {
+            Ok(reply) => {
+                Ok(Written { id: String::new(), warnings: reply.into_inner().warnings.into_iter().chain(login).collect() })
+            }
+            Err(status) if status.code() == Code::Aborted => Err(Refused::OutOfSequence.into()),
+            Err(status) => Err(status.into()),
+        }
     }
 
-    pub(super) async fn task(&self, name: &str) -> Answer<task::Task> {
-        let (found, networks) = tokio::try_join!(self.one_task(name), self.all_networks())?;
-        Ok(with_networks(&found, &networks))
-    }
-
-    async fn all_services(&self) -> Answer<Vec<pb::Service>> {
-        Ok(self.client.control().list_services(pb::ListServicesRequest::default()).await?.into_inner().services)
-    }
-
-    async fn all_tasks(&self) -> Answer<Vec<pb::Task>> {
-        Ok(self.client.control().list_tasks(pb::ListTasksRequest::default()).await?.into_inner().tasks)
+    pub(super) async fn remove_service(&self, name: &str) -> Answer<()> {
+        let request = pb::RemoveServiceRequest { service: id::own(name), request_id: request_id() };
+        let removed = self.client.control().remove_service(request).await;
+        removed.map(drop).map_err(|status| Refusal::from(status).about("service", name))
     }
 
     pub(super) async fn one_service(&self, name: &str) -> Answer<pb::Service> {
-        shoal_client::services::one(&self.client, name)
-            .await
-            .map_err(|status| Refusal::from(status).about("service", name))
+        self.some_services([name]).await?.pop().ok_or_else(|| Refusal::missing("service", name))
     }
 
-    pub(super) async fn one_task(&self, id: &str) -> Answer<pb::Task> {
-        let found = self.all_tasks().await?.into_iter().find(|task| format!("task-{}", task.id) == id);
-        found.ok_or_else(|| Refusal::missing("task", id))
+    /// Those that exist, each once, with their earlier specs.
+    pub(super) async fn some_services(&self, names: impl IntoIterator<Item: AsRef<str>>) -> Answer<Vec<pb::Service>> {
+        let names: Vec<String> = names.into_iter().map(|name| id::own(name.as_ref())).collect();
+        let each = names.chunks(1).map(|name| async move { or_none(services::list(&self.client, name).await) });
+        let mut found = try_join_all(each).await?.concat();
+        found.sort_by_key(|service| service.id);
+        found.dedup_by_key(|service| service.id);
+        Ok(found)
+    }
+
+    async fn shown(&self, found: &[pb::Service], with_defaults: bool) -> Answer<Vec<Value>> {
+        let networks = found.iter().flat_map(|service| &service.vips).map(|vip| vip.network).collect();
+        let networks = self.networks_of(networks).await?;
+        let host = match found.iter().any(|service| service.vips.is_empty() && !service.ports.is_empty()) {
+            true => host(&self.status().await?.advertise_addr).parse().ok(),
+            false => None,
+        };
+        Ok(found.iter().map(|found| service::shown(found, &networks, host, with_defaults)).collect())
     }
 }
 
-/// Docker's clients need the length of the prefix with an address.
-fn described(found: &pb::Service, networks: &Networks) -> service::Service {
-    let mut shown = service::inspected(found);
-    for vip in &mut shown.endpoint.virtual_ips {
-        vip.addr = with_prefix(networks.get(&vip.network_id), if vip.addr.is_empty() { &vip.ipv6 } else { &vip.addr });
-    }
-    shown
-}
-
-/// The same for the addresses of a task.
-fn with_networks(found: &pb::Task, networks: &Networks) -> task::Task {
-    let mut shown = task::inspected(found);
-    for attachment in &mut shown.networks_attachments {
-        let network = networks.get(&attachment.network.id);
-        attachment.addresses.iter_mut().for_each(|address| *address = with_prefix(network, address));
-        attachment.network.spec = network.and_then(|network| network.spec.clone()).map(|spec| task::NetworkSpec {
-            name: spec.name,
-            labels: spec.labels,
-            driver_configuration: shoal_docker::Driver { name: spec.driver },
-            scope: "swarm",
-        });
-    }
-    shown
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    fn blue() -> Networks {
-        let subnet = |subnet: &str| pb::Subnet { subnet: subnet.into(), ..Default::default() };
-        let spec = pb::NetworkSpec { name: "blue".into(), driver: "overlay".into(), ..Default::default() };
-        let subnets = vec![subnet("10.0.1.0/24"), subnet("fd00::/64")];
-        [pb::Network { id: 4, spec: Some(spec), subnets, ..Default::default() }].into_iter().collect()
-    }
-
-    #[test]
-    fn addresses_have_the_length_of_their_prefix() {
-        let vip = |v4: &str, v6: &str| pb::Vip { network: 4, v4: v4.into(), v6: v6.into(), ..Default::default() };
-        let web = pb::Service { vips: vec![vip("10.0.1.2", "fd00::2"), vip("", "fd00::3")], ..Default::default() };
-        let vips = &json!(described(&web, &blue()))["Endpoint"]["VirtualIPs"];
-        assert_eq!((&vips[0]["Addr"], &vips[1]["Addr"]), (&json!("10.0.1.2/24"), &json!("fd00::3/64")));
-
-        let endpoint = pb::Endpoint { network: 4, v4: "10.0.1.3".into(), v6: "fd00::4".into(), ..Default::default() };
-        let task = json!(with_networks(&pb::Task { endpoints: vec![endpoint], ..Default::default() }, &blue()));
-        let attachment = &task["NetworksAttachments"][0];
-        assert_eq!(attachment["Addresses"], json!(["10.0.1.3/24", "fd00::4/64"]));
-        assert_eq!(attachment["Network"]["Spec"]["Name"], "blue");
+/// For a list by a name that may not exist.
+pub(super) fn or_none<T>(found: Result<Vec<T>, tonic::Status>) -> Answer<Vec<T>> {
+    match found {
+        Err(status) if status.code() == Code::NotFound => Ok(Vec::new()),
+        found => Ok(found?),
     }
 }

@@ -1,0 +1,199 @@
+//! Networks, and the containers that join them.
+
+use serde_json::Value;
+use shoal_common::Invalid;
+use shoal_proto::pb;
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{
+    sent::{self, Body, Sent},
+    spelling,
+};
+use crate::{
+    Labels, id,
+    network::{DriverOptions, Heard, Network, inspected, with_length},
+    text::NEVER,
+};
+
+const STACK_LABEL: &str = "com.docker.stack.namespace";
+
+/// What never changes about some networks, by id.
+#[derive(Debug, Clone, Default)]
+pub struct Networks(pub BTreeMap<u64, Arc<pb::Network>>);
+
+impl FromIterator<pb::Network> for Networks {
+    fn from_iter<I: IntoIterator<Item = pb::Network>>(networks: I) -> Self {
+        let lasting = |it: pb::Network| pb::Network { spec: it.spec, subnets: it.subnets, ..Default::default() };
+        Self(networks.into_iter().map(|network| (network.id, Arc::new(lasting(network)))).collect())
+    }
+}
+
+impl Networks {
+    /// `10.0.1.3/24`. Docker's clients refuse a whole list for one address without a length.
+    pub(super) fn with_prefix(&self, network: u64, address: &str) -> String {
+        let shown = self.0.get(&network).map_or_else(|| address.to_owned(), |network| with_length(network, address));
+        shown.parse::<std::net::IpAddr>().map_or(shown, |alone| ipnet::IpNet::from(alone).to_string())
+    }
+
+    pub(super) fn spec(&self, network: u64) -> Option<&pb::NetworkSpec> {
+        self.0.get(&network)?.spec.as_ref()
+    }
+
+    pub(super) fn is_default_bridge(&self, network: u64) -> bool {
+        self.spec(network).and_then(|spec| spec.bridge.as_ref()).is_some_and(|bridge| bridge.is_default)
+    }
+}
+
+pub fn shown(network: &pb::Network) -> Network {
+    let mut shown = inspected(network, &Heard::new());
+    shown.id = id::long(&shown.id);
+    shown.containers = shown.containers.into_iter().map(|(id, member)| (id::long(&id), member)).collect();
+    // Docker's clients need an id and a time, also of `host` and `none`.
+    if network.id == 0 {
+        (shown.id, shown.created) = (shown.name.clone(), NEVER.to_owned());
+    }
+    if let Some(spec) = &network.spec {
+        shown.labels = labels(spec);
+        shown.options.extend((spec.mtu > 0).then(|| (DriverOptions::MTU.to_owned(), spec.mtu.to_string())));
+        shown.options = spelled_options(spec).unwrap_or(shown.options);
+    }
+    shown
+}
+
+pub(super) fn labels(spec: &pb::NetworkSpec) -> Labels {
+    spec.labels.iter().filter(|(key, _)| *key != spelling::LABEL).map(|(k, v)| (k.clone(), v.clone())).collect()
+}
+
+/// The options as they were sent, if they mean what the network has.
+fn spelled_options(spec: &pb::NetworkSpec) -> Option<Labels> {
+    let sent: Labels = serde_json::from_str(spec.labels.get(spelling::LABEL)?).ok()?;
+    let node = spec.bridge.as_ref().map_or("", |bridge| &bridge.node);
+    let meant = DriverOptions::read(&spec.driver, node, &sent).ok()?;
+    let macvlan = |options: &pb::MacvlanOptions| (options.parent.clone(), options.parents.len());
+    let is_same = meant.mtu == spec.mtu
+        && meant.encrypted.is_none_or(|encrypted| encrypted == spec.encrypted.unwrap_or(false))
+        && meant.bridge == spec.bridge
+        && meant.macvlan.as_ref().map(macvlan) == spec.macvlan.as_ref().map(macvlan);
+    is_same.then_some(sent)
+}
+
+pub fn created(body: &[u8]) -> Result<pb::NetworkSpec, Invalid> {
+    let body = Body::new(sent::parse(body)?);
+    let (sent, ipam) = (body.top(), body.top().at("IPAM")?);
+    let driver = sent.text_or("Driver", "bridge")?;
+    // Names are always unique.
+    sent.get::<bool>("CheckDuplicate")?;
+    ipam.word("Driver", &["default"])?;
+    match driver.as_str() {
+        "bridge" => sent.word("Scope", &["local"])?,
+        "overlay" => sent.word("Scope", &["swarm", "global"])?,
+        _ => sent.word("Scope", &["swarm", "local"])?,
+    };
+    if sent.given("EnableIPv4")? == Some(false) {
+        return Err(sent.refuse("EnableIPv4", "true"));
+    }
+    let (mut labels, options): (Labels, Labels) = (sent.get("Labels")?, sent.get("Options")?);
+    let DriverOptions { mtu, encrypted, bridge, macvlan } =
+        DriverOptions::read(&driver, "", &options).map_err(|invalid| invalid.clone().at(format!("Options.{}", invalid.field)))?;
+    labels.remove(spelling::LABEL);
+    // `shoal stack deploy` would create a network again for another label.
+    if !options.is_empty() && !labels.contains_key(STACK_LABEL) {
+        labels.insert(spelling::LABEL.to_owned(), serde_json::json!(options).to_string());
+    }
+    let spec = pb::NetworkSpec {
+        name: sent.get("Name")?,
+        driver,
+        subnets: ipam.each("Config", subnet)?.into_iter().filter(|it| *it != pb::SubnetSpec::default()).collect(),
+        ipv6: sent.get("EnableIPv6")?,
+        internal: sent.get("Internal")?,
+        attachable: sent.get("Attachable")?,
+        allow_overlap: false,
+        mtu,
+        labels,
+        bridge,
+        macvlan,
+        encrypted,
+    };
+    body.check_rest(&Value::Null).map(|()| spec)
+}
+
+fn subnet(sent: Sent) -> Result<pb::SubnetSpec, Invalid> {
+    Ok(pb::SubnetSpec {
+        subnet: sent.get("Subnet")?,
+        gateway: sent.get("Gateway")?,
+        ip_range: sent.get("IPRange")?,
+        aux_addresses: sent.get("AuxiliaryAddresses")?,
+    })
+}
+
+/// The body of `connect`.
+pub fn connected(body: &[u8], network: &str) -> Result<pb::ConnectContainerRequest, Invalid> {
+    let body = Body::new(sent::parse(body)?);
+    let endpoint = body.top().at("EndpointConfig")?;
+    let addresses = endpoint.at("IPAMConfig")?;
+    let link = |link: &String| {
+        let (container, alias) = link.split_once(':').unwrap_or((link, link));
+        pb::ContainerLink { container: id::own(container), alias: alias.to_owned() }
+    };
+    let attachment = pb::Attachment {
+        network: id::own(network),
+        aliases: endpoint.get("Aliases")?,
+        v4: addresses.get("IPv4Address")?,
+        v6: addresses.get("IPv6Address")?,
+        mac: endpoint.get("MacAddress")?,
+        gw_priority: endpoint.get("GwPriority")?,
+        links: endpoint.get::<Vec<String>>("Links")?.iter().map(link).collect(),
+    };
+    let container = Some(container(body.top())?);
+    body.check_rest(&Value::Null)?;
+    Ok(pb::ConnectContainerRequest { container, attachment: Some(attachment), ..Default::default() })
+}
+
+/// The body of `disconnect`.
+pub fn disconnected(body: &[u8], network: &str) -> Result<pb::DisconnectContainerRequest, Invalid> {
+    let body = Body::new(sent::parse(body)?);
+    // It is for endpoints that have outlived their containers, and Shoal has none.
+    body.top().get::<bool>("Force")?;
+    let container = Some(container(body.top())?);
+    body.check_rest(&Value::Null)?;
+    Ok(pb::DisconnectContainerRequest { container, network: id::own(network), ..Default::default() })
+}
+
+fn container(sent: Sent) -> Result<pb::ContainerRef, Invalid> {
+    let name = sent.text("Container")?.ok_or_else(|| sent.refuse("Container", "the name or id of a container"))?;
+    Ok(pb::ContainerRef { container: id::own(name.trim_start_matches('/')), node: String::new() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn options_come_back_as_they_were_sent() {
+        let options = json!({ "encrypted": "", "mtu": "1400" });
+        let sent = json!({ "Name": "blue", "Driver": "overlay", "Options": options, "Labels": { "a": "b" } });
+        let mut spec = created(sent.to_string().as_bytes()).unwrap();
+        assert_eq!((spec.encrypted, spec.mtu), (Some(true), 1400));
+        let seen = |spec: &pb::NetworkSpec| json!(shown(&pb::Network { spec: Some(spec.clone()), ..<_>::default() }));
+        assert_eq!((&seen(&spec)["Options"], &seen(&spec)["Labels"]), (&options, &sent["Labels"]));
+        // A label cannot make a network look encrypted.
+        spec.encrypted = Some(false);
+        assert_eq!(seen(&spec)["Options"], json!({ "encrypted": "false", "com.docker.network.driver.mtu": "1400" }));
+    }
+
+    #[test]
+    fn what_shoal_cannot_do_is_refused_by_name() {
+        for (sent, field) in [
+            (json!({ "Ingress": true }), "Ingress"),
+            (json!({ "ConfigFrom": { "Network": "other" } }), "ConfigFrom.Network"),
+            (json!({ "IPAM": { "Driver": "dhcp" } }), "IPAM.Driver"),
+            (json!({ "IPAM": { "Options": { "a": "b" } } }), "IPAM.Options.a"),
+            (json!({ "Options": { "a": "b" } }), "Options.a"),
+            (json!({ "Scope": "swarm" }), "Scope"),
+            (json!({ "EnableIPv4": false }), "EnableIPv4"),
+        ] {
+            assert_eq!(created(sent.to_string().as_bytes()).unwrap_err().field, field);
+        }
+    }
+}

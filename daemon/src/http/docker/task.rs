@@ -1,0 +1,92 @@
+//! Tasks. Managers list those of one service, those of one node, or all. A request gets the shortest list that has its tasks.
+
+use axum::response::Response;
+use futures::future::try_join_all;
+use shoal_client::services;
+use shoal_docker::{filters::Filters, id, swarm::task::Tasks};
+use shoal_proto::pb;
+use std::collections::{BTreeMap, BTreeSet};
+use tonic::Code;
+
+use super::{
+    Answer, Engine,
+    query::Query,
+    refusal::Refusal,
+    route::json,
+    service::{LOOKUPS_MAX, or_none},
+};
+
+impl Engine {
+    pub(super) async fn tasks(&self, query: &Query) -> Answer<Response> {
+        let filters = Filters::parse(query.text("filters"))?;
+        let are_named = (1..=LOOKUPS_MAX).contains(&filters.values("service").count());
+        let mut services = match are_named {
+            true => self.some_services(filters.values("service").collect::<Vec<_>>()).await?,
+            false => services::list(&self.client, &[]).await?,
+        };
+        services.retain(|service| service.spec.as_ref().is_some_and(|spec| filters.labels("label", &spec.labels)));
+        let are_few = are_named || (filters.values("label").count() > 0 && services.len() <= LOOKUPS_MAX);
+        let requests = match filters.values("node").collect::<Vec<_>>()[..] {
+            _ if are_few => services.iter().map(|service| of_service(service.id)).collect(),
+            // Several nodes may have one name.
+            [node] if id::own(node) != node => vec![pb::ListTasksRequest { node: id::own(node), ..Default::default() }],
+            _ => vec![pb::ListTasksRequest::default()],
+        };
+        let found = try_join_all(requests.into_iter().map(|request| self.list_tasks(request))).await?;
+        let mut found: Vec<pb::Task> = found.into_iter().flatten().collect();
+        filters.tasks(&mut found, &services)?;
+        if !are_named {
+            // A list has no earlier specs. These come later, so they replace the others.
+            let updating = updating(&found, &services);
+            services.extend(self.some_services(updating).await?);
+        }
+        let networks = self.networks_of(networks(&found)).await?;
+        Ok(json(Ok(Tasks::new(&found, &services).shown(&networks))))
+    }
+
+    pub(super) async fn task(&self, id: &str) -> Answer<Response> {
+        let found = [self.one_task(id).await?];
+        let service = self.some_services([format!("svc-{}", found[0].service)]).await?;
+        let networks = self.networks_of(networks(&found)).await?;
+        Ok(json(Ok(Tasks::new(&found, &service).shown(&networks).pop())))
+    }
+
+    pub(super) async fn one_task(&self, text: &str) -> Answer<pb::Task> {
+        let missing = || Refusal::missing("task", text);
+        let id: shoal_common::TaskId = id::own(text).parse().map_err(|_| missing())?;
+        // Its container names its service. A worker would answer too, but it has no tasks to show.
+        let request = pb::ListContainersRequest { containers: vec![id.to_string()], ..Default::default() };
+        let service = match self.client.hosts().list_containers(request).await {
+            Ok(found) => found.into_inner().containers.first().map_or(0, |container| container.service),
+            Err(status) if matches!(status.code(), Code::NotFound | Code::PermissionDenied) => 0,
+            Err(status) => return Err(status.into()),
+        };
+        let found = match self.client.control().list_tasks(of_service(service)).await {
+            Ok(found) => found.into_inner().tasks,
+            // The task has outlived its service.
+            Err(status) if status.code() == Code::NotFound && service != 0 => self.list_tasks(Default::default()).await?,
+            Err(status) => return Err(Refusal::from(status).about("task", text)),
+        };
+        found.into_iter().find(|task| task.id == id.0).ok_or_else(missing)
+    }
+
+    async fn list_tasks(&self, request: pb::ListTasksRequest) -> Answer<Vec<pb::Task>> {
+        or_none(self.client.control().list_tasks(request).await.map(|found| found.into_inner().tasks))
+    }
+}
+
+fn of_service(id: u64) -> pb::ListTasksRequest {
+    pb::ListTasksRequest { service: format!("svc-{id}"), node: String::new() }
+}
+
+fn networks(tasks: &[pb::Task]) -> BTreeSet<u64> {
+    tasks.iter().flat_map(|task| &task.endpoints).map(|endpoint| endpoint.network).collect()
+}
+
+/// The services that have running tasks of an earlier version.
+fn updating(tasks: &[pb::Task], services: &[pb::Service]) -> BTreeSet<String> {
+    let versions: BTreeMap<u64, u64> = services.iter().map(|service| (service.id, service.spec_version)).collect();
+    let runs = |task: &&pb::Task| task.status.as_ref().is_some_and(|status| status.state() == pb::TaskState::Running);
+    let is_old = |task: &&pb::Task| versions.get(&task.service).is_some_and(|newest| *newest != task.spec_version);
+    tasks.iter().filter(runs).filter(is_old).map(|task| format!("svc-{}", task.service)).collect()
+}
