@@ -28,10 +28,14 @@ const CREATED_WITHIN: Duration = Duration::from_secs(600);
 pub(super) fn run(sizes: &[Size], peer: Option<Peer>) -> anyhow::Result<()> {
     let title = "api: ms for Docker's command to list all services, to list the tasks of one, and to inspect one service and \
                  one task; first Shoal, then Swarm";
-    let table = Table::begin(title, &["services", "tasks", "ls", "ps", "service", "task", "ls", "ps", "service", "task"]);
+    let table =
+        Table::begin(title, &["services", "tasks", "ls", "ps", "service", "task", "ls", "ps", "service", "task"]);
     for size in sizes {
         let lab = Lab::up(Shape { managers: 1, workers: 0 }, None)?;
-        fs::write(lab.dir("m1")?.join("daemon.toml"), format!("docker-api = \"unix://{SHOAL}\"\ndocker-api-write = true\n"))?;
+        fs::write(
+            lab.dir("m1")?.join("daemon.toml"),
+            format!("docker-api = \"unix://{SHOAL}\"\ndocker-api-write = true\n"),
+        )?;
         lab.lab(["stop", "m1"])?.success()?;
         lab.lab(["start", "m1"])?.success()?;
         let own = measure(&lab, SHOAL, *size)?;
@@ -64,7 +68,8 @@ fn measure(lab: &Lab, socket: &str, size: Size) -> anyhow::Result<Vec<f64>> {
 fn create(lab: &Lab, socket: &str, size: Size) -> anyhow::Result<()> {
     let (services, tasks) = (size.count, size.load());
     let request = |n: usize| {
-        let container = json!({ "Image": swarm::IMAGE, "Args": ["idle"], "Env": ["A=b"], "Labels": { "tier": "front" } });
+        let container =
+            json!({ "Image": swarm::IMAGE, "Args": ["idle"], "Env": ["A=b"], "Labels": { "tier": "front" } });
         let spec = json!({
             "Name": format!("s{n:04}"),
             "TaskTemplate": { "ContainerSpec": container, "Placement": { "Constraints": ["node.labels.none==true"] } },

@@ -44,7 +44,8 @@ fn sh(lab: &Lab, line: &str) -> anyhow::Result<Output> {
 /// The status and the body of an answer.
 fn call(lab: &Lab, method: &str, path: &str, body: &Value) -> anyhow::Result<(u16, Value)> {
     let curl = ["curl", "-sS", "--unix-socket", SOCKET, "-w", "\n%{http_code}", "-X", method, "--json"];
-    let said = lab.exec("m1", curl.into_iter().chain([&*body.to_string(), &format!("http://docker{path}")]))?.success()?;
+    let said =
+        lab.exec("m1", curl.into_iter().chain([&*body.to_string(), &format!("http://docker{path}")]))?.success()?;
     let (body, status) = said.rsplit_once('\n').context("a status")?;
     Ok((status.parse()?, serde_json::from_str(body).unwrap_or_default()))
 }

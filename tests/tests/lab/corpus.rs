@@ -17,7 +17,8 @@ use shoal_tests::{Lab, Output, Shape, eventually, image, story};
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/compose/testdata/stacks");
 const RUNS_WITHIN: Duration = Duration::from_secs(20);
 /// The variables that the files expect of their user.
-pub(super) const VARIABLES: &[&str] = &["DOMAIN=example.com", "KEY=secret", "USERNAME=admin", "HASHED_PASSWORD=$apr1$x"];
+pub(super) const VARIABLES: &[&str] =
+    &["DOMAIN=example.com", "KEY=secret", "USERNAME=admin", "HASHED_PASSWORD=$apr1$x"];
 /// Why a task may fail here: the lab lacks files and devices of real hosts, and its root may not raise limits.
 const LACKING: &[&str] = &["does not exist on this host", "cannot set the limit", "too few gpu left", "has no device"];
 /// A file that other files name. It runs if it is the first process, and is a health check that succeeds otherwise.

@@ -39,7 +39,8 @@ impl DriverOptions {
             };
             match (key.as_str(), &mut out) {
                 ("mtu" | Self::MTU, out) => {
-                    out.mtu = value.parse().ok().filter(|n| *n > 0).ok_or_else(|| bad("a number from 1280 to 65535"))?;
+                    out.mtu =
+                        value.parse().ok().filter(|n| *n > 0).ok_or_else(|| bad("a number from 1280 to 65535"))?;
                 }
                 ("encrypted", out) if driver == "overlay" => out.encrypted = Some(yes()?),
                 ("parent", Self { macvlan: Some(macvlan), .. }) => value.clone_into(&mut macvlan.parent),

@@ -35,7 +35,12 @@ pub fn created(kind: FileKind, body: &[u8]) -> Result<pb::CreateFileRequest, Inv
 }
 
 /// Unlike in Docker, the content may change: it becomes a new version.
-pub fn updated(kind: FileKind, body: &[u8], version: &str, present: &pb::File) -> Result<pb::UpdateFileRequest, Refused> {
+pub fn updated(
+    kind: FileKind,
+    body: &[u8],
+    version: &str,
+    present: &pb::File,
+) -> Result<pb::UpdateFileRequest, Refused> {
     let (sent, shown) = (created(kind, body)?, inspected(present));
     check_version(version, shown.version.index)?;
     if !sent.name.is_empty() && sent.name != present.name {

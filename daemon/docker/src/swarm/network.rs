@@ -93,8 +93,8 @@ pub fn created(body: &[u8]) -> Result<pb::NetworkSpec, Invalid> {
         return Err(sent.refuse("EnableIPv4", "true"));
     }
     let (mut labels, options): (Labels, Labels) = (sent.get("Labels")?, sent.get("Options")?);
-    let DriverOptions { mtu, encrypted, bridge, macvlan } =
-        DriverOptions::read(&driver, "", &options).map_err(|invalid| invalid.clone().at(format!("Options.{}", invalid.field)))?;
+    let DriverOptions { mtu, encrypted, bridge, macvlan } = DriverOptions::read(&driver, "", &options)
+        .map_err(|invalid| invalid.clone().at(format!("Options.{}", invalid.field)))?;
     labels.remove(spelling::LABEL);
     // `shoal stack deploy` would create a network again for another label.
     if !options.is_empty() && !labels.contains_key(STACK_LABEL) {

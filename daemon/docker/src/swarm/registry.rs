@@ -19,7 +19,9 @@ pub fn is_login(header: &[u8]) -> bool {
     let fields = BASE64URL_NOPAD.decode(&unpadded).ok().and_then(|json| serde_json::from_slice(&json).ok());
     let Some(Value::Object(fields)) = fields else { return false };
     let secrets = ["password", "auth", "identitytoken", "registrytoken"];
-    fields.iter().any(|(key, value)| secrets.contains(&&*key.to_lowercase()) && value.as_str().is_some_and(|it| !it.is_empty()))
+    fields
+        .iter()
+        .any(|(key, value)| secrets.contains(&&*key.to_lowercase()) && value.as_str().is_some_and(|it| !it.is_empty()))
 }
 
 #[cfg(test)]
@@ -28,7 +30,8 @@ mod tests {
 
     #[test]
     fn a_header_without_a_secret_is_no_login() {
-        for (json, is_it) in [(r#"{"username":"a","Password":"b"}"#, true), (r#"{"password":""}"#, false), ("", false)] {
+        for (json, is_it) in [(r#"{"username":"a","Password":"b"}"#, true), (r#"{"password":""}"#, false), ("", false)]
+        {
             assert_eq!(is_login(data_encoding::BASE64URL.encode(json.as_bytes()).as_bytes()), is_it, "{json}");
         }
     }

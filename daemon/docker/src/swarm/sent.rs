@@ -113,7 +113,9 @@ impl Body {
 fn path(within: &Value, value: &Value) -> Option<String> {
     match within {
         _ if ptr::eq(within, value) => Some(String::new()),
-        Value::Object(all) => all.iter().find_map(|(key, it)| Some(format!(".{}{}", key.escape_debug(), path(it, value)?))),
+        Value::Object(all) => {
+            all.iter().find_map(|(key, it)| Some(format!(".{}{}", key.escape_debug(), path(it, value)?)))
+        }
         Value::Array(all) => all.iter().enumerate().find_map(|(n, it)| Some(format!("[{n}]{}", path(it, value)?))),
         _ => None,
     }

@@ -36,7 +36,9 @@ pub(super) fn difference(shown: &Value, sent: &Value) -> Option<Value> {
             let pairs = shown.iter().zip(sent).enumerate();
             pairs.filter_map(|(n, (shown, sent))| Some((n.to_string(), difference(shown, sent)?))).collect()
         }
-        (Value::Number(shown), Value::Number(sent)) if shown.is_f64() && shown.as_f64() == sent.as_f64() => return None,
+        (Value::Number(shown), Value::Number(sent)) if shown.is_f64() && shown.as_f64() == sent.as_f64() => {
+            return None;
+        }
         (_, Value::Array(none)) if none.is_empty() => return None,
         _ => return (sent != shown && *sent != "").then(|| sent.clone()),
     };

@@ -75,7 +75,9 @@ impl<'a> Tasks<'a> {
         let job_iteration = self.services.get(&task.service).filter(is_job).map(|job| {
             // Docker counts the slots of jobs from 0.
             shown.slot = shown.slot.saturating_sub(1);
-            Version { index: if task.spec_version == job.spec_version { job_iteration(job) } else { task.spec_version } }
+            Version {
+                index: if task.spec_version == job.spec_version { job_iteration(job) } else { task.spec_version },
+            }
         });
         Task { updated_at: shown.status.timestamp.clone(), job_iteration, inspected: shown }
     }
@@ -113,18 +115,28 @@ mod tests {
             let container = Some(pb::ContainerSpec { image: "web".into(), labels, ..Default::default() });
             Some(pb::ServiceSpec { container, ..Default::default() })
         };
-        let earlier = [(7, "old"), (3, "oldest")]
-            .map(|(version, label)| pb::EarlierSpec { spec: spec(label), version, ..Default::default() });
-        let web = [pb::Service { id: 1, spec: spec("new"), spec_version: 9, earlier: earlier.into(), ..<_>::default() }];
+        let earlier = [(7, "old"), (3, "oldest")].map(|(version, label)| pb::EarlierSpec {
+            spec: spec(label),
+            version,
+            ..Default::default()
+        });
+        let web =
+            [pb::Service { id: 1, spec: spec("new"), spec_version: 9, earlier: earlier.into(), ..<_>::default() }];
         let network = |id, subnet: &str, is_default| pb::Network {
             id,
-            spec: Some(pb::NetworkSpec { bridge: Some(pb::BridgeOptions { is_default, ..<_>::default() }), ..<_>::default() }),
+            spec: Some(pb::NetworkSpec {
+                bridge: Some(pb::BridgeOptions { is_default, ..<_>::default() }),
+                ..<_>::default()
+            }),
             subnets: vec![pb::Subnet { subnet: subnet.into(), ..Default::default() }],
             ..Default::default()
         };
         let networks = [network(4, "10.0.1.0/24", false), network(5, "172.17.0.0/16", true)].into_iter().collect();
-        let endpoints = [(5, "172.17.0.2"), (4, "10.0.1.3")]
-            .map(|(network, v4)| pb::Endpoint { network, v4: v4.into(), ..Default::default() });
+        let endpoints = [(5, "172.17.0.2"), (4, "10.0.1.3")].map(|(network, v4)| pb::Endpoint {
+            network,
+            v4: v4.into(),
+            ..Default::default()
+        });
         let tasks = [9, 5, 2].map(|spec_version| pb::Task {
             service: 1,
             spec_version,

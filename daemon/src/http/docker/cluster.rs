@@ -34,7 +34,8 @@ impl Engine {
     }
 
     pub(super) async fn remove_node(&self, name: &str, query: &Query) -> Answer<()> {
-        let request = pb::RemoveNodeRequest { node: id::own(name), force: query.is_set("force"), request_id: request_id() };
+        let request =
+            pb::RemoveNodeRequest { node: id::own(name), force: query.is_set("force"), request_id: request_id() };
         let removed = self.client.control().remove_node(request).await;
         removed.map(drop).map_err(|status| Refusal::from(status).about("node", name))
     }
@@ -59,7 +60,10 @@ impl Engine {
         }
         for (key, role) in [("rotateWorkerToken", pb::Role::Worker), ("rotateManagerToken", pb::Role::Manager)] {
             if query.is_set(key) {
-                self.client.control().get_join_token(pb::GetJoinTokenRequest { role: role.into(), rotate: true }).await?;
+                self.client
+                    .control()
+                    .get_join_token(pb::GetJoinTokenRequest { role: role.into(), rotate: true })
+                    .await?;
             }
         }
         if query.is_set("rotateManagerUnlockKey") {

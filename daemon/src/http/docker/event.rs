@@ -31,7 +31,9 @@ impl Engine {
         let events = messages.filter_map(|message| ready(message.ok())).flat_map(|m| stream::iter(m.events));
         let lines = events.filter_map(move |event| {
             let is_wanted = belongs(&event, host) && is_wanted(&filters, &event);
-            ready(is_wanted.then(|| Bytes::from(serde_json::to_string(&with_long_id(&event)).unwrap_or_default() + "\n")))
+            ready(
+                is_wanted.then(|| Bytes::from(serde_json::to_string(&with_long_id(&event)).unwrap_or_default() + "\n")),
+            )
         });
         Ok(http::streamed("application/json", lines))
     }

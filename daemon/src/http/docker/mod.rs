@@ -12,8 +12,8 @@ mod log;
 mod network;
 mod query;
 mod refusal;
-mod route;
 mod registry;
+mod route;
 mod service;
 mod task;
 

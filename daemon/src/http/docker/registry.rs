@@ -26,6 +26,7 @@ impl Engine {
         let all = self.client.control().list_registries(pb::ListRegistriesRequest {}).await.ok()?.into_inner();
         let host = image.host();
         let has_login = all.registries.iter().any(|registry| registry.has_login && registry.name == host);
-        (!has_login).then(|| format!("the login of this request is not kept: if {host} needs one, run 'shoal login {host}'"))
+        (!has_login)
+            .then(|| format!("the login of this request is not kept: if {host} needs one, run 'shoal login {host}'"))
     }
 }

@@ -63,9 +63,7 @@ pub(super) fn router(engine: Engine) -> Router {
         .route("/services/{name}", get(async |e: Of, name: Name, q: Query| json(e.service(&name, &q).await)))
         .route(
             "/services/{name}/logs",
-            get(async |e: Of, name: Name, q: Query, Extension(v)| {
-                e.service_logs(&name, &id::own(&name), &q, v).await
-            }),
+            get(async |e: Of, name: Name, q: Query, Extension(v)| e.service_logs(&name, &id::own(&name), &q, v).await),
         )
         .route("/tasks", get(async |e: Of, q: Query| e.tasks(&q).await))
         .route("/tasks/{name}", get(async |e: Of, name: Name| e.task(&name).await))
@@ -141,8 +139,9 @@ fn writes() -> Router<Engine> {
             if *name == "create" { created(e.create_file(kind, &body).await) } else { unserved(&Method::POST, &uri) }
         };
         let remove = move |e: Of, name: Name| async move { gone(e.remove_file(kind, &name).await) };
-        let update =
-            move |e: Of, name: Name, q: Query, body: Bytes| async move { ok(e.update_file(kind, &name, &q, &body).await) };
+        let update = move |e: Of, name: Name, q: Query, body: Bytes| async move {
+            ok(e.update_file(kind, &name, &q, &body).await)
+        };
         routes = routes
             .route(&format!("/{kind}s/{{name}}"), post(create).delete(remove))
             .route(&format!("/{kind}s/{{name}}/update"), post(update));

@@ -51,7 +51,8 @@ impl Engine {
         let request_id = request_id();
         let spec = service::created(body, format!("service-{}", &request_id[..8]))?;
         let login = self.unused_login(headers, &spec).await;
-        let reply = self.client.control().create_service(pb::CreateServiceRequest { spec: Some(spec), request_id }).await;
+        let reply =
+            self.client.control().create_service(pb::CreateServiceRequest { spec: Some(spec), request_id }).await;
         let pb::CreateServiceReply { id, mut warnings, .. } = reply?.into_inner();
         warnings.extend(login);
         Ok(Written { id: id::long(&format!("svc-{id}")), warnings })
@@ -84,9 +85,10 @@ impl Engine {
             revision: shoal_proto::SPEC_REVISION,
         };
         match self.client.control().update_service(request).await {
-            Ok(reply) => {
-                Ok(Written { id: String::new(), warnings: reply.into_inner().warnings.into_iter().chain(login).collect() })
-            }
+            Ok(reply) => Ok(Written {
+                id: String::new(),
+                warnings: reply.into_inner().warnings.into_iter().chain(login).collect(),
+            }),
             Err(status) if status.code() == Code::Aborted => Err(Refused::OutOfSequence.into()),
             Err(status) => Err(status.into()),
         }

@@ -64,7 +64,9 @@ impl Engine {
         let found = match self.client.control().list_tasks(of_service(service)).await {
             Ok(found) => found.into_inner().tasks,
             // The task has outlived its service.
-            Err(status) if status.code() == Code::NotFound && service != 0 => self.list_tasks(Default::default()).await?,
+            Err(status) if status.code() == Code::NotFound && service != 0 => {
+                self.list_tasks(Default::default()).await?
+            }
             Err(status) => return Err(Refusal::from(status).about("task", text)),
         };
         found.into_iter().find(|task| task.id == id.0).ok_or_else(missing)

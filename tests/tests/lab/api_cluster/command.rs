@@ -175,7 +175,8 @@ volumes: { data: }
 
 fn a_second_deploy_replaces_no_task(docker: Docker) -> anyhow::Result<()> {
     fs::write(docker.lab.dir("m1")?.join("stack.yaml"), STACK)?;
-    let versions = || ["shop_front", "shop_back"].map(|name| docker.service(name).ok().map(|it| it["SpecVersion"].clone()));
+    let versions =
+        || ["shop_front", "shop_back"].map(|name| docker.service(name).ok().map(|it| it["SpecVersion"].clone()));
     docker.run("stack deploy -c stack.yaml shop")?;
     let first = versions();
     eventually("all tasks run", SETTLES_WITHIN, || {
@@ -229,7 +230,10 @@ fn an_image_gets_its_digest_and_a_requests_login_never_replaces_the_clusters() -
         fs::write(dir.join(".docker/config.json"), login.to_string())?;
 
         let create = format!("service create --with-registry-auth {BRIEFLY}");
-        docker.says(&format!("{create} -d --name early --replicas 0 127.0.0.1:5000/app:1 2>&1"), "shoal login 127.0.0.1:5000")?;
+        docker.says(
+            &format!("{create} -d --name early --replicas 0 127.0.0.1:5000/app:1 2>&1"),
+            "shoal login 127.0.0.1:5000",
+        )?;
         sh(lab, "echo right | shoal login -u team --password-stdin 127.0.0.1:5000")?.success()?;
         let said = docker.run(&format!("{create} --name app 127.0.0.1:5000/app:1 idle 2>&1"))?;
         ensure!(said.contains("1 out of 1 tasks") && !said.contains("shoal login"), "{said}");

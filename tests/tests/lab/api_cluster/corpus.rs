@@ -52,7 +52,8 @@ fn outcome(lab: &Lab, docker: &str, name: &str) -> anyhow::Result<String> {
     let dir = lab.dir("m1")?.join("stacks");
     // No task starts before the specs are compared.
     let hosts = |availability: &str| {
-        sh(lab, &format!("for host in m1 w1; do shoal node update --availability {availability} $host; done"))?.success()
+        sh(lab, &format!("for host in m1 w1; do shoal node update --availability {availability} $host; done"))?
+            .success()
     };
     hosts("pause")?;
     deploy(lab, &dir, name)?.success()?;
@@ -98,14 +99,16 @@ fn outcome(lab: &Lab, docker: &str, name: &str) -> anyhow::Result<String> {
 fn gone(lab: &Lab, name: &str) -> anyhow::Result<()> {
     eventually("nothing of the stack is left", SETTLES_WITHIN, || {
         let each = format!("shoal $kind ls -q -f label=com.docker.stack.namespace={name}");
-        let left = sh(lab, &format!("set -e; for kind in service network secret config; do {each}; done"))?.success()?;
+        let left =
+            sh(lab, &format!("set -e; for kind in service network secret config; do {each}; done"))?.success()?;
         ensure!(left.is_empty(), "{left}");
         Ok(())
     })
 }
 
 fn inspect(lab: &Lab, kind: &str) -> anyhow::Result<Vec<Value>> {
-    let line = format!("all=$(shoal {kind} ls -q); [ -z \"$all\" ] || shoal {kind} inspect --format '{{{{json .}}}}' $all");
+    let line =
+        format!("all=$(shoal {kind} ls -q); [ -z \"$all\" ] || shoal {kind} inspect --format '{{{{json .}}}}' $all");
     sh(lab, &line)?.json()
 }
 

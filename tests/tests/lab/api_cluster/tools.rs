@@ -32,7 +32,9 @@ fn the_second_run_of_a_playbook_changes_nothing() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 1 }, |lab| {
         prepare(lab)?;
         let play = |variables: &str, changed: u32| {
-            let line = format!("LC_ALL=C.UTF-8 ansible-playbook --diff -i localhost, -e '{variables}' playbook.yaml 2>&1 </dev/null");
+            let line = format!(
+                "LC_ALL=C.UTF-8 ansible-playbook --diff -i localhost, -e '{variables}' playbook.yaml 2>&1 </dev/null"
+            );
             let said = sh(lab, &line)?.success()?;
             ensure!(said.contains(&format!(" changed={changed} ")), "not {changed} changes: {said}");
             Ok(())
@@ -88,7 +90,10 @@ fn prometheus_finds_nodes_services_and_tasks() -> anyhow::Result<()> {
             let all = all["data"]["activeTargets"].as_array().context("targets")?;
             let found = |job: &str, name: &str| -> BTreeSet<&str> {
                 let labels = all.iter().map(|target| &target["labels"]);
-                labels.filter(|it| it["job"] == job && it["name"] == name).filter_map(|it| it["instance"].as_str()).collect()
+                labels
+                    .filter(|it| it["job"] == job && it["name"] == name)
+                    .filter_map(|it| it["instance"].as_str())
+                    .collect()
             };
             let web = found("tasks", "web");
             let is_whole = found("nodes", "w1") == ["172.31.0.12:80"].into()

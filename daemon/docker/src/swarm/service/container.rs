@@ -139,7 +139,8 @@ fn mount(sent: Sent, present: &[pb::Mount], minor: u16) -> Result<pb::Mount, Inv
 fn files(sent: Sent, present: &[pb::FileMount]) -> Result<Vec<pb::FileMount>, Invalid> {
     let secrets = sent.each("Secrets", |sent| file(sent, FileKind::Secret, ["SecretID", "SecretName"], present))?;
     let configs = sent.each("Configs", |sent| file(sent, FileKind::Config, ["ConfigID", "ConfigName"], present))?;
-    let is_same = |kind: FileKind, sent: &[pb::FileMount]| present.iter().filter(|it| it.kind == kind.to_string()).eq(sent);
+    let is_same =
+        |kind: FileKind, sent: &[pb::FileMount]| present.iter().filter(|it| it.kind == kind.to_string()).eq(sent);
     let are_same = is_same(FileKind::Secret, &secrets) && is_same(FileKind::Config, &configs);
     Ok(if are_same { present.to_vec() } else { [secrets, configs].concat() })
 }

@@ -177,7 +177,8 @@ fn placement(sent: Sent, present: &pb::ServiceSpec, is_same_image: bool) -> Resu
     let present = present.placement.clone().unwrap_or_default();
     let spread = |sent: Sent| Ok(format!("spread={}", sent.at("Spread")?.get::<String>("SpreadDescriptor")?));
     // Docker's clients leave out the architecture of 32-bit ARM.
-    let platform = |sent: Sent| Ok(format!("{}/{}", sent.text_or("OS", "linux")?, sent.text_or("Architecture", "arm")?));
+    let platform =
+        |sent: Sent| Ok(format!("{}/{}", sent.text_or("OS", "linux")?, sent.text_or("Architecture", "arm")?));
     let platforms = sent.each("Platforms", platform)?;
     let constraints: Vec<String> = sent.get("Constraints")?;
     Ok(pb::Placement {

@@ -31,8 +31,10 @@ pub fn shown(service: &pb::Service, networks: &Networks, host: Option<IpAddr>, w
         shown.network_id = id::long(&shown.network_id);
     }
     // Docker forgets a finished update at the next change. Its command would not wait for the tasks of a new scale.
-    let is_finished = |state: &str| matches!(state.parse(), Ok(UpdateState::Completed | UpdateState::RollbackCompleted));
-    if service.update.as_ref().is_some_and(|update| is_finished(&update.state) && update.since_ms < service.updated_ms) {
+    let is_finished =
+        |state: &str| matches!(state.parse(), Ok(UpdateState::Completed | UpdateState::RollbackCompleted));
+    if service.update.as_ref().is_some_and(|update| is_finished(&update.state) && update.since_ms < service.updated_ms)
+    {
         typed.update_status = None;
     }
     let mut shown = json!(typed);

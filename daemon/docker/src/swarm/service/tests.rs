@@ -22,7 +22,9 @@ fn unspelled(mut spec: pb::ServiceSpec) -> pb::ServiceSpec {
 fn has(whole: &Value, part: &Value) -> bool {
     match part {
         Value::Object(members) => whole.is_object() && members.iter().all(|(key, part)| has(&whole[key], part)),
-        Value::Array(items) => whole.as_array().map(Vec::len) == Some(items.len()) && (0..items.len()).all(|n| has(&whole[n], &part[n])),
+        Value::Array(items) => {
+            whole.as_array().map(Vec::len) == Some(items.len()) && (0..items.len()).all(|n| has(&whole[n], &part[n]))
+        }
         _ => whole == part,
     }
 }
@@ -111,7 +113,10 @@ fn an_update_keeps_what_its_client_cannot_express() {
     let mut old = sent;
     old["TaskTemplate"]["ContainerSpec"]["Image"] = "web:latest".into();
     old["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["VolumeOptions"].take();
-    old["TaskTemplate"]["ContainerSpec"].as_object_mut().unwrap().retain(|key, _| !key.starts_with(['O']) && key != "CapabilityAdd");
+    old["TaskTemplate"]["ContainerSpec"]
+        .as_object_mut()
+        .unwrap()
+        .retain(|key, _| !key.starts_with(['O']) && key != "CapabilityAdd");
     for (sent, minor) in [(seen(&own), KNOWS_ALL), (old, 40)] {
         assert_eq!(updated(sent.to_string().as_bytes(), &own, minor).map(unspelled), Ok(own.clone()));
     }
@@ -139,7 +144,8 @@ fn what_shoal_cannot_do_is_refused_by_name() {
         *field.split('.').fold(&mut sent, |object, key| &mut object[key]) = value;
         assert_eq!(create(&sent).unwrap_err().field, field);
     }
-    let beside = json!({ "TaskTemplate": { "ContainerSpec": { "Image": "a" } }, "Networks": [{ "DriverOpts": { "a": "b" } }] });
+    let beside =
+        json!({ "TaskTemplate": { "ContainerSpec": { "Image": "a" } }, "Networks": [{ "DriverOpts": { "a": "b" } }] });
     assert_eq!(create(&beside).unwrap_err().field, "Networks[0].DriverOpts.a");
 }
 
@@ -147,7 +153,8 @@ fn what_shoal_cannot_do_is_refused_by_name() {
 fn a_service_of_a_stack_has_the_image_as_its_file_names_it_and_no_spelling() {
     let digest = format!("@sha256:{}", "0".repeat(64));
     let container = json!({ "Image": format!("web:latest{digest}") });
-    let spec = create(&json!({ "Labels": { STACK_IMAGE_LABEL: "web" }, "TaskTemplate": { "ContainerSpec": container } }));
+    let spec =
+        create(&json!({ "Labels": { STACK_IMAGE_LABEL: "web" }, "TaskTemplate": { "ContainerSpec": container } }));
     let spec = spec.unwrap();
     assert_eq!((spec.container.unwrap().image, spec.labels.len()), (format!("web{digest}"), 1));
 }
