@@ -5,7 +5,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use shoal_common::Invalid;
-use shoal_docker::system::ErrorResponse;
+use shoal_docker::{swarm::Refused, system::ErrorResponse};
 use tonic::{Code, Status};
 
 use crate::http;
@@ -44,6 +44,18 @@ impl From<Invalid> for Refusal {
     }
 }
 
+impl From<Refused> for Refusal {
+    fn from(refused: Refused) -> Self {
+        match refused {
+            Refused::Invalid(invalid) => invalid.into(),
+            // Ansible tries again only after these words.
+            Refused::OutOfSequence => {
+                Self::new(StatusCode::CONFLICT, "update out of sequence: the object has changed since it was read")
+            }
+        }
+    }
+}
+
 impl From<Status> for Refusal {
     fn from(status: Status) -> Self {
         let message = status.message();
@@ -51,13 +63,21 @@ impl From<Status> for Refusal {
             Code::NotFound => Self::new(StatusCode::NOT_FOUND, message),
             Code::InvalidArgument => Self::new(StatusCode::BAD_REQUEST, message),
             Code::PermissionDenied => Self::new(StatusCode::FORBIDDEN, message),
-            // Reading fails with this only on a host that is not a manager. Clients look for Docker's first sentence.
-            Code::FailedPrecondition => Self::new(
+            // Clients look for Docker's first sentence.
+            Code::FailedPrecondition if is_about_the_host(message) => Self::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 format!("This node is not a swarm manager. Shoal says: {message}"),
             ),
+            Code::FailedPrecondition | Code::AlreadyExists | Code::Aborted => Self::new(StatusCode::CONFLICT, message),
             Code::Unavailable | Code::DeadlineExceeded => Self::new(StatusCode::SERVICE_UNAVAILABLE, message),
             _ => Self::new(StatusCode::INTERNAL_SERVER_ERROR, message),
         }
     }
+}
+
+/// Whether the host cannot answer because it is no manager, or in no cluster. Other preconditions are about an object.
+fn is_about_the_host(message: &str) -> bool {
+    ["this host is not a manager", "this host is in no cluster", "this host was removed", "this manager has no cluster"]
+        .iter()
+        .any(|beginning| message.starts_with(beginning))
 }
