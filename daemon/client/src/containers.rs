@@ -3,6 +3,9 @@
 //! The managers know tasks, not their containers: a task counts as starting until its first health check has passed, and
 //! its templates have no values yet.
 
+pub mod life;
+pub mod session;
+
 use futures::future::join_all;
 use shoal_common::service::ContainerSpec;
 use shoal_proto::pb;

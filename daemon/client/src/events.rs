@@ -1,6 +1,7 @@
 //! Events of the cluster, for `shoal events` and for Docker's clients.
 
 use futures::{Stream, stream};
+use shoal_docker::host::sent;
 use shoal_proto::pb;
 use std::{error::Error as _, time::Duration};
 use tokio::time::sleep;
@@ -48,7 +49,8 @@ impl Follow {
                 }
             };
             match next {
-                Ok(Some(message)) => {
+                Ok(Some(mut message)) => {
+                    message.events.iter_mut().for_each(|event| drop(event.attributes.remove(sent::LABEL)));
                     self.asked.after = message.index;
                     return Ok(Some(message));
                 }

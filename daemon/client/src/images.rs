@@ -1,11 +1,22 @@
 //! The images of the daemon's host.
 
-use futures::future::join_all;
+use futures::{FutureExt as _, Stream, future::join_all, stream};
 use shoal_docker::image::Named;
 use shoal_proto::pb;
+use std::time::Duration;
+use tokio::time::timeout;
 use tonic::Status;
 
 use crate::Client;
+
+/// How often a pull is asked how far it is.
+const PROGRESS_EVERY: Duration = Duration::from_millis(250);
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum Pull {
+    Going(pb::PullProgress),
+    Done(Box<pb::InspectImageReply>),
+}
 
 /// Each image with all of its names, and its settings.
 pub async fn all(client: &Client) -> Result<Vec<(Named, pb::InspectImageReply)>, Status> {
@@ -23,11 +34,34 @@ pub async fn one(client: &Client, name: &str) -> Result<(Named, pb::InspectImage
     Ok((found.ok_or_else(|| Status::not_found(format!("image {name} is not on this host")))?, settings))
 }
 
+/// Pulls an image. Reports nothing before its size is known, and ends with the image or an error.
+pub fn pull(client: &Client, request: pb::PullImageRequest) -> impl Stream<Item = Result<Pull, Status>> + Send + use<> {
+    let pulled = {
+        let (client, request) = (client.clone(), request.clone());
+        async move {
+            client.local().pull_image(request.clone()).await?;
+            settings(&client, &request.reference).await.map(|image| Pull::Done(Box::new(image)))
+        }
+    };
+    stream::unfold(Some((pulled.boxed(), client.clone(), request)), |going| async move {
+        let (mut pulled, client, request) = going?;
+        loop {
+            if let Ok(end) = timeout(PROGRESS_EVERY, &mut pulled).await {
+                return Some((end, None));
+            }
+            let progress = client.local().get_pull_progress(request.clone()).await.map(tonic::Response::into_inner);
+            if let Some(progress) = progress.ok().filter(|progress| progress.total_bytes > 0) {
+                return Some((Ok(Pull::Going(progress)), Some((pulled, client, request))));
+            }
+        }
+    })
+}
+
 async fn named(client: &Client) -> Result<Vec<Named>, Status> {
     Ok(Named::all(client.local().list_images(pb::ListImagesRequest {}).await?.into_inner().images))
 }
 
-async fn settings(client: &Client, reference: &str) -> Result<pb::InspectImageReply, Status> {
+pub async fn settings(client: &Client, reference: &str) -> Result<pb::InspectImageReply, Status> {
     let request = pb::InspectImageRequest { reference: reference.to_owned() };
     Ok(client.containers(None).inspect_image(request).await?.into_inner())
 }

@@ -1,5 +1,6 @@
 //! Standalone containers, in Docker's shape.
 
+mod api;
 mod inspect;
 mod summary;
 
@@ -8,9 +9,11 @@ use shoal_proto::pb;
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
+    host::sent,
     merged::Merged,
     text::{approximately, listed, some_id, time},
 };
+pub use api::*;
 pub use inspect::*;
 pub use summary::*;
 
@@ -45,7 +48,8 @@ fn in_a_row<S: serde::Serializer>(labels: &BTreeMap<String, String>, to: S) -> R
 pub fn row(c: &pb::Container, described: Option<&pb::Description>, now_ms: u64) -> Row {
     let spec = c.spec.clone().unwrap_or_default();
     let container = spec.container.unwrap_or_default();
-    let merged = Merged::of(&container, described.and_then(|d| d.image.as_ref()));
+    let mut merged = Merged::of(&container, described.and_then(|d| d.image.as_ref()));
+    merged.labels.remove(sent::LABEL);
     let ago = |ms: u64| approximately(Duration::from_millis(now_ms.saturating_sub(ms)));
     let paused = described.is_some_and(|described| described.paused);
     let words: Vec<&str> = merged.command().map(String::as_str).collect();

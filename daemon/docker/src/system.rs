@@ -70,7 +70,7 @@ pub struct Plugins {
     pub authorization: &'static [&'static str],
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ErrorResponse {
     pub message: String,
 }

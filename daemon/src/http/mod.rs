@@ -14,7 +14,7 @@ use axum::{
     middleware::{self, Next},
     response::{IntoResponse as _, Response},
 };
-use futures::{Stream, StreamExt as _};
+use futures::{Stream, StreamExt as _, stream};
 use hyper::server::conn::http1;
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
@@ -32,6 +32,8 @@ use tokio_util::net::Listener;
 
 const CONNECTIONS: u16 = 256;
 const BODY_MAX_BYTES: usize = 1 << 20;
+/// The ends of the paths of Docker's API whose requests carry an archive.
+const UPLOADS: [&str; 4] = ["/archive", "/build", "/images/create", "/images/load"];
 const RETRY: Duration = Duration::from_secs(1);
 
 pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> Response {
@@ -135,13 +137,28 @@ where
 }
 
 /// A connection is closed after an answer that has left the body unread. A client that still writes then misses the answer.
+/// Only an archive may be longer than the limit. Its handler reads the rest while it arrives.
 async fn with_whole_body(request: Request, next: Next) -> Response {
+    let refused = || {
+        (StatusCode::PAYLOAD_TOO_LARGE, format!("expected a whole body of at most {BODY_MAX_BYTES} bytes"))
+            .into_response()
+    };
     let (head, body) = request.into_parts();
-    match axum::body::to_bytes(body, BODY_MAX_BYTES).await {
-        Ok(body) => next.run(Request::from_parts(head, body.into())).await,
-        Err(_) => (StatusCode::PAYLOAD_TOO_LARGE, format!("expected a whole body of at most {BODY_MAX_BYTES} bytes"))
-            .into_response(),
-    }
+    let (mut rest, mut read) = (body.into_data_stream(), Vec::new());
+    let body = loop {
+        match rest.next().await {
+            None => break read.into(),
+            Some(Ok(piece)) => read.extend_from_slice(&piece),
+            Some(Err(_)) => return refused(),
+        }
+        if read.len() > BODY_MAX_BYTES {
+            if !UPLOADS.iter().any(|end| head.uri.path().ends_with(end)) {
+                return refused();
+            }
+            break Body::from_stream(stream::iter([Ok(Bytes::from(read))]).chain(rest));
+        }
+    };
+    next.run(Request::from_parts(head, body)).await
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use std::{
     os::unix::fs::chroot,
     path::{Path, PathBuf},
     thread,
+    time::Duration,
 };
 
 use super::{Runtime, blocking};
@@ -22,6 +23,10 @@ use crate::{
     record::{Dir, Record, now_ms},
     rootfs,
 };
+
+/// How often a copy tries to lock a container that does not run, and the pause between two attempts.
+const LOCK_ATTEMPTS: usize = 250;
+const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 impl Runtime {
     /// Runs `work` among the files of a container. One that has ended cannot be started meanwhile.
@@ -36,13 +41,23 @@ impl Runtime {
             let done = if let ContainerState::Running { pid, .. } = state {
                 inside(|| enter(pid), work)
             } else {
-                let lock = this.0.locks.take(&container).map_err(Error::file("lock", this.0.locks.path(&container)))?;
-                let _lock = lock.ok_or_else(|| Error::Exists(container.clone()))?;
+                let _lock = this.lock_for_copy(&container)?;
                 inside(|| assemble(&record, &dir), work)
             };
             done.map_err(|source| Error::Copy { container, source })
         })
         .await
+    }
+
+    /// `docker cp` asks about a path and then writes to it at once, while the first copy may still be ending.
+    fn lock_for_copy(&self, id: &str) -> Result<File, Error> {
+        for _ in 0..LOCK_ATTEMPTS {
+            if let Some(lock) = self.0.locks.take(id).map_err(Error::file("lock", self.0.locks.path(id)))? {
+                return Ok(lock);
+            }
+            thread::sleep(LOCK_PAUSE);
+        }
+        Err(Error::Exists(id.to_owned()))
     }
 }
 

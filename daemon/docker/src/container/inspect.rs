@@ -2,14 +2,17 @@
 
 use ipnet::IpNet;
 use serde::Serialize;
-use shoal_common::network::BridgeOptions;
+use shoal_common::{network::BridgeOptions, service::Propagation};
 use shoal_proto::pb;
 use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{health, network_mode};
 use crate::{
     Empty, Labels,
+    host::sent::Sent,
+    is_default,
     merged::Merged,
+    mount::Mount,
     set_of,
     text::{NEVER, nanos, some_id, time},
     tuning::HostTuning,
@@ -65,7 +68,9 @@ pub struct State {
     pub error: String,
     pub started_at: String,
     pub finished_at: String,
-    pub health: Health,
+    /// Only the API leaves it out, for a container without a check.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub health: Option<Health>,
     // Shoal's own fields.
     pub since: String,
 }
@@ -91,11 +96,16 @@ pub struct Config {
     pub user: String,
     pub tty: bool,
     pub open_stdin: bool,
+    pub stdin_once: bool,
+    pub attach_stdin: bool,
+    pub attach_stdout: bool,
+    pub attach_stderr: bool,
     pub env: Vec<String>,
     pub cmd: Vec<String>,
     pub entrypoint: Vec<String>,
     pub image: String,
     pub exposed_ports: BTreeMap<String, Empty>,
+    pub volumes: BTreeMap<String, Empty>,
     pub working_dir: String,
     pub labels: Labels,
     pub healthcheck: HealthConfig,
@@ -133,7 +143,17 @@ pub struct HostConfig {
     pub readonly_rootfs: bool,
     pub nano_cpus: u64,
     pub memory: u64,
+    pub pids_limit: u64,
     pub links: Vec<String>,
+    /// This and the next seven are empty unless a client of the API has sent them.
+    pub mounts: Vec<Mount>,
+    pub tmpfs: BTreeMap<String, String>,
+    pub volumes_from: Vec<String>,
+    pub publish_all_ports: bool,
+    pub console_size: [u32; 2],
+    pub cgroupns_mode: String,
+    pub isolation: String,
+    pub runtime: String,
     #[serde(flatten)]
     pub tuning: HostTuning,
 }
@@ -159,8 +179,12 @@ pub struct PortBinding {
 #[serde(rename_all = "PascalCase")]
 pub struct MountPoint {
     pub r#type: String,
+    /// Of a volume.
+    pub name: String,
     pub source: String,
     pub destination: String,
+    /// Of a bind.
+    pub propagation: String,
     #[serde(rename = "RW")]
     pub rw: bool,
 }
@@ -169,6 +193,8 @@ pub struct MountPoint {
 #[serde(rename_all = "PascalCase")]
 pub struct NetworkSettings {
     pub sandbox_key: String,
+    /// A port without bindings is exposed, and not published.
+    #[serde(serialize_with = "null_if_unpublished")]
     pub ports: PortMap,
     /// This and the next three are those of the default bridge.
     #[serde(rename = "IPAddress")]
@@ -200,8 +226,19 @@ pub struct EndpointSettings {
     pub aliases: Vec<String>,
     pub links: Vec<String>,
     pub gw_priority: i32,
+    #[serde(rename = "IPAMConfig")]
+    pub ipam_config: Option<EndpointAddresses>,
     // Shoal's own fields.
     pub link: String,
+}
+
+/// The addresses that the user has asked for.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+pub struct EndpointAddresses {
+    #[serde(rename = "IPv4Address")]
+    pub v4: String,
+    #[serde(rename = "IPv6Address")]
+    pub v6: String,
 }
 
 /// `described`: what only the container's host knows; `running`: its current process.
@@ -220,11 +257,26 @@ pub fn inspected(
     let default = networks.get(BridgeOptions::DEFAULT_NAME).cloned().unwrap_or_default();
     let mount = |m: &pb::Mount| MountPoint {
         r#type: m.r#type.clone(),
+        name: if m.r#type == "volume" { m.source.clone() } else { String::new() },
         source: m.source.clone(),
+        propagation: match (m.r#type.as_str(), m.propagation.as_str()) {
+            ("bind", "") => Propagation::default().to_string(),
+            (_, given) => given.to_owned(),
+        },
         destination: m.target.clone(),
         rw: !m.read_only,
     };
-    Container {
+    let published = port_map(&c.ports, |p| p.host_port.to_string());
+    let mut exposed_ports = set_of(&[merged.exposed_ports, spec.exposed.clone()].concat());
+    exposed_ports.extend(spec.ports.iter().chain(&c.ports).map(|p| (port_name(p), Empty {})));
+    // As in Docker, only a container that runs on networks of its own has ports.
+    let open = exposed_ports.keys().filter(|_| status.phase == "running" && spec.stack == "own");
+    let ports = open
+        .chain(published.keys())
+        .map(|port| (port.clone(), published.get(port).cloned().unwrap_or_default()))
+        .collect();
+    let image_volumes = described.and_then(|d| d.image.as_ref()).map(|image| set_of(&image.volumes));
+    let mut shown = Container {
         id: some_id("task", c.id),
         name: format!("/{}", spec.name),
         created: time(c.created_ms),
@@ -237,24 +289,26 @@ pub fn inspected(
         host_config: host_config(c, &spec, &container),
         mounts: container.mounts.iter().map(mount).collect(),
         config: Config {
-            hostname: container.hostname.unwrap_or(spec.name),
+            hostname: container.hostname.clone().unwrap_or(spec.name),
             user: merged.user,
             tty: container.tty,
             open_stdin: container.stdin,
             env: merged.env,
             cmd: merged.cmd,
             entrypoint: merged.entrypoint,
-            image: container.image,
-            exposed_ports: set_of(&merged.exposed_ports),
+            image: container.image.clone(),
+            exposed_ports,
+            volumes: image_volumes.unwrap_or_default(),
             working_dir: merged.workdir,
             labels: merged.labels,
             healthcheck: (&merged.health).into(),
             stop_signal: merged.stop_signal,
             stop_timeout: container.stop_grace_ms / 1000,
+            ..Config::default()
         },
         network_settings: NetworkSettings {
             sandbox_key: running.map(|now| now.netns.clone()).unwrap_or_default(),
-            ports: port_map(&c.ports, |p| p.host_port.to_string()),
+            ports,
             ip_address: default.ip_address,
             gateway: default.gateway,
             mac_address: default.mac_address,
@@ -262,7 +316,9 @@ pub fn inspected(
             networks,
         },
         sidecars: c.sidecars.iter().map(|s| SidecarRef { id: some_id("task", s.id), name: s.name.clone() }).collect(),
-    }
+    };
+    Sent::of(&container).show(&container, &mut shown);
+    shown
 }
 
 fn state(status: &pb::RunStatus, described: Option<&pb::Description>, running: Option<&pb::ContainerStats>) -> State {
@@ -290,7 +346,7 @@ fn state(status: &pb::RunStatus, described: Option<&pb::Description>, running: O
         error: error.to_owned(),
         started_at,
         finished_at,
-        health: Health { status: health(status).to_owned(), log: log.into_iter().collect() },
+        health: Some(Health { status: health(status).to_owned(), log: log.into_iter().collect() }),
         since: time(status.since_ms),
     }
 }
@@ -320,7 +376,9 @@ fn host_config(c: &pb::Container, spec: &pb::RunSpec, container: &pb::ContainerS
         nano_cpus: limits.nano_cpus,
         memory: limits.memory_bytes,
         links: spec.links.iter().map(|l| format!("/{}:/{}/{}", l.container, spec.name, l.alias)).collect(),
+        pids_limit: spec.resources.unwrap_or_default().pids_limit,
         tuning: container.into(),
+        ..HostConfig::default()
     }
 }
 
@@ -343,6 +401,7 @@ fn networks(c: &pb::Container, spec: &pb::RunSpec) -> BTreeMap<String, EndpointS
             aliases: wish.aliases,
             links: wish.links.iter().map(|l| format!("{}:{}", l.container, l.alias)).collect(),
             gw_priority: wish.gw_priority,
+            ipam_config: Some(EndpointAddresses { v4: wish.v4, v6: wish.v6 }).filter(|asked| !is_default(asked)),
             link: format!("eth{}", endpoint.link),
         };
         networks.insert(attached.name, settings);
@@ -357,9 +416,17 @@ fn port_map(ports: &[pb::PortSpec], host_port: impl Fn(&pb::PortSpec) -> String)
     let mut all = PortMap::new();
     for p in ports {
         let bound = PortBinding { host_ip: p.host_ip.clone(), host_port: host_port(p) };
-        all.entry(format!("{}/{}", p.container_port, p.protocol)).or_default().push(bound);
+        all.entry(port_name(p)).or_default().push(bound);
     }
     all
+}
+
+fn null_if_unpublished<S: serde::Serializer>(ports: &PortMap, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_map(ports.iter().map(|(port, bindings)| (port, Some(bindings).filter(|all| !all.is_empty()))))
+}
+
+fn port_name(p: &pb::PortSpec) -> String {
+    format!("{}/{}", p.container_port, p.protocol)
 }
 
 impl From<&pb::HealthCheck> for HealthConfig {

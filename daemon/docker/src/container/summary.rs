@@ -4,8 +4,8 @@ use serde::Serialize;
 use shoal_proto::pb;
 use std::collections::BTreeMap;
 
-use super::{EndpointSettings, MountPoint, hosts, inspected, row};
-use crate::Labels;
+use super::{EndpointSettings, MountPoint, PortBinding, for_api, row};
+use crate::{Labels, is_default};
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -41,9 +41,11 @@ pub struct SummaryNetworks {
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Port {
-    #[serde(rename = "IP")]
+    /// This and the public port are left out for a port that is only exposed.
+    #[serde(rename = "IP", skip_serializing_if = "is_default")]
     pub ip: String,
     pub private_port: u32,
+    #[serde(skip_serializing_if = "is_default")]
     pub public_port: u32,
     pub r#type: String,
 }
@@ -51,17 +53,17 @@ pub struct Port {
 /// `described`: what only the container's host knows.
 pub fn summary(c: &pb::Container, described: Option<&pb::Description>, now_ms: u64) -> Summary {
     let row = row(c, described, now_ms);
-    let whole = inspected(c, described, None);
+    let whole = for_api(c, described, None);
     let image = described.and_then(|described| described.image.as_ref()?.image.as_ref());
     Summary {
-        id: row.id,
+        id: whole.id,
         names: vec![whole.name],
         image: row.image,
         image_id: image.map(|image| image.id.clone()).unwrap_or_default(),
         command: row.command,
         created: c.created_ms / 1000,
-        ports: c.ports.iter().flat_map(ports).collect(),
-        labels: row.labels,
+        ports: whole.network_settings.ports.into_iter().flat_map(ports).collect(),
+        labels: whole.config.labels,
         state: row.state,
         status: row.status,
         host_config: SummaryHostConfig { network_mode: whole.host_config.network_mode },
@@ -71,12 +73,15 @@ pub fn summary(c: &pb::Container, described: Option<&pb::Description>, now_ms: u
 }
 
 /// One for each address of the host.
-fn ports(port: &pb::PortSpec) -> Vec<Port> {
-    let at = |host: String| {
-        let ip = crate::text::host(&host).to_owned();
-        Port { ip, private_port: port.container_port, public_port: port.host_port, r#type: port.protocol.clone() }
+fn ports((port, bindings): (String, Vec<PortBinding>)) -> Vec<Port> {
+    let (number, protocol) = port.split_once('/').unwrap_or((&port, "tcp"));
+    let at = |binding: PortBinding| Port {
+        ip: binding.host_ip,
+        private_port: number.parse().unwrap_or(0),
+        public_port: binding.host_port.parse().unwrap_or(0),
+        r#type: protocol.to_owned(),
     };
-    hosts(port).into_iter().map(at).collect()
+    if bindings.is_empty() { vec![at(PortBinding::default())] } else { bindings.into_iter().map(at).collect() }
 }
 
 #[cfg(test)]
@@ -106,5 +111,9 @@ mod tests {
         ]);
         assert_eq!(shown["Ports"], ports);
         assert_eq!(shown["HostConfig"]["NetworkMode"], "host");
+
+        let spec = pb::RunSpec { stack: "own".into(), exposed: vec!["53/udp".into()], ..Default::default() };
+        let shown = json!(summary(&pb::Container { spec: Some(spec), ports: Vec::new(), ..web }, None, 0));
+        assert_eq!(shown["Ports"], json!([{ "PrivatePort": 53, "Type": "udp" }]));
     }
 }

@@ -3,7 +3,7 @@
 use axum::{http::StatusCode, response::Response};
 use futures::{Stream, StreamExt as _, future::ready, stream, stream::BoxStream};
 use shoal_common::Invalid;
-use shoal_docker::text::rfc3339;
+use shoal_docker::{id, text::rfc3339};
 use shoal_proto::pb;
 use tonic::{Status, codegen::Bytes};
 
@@ -57,12 +57,8 @@ impl Wanted {
     }
 
     fn reply(self, lines: impl Stream<Item = Line> + Send + 'static, version: Version) -> Response {
-        let content_type = match self.tty || version < Version::NAMES_STREAMS {
-            true => "application/vnd.docker.raw-stream",
-            false => "application/vnd.docker.multiplexed-stream",
-        };
         let lines = lines.take_while(move |line| ready(self.until_ms == 0 || line.time_ms <= self.until_ms));
-        http::streamed(content_type, lines.filter_map(move |line| ready(self.framed(&line))))
+        http::streamed(content_type(self.tty, version), lines.filter_map(move |line| ready(self.framed(&line))))
     }
 
     /// `None` if the client does not want the line's stream.
@@ -82,14 +78,22 @@ impl Wanted {
         if !line.partial && !text.ends_with(b"\n") {
             text.push(b'\n');
         }
-        if self.tty {
-            return Some(text.into());
-        }
-        let mut frame = vec![if line.stderr { 2 } else { 1 }, 0, 0, 0];
-        frame.extend_from_slice(&u32::try_from(text.len()).ok()?.to_be_bytes());
-        frame.extend(text);
-        Some(frame.into())
+        Some(if self.tty { text } else { frame(line.stderr, &text) }.into())
     }
+}
+
+/// `raw`: the output has no frames.
+pub(super) fn content_type(raw: bool, version: Version) -> &'static str {
+    match raw || version < Version::NAMES_STREAMS {
+        true => "application/vnd.docker.raw-stream",
+        false => "application/vnd.docker.multiplexed-stream",
+    }
+}
+
+/// A piece of output behind its stream and its length. No message of a host is too long for that.
+pub(super) fn frame(stderr: bool, bytes: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes();
+    [&[if stderr { 2 } else { 1 }, 0, 0, 0], &length, bytes].concat()
 }
 
 /// Docker's clients send seconds since 1970, with a fraction.
@@ -155,8 +159,7 @@ impl Engine {
         let tty = service.spec.as_ref().and_then(|spec| spec.container.as_ref()).is_some_and(|c| c.tty);
         let wanted = Wanted::of(query, tty)?;
         let Wanted { follow, tail, since_ms, .. } = wanted;
-        let request =
-            pb::ServiceLogsRequest { service: name.to_owned(), follow, tail, since_ms, sidecar: String::new() };
+        let request = pb::ServiceLogsRequest { service: id::own(name), follow, tail, since_ms, sidecar: String::new() };
         let replies = self.client.control().service_logs(request).await?.into_inner();
         let line = move |reply: pb::ServiceLogsReply| {
             let is_gap = !reply.gap.is_empty();
@@ -164,8 +167,10 @@ impl Engine {
             Line {
                 // Docker's command asks for these, and replaces them by names.
                 details: format!(
-                    "com.docker.swarm.node.id=node-{},com.docker.swarm.service.id=svc-{},com.docker.swarm.task.id=task-{}",
-                    reply.node_id, service.id, reply.task_id
+                    "com.docker.swarm.node.id={},com.docker.swarm.service.id={},com.docker.swarm.task.id={}",
+                    id::long(&format!("node-{}", reply.node_id)),
+                    id::long(&format!("svc-{}", service.id)),
+                    id::long(&format!("task-{}", reply.task_id))
                 ),
                 time_ms: reply.time_ms,
                 stderr: reply.stderr || is_gap,

@@ -1,12 +1,12 @@
 //! Waits until a container runs, has ended, or is gone.
 
 use shoal_common::{
-    Invalid, WorkloadId,
+    Invalid, LogIndex, NodeId, WorkloadId,
     container::{Phase, Wanted},
     task::TaskState,
 };
 use shoal_proto::pb;
-use shoal_state::{Container, State};
+use shoal_state::{Container, State, Subject, Workload};
 use std::time::Duration;
 
 use super::task;
@@ -21,6 +21,11 @@ enum Goal {
     Running(u64),
     /// The container does not run, and its host does not restart it.
     Ended(u64),
+    /// The process of this start has ended, also if its host restarts it. `restarts`: those before the wait.
+    Exited {
+        start: u64,
+        restarts: u32,
+    },
     Gone,
 }
 
@@ -31,7 +36,7 @@ impl Goal {
             (Some(container), _) => self.is_reached_by(container),
             (None, Some(task)) => match self {
                 Goal::Running(_) => task.status.state >= TaskState::Running,
-                Goal::Ended(_) => task.status.state.is_terminal(),
+                Goal::Ended(_) | Goal::Exited { .. } => task.status.state.is_terminal(),
                 Goal::Gone => false,
             },
             (None, None) => true,
@@ -49,6 +54,10 @@ impl Goal {
                 Phase::Created => container.wanted != Wanted::Running,
                 Phase::Running | Phase::Restarting => false,
             },
+            Goal::Exited { start, restarts } => {
+                let has_ended = matches!(status.phase, Phase::Restarting | Phase::Exited | Phase::Removed);
+                (status.start, status.restarts) > (start, restarts) || (status.start == start && has_ended)
+            }
             Goal::Gone => false,
         }
     }
@@ -59,15 +68,19 @@ pub(super) async fn until(
     caller: Caller,
     asked: pb::AwaitContainerRequest,
 ) -> Result<pb::AwaitContainerReply, Refusal> {
-    let goal = match asked.until.as_str() {
-        "running" => Goal::Running(asked.start),
-        "ended" => Goal::Ended(asked.start),
-        "gone" => Goal::Gone,
-        other => return Err(Invalid::new("until", other, "running, ended or gone").into()),
-    };
-    let id = WorkloadId(asked.id);
+    let (id, start) = (WorkloadId(asked.id), asked.start);
     // This read shows all changes that were acknowledged before.
     let state = manager.consensus.read().await?;
+    let present = state.containers.get(&id).filter(|container| container.status.start == start);
+    let (goal, remembers) = match asked.until.as_str() {
+        "running" => (Goal::Running(start), false),
+        "ended" => (Goal::Ended(start), false),
+        "gone" => (Goal::Gone, false),
+        "started" => (Goal::Running(start), true),
+        "exited" => (Goal::Exited { start, restarts: present.map_or(0, |container| container.status.restarts) }, true),
+        "removed" => (Goal::Gone, true),
+        other => return Err(Invalid::new("until", other, "running, ended, gone, started, exited or removed").into()),
+    };
     let host = |state: &State| {
         let of_task = || state.tasks.get(&id).and_then(|task| task.node);
         state.containers.get(&id).map(|container| container.node).or_else(of_task)
@@ -91,7 +104,22 @@ pub(super) async fn until(
     }
     let container = state.containers.get(&id).map(|container| view::container(&state, container));
     let or_task = || state.tasks.get(&id).map(|task| task::shown(&state, task));
-    Ok(pb::AwaitContainerReply { container: container.or_else(or_task) })
+    let container = container.or_else(or_task).or_else(|| remembers.then(|| last_seen(&state, id))?);
+    if let Some(container) = container.as_ref().filter(|container| container.node != 0) {
+        caller.may(NodeId(container.node))?;
+    }
+    Ok(pb::AwaitContainerReply { container })
+}
+
+/// A container that is gone, as it was at its last event. One that is removed when it ends may be gone before anybody has
+/// seen its exit code.
+fn last_seen(state: &State, id: WorkloadId) -> Option<pb::Container> {
+    let history = state.happened_after(LogIndex(0));
+    let mut events = history.iter().rev().flat_map(|happened| happened.events());
+    Some(match events.find(|event| event.subject == Subject::Container(id))?.workload? {
+        Workload::Standalone(container) => view::container(state, &container),
+        Workload::Task(task) => task::shown(state, &task),
+    })
 }
 
 #[cfg(test)]
@@ -100,7 +128,7 @@ mod tests {
 
     #[test]
     fn a_container_that_is_gone_has_reached_every_goal() {
-        for goal in [Goal::Running(3), Goal::Ended(3), Goal::Gone] {
+        for goal in [Goal::Running(3), Goal::Ended(3), Goal::Exited { start: 3, restarts: 0 }, Goal::Gone] {
             assert!(goal.is_reached(&State::default(), WorkloadId(7)));
         }
     }

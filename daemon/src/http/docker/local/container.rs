@@ -2,8 +2,9 @@
 
 use shoal_client::containers::{correct_phases, descriptions, details};
 use shoal_docker::{
-    container::{self, Row, inspected, summary},
+    container::{self, Row, for_api, long_id, summary},
     filters::Filters,
+    id,
 };
 use shoal_proto::pb;
 use shoal_rt::clock::now;
@@ -27,10 +28,12 @@ impl Engine {
         let limit = query.text("limit").parse().ok().filter(|limit| *limit > 0);
         let all = query.is_set("all") || limit.is_some() || filters.has("status");
         let now = now().0;
-        let called = |name: &str| found.iter().find(|c| name_of(c) == name || format!("task-{}", c.id) == name);
+        let called =
+            |name: &str| found.iter().find(|c| name_of(c) == name || format!("task-{}", c.id) == id::own(name));
         let wanted = found.iter().filter(|container| {
-            let row = container::row(container, described.get(&container.id), now);
-            (all || matches!(row.state.as_str(), "running" | "restarting"))
+            let mut row = container::row(container, described.get(&container.id), now);
+            container::lengthen_ids(&mut row.labels);
+            (all || matches!(row.state.as_str(), "running" | "restarting" | "paused"))
                 && is_wanted(&filters, container, &row)
                 && filters.any("before", |name| called(name).is_some_and(|other| container.id < other.id))
                 && filters.any("since", |name| called(name).is_some_and(|other| container.id > other.id))
@@ -42,17 +45,13 @@ impl Engine {
     pub(super) async fn container(&self, name: &str) -> Answer<container::Container> {
         let mut found = self.one_container(name).await?;
         let (described, running) = details(&self.client, &mut found).await;
-        let mut shown = inspected(&found, described.as_ref(), running.as_ref());
-        // Docker has the reference in `Config`, and the id here.
-        if let Some(image) = described.and_then(|described| described.image?.image) {
-            shown.image = image.id;
-        }
-        Ok(shown)
+        Ok(for_api(&found, described.as_ref(), running.as_ref()))
     }
 
     /// By name, one of this host. By id, also one of another host if this is a manager.
     pub(in crate::http::docker) async fn one_container(&self, name: &str) -> Answer<pb::Container> {
-        let request = pb::ListContainersRequest { containers: vec![name.to_owned()], ..Default::default() };
+        let request =
+            pb::ListContainersRequest { containers: vec![id::own(name.trim_start_matches('/'))], ..Default::default() };
         let found = self.client.hosts().list_containers(request).await;
         let mut found = found.map_err(|status| Refusal::from(status).about("container", name))?.into_inner().containers;
         correct_phases(&self.client, &mut found).await;
@@ -79,7 +78,7 @@ fn is_wanted(filters: &Filters, container: &pb::Container, row: &Row) -> bool {
     let mounts: Vec<&str> = mounts.flat_map(|mount| [mount.source.as_str(), mount.target.as_str()]).collect();
     let ended = container.status.as_ref().filter(|status| status.phase == "exited");
     let code = ended.and_then(|status| status.exit_code).map(|code| code.to_string());
-    filters.begins("id", &[&row.id])
+    filters.begins("id", &[&row.id, &long_id(container.id)])
         // Docker's names begin with a slash, and patterns may have it or not.
         && (filters.matches("name", &row.names) || filters.matches("name", &format!("/{}", row.names)))
         && filters.is("status", &[&row.state])
@@ -87,7 +86,7 @@ fn is_wanted(filters: &Filters, container: &pb::Container, row: &Row) -> bool {
         && filters.is("exited", &[code.as_deref().unwrap_or_default()])
         && filters.is("is-task", &[if container.service == 0 { "false" } else { "true" }])
         && filters.is("ancestor", &[image, repository])
-        && filters.is("network", &networks)
+        && filters.any("network", |name| networks.contains(&id::own(name).as_str()))
         && filters.is("volume", &mounts)
         && filters.labels("label", &row.labels)
 }
@@ -122,6 +121,7 @@ mod tests {
             (r#"{"ancestor":["registry:5000/pg"]}"#, true),
             (r#"{"network":["blue"]}"#, true),
             (r#"{"network":["net-4"]}"#, true),
+            (r#"{"network":["be0000000004"],"id":["ca0000000007"]}"#, true),
             (r#"{"volume":["/data"]}"#, true),
             (r#"{"is-task":["true"]}"#, false),
             (r#"{"label":["tier=data"],"health":["none"]}"#, true),

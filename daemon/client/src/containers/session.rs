@@ -1,0 +1,77 @@
+//! Connections to a process in a container. Each takes the process's input, and returns its output.
+
+use futures::{Stream, StreamExt as _, stream};
+use shoal_proto::pb;
+use std::time::Duration;
+use tokio::time::timeout;
+use tonic::{Status, Streaming};
+
+use crate::Client;
+
+/// How long a host may take to confirm a new size.
+const RESIZED_WITHIN: Duration = Duration::from_secs(5);
+
+pub type Output = Streaming<pb::ProcessOutput>;
+
+/// Why there is no session.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("{}", .0.message())]
+    Call(#[from] Status),
+    /// The exit code is the one that a shell has for the reason.
+    #[error("{why}")]
+    Unstarted { why: String, exit_code: Option<i32> },
+}
+
+/// Attaches to a container's first process. If it does not run, the session begins with its next start.
+pub async fn attach(
+    client: &Client,
+    to: &pb::Container,
+    size: Option<pb::WindowSize>,
+    input: impl Stream<Item = pb::AttachInput> + Send + 'static,
+) -> Result<Output, Status> {
+    let first = pb::AttachInput { container: to.id, resize: size, ..Default::default() };
+    let output = client.containers(Some(to.node)).attach(stream::iter([first]).chain(input)).await?;
+    ready(output.into_inner()).await.map_err(|error| match error {
+        Error::Call(status) => status,
+        Error::Unstarted { why, .. } => Status::failed_precondition(why),
+    })
+}
+
+/// Starts another process in a container of this node.
+pub async fn exec(
+    client: &Client,
+    node: u64,
+    start: pb::ExecStart,
+    size: Option<pb::WindowSize>,
+    input: impl Stream<Item = pb::AttachInput> + Send + 'static,
+) -> Result<Output, Error> {
+    let first = pb::ExecInput { start: Some(start), resize: size, ..Default::default() };
+    let rest = input.map(|pb::AttachInput { stdin, stdin_closed, resize, leave, container: _ }| pb::ExecInput {
+        start: None,
+        stdin,
+        stdin_closed,
+        resize,
+        leave,
+    });
+    ready(client.containers(Some(node)).exec(stream::iter([first]).chain(rest)).await?.into_inner()).await
+}
+
+/// Changes the size of a running container's terminal.
+pub async fn resize(client: &Client, of: &pb::Container, size: pb::WindowSize) -> Result<(), Status> {
+    let only = pb::AttachInput { resize: Some(size), leave: true, ..Default::default() };
+    let mut output = attach(client, of, None, stream::iter([only])).await?;
+    // The host ends the session when it has read the message. It never does if the container has ended meanwhile.
+    let _ = timeout(RESIZED_WITHIN, async { while let Ok(Some(_)) = output.message().await {} }).await;
+    Ok(())
+}
+
+async fn ready(mut output: Output) -> Result<Output, Error> {
+    match output.message().await? {
+        Some(first) if first.ready => Ok(output),
+        Some(pb::ProcessOutput { exit_code, unstarted, .. }) if !unstarted.is_empty() => {
+            Err(Error::Unstarted { why: unstarted, exit_code })
+        }
+        Some(_) | None => Err(Status::internal("the host did not confirm the session").into()),
+    }
+}

@@ -1,0 +1,52 @@
+//! Where a container in Docker's API differs from what `shoal inspect` prints.
+
+use shoal_common::WorkloadId;
+use shoal_proto::pb;
+
+use super::{Container, PortBinding, inspected};
+use crate::{Labels, id};
+
+/// The labels of a task's container whose values are ids.
+const ID_LABELS: [&str; 3] = ["com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"];
+
+/// The id of a container for Docker's clients.
+pub fn long_id(container: u64) -> String {
+    id::long(&WorkloadId(container).to_string())
+}
+
+/// Gives the ids in a task's labels the length that they have in the API.
+pub fn lengthen_ids(labels: &mut Labels) {
+    labels.iter_mut().filter(|(key, _)| ID_LABELS.contains(&key.as_str())).for_each(|(_, id)| *id = id::long(id));
+}
+
+/// The arguments are those of [`inspected`].
+pub fn for_api(
+    c: &pb::Container,
+    described: Option<&pb::Description>,
+    running: Option<&pb::ContainerStats>,
+) -> Container {
+    let mut shown = inspected(c, described, running);
+    let networks = shown.network_settings.networks.values_mut().map(|endpoint| &mut endpoint.network_id);
+    let sidecars = shown.sidecars.iter_mut().map(|sidecar| &mut sidecar.id);
+    networks.chain(sidecars).chain([&mut shown.id, &mut shown.node.id]).for_each(|id| *id = id::long(id));
+    lengthen_ids(&mut shown.config.labels);
+    if let Some(other) = shown.host_config.network_mode.strip_prefix("container:") {
+        shown.host_config.network_mode = format!("container:{}", id::long(other));
+    }
+    // Docker has the reference in `Config`, and the id here.
+    if let Some(image) = described.and_then(|described| described.image.as_ref()?.image.as_ref()) {
+        shown.image.clone_from(&image.id);
+    }
+    // Traefik drops a container that has any health but "healthy".
+    shown.state.health.take_if(|health| health.status == "none");
+    for bindings in shown.network_settings.ports.values_mut() {
+        *bindings = bindings.iter().flat_map(addressed).collect();
+    }
+    shown
+}
+
+/// Clients parse the address of a published port, so "all addresses" has to be written out.
+fn addressed(binding: &PortBinding) -> Vec<PortBinding> {
+    let at = |ip: &str| PortBinding { host_ip: ip.to_owned(), host_port: binding.host_port.clone() };
+    if binding.host_ip.is_empty() { vec![at("0.0.0.0"), at("::")] } else { vec![binding.clone()] }
+}

@@ -1,0 +1,199 @@
+//! From the body of `POST /containers/create` to the spec of a container.
+
+use shoal_common::{
+    Invalid,
+    container::{Kind, RestartMode},
+    service::ContainerSpec,
+};
+use shoal_proto::pb;
+use std::collections::BTreeMap;
+
+use super::{fields::Fields, mounts, network, sent::Sent, tuning};
+
+/// Docker's -1 means "wait forever" before SIGKILL. This is a year.
+const LONGEST_GRACE_MS: u64 = 365 * 24 * 3_600_000;
+
+/// A request that has been read. What it lacks for a spec is on the host: its image, and other containers.
+#[derive(Debug)]
+pub struct Creation {
+    spec: pb::RunSpec,
+    sent: Sent,
+    /// The entrypoint is an empty list: it drops the image's entrypoint, and keeps its command.
+    keeps_command: bool,
+}
+
+/// The spec without a name, and warnings for the client.
+#[derive(Debug)]
+pub struct Completed {
+    pub spec: pb::RunSpec,
+    pub warnings: Vec<String>,
+}
+
+impl Creation {
+    pub fn parse(body: &[u8]) -> Result<Self, Invalid> {
+        let (mut config, mut sent) = (Fields::parse(body)?, Sent::default());
+        let mut host = config.object("HostConfig")?;
+        let mut container = process(&mut config, &mut sent)?;
+        let keeps_command = container.has_entrypoint && container.entrypoint.is_empty();
+        if container.entrypoint == [""] {
+            container.entrypoint.clear();
+        }
+        container.mounts = mounts::read(&mut config, &mut host, &mut sent)?;
+        tuning::read(&mut host, &mut container, &mut sent)?;
+        network::resolving(&mut host, &mut container)?;
+        let spec = pb::RunSpec {
+            container: Some(container),
+            resources: Some(tuning::resources(&mut host)?),
+            restart: restart(host.object("RestartPolicy")?)?.to_string(),
+            auto_remove: host.take("AutoRemove")?,
+            kind: Kind::Container.to_string(),
+            ..network::read(&mut config, &mut host, &mut sent)?
+        };
+        if spec.auto_remove && spec.restart != RestartMode::No.to_string() {
+            return Err(host.invalid("RestartPolicy", spec.restart, "no policy for a container with AutoRemove"));
+        }
+        // The client writes this file itself.
+        host.ignore(&["ContainerIDFile"]);
+        // Portainer repeats the name of the query, and only Windows reads the other.
+        config.ignore(&["Name", "ArgsEscaped"]);
+        host.finish()?;
+        config.finish()?;
+        Ok(Self { spec, sent, keeps_command })
+    }
+
+    pub fn image(&self) -> &str {
+        self.spec.container.as_ref().map_or("", |container| &container.image)
+    }
+
+    /// The containers whose volumes it wants, each with whether it may only read them.
+    pub fn volumes_from(&self) -> Result<Vec<(String, bool)>, Invalid> {
+        let read = |text: &String| match text.split_once(':') {
+            None => Ok((text.clone(), false)),
+            Some((name, mode @ ("ro" | "rw"))) => Ok((name.to_owned(), mode == "ro")),
+            Some(_) => Err(Invalid::new("HostConfig.VolumesFrom", text, "CONTAINER[:ro|rw]")),
+        };
+        self.sent.volumes_from.iter().map(read).collect()
+    }
+
+    /// Adds the volumes of one of [`Self::volumes_from`]. `image` is that of the other container.
+    pub fn mount_volumes_of(
+        &mut self,
+        other: pb::RunSpec,
+        image: &pb::InspectImageReply,
+        read_only: bool,
+    ) -> Result<(), Invalid> {
+        mounts::share(&mut self.spec.container.get_or_insert_default().mounts, other, image, read_only)
+    }
+
+    /// `random` names the anonymous volumes.
+    pub fn complete(self, image: &pb::InspectImageReply, random: u64) -> Result<Completed, Invalid> {
+        let Self { mut spec, sent, keeps_command } = self;
+        let container = spec.container.get_or_insert_default();
+        if keeps_command && container.args.is_empty() {
+            container.args.clone_from(&image.cmd);
+        }
+        let of_image = image.entrypoint.iter().chain(&image.cmd).filter(|_| !container.has_entrypoint);
+        if container.entrypoint.iter().chain(&container.args).chain(of_image).next().is_none() {
+            return Err(Invalid::new("Cmd", "", "no command specified, and the image has none"));
+        }
+        refuse_unset(&sent.unset_env, &image.env)?;
+        for (n, mount) in container.mounts.iter_mut().filter(|mount| mount.anonymous).enumerate() {
+            mount.source = format!("{random:016x}{n:04x}");
+        }
+        sent.store(&mut container.labels);
+        if sent.publish_all_ports {
+            network::publish_all(&mut spec, image)?;
+        }
+        let mut warnings = Vec::new();
+        if matches!(spec.stack.as_str(), "host" | "none") && !std::mem::take(&mut spec.ports).is_empty() {
+            warnings.push(format!("Published ports are discarded when using {} network mode", spec.stack));
+        }
+        Ok(Completed { spec, warnings })
+    }
+}
+
+/// The milliseconds of Docker's time between the stop signal and SIGKILL.
+pub fn grace_ms(seconds: i64) -> u64 {
+    u64::try_from(seconds).map_or(LONGEST_GRACE_MS, |seconds| seconds.saturating_mul(1000).min(LONGEST_GRACE_MS))
+}
+
+fn process(config: &mut Fields, sent: &mut Sent) -> Result<pb::ContainerSpec, Invalid> {
+    let image = config.text("Image")?.ok_or_else(|| config.invalid("Image", "", "the name or id of an image"))?;
+    let env;
+    (env, sent.unset_env) = environment(config)?;
+    sent.attach_stdin = config.take("AttachStdin")?;
+    sent.attach_stdout = config.take("AttachStdout")?;
+    sent.attach_stderr = config.take("AttachStderr")?;
+    sent.stdin_once = config.take("StdinOnce")?;
+    let entrypoint = config.words("Entrypoint")?;
+    let usual_grace = ContainerSpec::DEFAULT_STOP_GRACE.as_secs().cast_signed();
+    Ok(pb::ContainerSpec {
+        image,
+        has_entrypoint: entrypoint.is_some(),
+        entrypoint: entrypoint.unwrap_or_default(),
+        args: config.words("Cmd")?.unwrap_or_default(),
+        env,
+        hostname: config.text("Hostname")?,
+        workdir: config.text("WorkingDir")?,
+        user: config.text("User")?,
+        labels: config.take("Labels")?,
+        tty: config.take("Tty")?,
+        stdin: config.take("OpenStdin")?,
+        stop_signal: config.take("StopSignal")?,
+        stop_grace_ms: grace_ms(config.take::<Option<i64>>("StopTimeout")?.unwrap_or(usual_grace)),
+        health: health(config.object("Healthcheck")?)?,
+        ..Default::default()
+    })
+}
+
+/// The variables of `Env`, and the names without a value, which Docker unsets.
+pub(super) fn environment(of: &mut Fields) -> Result<(BTreeMap<String, String>, Vec<String>), Invalid> {
+    let (mut set, mut unset) = (BTreeMap::new(), Vec::new());
+    for entry in of.take::<Vec<String>>("Env")? {
+        match entry.split_once('=') {
+            Some((name, value)) => drop(set.insert(name.to_owned(), value.to_owned())),
+            None => {
+                set.remove(&entry);
+                unset.push(entry);
+            }
+        }
+    }
+    Ok((set, unset))
+}
+
+/// Docker's command sends a name alone for `-e NAME` if its own environment lacks it. Mostly there is nothing to unset.
+pub(super) fn refuse_unset(names: &[String], inherited: &[String]) -> Result<(), Invalid> {
+    match inherited.iter().filter_map(|entry| entry.split_once('=')).find(|(name, _)| names.iter().any(|n| n == name)) {
+        Some((name, _)) => {
+            Err(Invalid::new("Env", name, "NAME=VALUE: Shoal cannot unset a variable that is inherited"))
+        }
+        None => Ok(()),
+    }
+}
+
+fn health(mut check: Fields) -> Result<Option<pb::HealthCheck>, Invalid> {
+    let mut millis = |name| check.take::<u64>(name).map(|nanos| nanos.div_ceil(1_000_000));
+    let read = pb::HealthCheck {
+        interval_ms: millis("Interval")?,
+        timeout_ms: millis("Timeout")?,
+        start_period_ms: millis("StartPeriod")?,
+        start_interval_ms: millis("StartInterval")?,
+        test: check.take("Test")?,
+        retries: check.take("Retries")?,
+    };
+    check.finish()?;
+    Ok(Some(read).filter(|read| *read != pb::HealthCheck::default()))
+}
+
+fn restart(mut policy: Fields) -> Result<RestartMode, Invalid> {
+    let name = policy.one_of("Name", &["no", "always", "unless-stopped", "on-failure"])?;
+    let mode = match (name.parse()?, policy.take("MaximumRetryCount")?) {
+        (RestartMode::OnFailure { .. }, most) => RestartMode::OnFailure { most },
+        (mode, 0) => mode,
+        (_, most) => return Err(policy.invalid("MaximumRetryCount", most, "0, unless the policy is on-failure")),
+    };
+    policy.finish().map(|()| mode)
+}
+
+#[cfg(test)]
+mod tests;

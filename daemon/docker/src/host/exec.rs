@@ -1,0 +1,115 @@
+//! A further process in a container. Docker's clients create it, start it, and then ask for its exit code.
+
+use serde::Serialize;
+use shoal_common::Invalid;
+use shoal_proto::pb;
+
+use super::{
+    create::{environment, refuse_unset},
+    fields::Fields,
+    keys::Keys,
+};
+
+/// The body of `POST /containers/ID/exec`.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Exec {
+    pub start: pb::ExecStart,
+    pub stdout: bool,
+    pub stderr: bool,
+    pub detach_keys: Keys,
+    pub size: Option<pb::WindowSize>,
+}
+
+/// The body of `POST /exec/ID/start`.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Start {
+    pub detach: bool,
+    /// The client reads the output without frames.
+    pub tty: bool,
+    pub size: Option<pb::WindowSize>,
+}
+
+/// The answer to `GET /exec/ID/json`.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Inspected {
+    #[serde(rename = "ID")]
+    pub id: String,
+    #[serde(rename = "ContainerID")]
+    pub container_id: String,
+    pub running: bool,
+    pub exit_code: Option<i32>,
+    pub open_stdin: bool,
+    pub open_stdout: bool,
+    pub open_stderr: bool,
+    pub process_config: ProcessConfig,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct ProcessConfig {
+    pub entrypoint: String,
+    pub arguments: Vec<String>,
+    pub user: String,
+    pub tty: bool,
+    pub privileged: bool,
+}
+
+impl Exec {
+    /// `inherited` is the environment of the container.
+    pub fn parse(container: u64, inherited: &[String], body: &[u8]) -> Result<Self, Invalid> {
+        let mut fields = Fields::parse(body)?;
+        let args = fields.words("Cmd")?.filter(|args| !args.is_empty());
+        let (env, unset) = environment(&mut fields)?;
+        refuse_unset(&unset, inherited)?;
+        let start = pb::ExecStart {
+            container,
+            args: args.ok_or_else(|| fields.invalid("Cmd", "", "a command"))?,
+            env,
+            workdir: fields.text("WorkingDir")?,
+            user: fields.text("User")?,
+            tty: fields.take("Tty")?,
+            stdin: fields.take("AttachStdin")?,
+            privileged: fields.take("Privileged")?,
+            detached: false,
+        };
+        let exec = Self {
+            start,
+            stdout: fields.take("AttachStdout")?,
+            stderr: fields.take("AttachStderr")?,
+            detach_keys: Keys::parse(&fields.take::<String>("DetachKeys")?)?,
+            size: window(fields.take("ConsoleSize")?),
+        };
+        // Clients repeat the container of the path, and what they will say at the start.
+        fields.ignore(&["Container", "Id", "Detach"]);
+        fields.finish().map(|()| exec)
+    }
+
+    pub fn inspected(&self, id: &str, running: bool, exit_code: Option<i32>) -> Inspected {
+        let pb::ExecStart { container, args, user, tty, stdin, privileged, .. } = self.start.clone();
+        let mut words = args.into_iter();
+        let (entrypoint, arguments) = (words.next().unwrap_or_default(), words.collect());
+        Inspected {
+            id: id.to_owned(),
+            container_id: crate::container::long_id(container),
+            running,
+            exit_code,
+            open_stdin: stdin,
+            open_stdout: self.stdout,
+            open_stderr: self.stderr,
+            process_config: ProcessConfig { entrypoint, arguments, user: user.unwrap_or_default(), tty, privileged },
+        }
+    }
+}
+
+impl Start {
+    pub fn parse(body: &[u8]) -> Result<Self, Invalid> {
+        let mut fields = Fields::parse(body)?;
+        // Some libraries add their own options to this body, so the rest is not refused. None of it is about the process.
+        Ok(Self { detach: fields.take("Detach")?, tty: fields.take("Tty")?, size: window(fields.take("ConsoleSize")?) })
+    }
+}
+
+/// `None` for Docker's size of no terminal.
+pub fn window([rows, columns]: [u32; 2]) -> Option<pb::WindowSize> {
+    (rows > 0 && columns > 0).then_some(pb::WindowSize { rows, columns })
+}

@@ -1,0 +1,152 @@
+//! The networks, ports and names of a new container.
+
+use shoal_common::{Invalid, network::BridgeOptions, port::ExposedPort};
+use shoal_proto::pb;
+use std::collections::BTreeSet;
+
+use super::{fields::Fields, sent::Sent};
+use crate::id;
+
+/// What `inspect` shows of an endpoint. Clients that copy a container send it back, and Docker ignores it too.
+const ASSIGNED: [&str; 10] = [
+    "NetworkID",
+    "EndpointID",
+    "Gateway",
+    "IPAddress",
+    "IPPrefixLen",
+    "IPv6Gateway",
+    "GlobalIPv6Address",
+    "GlobalIPv6PrefixLen",
+    "DNSNames",
+    "Link",
+];
+
+/// The parts of a spec that are about its network.
+pub(super) fn read(config: &mut Fields, host: &mut Fields, sent: &mut Sent) -> Result<pb::RunSpec, Invalid> {
+    sent.network_mode = host.take("NetworkMode")?;
+    sent.publish_all_ports = host.take("PublishAllPorts")?;
+    let mode = if config.take("NetworkDisabled")? { "none" } else { &sent.network_mode };
+    let mut networks = attachments(config, mode)?;
+    let (stack, stack_of) = match (mode, mode.strip_prefix("container:")) {
+        ("host" | "none", _) => (mode, String::new()),
+        (_, Some(other)) => ("container", id::own(other)),
+        (_, None) => ("own", String::new()),
+    };
+    if stack != "own" {
+        if let Some(other) = networks.iter().find(|wish| **wish != plain(mode) && **wish != plain("")) {
+            let expected = format!("no other networks, addresses or aliases with the NetworkMode {mode}");
+            return Err(Invalid::new("NetworkingConfig.EndpointsConfig", &other.network, expected));
+        }
+        networks.clear();
+    }
+    Ok(pb::RunSpec {
+        stack: stack.to_owned(),
+        stack_of,
+        networks,
+        ports: ports(host.object("PortBindings")?)?,
+        exposed: config.keys("ExposedPorts")?,
+        links: links(host)?,
+        ..Default::default()
+    })
+}
+
+pub(super) fn resolving(host: &mut Fields, to: &mut pb::ContainerSpec) -> Result<(), Invalid> {
+    to.dns_servers = host.take("Dns")?;
+    to.dns_search = host.take("DnsSearch")?;
+    to.dns_options = host.take("DnsOptions")?;
+    for text in host.take::<Vec<String>>("ExtraHosts")? {
+        let parts = text.split_once('=').or_else(|| text.split_once(':'));
+        let (name, address) = parts.ok_or_else(|| host.invalid("ExtraHosts", &text, "NAME:ADDRESS"))?;
+        let address = address.trim_matches(['[', ']']).to_owned();
+        to.extra_hosts.push(pb::ExtraHost { name: name.to_owned(), address });
+    }
+    Ok(())
+}
+
+/// Publishes each exposed port that is not published yet on a free one.
+pub(super) fn publish_all(spec: &mut pb::RunSpec, image: &pb::InspectImageReply) -> Result<(), Invalid> {
+    let exposed = spec.exposed.iter().chain(&image.exposed_ports).map(|text| text.parse());
+    for port in exposed.collect::<Result<BTreeSet<ExposedPort>, _>>()?.into_iter().map(on_a_free_port) {
+        if spec.ports.iter().all(|own| (own.container_port, &own.protocol) != (port.container_port, &port.protocol)) {
+            spec.ports.push(port);
+        }
+    }
+    Ok(())
+}
+
+fn plain(network: &str) -> pb::Attachment {
+    let network = if matches!(network, "" | "default") { BridgeOptions::DEFAULT_NAME } else { network };
+    pb::Attachment { network: id::own(network), ..Default::default() }
+}
+
+/// As in Docker, the mode names a network only if no endpoint does. Its network comes first.
+fn attachments(config: &mut Fields, mode: &str) -> Result<Vec<pb::Attachment>, Invalid> {
+    let mut networking = config.object("NetworkingConfig")?;
+    let mut all = Vec::new();
+    for (network, mut field) in networking.object("EndpointsConfig")?.each() {
+        all.push(attachment(&network, field.object(&network)?)?);
+    }
+    networking.finish()?;
+    let first = plain(mode);
+    all.sort_by_key(|wish| wish.network != first.network);
+    if all.is_empty() {
+        all.push(first);
+    }
+    if let Some((first, mac)) = all.first_mut().zip(config.text("MacAddress")?) {
+        first.mac = mac;
+    }
+    Ok(all)
+}
+
+fn attachment(network: &str, mut endpoint: Fields) -> Result<pb::Attachment, Invalid> {
+    let mut addresses = endpoint.object("IPAMConfig")?;
+    let wish = pb::Attachment {
+        aliases: endpoint.take("Aliases")?,
+        v4: addresses.take("IPv4Address")?,
+        v6: addresses.take("IPv6Address")?,
+        mac: endpoint.take("MacAddress")?,
+        gw_priority: endpoint.take("GwPriority")?,
+        links: links(&mut endpoint)?,
+        ..plain(network)
+    };
+    endpoint.ignore(&ASSIGNED);
+    addresses.finish().and(endpoint.finish()).map(|()| wish)
+}
+
+/// `CONTAINER[:ALIAS]`, or as `inspect` shows it: `/CONTAINER:/OWNER/ALIAS`.
+fn links(of: &mut Fields) -> Result<Vec<pb::ContainerLink>, Invalid> {
+    let link = |text: &String| {
+        let (container, alias) = text.split_once(':').unwrap_or((text, text));
+        let last = |path: &str| path.rsplit('/').next().unwrap_or(path).to_owned();
+        pb::ContainerLink { container: id::own(&last(container)), alias: last(alias) }
+    };
+    Ok(of.take::<Vec<String>>("Links")?.iter().map(link).collect())
+}
+
+fn ports(bindings: Fields) -> Result<Vec<pb::PortSpec>, Invalid> {
+    let mut all = Vec::new();
+    for (port, mut field) in bindings.each() {
+        let exposed: ExposedPort = port.parse().map_err(|e: Invalid| e.at("HostConfig.PortBindings"))?;
+        for mut binding in field.list(&port)? {
+            let range: String = binding.take("HostPort")?;
+            let (first, last) = range.split_once('-').unwrap_or((&range, ""));
+            let number = |text: &str| match text {
+                "" => Ok(0),
+                _ => text.parse::<u16>().map_err(|_| binding.invalid("HostPort", &range, "a port, or FIRST-LAST")),
+            };
+            let (host_port, host_port_last) = (number(first)?.into(), number(last)?.into());
+            all.push(pb::PortSpec {
+                host_ip: binding.take("HostIp")?,
+                host_port,
+                host_port_last,
+                ..on_a_free_port(exposed)
+            });
+            binding.finish()?;
+        }
+    }
+    Ok(all)
+}
+
+fn on_a_free_port(port: ExposedPort) -> pb::PortSpec {
+    pb::PortSpec { container_port: port.number.into(), protocol: port.protocol.to_string(), ..Default::default() }
+}

@@ -1,0 +1,48 @@
+//! Requests about volumes.
+
+use shoal_common::Invalid;
+use shoal_proto::pb;
+
+use super::{fields::Fields, prune::flag};
+use crate::filters::Filters;
+
+/// By this label, a host knows a volume that its user has not named.
+const ANONYMOUS: &str = "shoal.volume.anonymous";
+
+/// The body of `POST /volumes/create`.
+#[derive(Debug)]
+pub struct Creation {
+    pub request: pb::CreateVolumeRequest,
+    /// The driver, unless it is Shoal's only one.
+    pub plugin: Option<String>,
+}
+
+impl Creation {
+    /// `random` names a volume without a name.
+    pub fn parse(body: &[u8], random: u128) -> Result<Self, Invalid> {
+        let mut fields = Fields::parse(body)?;
+        let mut request = pb::CreateVolumeRequest {
+            name: fields.take("Name")?,
+            options: fields.take("DriverOpts")?,
+            labels: fields.take("Labels")?,
+        };
+        if request.name.is_empty() {
+            request.name = format!("{random:032x}");
+            request.labels.insert(ANONYMOUS.to_owned(), String::new());
+        }
+        let plugin = fields.text("Driver")?.filter(|driver| driver != "local");
+        fields.finish().map(|()| Self { request, plugin })
+    }
+}
+
+/// Keeps the volumes that pass the filters of a listing.
+pub fn retain(volumes: &mut Vec<pb::HostVolume>, filters: &Filters) -> Result<(), Invalid> {
+    let dangling = flag(filters.allow(&["dangling", "driver", "label", "name"])?, "dangling")?;
+    volumes.retain(|volume| {
+        dangling.is_none_or(|dangling| dangling == volume.users.is_empty())
+            && filters.is("driver", &["local"])
+            && filters.labels("label", &volume.labels)
+            && filters.matches("name", &volume.name)
+    });
+    Ok(())
+}

@@ -1,0 +1,120 @@
+//! Clients of a container's first process.
+
+use axum::{http::StatusCode, response::Response};
+use futures::future::pending;
+use shoal_client::{
+    Client,
+    containers::{
+        life::{Until, coming_start, runs, until},
+        phase,
+        session::{self, Output},
+    },
+};
+use shoal_docker::host::{exec::window, keys::Keys, sent::Sent};
+use shoal_proto::pb;
+use std::{io, time::Duration};
+use tokio::time::timeout;
+
+use super::stream::{self, Caller, Input, Reader, Streams, Writer};
+use crate::http::docker::{Answer, Engine, query::Query};
+
+/// How long the last input of a client that leaves may take to reach its host.
+const LEAVES_WITHIN: Duration = Duration::from_secs(2);
+
+/// One client of a container.
+struct Attached {
+    client: Client,
+    container: pb::Container,
+    stdin: bool,
+    /// Only a terminal has them.
+    keys: Option<Keys>,
+    is_only: bool,
+}
+
+impl Engine {
+    /// The host knows of the client before it gets its answer, so it misses nothing of a start that it requests then.
+    pub(super) async fn attach(&self, name: &str, query: &Query, caller: Caller) -> Answer<Response> {
+        let keys = Keys::parse(query.text("detachKeys"))?;
+        let container = self.one_container(name).await?;
+        let spec = container.spec.clone().and_then(|spec| spec.container).unwrap_or_default();
+        let (sent, (input, queued)) = (Sent::of(&spec), stream::input());
+        let output = match query.is_set("stream") {
+            true => Some(session::attach(&self.client, &container, window(sent.console_size), queued).await?),
+            false => None,
+        };
+        let with_logs = query.is_set("logs") && phase(&container) != "created";
+        let attached = Attached {
+            client: self.client.clone(),
+            container,
+            stdin: query.is_set("stdin") && spec.stdin && caller.can_type(),
+            keys: spec.tty.then_some(keys),
+            is_only: sent.stdin_once && !spec.tty,
+        };
+        let streams = Streams { stdout: query.is_set("stdout"), stderr: query.is_set("stderr"), raw: spec.tty };
+        Ok(caller.serve(streams, move |from, mut to| async move {
+            if with_logs && attached.replay(&mut to).await.is_err() {
+                return;
+            }
+            if let Some(output) = output {
+                attached.follow(from, to, input, output).await;
+            }
+        }))
+    }
+
+    pub(super) async fn resize(&self, name: &str, query: &Query) -> Answer<StatusCode> {
+        let (size, found) = (stream::size(query)?, self.running_container(name).await?);
+        session::resize(&self.client, &found, size).await?;
+        Ok(StatusCode::OK)
+    }
+}
+
+impl Attached {
+    /// Sends the log so far. A container that keeps none has nothing to send.
+    async fn replay(&self, to: &mut Writer) -> io::Result<()> {
+        let request = pb::TaskLogsRequest { task: self.container.id, ..Default::default() };
+        let Ok(mut lines) = self.client.containers(Some(self.container.node)).container_logs(request).await else {
+            return Ok(());
+        };
+        while let Ok(Some(mut line)) = lines.get_mut().message().await {
+            line.line.extend((!line.partial).then_some(b'\n'));
+            to.write(line.stderr, &line.line).await?;
+        }
+        Ok(())
+    }
+
+    async fn follow(self, mut from: Reader, mut to: Writer, input: Input, mut output: Output) {
+        let typing = async {
+            // The host reads no input before the start, and what waited for it would hold up other calls.
+            if !self.starts().await {
+                return;
+            }
+            if !self.stdin {
+                return pending().await;
+            }
+            from.pass(&input, self.keys.clone(), self.is_only).await;
+            let _ = timeout(LEAVES_WITHIN, async {
+                let _ = input.send(pb::AttachInput { leave: true, ..Default::default() }).await;
+                // The host ends the output when it has read that.
+                pending::<()>().await;
+            })
+            .await;
+        };
+        tokio::select! {
+            _ = to.pass(&mut output) => {}
+            () = typing => {}
+        }
+    }
+
+    /// Waits until the container runs. False if it fails to start, or is removed before.
+    async fn starts(&self) -> bool {
+        if runs(&self.container) {
+            return true;
+        }
+        let start = coming_start(&self.container);
+        match until(&self.client, start, Until::Started).await {
+            Ok(Some(pb::Container { status: Some(status), .. })) => status.start >= start.start && !status.unstarted,
+            // The session does not depend on managers.
+            Ok(_) | Err(_) => true,
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! Further processes in containers.
+//!
+//! Docker's clients create one, start it, and ask for its exit code in three requests. A host knows only the process that
+//! runs, so the socket remembers the rest, until the daemon ends.
+
+use axum::{
+    http::StatusCode,
+    response::{IntoResponse as _, Response},
+};
+use futures::future::pending;
+use shoal_client::{
+    Client,
+    containers::{
+        details,
+        session::{self, Output},
+    },
+};
+use shoal_docker::{
+    container::inspected,
+    host::{
+        exec::{Exec, Inspected, Start},
+        reply::Created,
+    },
+};
+use shoal_proto::pb;
+use shoal_rt::mutex::lock;
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::stream::{self, Caller, Input, Reader, Streams, Writer};
+use crate::http::docker::{Answer, Engine, query::Query, refusal::Refusal};
+
+/// How many are remembered. A new one takes the place of the oldest that does not run, and fewer than these can run.
+const REMEMBERED: usize = 4096;
+/// The longest request for one, since it stays in memory.
+const REQUEST_MAX_BYTES: usize = 128 << 10;
+/// How long a host may take to read a new size, or that its client leaves.
+const HEARD_WITHIN: Duration = Duration::from_secs(2);
+/// What Docker reports if it could not start a process and knows no better code.
+const NOT_STARTED: i32 = 126;
+
+/// The oldest comes first.
+#[derive(Clone, Default)]
+pub(super) struct Execs(Arc<Mutex<VecDeque<Entry>>>);
+
+struct Entry {
+    id: String,
+    node: u64,
+    exec: Exec,
+    state: State,
+}
+
+enum State {
+    Created,
+    Running(Input),
+    /// Without a code if the connection to its host was lost, or its terminal was left.
+    Ended(Option<i32>),
+}
+
+/// One that is being started or runs. Dropping this records its end.
+struct Process {
+    all: Execs,
+    id: String,
+    node: u64,
+    exec: Exec,
+    input: Input,
+    exit_code: Option<i32>,
+}
+
+impl Execs {
+    pub(super) async fn create(&self, engine: &Engine, name: &str, body: &[u8]) -> Answer<Created> {
+        if body.len() > REQUEST_MAX_BYTES {
+            let message = format!("a command with its environment may have {REQUEST_MAX_BYTES} bytes");
+            return Err(Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, message));
+        }
+        let mut found = engine.running_container(name).await?;
+        let (described, _) = details(&engine.client, &mut found).await;
+        let container = inspected(&found, described.as_ref(), None);
+        if container.state.paused {
+            return Err(Refusal::new(StatusCode::CONFLICT, format!("container {name} is paused: unpause it first")));
+        }
+        let exec = Exec::parse(found.id, &container.config.env, body)?;
+        let id = format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>());
+        let mut all = lock(&self.0);
+        if all.len() >= REMEMBERED
+            && let Some(oldest) = all.iter().position(|entry| !matches!(entry.state, State::Running(_)))
+        {
+            all.remove(oldest);
+        }
+        all.push_back(Entry { id: id.clone(), node: found.node, exec, state: State::Created });
+        Ok(Created { id, warnings: Vec::new() })
+    }
+
+    pub(super) async fn start(&self, engine: &Engine, id: &str, caller: Caller, body: &[u8]) -> Answer<Response> {
+        let (start, client, (input, queued)) = (Start::parse(body)?, engine.client.clone(), stream::input());
+        let (node, mut exec) = self.with(id, |entry| match entry.state {
+            State::Created => {
+                entry.state = State::Running(input.clone());
+                Ok((entry.node, entry.exec.clone()))
+            }
+            State::Running(_) | State::Ended(_) => {
+                Err(Refusal::new(StatusCode::CONFLICT, format!("exec {id} has been started already")))
+            }
+        })??;
+        exec.size = start.size.or(exec.size);
+        exec.start.stdin &= !start.detach && caller.can_type();
+        let streams = Streams { stdout: exec.stdout, stderr: exec.stderr, raw: start.tty };
+        let mut process = Process { all: self.clone(), id: id.to_owned(), node, exec, input, exit_code: None };
+        if start.detach {
+            let output = process.start(&client, queued).await;
+            let output = output.map_err(|why| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, why))?;
+            caller.leave(process.outlive(output));
+            return Ok(StatusCode::OK.into_response());
+        }
+        // The process starts after the answer's head. Python's client loses output that arrives together with that.
+        Ok(caller.serve(streams, move |from, mut to| async move {
+            match process.start(&client, queued).await {
+                Ok(output) => process.follow(from, to, output).await,
+                Err(why) => {
+                    drop(process);
+                    to.report(&why).await;
+                }
+            }
+        }))
+    }
+
+    pub(super) async fn resize(&self, id: &str, query: &Query) -> Answer<StatusCode> {
+        let resize = Some(stream::size(query)?);
+        let input = self.with(id, |entry| match &entry.state {
+            State::Running(input) => Ok(Some(input.clone())),
+            // A short command ends before its client has sent the first size.
+            State::Ended(_) => Ok(None),
+            State::Created => Err(Refusal::new(StatusCode::CONFLICT, format!("exec {id} has not been started"))),
+        })??;
+        if let Some(input) = input {
+            // A process that reads no input misses the size.
+            let _ = input.send_timeout(pb::AttachInput { resize, ..Default::default() }, HEARD_WITHIN).await;
+        }
+        Ok(StatusCode::OK)
+    }
+
+    pub(super) fn inspect(&self, id: &str) -> Answer<Inspected> {
+        self.with(id, |entry| match entry.state {
+            State::Created => entry.exec.inspected(id, false, None),
+            State::Running(_) => entry.exec.inspected(id, true, None),
+            State::Ended(exit_code) => entry.exec.inspected(id, false, exit_code),
+        })
+    }
+
+    fn with<T>(&self, id: &str, work: impl FnOnce(&mut Entry) -> T) -> Answer<T> {
+        let mut all = lock(&self.0);
+        all.iter_mut().rfind(|entry| entry.id == id).map(work).ok_or_else(|| Refusal::missing("exec instance", id))
+    }
+}
+
+impl Process {
+    async fn start(&mut self, client: &Client, input: ReceiverStream<pb::AttachInput>) -> Result<Output, String> {
+        session::exec(client, self.node, self.exec.start.clone(), self.exec.size, input).await.map_err(|error| {
+            self.exit_code = match error {
+                session::Error::Unstarted { exit_code, .. } => exit_code.or(Some(NOT_STARTED)),
+                session::Error::Call(_) => Some(NOT_STARTED),
+            };
+            error.to_string()
+        })
+    }
+
+    async fn follow(mut self, mut from: Reader, mut to: Writer, mut output: Output) {
+        let pb::ExecStart { tty, stdin, .. } = self.exec.start;
+        let typing = async {
+            match stdin {
+                true => from.pass(&self.input, tty.then(|| self.exec.detach_keys.clone()), !tty).await,
+                false => pending().await,
+            }
+        };
+        let ended = tokio::select! {
+            ended = to.pass(&mut output) => ended.ok(),
+            () = typing => None,
+        };
+        if let Some(exit_code) = ended {
+            self.exit_code = exit_code;
+            // Before the connection ends: the client asks for the code then.
+            return drop(self);
+        }
+        drop((from, to));
+        // As in Docker, the process runs on. A shell on a terminal may do so forever, so nobody waits for it.
+        let last = pb::AttachInput { stdin_closed: !tty, leave: tty, ..Default::default() };
+        let _ = self.input.send_timeout(last, HEARD_WITHIN).await;
+        let _ = timeout(if tty { HEARD_WITHIN } else { Duration::MAX }, self.outlive(output)).await;
+    }
+
+    /// Drops the output of a process without a client, to learn its exit code.
+    async fn outlive(mut self, mut output: Output) {
+        while let Ok(Some(message)) = output.message().await {
+            self.exit_code = message.exit_code;
+        }
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // One that runs is never forgotten.
+        let _ = self.all.with(&self.id, |entry| entry.state = State::Ended(self.exit_code));
+    }
+}

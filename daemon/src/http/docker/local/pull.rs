@@ -1,0 +1,69 @@
+//! Pulls an image, and tells the client how far that is.
+
+use axum::{
+    http::{HeaderMap, StatusCode},
+    response::Response,
+};
+use futures::{StreamExt as _, stream};
+use shoal_client::images::{self, Pull};
+use shoal_common::Invalid;
+use shoal_docker::host::reply::Progress;
+use shoal_proto::pb;
+use tonic::{Code, Status};
+
+use super::{JSON, image::reference, json_line};
+use crate::http::{
+    self,
+    docker::{Answer, Engine, query::Query, refusal::Refusal},
+};
+
+const OWN_LOGINS: &str = "Shoal pulls with the logins of 'shoal login', not with a client's";
+
+impl Engine {
+    pub(super) async fn pull(&self, query: &Query, headers: &HeaderMap) -> Answer<Response> {
+        let name = reference(query, "fromImage")?;
+        if !name.rsplit('/').next().is_some_and(|last| last.contains(':')) {
+            return Err(
+                Invalid::new("tag", "", "a tag or a digest: Shoal does not pull all tags of a repository").into()
+            );
+        }
+        let (client, has_login) = (self.client.clone(), headers.contains_key("x-registry-auth"));
+        let before = images::settings(&client, &name).await.ok().and_then(|before| before.image).map(|image| image.id);
+        let request = pb::PullImageRequest { reference: name.clone(), platform: query.text("platform").to_owned() };
+        let mut steps = images::pull(&client, request).boxed();
+        // Clients notice an error best in the status, so the head waits until the registry has begun to send.
+        let first = steps.next().await.transpose().map_err(|status| refusal(&status, has_login))?;
+        let head = Progress::status(format!("Pulling from {name}"));
+        let lines = stream::iter(first.map(Ok)).chain(steps).flat_map(move |step| {
+            stream::iter(match step {
+                Ok(Pull::Going(bytes)) => vec![bytes.into()],
+                Ok(Pull::Done(image)) => pulled(&name, &image, before.as_deref()),
+                Err(status) => vec![Progress::error(refusal(&status, has_login).message)],
+            })
+        });
+        Ok(http::streamed(JSON, stream::iter([head]).chain(lines).map(|line| json_line(&line))))
+    }
+}
+
+/// Scripts look for Docker's sentences.
+fn pulled(name: &str, image: &pb::InspectImageReply, id_before: Option<&str>) -> Vec<Progress> {
+    let digest = image.repo_digest.split_once('@').map(|(_, digest)| format!("Digest: {digest}"));
+    let status = match image.image.as_ref().is_some_and(|image| Some(image.id.as_str()) == id_before) {
+        true => format!("Status: Image is up to date for {name}"),
+        false => format!("Status: Downloaded newer image for {name}"),
+    };
+    digest.into_iter().chain([status]).map(Progress::status).collect()
+}
+
+/// The call has one code for all that a registry may answer, so its status is read from the text.
+fn refusal(status: &Status, has_login: bool) -> Refusal {
+    let answers = |code: u16| status.message().contains(&format!(" answers {code}"));
+    match status.code() {
+        Code::FailedPrecondition if answers(404) => Refusal::new(StatusCode::NOT_FOUND, status.message()),
+        Code::FailedPrecondition if has_login && (answers(401) || answers(403)) => {
+            Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, format!("{} ({OWN_LOGINS})", status.message()))
+        }
+        Code::FailedPrecondition => Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, status.message()),
+        _ => status.clone().into(),
+    }
+}
