@@ -38,7 +38,7 @@ pub(crate) async fn serve(client: Client, at: PathBuf, writes: bool) {
 }
 
 pub(crate) fn router(client: Client, writes: bool) -> axum::Router {
-    route::router(Engine { client, writes })
+    route::router(Engine::new(client, writes))
 }
 
 /// Does not take the socket of a running Docker Engine.
