@@ -80,7 +80,7 @@ impl<'l> Laptop<'l> {
         fs::create_dir_all(dir.join("etc"))?;
         let users = [("root", 0), ("sshd", 4241), ("ops", GROUP), ("guest", 4243)];
         fs::write(dir.join("etc/passwd"), users.map(|(name, id)| format!("{name}:*:{id}:{id}::/:/bin/sh\n")).concat())?;
-        fs::write(dir.join("etc/shadow"), "")?;
+        fs::write(dir.join("etc/shadow"), "root:*:::::::\n")?;
         fs::write(dir.join("sshd_config"), SSHD_CONFIG)?;
         for key in ["host_key", "key.pub"] {
             fs::copy(self.file(key)?, dir.join(key))?;
