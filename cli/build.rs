@@ -32,7 +32,9 @@ fn main() -> io::Result<()> {
     let name: String = digest.finalize().iter().take(6).map(|byte| format!("{byte:02x}")).collect();
     println!("cargo::rustc-env=SHOAL_BUILD={name}");
     // A debug build has half a million relocations, and tests start it many thousand times.
-    if env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_some() {
+    if env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_some()
+        && env::var("CARGO_CFG_TARGET_OS").is_ok_and(|os| os == "linux")
+    {
         println!("cargo::rustc-link-arg-bins=-no-pie");
     }
     Ok(())

@@ -68,6 +68,8 @@ missing_for_test() {
     have ssh && have ssh-keygen || echo openssh-client
     # For the sshd that `deps` unpacks.
     ldconfig -p | grep -q libwrap.so || echo libwrap0
+    # The CA of the guide to HTTPS.
+    have pebble || echo pebble
     have shellcheck || echo shellcheck
 }
 

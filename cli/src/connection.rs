@@ -2,10 +2,14 @@
 
 use shoal_client::{
     Client, DEFAULT_SOCKET,
-    context::store::{DEFAULT, Store},
+    context::{
+        Key,
+        store::{DEFAULT, Store},
+    },
     endpoint::{Attendance, Endpoint},
 };
-use shoal_common::Name;
+use shoal_common::{Invalid, Name};
+use shoal_rt::UserKey;
 use std::env;
 use tokio::sync::OnceCell;
 
@@ -54,6 +58,12 @@ pub(crate) fn local() -> Endpoint {
     Endpoint::Unix(DEFAULT_SOCKET.into())
 }
 
+/// SHOAL_TOKEN, if one of the endpoints has a use for it.
+pub(crate) fn token_for(endpoints: &[Endpoint]) -> Result<Option<UserKey>, Failure> {
+    let text = variable("SHOAL_TOKEN").filter(|_| endpoints.iter().any(|at| matches!(at, Endpoint::Tls(_))));
+    text.map(|text| text.parse().map_err(|e: Invalid| e.at("SHOAL_TOKEN").into())).transpose()
+}
+
 fn variable(name: &str) -> Option<String> {
     env::var_os(name).filter(|value| !value.is_empty()).map(|value| value.to_string_lossy().into_owned())
 }
@@ -77,8 +87,18 @@ impl Connection {
 
     pub(crate) async fn client(&self) -> Result<Client, Failure> {
         let dial = async || match self.choice()? {
-            Choice::Endpoint(endpoint) => Ok::<_, Failure>(endpoint.dial(self.attendance).await?),
-            Choice::Context(name) => Ok(Store::of_user().get(&name)?.dial(self.attendance).await?),
+            Choice::Endpoint(endpoint) => Ok::<_, Failure>(
+                endpoint.dial(self.attendance, token_for(std::slice::from_ref(&endpoint))?.as_ref()).await?,
+            ),
+            Choice::Context(name) => {
+                let store = Store::of_user();
+                let context = store.get(&name)?;
+                let key = match Key::stored(&store.directory(&name)?)? {
+                    Some(own) => own,
+                    None => Key::token(token_for(&context.endpoints)?),
+                };
+                Ok(context.dial(self.attendance, &key).await?)
+            }
         };
         self.client.get_or_try_init(dial).await.cloned()
     }

@@ -114,7 +114,9 @@ impl From<context::Error> for Failure {
     fn from(e: context::Error) -> Self {
         let exit = match e {
             context::Error::Dial(e) => return e.into(),
-            context::Error::Count | context::Error::Relative(_) => Exit::Usage,
+            context::Error::Store(e) => return e.into(),
+            context::Error::Refused(_) => Exit::NotAllowed,
+            context::Error::Count | context::Error::NoTls | context::Error::Relative(_) => Exit::Usage,
             context::Error::NoManager(..) => Exit::NoManager,
             context::Error::OtherCluster { .. } => Exit::Conflict,
         };

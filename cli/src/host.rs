@@ -30,7 +30,9 @@ pub(crate) fn internal() -> Option<ExitCode> {
         return Some(code);
     }
     let mut argv = std::env::args_os();
-    if Path::new(&argv.next()?).file_name().is_some_and(|name| name == "docker") {
+    if Path::new(&argv.next()?).file_name().is_some_and(|name| name == "docker")
+        && std::env::args_os().next_back().is_some_and(|last| last == "dial-stdio")
+    {
         return Some(status(stdio::as_docker(argv)));
     }
     Some(match argv.next()?.to_str()? {
@@ -93,7 +95,7 @@ fn socket(flags: &Destination) -> Result<PathBuf, Failure> {
 fn path(endpoint: &Endpoint) -> Result<PathBuf, Failure> {
     match endpoint {
         Endpoint::Unix(socket) => Ok(socket.clone()),
-        Endpoint::Ssh(_) => Err(only_here(&endpoint.to_string())),
+        Endpoint::Ssh(_) | Endpoint::Tls(_) => Err(only_here(&endpoint.to_string())),
     }
 }
 

@@ -15,6 +15,7 @@ mod local;
 mod membership;
 pub mod plugin;
 mod shutdown;
+mod socket_group;
 mod sockets;
 mod watchdog;
 
@@ -168,6 +169,8 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
     let role = cluster.resume().await?;
 
     let listener = listen(&config.socket)?;
+    socket_group::let_through(config.socket_group.as_ref(), &config.run_dir);
+    socket_group::admit(config.socket_group.as_ref(), &config.socket);
     let beyond: shoal_manager::api::ManagerDialer = {
         let cluster = Arc::clone(&cluster);
         Arc::new(move || {
@@ -222,7 +225,8 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
         let server = server_for(user).serve_with_incoming_shutdown(incoming, tasks.shutdown().cancelled_owned());
         tasks.forever("services for Docker's API", server);
         let client = shoal_client::Client::over(dial).await?;
-        let (shutdown, serving) = (tasks.shutdown(), http::docker::serve(client, at, config.docker_api_write));
+        let (shutdown, serving) =
+            (tasks.shutdown(), http::docker::serve(client, at, config.docker_api_write, config.socket_group.clone()));
         let serving = async move { shutdown.run_until_cancelled(serving).await.unwrap_or(()) };
         tasks.forever("server of Docker's API", serving);
     }

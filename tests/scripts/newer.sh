@@ -13,4 +13,4 @@ fi
 [ "$*" != --fetch ] || exit 0
 # The same packages as in deploy/test.sh, so that nothing is compiled twice.
 cargo build --locked --workspace --bins --tests --examples --quiet
-cargo test --locked --workspace --test it -- --ignored --test-threads 1 lab::guests::newer lab::engine
+cargo test --locked --workspace --test it -- --ignored --test-threads 1 lab::guests::newer lab::engine lab::guides lab::sockets

@@ -265,6 +265,7 @@ pub const KEYS: &[Key] = &[
     key("services.*.volumes.volume.subpath", Text, Done),
     key("services.*.volumes_from", List, Refused("name the volumes under `volumes`")),
     key("services.*.working_dir", Text, Done),
+    key("services.*.x-shoal-docker-api", Text, Done),
     key("networks", Named, Done),
     key("networks.*", Object, Done),
     key("networks.*.attachable", Text, Done),

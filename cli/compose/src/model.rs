@@ -88,6 +88,8 @@ keys! {
         pub cpuset: Option<Spanned<String>>,
         pub cpu_shares: Option<u32>,
         pub memswap_limit: Option<ByteLimit>,
+        /// What a mount of Docker's socket gives.
+        pub docker_api: Option<Spanned<String>> as "x-shoal-docker-api",
     }
 
     pub struct Dependency {

@@ -3,7 +3,7 @@
 use clap::Command;
 use std::fmt::Write as _;
 
-const GROUPS: [(&str, &str); 6] = [
+const GROUPS: [(&str, &str); 7] = [
     ("Cluster", "init join join-token leave node cluster info events backup restore unlock unlock-key swarm"),
     ("Service", "stack service secret config network volume ipam"),
     (
@@ -11,8 +11,9 @@ const GROUPS: [(&str, &str); 6] = [
         "run create ps inspect logs exec attach start stop restart kill pause unpause rm wait cp port stats top rename pod container",
     ),
     ("Image", "images pull load import save tag rmi image login logout registry"),
+    ("Access", "context user token audit ca"),
     ("Host", "daemon system version dial-stdio"),
-    ("Other", "context lab completion"),
+    ("Other", "lab completion"),
 ];
 
 const START: &str = "\

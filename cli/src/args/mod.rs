@@ -14,8 +14,8 @@ use clap::{Args, Parser, Subcommand};
 use shoal_client::endpoint::Endpoint;
 use shoal_common::Name;
 use shoal_flags::args::{
-    Format, cluster, container, context, events, image, ipam, login, network, node, pod, registry, secret, service,
-    stack, system, volume,
+    Format, cluster, container, context, events, image, import, ipam, login, network, node, pod, registry, secret,
+    service, stack, system, user, volume,
 };
 use std::{any::TypeId, time::Duration};
 
@@ -32,7 +32,7 @@ pub(crate) struct Cli {
 // line of every error.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Destination {
-    /// The daemon: ssh://USER@HOST:PORT, or its socket as PATH or unix:///PATH; overrides the environment variable
+    /// The daemon: ssh://USER@HOST:PORT, tls://HOST:PORT with SHOAL_TOKEN, or its socket as PATH or unix:///PATH; overrides the environment variable
     /// SHOAL_HOST [default: that of the current context, else /run/shoal/shoal.sock]
     #[arg(short = 'H', long, visible_alias = "socket", value_parser = endpoint, global = true)]
     pub(crate) host: Option<Endpoint>,
@@ -75,6 +75,17 @@ pub(crate) enum Command {
     /// Upgrade the cluster host by host
     #[command(subcommand)]
     Cluster(cluster::Cluster),
+    /// Manage users, and what they may do
+    #[command(subcommand)]
+    User(user::User),
+    /// Manage tokens for pipelines, and the other keys of users
+    #[command(subcommand)]
+    Token(user::Token),
+    /// Show who changed what, from where, and who was refused
+    Audit(user::Audit),
+    /// Manage the cluster's certificate authority
+    #[command(subcommand)]
+    Ca(user::Ca),
     /// Show the state of this host and of its cluster
     Info(Format),
     /// Show versions
@@ -167,8 +178,8 @@ pub(crate) enum Command {
     Pull(image::Pull),
     /// Load images from an archive ('docker save' or OCI)
     Load(image::Load),
-    /// Create an image from a tar archive of a root file system
-    Import(image::Import),
+    /// Create an image from a tar archive of a root file system; or stack files from a Docker Swarm
+    Import(import::Import),
     /// Give an image a further name
     Tag(image::Tag),
     /// Write images to an archive, as 'docker save' does

@@ -2,14 +2,15 @@
 
 use serde::Serialize;
 use shoal_client::context::{
-    self,
+    self, Key,
     store::{DEFAULT, Store},
 };
-use shoal_common::Name;
+use shoal_common::{Invalid, Name, user::KeyKind};
 use shoal_flags::args::{
     Listing,
     context::{Context, Create},
 };
+use shoal_rt::UserKey;
 use std::future::ready;
 
 use super::{each, inspect_each, show};
@@ -54,10 +55,23 @@ pub(super) async fn run(daemon: &Connection, verb: &Context) -> Result<(), Failu
 
 async fn create(store: &Store, a: &Create) -> Result<(), Failure> {
     let parse = |text: &String| text.parse().map_err(|why| Failure::usage(format!("endpoint: {why}")));
-    let endpoints = a.endpoints.iter().map(parse).collect::<Result<_, _>>()?;
+    let endpoints: Vec<_> = a.endpoints.iter().map(parse).collect::<Result<_, _>>()?;
     store.check_free(&a.name)?;
-    store.create(&a.name, &context::Context::discover(endpoints, ATTENDED).await?)?;
+    let key = match &a.invitation {
+        Some(text) => Key::accept(&store.directory(&a.name)?, &invitation(text)?, &endpoints, ATTENDED).await?,
+        None => Key::token(connection::token_for(&endpoints)?),
+    };
+    store.create(&a.name, &context::Context::discover(endpoints, ATTENDED, &key).await?)?;
     out::line(a.name.as_str())
+}
+
+/// Parsed here and not by clap, whose errors would repeat it.
+fn invitation(text: &str) -> Result<UserKey, Failure> {
+    let key: UserKey = text.parse().map_err(|e: Invalid| e.at("invitation"))?;
+    match key.kind {
+        KeyKind::Invitation => Ok(key),
+        kind => Err(Failure::usage(format!("this is a {kind}, and no invitation: put it into SHOAL_TOKEN"))),
+    }
 }
 
 fn remove(store: &Store, name: &str, force: bool) -> Result<(), Failure> {

@@ -1,7 +1,9 @@
 //! The commands: each sends its requests to the daemon and prints the result.
 
 mod archive;
+mod audit;
 mod backup;
+mod ca;
 mod clear_ports;
 mod cluster;
 mod container;
@@ -26,8 +28,10 @@ mod registry;
 mod service;
 pub(crate) mod show;
 mod stack;
+mod swarm;
 mod tasks;
 mod upgrade;
+mod user;
 mod volume;
 
 use shoal_client::Client;
@@ -36,6 +40,7 @@ use shoal_flags::args::{
     cluster::{Cluster, Swarm},
     container::Container,
     image::Image,
+    import::{Import, Other},
     secret::Config,
     system::System,
 };
@@ -69,6 +74,10 @@ pub(crate) async fn run(daemon: &Connection, command: Command) -> Result<ExitCod
             cluster::update(&client().await?, &a).await
         }
         Command::Cluster(Cluster::Upgrade(a)) => upgrade::run(&client().await?, &a).await,
+        Command::User(verb) => user::run(&client().await?, &verb).await,
+        Command::Token(verb) => user::token(&client().await?, &verb).await,
+        Command::Audit(a) => audit::run(&client().await?, &a).await,
+        Command::Ca(verb) => ca::run(&client().await?, &verb).await,
         Command::Ipam(verb) => ipam::run(&client().await?, &verb).await,
         Command::Info(f) | Command::System(System::Info(f)) => cluster::info(&client().await?, &f).await,
         // `main` has handled these before it started the async runtime.
@@ -88,7 +97,9 @@ pub(crate) async fn run(daemon: &Connection, command: Command) -> Result<ExitCod
         Command::Images(a) => image::run(&client().await?, &Image::Ls(a)).await,
         Command::Pull(a) => image::run(&client().await?, &Image::Pull(a)).await,
         Command::Load(a) => image::run(&client().await?, &Image::Load(a)).await,
-        Command::Import(a) => image::run(&client().await?, &Image::Import(a)).await,
+        Command::Import(Import { other: Some(Other::Swarm(a)), .. }) => swarm::import(daemon, &a).await,
+        Command::Import(Import { image: Some(a), .. }) => image::run(&client().await?, &Image::Import(a)).await,
+        Command::Import(_) => Err(Failure::usage("expected FILE REFERENCE, or swarm")),
         Command::Tag(a) => image::run(&client().await?, &Image::Tag(a)).await,
         Command::Save(a) => image::run(&client().await?, &Image::Save(a)).await,
         Command::Completion { shell } => crate::completion::print(&shell),

@@ -4,6 +4,7 @@ mod files;
 mod plan;
 mod request;
 
+pub(super) use files::findings;
 use shoal_client::{
     Client,
     pin::{Pinned, same},

@@ -43,10 +43,7 @@ fn named_socket(words: &[&str]) -> Result<Option<PathBuf>, Failure> {
         _ => None,
     };
     let socket = url.and_then(|url| url.strip_prefix("unix://")).ok_or_else(|| {
-        Failure::usage(
-            "this is not Docker, but a link to shoal. It only answers 'docker system dial-stdio', for clients with \
-             DOCKER_HOST=ssh://…. On this host, use 'shoal'",
-        )
+        Failure::usage("this is a link to shoal: expected 'docker [--host unix://PATH] system dial-stdio'")
     })?;
     Ok(Some(socket.into()))
 }

@@ -1,17 +1,21 @@
 //! A context: a cluster, and the endpoints of its managers. A command never reaches another cluster through it, also if
 //! a host's name or address has passed to one.
 
+mod key;
 pub mod store;
 
 use serde::{Deserialize, Serialize};
 use shoal_proto::pb;
 use std::time::Duration;
 use tokio::time::timeout;
+use tonic::{Code, Status};
 
 use crate::{
     Client,
     endpoint::{self, Attendance, Endpoint},
 };
+
+pub use key::Key;
 
 /// More managers than a cluster should have. Each one that is off costs a command some seconds.
 pub const ENDPOINTS_MAX: usize = 16;
@@ -38,11 +42,27 @@ pub enum Error {
     NoManager(Endpoint, String),
     #[error("{endpoint} is a host of another cluster: its id is {found}, not {wanted}")]
     OtherCluster { endpoint: Endpoint, found: String, wanted: String },
+    /// All managers would say the same.
+    #[error("{0}")]
+    Refused(String),
+    #[error("an invitation needs an endpoint tls://HOST")]
+    NoTls,
+    #[error(transparent)]
+    Store(#[from] store::Error),
+}
+
+impl Error {
+    fn answered(endpoint: &Endpoint, status: &Status) -> Self {
+        match status.code() {
+            Code::Unauthenticated => Self::Refused(status.message().to_owned()),
+            _ => Self::NoManager(endpoint.clone(), status.message().to_owned()),
+        }
+    }
 }
 
 impl Context {
     /// Asks each endpoint for its cluster. One has to answer, and all that answer have to agree.
-    pub async fn discover(endpoints: Vec<Endpoint>, attendance: Attendance) -> Result<Self, Error> {
+    pub async fn discover(endpoints: Vec<Endpoint>, attendance: Attendance, key: &Key) -> Result<Self, Error> {
         if endpoints.len() > ENDPOINTS_MAX {
             return Err(Error::Count);
         }
@@ -51,9 +71,9 @@ impl Context {
         }
         let mut cluster: Option<String> = None;
         for (index, endpoint) in endpoints.iter().enumerate() {
-            match manager(endpoint, cluster.as_deref(), attendance).await {
+            match manager(endpoint, cluster.as_deref(), attendance, key).await {
                 Ok((_, id)) => cluster = Some(id),
-                Err(other @ Error::OtherCluster { .. }) => return Err(other),
+                Err(other @ (Error::OtherCluster { .. } | Error::Refused(_))) => return Err(other),
                 Err(last) if cluster.is_none() && index + 1 == endpoints.len() => return Err(last),
                 Err(why) => attendance.note(&format!("warning: {why}")),
             }
@@ -62,12 +82,13 @@ impl Context {
     }
 
     /// Connects to the first endpoint that answers as a manager of the cluster. If none does, the error is the last one's.
-    pub async fn dial(&self, attendance: Attendance) -> Result<Client, Error> {
+    pub async fn dial(&self, attendance: Attendance, key: &Key) -> Result<Client, Error> {
         let (last, others) = self.endpoints.split_last().ok_or(Error::Count)?;
-        let dial = async |endpoint| Ok(manager(endpoint, Some(&self.cluster), attendance).await?.0);
+        let dial = async |endpoint| Ok(manager(endpoint, Some(&self.cluster), attendance, key).await?.0);
         for endpoint in others {
             match dial(endpoint).await {
                 Ok(client) => return Ok(client),
+                Err(refused @ Error::Refused(_)) => return Err(refused),
                 Err(why) => attendance.note(&format!("warning: {why}")),
             }
         }
@@ -76,11 +97,27 @@ impl Context {
 }
 
 /// A connection to a manager, and the id of its cluster.
-async fn manager(endpoint: &Endpoint, wanted: Option<&str>, attendance: Attendance) -> Result<(Client, String), Error> {
-    let client = endpoint.dial(attendance).await?;
-    let no_manager = |why: &str| Error::NoManager(endpoint.clone(), why.to_owned());
-    let answer = timeout(ANSWERS_WITHIN, client.control().get_cluster(pb::GetClusterRequest {})).await;
-    let found = answer.map_err(|_| no_manager("timed out"))?.map_err(|e| no_manager(e.message()))?.into_inner().id;
+async fn manager(
+    endpoint: &Endpoint,
+    wanted: Option<&str>,
+    attendance: Attendance,
+    key: &Key,
+) -> Result<(Client, String), Error> {
+    let client = endpoint.dial(attendance, key.key.as_ref()).await?;
+    let asked = async {
+        match endpoint {
+            Endpoint::Tls(_) => {
+                let caller = client.users().get_caller(pb::GetCallerRequest {}).await?.into_inner();
+                key.follow(&caller.ca_sha256, attendance);
+                Ok(caller.cluster)
+            }
+            Endpoint::Unix(_) | Endpoint::Ssh(_) => {
+                Ok(client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner().id)
+            }
+        }
+    };
+    let answer = timeout(ANSWERS_WITHIN, asked).await.unwrap_or_else(|_| Err(Status::deadline_exceeded("timed out")));
+    let found = answer.map_err(|status| Error::answered(endpoint, &status))?;
     match wanted.filter(|wanted| *wanted != found) {
         Some(wanted) => Err(Error::OtherCluster { endpoint: endpoint.clone(), found, wanted: wanted.to_owned() }),
         None => Ok((client, found)),

@@ -1,8 +1,10 @@
 //! Where a daemon answers, and the one place that connects to it.
 
 pub mod ssh;
+pub mod tls;
 
 use serde::{Deserialize, Serialize};
+use shoal_rt::UserKey;
 use std::{fmt, path::PathBuf, str::FromStr};
 
 use crate::Client;
@@ -14,6 +16,7 @@ pub enum Endpoint {
     /// A socket of this machine.
     Unix(PathBuf),
     Ssh(Destination),
+    Tls(tls::Address),
 }
 
 /// Whether somebody attends to a connection while it is opened.
@@ -41,20 +44,28 @@ pub enum Error {
     Unix(#[from] crate::Error),
     #[error("cannot connect to {0}: {1}")]
     Ssh(Destination, ssh::Error),
+    #[error("cannot connect to {0}: {1}")]
+    Tls(tls::Address, tls::Error),
 }
 
 impl Error {
     /// True if a daemon is there, and this user may not use it.
     pub fn is_forbidden(&self) -> bool {
-        matches!(self, Self::Unix(crate::Error::Forbidden(_)) | Self::Ssh(_, ssh::Error::Forbidden))
+        matches!(
+            self,
+            Self::Unix(crate::Error::Forbidden(_))
+                | Self::Ssh(_, ssh::Error::Forbidden)
+                | Self::Tls(_, tls::Error::NoKey)
+        )
     }
 }
 
 impl Endpoint {
     /// Opens one connection, which carries all calls of the client and of its clones.
-    pub async fn dial(&self, attendance: Attendance) -> Result<Client, Error> {
+    pub async fn dial(&self, attendance: Attendance, key: Option<&UserKey>) -> Result<Client, Error> {
         match self {
             Self::Unix(socket) => Ok(Client::connect(socket).await?),
+            Self::Tls(to) => to.connect(key).await.map(Client::remote).map_err(|e| Error::Tls(to.clone(), e)),
             Self::Ssh(to) => to.connect(attendance).await.map(Client::remote).map_err(|e| Error::Ssh(to.clone(), e)),
         }
     }
@@ -69,11 +80,14 @@ impl FromStr for Endpoint {
             Some(("unix", _)) => {
                 Err("expected an absolute path after unix://: unix:///run/shoal/shoal.sock".to_owned())
             }
+            Some(("tls", rest)) => rest.parse().map(Self::Tls),
             Some(("ssh", rest)) => rest.parse().map(Self::Ssh),
             Some((scheme, _)) => {
-                Err(format!("{scheme}:// is not supported: expected ssh://HOST or the path of a socket"))
+                Err(format!("{scheme}:// is not supported: expected ssh://HOST, tls://HOST or the path of a socket"))
             }
-            None if text.is_empty() => Err("expected ssh://HOST or the path of the daemon's socket".to_owned()),
+            None if text.is_empty() => {
+                Err("expected ssh://HOST, tls://HOST or the path of the daemon's socket".to_owned())
+            }
             None => Ok(Self::Unix(text.into())),
         }
     }
@@ -84,6 +98,7 @@ impl fmt::Display for Endpoint {
         match self {
             Self::Unix(path) if path.is_absolute() => write!(f, "unix://{}", path.display()),
             Self::Unix(path) => path.display().fmt(f),
+            Self::Tls(address) => address.fmt(f),
             Self::Ssh(destination) => destination.fmt(f),
         }
     }

@@ -5,6 +5,7 @@ pub mod containers;
 pub mod context;
 pub mod convergence;
 pub mod endpoint;
+pub mod engine;
 pub mod events;
 pub mod images;
 pub mod networks;
@@ -18,7 +19,7 @@ use shoal_proto::{
     pb::{
         control_client::ControlClient, guests_client::GuestsClient, host_control_client::HostControlClient,
         local_node_client::LocalNodeClient, node_containers_client::NodeContainersClient,
-        node_disk_client::NodeDiskClient,
+        node_disk_client::NodeDiskClient, users_client::UsersClient,
     },
 };
 use std::{
@@ -122,6 +123,10 @@ impl Client {
     pub fn disk(&self, node: Option<u64>) -> NodeDiskClient<InterceptedService<Channel, OnNode>> {
         NodeDiskClient::with_interceptor(self.channel.clone(), OnNode(node))
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
+    }
+
+    pub fn users(&self) -> UsersClient<Channel> {
+        UsersClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub fn guests(&self) -> GuestsClient<Channel> {

@@ -37,7 +37,8 @@ impl<'l> Docker<'l> {
 
     /// Starts it again after [`Self::kill`].
     pub fn start(&self) -> anyhow::Result<()> {
-        let start = r#"setsid dockerd --data-root "$0/docker" --storage-driver vfs --oom-score-adjust 0 \
+        // Without the variable, a swarm asks the public registry for images that the host has.
+        let start = r#"DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 setsid dockerd --data-root "$0/docker" --storage-driver vfs --oom-score-adjust 0 \
             --cgroup-parent "$1" >>"$0/docker.log" 2>&1 </dev/null &"#;
         let parent = cgroup(self.lab, self.host);
         let words = ["sh".as_ref(), "-c".as_ref(), start.as_ref(), self.dir.as_os_str(), parent.as_ref()];

@@ -15,7 +15,7 @@ fn root() -> &'static Path {
 
 /// Each page, with its text.
 fn pages() -> Vec<(PathBuf, String)> {
-    let dirs = ["", "docs", "docs/internals", "docs/reference"];
+    let dirs = ["", "docs", "docs/guides", "docs/internals", "docs/reference"];
     let files = dirs.iter().flat_map(|dir| fs::read_dir(root().join(dir)).unwrap()).map(|entry| entry.unwrap().path());
     let pages = files.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
     pages.map(|path| (path.clone(), fs::read_to_string(path).unwrap())).collect()

@@ -31,6 +31,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("shoal-dns", &["shoal-common"]),
     ("shoal-guest", &["shoal-common"]),
     ("shoal-compose", &["shoal-common"]),
+    ("shoal-swarm", &["shoal-common"]),
     ("shoal-template", &["shoal-common"]),
     (
         "shoal-agent",
@@ -72,6 +73,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     (
         "shoal",
         &[
+            "shoal-swarm",
             "shoal-common",
             "shoal-rt",
             "shoal-proto",
@@ -95,8 +97,16 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
 ];
 
 /// The crates that only decide: no I/O, no clock, no randomness.
-const PURE: &[&str] =
-    &["shoal-common", "shoal-state", "shoal-control", "shoal-plan", "shoal-guest", "shoal-compose", "shoal-template"];
+const PURE: &[&str] = &[
+    "shoal-common",
+    "shoal-state",
+    "shoal-control",
+    "shoal-plan",
+    "shoal-guest",
+    "shoal-compose",
+    "shoal-swarm",
+    "shoal-template",
+];
 
 /// Crates that a pure crate may not reach through any chain of dependencies, because they wait, communicate, store or
 /// use randomness. `getrandom` is missing here: imbl can seed its generator with it on request, but does not by

@@ -37,12 +37,6 @@ fn a_user_works_from_another_machine() -> anyhow::Result<()> {
             lab.lab(["stop", host])?.success()?;
             lab.lab(["start", host])?.success()?;
             eventually("it is a manager again", SETTLES_WITHIN, || lab.shoal(host, ["node", "ls"])?.success())?;
-            let share = format!(
-                "chgrp {GROUP} /run/shoal $SHOAL_HOST {DOCKER_API} && chmod 710 /run/shoal && chmod 660 $SHOAL_HOST {DOCKER_API}"
-            );
-            eventually("the group has the sockets", SETTLES_WITHIN, || {
-                lab.exec(host, ["sh", "-c", &share])?.success()
-            })?;
         }
         let laptop = &Laptop::with_sshd_on(lab, &["m1", "m2", LAPTOP])?;
         a_context_is_chosen_by_flag_variable_or_use(lab, laptop).context("contexts")?;
@@ -163,7 +157,7 @@ fn files_travel_both_ways(lab: &Lab, laptop: &Laptop<'_>) -> anyhow::Result<()> 
 fn dockers_client_needs_no_docker_on_the_host(lab: &Lab, laptop: &Laptop<'_>) -> anyhow::Result<()> {
     let list = "DOCKER_HOST=ssh://ops@m1 docker service ls";
     has(laptop.sh(list)?.success()?, "shop_web")?;
-    has(laptop.sh("ssh ops@m1 docker ps")?.failure(2)?, "this is not Docker")?;
+    has(laptop.sh("ssh ops@m1 docker service ls")?.success()?, "shop_web")?;
     fs::write(lab.dir("m1")?.join("daemon.toml"), "")?;
     has(laptop.sh(list)?.failure(1)?, "set docker-api in /etc/shoal/daemon.toml")
 }

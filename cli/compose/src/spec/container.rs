@@ -1,6 +1,7 @@
 //! The container of a service of a stack.
 
 use shoal_common::{
+    docker_socket::{self, DockerSocket},
     file::{FileKind, FileMount},
     health::{HealthCheck, HealthTest},
     port::NamedPort,
@@ -28,7 +29,7 @@ pub(super) fn spec(service: &Service, project: &Project, report: &mut Report) ->
         hostname: text(&service.hostname),
         workdir: text(&service.working_dir),
         user: text(&service.user),
-        labels: service.labels.clone(),
+        labels: labels(service)?,
         stop_grace: service.stop_grace_period.unwrap_or(usual.stop_grace),
         ports: service.ports.iter().filter_map(|port| named(port)).collect::<Result<_, _>>()?,
         terminal: Terminal { tty: service.tty, stdin: service.stdin_open },
@@ -51,6 +52,15 @@ pub(super) fn spec(service: &Service, project: &Project, report: &mut Report) ->
 
 fn text(value: &Option<Spanned<String>>) -> Option<String> {
     value.as_ref().map(|value| value.value.clone())
+}
+
+fn labels(service: &Service) -> Result<BTreeMap<String, String>, Diagnostic> {
+    let mut labels = service.labels.clone();
+    if let Some(choice) = &service.docker_api {
+        choice.parse::<DockerSocket>().map_err(|invalid| refusal(&choice.at, invalid.at("x-shoal-docker-api")))?;
+        labels.insert(docker_socket::LABEL.to_owned(), choice.value.clone());
+    }
+    Ok(labels)
 }
 
 fn all<T: Clone>(values: &[Spanned<T>]) -> Vec<T> {

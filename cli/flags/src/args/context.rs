@@ -28,9 +28,12 @@ pub enum Context {
 #[derive(Debug, Args)]
 pub struct Create {
     pub name: Name,
-    /// Managers, in the order in which commands try them: ssh://USER@HOST:PORT, where user and port are optional
+    /// Managers, in the order in which commands try them: ssh://USER@HOST:PORT or tls://HOST:PORT, where user and port are optional
     #[arg(required = true, value_name = "ENDPOINT")]
     pub endpoints: Vec<String>,
+    /// What 'shoal user create' has printed. It becomes a key that stays on this machine, for tls:// endpoints
+    #[arg(long)]
+    pub invitation: Option<String>,
 }
 
 #[derive(Debug, Args)]

@@ -6,6 +6,7 @@ pub mod context;
 pub mod events;
 mod form;
 pub mod image;
+pub mod import;
 pub mod ipam;
 pub mod login;
 pub mod network;
@@ -16,6 +17,7 @@ pub mod secret;
 pub mod service;
 pub mod stack;
 pub mod system;
+pub mod user;
 pub mod volume;
 
 use clap::Args;

@@ -30,6 +30,17 @@ pub(super) struct StackFiles {
     is_strict: bool,
 }
 
+/// What a deploy would say about a file that has no variables: its notes, or its errors too.
+pub(in crate::command) fn findings(source: Source, directory: &Path, stack: &Name) -> Vec<Diagnostic> {
+    let around = Surroundings { directory: directory.to_string_lossy().into_owned(), ..Surroundings::default() };
+    let found = shoal_compose::load(&[source], &around, &read).and_then(|loaded| {
+        let stack = loaded.project.clone().in_stack(stack.as_str())?;
+        let (_, notes) = deployment(&loaded, &stack, &|file| file.read(&file.at, &around.environment, &read))?;
+        Ok([loaded.notes, stack.notes, notes].concat())
+    });
+    found.unwrap_or_else(|errors| errors)
+}
+
 impl StackFiles {
     pub(super) fn read(files: &Files) -> Result<Self, Failure> {
         let sources: Vec<Source> = files.compose_file.iter().map(|path| source(path)).collect::<Result<_, _>>()?;

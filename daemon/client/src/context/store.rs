@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! current                       the name of the context in use; absent for `default`
-//! contexts/NAME/context.json    beside it, whatever else belongs to the context
+//! contexts/NAME/context.json
+//! contexts/NAME/key             if the context was created with an invitation
 //! ```
 
 use shoal_common::{Name, chain};
@@ -71,7 +72,7 @@ impl Store {
     pub fn create(&self, name: &Name, context: &Context) -> Result<(), Error> {
         self.check_free(name)?;
         let directory = self.directory(name)?;
-        DirBuilder::new().recursive(true).mode(0o700).create(&directory).map_err(failed("create", &directory))?;
+        create_private(&directory)?;
         let path = directory.join(CONTEXT);
         let text = serde_json::to_string_pretty(context).map_err(failed("write", &path))? + "\n";
         durable::replace(&path, text.as_bytes()).map_err(failed("write", &path))
@@ -129,8 +130,12 @@ impl Store {
     }
 }
 
+pub(super) fn create_private(directory: &Path) -> Result<(), Error> {
+    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed("create", directory))
+}
+
 /// `None` also if the directory is closed to this user: after `su`, HOME may still be that of another.
-fn read(path: &Path) -> Result<Option<String>, Error> {
+pub(super) fn read(path: &Path) -> Result<Option<String>, Error> {
     if !path.exists() {
         return Ok(None);
     }
@@ -140,7 +145,7 @@ fn read(path: &Path) -> Result<Option<String>, Error> {
         .map_err(failed("read", path))
 }
 
-fn failed<E: std::error::Error + 'static>(doing: &'static str, path: &Path) -> impl FnOnce(E) -> Error {
+pub(super) fn failed<E: std::error::Error + 'static>(doing: &'static str, path: &Path) -> impl FnOnce(E) -> Error {
     move |error| Error::File { doing, path: path.to_owned(), why: chain(&error) }
 }
 

@@ -25,7 +25,7 @@ use std::{
 };
 use tokio::net::UnixListener;
 
-use crate::http;
+use crate::{config::group::Group, http, socket_group};
 use refusal::Refusal;
 
 const CLIENTS: &str = "clients of Docker's API";
@@ -33,8 +33,10 @@ const CLIENTS: &str = "clients of Docker's API";
 type Answer<T> = Result<T, Refusal>;
 
 /// Never ends.
-pub(crate) async fn serve(client: Client, at: PathBuf, writes: bool) {
-    http::serve(CLIENTS, http::listen(CLIENTS, || open(&at)).await, route::router(Engine::new(client, writes))).await;
+pub(crate) async fn serve(client: Client, at: PathBuf, writes: bool, group: Option<Group>) {
+    let listener = http::listen(CLIENTS, || open(&at)).await;
+    socket_group::admit(group.as_ref(), &at);
+    http::serve(CLIENTS, listener, router(client, writes)).await;
 }
 
 pub(crate) fn router(client: Client, writes: bool) -> axum::Router {

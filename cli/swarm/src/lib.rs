@@ -1,0 +1,108 @@
+//! From what a Docker Swarm answers to stack files, and a report of what would not move.
+//!
+//! This crate is pure. It takes each field that it translates out of Docker's JSON, and reports what is left. So a field
+//! that it does not know is never dropped silently.
+
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod fields;
+mod objects;
+mod report;
+mod service;
+mod setup;
+#[cfg(test)]
+mod tests;
+
+use serde_json::{Value, json};
+use shoal_common::{Name, file::FileName};
+use std::collections::{BTreeMap, BTreeSet};
+
+use fields::{put, text, with_doubled_dollars};
+use objects::{Objects, Uses};
+
+const NAMESPACE: &str = "com.docker.stack.namespace";
+/// The stack of the services that have none.
+const UNGROUPED: &str = "ungrouped";
+
+/// The answers of a manager to `GET /services` and so on.
+#[derive(Debug, Clone, Default)]
+pub struct Swarm {
+    pub services: Vec<Value>,
+    pub tasks: Vec<Value>,
+    pub nodes: Vec<Value>,
+    pub networks: Vec<Value>,
+    pub secrets: Vec<Value>,
+    pub configs: Vec<Value>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Export {
+    /// Compose files.
+    pub stacks: BTreeMap<Name, Value>,
+    /// The files of the directory `configs`.
+    pub configs: BTreeMap<FileName, Vec<u8>>,
+    /// A shell script that creates what belongs to no stack.
+    pub setup: String,
+    /// What would not move, or not as it is. Each is a sentence.
+    pub problems: Vec<String>,
+    /// What the user has to know or do: headings, each with its lines.
+    pub advice: Vec<(&'static str, Vec<String>)>,
+}
+
+pub fn export(swarm: &Swarm) -> Export {
+    let mut export = Export::default();
+    let (mut files, mut uses) = (BTreeMap::<Name, Value>::new(), BTreeMap::<Name, Uses>::new());
+    let mut renamed = Vec::new();
+    for service in &swarm.services {
+        let name = text(service, "/Spec/Name");
+        let Some((stack, key)) = place(service) else {
+            export.problems.push(format!("service {name:?} is left out: Shoal's names have only a-z, 0-9, - and _"));
+            continue;
+        };
+        if format!("{stack}_{key}") != name {
+            renamed.push(format!("{name} becomes {stack}_{key}. On its networks, it is still found as {key}"));
+        }
+        let file = files.entry(stack.clone()).or_insert_with(|| json!({}));
+        let mut objects = Objects { swarm, stack: &stack, file, uses: uses.entry(stack.clone()).or_default() };
+        match service::translate(service, &key, &mut objects) {
+            Ok((translated, left)) => {
+                put(file, &["services", key.as_str()], translated);
+                export.problems.extend(left.iter().map(|field| format!("service {name}: {field} does not move")));
+            }
+            Err(why) => export.problems.push(format!("service {name} is left out: {why}")),
+        }
+    }
+    files.retain(|_, file| file.get("services").is_some());
+    export.stacks = files.into_iter().map(|(stack, file)| (stack, with_doubled_dollars(file))).collect();
+    export.configs = setup::configs(swarm, &mut export.problems);
+    export.setup = setup::script(swarm, &uses);
+    export.problems.extend(report::problems(swarm));
+    let advice = [
+        ("Services of no stack get other names", renamed),
+        ("These stacks share networks, and have to move together", report::groups(&uses)),
+        ("Copy these volumes before the deploy", report::volumes(swarm)),
+        (
+            "The files have no secrets. These have to exist before the deploy, and --secrets copies them",
+            report::secrets(swarm),
+        ),
+    ];
+    export.advice = advice.into_iter().filter(|(_, lines)| !lines.is_empty()).collect();
+    export
+}
+
+/// The stack of a service, and its key there.
+fn place(service: &Value) -> Option<(Name, Name)> {
+    let name = text(service, "/Spec/Name");
+    let own = stack_of(&service["Spec"]).and_then(|stack| Some((stack, name.strip_prefix(stack)?.strip_prefix('_')?)));
+    let (stack, key) = own.unwrap_or((UNGROUPED, name));
+    stack.parse().ok().zip(key.parse().ok())
+}
+
+/// Of anything with `Labels`.
+fn stack_of(object: &Value) -> Option<&str> {
+    object["Labels"][NAMESPACE].as_str()
+}
+
+fn sorted(lines: impl IntoIterator<Item = String>) -> Vec<String> {
+    lines.into_iter().collect::<BTreeSet<_>>().into_iter().collect()
+}
