@@ -60,7 +60,7 @@ impl<'l> Guide<'l> {
     /// Imports an image of a program of this machine, its libraries, and what is in the directory `root` already.
     fn import(&self, reference: &str, program: &str, changes: &str) -> anyhow::Result<()> {
         let pack = format!(
-            "mkdir -p root/bin; cp {program} root/bin/; ldd {program} | grep -o '/[^ ]*' | xargs -r cp -L --parents -t root
+            "mkdir -p root/bin; cp {program} root/bin/; cp -L --parents -t root /lib*/ld-linux*.so.[0-9] $(ldd {program} | grep -o '=> /[^ ]*' | cut -c4-)
              tar -C root -cf program.tar ."
         );
         self.sh("m1", &pack)?.success()?;
@@ -109,7 +109,8 @@ services:
     image: page
     command: [sh, -c, 'echo "$$PRICE" > /www/price; exec serve']
     environment: {PRICE: "5$$"}
-    ports: ["8080:80"]
+    # The ingress of Swarm needs IPVS, which not every kernel has.
+    ports: [{published: 8080, target: 80, mode: host}]
     networks: {default: {aliases: [till]}, proxy: }
     volumes: [data:/data]
     secrets: [{source: key, target: key.bin, mode: 0440}]

@@ -118,7 +118,7 @@ fn a_user_deploys_one_stack_and_sees_no_other(lab: &Lab, ci: &str) -> anyhow::Re
         ensure!(records.iter().filter(|record| *record == line).count() == 1, "{line}: {records:#?}");
     }
     let shown = root(lab, "m2", "audit")?;
-    ensure!(shown.contains("172.31.0.21 via m1") && !shown.contains(CANARY), "{shown}");
+    ensure!(shown.contains("172.31.0.101 via m1") && !shown.contains(CANARY), "{shown}");
     Ok(())
 }
 
