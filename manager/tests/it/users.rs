@@ -1,19 +1,27 @@
 //! Every call with every role, and what becomes of keys.
 
 use hyper_util::rt::TokioIo;
-use shoal_common::user::{KeyKind, Right};
+use prost::Message;
+use shoal_common::{
+    container::{Networking, RunSpec},
+    service::ContainerSpec,
+    user::{KeyKind, Right},
+};
 use shoal_proto::{
     Call, Needs,
     pb::{self, users_client::UsersClient},
 };
 use shoal_rt::UserKey;
-use shoal_state::{Command, UserChange};
+use shoal_state::{Command, Reply, UserChange};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tonic::{
-    Code,
+    Code, Request,
+    client::Grpc,
+    codegen::http::uri::PathAndQuery,
     transport::{Channel, Endpoint},
 };
+use tonic_prost::ProstCodec;
 
 use crate::{access::ask, stage::Stage};
 
@@ -67,7 +75,7 @@ async fn every_call_with_every_role() {
                 Needs::Somewhere(right) => Some(has(right)),
                 Needs::Everywhere(right) => Some(has(right) && is_for_all),
                 Needs::Named(right) if !has(right) || role == "admin" => Some(has(right)),
-                // The state's tests, and the lab's, name objects.
+                // The next test names objects.
                 Needs::Named(_) => None,
             };
             // It would change the certificates of this stage.
@@ -84,6 +92,73 @@ async fn every_call_with_every_role() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// This stage serves no host, so a call that is admitted finds no service.
+async fn is_admitted<M: Message + 'static>(channel: &Channel, call: Call, request: M) -> (Call, bool) {
+    let mut client = Grpc::new(channel.clone());
+    client.ready().await.unwrap();
+    let codec = ProstCodec::<M, ()>::default();
+    match client.unary(Request::new(request), PathAndQuery::from_static(call.path()), codec).await.unwrap_err() {
+        status if status.code() == Code::Unimplemented => (call, true),
+        status if status.code() == Code::PermissionDenied => (call, false),
+        status => panic!("{call:?}: {status}"),
+    }
+}
+
+#[tokio::test]
+async fn every_call_to_a_host_reaches_only_the_containers_and_volumes_of_granted_stacks() {
+    let stage = Stage::set().await;
+    let ana = &stage.as_user(&stage.user("ana", &["deploy:shop"], KeyKind::Token, HOUR).await).await;
+    for (name, is_hers) in [("shop_db", true), ("bank_db", false)] {
+        let spec = Box::new(RunSpec {
+            name: name.parse().unwrap(),
+            container: ContainerSpec::new("page".to_owned()),
+            resources: Default::default(),
+            networking: Networking::None,
+            ports: Vec::new(),
+            exposed: Default::default(),
+            restart: Default::default(),
+            auto_remove: false,
+            links: Vec::new(),
+            kind: Default::default(),
+        });
+        let created = stage.propose(Command::CreateContainer { node: stage.manager.node, spec }).await;
+        let Ok(Reply::Container(id, _)) = created else { panic!("{created:?}") };
+        let (container, name) = (id.0, || name.to_owned());
+        macro_rules! ask {
+            ($($call:ident: $message:ident { $($field:ident: $value:expr),* }),* $(,)?) => {
+                [$({
+                    let mut request = pb::$message::default();
+                    $(request.$field = $value;)*
+                    is_admitted(ana, Call::$call, request).await
+                }),*]
+            };
+        }
+        let answers = ask![
+            HostControlAwaitContainer: AwaitContainerRequest { id: container },
+            NodeContainersContainerLogs: TaskLogsRequest { task: container },
+            NodeContainersStats: StatsRequest { containers: vec![container] },
+            NodeContainersDescribeContainers: DescribeContainersRequest {
+                containers: vec![pb::Asked { container, ..Default::default() }]
+            },
+            NodeContainersExec: ExecInput { start: Some(pb::ExecStart { container, ..Default::default() }) },
+            NodeContainersAttach: AttachInput { container: container },
+            NodeContainersSignal: SignalRequest { container: container },
+            NodeContainersPause: PauseRequest { container: container },
+            NodeDiskCopyFromContainer: CopyFromContainerRequest { container: container },
+            NodeDiskCopyToContainer: CopyToContainerRequest { container: container },
+            NodeDiskCreateContainerFiles: CreateContainerFilesRequest { container: container },
+            NodeContainersListVolumes: ListVolumesRequest { volumes: vec![name()] },
+            NodeContainersCreateVolume: CreateVolumeRequest { name: name() },
+            NodeContainersRemoveVolume: RemoveVolumeRequest { name: name() },
+            NodeDiskExportVolume: ExportVolumeRequest { name: name() },
+            NodeDiskImportVolume: VolumeChunk { name: name() },
+        ];
+        for call in Call::ALL.iter().filter(|call| matches!(call.needs(), Needs::Named(_))) {
+            assert!(answers.contains(&(*call, is_hers)), "{call:?} about {}", name());
+        }
+    }
 }
 
 #[tokio::test]
