@@ -10,6 +10,7 @@ dir=$PWD/target/clients
 if [ ! -e "$dir/bin/docker" ] || [ ! -e "$dir/bin/tofu" ]; then
     micromamba create -y -q -p "$dir" -c conda-forge docker-cli=29 opentofu=1 terraform-provider-docker=4
 fi
+[ -e "$docker_files/usr/bin/docker" ] || (unpack docker.io)
 have ansible-playbook || install_packages ansible
 have prometheus || (unpack prometheus)
 [ "$*" != --fetch ] || exit 0

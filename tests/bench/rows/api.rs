@@ -38,6 +38,9 @@ pub(super) fn run(sizes: &[Size], peer: Option<Peer>) -> anyhow::Result<()> {
         )?;
         lab.lab(["stop", "m1"])?.success()?;
         lab.lab(["start", "m1"])?.success()?;
+        eventually("the API answers", CREATED_WITHIN, || {
+            lab.exec("m1", ["docker", "--host", &format!("unix://{SHOAL}"), "node", "ls"])?.success()
+        })?;
         let own = measure(&lab, SHOAL, *size)?;
         let other = match peer {
             Some(Peer::Swarm) => Swarm::form(&lab).and_then(|_| measure(&lab, SWARM, *size))?,

@@ -55,7 +55,7 @@ resource "docker_service" "web" {
       }
     }
     networks_advanced {
-      name = docker_network.blue.id
+      id = docker_network.blue.id
     }
     placement {
       constraints = ["node.role == worker"]

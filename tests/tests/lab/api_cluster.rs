@@ -13,8 +13,9 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Output, built};
+use shoal_tests::{Lab, Output, built, eventually};
 
+const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/clients");
 const SOCKET: &str = "/run/shoal/api/docker.sock";
 const SETTLES_WITHIN: Duration = Duration::from_secs(60);
 
@@ -23,13 +24,27 @@ fn serve(lab: &Lab) -> anyhow::Result<()> {
     let settings = format!("docker-api = \"unix://{SOCKET}\"\ndocker-api-write = true\n");
     fs::write(lab.dir("m1")?.join("daemon.toml"), settings)?;
     lab.lab(["stop", "m1"])?.success()?;
-    lab.lab(["start", "m1"])?.success().map(drop)
+    lab.lab(["start", "m1"])?.success()?;
+    eventually("the API answers", SETTLES_WITHIN, || {
+        let (status, body) = call(lab, "GET", "/nodes", &Value::Null)?;
+        ensure!(status == 200, "{body}");
+        Ok(())
+    })
+}
+
+fn target() -> anyhow::Result<PathBuf> {
+    Ok(built()?.parent().and_then(Path::parent).context("the directory of the build")?.to_owned())
+}
+
+/// `deploy/deps.sh` unpacks it unless the machine has Docker. Another one may come first in `PATH`.
+fn debians_docker() -> anyhow::Result<String> {
+    let unpacked = target()?.join("docker/usr/bin/docker");
+    Ok(if unpacked.exists() { unpacked.display().to_string() } else { "docker".to_owned() })
 }
 
 /// A file of conda-forge's clients.
 fn installed(path: &str) -> anyhow::Result<PathBuf> {
-    let target = built()?.parent().and_then(Path::parent).context("the directory of the build")?.to_owned();
-    let path = target.join("clients").join(path);
+    let path = target()?.join("clients").join(path);
     ensure!(path.exists(), "{} is missing: run tests/scripts/clients.sh", path.display());
     Ok(path)
 }

@@ -44,7 +44,7 @@ pub fn check_version(sent: &str, present: u64) -> Result<(), Refused> {
 pub struct Written {
     #[serde(rename = "ID", skip_serializing_if = "String::is_empty")]
     pub id: String,
-    #[serde(rename = "Warnings", skip_serializing_if = "Vec::is_empty")]
+    #[serde(rename = "Warnings")]
     pub warnings: Vec<String>,
 }
 

@@ -10,25 +10,17 @@ use serde_json::{Map, Value};
 pub(super) const LABEL: &str = "shoal.docker.spelling";
 
 /// What Docker leaves out of an answer if it was left out of the request. It fills in all other defaults.
-const OPTIONAL: [&str; 11] = [
-    "Delay",
-    "Limits",
-    "Monitor",
-    "Placement",
-    "Reservations",
-    "Resources",
-    "RestartPolicy",
-    "RollbackConfig",
-    "StopGracePeriod",
-    "UpdateConfig",
-    "Window",
-];
+const OPTIONAL: &str = "
+    Aliases Constraints Delay Interval Limits MaxReplicas MemoryBytes Monitor NanoCPUs OnChange Pids Placement Preferences
+    Reservations Resources RestartPolicy Retries RollbackConfig StartInterval StartPeriod StopGracePeriod Timeout
+    UpdateConfig Version Window";
 
 /// The patch that leads from `shown` to `sent`.
 pub(super) fn difference(shown: &Value, sent: &Value) -> Option<Value> {
     let patch: Map<String, Value> = match (shown, sent) {
         (Value::Object(all), Value::Object(sent)) => {
-            let left_out = all.keys().filter(|key| OPTIONAL.contains(&key.as_str()) && !sent.contains_key(*key));
+            let is_optional = |key: &&String| OPTIONAL.split_ascii_whitespace().any(|optional| optional == *key);
+            let left_out = all.keys().filter(|key| !sent.contains_key(*key)).filter(is_optional);
             let other = sent.iter().filter_map(|(key, sent)| Some((key.clone(), difference(&shown[key], sent)?)));
             left_out.map(|key| (key.clone(), Value::Null)).chain(other).collect()
         }

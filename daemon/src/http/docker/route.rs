@@ -269,7 +269,7 @@ mod tests {
             ("GET /containers/web", 404),
             ("POST /containers/create", 403),
             ("DELETE /services/web", 405),
-            ("GET /tasks/web/logs", 500),
+            ("GET /tasks/task-7/logs", 500),
             ("GET /nodes/web/logs", 404),
             ("GET /images/json", 500),
             ("GET /images/registry:5000/team/app:v2/json", 500),

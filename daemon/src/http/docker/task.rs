@@ -54,7 +54,7 @@ impl Engine {
     pub(super) async fn one_task(&self, text: &str) -> Answer<pb::Task> {
         let missing = || Refusal::missing("task", text);
         let id: shoal_common::TaskId = id::own(text).parse().map_err(|_| missing())?;
-        // Its container names its service. A worker would answer too, but it has no tasks to show.
+        // Its container names its service. Without one the next call fails, and on a worker it says why.
         let request = pb::ListContainersRequest { containers: vec![id.to_string()], ..Default::default() };
         let service = match self.client.hosts().list_containers(request).await {
             Ok(found) => found.into_inner().containers.first().map_or(0, |container| container.service),

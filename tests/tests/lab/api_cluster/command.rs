@@ -6,14 +6,14 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use shoal_tests::{Lab, Shape, eventually, image, story};
 
-use super::{SETTLES_WITHIN, call, installed, is_empty, serve, sh};
+use super::{SETTLES_WITHIN, call, debians_docker, installed, is_empty, serve, sh};
 
 /// Docker's command watches new tasks for this long.
 const BRIEFLY: &str = "--update-monitor 1ms --rollback-monitor 1ms";
 
 #[test]
 fn debians_docker_changes_the_cluster() -> anyhow::Result<()> {
-    changes_the_cluster("docker")
+    changes_the_cluster(&debians_docker()?)
 }
 
 #[test]
@@ -86,7 +86,8 @@ fn a_service_is_created_updated_scaled_and_rolled_back(docker: Docker) -> anyhow
     let read = sh(docker.lab, "shoal exec web.1 cat /run/secrets/key /motd")?.success()?;
     ensure!(read == "canarycanary", "{read}");
     let ages = || sh(docker.lab, "shoal exec web.1 printenv AGE; shoal exec web.2 printenv AGE")?.success();
-    docker.says("service update --env-add AGE=new web", "overall progress: 2 out of 2 tasks")?;
+    // The command ends as soon as an update is complete, perhaps before it has shown the last task.
+    docker.says("service update --env-add AGE=new web", "out of 2 tasks")?;
     ensure!(ages()? == "new\nnew\n");
     docker.says("service inspect --format {{.PreviousSpec.TaskTemplate.ContainerSpec.Env}} web", "AGE=old")?;
     docker.says("service scale web=3", "overall progress: 3 out of 3 tasks")?;
@@ -216,7 +217,7 @@ auth: { htpasswd: { realm: lab, path: htpasswd } }
 fn an_image_gets_its_digest_and_a_requests_login_never_replaces_the_clusters() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 0 }, |lab| {
         serve(lab)?;
-        let (dir, docker) = (lab.dir("m1")?, Docker { lab, program: "docker" });
+        let (dir, docker) = (lab.dir("m1")?, Docker { lab, program: &debians_docker()? });
         image::write(&dir.join("image.tar"))?;
         fs::write(dir.join("registry.yaml"), REGISTRY)?;
         let start = "htpasswd -Bbc htpasswd team right; setsid docker-registry serve registry.yaml >registry.log 2>&1 </dev/null &";

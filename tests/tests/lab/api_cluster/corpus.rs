@@ -9,26 +9,25 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, story};
 
-use super::{SETTLES_WITHIN, installed, serve, sh};
+use super::{FILES, SETTLES_WITHIN, debians_docker, installed, serve, sh};
 use crate::lab::corpus::{DEPLOYED, VARIABLES, copy, deploy, files, import, label_nodes, runs};
-
-/// What becomes of the files that do not give the specs of `shoal stack deploy`.
-const OLD: &[(&str, &str)] = &[];
-const NEW: &[(&str, &str)] = &[];
 
 #[test]
 #[ignore = "takes minutes: tests/scripts/clients.sh"]
 fn debians_docker_deploys_the_corpus() -> anyhow::Result<()> {
-    deploys("docker", OLD)
+    deploys(&debians_docker()?, "corpus-20.txt")
 }
 
 #[test]
 #[ignore = "needs Docker 29: tests/scripts/clients.sh"]
 fn a_new_docker_deploys_the_corpus() -> anyhow::Result<()> {
-    deploys(&installed("bin/docker")?.to_string_lossy(), NEW)
+    deploys(&installed("bin/docker")?.to_string_lossy(), "corpus-29.txt")
 }
 
-fn deploys(docker: &str, others: &[(&str, &str)]) -> anyhow::Result<()> {
+/// `others`: the file that says what becomes of the stacks that do not get the specs of `shoal stack deploy`.
+fn deploys(docker: &str, others: &str) -> anyhow::Result<()> {
+    let others = fs::read_to_string(format!("{FILES}/{others}"))?;
+    let others: BTreeMap<&str, &str> = others.lines().filter_map(|line| line.split_once(": ")).collect();
     story(Shape { managers: 1, workers: 1 }, |lab| {
         let dir = lab.dir("m1")?.join("stacks");
         copy(&dir)?;
@@ -38,8 +37,9 @@ fn deploys(docker: &str, others: &[(&str, &str)]) -> anyhow::Result<()> {
         let mut wrong = Vec::new();
         for name in DEPLOYED.split_whitespace() {
             let outcome = outcome(lab, docker, name).with_context(|| name.to_owned())?;
-            let expected = others.iter().find(|(other, _)| *other == name).map_or(EQUAL, |(_, outcome)| outcome);
-            wrong.extend((outcome != expected).then(|| format!("({name:?}, {outcome:?}),")));
+            eprintln!("{name}: {outcome}");
+            let expected = others.get(name).copied().unwrap_or(EQUAL);
+            wrong.extend((outcome != expected).then(|| format!("{name}: {outcome}")));
         }
         ensure!(wrong.is_empty(), "other outcomes than expected:\n{}", wrong.join("\n"));
         Ok(())
@@ -85,7 +85,7 @@ fn outcome(lab: &Lab, docker: &str, name: &str) -> anyhow::Result<String> {
         ensure!(specs(lab)? == first && versions(lab)? == before, "the second deploy has changed something");
         if paths.is_empty() { EQUAL.to_owned() } else { format!("differs in {}", Vec::from_iter(paths).join(", ")) }
     } else {
-        eprintln!("{name}: {}", said.stderr);
+        eprint!("{}", said.stderr);
         match said.stderr.split_once("Error response from daemon: ") {
             Some((_, why)) => format!("Shoal refuses {}", why.split(':').next().unwrap_or_default()),
             None => "Docker refuses it".to_owned(),
@@ -135,14 +135,15 @@ fn specs(lab: &Lab) -> anyhow::Result<Value> {
 }
 
 /// Lists whose order means nothing. Docker's command sorts them.
-const SETS: [&str; 6] = ["CapabilityAdd", "CapabilityDrop", "Configs", "Hosts", "Ports", "Secrets"];
+const SETS: [&str; 7] = ["CapabilityAdd", "CapabilityDrop", "Configs", "Hosts", "Mounts", "Ports", "Secrets"];
 
 /// Collects the innermost keys whose values differ.
 fn differences(own: &Value, other: &Value, key: &str, found: &mut BTreeSet<String>) {
     let set = |all: &[Value]| all.iter().map(Value::to_string).collect::<BTreeSet<_>>();
     match (own, other) {
         (Value::Object(a), Value::Object(b)) if !key.is_empty() || a.keys().eq(b.keys()) => {
-            a.keys().chain(b.keys()).for_each(|key| differences(&own[key], &other[key], key, found));
+            let keys: BTreeSet<&String> = a.keys().chain(b.keys()).collect();
+            keys.into_iter().for_each(|key| differences(&own[key], &other[key], key, found));
         }
         (Value::Array(a), Value::Array(b)) if SETS.contains(&key) && set(a) == set(b) => {}
         _ if own == other => {}

@@ -6,9 +6,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, story};
 
-use super::{SETTLES_WITHIN, installed, is_empty, serve, sh};
-
-const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/clients");
+use super::{FILES, SETTLES_WITHIN, installed, is_empty, serve, sh};
 
 fn prepare(lab: &Lab) -> anyhow::Result<()> {
     lab.import("page")?;
@@ -96,10 +94,10 @@ fn prometheus_finds_nodes_services_and_tasks() -> anyhow::Result<()> {
                     .collect()
             };
             let web = found("tasks", "web");
-            let is_whole = found("nodes", "w1") == ["172.31.0.12:80"].into()
+            let is_whole = found("nodes", "w1") == ["172.31.0.101:80"].into()
                 && found("services", "web") == ["10.80.0.2:80"].into()
                 && found("services", "alone") == ["172.31.0.11:8080"].into()
-                && found("tasks", "exporter") == ["172.31.0.11:9100", "172.31.0.12:9100"].into()
+                && found("tasks", "exporter") == ["172.31.0.11:9100", "172.31.0.101:9100"].into()
                 && web.len() == 2
                 && web.iter().all(|address| address.starts_with("10.80.0."));
             ensure!(is_whole, "{}", all.iter().map(|target| target["labels"].clone()).collect::<Value>());

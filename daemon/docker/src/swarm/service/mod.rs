@@ -4,7 +4,7 @@ mod container;
 mod read;
 mod show;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use shoal_common::Invalid;
 use shoal_proto::pb;
 
@@ -68,11 +68,14 @@ fn translated(sent: Value, present: &pb::ServiceSpec, minor: u16) -> Result<pb::
 
 fn difference(shown: &Value, body: &sent::Body) -> Option<Value> {
     let mut sent = body.understood();
-    // Networks are shown in one place, by their ids. A list that Shoal has not kept as it is would lack them.
-    sent.as_object_mut()?.remove("Networks");
-    let count = |spec: &Value| spec["TaskTemplate"]["Networks"].as_array().map(Vec::len);
-    if count(&sent) != count(shown) {
+    // Networks come back as Shoal has them, by id. `understood` has no `Target`, so a list from there would lack it.
+    let networks = shown["TaskTemplate"]["Networks"].as_array()?;
+    if sent["TaskTemplate"]["Networks"].as_array().is_some_and(|sent| sent.len() != networks.len()) {
         sent["TaskTemplate"].as_object_mut()?.remove("Networks");
+    }
+    if let Some(beside) = sent.get_mut("Networks").and_then(Value::as_array_mut).filter(|beside| !beside.is_empty()) {
+        beside.clone_from(networks);
+        beside.iter_mut().filter_map(Value::as_object_mut).for_each(|it| it.retain(|_, value| *value != json!([])));
     }
     spelling::difference(shown, &sent)
 }
