@@ -85,7 +85,7 @@ fn a_service_is_created_updated_scaled_and_rolled_back(docker: Docker) -> anyhow
     docker.says(&create, "overall progress: 2 out of 2 tasks")?;
     let read = sh(docker.lab, "shoal exec web.1 cat /run/secrets/key /motd")?.success()?;
     ensure!(read == "canarycanary", "{read}");
-    let ages = || sh(docker.lab, "shoal exec web.1 printenv AGE; shoal exec web.2 printenv AGE")?.success();
+    let ages = || sh(docker.lab, "for n in 1 2; do shoal exec web.$n sh -c 'echo $AGE'; done")?.success();
     // The command ends as soon as an update is complete, perhaps before it has shown the last task.
     docker.says("service update --env-add AGE=new web", "out of 2 tasks")?;
     ensure!(ages()? == "new\nnew\n");
@@ -106,7 +106,7 @@ fn a_service_is_created_updated_scaled_and_rolled_back(docker: Docker) -> anyhow
     let job = "service create --name once --mode replicated-job --replicas 2 page true";
     docker.says(job, "2 out of 2 complete")?;
     docker.run("service create -d --name broken --restart-condition none page false")?;
-    eventually("the error is shown", SETTLES_WITHIN, || docker.says("service ps broken", "exit code 1"))?;
+    eventually("the error is shown", SETTLES_WITHIN, || docker.says("service ps --no-trunc broken", "exit code 1"))?;
     docker.run("service rm once broken")?;
 
     sh(docker.lab, "shoal run -d --name solo page idle")?.success()?;
@@ -146,7 +146,7 @@ fn refusals_say_why(docker: Docker) -> anyhow::Result<()> {
 }
 
 fn what_docker_cannot_express_stays(docker: Docker) -> anyhow::Result<()> {
-    let own = "--shm-size 8m --security-opt no-new-privileges --sidecar name=log,image=page --oom-score-adj 5";
+    let own = "--shm-size 8m --security-opt no-new-privileges --sidecar '--name log page idle' --oom-score-adj 5";
     let job = "--mode replicated-job --schedule '0 3 1 1 *' --config motd --secret key";
     sh(docker.lab, &format!("shoal service create -d --name nightly {job} {own} page true"))?.success()?;
     let kept = |mut service: Value| {
