@@ -104,7 +104,7 @@ fn a_service_is_created_updated_scaled_and_rolled_back(docker: Docker) -> anyhow
     docker.says(&format!("service inspect --format {{{{.ID}}}} {own}"), &service)?;
 
     let job = "service create --name once --mode replicated-job --replicas 2 page true";
-    docker.says(job, "2 out of 2 complete")?;
+    docker.says(job, "job complete")?;
     docker.run("service create -d --name broken --restart-condition none page false")?;
     eventually("the error is shown", SETTLES_WITHIN, || docker.says("service ps --no-trunc broken", "exit code 1"))?;
     docker.run("service rm once broken")?;
