@@ -149,7 +149,7 @@ fn about(name: &str) -> impl Fn(Status) -> Refusal {
     move |status| if status.code() == Code::NotFound { missing(name) } else { status.into() }
 }
 
-/// A time, or how long ago.
+/// Seconds since 1970.
 fn until_ms(text: &str) -> Answer<u64> {
     Ok(time("until", text)?)
 }

@@ -90,6 +90,9 @@ fn a_service_is_created_updated_scaled_and_rolled_back(docker: Docker) -> anyhow
     docker.says("service update --env-add AGE=new web", "out of 2 tasks")?;
     ensure!(ages()? == "new\nnew\n");
     docker.says("service inspect --format {{.PreviousSpec.TaskTemplate.ContainerSpec.Env}} web", "AGE=old")?;
+    eventually("the update is complete", SETTLES_WITHIN, || {
+        docker.says("service inspect --format {{.UpdateStatus.State}} web", "completed")
+    })?;
     docker.says("service scale web=3", "overall progress: 3 out of 3 tasks")?;
     docker.says("service rollback web", "3 out of 3 tasks")?;
     ensure!(ages()? == "old\nold\n");
