@@ -6,14 +6,14 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use shoal_tests::{Lab, Shape, eventually, image, story};
 
-use super::{SETTLES_WITHIN, call, installed, is_empty, serve, sh};
+use super::{SETTLES_WITHIN, call, debians_docker, installed, is_empty, serve, sh};
 
 /// Docker's command watches new tasks for this long.
 const BRIEFLY: &str = "--update-monitor 1ms --rollback-monitor 1ms";
 
 #[test]
 fn debians_docker_changes_the_cluster() -> anyhow::Result<()> {
-    changes_the_cluster("docker")
+    changes_the_cluster(&debians_docker()?)
 }
 
 #[test]
@@ -85,10 +85,14 @@ fn a_service_is_created_updated_scaled_and_rolled_back(docker: Docker) -> anyhow
     docker.says(&create, "overall progress: 2 out of 2 tasks")?;
     let read = sh(docker.lab, "shoal exec web.1 cat /run/secrets/key /motd")?.success()?;
     ensure!(read == "canarycanary", "{read}");
-    let ages = || sh(docker.lab, "shoal exec web.1 printenv AGE; shoal exec web.2 printenv AGE")?.success();
-    docker.says("service update --env-add AGE=new web", "overall progress: 2 out of 2 tasks")?;
+    let ages = || sh(docker.lab, "for n in 1 2; do shoal exec web.$n sh -c 'echo $AGE'; done")?.success();
+    // The command ends as soon as an update is complete, perhaps before it has shown the last task.
+    docker.says("service update --env-add AGE=new web", "out of 2 tasks")?;
     ensure!(ages()? == "new\nnew\n");
     docker.says("service inspect --format {{.PreviousSpec.TaskTemplate.ContainerSpec.Env}} web", "AGE=old")?;
+    eventually("the update is complete", SETTLES_WITHIN, || {
+        docker.says("service inspect --format {{.UpdateStatus.State}} web", "completed")
+    })?;
     docker.says("service scale web=3", "overall progress: 3 out of 3 tasks")?;
     docker.says("service rollback web", "3 out of 3 tasks")?;
     ensure!(ages()? == "old\nold\n");
@@ -103,9 +107,9 @@ fn a_service_is_created_updated_scaled_and_rolled_back(docker: Docker) -> anyhow
     docker.says(&format!("service inspect --format {{{{.ID}}}} {own}"), &service)?;
 
     let job = "service create --name once --mode replicated-job --replicas 2 page true";
-    docker.says(job, "2 out of 2 complete")?;
+    docker.says(job, "job complete")?;
     docker.run("service create -d --name broken --restart-condition none page false")?;
-    eventually("the error is shown", SETTLES_WITHIN, || docker.says("service ps broken", "exit code 1"))?;
+    eventually("the error is shown", SETTLES_WITHIN, || docker.says("service ps --no-trunc broken", "exit code 1"))?;
     docker.run("service rm once broken")?;
 
     sh(docker.lab, "shoal run -d --name solo page idle")?.success()?;
@@ -145,7 +149,7 @@ fn refusals_say_why(docker: Docker) -> anyhow::Result<()> {
 }
 
 fn what_docker_cannot_express_stays(docker: Docker) -> anyhow::Result<()> {
-    let own = "--shm-size 8m --security-opt no-new-privileges --sidecar name=log,image=page --oom-score-adj 5";
+    let own = "--shm-size 8m --security-opt no-new-privileges --sidecar '--name log page idle' --oom-score-adj 5";
     let job = "--mode replicated-job --schedule '0 3 1 1 *' --config motd --secret key";
     sh(docker.lab, &format!("shoal service create -d --name nightly {job} {own} page true"))?.success()?;
     let kept = |mut service: Value| {
@@ -216,7 +220,7 @@ auth: { htpasswd: { realm: lab, path: htpasswd } }
 fn an_image_gets_its_digest_and_a_requests_login_never_replaces_the_clusters() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 0 }, |lab| {
         serve(lab)?;
-        let (dir, docker) = (lab.dir("m1")?, Docker { lab, program: "docker" });
+        let (dir, docker) = (lab.dir("m1")?, Docker { lab, program: &debians_docker()? });
         image::write(&dir.join("image.tar"))?;
         fs::write(dir.join("registry.yaml"), REGISTRY)?;
         let start = "htpasswd -Bbc htpasswd team right; setsid docker-registry serve registry.yaml >registry.log 2>&1 </dev/null &";
