@@ -73,9 +73,8 @@ pub(super) async fn list(
     })?;
     let seen = networks.iter().filter(|network| rights.sees(Object::Network(network)));
     let ids: BTreeSet<_> = seen.map(|n| n.id).filter(|id| sees_users(&state, caller, *id)).collect();
-    let users = view::users(&state, &ids);
-    let networks =
-        networks.into_iter().map(|n| view::network(&state, n, users.get(&n.id).cloned().unwrap_or_default())).collect();
+    let users = |id| if ids.contains(&id) { view::users(&state, id) } else { Vec::new() };
+    let networks = networks.into_iter().map(|n| view::network(&state, n, users(n.id))).collect();
     Ok(pb::ListNetworksReply { networks })
 }
 

@@ -13,7 +13,7 @@ use shoal_control::{meets_constraints, pulling, waits_for};
 use shoal_proto::pb;
 use shoal_raft::Leadership;
 use shoal_state::{Container, Network, Node, Service, State, Task, ipam::Pool, network_mtu};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::schedule;
 
@@ -92,10 +92,9 @@ pub(super) fn network(state: &State, network: &Network, users: Vec<pb::NetworkUs
 
 /// The hosts of a network's tasks and containers. A local network always has its host.
 fn hosts(state: &State, network: &Network) -> Vec<pb::NetworkHost> {
-    let is_on = |endpoints: &[Endpoint]| endpoints.iter().any(|e| e.network == network.id);
-    let tasks = state.tasks.values().filter(|t| is_on(&t.endpoints)).filter_map(|t| t.node);
-    let containers = state.containers.values().filter(|c| is_on(&c.endpoints)).map(|c| c.node);
-    let guests = state.guests.values().filter(|g| g.assigned.endpoint.network == network.id).map(|g| g.node);
+    let tasks = state.tasks_of_network(network.id).filter_map(|t| t.node);
+    let containers = state.containers_of_network(network.id).map(|c| c.node);
+    let guests = state.guests_of_network(network.id).map(|g| g.node);
     let nodes: BTreeSet<NodeId> = tasks.chain(containers).chain(guests).chain(network.spec.driver.node()).collect();
     let host = |node: NodeId| pb::NetworkHost { node: node.0, name: host_name(state, Some(node)) };
     nodes.into_iter().map(host).collect()
@@ -111,70 +110,34 @@ fn subnets(network: &Network) -> Vec<pb::Subnet> {
     network.pools.iter().map(subnet).collect()
 }
 
-/// The holders of addresses on these networks: VIPs first, then tasks, containers, leases and guests.
-pub(super) fn users(state: &State, networks: &BTreeSet<NetworkId>) -> BTreeMap<NetworkId, Vec<pb::NetworkUser>> {
-    let mut users: BTreeMap<NetworkId, Vec<pb::NetworkUser>> = BTreeMap::new();
-    for service in state.services.values() {
-        for (network, vip) in service.vips.iter().filter(|(network, _)| networks.contains(network)) {
-            users.entry(*network).or_default().push(pb::NetworkUser {
-                name: service.spec.name.to_string(),
-                kind: "vip".to_owned(),
-                node: String::new(),
-                mac: String::new(),
-                v4: text(vip.v4),
-                v6: text(vip.v6),
-                id: service.id.0,
-            });
-        }
-    }
-    for task in state.tasks.values() {
-        for endpoint in task.endpoints.iter().filter(|e| networks.contains(&e.network)) {
-            users.entry(endpoint.network).or_default().push(pb::NetworkUser {
-                name: task.name(),
-                kind: "task".to_owned(),
-                node: host_name(state, task.node),
-                mac: endpoint.mac.to_string(),
-                v4: text(endpoint.v4),
-                v6: text(endpoint.v6),
-                id: task.id.0,
-            });
-        }
-    }
-    for container in state.containers.values() {
-        for endpoint in container.endpoints.iter().filter(|e| networks.contains(&e.network)) {
-            users.entry(endpoint.network).or_default().push(pb::NetworkUser {
-                name: container.spec.name.to_string(),
-                kind: "container".to_owned(),
-                node: host_name(state, Some(container.node)),
-                mac: endpoint.mac.to_string(),
-                v4: text(endpoint.v4),
-                v6: text(endpoint.v6),
-                id: container.id.0,
-            });
-        }
-    }
-    for (network, (key, lease)) in networks.iter().flat_map(|id| state.leases_of(*id).map(move |row| (*id, row))) {
-        users.entry(network).or_default().push(pb::NetworkUser {
-            name: key.to_owned(),
-            kind: "lease".to_owned(),
-            v4: text(lease.v4),
-            v6: text(lease.v6),
-            ..Default::default()
-        });
-    }
-    for guest in state.guests.values().filter(|guest| networks.contains(&guest.assigned.endpoint.network)) {
+/// The holders of addresses on a network: VIPs first, then tasks, containers, leases and guests.
+pub(super) fn users(state: &State, network: NetworkId) -> Vec<pb::NetworkUser> {
+    let user =
+        |kind: &str, name: String, id: u64| pb::NetworkUser { kind: kind.to_owned(), name, id, ..Default::default() };
+    let at = |user: pb::NetworkUser, node: Option<NodeId>, endpoints: &[Endpoint]| {
+        let endpoint = endpoints.iter().find(|endpoint| endpoint.network == network)?;
+        let (mac, v4, v6) = (endpoint.mac.to_string(), text(endpoint.v4), text(endpoint.v6));
+        Some(pb::NetworkUser { node: host_name(state, node), mac, v4, v6, ..user })
+    };
+    let vips = state.services_of_network(network).filter_map(|service| {
+        let (vip, user) = (service.vips.get(&network)?, user("vip", service.spec.name.to_string(), service.id.0));
+        Some(pb::NetworkUser { v4: text(vip.v4), v6: text(vip.v6), ..user })
+    });
+    let tasks =
+        state.tasks_of_network(network).filter_map(|t| at(user("task", t.name(), t.id.0), t.node, &t.endpoints));
+    let containers = state
+        .containers_of_network(network)
+        .filter_map(|c| at(user("container", c.spec.name.to_string(), c.id.0), Some(c.node), &c.endpoints));
+    let leases = state.leases_of(network).map(|(key, lease)| pb::NetworkUser {
+        v4: text(lease.v4),
+        v6: text(lease.v6),
+        ..user("lease", key.to_owned(), 0)
+    });
+    let guests = state.guests_of_network(network).filter_map(|guest| {
         let GuestAssignment { spec, endpoint, .. } = &*guest.assigned;
-        users.entry(endpoint.network).or_default().push(pb::NetworkUser {
-            name: spec.name().to_owned(),
-            kind: "guest".to_owned(),
-            node: host_name(state, Some(guest.node)),
-            mac: endpoint.mac.to_string(),
-            v4: text(endpoint.v4),
-            v6: text(endpoint.v6),
-            id: guest.id.0,
-        });
-    }
-    users
+        at(user("guest", spec.name().to_owned(), guest.id.0), Some(guest.node), std::slice::from_ref(endpoint))
+    });
+    vips.chain(tasks).chain(containers).chain(leases).chain(guests).collect()
 }
 
 pub(super) fn container(state: &State, container: &Container) -> pb::Container {

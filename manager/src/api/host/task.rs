@@ -40,7 +40,8 @@ pub(super) fn find<'a>(state: &'a State, typed: &str, on: Option<NodeId>) -> Opt
         // An update may start the new task before it ends the old one.
         same.max_by_key(|task| (task.desired == DesiredState::Running, task.is_serving(), task.id))
     };
-    let named = || all().find(|task| name(task) == typed).or_else(of_slot);
+    // Every name of a task has a dot, so an id needs no search.
+    let named = || typed.contains('.').then(|| all().find(|task| name(task) == typed).or_else(of_slot)).flatten();
     called(typed, named, |id: WorkloadId| state.tasks.get(&id).map(AsRef::as_ref))
 }
 

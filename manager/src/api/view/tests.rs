@@ -9,6 +9,7 @@ use shoal_common::{
     task::TaskState,
 };
 use shoal_state::{ClusterSettings, Command, Proposal, Reply, TaskChange, TaskReport};
+use std::collections::BTreeMap;
 
 /// node-1 (m1) is a manager, node-2 (w2) a worker; both are ready. net-3 is blue.
 fn cluster() -> State {
@@ -160,8 +161,7 @@ fn a_network_lists_all_holders_of_its_addresses() {
     let kept = start(&mut state, web, Slot::Replica(2), 1);
     report(&mut state, 2, gone, TaskState::Failed);
 
-    let all = users(&state, &BTreeSet::from([BLUE]));
-    let shown = network(&state, &state.networks[&BLUE], all[&BLUE].clone());
+    let shown = network(&state, &state.networks[&BLUE], users(&state, BLUE));
     let users: Vec<_> = shown.users.iter().map(|u| (u.name.as_str(), u.kind.as_str(), u.node.as_str())).collect();
     assert_eq!(users, [("web", "vip", ""), ("web.2", "task", "m1")]);
     assert_eq!((shown.users[0].id, shown.users[1].id), (web.0, kept.0));
@@ -171,7 +171,6 @@ fn a_network_lists_all_holders_of_its_addresses() {
     let subnet = &shown.subnets[0];
     assert_eq!((subnet.subnet.as_str(), subnet.gateway.as_str()), ("10.0.0.0/24", "10.0.0.1"));
     assert_eq!((subnet.addresses.as_str(), subnet.used), ("253", 2));
-    assert!(super::users(&state, &BTreeSet::new()).is_empty());
 }
 
 #[test]

@@ -395,7 +395,7 @@ impl State {
         found.ok_or_else(|| not_found("container", &link.container))
     }
 
-    pub(crate) fn containers_of_network(&self, id: NetworkId) -> impl Iterator<Item = &Container> {
+    pub fn containers_of_network(&self, id: NetworkId) -> impl Iterator<Item = &Container> {
         self.tasks_by_network
             .range((id, WorkloadId(0))..=(id, WorkloadId(u64::MAX)))
             .filter_map(|(_, c)| self.containers.get(c).map(Arc::as_ref))

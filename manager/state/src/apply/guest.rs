@@ -97,7 +97,7 @@ impl State {
         self.guests_of_node(node).find(|guest| guest.assigned.spec.key == *key)
     }
 
-    pub(crate) fn guests_of_network(&self, id: NetworkId) -> impl Iterator<Item = &Guest> {
+    pub fn guests_of_network(&self, id: NetworkId) -> impl Iterator<Item = &Guest> {
         self.tasks_by_network
             .range((id, WorkloadId(0))..=(id, WorkloadId(u64::MAX)))
             .filter_map(|(_, guest)| self.guests.get(guest))

@@ -9,6 +9,7 @@ pub(crate) mod epoch;
 mod file;
 pub(crate) mod guest;
 pub(crate) mod lease;
+pub(crate) mod member;
 mod network;
 mod node;
 mod ports;
@@ -51,6 +52,9 @@ impl State {
         let entry = Entry { index, at: proposal.at };
         let permitted = proposal.by.map_or(Ok(()), |by| before.rights(by.principal).permit(&proposal.command));
         let outcome = permitted.and_then(|()| self.execute(entry, &proposal.command));
+        if let Ok(reply) = &outcome {
+            self.follow_stack_labels(entry, &proposal.command, reply);
+        }
         let record = proposal.by.and_then(|by| before.record(entry, by, &proposal.command, &outcome)).map(Arc::new);
         if outcome.is_err() {
             *self = before;

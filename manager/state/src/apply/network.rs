@@ -175,7 +175,7 @@ impl State {
         }
     }
 
-    pub(crate) fn services_of_network(&self, id: NetworkId) -> impl Iterator<Item = &crate::state::Service> {
+    pub fn services_of_network(&self, id: NetworkId) -> impl Iterator<Item = &crate::state::Service> {
         self.services_by_network
             .range((id, ServiceId(0))..=(id, ServiceId(u64::MAX)))
             .filter_map(|(_, service)| self.services.get(service))

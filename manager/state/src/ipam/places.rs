@@ -111,7 +111,7 @@ impl State {
         self.release_place(endpoint.network, holder, endpoint.addresses());
     }
 
-    pub(crate) fn tasks_of_network(&self, id: NetworkId) -> impl Iterator<Item = &Task> {
+    pub fn tasks_of_network(&self, id: NetworkId) -> impl Iterator<Item = &Task> {
         self.tasks_by_network
             .range((id, WorkloadId(0))..=(id, WorkloadId(u64::MAX)))
             .filter_map(|(_, task)| self.tasks.get(task).map(std::sync::Arc::as_ref))

@@ -8,6 +8,7 @@ use shoal_common::{
 
 use super::{Object, Rights};
 use crate::{
+    apply::member::labelled_stack,
     command::{Command, DataChange, StackNetwork, StackSpec, TaskChange, UserChange},
     reply::Rejection,
 };
@@ -20,6 +21,14 @@ impl Rights<'_> {
         if self.has(Right::Admin, Object::All) {
             return Ok(());
         }
+        let new = match command {
+            Command::CreateService { spec } => Some(&spec.labels),
+            Command::CreateNetwork { spec } => Some(&spec.labels),
+            Command::CreateFile { labels, .. } => Some(labels),
+            _ => None,
+        };
+        // By this label, a new object enters a stack.
+        new.and_then(labelled_stack).map_or(Ok(()), |stack| self.may_change_stack(stack.as_str()))?;
         let admin = || self.need(Right::Admin, Object::All, &command.name());
         match command {
             Command::CreateService { spec } => self.may_serve(Object::Named(spec.name.as_str()), spec),

@@ -175,6 +175,9 @@ fn an_object_belongs_to_the_stack_that_created_it_or_else_goes_by_its_name() {
     // A stack cannot bring a name of another one into being, and no login.
     let ana = w.user("cy", &["deploy:shop"]);
     assert_eq!(lacking(w.by(ana, None, deploy("shop", service("bank_web", 1, &[])))).as_deref(), Some("deploy:bank"));
+    let labels = [("com.docker.stack.namespace".to_owned(), "bank".to_owned())].into();
+    let spec = Box::new(ServiceSpec { labels, ..service("shop_spy", 1, &[]) });
+    assert_eq!(lacking(w.by(ana, None, Command::CreateService { spec })).as_deref(), Some("deploy:bank"));
     let Command::CreateFile { name, labels, content, template, .. } = secret("shop", "x") else { unreachable!() };
     let login = Command::CreateFile { kind: FileKind::Login, name, labels, content, template };
     assert_eq!(lacking(w.by(ana, None, login)).as_deref(), Some("admin"));

@@ -245,3 +245,25 @@ fn a_rollback_brings_back_the_last_deploy_that_has_not_failed() {
     assert_eq!(secret(&w), b"good");
     assert!(matches!(roll_back(&mut w), Err(Rejection::NoEarlierDeploy { .. })), "all others have failed");
 }
+
+#[test]
+fn an_object_with_the_label_of_a_stack_is_a_member_and_the_stack_ends_with_the_last_one() {
+    let mut w = World::three_nodes();
+    w.state.level = shoal_common::Level::HAS_OWNERS;
+    let labels = shoal_common::name::Labels::from([("com.docker.stack.namespace".to_owned(), "shop".to_owned())]);
+    let create = |w: &mut World| w.service(ServiceSpec { labels: labels.clone(), ..service("shop_db", 1, &[]) });
+    let service = create(&mut w);
+    assert!(w.state.stacks.contains_key(&name("shop")));
+    w.apply(Command::RemoveService { service }).unwrap();
+    assert!(!w.state.stacks.contains_key(&name("shop")));
+
+    create(&mut w);
+    w.network(NetworkSpec { labels: labels.clone(), ..network("shop_default", &[]) });
+    let FileSpec { kind, name: key, content, template, .. } = shop("one").files.remove(0);
+    w.apply(Command::CreateFile { kind, name: key, labels: labels.clone(), content, template }).unwrap();
+    let mut same = shop("two");
+    same.networks[0].labels = labels;
+    deploy(&mut w, same, false).unwrap();
+    w.apply(Command::RemoveStack { name: name("shop") }).unwrap();
+    assert!(w.state.services.is_empty() && w.state.files.is_empty());
+}

@@ -1,0 +1,63 @@
+//! Docker's clients deploy a stack one object at a time, and name the stack only in a label. So an object that is created
+//! with this label becomes a member, and `shoal stack deploy` and `rm` can take over from there.
+
+use shoal_common::{Level, Name, name::Labels};
+use std::sync::Arc;
+
+use super::Entry;
+use crate::{
+    command::Command,
+    reply::Reply,
+    state::{Stack, State},
+};
+
+const STACK_LABEL: &str = "com.docker.stack.namespace";
+
+pub(crate) fn labelled_stack(labels: &Labels) -> Option<Name> {
+    labels.get(STACK_LABEL)?.parse().ok()
+}
+
+impl State {
+    /// Follows a command that has succeeded.
+    pub(super) fn follow_stack_labels(&mut self, entry: Entry, command: &Command, reply: &Reply) {
+        if self.level < Level::HAS_OWNERS {
+            return;
+        }
+        match (command, reply) {
+            (Command::CreateService { spec }, Reply::Service(id, _)) => {
+                self.join_stack(entry, &spec.labels, |stack| stack.services.insert(*id));
+            }
+            (Command::CreateNetwork { spec }, Reply::Network(id)) if spec.driver.node().is_none() => {
+                self.join_stack(entry, &spec.labels, |stack| stack.networks.insert(*id));
+            }
+            (Command::CreateFile { kind, name, labels, .. }, _) => {
+                self.join_stack(entry, labels, |stack| stack.files.insert((*kind, name.clone())));
+            }
+            (Command::RemoveService { .. } | Command::RemoveNetwork { .. } | Command::RemoveFiles { .. }, _) => {
+                self.forget_empty_stacks();
+            }
+            _ => {}
+        }
+    }
+
+    fn join_stack(&mut self, entry: Entry, labels: &Labels, add: impl FnOnce(&mut Stack) -> bool) {
+        let Some(name) = labelled_stack(labels) else { return };
+        let new = || Stack { created: entry.at, updated: entry.at, ..Stack::default() };
+        let mut stack = self.stacks.get(&name).map_or_else(new, |stack| Stack::clone(stack));
+        add(&mut stack);
+        self.stacks.insert(name, Arc::new(stack));
+    }
+
+    /// A stack that only labels have made ends with its last member. One that was deployed may still be rolled back.
+    fn forget_empty_stacks(&mut self) {
+        let is_empty = |stack: &Stack| {
+            !stack.services.iter().any(|id| self.services.contains_key(id))
+                && !stack.networks.iter().any(|id| self.networks.contains_key(id))
+                && !stack.files.iter().any(|key| self.files.contains_key(key))
+        };
+        let empty = self.stacks.iter().filter(|(name, stack)| !self.deploys.contains_key(*name) && is_empty(stack));
+        for name in empty.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.stacks.remove(&name);
+        }
+    }
+}
