@@ -17,7 +17,8 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(30);
 struct Docker<'a> {
     lab: &'a Lab,
     host: &'a str,
-    program: &'a Path,
+    /// Where it is, if that is not in the PATH.
+    programs: Option<&'a Path>,
     /// For the files of the test.
     dir: &'a Path,
 }
@@ -25,8 +26,7 @@ struct Docker<'a> {
 impl Docker<'_> {
     /// Runs a script in which `docker` is the program, and `api` is curl for the socket.
     fn sh(&self, script: &str) -> anyhow::Result<Output> {
-        let path = self.program.parent().map(|dir| format!("{}:", dir.display())).unwrap_or_default();
-        let (path, dir) = (path.trim_start_matches(':'), self.dir.display());
+        let (path, dir) = (self.programs.map(|dir| format!("{}:", dir.display())).unwrap_or_default(), self.dir.display());
         let script = format!(
             "set -e; cd {dir}; export PATH={path}$PATH DOCKER_HOST=unix://{SOCKET} DOCKER_CONFIG={dir}/config
              api() {{ path=$1; shift; curl -sS --unix-socket {SOCKET} \"$@\" \"http://docker$path\"; }}
@@ -52,7 +52,7 @@ impl Docker<'_> {
     }
 }
 
-fn with(program: &Path) -> anyhow::Result<()> {
+fn with(programs: Option<&Path>) -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         for (host, writes) in [("m1", true), ("w1", false)] {
@@ -62,7 +62,7 @@ fn with(program: &Path) -> anyhow::Result<()> {
             lab.lab(["start", host])?.success()?;
         }
         let dir = tempfile::tempdir()?;
-        let docker = Docker { lab, host: "m1", program, dir: dir.path() };
+        let docker = Docker { lab, host: "m1", programs, dir: dir.path() };
         docker.soon_prints("docker node ls --format {{.Status}}", "Ready\nReady")?;
         containers::run_in_the_foreground(docker)?;
         containers::live_in_the_background(docker)?;
@@ -76,11 +76,11 @@ fn with(program: &Path) -> anyhow::Result<()> {
 
 #[test]
 fn dockers_command_changes_containers_images_and_volumes() -> anyhow::Result<()> {
-    with(Path::new("docker"))
+    with(None)
 }
 
 #[test]
 #[ignore = "needs a newer docker: tests/scripts/newer.sh"]
 fn a_newer_command_of_docker_does_the_same() -> anyhow::Result<()> {
-    with(&newer("docker")?)
+    with(newer("docker")?.parent())
 }

@@ -52,6 +52,8 @@ impl Creation {
         if spec.auto_remove && spec.restart != RestartMode::No.to_string() {
             return Err(host.invalid("RestartPolicy", spec.restart, "no policy for a container with AutoRemove"));
         }
+        // Python's client sends it here, where Docker does not read it.
+        config.one_of("Runtime", &["runc"])?;
         // The client writes this file itself.
         host.ignore(&["ContainerIDFile"]);
         // Portainer repeats the name of the query, and only Windows reads the other.

@@ -58,7 +58,7 @@ pub(super) fn have_terminals(docker: Docker) -> anyhow::Result<()> {
 
 /// Each answer is text that the shell computes, so the echo of the command does not count.
 const TERMINAL: &str = r##"
-import os, pty, termios
+import os, pty, select, signal, termios
 
 class Terminal:
     def __init__(self, line):
@@ -70,7 +70,11 @@ class Terminal:
     def ask(self, keys, answer):
         os.write(self.fd, keys)
         while answer not in self.shown:
-            self.shown += os.read(self.fd, 4096)
+            if select.select([self.fd], [], [], 0.5)[0]:
+                self.shown += os.read(self.fd, 4096)
+            else:
+                # The command misses a change of size while its first request to resize is on its way.
+                os.kill(self.pid, signal.SIGWINCH)
         self.shown = b""
     def has_size(self, size):
         self.ask(b'until [ "$(stty size)" = "%s" ]; do sleep 0.1; done; echo is-$((1+1))\n' % size, b"is-2")
