@@ -26,7 +26,8 @@ struct Docker<'a> {
 impl Docker<'_> {
     /// Runs a script in which `docker` is the program, and `api` is curl for the socket.
     fn sh(&self, script: &str) -> anyhow::Result<Output> {
-        let (path, dir) = (self.programs.map(|dir| format!("{}:", dir.display())).unwrap_or_default(), self.dir.display());
+        let (path, dir) =
+            (self.programs.map(|dir| format!("{}:", dir.display())).unwrap_or_default(), self.dir.display());
         let script = format!(
             "set -e; cd {dir}; export PATH={path}$PATH DOCKER_HOST=unix://{SOCKET} DOCKER_CONFIG={dir}/config
              api() {{ path=$1; shift; curl -sS --unix-socket {SOCKET} \"$@\" \"http://docker$path\"; }}
