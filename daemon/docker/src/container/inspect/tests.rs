@@ -78,7 +78,7 @@ fn inspect_shows_what_only_the_host_knows() {
     };
     let shown = inspected(&other, Some(&described), None);
     assert_eq!((&shown["Path"], &shown["Args"]), (&json!("/entry"), &json!(["serve"])));
-    assert_eq!(shown["Config"]["ExposedPorts"], json!({ "80/tcp": {} }));
+    assert_eq!(shown["Config"]["ExposedPorts"], json!({ "80/tcp": {}, "81/tcp": {} }), "a published port is exposed");
     assert_eq!(shown["State"]["OOMKilled"], json!(true));
     assert_eq!(crate::container::row(&other, Some(&described), 0).command, "/entry serve");
     other.status = Some(pb::RunStatus { phase: "exited".into(), ..Default::default() });
