@@ -1,12 +1,17 @@
-//! Connects a client in this process to the daemon's own services.
+//! Connects the clients on this host, and in this process, to the daemon's own services.
 
 use futures::future::{Ready, ready};
 use std::io;
 use tokio::{io::DuplexStream, sync::mpsc};
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Server;
 
 /// What one direction of a connection in this process holds.
 const BUFFER_BYTES: usize = 64 << 10;
+
+pub(crate) fn server() -> Server {
+    Server::builder().initial_connection_window_size(shoal_client::CONNECTION_WINDOW_BYTES)
+}
 
 pub(crate) type Incoming = ReceiverStream<io::Result<DuplexStream>>;
 

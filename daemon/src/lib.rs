@@ -49,7 +49,7 @@ use tokio::{
     signal::unix::{SignalKind, signal},
 };
 use tokio_stream::wrappers::{ReceiverStream, UnixListenerStream};
-use tonic::{service::Routes, transport::Server};
+use tonic::service::Routes;
 
 use crate::plugin::docker::PluginLease;
 use config::Config;
@@ -201,7 +201,7 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
                 .max_decoding_message_size(MAX_MESSAGE_BYTES)
                 .max_encoding_message_size(MAX_MESSAGE_BYTES),
         );
-    let server_for = |user| Server::builder().layer(Gate::of_socket(cluster.handle(), user)).add_routes(routes.clone());
+    let server_for = |user| access::server().layer(Gate::of_socket(cluster.handle(), user)).add_routes(routes.clone());
     let server = server_for(Principal::Root)
         .serve_with_incoming_shutdown(UnixListenerStream::new(listener), tasks.shutdown().cancelled_owned());
     // Start the local socket before the log is read, which may take long. `shoal info`, `ps` and `exec` work meanwhile.

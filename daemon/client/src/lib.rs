@@ -39,6 +39,9 @@ use tonic::{
 /// The daemon's default socket.
 pub const DEFAULT_SOCKET: &str = "/run/shoal/shoal.sock";
 
+/// The most that HTTP/2 allows. Each call has a window of its own, and one that nobody reads must not hold up the others.
+pub const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
+
 #[derive(Debug, Clone)]
 pub struct Client {
     channel: Channel,
@@ -93,7 +96,8 @@ impl Client {
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let connector = tower::service_fn(move |_: Uri| dial().map_ok(TokioIo::new));
-        let channel = Endpoint::from_static("http://shoal.local").connect_with_connector(connector).await?;
+        let endpoint = Endpoint::from_static("http://shoal.local").initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+let channel = endpoint.connect_with_connector(connector).await?;
         Ok(Self { channel, is_remote: false })
     }
 

@@ -15,7 +15,7 @@ use shoal_runtime::Socket;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{net::UnixListener, time::sleep};
 use tokio_util::sync::CancellationToken;
-use tonic::{service::Routes, transport::Server};
+use tonic::service::Routes;
 
 use crate::{access, http, membership::Cluster};
 
@@ -67,7 +67,7 @@ async fn serve_one(
     listener.set_nonblocking(true)?;
     let listener = UnixListener::from_std(listener)?;
     let (dial, incoming) = access::in_process();
-    let services = Server::builder()
+    let services = access::server()
         .layer(Gate::of_socket(cluster.handle(), Principal::Container(id, socket.access)))
         .layer(relay::Relay::new(Arc::clone(cluster), id))
         .add_routes(routes.clone())

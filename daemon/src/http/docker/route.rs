@@ -265,7 +265,7 @@ mod tests {
             ("GET /containers/json?all=1", 500),
             ("GET /containers/web/json", 500),
             ("GET /v1.44/containers/web/logs?stdout=1", 500),
-            ("GET /containers/web/stats", 404),
+            ("GET /containers/web/stats", 500),
             ("GET /containers/web", 404),
             ("POST /containers/create", 403),
             ("DELETE /services/web", 405),

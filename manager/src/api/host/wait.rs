@@ -6,7 +6,7 @@ use shoal_common::{
     task::TaskState,
 };
 use shoal_proto::pb;
-use shoal_state::{Container, State, Subject, Workload};
+use shoal_state::{Container, Object, Rights, State, Subject, Workload};
 use std::time::Duration;
 
 use super::task;
@@ -104,7 +104,7 @@ pub(super) async fn until(
     }
     let container = state.containers.get(&id).map(|container| view::container(&state, container));
     let or_task = || state.tasks.get(&id).map(|task| task::shown(&state, task));
-    let container = container.or_else(or_task).or_else(|| remembers.then(|| last_seen(&state, id))?);
+    let container = container.or_else(or_task).or_else(|| remembers.then(|| last_seen(&state, caller.rights(&state), id))?);
     if let Some(container) = container.as_ref().filter(|container| container.node != 0) {
         caller.may(NodeId(container.node))?;
     }
@@ -113,13 +113,15 @@ pub(super) async fn until(
 
 /// A container that is gone, as it was at its last event. One that is removed when it ends may be gone before anybody has
 /// seen its exit code.
-fn last_seen(state: &State, id: WorkloadId) -> Option<pb::Container> {
+fn last_seen(state: &State, rights: Rights<'_>, id: WorkloadId) -> Option<pb::Container> {
     let history = state.happened_after(LogIndex(0));
     let mut events = history.iter().rev().flat_map(|happened| happened.events());
-    Some(match events.find(|event| event.subject == Subject::Container(id))?.workload? {
-        Workload::Standalone(container) => view::container(state, &container),
-        Workload::Task(task) => task::shown(state, &task),
-    })
+    match events.find(|event| event.subject == Subject::Container(id))?.workload? {
+        Workload::Standalone(container) => {
+            rights.sees(Object::Named(container.spec.name.as_str())).then(|| view::container(state, &container))
+        }
+        Workload::Task(task) => rights.sees(&*task).then(|| task::shown(state, &task)),
+    }
 }
 
 #[cfg(test)]

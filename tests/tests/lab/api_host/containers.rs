@@ -39,6 +39,12 @@ pub(super) fn live_in_the_background(docker: Docker) -> anyhow::Result<()> {
     docker.sh("docker exec -d web touch /tmp/detached")?.success()?;
     docker.soon_prints("docker exec web ls /tmp/detached", "/tmp/detached")?;
 
+    // Processes that read no input, and clients that read no output, hold up no other request.
+    let stuck = "for n in 1 2 3 4; do docker exec -i web cat /dev/zero </dev/zero | sleep 999 & done >/dev/null 2>&1";
+    docker.sh(stuck)?.success()?;
+    docker.soon_prints("docker exec web pidof cat | wc -w", "4")?;
+    docker.prints("docker exec web head -c 8000000 /dev/zero | docker exec -i web wc -c", "8000000")?;
+
     docker.prints("docker pause web; docker ps --format {{.State}}; docker unpause web", "web\npaused\nweb")?;
     docker.fails("docker rm web", 1, "stop the container before")?;
     let state = "docker inspect -f '{{.State.Status}} {{.State.ExitCode}}' shop";
