@@ -96,8 +96,9 @@ impl Client {
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let connector = tower::service_fn(move |_: Uri| dial().map_ok(TokioIo::new));
-        let endpoint = Endpoint::from_static("http://shoal.local").initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-let channel = endpoint.connect_with_connector(connector).await?;
+        let endpoint =
+            Endpoint::from_static("http://shoal.local").initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+        let channel = endpoint.connect_with_connector(connector).await?;
         Ok(Self { channel, is_remote: false })
     }
 

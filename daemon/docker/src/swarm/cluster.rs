@@ -4,11 +4,13 @@
 //! that cross keep each other's changes.
 
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use shoal_proto::pb;
 
 use super::{
-    Refused, check_version, removed,
+    Refused, check_version,
+    objects::{EncryptionConfig, Orchestration, SwarmSpec, value},
+    removed,
     sent::{self, Body},
 };
 use crate::{
@@ -45,7 +47,7 @@ pub struct JoinTokens {
 
 /// Above 0, and exact in a client that reads numbers as floats.
 fn version(spec: &impl Serialize) -> Version {
-    Version { index: 1 + (id::hash(&json!(spec).to_string()) >> 32) }
+    Version { index: 1 + (id::hash(&value(spec).to_string()) >> 32) }
 }
 
 pub fn node(found: &pb::Node) -> Node {
@@ -103,15 +105,11 @@ fn described(cluster: pb::GetClusterReply) -> ClusterInfo {
 }
 
 fn spec(cluster: &pb::GetClusterReply) -> Value {
-    json!({
-        "Name": "default",
-        "Labels": {},
-        "Orchestration": { "TaskHistoryRetentionLimit": cluster.task_history_limit },
-        "Raft": {},
-        "Dispatcher": {},
-        "CAConfig": {},
-        "TaskDefaults": {},
-        "EncryptionConfig": { "AutoLockManagers": cluster.autolock },
+    value(SwarmSpec {
+        name: "default",
+        orchestration: Orchestration { task_history_retention_limit: cluster.task_history_limit },
+        encryption_config: EncryptionConfig { auto_lock_managers: cluster.autolock },
+        ..SwarmSpec::default()
     })
 }
 

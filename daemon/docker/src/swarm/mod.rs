@@ -9,6 +9,7 @@
 pub mod cluster;
 pub mod file;
 pub mod network;
+pub mod objects;
 pub mod registry;
 mod sent;
 pub mod service;

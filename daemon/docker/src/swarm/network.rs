@@ -98,7 +98,7 @@ pub fn created(body: &[u8]) -> Result<pb::NetworkSpec, Invalid> {
     labels.remove(spelling::LABEL);
     // `shoal stack deploy` would create a network again for another label.
     if !options.is_empty() && !labels.contains_key(STACK_LABEL) {
-        labels.insert(spelling::LABEL.to_owned(), serde_json::json!(options).to_string());
+        labels.insert(spelling::LABEL.to_owned(), super::objects::value(&options).to_string());
     }
     let spec = pb::NetworkSpec {
         name: sent.get("Name")?,

@@ -1,16 +1,21 @@
 //! Registries.
 
 use data_encoding::BASE64URL_NOPAD;
-use serde_json::{Value, json};
+use serde_json::Value;
 use shoal_common::Platform;
 use shoal_proto::pb;
 
+use super::objects::{self, Descriptor, Distribution};
+
 /// `None` for an image without a digest.
-pub fn distribution(pinned: &pb::PinImageReply) -> Option<Value> {
+pub fn distribution(pinned: &pb::PinImageReply) -> Option<Distribution> {
     let (_, digest) = pinned.reference.split_once('@')?;
     let platforms = pinned.platforms.iter().filter_map(|platform| platform.parse::<Platform>().ok());
-    let platforms: Value = platforms.map(|it| json!({ "os": it.os(), "architecture": it.architecture() })).collect();
-    Some(json!({ "Descriptor": { "digest": digest }, "Platforms": platforms }))
+    let shown = |it: Platform| objects::Platform { os: it.os().to_owned(), architecture: it.architecture().to_owned() };
+    Some(Distribution {
+        descriptor: Descriptor { digest: digest.to_owned() },
+        platforms: platforms.map(shown).collect(),
+    })
 }
 
 /// Whether the header `X-Registry-Auth` has a password or a token. Clients also send it without one.

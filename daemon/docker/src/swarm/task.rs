@@ -1,12 +1,13 @@
 //! Tasks.
 
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use shoal_proto::pb::{self, TaskState};
 use std::collections::BTreeMap;
 
 use super::{
     network::Networks,
+    objects::{Image, ImageOnly, value},
     service::{job_iteration, template},
 };
 use crate::{
@@ -41,7 +42,7 @@ impl<'a> Tasks<'a> {
         for task in tasks {
             templates.entry((task.service, task.spec_version)).or_insert_with(|| {
                 let spec = services.get(&task.service).and_then(|service| spec_of(task, service));
-                spec.map_or_else(|| json!({ "ContainerSpec": { "Image": task.image } }), template)
+                spec.map_or_else(|| value(ImageOnly { container_spec: Image { image: &task.image } }), template)
             });
         }
         Self { tasks, services, templates }
@@ -107,6 +108,7 @@ fn error(task: &pb::Task) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn a_task_has_the_spec_of_its_own_version_its_error_and_addresses_that_others_reach() {

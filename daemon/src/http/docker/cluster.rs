@@ -1,11 +1,13 @@
 //! Nodes, and the cluster itself.
 
-use serde_json::{Value, json};
 use shoal_client::request_id;
 use shoal_docker::{
     filters::Filters,
     id,
-    swarm::cluster::{self, JoinTokens, Node, Swarm},
+    swarm::{
+        cluster::{self, JoinTokens, Node, Swarm},
+        objects::UnlockKey,
+    },
 };
 use shoal_proto::pb;
 use tonic::Code;
@@ -72,9 +74,9 @@ impl Engine {
         Ok(())
     }
 
-    pub(super) async fn unlock_key(&self) -> Answer<Value> {
+    pub(super) async fn unlock_key(&self) -> Answer<UnlockKey> {
         let reply = self.client.control().get_unlock_key(pb::GetUnlockKeyRequest { rotate: false }).await?;
-        Ok(json!({ "UnlockKey": reply.into_inner().key }))
+        Ok(UnlockKey { unlock_key: reply.into_inner().key })
     }
 
     async fn cluster(&self) -> Answer<pb::GetClusterReply> {

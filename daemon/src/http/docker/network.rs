@@ -1,7 +1,6 @@
 //! Networks.
 
 use futures::future::join_all;
-use serde_json::{Value, json};
 use shoal_client::{networks, request_id};
 use shoal_docker::{
     filters::{
@@ -10,7 +9,10 @@ use shoal_docker::{
     },
     id,
     network::{Network, PREDEFINED, predefined},
-    swarm::network::{self, Networks},
+    swarm::{
+        network::{self, Networks},
+        objects::{NetworkCreated, NetworksPruned},
+    },
 };
 use shoal_proto::pb;
 use std::{
@@ -92,10 +94,10 @@ impl Engine {
         found.first().filter(is_in_scope).map(network::shown).ok_or_else(|| missing(name))
     }
 
-    pub(super) async fn create_network(&self, body: &[u8]) -> Answer<Value> {
+    pub(super) async fn create_network(&self, body: &[u8]) -> Answer<NetworkCreated> {
         let request = pb::CreateNetworkRequest { spec: Some(network::created(body)?), request_id: request_id() };
         let id = self.client.hosts().create_host_network(request).await?.into_inner().id;
-        Ok(json!({ "Id": id::long(&format!("net-{id}")), "Warning": "" }))
+        Ok(NetworkCreated { id: id::long(&format!("net-{id}")), warning: String::new() })
     }
 
     pub(super) async fn remove_network(&self, name: &str) -> Answer<()> {
@@ -103,7 +105,7 @@ impl Engine {
         self.client.hosts().remove_host_network(request).await.map(drop).map_err(about(name))
     }
 
-    pub(super) async fn prune_networks(&self, query: &Query) -> Answer<Value> {
+    pub(super) async fn prune_networks(&self, query: &Query) -> Answer<NetworksPruned> {
         let filters = Filters::parse(query.text("filters"))?;
         filters.allow(&["label", "label!", "until"])?;
         let until = filters.values("until").map(until_ms).collect::<Answer<Vec<_>>>()?.into_iter().min();
@@ -124,7 +126,7 @@ impl Engine {
                 Err(status) => return Err(status.into()),
             }
         }
-        Ok(json!({ "NetworksDeleted": removed }))
+        Ok(NetworksPruned { networks_deleted: removed })
     }
 
     pub(super) async fn connect(&self, name: &str, body: &[u8]) -> Answer<()> {

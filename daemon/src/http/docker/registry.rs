@@ -2,8 +2,8 @@
 //! pipeline's token, which expires before the next host needs the image.
 
 use axum::http::{HeaderMap, StatusCode};
-use serde_json::Value;
 use shoal_common::Reference;
+use shoal_docker::swarm::objects::Distribution;
 use shoal_docker::swarm::registry;
 use shoal_proto::pb;
 
@@ -11,7 +11,7 @@ use super::{Answer, Engine, refusal::Refusal};
 
 impl Engine {
     /// `rest` is `IMAGE/json`.
-    pub(super) async fn distribution(&self, rest: &str) -> Answer<Value> {
+    pub(super) async fn distribution(&self, rest: &str) -> Answer<Distribution> {
         let image = rest.strip_suffix("/json").ok_or_else(|| Refusal::missing("path", rest))?;
         let pinned = self.client.local().pin_image(pb::PinImageRequest { reference: image.to_owned() }).await?;
         registry::distribution(pinned.get_ref()).ok_or_else(|| {

@@ -2,14 +2,14 @@
 
 use axum::http::HeaderMap;
 use futures::future::try_join_all;
-use serde_json::{Value, json};
+use serde_json::Value;
 use shoal_client::{request_id, services};
 use shoal_common::Invalid;
 use shoal_docker::{
     filters::Filters,
     id,
     service::ServiceStatus,
-    swarm::{Refused, Written, check_version, service},
+    swarm::{Refused, Written, check_version, objects::value, service},
     text::host,
 };
 use shoal_proto::pb;
@@ -33,7 +33,7 @@ impl Engine {
         filters.services(&mut found)?;
         let mut shown = self.shown(&found, false).await?;
         for (shown, found) in shown.iter_mut().zip(&found).filter(|_| query.is_set("status")) {
-            shown["ServiceStatus"] = json!(ServiceStatus {
+            shown["ServiceStatus"] = value(ServiceStatus {
                 running_tasks: found.running,
                 desired_tasks: found.wanted,
                 completed_tasks: found.completed,

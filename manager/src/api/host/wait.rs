@@ -104,7 +104,8 @@ pub(super) async fn until(
     }
     let container = state.containers.get(&id).map(|container| view::container(&state, container));
     let or_task = || state.tasks.get(&id).map(|task| task::shown(&state, task));
-    let container = container.or_else(or_task).or_else(|| remembers.then(|| last_seen(&state, caller.rights(&state), id))?);
+    let container =
+        container.or_else(or_task).or_else(|| remembers.then(|| last_seen(&state, caller.rights(&state), id))?);
     if let Some(container) = container.as_ref().filter(|container| container.node != 0) {
         caller.may(NodeId(container.node))?;
     }

@@ -4,7 +4,7 @@ mod container;
 mod read;
 mod show;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use shoal_common::Invalid;
 use shoal_proto::pb;
 
@@ -75,7 +75,10 @@ fn difference(shown: &Value, body: &sent::Body) -> Option<Value> {
     }
     if let Some(beside) = sent.get_mut("Networks").and_then(Value::as_array_mut).filter(|beside| !beside.is_empty()) {
         beside.clone_from(networks);
-        beside.iter_mut().filter_map(Value::as_object_mut).for_each(|it| it.retain(|_, value| *value != json!([])));
+        beside
+            .iter_mut()
+            .filter_map(Value::as_object_mut)
+            .for_each(|it| it.retain(|_, value| !value.as_array().is_some_and(Vec::is_empty)));
     }
     spelling::difference(shown, &sent)
 }

@@ -1,6 +1,6 @@
 //! A service as `inspect` shows it, with what only Docker's clients need.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use shoal_common::{
     file::FileKind,
     port::PublishMode,
@@ -15,9 +15,13 @@ use super::{
     respell,
 };
 use crate::{
-    id,
+    Version, id,
     service::{ServiceSpec, inspected},
-    swarm::{network::Networks, spelling},
+    swarm::{
+        network::Networks,
+        objects::{GenericResource, JobStatus, LogDriver, VirtualIp, value},
+        spelling,
+    },
 };
 
 /// `host`: the address of the host that answers. `with_defaults`: also those that the spec's author has left out.
@@ -37,18 +41,19 @@ pub fn shown(service: &pb::Service, networks: &Networks, host: Option<IpAddr>, w
     {
         typed.update_status = None;
     }
-    let mut shown = json!(typed);
+    let mut shown = value(typed);
     complete(&mut shown["Spec"], spec);
     respell(&mut shown["Spec"], spec, with_defaults);
     name_ports(&mut shown["Endpoint"]["Ports"], &service.ports, spec);
     if let Some(address) = ingress_address(service, host) {
-        shown["Endpoint"]["VirtualIPs"] = json!([{ "NetworkID": "", "Addr": ipnet::IpNet::from(address).to_string() }]);
+        shown["Endpoint"]["VirtualIPs"] =
+            value([VirtualIp { network_id: "", addr: ipnet::IpNet::from(address).to_string() }]);
     }
     if let Some(previous) = service.earlier.first().and_then(|earlier| earlier.spec.as_ref()) {
         shown["PreviousSpec"] = spelled(previous, with_defaults);
     }
     if spec.job.is_some() {
-        shown["JobStatus"] = json!({ "JobIteration": { "Index": job_iteration(service) } });
+        shown["JobStatus"] = value(JobStatus { job_iteration: Version { index: job_iteration(service) } });
     }
     shown
 }
@@ -79,7 +84,7 @@ fn spelled(spec: &pb::ServiceSpec, with_defaults: bool) -> Value {
 
 /// In Shoal's own spelling.
 pub(super) fn plain(spec: &pb::ServiceSpec) -> Value {
-    let mut shown = json!(ServiceSpec::from(spec.clone()));
+    let mut shown = value(ServiceSpec::from(spec.clone()));
     complete(&mut shown, spec);
     shown
 }
@@ -102,8 +107,9 @@ fn complete(shown: &mut Value, spec: &pb::ServiceSpec) {
         *constraint = with_node_id(constraint.as_str().unwrap_or_default(), id::long).into();
     }
     if let Some(need) = spec.generic.parse::<Need>().ok().filter(|need| !need.is_empty()) {
-        let counted = |(kind, count)| json!({ "DiscreteResourceSpec": { "Kind": kind, "Value": count } });
-        task["Resources"]["Reservations"]["GenericResources"] = need.0.iter().map(counted).collect();
+        let counted =
+            need.0.iter().map(|(kind, count)| GenericResource::DiscreteResourceSpec { kind, value: (*count).into() });
+        task["Resources"]["Reservations"]["GenericResources"] = counted.map(value).collect();
     }
     if let Some(container) = &spec.container {
         complete_container(task, container);
@@ -112,7 +118,7 @@ fn complete(shown: &mut Value, spec: &pb::ServiceSpec) {
 
 fn complete_container(task: &mut Value, container: &pb::ContainerSpec) {
     if let Some(log) = task["ContainerSpec"].get("LogConfig") {
-        task["LogDriver"] = json!({ "Name": log["Type"], "Options": log["Config"] });
+        task["LogDriver"] = value(LogDriver { name: &log["Type"], options: &log["Config"] });
     }
     let shown = &mut task["ContainerSpec"];
     shown["Isolation"] = "default".into();
@@ -129,7 +135,7 @@ fn complete_container(task: &mut Value, container: &pb::ContainerSpec) {
         shown["Privileges"]["AppArmor"]["Mode"] = "disabled".into();
     }
     for (shown, _) in items(shown, "Mounts").zip(&container.mounts).filter(|(_, mount)| mount.tmpfs_exec) {
-        shown["TmpfsOptions"]["Options"] = json!([["exec"]]);
+        shown["TmpfsOptions"]["Options"] = value([["exec"]]);
     }
     for (kind, list, key) in [(FileKind::Secret, "Secrets", "SecretID"), (FileKind::Config, "Configs", "ConfigID")] {
         for (shown, file) in items(shown, list).zip(container.files.iter().filter(|it| it.kind == kind.to_string())) {

@@ -1,0 +1,118 @@
+//! Small objects that only Docker's API has, and `inspect` lacks.
+
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::{Labels, Version};
+
+/// A spec is compared with what a client has sent, and patched, as JSON.
+pub fn value(object: impl Serialize) -> Value {
+    serde_json::to_value(object).expect("Docker's objects have only text as keys")
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct UnlockKey {
+    pub unlock_key: String,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NetworkCreated {
+    pub id: String,
+    pub warning: String,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NetworksPruned {
+    pub networks_deleted: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Distribution {
+    pub(super) descriptor: Descriptor,
+    pub(super) platforms: Vec<Platform>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Descriptor {
+    pub(super) digest: String,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Platform {
+    pub(super) os: String,
+    pub(super) architecture: String,
+}
+
+/// The empty parts are there because clients look into them.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct SwarmSpec {
+    pub(super) name: &'static str,
+    pub(super) labels: Labels,
+    pub(super) orchestration: Orchestration,
+    pub(super) encryption_config: EncryptionConfig,
+    pub(super) raft: Empty,
+    pub(super) dispatcher: Empty,
+    #[serde(rename = "CAConfig")]
+    pub(super) ca_config: Empty,
+    pub(super) task_defaults: Empty,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Empty {}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Orchestration {
+    pub(super) task_history_retention_limit: u32,
+}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct EncryptionConfig {
+    pub(super) auto_lock_managers: bool,
+}
+
+/// The spec of a task of which nothing else is known.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ImageOnly<'a> {
+    pub(super) container_spec: Image<'a>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Image<'a> {
+    pub(super) image: &'a str,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct VirtualIp {
+    #[serde(rename = "NetworkID")]
+    pub(super) network_id: &'static str,
+    #[serde(rename = "Addr")]
+    pub(super) addr: String,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct JobStatus {
+    pub(super) job_iteration: Version,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) enum GenericResource<'a> {
+    #[serde(rename_all = "PascalCase")]
+    DiscreteResourceSpec { kind: &'a str, value: u64 },
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct LogDriver<'a> {
+    pub(super) name: &'a Value,
+    pub(super) options: &'a Value,
+}
