@@ -11,7 +11,7 @@ if [ "$*" = --quick ]; then
     deps build || exit 1
     # One selection of packages, so that their dependencies are compiled once.
     exec cargo test --locked --no-fail-fast --lib --tests --quiet \
-        --package=shoal-{common,template,proto,state,control,plan,guest,compose,flags,docker,client}
+        --package=shoal-{common,template,proto,state,control,plan,guest,compose,flags,docker,client,swarm}
 fi
 
 if [ "$(id -u)" -ne 0 ]; then

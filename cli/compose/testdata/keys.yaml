@@ -139,6 +139,7 @@ services:
       - {type: volume, target: /image, image: {subpath: a}}
     volumes_from: [db]
     working_dir: /code
+    x-shoal-docker-api: read
   db:
     extends: {file: keys/base.yaml, service: base}
     cpus: 0.5

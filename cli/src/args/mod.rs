@@ -43,6 +43,7 @@ pub(crate) struct Destination {
 }
 
 #[derive(Debug, Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process has one")]
 pub(crate) enum Command {
     /// Run the daemon of this host
     #[cfg(feature = "host")]

@@ -147,7 +147,6 @@ const VERBS: &[(&str, &str)] = &[
     ("daemon", ONLY_A_CLIENT),
     #[cfg(not(feature = "host"))]
     ("lab", ONLY_A_CLIENT),
-    ("ca", "use 'shoal ca rotate' or 'shoal ca status'"),
 ];
 
 /// The command's verb, without a preceding `container`.

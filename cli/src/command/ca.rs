@@ -92,7 +92,7 @@ async fn rotate(client: &Client, a: &Rotate) -> Result<(), Failure> {
 fn done(status: &Status) -> Result<(), Failure> {
     if !status.down.is_empty() {
         out::note(format!(
-            "warning: these hosts were down, and may have to leave and join again: {}",
+            "warning: these hosts were down, and may have to leave, be removed with 'node rm', and join again: {}",
             named(&status.down)
         ));
     }

@@ -82,14 +82,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn under_dockers_name_only_dial_stdio_is_answered() {
+    fn under_dockers_name_dial_stdio_takes_only_a_socket() {
         let named = |line: &str| named_socket(&line.split(' ').collect::<Vec<_>>());
         assert_eq!(named("system dial-stdio"), Ok(None));
         for line in ["--host unix:///a.sock system dial-stdio", "--host=unix:///a.sock system dial-stdio"] {
             assert_eq!(named(line), Ok(Some("/a.sock".into())));
         }
         for line in ["", "ps", "system dial-stdio now", "--host tcp://m1 system dial-stdio", "-D system dial-stdio"] {
-            assert!(named(line).unwrap_err().message.contains("not Docker"), "{line}");
+            assert!(named(line).unwrap_err().message.contains("a link to shoal"), "{line}");
         }
     }
 }

@@ -81,10 +81,7 @@ pub fn export(swarm: &Swarm) -> Export {
         ("Services of no stack get other names", renamed),
         ("These stacks share networks, and have to move together", report::groups(&uses)),
         ("Copy these volumes before the deploy", report::volumes(swarm)),
-        (
-            "The files have no secrets. These have to exist before the deploy, and --secrets copies them",
-            report::secrets(swarm),
-        ),
+        ("These secrets have to exist before the deploy. Only --secrets copies them", report::secrets(swarm)),
     ];
     export.advice = advice.into_iter().filter(|(_, lines)| !lines.is_empty()).collect();
     export

@@ -184,9 +184,10 @@ fn permit(rights: Rights<'_>, call: Call) -> Result<(), Rejection> {
         }
         Needs::Key => Ok(()),
         Needs::Somewhere(right) | Needs::Named(right) if rights.has_somewhere(right) => Ok(()),
-        Needs::Somewhere(right) | Needs::Named(right) | Needs::Everywhere(right) => {
-            rights.need(right, Object::All, &call.method())
+        Needs::Somewhere(right) | Needs::Named(right) => {
+            rights.need(right, Object::All, &format_args!("{}, or the same for single stacks", call.method()))
         }
+        Needs::Everywhere(right) => rights.need(right, Object::All, &call.method()),
     }
 }
 

@@ -5,11 +5,12 @@ use std::{collections::BTreeSet, process::Command};
 use super::{assert_none, files_with};
 
 /// The crates of this workspace that the client consists of.
-const PORTABLE: &str =
-    "shoal shoal-client shoal-common shoal-compose shoal-docker shoal-flags shoal-proto shoal-rt shoal-template";
+const PORTABLE: &str = "shoal shoal-client shoal-common shoal-compose shoal-docker shoal-flags shoal-proto shoal-rt \
+    shoal-swarm shoal-template";
 
 /// Where their sources are.
-const SOURCES: [&str; 6] = ["cli/src", "cli/flags", "cli/compose", "common", "daemon/client", "daemon/docker"];
+const SOURCES: [&str; 7] =
+    ["cli/src", "cli/flags", "cli/compose", "cli/swarm", "common", "daemon/client", "daemon/docker"];
 /// The modules among them that only the feature `host` compiles.
 const OF_HOSTS: [&str; 2] = ["cli/src/host", "cli/src/lab/"];
 

@@ -21,7 +21,10 @@ pub struct Address {
 pub enum Error {
     #[error("it needs a key: set SHOAL_TOKEN, or create a context with --invitation")]
     NoKey,
-    #[error("it is no host of the cluster that the key is for, or the CA was rotated too often since the key was used")]
+    #[error(
+        "it has another CA than the key knows: it is of another cluster, was restored from a backup with an earlier CA, \
+         or the CA was rotated too often. An admin can give you a new key with 'user invite' or 'token create'"
+    )]
     OtherCluster,
     #[error("it is no manager")]
     NoManager,

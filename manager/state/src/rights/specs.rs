@@ -18,7 +18,7 @@ type Checked = Result<(), Rejection>;
 
 /// Clients name anonymous volumes by at least so many random hexadecimal digits. Any other name may be that of somebody's
 /// volume.
-const RANDOM_NAME_BYTES: usize = 32;
+const RANDOM_NAME_BYTES: usize = 20;
 
 impl Rights<'_> {
     /// Whoever runs a program in a container, or changes its files, has all that the container has.
@@ -113,6 +113,9 @@ impl Rights<'_> {
             (_, Some(DockerSocket::Own(Access::Read))) => self.need(Right::DockerApi, object, &"Docker's API"),
             (_, Some(DockerSocket::Own(Access::Write))) => self.need(Right::Admin, object, &"writing to Docker's API"),
             // Without the label, the container may get the socket of a real Docker.
+            (MountSource::Bind(_), _) if DockerSocket::is_mounted_by(mount) => {
+                self.need(Right::Mounts, object, &"a mount of Docker's socket without x-shoal-docker-api: read")
+            }
             (MountSource::Bind(path), _) => self.need(Right::Mounts, object, &format_args!("the mount of {path:?}")),
             (MountSource::Tmpfs, _) => Ok(()),
             (MountSource::Anonymous(name), _) if is_task || is_random(name.as_str()) => Ok(()),

@@ -65,6 +65,20 @@ fn lacking(outcome: Outcome) -> Option<String> {
 }
 
 #[test]
+fn an_anonymous_volume_needs_no_grant_unless_its_name_could_be_somebodys() {
+    let mut w = World::with_users();
+    let ana = w.user("ana", &["deploy:shop"]);
+    for (name, grant) in [("9f86d081884c7d650000", None), ("bank_data", Some("use:bank")), ("cafe", Some("use:cafe"))] {
+        let mut spec = service("shop_job", 1, &[]);
+        mount(&mut spec, MountSource::Anonymous(name.parse().unwrap()));
+        let mut job = Box::new(run("shop_job", vec![]));
+        job.container = spec.container;
+        let outcome = w.clone().by(ana, None, Command::CreateContainer { node: NodeId(1), spec: job });
+        assert_eq!(lacking(outcome).as_deref(), grant, "{name}");
+    }
+}
+
+#[test]
 fn each_way_out_of_a_stack_needs_its_grant_on_every_path_to_a_container() {
     let mut w = World::with_users();
     let bank = w.network(network("bank_default", &[]));

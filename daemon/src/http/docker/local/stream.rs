@@ -35,6 +35,9 @@ use crate::http::docker::{
     route::Version,
 };
 
+type Source = Pin<Box<dyn AsyncRead + Send>>;
+type Sink = Pin<Box<dyn AsyncWrite + Send>>;
+
 /// Attached clients and exec processes of one socket. An upgraded connection no longer counts as one of the server's.
 const SESSIONS: usize = 1024;
 /// The most that is read from a client at once.
@@ -72,10 +75,10 @@ pub(super) struct Streams {
     pub(super) raw: bool,
 }
 
-pub(super) struct Reader(Pin<Box<dyn AsyncRead + Send>>);
+pub(super) struct Reader(Source);
 
 pub(super) struct Writer {
-    to: Pin<Box<dyn AsyncWrite + Send>>,
+    to: Sink,
     streams: Streams,
 }
 
@@ -116,7 +119,7 @@ impl Caller {
                 Some(upgrade) => upgrade.await.map(|upgraded| tokio::io::split(TokioIo::new(upgraded))).map(Some),
                 None => Ok(None),
             };
-            let (from, to): (Pin<Box<dyn AsyncRead + Send>>, Pin<Box<dyn AsyncWrite + Send>>) = match upgraded {
+            let (from, to): (Source, Sink) = match upgraded {
                 Ok(Some((from, to))) => (Box::pin(from), Box::pin(to)),
                 Ok(None) => (Box::pin(tokio::io::empty()), Box::pin(written)),
                 // The client has gone before it had the answer.
