@@ -132,6 +132,7 @@ const VERBS: &[(&str, &str)] = &[
     ("export", "exporting file systems is not supported yet: use 'shoal cp CONTAINER:/. -'"),
     ("prune", "use 'shoal system prune', or the 'prune' of container, image, network or volume"),
     ("volume update", CSI),
+    ("swarm ca", "use 'shoal ca rotate' or 'shoal ca status'"),
     ("update", "changing a container's limits is not supported yet: remove the container, and run it again"),
     ("buildx", "building images is not supported yet: build elsewhere, then pull the image or use 'shoal image load'"),
     ("builder", "building images is not supported yet"),
@@ -179,7 +180,9 @@ pub(crate) fn sentence(e: &clap::Error, verb: Option<&str>) -> Option<String> {
     let Some(ContextValue::String(given)) = e.get(kind) else { return None };
     // clap includes a value that was attached with `=`: `--publish=80:80`.
     let name = given.split('=').next().unwrap_or(given);
-    table.into_iter().find(|(known, _)| *known == name).map(|(known, why)| format!("{known}: {why}"))
+    let find = |name: &str| table.iter().find(|(known, _)| *known == name);
+    let of_group = verb.and_then(|group| find(&format!("{group} {name}")));
+    of_group.or_else(|| find(name)).map(|(known, why)| format!("{known}: {why}"))
 }
 
 #[cfg(test)]
@@ -208,6 +211,12 @@ mod tests {
         ] {
             assert!(said(line).contains(part), "{line}: {}", said(line));
         }
+    }
+
+    #[test]
+    fn a_command_of_a_group_has_its_own_sentence() {
+        assert!(said("shoal swarm ca").starts_with("swarm ca: use 'shoal ca rotate'"));
+        assert_eq!(said("shoal volume update v"), format!("volume update: {CSI}"));
     }
 
     #[test]
