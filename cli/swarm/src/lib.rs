@@ -59,6 +59,10 @@ pub fn export(swarm: &Swarm) -> Export {
             export.problems.push(format!("service {name:?} is left out: Shoal's names have only a-z, 0-9, - and _"));
             continue;
         };
+        if files.get(&stack).is_some_and(|file| file["services"].get(key.as_str()).is_some()) {
+            export.problems.push(format!("service {name} is left out: another one becomes {stack}_{key} too"));
+            continue;
+        }
         if format!("{stack}_{key}") != name {
             renamed.push(format!("{name} becomes {stack}_{key}. On its networks, it is still found as {key}"));
         }
@@ -78,7 +82,7 @@ pub fn export(swarm: &Swarm) -> Export {
     export.setup = setup::script(swarm, &uses);
     export.problems.extend(report::problems(swarm));
     let advice = [
-        ("Services of no stack get other names", renamed),
+        ("These services get other names", renamed),
         ("These stacks share networks, and have to move together", report::groups(&uses)),
         ("Copy these volumes before the deploy", report::volumes(swarm)),
         ("These secrets have to exist before the deploy. Only --secrets copies them", report::secrets(swarm)),
@@ -87,15 +91,19 @@ pub fn export(swarm: &Swarm) -> Export {
     export
 }
 
-/// The stack of a service, and its key there.
+/// The stack of a service, and its key there, in lower case. DNS ignores case, so its clients still find it.
 fn place(service: &Value) -> Option<(Name, Name)> {
     let name = text(service, "/Spec/Name");
     let own = stack_of(&service["Spec"]).and_then(|stack| Some((stack, name.strip_prefix(stack)?.strip_prefix('_')?)));
     let (stack, key) = own.unwrap_or((UNGROUPED, name));
-    stack.parse().ok().zip(key.parse().ok())
+    lower_case(stack).zip(lower_case(key))
 }
 
-/// Of anything with `Labels`.
+fn lower_case(name: &str) -> Option<Name> {
+    name.to_ascii_lowercase().parse().ok()
+}
+
+/// Of anything with `Labels`, as Swarm spells it.
 fn stack_of(object: &Value) -> Option<&str> {
     object["Labels"][NAMESPACE].as_str()
 }

@@ -11,7 +11,7 @@ use crate::{
         Unit::{Labels, Same},
         carried, carry, items, pairs, push, put, take, text,
     },
-    stack_of,
+    lower_case, stack_of,
 };
 
 const MOUNT: &[Field] = &[
@@ -107,7 +107,7 @@ impl Objects<'_> {
     }
 
     fn owns(&self, object: &Value) -> bool {
-        stack_of(object) == Some(self.stack.as_str())
+        stack_of(object).and_then(lower_case).as_ref() == Some(self.stack)
     }
 
     /// Adds the object to the file, and returns its key there: the short name, if no other object has that.

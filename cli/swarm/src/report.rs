@@ -14,7 +14,11 @@ pub(crate) fn problems(swarm: &Swarm) -> Vec<String> {
         .iter()
         .filter(|network| network["Scope"] == "swarm" && !matches!(text(network, "/Driver"), "overlay" | "host"));
     let networks = others.map(|network| {
-        format!("network {} has the driver {}: create it by hand", text(network, "/Name"), text(network, "/Driver"))
+        format!(
+            "network {} has the driver {}: setup.sh does not create it, so run 'shoal network create'",
+            text(network, "/Name"),
+            text(network, "/Driver")
+        )
     });
     let not_linux = swarm.nodes.iter().filter(|node| !matches!(text(node, "/Description/Platform/OS"), "" | "linux"));
     let nodes = not_linux.map(|node| format!("node {} does not run Linux", text(node, "/Description/Hostname")));

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use crate::{
     Swarm,
     fields::{pairs, text},
+    lower_case,
     objects::{Uses, options},
     sorted, stack_of,
 };
@@ -24,7 +25,7 @@ pub(crate) fn configs(swarm: &Swarm, problems: &mut Vec<String>) -> BTreeMap<Fil
 
 pub(crate) fn script(swarm: &Swarm, uses: &BTreeMap<Name, Uses>) -> String {
     // A stack's file has only what its own services use.
-    let of_owner = |object: &Value| stack_of(object).and_then(|stack| uses.get(&stack.parse().ok()?));
+    let of_owner = |object: &Value| stack_of(object).and_then(|stack| uses.get(&lower_case(stack)?));
     let networks = swarm.networks.iter().filter(|network| {
         let is_in_a_file = of_owner(network).is_some_and(|uses| uses.networks.contains(text(network, "/Name")));
         network["Scope"] == "swarm" && network["Driver"] == "overlay" && network["Ingress"] != true && !is_in_a_file
@@ -44,7 +45,9 @@ fn network(network: &Value) -> String {
     let switches = [("Attachable", "--attachable"), ("Internal", "--internal"), ("EnableIPv6", "--ipv6")];
     let switches = switches.into_iter().filter(|(key, _)| network[key] == true).map(|(_, flag)| flag.to_owned());
     let settings = flags("--opt", options(network)).chain(flags("--label", pairs(&network["Labels"])));
-    line("network create --driver overlay", switches.chain(settings), &[text(network, "/Name")])
+    // A deploy looks for it in lower case.
+    let name = text(network, "/Name").to_ascii_lowercase();
+    line("network create --driver overlay", switches.chain(settings), &[&name])
 }
 
 fn config(config: &Value) -> String {

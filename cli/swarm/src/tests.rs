@@ -47,3 +47,22 @@ fn stacks_that_are_linked_by_networks_move_together_and_labels_stay_one_word() {
     let line = export.setup.lines().find(|line| line.contains(" x ")).and_then(shlex::split).unwrap();
     assert_eq!(line[..8], ["shoal", "network", "create", "--driver", "overlay", "--label=a=$(b); c", "--", "x"]);
 }
+
+#[test]
+fn names_with_capitals_move_in_lower_case_and_replace_no_other_service() {
+    let network =
+        |name, labels| json!({"Id": name, "Name": name, "Driver": "overlay", "Scope": "swarm", "Labels": labels});
+    let task = json!({"ContainerSpec": {"Image": "first"}, "Networks": [{"Target": "Shop_back"}, {"Target": "Proxy"}]});
+    let export = export(&Swarm {
+        services: vec![service("Shop", "Web", task), service("shop", "web", json!({}))],
+        networks: vec![network("Shop_back", json!({NAMESPACE: "Shop"})), network("Proxy", json!({}))],
+        ..Swarm::default()
+    });
+    let file = &export.stacks[&"shop".parse().unwrap()];
+    assert_eq!(file["services"]["web"]["image"], "first");
+    assert_eq!(file["networks"]["Shop_back"], json!({"name": "Shop_back", "driver": "overlay"}));
+    let created: Vec<&str> = export.setup.lines().filter(|line| line.starts_with("shoal ")).collect();
+    assert_eq!(created, ["shoal network create --driver overlay -- proxy || status=1"]);
+    assert_eq!(export.advice[0].1, ["Shop_Web becomes shop_web. On its networks, it is still found as web"]);
+    assert_eq!(export.problems, ["service shop_web is left out: another one becomes shop_web too"]);
+}
