@@ -1,5 +1,7 @@
 //! Runs the pages of `docs/guides`: their files are written, and their commands run, as they stand there.
 
+mod swarm;
+
 use std::{
     collections::VecDeque,
     fs,
@@ -11,11 +13,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use serde_json::json;
-use shoal_tests::{
-    Lab, Output, Shape, eventually, image,
-    runtimes::{Docker, newer},
-    story,
-};
+use shoal_tests::{Lab, Output, Shape, eventually, image, runtimes::newer, story};
 
 const SETTLES_WITHIN: Duration = Duration::from_secs(120);
 const SHAPE: Shape = Shape { managers: 1, workers: 1 };
@@ -99,90 +97,6 @@ fn a_pipeline_deploys_with_a_token_and_a_registry_runs_as_a_service() -> anyhow:
         lab.import_with("broken", &[r#"CMD ["false"]"#])?;
         guide.sh("w1", &format!("{}\n{deploy}", job("broken")))?.failure(5)?;
         ensure!(guide.next("m1", "")?.matches("DeployStack").count() == 2);
-        guide.end()
-    })
-}
-
-const SWARM_STACK: &str = r#"version: "3.8"
-services:
-  web:
-    image: page
-    command: [sh, -c, 'echo "$$PRICE" > /www/price; exec serve']
-    environment: {PRICE: "5$$"}
-    # The ingress of Swarm needs IPVS, which not every kernel has.
-    ports: [{published: 8080, target: 80, mode: host}]
-    networks: {default: {aliases: [till]}, proxy: }
-    volumes: [data:/data]
-    secrets: [{source: key, target: key.bin, mode: 0440}]
-    configs: [motd]
-    stop_grace_period: 1500ms
-    healthcheck: {test: [CMD, "true"], interval: 1s}
-    deploy:
-      labels: {team: a b}
-      placement: {constraints: [node.labels.disk==ssd]}
-      resources: {limits: {cpus: "0.5", memory: 64M}}
-      update_config: {parallelism: 2, monitor: 1s}
-networks:
-  proxy: {external: true}
-volumes:
-  data:
-secrets:
-  key: {file: key}
-configs:
-  motd: {file: motd}
-"#;
-
-#[test]
-fn a_stack_moves_from_swarm_with_its_secret_its_data_and_its_port() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
-        let docker = Docker::on(lab, "m1", "")?;
-        docker.run(["tag", "page", "busybox"])?.success()?;
-        lab.import("page")?;
-        let mut guide = Guide::open(lab, "swarm")?;
-        let key: Vec<u8> = (0..=255).cycle().take(100_000).collect();
-        for (name, content) in [("stack.yml", SWARM_STACK.as_bytes()), ("key", &key), ("motd", b"hello")] {
-            fs::write(guide.dir.join(name), content)?;
-        }
-        // Here Shoal has the usual ports.
-        let swarm = format!(
-            "docker swarm init --advertise-addr {M1} --listen-addr {M1}:2378 --data-path-port 4790
-             docker node update --label-add disk=ssd m1; docker network create -d overlay proxy
-             docker stack deploy --resolve-image never -c stack.yml shop"
-        );
-        guide.sh("m1", &swarm)?.success()?;
-        let serves = |guide: &Guide<'_>, what: &str, name: &str| {
-            eventually(what, SETTLES_WITHIN, || {
-                let page =
-                    guide.sh("m1", &format!("curl -sSf -m 3 http://{M1}:8080/price http://{M1}:8080/"))?.success()?;
-                ensure!(page.starts_with("5$\n") && page.contains("shop_web-1") == (name == "shoal"), "{page}");
-                Ok(())
-            })
-        };
-        serves(&guide, "Swarm serves", "docker")?;
-        guide
-            .sh("m1", "docker exec $(docker ps -q) sh -c 'echo rows > /data/rows; chown 70:71 /data/rows'")?
-            .success()?;
-
-        let report = guide.next("m1", "")?;
-        ensure!(report.contains("shop_data on m1"), "{report}");
-        ensure!(docker.run(["service", "ls", "-q"])?.success()?.lines().count() == 1, "the reader of secrets is gone");
-        for _ in 0..3 {
-            guide.next("m1", "")?;
-        }
-        serves(&guide, "Shoal serves", "shoal")?;
-        let look = "shoal exec shop_web.1 cat /run/secrets/key.bin | cmp - key; shoal exec shop_web.1 sh -c 'cat /motd /data/rows; stat -c %u:%g /data/rows'";
-        ensure!(guide.sh("m1", look)?.success()? == "hellorows\n70:71\n");
-        let spec = "shoal service inspect --format '{{json .Spec}}' shop_web";
-        let moved = guide.sh("m1", spec)?.success()?;
-        for part in ["till", "\"team\":\"a b\"", "500000000", "67108864", "1500000000", "\"Parallelism\":2"] {
-            ensure!(moved.contains(part), "{part}: {moved}");
-        }
-
-        guide.next("m1", "")?;
-        serves(&guide, "Swarm serves again", "docker")?;
-        let plugin = "docker service create -d --no-resolve-image --replicas 0 --name ebs --mount src=v,dst=/v,volume-driver=ebs page";
-        let refused = guide.sh("m1", &format!("{plugin}; shoal import swarm -o again >&2"))?.failure(1)?;
-        ensure!(refused.contains("volume v needs the plugin"), "{refused}");
         guide.end()
     })
 }
