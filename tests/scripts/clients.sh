@@ -1,19 +1,16 @@
 #!/usr/bin/env bash
 # Tries Docker's API with its real clients: Docker 20.10 and 29, Ansible, OpenTofu and Prometheus. Docker 29 and OpenTofu come
-# from conda-forge, into target/clients. Needs micromamba and root. With --fetch, it only installs them.
+# from conda-forge, into target/newer. Needs micromamba and root. With --fetch, it only installs them.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . deploy/deps.sh
 deps
 
-dir=$PWD/target/clients
-if [ ! -e "$dir/bin/docker" ] || [ ! -e "$dir/bin/tofu" ]; then
-    micromamba create -y -q -p "$dir" -c conda-forge docker-cli=29 opentofu=1 terraform-provider-docker=4
-fi
+tests/scripts/newer.sh --fetch
 [ -e "$docker_files/usr/bin/docker" ] || (unpack docker.io)
 have ansible-playbook || install_packages ansible
 have prometheus || (unpack prometheus)
 [ "$*" != --fetch ] || exit 0
 # The same packages as in deploy/test.sh, so that nothing is compiled twice.
 cargo build --locked --workspace --bins --tests --examples --quiet
-cargo test --locked --workspace --test it -- --ignored --test-threads 1 lab::api_cluster
+cargo test --locked --workspace --test it -- --ignored --test-threads 1 lab::api_cluster lab::api_host

@@ -1,5 +1,5 @@
 //! Docker's clients change services, networks, secrets, configs and nodes. `tests/scripts/clients.sh` installs the programs
-//! of the tests that are ignored, and runs them.
+//! of the tests that are ignored, and runs them. `tests/scripts/newer.sh` runs the quick one with Docker 29.
 
 mod command;
 mod corpus;
@@ -40,13 +40,6 @@ fn target() -> anyhow::Result<PathBuf> {
 fn debians_docker() -> anyhow::Result<String> {
     let unpacked = target()?.join("docker/usr/bin/docker");
     Ok(if unpacked.exists() { unpacked.display().to_string() } else { "docker".to_owned() })
-}
-
-/// A file of conda-forge's clients.
-fn installed(path: &str) -> anyhow::Result<PathBuf> {
-    let path = target()?.join("clients").join(path);
-    ensure!(path.exists(), "{} is missing: run tests/scripts/clients.sh", path.display());
-    Ok(path)
 }
 
 /// Runs a line of the shell on m1, in that host's directory, where clients also keep their settings.

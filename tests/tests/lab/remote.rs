@@ -1,6 +1,6 @@
 //! Commands from another machine: contexts, and ssh.
 
-mod laptop;
+pub(super) mod laptop;
 
 use std::{fs, time::Duration};
 

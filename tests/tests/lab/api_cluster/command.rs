@@ -4,9 +4,9 @@ use std::fs;
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
-use shoal_tests::{Lab, Shape, eventually, image, story};
+use shoal_tests::{Lab, Shape, eventually, image, runtimes::newer, story};
 
-use super::{SETTLES_WITHIN, call, debians_docker, installed, is_empty, serve, sh};
+use super::{SETTLES_WITHIN, call, debians_docker, is_empty, serve, sh};
 
 /// Docker's command watches new tasks for this long.
 const BRIEFLY: &str = "--update-monitor 1ms --rollback-monitor 1ms";
@@ -17,9 +17,9 @@ fn debians_docker_changes_the_cluster() -> anyhow::Result<()> {
 }
 
 #[test]
-#[ignore = "needs Docker 29: tests/scripts/clients.sh"]
+#[ignore = "needs Docker 29: tests/scripts/newer.sh"]
 fn a_new_docker_changes_the_cluster() -> anyhow::Result<()> {
-    changes_the_cluster(&installed("bin/docker")?.to_string_lossy())
+    changes_the_cluster(&newer("docker")?.to_string_lossy())
 }
 
 fn changes_the_cluster(program: &str) -> anyhow::Result<()> {

@@ -1,16 +1,20 @@
-//! `docker stack deploy` of the files that `shoal stack deploy` takes.
+//! `docker stack deploy` of the files that `shoal stack deploy` takes: through the socket, and through ssh.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
+    path::Path,
 };
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Shape, eventually, story};
+use shoal_tests::{Lab, Output, Shape, eventually, runtimes::newer, story};
 
-use super::{FILES, SETTLES_WITHIN, debians_docker, installed, serve, sh};
-use crate::lab::corpus::{DEPLOYED, VARIABLES, copy, deploy, files, import, label_nodes, runs};
+use super::{FILES, SETTLES_WITHIN, debians_docker, serve, sh};
+use crate::lab::{
+    corpus::{DEPLOYED, VARIABLES, copy, deploy, files, import, label_nodes, runs},
+    remote::laptop::Laptop,
+};
 
 #[test]
 #[ignore = "takes minutes: tests/scripts/clients.sh"]
@@ -21,7 +25,7 @@ fn debians_docker_deploys_the_corpus() -> anyhow::Result<()> {
 #[test]
 #[ignore = "needs Docker 29: tests/scripts/clients.sh"]
 fn a_new_docker_deploys_the_corpus() -> anyhow::Result<()> {
-    deploys(&installed("bin/docker")?.to_string_lossy(), "corpus-29.txt")
+    deploys(&newer("docker")?.to_string_lossy(), "corpus-29.txt")
 }
 
 /// `others`: the file that says what becomes of the stacks that do not get the specs of `shoal stack deploy`.
@@ -34,12 +38,24 @@ fn deploys(docker: &str, others: &str) -> anyhow::Result<()> {
         import(lab, &dir)?;
         label_nodes(lab)?;
         serve(lab)?;
+        let laptop = Laptop::with_sshd_on(lab, &["m1"])?;
+        let variables = VARIABLES.iter().map(|variable| format!("'{variable}'")).collect::<Vec<_>>().join(" ");
+        let docker = format!("cd '{}' && env {variables} '{docker}'", dir.display());
+        let ways: [(&str, Docker<'_>); 2] = [
+            ("the socket", &|line| sh(lab, &format!("{docker} {line}"))),
+            ("ssh", &|line| laptop.sh(&format!("export DOCKER_HOST=ssh://root@m1; {docker} {line}"))),
+        ];
         let mut wrong = Vec::new();
         for name in DEPLOYED.split_whitespace() {
-            let outcome = outcome(lab, docker, name).with_context(|| name.to_owned())?;
-            eprintln!("{name}: {outcome}");
-            let expected = others.get(name).copied().unwrap_or(EQUAL);
-            wrong.extend((outcome != expected).then(|| format!("{name}: {outcome}")));
+            let own = shoals_specs(lab, &dir, name).with_context(|| name.to_owned())?;
+            add_versions(&dir, name)?;
+            for (way, docker) in ways {
+                let case = format!("{name} through {way}");
+                let outcome = outcome(lab, docker, &dir, name, &own).with_context(|| case.clone())?;
+                eprintln!("{case}: {outcome}");
+                let expected = others.get(name).copied().unwrap_or(EQUAL);
+                wrong.extend((outcome != expected).then(|| format!("{case}: {outcome}")));
+            }
         }
         ensure!(wrong.is_empty(), "other outcomes than expected:\n{}", wrong.join("\n"));
         Ok(())
@@ -48,35 +64,45 @@ fn deploys(docker: &str, others: &str) -> anyhow::Result<()> {
 
 const EQUAL: &str = "equal";
 
-fn outcome(lab: &Lab, docker: &str, name: &str) -> anyhow::Result<String> {
-    let dir = lab.dir("m1")?.join("stacks");
-    // No task starts before the specs are compared.
-    let hosts = |availability: &str| {
-        sh(lab, &format!("for host in m1 w1; do shoal node update --availability {availability} $host; done"))?
-            .success()
-    };
-    hosts("pause")?;
-    deploy(lab, &dir, name)?.success()?;
+/// Runs Docker's command with these arguments, in the directory of the stack files.
+type Docker<'a> = &'a dyn Fn(&str) -> anyhow::Result<Output>;
+
+fn set_hosts(lab: &Lab, availability: &str) -> anyhow::Result<()> {
+    let update = |host| lab.shoal("m1", ["node", "update", "--availability", availability, host])?.success().map(drop);
+    lab.hosts().try_for_each(update)
+}
+
+fn shoals_specs(lab: &Lab, dir: &Path, name: &str) -> anyhow::Result<Value> {
+    set_hosts(lab, "pause")?;
+    deploy(lab, dir, name)?.success()?;
     let own = specs(lab)?;
     lab.shoal("m1", ["stack", "rm", name])?.success()?;
-    gone(lab, name)?;
+    gone(lab, name).map(|()| own)
+}
 
-    // Docker 20.10 takes a file without a version for one of version 1.
-    for file in files(&dir, name).iter().map(|file| dir.join(file)) {
+/// Docker 20.10 takes a file without a version for one of version 1.
+fn add_versions(dir: &Path, name: &str) -> anyhow::Result<()> {
+    for file in files(dir, name).iter().map(|file| dir.join(file)) {
         let text = fs::read_to_string(&file)?;
         if !text.lines().any(|line| line.starts_with("version:")) {
             fs::write(&file, format!("version: '3.9'\n{text}"))?;
         }
     }
-    let variables = VARIABLES.iter().map(|variable| format!("'{variable}'")).collect::<Vec<_>>().join(" ");
-    let line = format!("stack deploy -c {} --resolve-image never {name}", files(&dir, name).join(" -c "));
-    let deploy = || sh(lab, &format!("cd stacks; env {variables} '{docker}' {line}"));
+    Ok(())
+}
+
+/// `own`: the specs of `shoal stack deploy`.
+fn outcome(lab: &Lab, docker: Docker<'_>, dir: &Path, name: &str, own: &Value) -> anyhow::Result<String> {
+    // No task starts before the specs are compared.
+    set_hosts(lab, "pause")?;
+    let line = format!("stack deploy -c {} --resolve-image never {name}", files(dir, name).join(" -c "));
+    let deploy = || docker(&line);
     let said = deploy()?;
     let outcome = if said.status.success() {
         let (first, mut paths) = (specs(lab)?, BTreeSet::new());
-        differences(&own, &first, "", &mut paths);
+        differences(own, &first, "", &mut paths);
         if !paths.iter().any(|path| path.is_empty() || path.ends_with("Image")) {
-            hosts("active")?;
+            set_hosts(lab, "active")?;
             let services = first.as_object().into_iter().flatten().map(|(name, _)| name.as_str());
             runs(lab, &Vec::from_iter(["service", "ps"].into_iter().chain(services)))?;
         }
@@ -92,7 +118,7 @@ fn outcome(lab: &Lab, docker: &str, name: &str) -> anyhow::Result<String> {
         }
     };
     // It fails if nothing was created.
-    sh(lab, &format!("'{docker}' stack rm {name}"))?;
+    docker(&format!("stack rm {name}"))?;
     gone(lab, name).map(|()| outcome)
 }
 

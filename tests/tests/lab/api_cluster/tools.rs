@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Shape, eventually, story};
+use shoal_tests::{Lab, Shape, eventually, runtimes::newer, story};
 
-use super::{FILES, SETTLES_WITHIN, installed, is_empty, serve, sh};
+use super::{FILES, SETTLES_WITHIN, is_empty, serve, sh};
 
 fn prepare(lab: &Lab) -> anyhow::Result<()> {
     lab.import("page")?;
@@ -53,9 +53,9 @@ fn the_second_run_of_a_playbook_changes_nothing() -> anyhow::Result<()> {
 fn the_plan_after_an_apply_is_empty() -> anyhow::Result<()> {
     story(Shape { managers: 1, workers: 1 }, |lab| {
         prepare(lab)?;
-        let program = installed("bin/tofu")?;
+        let program = newer("tofu")?;
         let tofu = |line: &str| sh(lab, &format!("TF_CLI_ARGS=-no-color '{}' {line}", program.display()))?.success();
-        tofu(&format!("init -plugin-dir '{}'", installed("plugins")?.display()))?;
+        tofu(&format!("init -plugin-dir '{}'", program.with_file_name("../plugins").display()))?;
         for greeting in ["hello", "hi"] {
             tofu(&format!("apply -auto-approve -var greeting={greeting}"))?;
             greets(lab, greeting)?;

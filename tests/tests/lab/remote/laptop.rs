@@ -51,14 +51,14 @@ mount -t overlay -o lowerdir=/run/remote/etc:/etc overlay /etc
 "$(command -v sshd)" -f sshd_config -E /run/remote/sshd.log
 "#;
 
-pub(super) struct Laptop<'l> {
+pub(in crate::lab) struct Laptop<'l> {
     lab: &'l Lab,
     servers: &'l [&'l str],
 }
 
 impl<'l> Laptop<'l> {
     /// Starts sshd on these hosts, for the users `root`, `ops` and `guest`. It ends with its host.
-    pub(super) fn with_sshd_on(lab: &'l Lab, servers: &'l [&'l str]) -> anyhow::Result<Self> {
+    pub(in crate::lab) fn with_sshd_on(lab: &'l Lab, servers: &'l [&'l str]) -> anyhow::Result<Self> {
         let this = Self { lab, servers };
         fs::create_dir_all(this.file("bin")?)?;
         fs::write(this.file("bin/ssh")?, SSH)?;
@@ -105,7 +105,7 @@ impl<'l> Laptop<'l> {
     }
 
     /// Runs a line of the user's shell.
-    pub(super) fn sh(&self, line: &str) -> anyhow::Result<Output> {
+    pub(in crate::lab) fn sh(&self, line: &str) -> anyhow::Result<Output> {
         self.lab.exec(LAPTOP, shell(line))
     }
 
