@@ -1,6 +1,7 @@
 //! The agent's session with the managers: with one of them at a time, and with the next one when that fails.
 
 pub(crate) mod departures;
+mod merge;
 mod removal;
 pub(crate) mod report;
 pub(crate) mod stall;
@@ -31,7 +32,7 @@ use tonic::{Code, Status, transport::Channel};
 use crate::{
     files::Manager,
     network::progress::Converged,
-    session::{departures::Departures, removal::Removal, report::Reports, stall::Stall},
+    session::{departures::Departures, merge::merged, removal::Removal, report::Reports, stall::Stall},
     store::Memory,
     surroundings::Surroundings,
     volumes::VolumesTold,
@@ -456,33 +457,6 @@ impl Session {
             }
         }
     }
-}
-
-/// The assignment after a message, and how it differs from that `before`.
-fn merged(before: &Assignment, message: Kind, is_removed: bool) -> Result<(Assignment, AssignmentDelta), String> {
-    let mut next = before.clone();
-    let delta = match message {
-        Kind::Complete(whole) => {
-            let whole = Assignment::try_from(whole).map_err(|e| format!("its assignment is invalid: {e}"))?;
-            let delta = AssignmentDelta::between(before, &whole);
-            // A removed host has emptied its assignment by itself (`let_go`). So an assignment of the same generation
-            // may differ from it.
-            if is_removed && whole.generation >= next.generation {
-                next = whole;
-            } else {
-                next.replace(whole).map_err(|e| e.to_string())?;
-            }
-            delta
-        }
-        Kind::Incremental(delta) => {
-            let invalid = |e| format!("its change of the assignment is invalid: {e}");
-            let mut delta = AssignmentDelta::try_from(delta).map_err(invalid)?;
-            before.share_specs_with(&mut delta);
-            next.fold(delta.clone()).map_err(|e| e.to_string())?;
-            delta
-        }
-    };
-    Ok((next, delta))
 }
 
 /// Forgets the manager when its session ends.

@@ -1,0 +1,35 @@
+//! Adds a message of the managers to the assignment.
+
+use shoal_common::assignment::{Assignment, AssignmentDelta};
+use shoal_proto::pb::assignments_reply::Kind;
+
+/// The assignment after a message, and how it differs from that `before`.
+pub(super) fn merged(
+    before: &Assignment,
+    message: Kind,
+    is_removed: bool,
+) -> Result<(Assignment, AssignmentDelta), String> {
+    let mut next = before.clone();
+    let delta = match message {
+        Kind::Complete(whole) => {
+            let whole = Assignment::try_from(whole).map_err(|e| format!("its assignment is invalid: {e}"))?;
+            let delta = AssignmentDelta::between(before, &whole);
+            // A removed host has emptied its assignment by itself (`let_go`). So an assignment of the same generation
+            // may differ from it.
+            if is_removed && whole.generation >= next.generation {
+                next = whole;
+            } else {
+                next.replace(whole).map_err(|e| e.to_string())?;
+            }
+            delta
+        }
+        Kind::Incremental(delta) => {
+            let invalid = |e| format!("its change of the assignment is invalid: {e}");
+            let mut delta = AssignmentDelta::try_from(delta).map_err(invalid)?;
+            before.share_specs_with(&mut delta);
+            next.fold(delta.clone()).map_err(|e| e.to_string())?;
+            delta
+        }
+    };
+    Ok((next, delta))
+}
