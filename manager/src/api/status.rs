@@ -125,6 +125,7 @@ fn of_rejection(rejection: &Rejection) -> Code {
         | Rejection::NodeIsManager { .. }
         | Rejection::LastManager { .. }
         | Rejection::Rotating
+        | Rejection::NamesInUse { .. }
         | Rejection::LevelUnknown { .. } => Code::FailedPrecondition,
         Rejection::NotYourTask { .. } | Rejection::Forbidden { .. } => Code::PermissionDenied,
         Rejection::NodeDown { .. } => Code::Unavailable,

@@ -26,6 +26,12 @@ fn without_wording(state: &State) -> State {
         Arc::make_mut(&mut task).status.message.clear();
         state.tasks.insert(task.id, task);
     }
+    for record in state.audit.iter_mut().map(Arc::make_mut) {
+        for text in [&mut record.user, &mut record.from, &mut record.action, &mut record.target] {
+            text.clear();
+        }
+        record.refusal.iter_mut().for_each(String::clear);
+    }
     let refused: Vec<_> = state.answers.iter().filter(|(_, outcome)| outcome.is_err()).map(|(id, _)| *id).collect();
     for id in refused {
         state.answers.insert(id, Arc::new(Outcome::Err(Rejection::NotInitialised)));

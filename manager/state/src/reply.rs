@@ -176,6 +176,11 @@ pub enum Rejection {
     Forbidden { caller: String, grant: Grant, what: String },
     #[error("the CA is being rotated already")]
     Rotating,
+    #[error(
+        "the names {stack}_… would pass to a new stack {stack}, but {holder} of user {user} has or uses one of them; \
+         remove that first, grant deploy:{stack} to {user}, or give the stack a name without '_'"
+    )]
+    NamesInUse { stack: Name, holder: String, user: String },
 }
 
 fn not_of_stack(kind: &str, name: &str, stack: &Name, owner: Option<&Name>) -> String {

@@ -2,9 +2,10 @@
 //!
 //! - What a stack has created belongs to that stack.
 //! - Anything else goes by its name, as Compose writes it: `shop_data` belongs to `shop`. If several stacks fit
-//!   (`shop`, `shop_eu`), the longest one that exists takes it from the shorter ones.
+//!   (`shop`, `shop_eu`), the longest one takes it from the shorter ones, while it exists or has left volumes.
 
 mod commands;
+mod names;
 mod specs;
 
 use shoal_common::{
@@ -159,7 +160,7 @@ impl<'a> Rights<'a> {
 
     fn stacks_by_name(self, name: &str) -> Vec<&str> {
         let mut fitting: Vec<&str> = name.match_indices('_').map(|(at, _)| &name[..at]).chain([name]).collect();
-        let exists = |stack: &&str| stack.parse().is_ok_and(|name: Name| self.state.stacks.contains_key(&name));
+        let exists = |stack: &&str| stack.parse().is_ok_and(|name: Name| self.state.owns_names(&name));
         // The whole name does not count: else a stack `shop_db` would take a service from the stack `shop`.
         let longest = fitting[..fitting.len() - 1].iter().rposition(exists);
         fitting.split_off(longest.unwrap_or(0))

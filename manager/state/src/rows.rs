@@ -5,7 +5,12 @@
 
 use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwned};
-use std::{fmt::Debug, ops::RangeInclusive, sync::Arc};
+use std::{
+    fmt::Debug,
+    iter::successors,
+    ops::{Bound, RangeInclusive},
+    sync::Arc,
+};
 
 use crate::table::{Index, Table};
 
@@ -68,6 +73,13 @@ impl<R: Row> Rows<R> {
         let (first, last) = keys.into_inner();
         let found = self.index.range((first, None)..).take_while(move |(key, _)| *key <= last);
         found.filter_map(|(_, id)| self.get(id.as_ref()?))
+    }
+
+    /// The keys from this one on, each once. Costs nothing for further rows with the same key.
+    pub(crate) fn keys_from(&self, first: R::Key) -> impl Iterator<Item = &R::Key> {
+        let next = |start| self.index.range((start, Bound::Unbounded)).next().map(|(key, _)| key);
+        let last_id = self.rows.get_max().map(|(id, _)| *id);
+        successors(next(Bound::Included((first, None))), move |key| next(Bound::Excluded(((*key).clone(), last_id))))
     }
 
     pub fn insert(&mut self, id: R::Id, row: R) {

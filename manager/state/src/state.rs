@@ -57,7 +57,7 @@ pub use file::{File, FileVersion};
 pub use network::{Network, NetworkKey};
 pub use node::{Node, NodeKey};
 pub use pull::Pull;
-pub use service::{Earlier, Run, Service, UpdateStatus, Vip};
+pub use service::{Earlier, Run, Service, ServiceKey, UpdateStatus, Vip};
 pub use task::Task;
 pub use user::{Key, User};
 
@@ -108,6 +108,9 @@ pub struct State {
     pub files: Table<(FileKind, FileName), Arc<File>>,
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub stacks: Table<Name, Arc<Stack>>,
+    /// Removed stacks with a `_` in their names, whose volumes must not fall to a stack with a shorter name.
+    #[serde(default, skip_serializing_if = "Index::is_empty")]
+    pub(crate) former_stacks: Index<Name>,
     /// What each stack was deployed from. Empty before level 5.
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub deploys: Table<Name, Deploys>,
@@ -341,7 +344,7 @@ impl State {
 
     /// Finds a node by hostname, if only one node has it, or by id.
     pub fn find_node(&self, name: &str) -> Option<&Node> {
-        let mut named = self.nodes.values().filter(|n| n.description.hostname == name);
+        let mut named = self.nodes.with(NodeKey::Hostname(name.into()));
         match (named.next(), named.next()) {
             (Some(only), None) => Some(only),
             (Some(_) | None, _) => name.parse().ok().and_then(|id: NodeId| self.nodes.get(&id)),

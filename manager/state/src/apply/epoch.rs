@@ -3,14 +3,16 @@
 //! This is no entry of the log. The new log begins with the result, so nobody ever sees half of the change.
 
 use shoal_common::{
-    NodeId, Timestamp,
+    Level, NodeId, Timestamp,
     node::{Availability, Liveness, NodeDescription, Role},
+    user::Actor,
 };
 use std::collections::BTreeSet;
 
 use super::{Entry, not_found};
 use crate::{
-    reply::Rejection,
+    command::Command,
+    reply::{Rejection, Reply},
     state::{Node, State},
 };
 
@@ -69,6 +71,15 @@ impl State {
                 id
             }
         };
+        let action = match founder {
+            Founder::Survivor { .. } => "ContinueAlone",
+            Founder::Newcomer { .. } => "Restore",
+        };
+        let note = Command::Note { action: action.to_owned(), target: String::new(), refusal: None };
+        let record = self.record(entry, Actor::root(manager), &note, &Ok(Reply::Done));
+        if let Some(record) = record.filter(|_| self.level >= Level::HAS_USERS) {
+            self.keep_record(record.into());
+        }
         self.forget_derived();
         self.applied = entry.index;
         Ok((self, manager))

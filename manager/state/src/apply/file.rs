@@ -16,7 +16,7 @@ use super::{Entry, not_found};
 use crate::{
     reply::{Outcome, Rejection, Reply},
     specs::TaskSpec,
-    state::{File, FileVersion, Service, State, Task},
+    state::{File, FileVersion, Service, ServiceKey, State, Task},
 };
 
 type Key = (FileKind, FileName);
@@ -130,8 +130,7 @@ impl State {
 
     /// The services whose tasks have the file.
     pub fn users_of_file(&self, (kind, name): &Key) -> Vec<(ServiceId, Name)> {
-        let uses = |spec: &ServiceSpec| spec.files().any(|mount| (mount.kind, &mount.name) == (*kind, name));
-        let users = self.services.values().filter(|service| uses(&service.spec));
+        let users = self.services.with(ServiceKey::File(*kind, name.clone()));
         users.map(|service| (service.id, service.spec.name.clone())).collect()
     }
 

@@ -51,10 +51,11 @@ impl State {
         before.visible();
         let entry = Entry { index, at: proposal.at };
         let permitted = proposal.by.map_or(Ok(()), |by| before.rights(by.principal).permit(&proposal.command));
-        let outcome = permitted.and_then(|()| self.execute(entry, &proposal.command));
-        if let Ok(reply) = &outcome {
-            self.follow_stack_labels(entry, &proposal.command, reply);
-        }
+        let outcome = permitted.and_then(|()| {
+            let reply = self.execute(entry, &proposal.command)?;
+            self.follow_stack_labels(entry, &proposal.command, &reply);
+            self.pass_names(&before).map(|()| reply)
+        });
         let record = proposal.by.and_then(|by| before.record(entry, by, &proposal.command, &outcome)).map(Arc::new);
         if outcome.is_err() {
             *self = before;

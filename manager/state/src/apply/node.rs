@@ -71,8 +71,8 @@ impl State {
     }
 
     pub(super) fn describe_node(&mut self, entry: Entry, id: NodeId, description: &NodeDescription) -> Outcome {
-        let node = self.nodes.get_mut(&id).ok_or_else(|| not_found("node", id))?;
-        node.description = description.clone();
+        let node = self.nodes.get(&id).ok_or_else(|| not_found("node", id))?;
+        self.nodes.insert(id, Node { description: description.clone(), ..node.clone() });
         self.settle_default_bridge(entry, id);
         Ok(Reply::Done)
     }

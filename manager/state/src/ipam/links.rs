@@ -7,9 +7,12 @@
 
 use ipnet::{IpNet, Ipv4Net};
 use shoal_common::NodeId;
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
 
-use crate::{command::ClusterSettings, state::State};
+use crate::{
+    command::ClusterSettings,
+    state::{NodeKey, State},
+};
 
 /// The shortest prefix of a link that networks avoid, for IPv4 and IPv6. A shorter one is a route to everywhere: no
 /// link has that many neighbours.
@@ -42,21 +45,15 @@ impl State {
     fn links(&self) -> Links {
         let mut found = Links::default();
         let Some(cluster) = &self.cluster else { return found };
-        let all = self.nodes.values().flat_map(|n| n.description.underlay.iter().map(|net| (net.trunc(), n.id)));
-        // Each link once, the smallest first, so that ordinary LANs are the last to be overlapped.
-        let mut links: Vec<(IpNet, NodeId)> = all.collect();
-        links.sort_by_key(|(net, node)| (std::cmp::Reverse(net.prefix_len()), *net, *node));
         let mut budget = Budget::new(&cluster.settings);
-        let mut kept: BTreeSet<IpNet> = BTreeSet::new();
-        for (net, node) in links {
-            if kept.contains(&net) {
-                continue;
-            }
-            if self.has_first_rules() || budget.take(net) {
-                kept.insert(net);
-                found.clear.push((node, net));
+        // Each link once, the smallest first, so that ordinary LANs are the last to be overlapped.
+        for key in self.nodes.keys_from(NodeKey::Link(Reverse(u8::MAX), IpNet::default())) {
+            let NodeKey::Link(_, net) = key else { break };
+            let hosts = self.nodes.with(key.clone()).map(|node| (node.id, *net));
+            if self.has_first_rules() || budget.take(*net) {
+                found.clear.extend(hosts.take(1));
             } else {
-                found.overlapped.push((node, net));
+                found.overlapped.extend(hosts);
             }
         }
         found

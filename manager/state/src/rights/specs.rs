@@ -131,7 +131,7 @@ impl Rights<'_> {
         let what = format!("volume {template:?}");
         let fixed = template.split("{{").next().unwrap_or_default();
         self.need(Right::Use, Object::Named(&format!("{fixed}*")), &what)?;
-        let mut reachable = self.state.stacks.keys().filter(|stack| format!("{stack}_").starts_with(fixed));
+        let mut reachable = self.state.name_owners().filter(|stack| format!("{stack}_").starts_with(fixed));
         reachable.try_for_each(|stack| self.need(Right::Use, Object::Stack(stack.as_str()), &what))
     }
 }

@@ -1,12 +1,13 @@
 //! A host of the cluster.
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use shoal_common::{
     NodeId, Timestamp,
     name::Labels,
     node::{Availability, Liveness, NodeDescription, Role},
 };
-use std::sync::Arc;
+use std::{cmp::Reverse, sync::Arc};
 
 use crate::rows::Row;
 
@@ -38,6 +39,9 @@ impl Node {
 pub enum NodeKey {
     Manager,
     PublicKey(Arc<str>),
+    Hostname(Arc<str>),
+    /// The subnet of one of its links, with its prefix length: the smallest come first.
+    Link(Reverse<u8>, IpNet),
 }
 
 impl Row for Node {
@@ -46,6 +50,9 @@ impl Row for Node {
 
     fn keys(&self) -> Vec<NodeKey> {
         let manager = (self.role == Role::Manager).then_some(NodeKey::Manager);
-        manager.into_iter().chain([NodeKey::PublicKey(self.public_key_sha256.as_str().into())]).collect()
+        let key = NodeKey::PublicKey(self.public_key_sha256.as_str().into());
+        let name = NodeKey::Hostname(self.description.hostname.as_str().into());
+        let links = self.description.underlay.iter().map(|net| NodeKey::Link(Reverse(net.prefix_len()), net.trunc()));
+        manager.into_iter().chain([key, name]).chain(links).collect()
     }
 }

@@ -9,6 +9,7 @@ use std::{
 
 use shoal_common::{
     LogIndex, NetworkId, ServiceId, TaskId, Timestamp,
+    file::{FileKind, FileName},
     service::{IngressPort, Milestone, ServiceSpec, UpdateState},
 };
 
@@ -50,19 +51,26 @@ pub struct Service {
     pub last_run: Option<Run>,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ServiceKey {
+    Name(Arc<str>),
+    /// A secret or a config of its spec.
+    File(FileKind, FileName),
+}
+
 impl Row for Service {
     type Id = ServiceId;
-    /// Its name.
-    type Key = Arc<str>;
+    type Key = ServiceKey;
 
-    fn keys(&self) -> Vec<Arc<str>> {
-        vec![self.spec.name.as_str().into()]
+    fn keys(&self) -> Vec<ServiceKey> {
+        let files = self.spec.files().map(|file| ServiceKey::File(file.kind, file.name.clone()));
+        files.chain([ServiceKey::Name(self.spec.name.as_str().into())]).collect()
     }
 }
 
 impl Rows<Service> {
     pub(crate) fn named(&self, name: &str) -> Option<&Service> {
-        self.with(name.into()).next()
+        self.with(ServiceKey::Name(name.into())).next()
     }
 }
 

@@ -226,3 +226,67 @@ fn the_audit_has_each_change_and_each_refusal_once_and_no_content() {
     }
     assert_eq!((w.state.audit.len(), w.state.audit[0].number), (Record::KEPT, 5));
 }
+
+fn mounting(name: &str, volume: &str) -> ServiceSpec {
+    let mut spec = service(name, 1, &[]);
+    mount(&mut spec, MountSource::volume(volume).unwrap());
+    spec
+}
+
+#[test]
+fn a_new_stack_takes_no_name_that_a_user_of_a_shorter_one_has_in_use() {
+    let mut w = World::with_users();
+    let ana = w.user("ana", &["deploy:shop"]);
+    let mut job = Box::new(run("shop_job", vec![]));
+    job.container = mounting("shop_job", "shop_uk_data").container;
+    let labels = [("com.docker.stack.namespace".to_owned(), "shop_uk".to_owned())].into();
+    let by_label = Command::CreateService { spec: Box::new(ServiceSpec { labels, ..service("shop_uk_db", 1, &[]) }) };
+    for (first, is_in_the_way) in [
+        (deploy("shop", mounting("shop_web", "shop_uk_data")), true),
+        (deploy("shop", mounting("shop_web", "shop_{{`uk`}}_data")), true),
+        (Command::CreateService { spec: Box::new(service("shop_uk_spy", 1, &[])) }, true),
+        (Command::CreateContainer { node: NodeId(1), spec: job }, true),
+        (deploy("shop", mounting("shop_web", "shop_data")), false),
+    ] {
+        let mut w = w.clone();
+        w.by(ana, None, first.clone()).unwrap();
+        for new in [deploy("shop_uk", mounting("shop_uk_db", "shop_uk_data")), by_label.clone()] {
+            let outcome = w.clone().apply(new.clone());
+            assert_eq!(matches!(outcome, Err(Rejection::NamesInUse { .. })), is_in_the_way, "{first:?}: {outcome:?}");
+            let mut w = w.clone();
+            let (name, add) = ("ana".parse().unwrap(), ["deploy:shop_uk".parse().unwrap()].into());
+            w.apply(Command::ChangeUser { change: UserChange::Update { name, add, remove: Default::default() } })
+                .unwrap();
+            w.apply(new).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_removed_stack_keeps_its_names_until_its_volumes_are_gone() {
+    let mut w = World::with_users();
+    let ana = w.user("ana", &["deploy:shop"]);
+    let pass = |w: &mut World, stack: &str| {
+        w.apply(deploy(stack, service(&format!("{stack}_db"), 1, &[]))).unwrap();
+        w.apply(Command::RemoveStack { name: stack.parse().unwrap() }).unwrap();
+    };
+    let squat = |w: &World| lacking(w.clone().by(ana, None, deploy("shop", mounting("shop_web", "shop_uk_data"))));
+    w.state.volumes.insert(NodeId(2), std::sync::Arc::new([("shop_uk_data".parse().unwrap(), None)].into()));
+    pass(&mut w, "shop_uk");
+    pass(&mut w, "shop_fr");
+    assert_eq!(squat(&w).as_deref(), Some("use:shop_uk"));
+    w.state.volumes.clear();
+    pass(&mut w, "shop_fr");
+    assert_eq!(squat(&w), None);
+}
+
+#[test]
+fn a_new_epoch_is_in_the_audit_and_the_wording_of_records_in_no_digest() {
+    let w = World::with_users();
+    let founder = shoal_state::Founder::Survivor { node: NodeId(1), answering: Default::default() };
+    let (state, _) = w.state.in_next_epoch(Timestamp(1_800_000_000_000), &founder).unwrap();
+    assert_eq!((&*state.audit[0].action, state.audit[0].entry), ("ContinueAlone", state.applied));
+    let mut reworded = state.clone();
+    std::sync::Arc::make_mut(&mut reworded.audit[0]).from.push('!');
+    assert_eq!(shoal_state::digest(&state), shoal_state::digest(&reworded));
+}

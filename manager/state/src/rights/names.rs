@@ -1,0 +1,68 @@
+//! The names that begin with `shop_eu_` belong to `shop` until there is a stack `shop_eu`. No data changes hands when they
+//! pass from one stack to the other.
+
+use imbl::ordmap::DiffItem;
+use shoal_common::{Level, Name, WorkloadId, user::Right};
+
+use super::{Holder, Object, Rights};
+use crate::{reply::Rejection, state::State};
+
+impl State {
+    /// Follows a command that has succeeded, and may still refuse it.
+    pub(crate) fn pass_names(&mut self, before: &State) -> Result<(), Rejection> {
+        if self.level < Level::HAS_USERS {
+            return Ok(());
+        }
+        let (mut new, mut gone) = (Vec::new(), Vec::new());
+        for change in before.stacks.diff(&self.stacks) {
+            match change {
+                DiffItem::Add(name, _) if name.as_str().contains('_') => new.push(name.clone()),
+                DiffItem::Remove(name, _) if name.as_str().contains('_') => gone.push(name.clone()),
+                DiffItem::Add(..) | DiffItem::Remove(..) | DiffItem::Update { .. } => {}
+            }
+        }
+        if !gone.is_empty() {
+            let with_data = self.former_stacks.iter().filter(|stack| self.has_volumes_of(stack)).cloned();
+            self.former_stacks = with_data.chain(gone).collect();
+        }
+        new.iter().try_for_each(|stack| self.takes_nothing_in_use(before, stack))
+    }
+
+    /// The stacks that own the names that begin with theirs.
+    pub(super) fn name_owners(&self) -> impl Iterator<Item = &Name> {
+        self.stacks.keys().chain(&self.former_stacks)
+    }
+
+    pub(super) fn owns_names(&self, stack: &Name) -> bool {
+        self.stacks.contains_key(stack) || self.former_stacks.contains(stack)
+    }
+
+    fn has_volumes_of(&self, stack: &Name) -> bool {
+        let beginning = format!("{stack}_");
+        self.volumes.values().flat_map(|volumes| volumes.keys()).any(|name| name.as_str().starts_with(&beginning))
+    }
+
+    /// A program that a user has started must not keep what the user loses.
+    fn takes_nothing_in_use(&self, before: &State, stack: &Name) -> Result<(), Rejection> {
+        let member = format!("{stack}_*");
+        for user in self.users.values() {
+            let [was, is] = [before, self].map(|state| Rights { state, holder: Holder::User(user) });
+            if !was.has(Right::Use, Object::Named(&member)) || is.has(Right::Use, Object::Named(&member)) {
+                continue;
+            }
+            let loses = |id: &WorkloadId| was.may_enter(*id).is_ok() && is.may_enter(*id).is_err();
+            let mut services = before.services.values().filter(|service| was.has(Right::Deploy, (*service).into()));
+            let service = services.find(|service| {
+                let [had, has] = [was, is].map(|rights| rights.may_serve((*service).into(), &service.spec).is_ok());
+                let mut tasks = before.tasks_of_service(service.id).filter(|task| !task.status.state.is_terminal());
+                (had && !has) || tasks.any(|task| loses(&task.id))
+            });
+            let container = || before.containers.iter().find(|(id, _)| loses(id));
+            let holder = service.map(|service| format!("service {}", service.spec.name));
+            if let Some(holder) = holder.or_else(|| container().map(|(_, it)| format!("container {}", it.spec.name))) {
+                return Err(Rejection::NamesInUse { stack: stack.clone(), holder, user: user.name.to_string() });
+            }
+        }
+        Ok(())
+    }
+}
