@@ -140,7 +140,13 @@ impl From<Status> for Failure {
     fn from(s: Status) -> Self {
         // An error has a source if the call reached no server or its connection broke. A server's own answer has none.
         if s.source().is_some() {
-            let why = innermost(&s);
+            let why = match innermost(&s) {
+                why if why.contains("close_notify") => {
+                    "the manager has closed it: it stops or has no leader, or your key or one of your grants was revoked"
+                        .to_owned()
+                }
+                why => why,
+            };
             return Self::new(Exit::NoManager, format!("the connection to the shoal daemon broke: {why}"));
         }
         let (exit, unexplained) = match s.code() {

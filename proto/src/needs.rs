@@ -16,7 +16,7 @@ pub enum Needs {
     /// The right for some stack. A command is then checked when it is applied, and a list leaves out what its caller may
     /// not see.
     Somewhere(Right),
-    /// The right for the containers or volumes that the first message names. Their host knows no users, so the layer reads
+    /// The right for the containers, volumes or network that the first message names. Their host knows no users, so the layer reads
     /// that message.
     Named(Right),
     /// The right for all stacks.
@@ -78,12 +78,12 @@ impl Call {
             | Call::NodeContainersContainerLogs
             | Call::NodeContainersStats
             | Call::NodeContainersDescribeContainers
+            | Call::NodeContainersCheckNetwork
             | Call::NodeContainersListVolumes => Needs::Named(Right::View),
 
-            Call::HostControlListLeases
-            | Call::NodeContainersCheckNetwork
-            | Call::NodeDiskGetDiskUsage
-            | Call::ControlListRegistries => Needs::Everywhere(Right::View),
+            Call::HostControlListLeases | Call::NodeDiskGetDiskUsage | Call::ControlListRegistries => {
+                Needs::Everywhere(Right::View)
+            }
 
             Call::HostControlCreateContainer
             | Call::HostControlStartContainer

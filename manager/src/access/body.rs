@@ -38,7 +38,21 @@ pub(super) async fn first_message(body: &mut Body) -> Result<Bytes, Status> {
     Ok(read.slice(MESSAGE_HEAD..end))
 }
 
-/// A request body whose beginning was read already.
+/// For a body with one message.
+pub(super) async fn replace_first_message(
+    body: &mut Body,
+    replace: impl FnOnce(Bytes) -> Result<Vec<u8>, Status>,
+) -> Result<(), Status> {
+    let message = replace(first_message(body).await?)?;
+    let length = u32::try_from(message.len()).map_err(|e| Status::internal(e.to_string()))?;
+    // The first frame is all that was read.
+    std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await;
+    let read = [&[0][..], &length.to_be_bytes(), &message].concat();
+    *body = Body::new(Begun { read: Some(read.into()), rest: std::mem::take(body) });
+    Ok(())
+}
+
+/// A body whose beginning was read already.
 struct Begun {
     read: Option<Bytes>,
     rest: Body,

@@ -1,12 +1,12 @@
 //! What a call to a host is about. Hosts know no users, so the manager reads the first message before it passes it on.
 
 use prost::Message;
-use shoal_common::{WorkloadId, user::Right};
+use shoal_common::{NetworkId, WorkloadId, user::Right};
 use shoal_proto::{Call, Needs, pb};
 use shoal_state::{Object, Rejection, Rights, State};
 use tonic::{Status, body::Body, codegen::http};
 
-use super::body::first_message;
+use super::body::{first_message, replace_first_message};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Named {
@@ -20,7 +20,9 @@ pub(super) enum Named {
     One(Right, u64),
     /// The caller runs a program in the container, or reads or changes its files.
     Entered { container: u64, detail: String, privileged: bool },
-    /// None: all.
+    /// The caller looks at this network.
+    Network(u64),
+    /// None: all that the caller may see.
     Volumes { right: Right, names: Vec<String>, has_options: bool },
 }
 
@@ -81,6 +83,7 @@ impl Named {
                 entered(read::<pb::CreateContainerFilesRequest>(bytes)?.container, String::new())
             }
 
+            Call::NodeContainersCheckNetwork => Self::Network(read::<pb::CheckNetworkRequest>(bytes)?.network),
             Call::NodeContainersListVolumes => {
                 let names = read::<pb::ListVolumesRequest>(bytes)?.volumes;
                 Self::Volumes { right: Right::View, names, has_options: false }
@@ -111,7 +114,10 @@ impl Named {
                 let mut more = [Right::Capabilities, Right::Devices].into_iter().filter(|_| *privileged);
                 more.try_for_each(|right| rights.need_for_workload(right, id))
             }
-            Self::Volumes { right, names, .. } if names.is_empty() => rights.need(*right, Object::All, &"all volumes"),
+            Self::Network(id) => match state.networks.get(&NetworkId(*id)).map(Object::Network) {
+                Some(network) if rights.knows_of(network) => Ok(()),
+                network => rights.need(Right::View, network.unwrap_or(Object::All), &NetworkId(*id)),
+            },
             Self::Volumes { right, names, has_options } => names.iter().try_for_each(|name| {
                 let what = format!("volume {name:?}");
                 rights.need(*right, Object::Named(name), &what)?;
@@ -125,12 +131,26 @@ impl Named {
         let name = |id: &u64| state.workload_name(WorkloadId(*id));
         match self {
             Self::Nothing => String::new(),
+            Self::Network(id) => NetworkId(*id).to_string(),
             Self::Seen(containers) => containers.first().map(name).unwrap_or_default(),
             Self::One(_, container) => name(container),
             Self::Entered { container, detail, .. } => format!("{} {detail}", name(container)).trim_end().to_owned(),
             Self::Images(names) | Self::Volumes { names, .. } => names.join(" "),
         }
     }
+}
+
+/// Takes the volumes and containers of other stacks out of a host's answer to `ListVolumes`.
+pub(super) async fn hide_volumes(answer: &mut Body, rights: Rights<'_>) -> Result<(), Status> {
+    replace_first_message(answer, |bytes| {
+        let mut reply = pb::ListVolumesReply::decode(bytes).map_err(|e| Status::internal(e.to_string()))?;
+        reply.volumes.retain(|volume| rights.knows_of(Object::Named(&volume.name)));
+        for volume in &mut reply.volumes {
+            volume.users.retain(|user| rights.knows_of(Object::Named(user)));
+        }
+        Ok(reply.encode_to_vec())
+    })
+    .await
 }
 
 #[cfg(test)]

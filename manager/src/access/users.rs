@@ -24,7 +24,7 @@ use tonic::{
 };
 use tower::Layer;
 
-use super::named::Named;
+use super::named::{Named, hide_volumes};
 use crate::{Manager, ManagerHandle, audit, refused};
 
 type Request = http::Request<Body>;
@@ -82,7 +82,7 @@ impl Gate {
         Self { handle, socket: None, limits: Arc::new(Mutex::new(limits)) }
     }
 
-    async fn admit(&self, mut request: Request) -> Result<Request, Status> {
+    async fn admit(&self, mut request: Request) -> Result<(Request, Call, Principal), Status> {
         let path = request.uri().path();
         let call =
             Call::of_path(path).ok_or_else(|| Status::unimplemented(format!("this daemon does not know {path}")))?;
@@ -91,7 +91,17 @@ impl Gate {
             None => self.with_key(call, &mut request).await?,
         };
         request.extensions_mut().insert(calling);
-        Ok(request)
+        Ok((request, call, calling.principal))
+    }
+
+    /// A host lists all that it has.
+    async fn narrow(&self, call: Call, principal: Principal, mut response: Response) -> Result<Response, Status> {
+        let is_refusal = Status::from_header_map(response.headers()).is_some();
+        if call == Call::NodeContainersListVolumes && self.socket.is_none() && !is_refusal {
+            let state = self.handle.manager()?.consensus.state().borrow().clone();
+            hide_volumes(response.body_mut(), state.rights(principal)).await?;
+        }
+        Ok(response)
     }
 
     /// This needs no state and waits for no quorum: root must be able to repair a cluster that has neither.
@@ -224,10 +234,12 @@ where
         let next = self.inner.clone();
         let (mut inner, gate) = (std::mem::replace(&mut self.inner, next), self.gate.clone());
         Box::pin(async move {
-            match gate.admit(request).await {
-                Ok(request) => inner.call(request).await,
-                Err(status) => Ok(status.into_http()),
-            }
+            let answered = async {
+                let (request, call, principal) = gate.admit(request).await?;
+                let Ok(response) = inner.call(request).await;
+                gate.narrow(call, principal, response).await
+            };
+            Ok(answered.await.unwrap_or_else(Status::into_http))
         })
     }
 }

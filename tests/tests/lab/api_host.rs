@@ -81,7 +81,7 @@ fn dockers_command_changes_containers_images_and_volumes() -> anyhow::Result<()>
 }
 
 #[test]
-#[ignore = "needs a newer docker: tests/scripts/newer.sh"]
+#[ignore = "needs a newer docker: tests/scripts/clients.sh"]
 fn a_newer_command_of_docker_does_the_same() -> anyhow::Result<()> {
     with(newer("docker")?.parent())
 }

@@ -80,7 +80,12 @@ fn a_user_deploys_one_stack_and_sees_no_other(lab: &Lab, ci: &str) -> anyhow::Re
     has(remote(lab, "shoal service logs shop_web")?.success()?, "up")?;
     has(remote(lab, "shoal exec shop_web.1 cat /run/secrets/key")?.success()?, CANARY)?;
     has(remote(lab, "shoal run --rm --name shop_job page echo ran")?.success()?, "ran")?;
+    for stack in ["shop", "bank"] {
+        remote(lab, &format!("{ci} volume create --node w1 {stack}_data"))?.success()?;
+    }
+    remote(lab, "shoal network inspect shop_default")?.success()?;
     for list in [
+        "volume ls --node w1",
         "stack ls",
         "service ls",
         "secret ls",
@@ -119,6 +124,7 @@ fn a_user_deploys_one_stack_and_sees_no_other(lab: &Lab, ci: &str) -> anyhow::Re
     }
     let shown = root(lab, "m2", "audit")?;
     ensure!(shown.contains("172.31.0.101 via m1") && !shown.contains(CANARY), "{shown}");
+    ensure!(!shown.contains("CheckNetwork"), "{shown}");
     Ok(())
 }
 

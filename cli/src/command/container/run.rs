@@ -12,7 +12,7 @@ use shoal_flags::{
 use shoal_proto::pb;
 use std::{pin::pin, process::ExitCode, time::Duration};
 use tokio::time::timeout;
-use tonic::Code;
+use tonic::{Code, Status};
 
 use super::{
     CONTAINER, could_start, ending, of_type, one, reference,
@@ -176,6 +176,10 @@ async fn made(client: &Client, a: &Create) -> Result<pb::ContainerReply, Failure
                 return Ok(reply.into_inner());
             }
             Err(s) if s.code() == Code::AlreadyExists && a.name.is_none() && attempt < NAMES => {}
+            Err(s) if s.code() == Code::PermissionDenied && a.name.is_none() => {
+                let hint = "a container belongs to a stack by its name: try --name STACK_NAME";
+                return Err(Status::permission_denied(format!("{}; {hint}", s.message())).into());
+            }
             Err(s) => return Err(s.into()),
         }
     }
