@@ -42,6 +42,7 @@ pub(super) async fn import(daemon: &Connection, a: &import::Swarm) -> Result<(),
     write(&a.output, &mut export).map_err(unwritten)?;
     if let Some(client) = client {
         let copied = copy_secrets(&engine, &client, &swarm, &a.secrets_image, &mut export.problems).await;
+        export.advice.retain(|(heading, _)| copied.is_err() || *heading != shoal_swarm::SECRETS);
         export.problems.extend(copied.err().map(|failure| format!("secrets were not copied: {failure}")));
     }
     let sections = [("Does not move", export.problems.clone())].into_iter().chain(export.advice);

@@ -23,6 +23,8 @@ use objects::{Objects, Uses};
 const NAMESPACE: &str = "com.docker.stack.namespace";
 /// The stack of the services that have none.
 const UNGROUPED: &str = "ungrouped";
+/// The heading of the advice that lists the secrets.
+pub const SECRETS: &str = "These secrets have to exist before the deploy. Only --secrets copies them";
 
 /// The answers of a manager to `GET /services` and so on.
 #[derive(Debug, Clone, Default)]
@@ -52,7 +54,7 @@ pub struct Export {
 pub fn export(swarm: &Swarm) -> Export {
     let mut export = Export::default();
     let (mut files, mut uses) = (BTreeMap::<Name, Value>::new(), BTreeMap::<Name, Uses>::new());
-    let mut renamed = Vec::new();
+    let (mut renamed, mut without_network) = (Vec::new(), Vec::new());
     for service in &swarm.services {
         let name = text(service, "/Spec/Name");
         let Some((stack, key)) = place(service) else {
@@ -70,6 +72,9 @@ pub fn export(swarm: &Swarm) -> Export {
         let mut objects = Objects { swarm, stack: &stack, file, uses: uses.entry(stack.clone()).or_default() };
         match service::translate(service, &key, &mut objects) {
             Ok((translated, left)) => {
+                if service["Spec"]["TaskTemplate"]["Networks"].as_array().is_none_or(Vec::is_empty) {
+                    without_network.push(format!("{name} joins {stack}_default"));
+                }
                 put(file, &["services", key.as_str()], translated);
                 export.problems.extend(left.iter().map(|field| format!("service {name}: {field} does not move")));
             }
@@ -83,9 +88,10 @@ pub fn export(swarm: &Swarm) -> Export {
     export.problems.extend(report::problems(swarm));
     let advice = [
         ("These services get other names", renamed),
+        ("These services have no network in Swarm, and will reach each other within their stack", without_network),
         ("These stacks share networks, and have to move together", report::groups(&uses)),
         ("Copy these volumes before the deploy", report::volumes(swarm)),
-        ("These secrets have to exist before the deploy. Only --secrets copies them", report::secrets(swarm)),
+        (SECRETS, report::secrets(swarm)),
     ];
     export.advice = advice.into_iter().filter(|(_, lines)| !lines.is_empty()).collect();
     export

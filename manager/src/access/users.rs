@@ -182,7 +182,7 @@ fn authenticate(state: &State, user: &UserPeer, call: Call) -> Result<(), Status
 
 fn unknown_key() -> Status {
     Status::unauthenticated(
-        "the managers do not know this key: it was removed with its user, or it is an invitation that was used already",
+        "the managers do not know this key: it or its user was removed, or it is an invitation that was used already",
     )
 }
 

@@ -46,6 +46,8 @@ const PIECE_BYTES: usize = 32 << 10;
 const UNSENT: usize = 16;
 /// After this long without output, a session checks that its client is still there.
 const SILENCE: Duration = Duration::from_secs(2);
+/// How long input is still read and discarded after a session.
+const LINGER: Duration = Duration::from_secs(2);
 
 pub(super) type Input = mpsc::Sender<pb::AttachInput>;
 
@@ -175,6 +177,26 @@ impl Reader {
             let _ = to.send(pb::AttachInput { stdin_closed: true, ..Default::default() }).await;
             pending::<()>().await;
         }
+    }
+}
+
+/// A socket that is closed with unread input resets the connection, and Docker's command then fails although its process has not.
+impl Drop for Reader {
+    fn drop(&mut self) {
+        let mut from = std::mem::replace(&mut self.0, Box::pin(tokio::io::empty()));
+        shoal_rt::tasks::detached("the last input of a session", async move {
+            let _ = timeout(LINGER, tokio::io::copy(&mut from, &mut tokio::io::sink())).await;
+        });
+    }
+}
+
+/// The client sees the end of the output while its input is still read.
+impl Drop for Writer {
+    fn drop(&mut self) {
+        let mut to = std::mem::replace(&mut self.to, Box::pin(tokio::io::sink()));
+        shoal_rt::tasks::detached("the end of a session", async move {
+            let _ = timeout(LINGER, to.shutdown()).await;
+        });
     }
 }
 
