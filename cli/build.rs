@@ -1,5 +1,5 @@
 //! Names this build for `shoal version`: a digest of the program's sources. Equal sources give equal names, also without
-//! git and with changes that are not committed.
+//! git and with changes that are not committed. Also lists the files of the page of `shoal ui`.
 
 use std::{
     collections::BTreeSet,
@@ -31,6 +31,11 @@ fn main() -> io::Result<()> {
     }
     let name: String = digest.finalize().iter().take(6).map(|byte| format!("{byte:02x}")).collect();
     println!("cargo::rustc-env=SHOAL_BUILD={name}");
+    let mut page = String::new();
+    for file in files.iter().filter(|file| file.parent().is_some_and(|dir| dir.ends_with("ui/page"))) {
+        page += &format!("({:?}, include_bytes!({file:?})),", file.file_name().unwrap_or_default());
+    }
+    fs::write(Path::new(&env::var_os("OUT_DIR").unwrap_or_default()).join("page.rs"), format!("&[{page}]"))?;
     // A debug build has half a million relocations, and tests start it many thousand times.
     if env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_some()
         && env::var("CARGO_CFG_TARGET_OS").is_ok_and(|os| os == "linux")

@@ -70,6 +70,10 @@ missing_for_test() {
     ldconfig -p | grep -q libwrap.so || echo libwrap0
     # The CA of the guide to HTTPS.
     have pebble || echo pebble
+    # The page of `shoal ui`.
+    have chromium || echo chromium
+    have chromedriver || echo chromium-driver
+    /usr/bin/python3 -c 'import selenium' 2>/dev/null || echo python3-selenium
     have shellcheck || echo shellcheck
 }
 
@@ -103,7 +107,7 @@ install_packages() {
     apt-get update -qq && apt-get install -y -qq --no-install-recommends "$@" >/dev/null
 }
 
-# The packages of Docker, of its registry and of sshd would start their services on this machine, and Docker would change
+# The packages of Docker, of its registry, of sshd and of Prometheus would start their services on this machine, and Docker would change
 # its firewall. The tests only need the programs.
 docker_files=$deps_repo/target/docker
 PATH=$PATH:$docker_files/usr/sbin:$docker_files/usr/bin
@@ -156,6 +160,7 @@ deps() {
         have dockerd && have docker || (unpack docker.io) || { echo "deps: cannot unpack docker.io" >&2; return 1; }
         have docker-registry || (unpack docker-registry) || { echo "deps: cannot unpack docker-registry" >&2; return 1; }
         have sshd || (unpack openssh-server) || { echo "deps: cannot unpack openssh-server" >&2; return 1; }
+        have promtool && have prometheus || (unpack prometheus) || { echo "deps: cannot unpack prometheus" >&2; return 1; }
     fi
     [[ " $* " != *" build "* ]] || rust_is_new_enough || install_rust ||
         { echo "deps: no Rust toolchain of $(rust_wanted) or newer" >&2; return 1; }

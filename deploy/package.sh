@@ -56,6 +56,8 @@ strip "$root/usr/bin/shoal" 2>/dev/null || true
 put 644 deploy/package/shoal.service /usr/lib/systemd/system/shoal.service
 put 644 deploy/package/shoal-shutdown.service /usr/lib/systemd/system/shoal-shutdown.service
 put 644 deploy/package/daemon.toml /etc/shoal/daemon.toml
+put 644 deploy/prometheus/alerts.yml /usr/share/shoal/alerts.yml
+put 644 deploy/prometheus/dashboard.json /usr/share/shoal/dashboard.json
 
 program manual "$manual"
 gzip -9n "$manual"/*.1

@@ -7,6 +7,20 @@ use std::{
     path::{Path, PathBuf},
 };
 
+/// The messages that commands print as JSON.
+const SHOWN: &[&str] = &[
+    "TraceReply",
+    "Hop",
+    "TracedBackend",
+    "Finding",
+    "Overview",
+    "HostSummary",
+    "NetworkSummary",
+    "ServiceSummary",
+    "TaskSummary",
+    "PathSummary",
+];
+
 fn main() -> Result<(), Box<dyn Error>> {
     let mut protos: Vec<PathBuf> = std::fs::read_dir("shoal/v1")?
         .map(|entry| entry.map(|e| e.path()))
@@ -44,7 +58,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     let out = std::env::var("OUT_DIR")?;
     std::fs::write(Path::new(&out).join("calls.rs"), list(&calls)?)?;
 
-    tonic_prost_build::configure()
+    let as_json = r#"#[derive(serde::Serialize)] #[serde(rename_all = "PascalCase")]"#;
+    SHOWN
+        .iter()
+        .fold(tonic_prost_build::configure(), |build, name| build.type_attribute(format!(".shoal.v1.{name}"), as_json))
         .btree_map(".")
         // Encoded once, and shared by all messages that they are in.
         .bytes(".shoal.v1.Assignment.endpoints")

@@ -23,6 +23,7 @@ use crate::{
     files::{self, Files},
     guests::GuestNames,
     network::{progress::Converged, reconcile::Reconciler},
+    probes::checkup::{self, Checkup},
     pulls, registries,
     session::{Found, Line, Session, departures::Departures, report::Reports},
     surroundings::{self, Surroundings},
@@ -123,6 +124,9 @@ impl Agent {
         let removed_copies = host.runtime().removed_copies();
         let images = host.runtime().images().clone();
         owner.forever("agent: pulls", pulls::run(images, assignment_rx.clone(), reports.clone(), owner.shutdown()));
+        host.checkup().send_replace(Checkup::default());
+        let (shutdown, examining) = (owner.shutdown(), checkup::run(host.clone(), converged_rx.clone()));
+        owner.forever("agent: checkup", async move { shutdown.run_until_cancelled(examining).await.unwrap_or(()) });
         let (known, surroundings) = watch::channel(Surroundings::first(&host, &membership.description));
         let vtep = membership.description.vtep;
         let follow = surroundings::follow(host.clone(), vtep, converged_rx.clone(), known, owner.shutdown());
@@ -139,10 +143,11 @@ impl Agent {
             manager: manager_rx,
             served: served_rx,
             waiting: tasks.waiting(),
-            host,
+            host: host.clone(),
             hostname: membership.description.hostname.clone(),
         };
         let session = Session {
+            host,
             credentials: membership.credentials,
             description: membership.description,
             found: found_rx,

@@ -83,6 +83,7 @@ pub(crate) fn container(id: u64) -> ContainerAssignment {
 /// The endpoint of a task on that network.
 pub(crate) fn row(id: u64, node: NodeId, serving: bool) -> Arc<EndpointAssignment> {
     Arc::new(EndpointAssignment {
+        may_filter: false,
         endpoint: endpoint(id),
         node,
         vtep: format!("192.0.2.{}", node.0).parse().unwrap(),

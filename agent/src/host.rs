@@ -20,7 +20,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -30,6 +30,7 @@ use crate::{
     api::containers::Waiting,
     files,
     network::check::Checks,
+    probes::checkup::Checkup,
     resolver::{self, Client},
     shutdown,
     store::{self, Memory},
@@ -117,6 +118,8 @@ struct Inner {
     memory: Memory,
     waiting: Waiting,
     checks: Checks,
+    checkup: watch::Sender<Checkup>,
+    repairs: AtomicU64,
     shuts_down: AtomicBool,
     /// Guests that their runtimes have released, and that are still assigned.
     released: watch::Sender<BTreeSet<GuestKey>>,
@@ -162,6 +165,8 @@ impl Host {
             memory,
             waiting: Waiting::default(),
             checks: Checks::default(),
+            checkup: watch::Sender::default(),
+            repairs: AtomicU64::new(0),
             shuts_down: AtomicBool::new(false),
             released: watch::Sender::default(),
             assignment: Mutex::new(watch::channel(Arc::default()).1),
@@ -255,6 +260,14 @@ impl Host {
 
     pub(crate) fn checks(&self) -> &Checks {
         &self.0.checks
+    }
+
+    pub(crate) fn checkup(&self) -> &watch::Sender<Checkup> {
+        &self.0.checkup
+    }
+
+    pub(crate) fn repairs(&self) -> &AtomicU64 {
+        &self.0.repairs
     }
 
     pub(crate) fn memory(&self) -> &Memory {

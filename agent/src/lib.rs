@@ -1,6 +1,6 @@
 //! The agent: carries out on one host what the managers assign to it.
 //!
-//! [`Host`] exists from the daemon's start, in a cluster or not. [`Agent`] runs while the host is in one. It has five
+//! [`Host`] exists from the daemon's start, in a cluster or not. [`Agent`] runs while the host is in one. It has six
 //! loops. Each is level-triggered: whatever has happened, it looks at the present state and does the next thing.
 //!
 //! - `session` gets assignments from one manager at a time, and sends it heartbeats and reports (`report`).
@@ -8,6 +8,7 @@
 //! - `tasks` does the same for the containers.
 //! - `guests` does what containers of other runtimes need besides their network.
 //! - `resolver` keeps the process running that answers DNS queries, and sends it what has changed.
+//! - `probes` sends packets to a few other hosts, and examines ports and containers.
 //!
 //! **Invariants**
 //!
@@ -28,6 +29,7 @@ mod fixture;
 mod guests;
 mod host;
 mod network;
+mod probes;
 mod pulls;
 mod registries;
 pub mod resolver;
@@ -36,12 +38,15 @@ mod shutdown;
 mod store;
 mod surroundings;
 mod tasks;
+mod usage;
 mod volumes;
 
 pub use agent::{Agent, AgentStatus, Membership};
 pub use api::containers::{Sessions, containers_service, local_containers_service};
 pub use api::logs::{Logs, logs_service};
+pub use api::probes::{Probes, probes_service};
 pub use disk::{Disk, Marks, created_ms};
 pub use guests::Guests;
 pub use host::{Error, Host, HostConfig};
 pub use shoal_kernel::load_br_netfilter;
+pub use usage::{ContainerUsage, HostUsage};

@@ -4,6 +4,7 @@ use ipnet::IpNet;
 use shoal_common::{
     Vtep, chain,
     condition::{Condition, Effect},
+    finding::Code,
     node::NodeDescription,
 };
 use shoal_image::Space;
@@ -22,7 +23,7 @@ const CONDITIONS_EVERY: Duration = Duration::from_secs(2);
 /// Links and routes cost dumps of all of them.
 const NETWORK_EVERY: Duration = Duration::from_secs(10);
 
-const DISK_LOW: &str = "DiskLow";
+const DISK_LOW: &str = Code::DiskLow.as_str();
 
 /// Each change begins a new session with the managers, and is an entry of their log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,6 +62,9 @@ pub(crate) async fn follow(
         }
         let (space, troubles) = (host.runtime().images().space().ok(), converged.borrow().troubles.clone());
         now.conditions = conditions(space, host.shuts_down(), &troubles, &now.conditions);
+        let faults = host.checkup().borrow().faults();
+        let condition = |(code, message): (Code, String)| Condition::new(code.as_str(), &message, Effect::Warning).ok();
+        now.conditions.extend(faults.into_iter().filter_map(condition));
         known.send_if_modified(|known| std::mem::replace(known, now) != *known);
     }
 }
@@ -83,15 +87,15 @@ fn conditions(space: Option<Space>, shuts_down: bool, troubles: &[Trouble], befo
         add(DISK_LOW, &message, Effect::Avoid);
     }
     if shuts_down {
-        add("ShuttingDown", "the host stops its containers before it is switched off", Effect::Avoid);
+        add(Code::ShuttingDown.as_str(), "the host stops its containers before it is switched off", Effect::Avoid);
     }
     for trouble in troubles {
         let code = match trouble.kind {
-            TroubleKind::Firewall => "FirewallBlocks",
-            TroubleKind::Conntrack => "ConntrackFull",
-            TroubleKind::Neighbours => "NeighboursFull",
+            TroubleKind::Firewall => Code::FirewallBlocks,
+            TroubleKind::Conntrack => Code::ConntrackFull,
+            TroubleKind::Neighbours => Code::NeighboursFull,
         };
-        add(code, &trouble.message, Effect::Warning);
+        add(code.as_str(), &trouble.message, Effect::Warning);
     }
     found
 }

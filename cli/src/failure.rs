@@ -24,6 +24,10 @@ pub(crate) enum Exit {
     /// No daemon, no manager or no quorum.
     NoManager = 7,
     NotAllowed = 8,
+    /// `doctor` has found warnings, and no error.
+    Warnings = 9,
+    /// `doctor` has found an error, or the packet of `trace` has not arrived.
+    Broken = 10,
     /// Of `run`, as in Docker: Shoal failed, not the program.
     NotRun = 125,
     /// The program cannot be executed.

@@ -19,6 +19,7 @@ mod names;
 mod out;
 mod progress;
 mod table;
+mod ui;
 
 use args::{Cli, unbuilt};
 use clap::{CommandFactory as _, FromArgMatches as _};

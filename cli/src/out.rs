@@ -23,6 +23,21 @@ pub(crate) fn row(text: impl AsRef<str>) -> Result<(), Failure> {
     line(one_line(text.as_ref()))
 }
 
+/// Prints `text` after `head` in lines of at most 80 columns, unless a word is longer. All lines have the indent of `head`.
+pub(crate) fn wrapped(head: &str, text: &str) -> Result<(), Failure> {
+    const COLUMNS: usize = 80;
+    let indent = head.chars().count();
+    let mut lines = vec![head.to_owned()];
+    for word in one_line(text).split_whitespace() {
+        match lines.last_mut().map(|last| (last.chars().count(), last)) {
+            Some((length, last)) if length == indent => last.push_str(word),
+            Some((length, last)) if length + 1 + word.chars().count() <= COLUMNS => last.extend([" ", word]),
+            _ => lines.push(format!("{:indent$}{word}", "")),
+        }
+    }
+    lines.iter().try_for_each(|line| row(line.trim_end()))
+}
+
 fn one_line(text: &str) -> String {
     inert::text(&text.replace(['\n', '\r'], " "))
 }

@@ -153,6 +153,9 @@ pub struct EndpointAssignment {
     /// Whether names and VIPs lead to it: it runs, and is meant to. Other endpoints still get packets, so that existing
     /// connections can finish.
     pub serving: bool,
+    /// It may have a firewall of its own, so its silence says nothing about the path to its host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_filter: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

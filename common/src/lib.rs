@@ -13,6 +13,7 @@ mod delta;
 pub mod docker_socket;
 pub mod encoding;
 pub mod file;
+pub mod finding;
 pub mod guest;
 pub mod health;
 pub mod id;

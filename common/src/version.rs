@@ -92,6 +92,8 @@ impl Level {
     pub const LIMITS_HISTORY: Self = Self(5);
     pub const HAS_USERS: Self = Self(5);
     pub const ROTATES_CA: Self = Self(5);
+    pub const PROBES_PATHS: Self = Self(5);
+    pub const FORWARDS_LOGS: Self = Self(5);
 }
 
 impl fmt::Display for Level {

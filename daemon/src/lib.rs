@@ -187,9 +187,11 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
     };
     let managers = shoal_manager::api::local(cluster.handle(), beyond, own);
     let guests = GuestService::new(Arc::clone(&cluster), managers.clone(), &config.socket);
+    let diagnosis = shoal_manager::api::diagnosis::Diagnosis::new(cluster.handle());
     let routes = Routes::new(shoal_manager::api::service(cluster.handle()))
         .add_service(shoal_manager::api::users::service(cluster.handle(), config.data_dir.join(AUDIT)))
         .add_service(managers)
+        .add_service(diagnosis.clone().service())
         .add_service(GuestsServer::new(guests.clone()))
         .add_service(Forwarder::new(
             shoal_agent::local_containers_service(cluster.host().clone()),
@@ -218,6 +220,10 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
         let (shutdown, cluster) = (tasks.shutdown(), Arc::clone(&cluster));
         let serving = async move { shutdown.run_until_cancelled(http::mesos::serve(cluster, at)).await.unwrap_or(()) };
         tasks.forever("server for clients of Mesos-DNS", serving);
+    }
+    if let Some(at) = config.metrics_listen {
+        let (shutdown, serving) = (tasks.shutdown(), http::metrics::serve(Arc::clone(&cluster), diagnosis, build, at));
+        tasks.forever("server of metrics", async move { shutdown.run_until_cancelled(serving).await.unwrap_or(()) });
     }
     if let Some(at) = config.docker_api.clone() {
         let (dial, incoming) = access::in_process();

@@ -51,6 +51,7 @@ impl Call {
             Call::DispatcherGetLogin => Who::Node,
             Call::DispatcherFindNeededImages => Who::Node,
             Call::DispatcherOfferedUnlockKey => Who::Manager,
+            Call::DispatcherListCheckups => Who::Manager,
 
             Call::RaftAppendEntries => Who::Member,
             Call::RaftVote => Who::Member,
@@ -92,6 +93,14 @@ impl Call {
             Call::NodeContainersCreateVolume => Who::Manager,
             Call::NodeContainersRemoveVolume => Who::Manager,
             Call::NodeLogsTaskLogs => Who::Manager,
+
+            Call::NodeProbesResolve => Who::Manager,
+            Call::NodeProbesWitness => Who::Manager,
+            Call::NodeProbesProbe => Who::Manager,
+
+            Call::DiagnosisTrace => Who::Local,
+            Call::DiagnosisListFindings => Who::Local,
+            Call::DiagnosisGetOverview => Who::Local,
 
             Call::NodeDiskGetDiskUsage => Who::Manager,
             Call::NodeDiskPruneImages => Who::Manager,

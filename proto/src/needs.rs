@@ -49,6 +49,10 @@ impl Call {
             | Call::RaftPropose
             | Call::RaftReadIndex
             | Call::NodeLogsTaskLogs
+            | Call::NodeProbesResolve
+            | Call::NodeProbesWitness
+            | Call::NodeProbesProbe
+            | Call::DispatcherListCheckups
             | Call::CertificateAuthorityConfirmTrust => Needs::Host,
 
             Call::UsersGetCaller | Call::UsersAcceptInvitation => Needs::Key,
@@ -70,6 +74,9 @@ impl Call {
             | Call::ControlListFiles
             | Call::ControlListClaims
             | Call::ControlListStacks
+            | Call::DiagnosisTrace
+            | Call::DiagnosisListFindings
+            | Call::DiagnosisGetOverview
             | Call::HostControlListContainers
             | Call::HostControlWatchEvents
             | Call::HostControlListHostNetworks => Needs::Somewhere(Right::View),

@@ -89,7 +89,7 @@ impl<'a> Cluster<'a> {
 
     /// Like `shoal service scale --detach`: reads the service and writes it back.
     pub(crate) fn scale(&self, name: &str, replicas: usize) -> anyhow::Result<()> {
-        let request = pb::ListServicesRequest { services: vec![name.to_owned()] };
+        let request = pb::ListServicesRequest { services: vec![name.to_owned()], ..Default::default() };
         let listed = self.answer(self.control.clone().list_services(request))?.services;
         let service = listed.into_iter().next().context("a service that was asked for is listed")?;
         let mode = Some(Mode::Replicas(u32::try_from(replicas)?));

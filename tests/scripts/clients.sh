@@ -9,7 +9,6 @@ deps
 tests/scripts/newer.sh --fetch
 [ -e "$docker_files/usr/bin/docker" ] || (unpack docker.io)
 have ansible-playbook || install_packages ansible
-have prometheus || (unpack prometheus)
 [ "$*" != --fetch ] || exit 0
 # The same packages as in deploy/test.sh, so that nothing is compiled twice.
 cargo build --locked --workspace --bins --tests --examples --quiet

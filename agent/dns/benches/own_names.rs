@@ -59,6 +59,7 @@ fn host(services: u32, tasks: u32) -> Assignment {
             let n = s * tasks + t;
             let v4 = Ipv4Addr::from(0x0a02_0000 + n);
             let endpoint = EndpointAssignment {
+                may_filter: false,
                 endpoint: Endpoint { network: BLUE, link: 0, mac: MacAddr::of_v4(v4), v4: Some(v4), v6: None },
                 node: NodeId(1),
                 vtep: [192, 0, 2, 1].into(),

@@ -51,6 +51,7 @@ fn service(name: &str, mode: EndpointMode, vips: [Option<&str>; 2]) -> ServiceAs
 pub(crate) fn endpoint(network: NetworkId, service: u64, name: &str, v4: &str, serving: bool) -> EndpointAssignment {
     let v4: std::net::Ipv4Addr = v4.parse().unwrap();
     EndpointAssignment {
+        may_filter: false,
         endpoint: Endpoint { network, link: 0, mac: MacAddr::of_v4(v4), v4: Some(v4), v6: None },
         node: NodeId(1),
         vtep: [192, 0, 2, 1].into(),

@@ -34,6 +34,7 @@ mod frame;
 mod instance;
 mod labels;
 mod network;
+mod probe;
 mod query;
 mod reply;
 mod resolv_conf;
@@ -48,6 +49,7 @@ mod view;
 mod zone;
 
 pub use answer::{Outcome, answer};
+pub use probe::{Counts, lookup};
 pub use query::Transport;
 pub use reply::{TTL_SECONDS, UDP_PAYLOAD};
 pub use resolv_conf::{RESOLVER_ADDRESS, ResolvConf, upstream_servers};

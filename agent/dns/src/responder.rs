@@ -2,13 +2,14 @@
 
 use std::{
     panic::{self, AssertUnwindSafe},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::Instant,
 };
 use tokio::{sync::watch, time::sleep_until};
 
 use crate::{
     answer::{Outcome, answer},
+    probe::{FORWARDED, QUERIES},
     query::Transport,
     scope::Scope,
     share::Share,
@@ -33,6 +34,7 @@ pub(crate) struct Responder {
 impl Responder {
     /// Reads the zone again for each query, so that an answer is never older than the host's assignment.
     pub(crate) fn answer(&self, query: &[u8], transport: Transport) -> Outcome {
+        QUERIES.fetch_add(1, Ordering::Relaxed);
         let (asker, zone) = (self.asker.borrow().clone(), self.zone.borrow().clone());
         // A bug that one query triggers must cost only that query, not DNS for the whole host.
         let answered =
@@ -44,6 +46,7 @@ impl Responder {
     }
 
     pub(crate) async fn forward(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+        FORWARDED.fetch_add(1, Ordering::Relaxed);
         let asker = self.asker.borrow().clone();
         let servers = asker.servers.addresses.borrow().clone();
         upstream::forward(query, transport, &servers, &*asker.servers.way, &self.share).await

@@ -126,21 +126,21 @@ fn is_final(code: ResponseCode) -> bool {
 }
 
 /// One question to one server.
-struct Exchange<'a> {
+pub(crate) struct Exchange<'a> {
     id: u16,
     question: &'a Query,
     query: Vec<u8>,
 }
 
 impl<'a> Exchange<'a> {
-    fn new(query: &[u8], question: &'a Query) -> Self {
+    pub(crate) fn new(query: &[u8], question: &'a Query) -> Self {
         let id: u16 = rand::random();
         let mut query = query.to_vec();
         query[..2].copy_from_slice(&id.to_be_bytes());
         Self { id, question, query }
     }
 
-    async fn by_udp(&self, server: SocketAddr, way: &dyn Way) -> io::Result<(ResponseCode, Vec<u8>)> {
+    pub(crate) async fn by_udp(&self, server: SocketAddr, way: &dyn Way) -> io::Result<(ResponseCode, Vec<u8>)> {
         let any: IpAddr = match server {
             SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),

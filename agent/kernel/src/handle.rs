@@ -1,10 +1,13 @@
 //! A handle on one network namespace, for code that only opens sockets there. It has no netlink socket and no
 //! subscription.
 
-use nix::sys::stat::fstat;
+use nix::{net::if_::if_nameindex, sys::stat::fstat};
+use socket2::{Domain, Protocol, Socket, Type};
 use std::{
-    fs, io,
-    net::{SocketAddr, SocketAddrV4, TcpListener, TcpStream, UdpSocket},
+    collections::BTreeMap,
+    fs,
+    io::{self, BufRead as _, BufReader},
+    net::{IpAddr, SocketAddr, SocketAddrV4, TcpListener, TcpStream, UdpSocket},
     os::fd::{AsFd, BorrowedFd, OwnedFd},
     sync::Arc,
     time::Duration,
@@ -64,8 +67,55 @@ impl NetNs {
         self.enter(move || TcpStream::connect_timeout(&server, limit)).await
     }
 
+    /// A socket that does not block.
+    pub async fn socket(&self, domain: Domain, kind: Type, protocol: Option<Protocol>) -> io::Result<Socket> {
+        self.enter(move || Socket::new(domain, kind.nonblocking(), protocol)).await
+    }
+
+    /// The names of its links, by index.
+    pub async fn links(&self) -> io::Result<BTreeMap<u32, String>> {
+        self.enter(|| {
+            let all = if_nameindex()?;
+            Ok(all.iter().map(|link| (link.index(), link.name().to_string_lossy().into_owned())).collect())
+        })
+        .await
+    }
+
+    /// The addresses of its TCP listeners, or of its UDP sockets that have no peer.
+    pub async fn listening(&self, is_udp: bool) -> io::Result<Vec<SocketAddr>> {
+        // TCP_CLOSE and TCP_LISTEN.
+        let (tables, state) = if is_udp { (["udp", "udp6"], "07") } else { (["tcp", "tcp6"], "0A") };
+        self.enter(move || {
+            let mut found = Vec::new();
+            // A kernel may have no IPv6.
+            for table in tables.iter().filter_map(|name| fs::File::open(format!("/proc/thread-self/net/{name}")).ok()) {
+                for row in BufReader::new(table).lines().skip(1) {
+                    let row = row?;
+                    match row.split_whitespace().take(4).collect::<Vec<_>>()[..] {
+                        [_, local, _, is] if is == state => found.extend(address(local)),
+                        _ if is_udp => {}
+                        // Listeners come first, and a server may have a million connections.
+                        _ => break,
+                    }
+                }
+            }
+            Ok(found)
+        })
+        .await
+    }
+
     async fn enter<T: Send + 'static>(&self, f: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
         let fd = Arc::clone(&self.0);
         blocking(move || netns::enter(fd.as_fd(), f).and_then(|done| done)).await
     }
+}
+
+/// As proc_net_tcp(5) prints it: words of 32 bits in the machine's order, and the port.
+fn address(text: &str) -> Option<SocketAddr> {
+    let (words, port) = text.split_once(':')?;
+    let word = |at| Some(u32::from_str_radix(words.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+    let bytes = (0..words.len()).step_by(8).map(word).collect::<Option<Vec<_>>>()?.concat();
+    let ip =
+        <[u8; 4]>::try_from(&*bytes).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(&*bytes).map(IpAddr::from));
+    Some(SocketAddr::new(ip.ok()?.to_canonical(), u16::from_str_radix(port, 16).ok()?))
 }

@@ -18,7 +18,7 @@ use crate::{
 
 /// Whether a container can change its network namespace.
 pub fn administers(privileges: &Privileges) -> bool {
-    privileges.privileged || privileges.cap_add.iter().any(|name| name == "NET_ADMIN" || name == "ALL")
+    privileges.administers_network()
 }
 
 /// The containers of such a namespace.

@@ -142,17 +142,18 @@ pub(crate) fn thaw(cgroup: &str) {
 
 /// Whether the kernel killed a process in this cgroup because of its memory limit.
 pub(crate) fn oom_killed(cgroup: &str) -> bool {
+    oom_kills(cgroup) > 0
+}
+
+pub(crate) fn oom_kills(cgroup: &str) -> u64 {
     let relative = cgroup.trim_start_matches('/');
     let file = if is_unified() {
         Path::new(ROOT).join(relative).join("memory.events")
     } else {
         Path::new(ROOT).join("memory").join(relative).join("memory.oom_control")
     };
-    fs::read_to_string(file).is_ok_and(|text| {
-        text.lines()
-            .filter_map(|line| line.strip_prefix("oom_kill "))
-            .any(|count| count.trim().parse().unwrap_or(0_u64) > 0)
-    })
+    let text = fs::read_to_string(file).unwrap_or_default();
+    text.lines().find_map(|line| line.strip_prefix("oom_kill ")?.trim().parse().ok()).unwrap_or(0)
 }
 
 /// Kills all processes in the cgroup and removes it from all hierarchies. Does nothing if it does not exist.

@@ -49,6 +49,7 @@ mod exec;
 mod exits;
 mod failure;
 mod filter;
+mod forward;
 mod frame;
 mod hosts;
 mod init;

@@ -12,6 +12,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use crate::forward::Forwarder;
+
 /// The size at which a file is rotated, unless the user has set another one.
 const FILE_MAX_BYTES: u64 = 10 << 20;
 /// Files kept, including the current one, unless the user has set another number. A container with much output needs this
@@ -83,6 +85,7 @@ pub(crate) struct Log {
     lost: u64,
     /// Whether the file may end with an incomplete line.
     ragged: bool,
+    forwarder: Option<Forwarder>,
 }
 
 impl Log {
@@ -92,9 +95,23 @@ impl Log {
             fs::remove_file(surplus)?;
         }
         let file = OpenOptions::new().create(true).read(true).append(true).open(file(dir, 0))?;
-        let mut log = Self { dir: dir.to_owned(), file, bytes: 0, max_bytes, files, lines: 0, lost: 0, ragged: false };
+        let mut log = Self {
+            dir: dir.to_owned(),
+            file,
+            bytes: 0,
+            max_bytes,
+            files,
+            lines: 0,
+            lost: 0,
+            ragged: false,
+            forwarder: None,
+        };
         log.count()?;
         Ok(log)
+    }
+
+    pub(crate) fn forwarding(self, forwarder: Option<Forwarder>) -> Self {
+        Self { forwarder, ..self }
     }
 
     /// Counts the lines in the file. After a power cut, the last one may be incomplete.
@@ -111,6 +128,9 @@ impl Log {
 
     /// Appends complete, encoded lines. If there is no room for them, they count as lost.
     pub(crate) fn append(&mut self, mut encoded: &[u8]) {
+        if let Some(forwarder) = self.forwarder.as_mut().filter(|_| !encoded.is_empty()) {
+            forwarder.send(encoded);
+        }
         while !encoded.is_empty() {
             let (piece, rest) = encoded.split_at(self.fitting(encoded));
             self.append_piece(piece);
@@ -190,7 +210,7 @@ impl Log {
     }
 }
 
-fn lines(encoded: &[u8]) -> u64 {
+pub(crate) fn lines(encoded: &[u8]) -> u64 {
     encoded.iter().filter(|b| **b == b'\n').count() as u64
 }
 

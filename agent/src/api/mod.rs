@@ -3,3 +3,4 @@
 pub(crate) mod containers;
 pub(crate) mod listing;
 pub(crate) mod logs;
+pub(crate) mod probes;

@@ -11,6 +11,7 @@ const WAITING: usize = 16;
 #[derive(Debug)]
 pub(crate) struct Check {
     pub(crate) network: NetworkId,
+    pub(crate) with_firewall: bool,
     pub(crate) answer: oneshot::Sender<Result<Checked, String>>,
 }
 
@@ -20,6 +21,8 @@ pub(crate) struct Checked {
     pub(crate) generation: Generation,
     /// The commands that would remove the differences.
     pub(crate) differences: Vec<String>,
+    /// The rule of another program that cuts containers off, if that was asked for.
+    pub(crate) firewall: Option<String>,
 }
 
 /// Sends checks to the reconciler, while there is one.
@@ -35,9 +38,17 @@ impl Checks {
 
     /// `None`: this host is in no cluster.
     pub(crate) async fn ask(&self, network: NetworkId) -> Option<Result<Checked, String>> {
+        self.check(network, false).await
+    }
+
+    pub(crate) async fn ask_with_firewall(&self, network: NetworkId) -> Option<Result<Checked, String>> {
+        self.check(network, true).await
+    }
+
+    async fn check(&self, network: NetworkId, with_firewall: bool) -> Option<Result<Checked, String>> {
         let to = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
         let (answer, answered) = oneshot::channel();
-        to.send(Check { network, answer }).await.ok()?;
+        to.send(Check { network, with_firewall, answer }).await.ok()?;
         answered.await.ok()
     }
 }

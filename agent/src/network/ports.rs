@@ -105,6 +105,15 @@ impl Ports {
         closed.collect()
     }
 
+    /// One sentence for each port that cannot be published.
+    pub(crate) fn taken(&self) -> Vec<(Holder, String)> {
+        let held = self.held.borrow();
+        let mut once = BTreeSet::new();
+        let closed = held.closed.iter().filter(|(listener, _)| once.insert((listener.transport, listener.at.port())));
+        let sentence = |listener: &Listener, why| format!("port {} is not published here: {why}", listener.at.port());
+        closed.filter_map(|(listener, why)| Some((*self.holders.get(listener)?, sentence(listener, why)))).collect()
+    }
+
     /// Containers and services with a port that the resolver has not answered for yet.
     pub(crate) fn pending(&self) -> Pending {
         let held = self.held.borrow();

@@ -6,7 +6,7 @@ use shoal_common::{
     chain,
 };
 use shoal_kernel::OpError;
-use shoal_plan::{Ns, Trouble};
+use shoal_plan::{Holder, Ns, Trouble};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::tunnels;
@@ -27,6 +27,8 @@ pub(crate) struct Converged {
     pub(crate) failed_operations: u32,
     /// Containers that cannot have one of their published ports, and why: mostly, another program of the host has it.
     pub(crate) closed: BTreeMap<WorkloadId, String>,
+    /// The same for containers and services, with the port.
+    pub(crate) taken: Vec<(Holder, String)>,
     /// The guests that exist. The others are assigned, and their runtime has deleted them.
     pub(crate) guests: BTreeSet<WorkloadId>,
     /// Not in `wired`, because the resolver does not listen at one of their published ports yet.

@@ -195,8 +195,7 @@ impl Reconciler {
                 }
                 () = settled => Due::These(std::mem::take(&mut self.dirty)),
                 Some(check) = self.checks.recv() => {
-                    // The caller may have gone.
-                    let _ = check.answer.send(self.check(check.network).await);
+                    self.answer(check).await;
                     continue;
                 }
                 _ = periodic.tick() => Due::Everything,
@@ -364,6 +363,7 @@ impl Reconciler {
             let new = ops.iter().filter(of_others);
             if let (true, Some(first)) = (repair, new.clone().next()) {
                 let operations = new.count();
+                self.host.repairs().fetch_add(operations as u64, std::sync::atomic::Ordering::Relaxed);
                 tracing::info!(operations, %first, "something else changed the kernel's networking; repairing it");
             }
             let failed = self.kernel.apply_all(&ops).await;

@@ -84,6 +84,7 @@ struct Inner {
     ports: Talk,
     /// For assignments.
     names: Talk,
+    counts: Talk,
     /// The assignment that DNS queries are answered from.
     told: watch::Sender<Arc<Assignment>>,
 }
@@ -109,6 +110,7 @@ impl Client {
             serving: Talk::default(),
             ports: Talk::default(),
             names: Talk::default(),
+            counts: Talk::default(),
             told: watch::Sender::default(),
         }))
     }
@@ -210,7 +212,10 @@ impl Client {
         let ask = Ask::Serve { task, scope, spot };
         match self.ask(&self.0.serving, &ask, &[]).await? {
             Answer::Unsocketed => {}
-            other @ (Answer::Done | Answer::Failed(_) | Answer::Hello { .. } | Answer::Held(_)) => return done(other),
+            other
+            @ (Answer::Done | Answer::Failed(_) | Answer::Hello { .. } | Answer::Held(_) | Answer::Counted(_)) => {
+                return done(other);
+            }
         }
         // The sockets that a replaced process had in this namespace, if there was one.
         let handover = &self.0.keeper.handover;
@@ -253,6 +258,13 @@ impl Client {
     pub(crate) async fn serving(&self) -> Result<BTreeSet<WorkloadId>, Error> {
         match self.ask(&self.0.serving, &Ask::Hello, &[]).await? {
             Answer::Hello { serving, .. } => Ok(serving),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(crate) async fn counts(&self) -> Result<shoal_dns::Counts, Error> {
+        match self.ask(&self.0.counts, &Ask::Count, &[]).await? {
+            Answer::Counted(counts) => Ok(counts),
             other => Err(unexpected(&other)),
         }
     }
@@ -318,7 +330,9 @@ fn done(answer: Answer) -> Result<(), Error> {
     match answer {
         Answer::Done => Ok(()),
         Answer::Failed(why) => Err(Error::Refused(why)),
-        other @ (Answer::Hello { .. } | Answer::Held(_) | Answer::Unsocketed) => Err(unexpected(&other)),
+        other @ (Answer::Hello { .. } | Answer::Held(_) | Answer::Counted(_) | Answer::Unsocketed) => {
+            Err(unexpected(&other))
+        }
     }
 }
 

@@ -226,7 +226,7 @@ async fn is_of_this_build(line: &Line) -> bool {
             tracing::info!(its = version, ours = BUILD, "the resolver of this host has another build; replacing it");
             false
         }
-        Ok(Ok(Answer::Done | Answer::Unsocketed | Answer::Held(_) | Answer::Failed(_))) => false,
+        Ok(Ok(Answer::Done | Answer::Unsocketed | Answer::Held(_) | Answer::Counted(_) | Answer::Failed(_))) => false,
         // It may be about to end.
         Ok(Err(error)) => {
             tracing::debug!(%error, "cannot read the answer of the resolver of this host");

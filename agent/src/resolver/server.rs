@@ -116,6 +116,7 @@ impl Process {
             let answer = match decoded(frame).await? {
                 Ask::Hello => Answer::Hello { version: BUILD.to_owned(), serving: self.served.tasks().await },
                 Ask::Ping => Answer::Done,
+                Ask::Count => Answer::Counted(shoal_dns::Counts::now()),
                 Ask::Tell(assignment) => {
                     let served = Arc::clone(&self.served);
                     on_a_thread(move || served.tell(Arc::unwrap_or_clone(assignment))).await?;

@@ -10,7 +10,7 @@ use shoal_common::{
     WorkloadId,
     assignment::{Assignment, AssignmentDelta},
 };
-use shoal_dns::Scope;
+use shoal_dns::{Counts, Scope};
 use shoal_plan::Listener;
 use std::{
     collections::BTreeSet,
@@ -55,6 +55,7 @@ pub(super) enum Ask {
     },
     /// When this is answered, the resolver listens at these ports of the host, and at no others. Each has its servers.
     Hold(Vec<(Listener, Vec<SocketAddr>)>),
+    Count,
     Quit,
 }
 
@@ -76,6 +77,7 @@ pub(super) enum Answer {
     Unsocketed,
     /// The ports at which the resolver cannot listen, and why.
     Held(Vec<(Listener, String)>),
+    Counted(Counts),
     Failed(String),
 }
 

@@ -1,5 +1,6 @@
 //! The agent's session with the managers: with one of them at a time, and with the next one when that fails.
 
+mod checkup;
 pub(crate) mod departures;
 mod merge;
 mod removal;
@@ -32,7 +33,9 @@ use tonic::{Code, Status, transport::Channel};
 use crate::{
     files::Manager,
     network::progress::Converged,
-    session::{departures::Departures, merge::merged, removal::Removal, report::Reports, stall::Stall},
+    session::{
+        checkup::CheckupSent, departures::Departures, merge::merged, removal::Removal, report::Reports, stall::Stall,
+    },
     store::Memory,
     surroundings::Surroundings,
     volumes::VolumesTold,
@@ -66,6 +69,7 @@ pub(crate) struct Line {
 }
 
 pub(crate) struct Session {
+    pub(crate) host: crate::Host,
     pub(crate) credentials: Credentials,
     pub(crate) description: NodeDescription,
     /// What has changed in the description since.
@@ -362,13 +366,16 @@ impl Session {
         mut owes: watch::Receiver<Generation>,
         tempo: &mut Tempo,
     ) -> End {
+        let mut sent = CheckupSent::default();
         loop {
             let begun = Instant::now();
+            let checkup = sent.next(&self.host, self.credentials.current().expires);
             let request = {
                 let converged = self.converged.borrow();
                 pb::HeartbeatRequest {
                     applied_generation: converged.seen.0,
                     failed_operations: converged.failed_operations,
+                    checkup,
                 }
             };
             let acknowledged = Generation(request.applied_generation);

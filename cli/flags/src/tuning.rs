@@ -58,7 +58,7 @@ pub struct Single {
     // Docker's `-c` is not declared here: clap would take that of `run --entrypoint sh IMAGE -c …` for it.
     #[arg(long, value_name = "WEIGHT")]
     pub cpu_shares: Option<u32>,
-    /// json-file, local, or none
+    /// json-file, local, or none; journald and syslog send the output there too
     #[arg(long)]
     pub log_driver: Option<String>,
     /// max-size=SIZE, or max-file=NUMBER; repeatable

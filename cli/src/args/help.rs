@@ -3,7 +3,7 @@
 use clap::Command;
 use std::fmt::Write as _;
 
-const GROUPS: [(&str, &str); 7] = [
+const GROUPS: [(&str, &str); 8] = [
     ("Cluster", "init join join-token leave node cluster info events backup restore unlock unlock-key swarm"),
     ("Service", "stack service secret config network volume ipam"),
     (
@@ -11,6 +11,7 @@ const GROUPS: [(&str, &str); 7] = [
         "run create ps inspect logs exec attach start stop restart kill pause unpause rm wait cp port stats top rename pod container",
     ),
     ("Image", "images pull load import save tag rmi image login logout registry"),
+    ("Diagnosis", "doctor trace ui explain support"),
     ("Access", "context user token audit ca"),
     ("Host", "daemon system version dial-stdio"),
     ("Other", "lab completion"),
@@ -21,6 +22,7 @@ Start here:
   shoal lab up                            a cluster on this machine, to try Shoal
   shoal init                              a cluster of real hosts
   shoal stack deploy -c stack.yml NAME    run a stack file on it
+  shoal doctor                            what is wrong, and what to do
   shoal help COMMAND                      more about a command";
 
 /// The headings of long lists of flags, each with the words that its flags begin with. The first that fits counts.

@@ -14,8 +14,8 @@ use clap::{Args, Parser, Subcommand};
 use shoal_client::endpoint::Endpoint;
 use shoal_common::Name;
 use shoal_flags::args::{
-    Format, cluster, container, context, events, image, import, ipam, login, network, node, pod, registry, secret,
-    service, stack, system, user, volume,
+    Format, cluster, container, context, diagnosis, events, image, import, ipam, login, network, node, pod, registry,
+    secret, service, stack, system, user, volume,
 };
 use std::{any::TypeId, time::Duration};
 
@@ -87,6 +87,16 @@ pub(crate) enum Command {
     /// Manage the cluster's certificate authority
     #[command(subcommand)]
     Ca(user::Ca),
+    /// Send a real packet, and name the first hop that it does not pass
+    Trace(diagnosis::Trace),
+    /// Show all that is wrong or about to be, on all hosts, with remedies
+    Doctor(diagnosis::Doctor),
+    /// Explain a code of 'doctor' or 'trace'
+    Explain(diagnosis::Explain),
+    /// Write the state of the cluster to a file for a bug report, without secrets
+    Support(diagnosis::Support),
+    /// Serve a live page about the cluster on this machine
+    Ui(diagnosis::Ui),
     /// Show the state of this host and of its cluster
     Info(Format),
     /// Show versions

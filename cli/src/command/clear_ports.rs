@@ -17,7 +17,12 @@ async fn warnings(client: &Client, services: Vec<String>) -> Result<Vec<String>,
     if services.is_empty() {
         return Ok(Vec::new());
     }
-    let services = client.control().list_services(pb::ListServicesRequest { services }).await?.into_inner().services;
+    let services = client
+        .control()
+        .list_services(pb::ListServicesRequest { services, ..Default::default() })
+        .await?
+        .into_inner()
+        .services;
     let mut warnings = Vec::new();
     for spec in services.into_iter().filter_map(|service| service.spec) {
         if spec.networks.is_empty() || spec.publish.iter().all(|port| port.mode == "host") {

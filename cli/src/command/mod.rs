@@ -9,6 +9,7 @@ mod cluster;
 mod container;
 mod context;
 mod df;
+mod doctor;
 mod events;
 #[cfg(feature = "host")]
 mod export;
@@ -28,8 +29,10 @@ mod registry;
 mod service;
 pub(crate) mod show;
 mod stack;
+mod support;
 mod swarm;
 mod tasks;
+mod trace;
 mod upgrade;
 mod user;
 mod volume;
@@ -78,6 +81,11 @@ pub(crate) async fn run(daemon: &Connection, command: Command) -> Result<ExitCod
         Command::Token(verb) => user::token(&client().await?, &verb).await,
         Command::Audit(a) => audit::run(&client().await?, &a).await,
         Command::Ca(verb) => ca::run(&client().await?, &verb).await,
+        Command::Trace(a) => return trace::run(&client().await?, &a).await,
+        Command::Doctor(a) => return doctor::run(&client().await?, &a).await,
+        Command::Explain(a) => doctor::explain(&a),
+        Command::Support(a) => support::run(&client().await?, &a).await,
+        Command::Ui(a) => crate::ui::serve(client().await?, &a).await,
         Command::Ipam(verb) => ipam::run(&client().await?, &verb).await,
         Command::Info(f) | Command::System(System::Info(f)) => cluster::info(&client().await?, &f).await,
         // `main` has handled these before it started the async runtime.

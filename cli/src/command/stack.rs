@@ -208,7 +208,11 @@ async fn converge(client: &Client, reply: pb::StackReply, wait: &Wait) -> Result
     if wait.detach || names.is_empty() {
         return Ok(());
     }
-    let found = client.control().list_services(pb::ListServicesRequest { services: names.clone() }).await?.into_inner();
+    let found = client
+        .control()
+        .list_services(pb::ListServicesRequest { services: names.clone(), ..Default::default() })
+        .await?
+        .into_inner();
     let (mut failed, mut failures) = (BTreeSet::new(), Vec::new());
     for (name, service) in names.iter().zip(found.services) {
         let missing = dependencies.iter().find(|d| d.service == *name && failed.contains(&d.on));

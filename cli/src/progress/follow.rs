@@ -47,6 +47,7 @@ async fn watched(client: &Client, name: &str, id: u64, mut watch: Watch, wait: &
 async fn converge(client: &Client, id: u64, watch: &mut Watch, show: &mut Show) -> Result<Verdict, Failure> {
     let request = pb::WatchServiceRequest { service: format!("svc-{id}") };
     let mut reconnects = 0;
+    let mut warned = std::collections::BTreeSet::new();
     loop {
         let mut stream = match client.control().watch_service(request.clone()).await {
             Ok(reply) => reply.into_inner(),
@@ -68,6 +69,9 @@ async fn converge(client: &Client, id: u64, watch: &mut Watch, show: &mut Show) 
                 Err(_) => continue,
                 Ok(Ok(Some(said))) => {
                     watch.observe(&said, now());
+                    for warning in said.warnings.iter().filter(|warning| warned.insert(String::clone(warning))) {
+                        show.warn(warning);
+                    }
                     show.update(watch.summary(), now());
                 }
                 Ok(Ok(None) | Err(_)) if reconnects < MAX_RECONNECTS => break,

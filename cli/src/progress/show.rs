@@ -61,6 +61,14 @@ impl Show {
         }
     }
 
+    pub(super) fn warn(&self, warning: &str) {
+        let note = || out::note(format!("warning: {warning}"));
+        match self {
+            Self::Bars { all, .. } => all.suspend(note),
+            Self::Nothing | Self::Lines { .. } => note(),
+        }
+    }
+
     /// Leaves the last state on the screen.
     pub(super) fn end(&mut self, last_word: Option<&str>) {
         match self {

@@ -136,6 +136,13 @@ pub struct Privileges {
     pub read_only: bool,
 }
 
+impl Privileges {
+    /// Whether a container may configure its network namespace.
+    pub fn administers_network(&self) -> bool {
+        self.privileged || self.cap_add.iter().any(|name| name == "NET_ADMIN" || name == "ALL")
+    }
+}
+
 impl ContainerSpec {
     pub fn new(image: String) -> Self {
         Self { image, stop_grace: Self::DEFAULT_STOP_GRACE, ..Self::default() }
@@ -173,6 +180,11 @@ impl ContainerSpec {
     pub const HOSTNAME_MAX_BYTES: usize = 64;
     pub const DEFAULT_STOP_GRACE: Duration = Duration::from_secs(10);
 
+    /// Whether it may drop packets in its own network namespace.
+    pub fn may_filter(&self) -> bool {
+        self.privileges.administers_network() || self.tuning.sysctls.keys().any(|name| name.contains(".icmp"))
+    }
+
     /// The lowest feature level whose hosts understand it.
     pub fn level(&self) -> Level {
         let on_change = self.files.iter().filter_map(|file| match &file.on_change {
@@ -182,6 +194,9 @@ impl ContainerSpec {
         let has_new_signal = on_change.chain(&self.stop_signal).any(|name| !signal::is_classic(name));
         if has_new_signal || self.tuning.apparmor.is_some() {
             return Level::PULLS_FIRST;
+        }
+        if self.tuning.log.forward.is_some() {
+            return Level::FORWARDS_LOGS;
         }
         if self.tuning.shares_host() {
             return Level::SHARES_HOST;

@@ -4,6 +4,7 @@ mod check;
 mod container;
 pub mod generic;
 mod job;
+pub mod log;
 mod mount;
 mod names;
 mod order;
@@ -24,6 +25,7 @@ pub use crate::port::{IngressPort, NamedPort, Protocol, Publish, PublishMode};
 pub use container::{ContainerSpec, Dns, HostAddress, Privileges, Terminal};
 use generic::Need;
 pub use job::Job;
+pub use log::LogPolicy;
 pub use mount::{
     Backing, BindOptions, HostVolumes, Mount, MountSource, Propagation, TmpfsOptions, VolumeName, VolumeOptions,
 };
@@ -34,7 +36,7 @@ pub use requested::HOST_NETWORK;
 pub use resources::{Amount, Resources};
 pub use restart::{RestartCondition, RestartPolicy};
 pub use sidecar::Sidecar;
-pub use tuning::{Device, HostNamespaces, LogPolicy, Tuning, Ulimit};
+pub use tuning::{Device, HostNamespaces, Tuning, Ulimit};
 pub use update::{FailureAction, FailureRatio, UpdateOrder, UpdatePolicy, UpdateState};
 
 /// A service, whether flags or a stack file describe it. `N` refers to a network: by its id in the state, and as the user

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
-use super::Resources;
+use super::{LogPolicy, Resources};
 use crate::Invalid;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -267,61 +267,6 @@ impl fmt::Display for Device {
     }
 }
 
-/// What is kept of a container's output.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct LogPolicy {
-    /// Nothing: only attached clients see it.
-    pub none: bool,
-    /// The size at which a file is followed by the next; 0: 10 MiB.
-    pub file_bytes: u64,
-    /// 0: 3.
-    pub files: u32,
-}
-
-impl LogPolicy {
-    /// The most files. Each reader looks for them.
-    pub const MOST_FILES: u32 = 100;
-    /// A file has room for at least one line.
-    const LEAST_BYTES: u64 = 64 << 10;
-
-    /// From Docker's names of drivers and options. `local` and `json-file` are the same here.
-    pub fn of_options(driver: &str, options: &BTreeMap<String, String>) -> Result<Self, Invalid> {
-        let none = match driver {
-            "" | "json-file" | "local" => false,
-            "none" => true,
-            _ => {
-                let expected = "json-file, local or none: hosts keep logs themselves, and 'shoal logs' reads them";
-                return Err(Invalid::new("log-driver", driver, expected));
-            }
-        };
-        let mut policy = Self { none, ..Self::default() };
-        for (key, value) in options {
-            let wrong = |expected: &str| Invalid::new("log-opt", format!("{key}={value}"), expected);
-            match key.as_str() {
-                _ if none => return Err(wrong("no options for the driver none")),
-                "max-size" => {
-                    let bytes = crate::parse::bytes(value).ok().filter(|bytes| *bytes >= Self::LEAST_BYTES);
-                    policy.file_bytes = bytes.ok_or_else(|| wrong("a size of at least 64k, such as 10m"))?;
-                }
-                "max-file" => {
-                    let files = value.parse().ok().filter(|files| (1..=Self::MOST_FILES).contains(files));
-                    policy.files = files.ok_or_else(|| wrong("a number of files from 1 to 100"))?;
-                }
-                _ => return Err(wrong("max-size or max-file")),
-            }
-        }
-        Ok(policy)
-    }
-
-    /// The driver and its options.
-    pub fn options(&self) -> (&'static str, BTreeMap<String, String>) {
-        let set = [("max-size", self.file_bytes), ("max-file", self.files.into())];
-        let set = set.into_iter().filter(|(_, n)| *n > 0);
-        (if self.none { "none" } else { "" }, set.map(|(key, n)| (key.to_owned(), n.to_string())).collect())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -357,12 +302,12 @@ mod tests {
             LogPolicy::of_options(driver, &options.collect())
         };
         let policy = of("json-file", "max-size=10m,max-file=5").unwrap();
-        assert_eq!(policy, LogPolicy { none: false, file_bytes: 10 << 20, files: 5 });
+        assert_eq!(policy, LogPolicy { file_bytes: 10 << 20, files: 5, ..LogPolicy::default() });
         let (driver, options) = policy.options();
         assert_eq!(LogPolicy::of_options(driver, &options), Ok(policy));
         assert!(of("none", "").unwrap().none);
         for (driver, options) in
-            [("syslog", ""), ("none", "max-size=1m"), ("", "max-size=1k"), ("", "max-file=0"), ("", "tag=x")]
+            [("gelf", ""), ("none", "max-size=1m"), ("", "max-size=1k"), ("", "max-file=0"), ("", "tag=x")]
         {
             assert!(of(driver, options).is_err(), "{driver} {options}");
         }

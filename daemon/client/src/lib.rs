@@ -17,9 +17,9 @@ use hyper_util::rt::TokioIo;
 use shoal_proto::{
     MAX_MESSAGE_BYTES,
     pb::{
-        control_client::ControlClient, guests_client::GuestsClient, host_control_client::HostControlClient,
-        local_node_client::LocalNodeClient, node_containers_client::NodeContainersClient,
-        node_disk_client::NodeDiskClient, users_client::UsersClient,
+        control_client::ControlClient, diagnosis_client::DiagnosisClient, guests_client::GuestsClient,
+        host_control_client::HostControlClient, local_node_client::LocalNodeClient,
+        node_containers_client::NodeContainersClient, node_disk_client::NodeDiskClient, users_client::UsersClient,
     },
 };
 use std::{
@@ -128,6 +128,10 @@ impl Client {
     pub fn disk(&self, node: Option<u64>) -> NodeDiskClient<InterceptedService<Channel, OnNode>> {
         NodeDiskClient::with_interceptor(self.channel.clone(), OnNode(node))
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
+    }
+
+    pub fn diagnosis(&self) -> DiagnosisClient<Channel> {
+        DiagnosisClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub fn users(&self) -> UsersClient<Channel> {

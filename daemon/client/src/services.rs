@@ -11,7 +11,7 @@ const MAX_ATTEMPTS: u32 = 3;
 
 /// `names`: empty means all.
 pub async fn list(client: &Client, names: &[String]) -> Result<Vec<pb::Service>, Status> {
-    let request = pb::ListServicesRequest { services: names.to_vec() };
+    let request = pb::ListServicesRequest { services: names.to_vec(), ..Default::default() };
     Ok(client.control().list_services(request).await?.into_inner().services)
 }
 

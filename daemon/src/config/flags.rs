@@ -64,6 +64,9 @@ pub(crate) struct Settings {
     /// Address of an HTTP server for clients of Mesos-DNS. Usually its port is 8123 [default: none]
     #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
     pub(crate) mesos_listen: Option<SocketAddr>,
+    /// Address at which Prometheus reads /metrics, without a login. Usually its port is 9323 [default: none]
+    #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
+    pub(crate) metrics_listen: Option<SocketAddr>,
     /// Socket for Docker Engine, so that its containers can join Shoal's networks. Docker looks for
     /// /run/docker/plugins/shoal.sock [default: none]
     #[arg(long, value_name = "PATH")]

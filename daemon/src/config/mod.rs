@@ -38,6 +38,7 @@ pub(crate) struct Config {
     pub(crate) image_marks: Marks,
     pub(crate) dns_listen: Option<SocketAddr>,
     pub(crate) mesos_listen: Option<SocketAddr>,
+    pub(crate) metrics_listen: Option<SocketAddr>,
     /// The socket that Docker Engine calls.
     pub(crate) docker_plugin: Option<PathBuf>,
     /// The socket of Docker's API.
@@ -110,6 +111,7 @@ impl Config {
             unlock_command: flags.unlock_command.clone().or(file.unlock_command),
             dns_listen: flags.dns_listen.or(file.dns_listen),
             mesos_listen: flags.mesos_listen.or(file.mesos_listen),
+            metrics_listen: flags.metrics_listen.or(file.metrics_listen),
             default_bridge,
             image_marks,
             cgroup_parent: flags.cgroup_parent.clone().or(file.cgroup_parent).unwrap_or_else(|| "/shoal".to_owned()),
@@ -139,6 +141,7 @@ impl Config {
             ("advertise-addr", self.advertise_addr),
             ("dns-listen", self.dns_listen.map(|at| at.ip())),
             ("mesos-listen", self.mesos_listen.map(|at| at.ip())),
+            ("metrics-listen", self.metrics_listen.map(|at| at.ip())),
         ];
         let misfits = addresses.into_iter().filter_map(|(name, ip)| {
             let ip = ip.filter(|ip| !ip.is_unspecified())?;
@@ -323,6 +326,7 @@ mod tests {
             unlock_command,
             node_generic_resource,
             mesos_listen,
+            metrics_listen,
             bridge,
             bip,
             fixed_cidr,
@@ -340,7 +344,9 @@ mod tests {
                 && fixed_cidr_v6.is_some()
                 && dns_listen.is_some()
         );
-        assert!(socket_group.is_some() && image_gc_high.is_some() && image_gc_low.is_some());
+        assert!(
+            socket_group.is_some() && image_gc_high.is_some() && image_gc_low.is_some() && metrics_listen.is_some()
+        );
         assert!(
             docker_plugin.is_some() && docker_api.is_some() && docker_api_write.is_some() && mesos_listen.is_some()
         );

@@ -6,16 +6,19 @@ use axum::{
     http::{Method, StatusCode, Uri},
     response::Response,
 };
-use std::{io, net::SocketAddr, sync::Arc};
-use tokio::net::TcpListener;
+use std::{net::SocketAddr, sync::Arc};
 
 use crate::{http, membership::Cluster};
 
 /// Never ends.
 pub(crate) async fn serve(cluster: Arc<Cluster>, at: SocketAddr) {
     let clients = "clients of Mesos-DNS";
-    http::serve(clients, http::listen(clients, || listen(at)).await, Router::new().fallback(page).with_state(cluster))
-        .await;
+    http::serve(
+        clients,
+        http::listen(clients, || http::tcp(at)).await,
+        Router::new().fallback(page).with_state(cluster),
+    )
+    .await;
 }
 
 async fn page(State(cluster): State<Arc<Cluster>>, method: Method, uri: Uri) -> Response {
@@ -29,10 +32,4 @@ async fn page(State(cluster): State<Arc<Cluster>>, method: Method, uri: Uri) -> 
         }
         Err(status) => http::json(StatusCode::SERVICE_UNAVAILABLE, &status.message()),
     }
-}
-
-fn listen(at: SocketAddr) -> io::Result<TcpListener> {
-    let listener = std::net::TcpListener::bind(at)?;
-    listener.set_nonblocking(true)?;
-    TcpListener::from_std(listener)
 }

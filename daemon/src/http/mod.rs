@@ -1,7 +1,8 @@
-//! The HTTP servers of a host: for Docker and its clients, and for clients of Mesos-DNS. Each is a router of axum.
+//! The HTTP servers of a host: for Docker and its clients, for Prometheus, and for clients of Mesos-DNS. Each is a router of axum.
 
 pub(crate) mod docker;
 pub(crate) mod mesos;
+pub(crate) mod metrics;
 
 use axum::{
     Router,
@@ -24,7 +25,7 @@ use serde::Serialize;
 use std::{convert::Infallible, fmt, fs, io, os::unix::fs::PermissionsExt as _, path::Path, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::UnixListener,
+    net::{TcpListener, UnixListener},
     sync::Semaphore,
     time::sleep,
 };
@@ -63,6 +64,12 @@ pub(crate) async fn listen<L>(what: &'static str, open: impl Fn() -> io::Result<
             }
         }
     }
+}
+
+pub(crate) fn tcp(at: std::net::SocketAddr) -> io::Result<TcpListener> {
+    let listener = std::net::TcpListener::bind(at)?;
+    listener.set_nonblocking(true)?;
+    TcpListener::from_std(listener)
 }
 
 /// Listens at a socket that only root can use. The directory may not exist yet. No request is refused while this socket

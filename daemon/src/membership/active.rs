@@ -93,6 +93,7 @@ impl Cluster {
             .add_service(shoal_manager::api::service(self.handle.clone()))
             .add_service(shoal_agent::logs_service(self.host.clone()))
             .add_service(shoal_agent::containers_service(self.host.clone()))
+            .add_service(shoal_agent::probes_service(self.host.clone()))
             .add_service(disk::service(self.disk.clone()))
             .serve_with_incoming_shutdown(calls, tasks.shutdown().cancelled_owned());
         serve(&tasks, "server for other hosts", apart::on(&self.threads.hosts, server));

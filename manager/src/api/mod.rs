@@ -5,6 +5,7 @@ mod backup;
 mod caller;
 mod cluster;
 mod data;
+pub mod diagnosis;
 mod file;
 mod find;
 pub(crate) mod host;

@@ -77,7 +77,10 @@ pub(super) async fn list(
     asked: pb::ListServicesRequest,
 ) -> Result<pb::ListServicesReply, Refusal> {
     let state = manager.consensus.read().await?;
-    let services = visible(&state, caller, &asked.services)?;
+    let mut services = visible(&state, caller, &asked.services)?;
+    let prefixes = &asked.name_prefixes;
+    services
+        .retain(|it| prefixes.is_empty() || prefixes.iter().any(|prefix| it.spec.name.as_str().starts_with(prefix)));
     let shown = |service| {
         let earlier = if asked.services.is_empty() { Vec::new() } else { view::earlier(service) };
         view::for_caller(caller, pb::Service { earlier, ..view::service(&state, service) })

@@ -212,7 +212,7 @@ pub(super) fn earlier(service: &Service) -> Vec<pb::EarlierSpec> {
 
 /// How many tasks the service should have. For a global service: the nodes that get a task now, and those that keep
 /// theirs while they are paused or have not sent a heartbeat yet.
-fn wanted(state: &State, service: &Service) -> u32 {
+pub(super) fn wanted(state: &State, service: &Service) -> u32 {
     match service.spec.mode {
         _ if service.waits_for_its_time() => 0,
         // The slots of its last run, whatever its scale is now.
@@ -230,7 +230,7 @@ fn wanted(state: &State, service: &Service) -> u32 {
 }
 
 /// How many slots of a job are complete.
-fn completed(state: &State, service: &Service) -> u32 {
+pub(super) fn completed(state: &State, service: &Service) -> u32 {
     let is_complete =
         |task: &&Task| task.status.state == TaskState::Complete && task.spec_version == service.spec_version;
     let tasks = service.spec.job.as_ref().map(|_| state.tasks_of_service(service.id).filter(is_complete));
@@ -301,4 +301,4 @@ pub(super) fn count(n: usize) -> u32 {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -3,6 +3,7 @@
 
 mod assignments;
 mod balance;
+pub(crate) mod checkups;
 mod departure;
 mod encoded;
 mod feed;
@@ -159,10 +160,22 @@ impl Dispatcher for Dispatch {
         if !known_here && !known(&*manager.consensus.read().await.map_err(refused)?) {
             return Err(removed(node));
         }
-        self.streams.applied(node, LogIndex(request.into_inner().applied_generation));
+        let request = request.into_inner();
+        self.streams.applied(node, LogIndex(request.applied_generation));
+        if let Some(checkup) = request.checkup {
+            self.handle.checkups().tell(node, checkup);
+        }
         self.alive(&manager, node)?;
         let period = liveness::PERIOD * liveness::slowness(nodes);
         Ok(Response::new(pb::HeartbeatReply { period_ms: u64::try_from(period.as_millis()).unwrap_or(u64::MAX) }))
+    }
+
+    async fn list_checkups(
+        &self,
+        _: Request<pb::ListCheckupsRequest>,
+    ) -> Result<Response<pb::ListCheckupsReply>, Status> {
+        self.handle.manager()?;
+        Ok(Response::new(pb::ListCheckupsReply { checkups: self.handle.checkups().recent() }))
     }
 
     async fn report_status(

@@ -14,6 +14,8 @@ use std::{
 use tokio::sync::watch;
 use tonic::Status;
 
+use crate::dispatcher::checkups::Checkups;
+
 /// How long opening the log may take after a host gets a manager's certificate. 0.4 s were measured.
 const SEAT_PATIENCE: Duration = Duration::from_secs(3);
 
@@ -44,6 +46,7 @@ pub struct ManagerHandle {
     is_opening: Arc<AtomicBool>,
     /// The key with which a user has unlocked this host, and when.
     unlocked: Arc<watch::Sender<Option<(UnlockKey, Instant)>>>,
+    checkups: Checkups,
 }
 
 /// Why a host that should be a manager is not one.
@@ -65,6 +68,7 @@ pub fn handle() -> (watch::Sender<Option<Manager>>, ManagerHandle) {
         is_member: Arc::default(),
         is_opening: Arc::default(),
         unlocked: Arc::new(watch::Sender::new(None)),
+        checkups: Checkups::default(),
     };
     (tx, seat)
 }
@@ -82,6 +86,10 @@ impl ManagerHandle {
     /// Sets the reason why this host is not a manager although it should be, for users and other managers.
     pub fn set_fault(&self, fault: Option<Fault>) {
         self.fault.send_replace(fault);
+    }
+
+    pub(crate) fn checkups(&self) -> &Checkups {
+        &self.checkups
     }
 
     pub fn fault(&self) -> Option<Fault> {

@@ -173,6 +173,7 @@ fn guest_endpoint(state: &State, guest: &Guest) -> Option<EndpointAssignment> {
         task_name: format!("guest-{}", guest.id.0),
         aliases: spec.attachment.aliases.iter().map(Name::to_string).chain([id]).collect(),
         serving: true,
+        may_filter: state.level >= Level::PROBES_PATHS,
     })
 }
 
@@ -193,6 +194,8 @@ fn task_endpoint(state: &State, network: NetworkId, task: &Task) -> Option<Endpo
             .into_iter()
             .collect(),
         serving: task.is_serving(),
+        may_filter: state.level >= Level::PROBES_PATHS
+            && (task.spec.container.may_filter() || task.spec.sidecars.iter().any(|s| s.container.may_filter())),
     })
 }
 
@@ -210,6 +213,9 @@ fn container_endpoint(state: &State, network: NetworkId, container: &Container) 
         task_name: container.spec.name.to_string(),
         aliases: aliases.collect(),
         serving: container.is_serving(),
+        // The members of a pod may.
+        may_filter: state.level >= Level::PROBES_PATHS
+            && (container.spec.container.may_filter() || container.spec.kind == shoal_common::container::Kind::Pod),
     })
 }
 

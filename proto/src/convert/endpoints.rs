@@ -67,12 +67,14 @@ fn endpoint(network: NetworkId, e: pb::EndpointAssignment) -> Result<(WorkloadId
         task_name: not_empty("task_name", e.task_name, "a task's name such as web.1")?,
         aliases: e.aliases,
         serving: e.serving,
+        may_filter: e.may_filter,
     };
     Ok((id("task", e.task, WorkloadId)?, Arc::new(value)))
 }
 
 fn endpoint_entry((task, e): (WorkloadId, Arc<EndpointAssignment>)) -> pb::EndpointAssignment {
-    let EndpointAssignment { endpoint, node, vtep, service, task_name, aliases, serving } = Arc::unwrap_or_clone(e);
+    let EndpointAssignment { endpoint, node, vtep, service, task_name, aliases, serving, may_filter } =
+        Arc::unwrap_or_clone(e);
     let is_derived = derived(endpoint.v4, endpoint.v6) == Some(endpoint.mac);
     pb::EndpointAssignment {
         task: task.0,
@@ -86,6 +88,7 @@ fn endpoint_entry((task, e): (WorkloadId, Arc<EndpointAssignment>)) -> pb::Endpo
         task_name,
         aliases,
         serving,
+        may_filter,
     }
 }
 
@@ -125,6 +128,7 @@ mod tests {
 
     fn row(network: u64, address: [u8; 4]) -> Arc<EndpointAssignment> {
         Arc::new(EndpointAssignment {
+            may_filter: false,
             endpoint: Endpoint {
                 network: NetworkId(network),
                 link: 0,

@@ -175,10 +175,15 @@ impl Host {
         mut client: DispatcherClient<Channel>,
         tempo: Arc<Mutex<Tempo>>,
     ) -> Result<(), Status> {
+        let mut checkup_due = Instant::now();
         loop {
             let begun = Instant::now();
+            let checkup = (begun >= checkup_due).then(|| {
+                checkup_due = begun + CHECKUP_EVERY;
+                healthy()
+            });
             let applied_generation = self.held().generation().0;
-            let request = pb::HeartbeatRequest { applied_generation, failed_operations: 0 };
+            let request = pb::HeartbeatRequest { applied_generation, failed_operations: 0, checkup };
             let period = lock(&tempo).period();
             let answered = deadline(period * 2, client.heartbeat(request)).await;
             self.common.tally.heartbeat(begun.elapsed());
@@ -229,4 +234,12 @@ fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
 
 async fn deadline<T>(limit: Duration, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     timeout(limit, call).await.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
+}
+
+const CHECKUP_EVERY: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// With the three paths of one overlay.
+fn healthy() -> pb::Checkup {
+    let paths = (1..=3).map(|peer| pb::ProbedPath { network: 1, peer, code: String::new() }).collect();
+    pb::Checkup { time_ms: shoal_rt::clock::now().0, certificate_expires_ms: u64::MAX, paths, ..Default::default() }
 }

@@ -4,6 +4,7 @@ mod agents;
 mod api;
 mod beside;
 mod burn;
+mod diagnosis;
 mod failover;
 mod guests;
 mod names;
@@ -93,6 +94,12 @@ pub(crate) const ROWS: &[Row] = &[
         what: "SERVICESxTASKS that wait for a host are read by Docker's command; with --peer swarm beside Docker Swarm",
         sizes: "10x100,1000x10000",
         run: api::run,
+    },
+    Row {
+        name: "diagnosis",
+        what: "HOSTSxTASKS: doctor, a scrape of a manager, and the first picture of the page",
+        sizes: "5000x100000",
+        run: |sizes, _| diagnosis::run(sizes),
     },
     Row {
         name: "traffic",

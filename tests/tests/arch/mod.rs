@@ -141,7 +141,7 @@ const ONLY_IN: &[(&str, &[&str])] = &[
     ("boringtun", &["shoal-tunnel"]),
     ("libcontainer", &["shoal-runtime"]),
     ("reqwest", &["shoal-image"]),
-    ("axum", &["shoal-daemon"]),
+    ("axum", &["shoal", "shoal-daemon"]),
     ("hickory-proto", &["shoal-dns"]),
     ("clap", &["shoal", "shoal-daemon", "shoal-flags"]),
     ("anyhow", &["shoal-daemon", "shoal-tests"]),

@@ -4,6 +4,7 @@ mod api_cluster;
 mod api_host;
 mod bare;
 mod corpus;
+mod diagnosis;
 mod disk;
 mod docker_networking;
 mod encrypted;

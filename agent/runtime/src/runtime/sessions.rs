@@ -120,6 +120,11 @@ impl Runtime {
         .await
     }
 
+    /// How many processes of a running container the kernel has killed for lack of memory.
+    pub fn oom_kills(&self, id: &str) -> u64 {
+        self.running(id).map_or(0, |record| crate::cgroup::oom_kills(&record.cgroup))
+    }
+
     /// The pids of a container's processes on this host, sorted.
     pub async fn processes(&self, id: &str) -> Result<Vec<i32>, Error> {
         let record = self.running(id)?;

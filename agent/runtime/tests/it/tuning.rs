@@ -190,7 +190,7 @@ async fn a_log_has_its_size_or_does_not_exist() {
     let log = |log| Tuning { log, ..Tuning::default() };
     let none = LogPolicy { none: true, ..LogPolicy::default() };
     assert!(ran(&runtime, with(&host, "echo hello", log(none))).await.0.is_empty());
-    let small = LogPolicy { file_bytes: 64 << 10, files: 1, none: false };
+    let small = LogPolicy { file_bytes: 64 << 10, files: 1, ..LogPolicy::default() };
     let (said, _) = ran(&runtime, with(&host, "seq 1 10000", log(small))).await;
     assert!(said.len() < 1500 && said.last().unwrap() == "10000", "{}", said.len());
 }

@@ -5,21 +5,34 @@ use shoal_common::{
     assignment::{NetworkAssignment, NetworkKind},
     chain,
 };
-use shoal_plan::{HostFacts, Ns, Op, link_of, plan};
+use shoal_plan::{HostFacts, Ns, Op, TroubleKind, link_of, plan};
 use std::collections::BTreeSet;
 
 use super::{Due, Reconciler};
 use crate::{
     containers,
-    network::{check::Checked, tunnels},
+    network::{
+        check::{Check, Checked},
+        tunnels,
+    },
 };
 
 impl Reconciler {
+    pub(super) async fn answer(&mut self, asked: Check) {
+        let mut checked = self.check(asked.network).await;
+        if let (Ok(checked), true) = (&mut checked, asked.with_firewall) {
+            let mut troubles = self.troubles_now().await.unwrap_or_default().into_iter();
+            checked.firewall = troubles.find(|it| it.kind == TroubleKind::Firewall).map(|it| it.message);
+        }
+        // The caller may have gone.
+        let _ = asked.answer.send(checked);
+    }
+
     /// The differences between the kernel and the desired world that concern one network.
-    pub(super) async fn check(&mut self, network: NetworkId) -> Result<Checked, String> {
+    async fn check(&mut self, network: NetworkId) -> Result<Checked, String> {
         self.look(Due::These(BTreeSet::new())).await;
         let told = self.told.clone();
-        let nothing = Checked { generation: told.generation, differences: Vec::new() };
+        let nothing = Checked { generation: told.generation, ..Checked::default() };
         let Some(assigned) = told.networks.get(&network) else { return Ok(nothing) };
         let is_on_it = |task: &&WorkloadId| told.local_endpoints(**task).iter().any(|e| e.network == network);
         let tasks: BTreeSet<Ns> =
@@ -49,7 +62,9 @@ impl Reconciler {
                 "# host {host} does not answer through its tunnel: is it up, and do firewalls let its UDP ports pass?"
             )
         });
-        Ok(Checked { differences: differences.chain(too_large).chain(silent).collect(), ..nothing })
+        let paths = self.host.checkup().borrow().paths.faults(Some(network));
+        let paths = paths.into_iter().map(|(code, message)| format!("# {code}: {message}"));
+        Ok(Checked { differences: differences.chain(too_large).chain(silent).chain(paths).collect(), ..nothing })
     }
 }
 

@@ -23,7 +23,7 @@ impl Reconciler {
         }
     }
 
-    async fn troubles_now(&self) -> Result<Vec<Trouble>, shoal_kernel::Error> {
+    pub(super) async fn troubles_now(&self) -> Result<Vec<Trouble>, shoal_kernel::Error> {
         let capacity = self.kernel.capacity().await?;
         for (_, error) in self.kernel.apply_all(&capacity.raise()).await {
             // It becomes a trouble if the table fills up.

@@ -114,7 +114,7 @@ fn device(device: &Spanned<Device>) -> Result<service::Device, Diagnostic> {
     parsed(&format!("{}:{target}:{}", device.source, device.permissions.as_deref().unwrap_or("rwm")), &device.at)
 }
 
-/// Other drivers would take the output away from 'service logs'. A stack works without them.
+/// A stack works without the drivers and options that Shoal lacks.
 fn log(logging: &Spanned<Logging>, report: &mut Report) -> Result<LogPolicy, Diagnostic> {
     let advice = "hosts keep the output, and 'shoal service logs' shows it";
     let driver = logging.driver.as_ref().map_or("json-file", |driver| driver.value.as_str());
@@ -122,8 +122,15 @@ fn log(logging: &Spanned<Logging>, report: &mut Report) -> Result<LogPolicy, Dia
         report.note(&logging.at, format!("the log driver {driver} is not supported"), advice);
         return Ok(LogPolicy::default());
     }
-    let is_known = |key: &str| driver != "none" && ["max-size", "max-file"].contains(&key);
-    let (known, other): (_, BTreeMap<_, _>) = logging.options.clone().into_iter().partition(|(key, _)| is_known(key));
+    let is_known = |(key, value): &(String, String)| {
+        let is_taken = || LogPolicy::of_options(driver, &[(key.clone(), value.clone())].into()).is_ok();
+        driver != "none" && (["max-size", "max-file"].contains(&key.as_str()) || is_taken())
+    };
+    let (known, other): (BTreeMap<_, _>, BTreeMap<_, _>) = logging.options.clone().into_iter().partition(is_known);
+    if driver == "syslog" && other.contains_key("syslog-address") {
+        report.note(&logging.at, "the log driver syslog is supported only over udp://, tcp:// and /dev/log", advice);
+        return Ok(LogPolicy::default());
+    }
     if !other.is_empty() && driver != "none" {
         let names = Vec::from_iter(other.into_keys()).join(", ");
         report.note(&logging.at, format!("these options of logs have no effect: {names}"), advice);

@@ -3,6 +3,7 @@
 pub mod cluster;
 pub mod container;
 pub mod context;
+pub mod diagnosis;
 pub mod events;
 mod form;
 pub mod image;

@@ -185,7 +185,7 @@ fn errors_name_the_wrong_flag() {
         ("--ipc host --sysctl kernel.sem=1", "IPC namespace"),
         ("-e =x", "env"),
         ("--sysctl kernel.panic=1", "sysctl: \"kernel.panic\""),
-        ("--log-driver syslog", "log-driver: \"syslog\""),
+        ("--log-driver gelf", "log-driver: \"gelf\""),
         ("--log-driver none --log-opt max-size=1m", "no options for the driver none"),
         ("--security-opt apparmor=", "the name of a profile"),
         ("--mount type=volume,source=a/b,target=/x", "mount source: \"a/b\""),

@@ -73,7 +73,7 @@ async fn of_kind(client: &Client, a: &Inspect, kind: &str, name: &str) -> Result
         }
         "network" => inspected(client, name, &a.on).await?.into_iter().next().ok_or_else(none),
         "service" => {
-            let request = pb::ListServicesRequest { services: names };
+            let request = pb::ListServicesRequest { services: names, ..Default::default() };
             let found = client.control().list_services(request).await?.into_inner().services;
             found.first().map(|found| value(&shoal_docker::service::inspected(found))).ok_or_else(none)
         }

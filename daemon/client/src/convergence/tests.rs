@@ -22,7 +22,7 @@ fn reply(version: u64, spec_version: u64, wanted: u32, restart: &str, tasks: Vec
     pb::WatchServiceReply {
         service: Some(pb::Service { id: 1, version, spec_version, wanted, spec: Some(spec), ..Default::default() }),
         tasks,
-        index: 0,
+        ..Default::default()
     }
 }
 

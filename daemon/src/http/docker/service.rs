@@ -28,7 +28,11 @@ impl Engine {
         let are_whole = ids.len() <= LOOKUPS_MAX && ids.iter().all(|text| id::own(text) != *text);
         let mut found = match filters.values("id").next() {
             Some(_) if are_whole => self.some_services(ids).await?,
-            Some(_) | None => services::list(&self.client, &[]).await?,
+            Some(_) | None => {
+                let name_prefixes = filters.values("name").map(str::to_owned).collect();
+                let request = pb::ListServicesRequest { name_prefixes, ..Default::default() };
+                self.client.control().list_services(request).await?.into_inner().services
+            }
         };
         filters.services(&mut found)?;
         let mut shown = self.shown(&found, false).await?;

@@ -120,7 +120,10 @@ async fn a_services_networks_are_resolved_and_an_unknown_one_is_named() {
     let network = stage.network("blue", "").await.unwrap();
     stage.create("web", "").await.unwrap();
     let listed = |name: &str| {
-        stage.control.list_services(Request::new(pb::ListServicesRequest { services: vec![name.to_owned()] }))
+        stage.control.list_services(Request::new(pb::ListServicesRequest {
+            services: vec![name.to_owned()],
+            ..Default::default()
+        }))
     };
     let web = listed("web").await.unwrap().into_inner().services.remove(0);
     assert_eq!((web.vips[0].network, web.vips[0].network_name.as_str()), (network, "blue"));

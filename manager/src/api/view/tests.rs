@@ -12,7 +12,7 @@ use shoal_state::{ClusterSettings, Command, Proposal, Reply, TaskChange, TaskRep
 use std::collections::BTreeMap;
 
 /// node-1 (m1) is a manager, node-2 (w2) a worker; both are ready. net-3 is blue.
-fn cluster() -> State {
+pub(crate) fn cluster() -> State {
     let mut state = State::default();
     let settings = ClusterSettings {
         encryption: Default::default(),
@@ -53,7 +53,7 @@ fn cluster() -> State {
 
 const BLUE: NetworkId = NetworkId(3);
 
-fn apply(state: &mut State, command: Command) -> Reply {
+pub(crate) fn apply(state: &mut State, command: Command) -> Reply {
     let index = LogIndex(state.applied.0 + 1);
     state.apply(index, &Proposal { by: None, at: Timestamp(index.0 * 1000), request: None, command }).unwrap()
 }
@@ -79,7 +79,7 @@ fn description(hostname: &str) -> NodeDescription {
     }
 }
 
-fn spec(mode: Mode) -> ServiceSpec {
+pub(crate) fn spec(mode: Mode) -> ServiceSpec {
     ServiceSpec {
         name: "web".parse().unwrap(),
         labels: BTreeMap::new(),
@@ -100,14 +100,14 @@ fn spec(mode: Mode) -> ServiceSpec {
     }
 }
 
-fn create(state: &mut State, spec: ServiceSpec) -> shoal_common::ServiceId {
+pub(crate) fn create(state: &mut State, spec: ServiceSpec) -> shoal_common::ServiceId {
     match apply(state, Command::CreateService { spec: Box::new(spec) }) {
         Reply::Service(id, _) => id,
         other => panic!("{other:?}"),
     }
 }
 
-fn start(state: &mut State, service: shoal_common::ServiceId, slot: Slot, node: u64) -> TaskId {
+pub(crate) fn start(state: &mut State, service: shoal_common::ServiceId, slot: Slot, node: u64) -> TaskId {
     let create = TaskChange::Create {
         service,
         spec_version: state.services[&service].spec_version,
@@ -121,7 +121,7 @@ fn start(state: &mut State, service: shoal_common::ServiceId, slot: Slot, node: 
     task
 }
 
-fn report(state: &mut State, node: u64, task: TaskId, new: TaskState) {
+pub(crate) fn report(state: &mut State, node: u64, task: TaskId, new: TaskState) {
     let report = TaskReport { node: NodeId(node), task, state: new, message: String::new(), exit_code: None };
     assert_eq!(apply(state, Command::ReportStatus { reports: vec![report] }), Reply::Made(1));
 }

@@ -174,7 +174,7 @@ fn privileges(spec: &ContainerSpec) -> impl Iterator<Item = (Right, &'static str
         shm_bytes: _,
         groups: _,
         no_new_privileges: _,
-        log: _,
+        log,
         cpuset: _,
         cpu_shares: _,
         memory_swap_bytes: _,
@@ -190,6 +190,8 @@ fn privileges(spec: &ContainerSpec) -> impl Iterator<Item = (Right, &'static str
         (*pid, Right::Host, "--pid host"),
         (*ipc, Right::Host, "--ipc host"),
         (*network, Right::Host, "the host's network"),
+        // The connection comes from the host's own address.
+        (log.names_a_server(), Right::Host, "a syslog-address"),
     ];
     all.into_iter().filter_map(|(is_set, right, what)| is_set.then_some((right, what)))
 }

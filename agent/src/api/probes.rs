@@ -1,0 +1,146 @@
+//! The `NodeProbes` service: this host's part of a trace. Only managers get here ([`shoal_proto::Who`]).
+
+use futures::{
+    FutureExt as _, StreamExt as _,
+    future::{BoxFuture, join_all},
+    stream::{self, BoxStream},
+};
+use shoal_common::{WorkloadId, chain};
+use shoal_dns::{RESOLVER_ADDRESS, Way, lookup};
+use shoal_kernel::NetNs;
+use shoal_proto::pb::{self, node_probes_server};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{
+    net::{TcpStream, UdpSocket, lookup_host},
+    sync::Semaphore,
+    time::timeout,
+};
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::{
+    Host,
+    probes::{checkup::upstream, namespace, send::Probe, witness::Witness},
+};
+
+/// Longer than the resolver waits for upstream servers.
+const RESOLVE_PATIENCE: Duration = Duration::from_secs(5);
+const WITNESS_LIFE: Duration = Duration::from_secs(10);
+/// Traces that a host watches at a time. Each makes the kernel run a filter on every packet.
+const WITNESSES: usize = 16;
+/// Targets of a probe, and namespaces of a witness.
+const MOST: usize = 32;
+
+pub fn probes_service(host: Host) -> node_probes_server::NodeProbesServer<Probes> {
+    node_probes_server::NodeProbesServer::new(Probes { host, witnesses: Arc::new(Semaphore::new(WITNESSES)) })
+}
+
+#[derive(Debug)]
+pub struct Probes {
+    host: Host,
+    witnesses: Arc<Semaphore>,
+}
+
+#[derive(Debug)]
+struct Inside(NetNs);
+
+impl Way for Inside {
+    fn udp(&self, local: SocketAddr) -> BoxFuture<'_, io::Result<UdpSocket>> {
+        async move {
+            let socket = self.0.udp_socket(local).await?;
+            socket.set_nonblocking(true)?;
+            UdpSocket::from_std(socket)
+        }
+        .boxed()
+    }
+
+    fn tcp(&self, _: SocketAddr) -> BoxFuture<'_, io::Result<TcpStream>> {
+        async { Err(io::ErrorKind::Unsupported.into()) }.boxed()
+    }
+}
+
+impl Probes {
+    fn namespace(&self, workload: u64) -> Result<NetNs, Status> {
+        let ns = namespace(&self.host, (workload != 0).then_some(WorkloadId(workload)));
+        ns.map_err(|error| Status::failed_precondition(chain(&error)))
+    }
+}
+
+/// The error is the `failure` of the reply.
+async fn ask_resolver(ns: NetNs, name: &str) -> Result<Vec<IpAddr>, &'static str> {
+    let (way, server) = (Inside(ns), (RESOLVER_ADDRESS, 53).into());
+    for is_v6 in [false, true] {
+        let addresses = lookup(&way, server, name, is_v6).await.map_err(|_| "silent")?.ok_or("upstream")?;
+        if !addresses.is_empty() {
+            return Ok(addresses);
+        }
+    }
+    Err("unknown")
+}
+
+async fn ask_libc(name: &str) -> Result<Vec<IpAddr>, &'static str> {
+    // The standard library gives EAI_AGAIN only as text.
+    let failure = |error: io::Error| if error.to_string().contains("Temporary") { "upstream" } else { "unknown" };
+    let mut addresses: Vec<IpAddr> = lookup_host((name, 0)).await.map_err(failure)?.map(|at| at.ip()).collect();
+    addresses.sort_by_key(IpAddr::is_ipv6);
+    Ok(addresses)
+}
+
+#[tonic::async_trait]
+impl node_probes_server::NodeProbes for Probes {
+    type WitnessStream = BoxStream<'static, Result<pb::WitnessReply, Status>>;
+
+    async fn resolve(&self, request: Request<pb::ResolveRequest>) -> Result<Response<pb::ResolveReply>, Status> {
+        let pb::ResolveRequest { workload, name } = request.into_inner();
+        let found = match workload {
+            0 => timeout(RESOLVE_PATIENCE, ask_libc(&name)).await.unwrap_or(Err("upstream")),
+            _ => {
+                timeout(RESOLVE_PATIENCE, ask_resolver(self.namespace(workload)?, &name)).await.unwrap_or(Err("silent"))
+            }
+        };
+        Ok(Response::new(pb::ResolveReply {
+            addresses: found.iter().flatten().map(ToString::to_string).collect(),
+            failure: found.err().unwrap_or_default().to_owned(),
+            upstream: upstream(&self.host).await.iter().map(|server| server.ip().to_string()).collect(),
+        }))
+    }
+
+    async fn witness(
+        &self,
+        request: Request<Streaming<pb::WitnessRequest>>,
+    ) -> Result<Response<Self::WitnessStream>, Status> {
+        let mut requests = request.into_inner();
+        let asked = requests.message().await?.filter(|asked| asked.networks.len() + asked.workloads.len() <= MOST);
+        let asked = asked.ok_or_else(|| Status::invalid_argument(format!("expected at most {MOST} namespaces")))?;
+        let permit = Arc::clone(&self.witnesses).try_acquire_owned();
+        let permit =
+            permit.map_err(|_| Status::resource_exhausted(format!("it watches {WITNESSES} traces already")))?;
+        let witness = Witness::open(self.host.clone(), asked).await;
+        let witness =
+            witness.map_err(|error| Status::failed_precondition(format!("it cannot watch packets: {error}")))?;
+        let report = async move {
+            let _permit = permit;
+            Ok(witness.report(timeout(WITNESS_LIFE, requests.message()).map(drop)).await)
+        };
+        Ok(Response::new(stream::iter([Ok(pb::WitnessReply::default())]).chain(stream::once(report)).boxed()))
+    }
+
+    async fn probe(&self, request: Request<pb::ProbeRequest>) -> Result<Response<pb::ProbeReply>, Status> {
+        let pb::ProbeRequest { workload, targets } = request.into_inner();
+        let probe = |target: &pb::ProbeTarget| {
+            let to = SocketAddr::new(target.address.parse().ok()?, target.port.try_into().ok()?);
+            let source_port = target.source_port.try_into().ok()?;
+            Some(Probe { to, is_udp: target.is_udp, source_port, tries_sizes: target.tries_sizes })
+        };
+        let probes = targets.iter().map(probe).collect::<Option<Vec<_>>>().filter(|probes| probes.len() <= MOST);
+        let probes =
+            probes.ok_or_else(|| Status::invalid_argument(format!("expected at most {MOST} addresses with ports")))?;
+        let ns = self.namespace(workload)?;
+        let results = join_all(probes.into_iter().map(|probe| probe.send(&ns))).await;
+        Ok(Response::new(pb::ProbeReply { results }))
+    }
+}

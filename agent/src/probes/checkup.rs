@@ -1,0 +1,168 @@
+//! The loop in which a host examines itself: its paths, its upstream resolver, its ports and its containers. It repairs nothing.
+
+use futures::future::{join_all, select_ok};
+use nix::net::if_::if_nametoindex;
+use shoal_common::{
+    WorkloadId,
+    assignment::Assignment,
+    finding::Code,
+    port::{Protocol, PublishedPort},
+};
+use shoal_dns::{Counts, OwnWay, lookup, upstream_servers};
+use shoal_plan::Holder;
+use shoal_proto::pb;
+use shoal_runtime::ContainerState;
+use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until, timeout},
+};
+
+use super::{Paths, namespace, send::Probe, witness::listening};
+use crate::{Host, containers, network::progress::Converged};
+
+const ROUND: Duration = Duration::from_secs(4);
+/// Sockets and cgroups are read in every so many rounds: a look at the listeners walks a table of the whole kernel.
+const CONTAINERS_EVERY: u32 = 3;
+/// How long a program may take to listen.
+const START: Duration = Duration::from_secs(10);
+/// A port at which nothing listens, so that the kernel answers and no program notices.
+const CLOSED_PORT: u16 = 1;
+const UPSTREAM_PATIENCE: Duration = Duration::from_secs(3);
+/// Rounds in a row without an answer.
+const UPSTREAM_FAILURES: u32 = 3;
+const MOST_SYMPTOMS: usize = 64;
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Checkup {
+    pub(crate) paths: Paths,
+    /// The servers of resolv.conf, if none of them answers.
+    pub(crate) silent_upstream: Option<Vec<SocketAddr>>,
+    pub(crate) symptoms: Vec<pb::Symptom>,
+}
+
+impl Checkup {
+    /// What becomes a condition of the host.
+    pub(crate) fn faults(&self) -> Vec<(Code, String)> {
+        let upstream = self.silent_upstream.iter().map(|servers| {
+            let servers = servers.iter().map(|server| server.ip().to_string()).collect::<Vec<_>>().join(", ");
+            (Code::UpstreamDnsDown, format!("no name server of resolv.conf answers ({servers})"))
+        });
+        self.paths.faults(None).into_iter().chain(upstream).collect()
+    }
+}
+
+/// Never ends.
+pub(crate) async fn run(host: Host, converged: watch::Receiver<Converged>) {
+    let (mut paths, mut upstream_failures, mut of_containers) = (Paths::default(), 0, Vec::new());
+    // Hosts that start together do not probe together.
+    sleep(ROUND.mul_f64(rand::random())).await;
+    for round in (0..CONTAINERS_EVERY).cycle() {
+        let (next, assignment) = (Instant::now() + ROUND, host.assignment());
+        let chosen = {
+            let converged = converged.borrow();
+            paths.choose(&assignment, |id| converged.wired.contains_key(&id))
+        };
+        let host = &host;
+        let probes = chosen.into_iter().map(|path| async move {
+            let probe = Probe { to: (path.to, CLOSED_PORT).into(), is_udp: false, source_port: 0, tries_sizes: true };
+            Some((path, probe.send(&namespace(host, Some(path.from)).ok()?).await))
+        });
+        let (results, silent) = tokio::join!(join_all(probes), silent_upstream(host, &assignment));
+        paths.note(results.into_iter().flatten());
+        upstream_failures = if silent.is_some() { upstream_failures + 1 } else { 0 };
+        if round == 0 {
+            of_containers = examine_containers(host, &assignment).await;
+        }
+        let mut symptoms = of_network(&converged.borrow());
+        symptoms.extend(of_containers.iter().cloned());
+        symptoms.truncate(MOST_SYMPTOMS);
+        let silent_upstream = silent.filter(|_| upstream_failures >= UPSTREAM_FAILURES);
+        host.checkup().send_replace(Checkup { paths: paths.clone(), silent_upstream, symptoms });
+        sleep_until(next).await;
+    }
+}
+
+pub(crate) async fn upstream(host: &Host) -> Vec<SocketAddr> {
+    let text = tokio::fs::read_to_string(host.resolver().resolv_conf()).await.unwrap_or_default();
+    upstream_servers(&text, |link| if_nametoindex(link).ok())
+}
+
+/// They are asked only once a container has needed them: a cluster without a way out has no fault.
+async fn silent_upstream(host: &Host, assignment: &Assignment) -> Option<Vec<SocketAddr>> {
+    let has_containers = !assignment.tasks.is_empty() || !assignment.containers.is_empty();
+    let counts = if has_containers { host.name_counts().await } else { Counts::default() };
+    let servers = Some(upstream(host).await).filter(|servers| counts.forwarded > 0 && !servers.is_empty())?;
+    // Any answer will do: a server for internal names may refuse the root.
+    let asked = select_ok(servers.iter().map(|server| Box::pin(lookup(&OwnWay, *server, ".", false))));
+    let is_answered = timeout(UPSTREAM_PATIENCE, asked).await.is_ok_and(|answer| answer.is_ok());
+    (!is_answered).then_some(servers)
+}
+
+fn symptom(code: Code, workload: WorkloadId, message: String) -> pb::Symptom {
+    pb::Symptom { code: code.to_string(), workload: workload.0, service: 0, message }
+}
+
+fn of_network(converged: &Converged) -> Vec<pb::Symptom> {
+    let taken = converged.taken.iter().map(|(holder, message)| match holder {
+        Holder::Container(id) => symptom(Code::PortTaken, *id, message.clone()),
+        Holder::Service(id) => {
+            pb::Symptom { service: id.0, ..symptom(Code::PortTaken, WorkloadId(0), message.clone()) }
+        }
+    });
+    // The reconciler has tried each several times. The others mostly follow from the first.
+    let failed =
+        converged.failures.values().take(1).map(|it| symptom(Code::KernelDiffers, WorkloadId(0), it.why.clone()));
+    failed.chain(taken).collect()
+}
+
+async fn examine_containers(host: &Host, assignment: &Assignment) -> Vec<pb::Symptom> {
+    let mut found = Vec::new();
+    for (id, state) in containers::of(host.runtime()) {
+        let ContainerState::Running { started_at_ms, .. } = state else { continue };
+        if let kills @ 1.. = host.runtime().oom_kills(&containers::id(id)) {
+            found.push(symptom(Code::OutOfMemory, id, format!("the kernel has killed {kills} of its processes")));
+        }
+        let ports = published(assignment, id);
+        let has_started = shoal_rt::clock::now().since(shoal_common::Timestamp(started_at_ms)) >= START;
+        let Some(ns) = (has_started && !ports.is_empty()).then(|| namespace(host, Some(id)).ok()).flatten() else {
+            continue;
+        };
+        for protocol in [Protocol::Tcp, Protocol::Udp] {
+            let ports: Vec<u16> = ports.iter().filter(|(of, _)| *of == protocol).map(|(_, port)| *port).collect();
+            if ports.is_empty() {
+                continue;
+            }
+            let Ok(sockets) = listening(&ns, protocol == Protocol::Udp).await else { continue };
+            // Programs that open ports of a range on demand publish many. One sentence stands for all.
+            let deaf = ports.iter().find_map(|port| unheard(*port, protocol, &sockets));
+            found.extend(deaf.map(|(code, message)| symptom(code, id, message)));
+        }
+    }
+    found
+}
+
+/// The ports of a workload to which ports of hosts lead.
+fn published(assignment: &Assignment, id: WorkloadId) -> BTreeSet<(Protocol, u16)> {
+    let inner = |port: &PublishedPort| (port.protocol, port.container_port);
+    let mut ports: BTreeSet<_> =
+        assignment.containers.get(&id).into_iter().flat_map(|it| &it.ports).map(inner).collect();
+    if let Some(task) = assignment.tasks.get(&id).filter(|task| task.known == shoal_common::task::TaskState::Running) {
+        let ingress = assignment.ingress.get(&task.service).into_iter().flat_map(|ingress| &ingress.ports);
+        ports.extend(ingress.map(|port| (port.protocol, port.target)).chain(task.ports.iter().map(inner)));
+    }
+    ports
+}
+
+fn unheard(port: u16, protocol: Protocol, sockets: &[SocketAddr]) -> Option<(Code, String)> {
+    let at_port = || sockets.iter().filter(|at| at.port() == port);
+    if at_port().any(|at| !at.ip().is_loopback()) {
+        return None;
+    }
+    Some(match at_port().next() {
+        Some(at) => {
+            (Code::ListensOnLoopback, format!("its port {port}/{protocol} is published, and it listens only at {at}"))
+        }
+        None => (Code::NothingListens, format!("its port {port}/{protocol} is published, and nothing listens there")),
+    })
+}

@@ -1,0 +1,117 @@
+//! Builds and recognizes the packets of probes. Pure.
+
+use socket2::SockFilter;
+use std::net::IpAddr;
+
+/// A trace has so many source ports, from a multiple of this number on.
+const PORTS: u16 = 32;
+/// Enough for the ports of IPv6 in VXLAN in IPv6.
+pub(super) const CAPTURED_BYTES: usize = 128;
+/// UDP, VXLAN and Ethernet.
+const ENCAPSULATION_BYTES: usize = 8 + 8 + 14;
+const TCP: u8 = 6;
+const UDP: u8 = 17;
+
+/// A packet of a trace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Traced {
+    pub(super) port: u16,
+    pub(super) is_answer: bool,
+    pub(super) is_encapsulated: bool,
+    pub(super) to: IpAddr,
+}
+
+/// A classic BPF program that passes what has a port of the trace where plain or encapsulated packets have ports. Without it,
+/// the traffic of a busy host would fill the socket first.
+pub(super) fn filter(first_port: u16) -> Vec<SockFilter> {
+    // BPF_LD|BPF_H|BPF_ABS, BPF_ALU|BPF_AND|BPF_K, BPF_JMP|BPF_JEQ|BPF_K and BPF_RET|BPF_K of linux/bpf_common.h.
+    let [load, and, equals, done] = [0x28, 0x54, 0x15, 0x06];
+    // In rising order: a load behind the end of a packet refuses it.
+    let offsets = [20, 40, 70, 90, 110].into_iter().flat_map(|source| [source, source + 2]);
+    let test = |offset| {
+        [
+            SockFilter::new(load, 0, 0, offset),
+            SockFilter::new(and, 0, 0, (!(PORTS - 1)).into()),
+            SockFilter::new(equals, 0, 1, first_port.into()),
+            SockFilter::new(done, 0, 0, CAPTURED_BYTES as u32),
+        ]
+    };
+    offsets.flat_map(test).chain([SockFilter::new(done, 0, 0, 0)]).collect()
+}
+
+/// `packet` begins with its IP header.
+pub(super) fn traced(packet: &[u8], first_port: u16, vxlan_port: u16) -> Option<Traced> {
+    let (protocol, to, rest) = ip(packet)?;
+    let port = |at: usize| Some(u16::from_be_bytes(*rest.get(at..)?.first_chunk()?));
+    let (source, destination) = (port(0)?, port(2)?);
+    if protocol == UDP && destination == vxlan_port {
+        let inner = traced(rest.get(ENCAPSULATION_BYTES..)?, first_port, vxlan_port)?;
+        return Some(Traced { is_encapsulated: true, ..inner });
+    }
+    let is_ours = |port: &u16| port & !(PORTS - 1) == first_port && [TCP, UDP].contains(&protocol);
+    let port = [source, destination].into_iter().find(is_ours)?;
+    Some(Traced { port, is_answer: port != source, is_encapsulated: false, to })
+}
+
+/// The protocol, the destination and the payload.
+fn ip(packet: &[u8]) -> Option<(u8, IpAddr, &[u8])> {
+    let first = *packet.first()?;
+    match first >> 4 {
+        4 => {
+            let to = IpAddr::from(*packet.get(16..)?.first_chunk::<4>()?);
+            Some((packet[9], to, packet.get(usize::from(first & 0xf) * 4..)?))
+        }
+        6 => {
+            let to = IpAddr::from(*packet.get(24..)?.first_chunk::<16>()?);
+            Some((packet[6], to, &packet[40..]))
+        }
+        _ => None,
+    }
+}
+
+/// An echo request that has `bytes` with its IP header. Its sequence number is that size.
+pub(super) fn echo(is_v4: bool, id: u16, bytes: u16) -> Vec<u8> {
+    let (kind, header): (u16, u16) = if is_v4 { (8 << 8, 20) } else { (128 << 8, 40) };
+    // The rest is zeros, which add nothing (RFC 1071). For IPv6 the kernel writes the checksum.
+    let sum = [id, bytes].into_iter().fold(kind, |sum, word| {
+        let (sum, carry) = sum.overflowing_add(word);
+        sum + u16::from(carry)
+    });
+    let mut echo = [kind, if is_v4 { !sum } else { 0 }, id, bytes].map(u16::to_be_bytes).concat();
+    echo.resize(usize::from(bytes.saturating_sub(header)).max(echo.len()), 0);
+    echo
+}
+
+/// The size of the request that this answers. A raw socket shows the IP header only for IPv4.
+pub(super) fn echoed(is_v4: bool, id: u16, received: &[u8]) -> Option<u16> {
+    let (kind, icmp) = if is_v4 { (0, ip(received)?.2) } else { (129, received) };
+    let [found, _, _, _, a, b, c, d] = *icmp.first_chunk()?;
+    (found == kind && [a, b] == id.to_be_bytes()).then(|| u16::from_be_bytes([c, d]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn v4(protocol: u8, source: u16, destination: u16, rest: &[u8]) -> Vec<u8> {
+        let header = [0x45, 0, 0, 0, 0, 0, 0, 0, 64, protocol, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2];
+        [&header[..], &source.to_be_bytes(), &destination.to_be_bytes(), rest].concat()
+    }
+
+    #[test]
+    fn a_probe_is_recognized_inside_vxlan_and_no_part_of_one_is() {
+        let answer = v4(TCP, 80, 61_123, &[]);
+        let outer = v4(UDP, 61_121, 4789, &[&[0; ENCAPSULATION_BYTES - 4][..], &answer].concat());
+        let expected = Traced { port: 61_123, is_answer: true, is_encapsulated: true, to: [10, 0, 0, 2].into() };
+        assert_eq!(traced(&outer, 61_120, 4789), Some(expected));
+        assert_eq!(traced(&outer, 61_152, 4789), None);
+        assert!((0..outer.len()).all(|length| traced(&outer[..length], 61_120, 4789).is_none()));
+    }
+
+    #[test]
+    fn an_echo_request_has_its_size_and_a_valid_checksum() {
+        let request = echo(true, 0xfffe, 1450);
+        let sum: u32 = request.chunks(2).map(|word| u32::from(word[0]) << 8 | u32::from(word[1])).sum();
+        assert_eq!((request.len(), sum % 0xffff), (1430, 0));
+    }
+}

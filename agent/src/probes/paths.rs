@@ -1,0 +1,200 @@
+//! Which paths a host probes, and when one counts as broken. Pure.
+
+use shoal_common::{
+    NetworkId, NodeId, Vtep, WorkloadId,
+    assignment::{Assignment, EndpointAssignment, Endpoints, NetworkKind},
+    finding::Code,
+};
+use shoal_proto::pb::{self, probe_result::Outcome};
+use std::{collections::BTreeMap, net::IpAddr};
+
+/// Other hosts on one network.
+const PEERS: usize = 3;
+/// Over all networks. A host with more networks than that probes the oldest.
+const PATHS: usize = 24;
+/// The endpoints of a network among which peers are chosen, so that the cost does not grow with the network.
+const WINDOW: usize = 256;
+/// Rounds in a row. Fewer may have met a task that was just ending, or a host that did not know the source yet.
+const FAILURES: u32 = 3;
+
+type Key = (NetworkId, NodeId);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Path {
+    key: Key,
+    pub(super) from: WorkloadId,
+    endpoint: WorkloadId,
+    pub(super) to: IpAddr,
+    vtep: Vtep,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Watched {
+    path: Path,
+    failures: u32,
+    has_passed: bool,
+    /// With the sizes at that time, so that the condition stays the same.
+    fault: Option<(Code, u32, u32)>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Paths(BTreeMap<Key, Watched>);
+
+fn answers(row: &EndpointAssignment) -> bool {
+    row.serving && !row.may_filter
+}
+
+impl Paths {
+    /// From this host's oldest endpoint on each overlay to the hosts of the endpoints that follow it. So the paths of all hosts
+    /// form a ring. `is_wired`: whether a workload has its network.
+    pub(super) fn choose(&self, assignment: &Assignment, is_wired: impl Fn(WorkloadId) -> bool) -> Vec<Path> {
+        let mut sources = BTreeMap::new();
+        let mut local: Vec<WorkloadId> = assignment.tasks.keys().chain(assignment.containers.keys()).copied().collect();
+        local.sort();
+        for id in local.into_iter().filter(|id| is_wired(*id)) {
+            for network in assignment.local_endpoints(id).iter().map(|endpoint| endpoint.network) {
+                let is_overlay =
+                    matches!(assignment.networks.get(&network).map(|n| &n.kind), Some(NetworkKind::Overlay { .. }));
+                let rows = assignment.endpoints.get(&network).filter(|_| is_overlay);
+                if let Some(rows) = rows.filter(|rows| rows.get(&id).is_some_and(|row| answers(row))) {
+                    sources.entry(network).or_insert((id, rows));
+                }
+            }
+        }
+        let peers = (PATHS / sources.len().max(1)).clamp(1, PEERS);
+        sources
+            .into_iter()
+            .flat_map(|(network, (from, rows))| self.on(network, from, rows, peers))
+            .take(PATHS)
+            .collect()
+    }
+
+    fn on(&self, network: NetworkId, from: WorkloadId, rows: &Endpoints, peers: usize) -> Vec<Path> {
+        let own = rows.get(&from).map(|row| row.node);
+        let failing =
+            self.0.range((network, NodeId(0))..=(network, NodeId(u64::MAX))).filter(|(_, it)| it.failures > 0);
+        let failing: Vec<WorkloadId> = failing.map(|(_, it)| it.path.endpoint).collect();
+        let ring = rows.range(from..).chain(rows.range(..from)).take(WINDOW);
+        // A path that fails is probed until it passes, at another endpoint of its host if there is one.
+        let candidates = failing.iter().filter_map(|id| rows.get_key_value(id)).chain(ring);
+        let mut chosen: Vec<Path> = Vec::new();
+        for (id, row) in candidates.filter(|(_, row)| answers(row) && Some(row.node) != own) {
+            let Some(to) = row.endpoint.addresses().next() else { continue };
+            let path = Path { key: (network, row.node), from, endpoint: *id, to, vtep: row.vtep };
+            match chosen.iter().position(|earlier| earlier.key == path.key) {
+                Some(at) if failing.contains(&chosen[at].endpoint) => chosen[at] = path,
+                None if chosen.len() < peers => chosen.push(path),
+                Some(_) | None => {}
+            }
+        }
+        chosen
+    }
+
+    /// Takes the results of one round, and forgets the paths that were not in it.
+    pub(super) fn note(&mut self, round: impl IntoIterator<Item = (Path, pb::ProbeResult)>) {
+        let mut before = std::mem::take(&mut self.0);
+        for (path, result) in round {
+            let mut it =
+                before.remove(&path.key).unwrap_or(Watched { path, failures: 0, has_passed: false, fault: None });
+            it.path = path;
+            let has_tcp = matches!(result.outcome(), Outcome::Answered | Outcome::Refused);
+            let code = match (has_tcp, result.largest_bytes) {
+                (false, 0) => Some(Code::PathBroken),
+                (false, _) => Some(Code::PathDropsTcp),
+                (true, largest) => (1..result.mtu_bytes).contains(&largest).then_some(Code::PathNarrow),
+            };
+            it.failures = if code.is_some() { it.failures.saturating_add(1) } else { 0 };
+            it.has_passed |= code.is_none();
+            let fault =
+                code.filter(|_| it.failures >= FAILURES).map(|code| (code, result.largest_bytes, result.mtu_bytes));
+            if fault.map(|(code, ..)| code) != it.fault.map(|(code, ..)| code) {
+                it.fault = fault;
+            }
+            self.0.insert(path.key, it);
+        }
+    }
+
+    /// Those that have passed or are broken.
+    pub(crate) fn probed(&self) -> Vec<pb::ProbedPath> {
+        let known = self.0.iter().filter(|(_, it)| it.has_passed || it.fault.is_some());
+        let code = |it: &Watched| it.fault.map(|(code, ..)| code.to_string()).unwrap_or_default();
+        known.map(|((network, peer), it)| pb::ProbedPath { network: network.0, peer: peer.0, code: code(it) }).collect()
+    }
+
+    /// One sentence for each kind of fault, on one network or on all.
+    pub(crate) fn faults(&self, on: Option<NetworkId>) -> Vec<(Code, String)> {
+        let mut kinds: BTreeMap<Code, (BTreeMap<NodeId, Vtep>, u32, u32)> = BTreeMap::new();
+        for ((_, peer), it) in self.0.iter().filter(|((network, _), _)| on.is_none_or(|on| on == *network)) {
+            if let Some((code, largest, mtu)) = it.fault {
+                kinds.entry(code).or_insert((BTreeMap::new(), largest, mtu)).0.insert(*peer, it.path.vtep);
+            }
+        }
+        let sentence = |(code, (peers, largest, mtu)): (Code, (BTreeMap<NodeId, Vtep>, u32, u32))| {
+            let peers = peers.iter().map(|(peer, vtep)| format!("{peer} ({vtep})")).collect::<Vec<_>>().join(", ");
+            let sentence = match code {
+                Code::PathNarrow => {
+                    format!("overlay packets of {mtu} bytes to {peers} are lost; those of {largest} pass")
+                }
+                Code::PathDropsTcp => format!("pings to containers on {peers} pass, and TCP does not"),
+                _ => format!("no overlay packet comes back from {peers}"),
+            };
+            (code, sentence)
+        };
+        kinds.into_iter().map(sentence).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture;
+    use std::sync::Arc;
+
+    /// Task 1 is here, and each further endpoint on a host of its own.
+    fn with_peers(peers: u64) -> Assignment {
+        let mut assignment = fixture::assignment(1, &[1]);
+        let rows = assignment.endpoints.get_mut(&fixture::NETWORK).unwrap();
+        let own = EndpointAssignment { serving: true, ..(*rows[&WorkloadId(1)]).clone() };
+        let other = |n| (WorkloadId(100 + n), Arc::new(EndpointAssignment { node: NodeId(100 + n), ..own.clone() }));
+        *rows = (0..peers).map(other).chain([(WorkloadId(1), Arc::new(own.clone()))]).collect();
+        assignment
+    }
+
+    fn round(paths: &mut Paths, assignment: &Assignment, outcome: Outcome, largest_bytes: u32) -> Vec<Code> {
+        let result = pb::ProbeResult { outcome: outcome.into(), mtu_bytes: 1450, largest_bytes, ..Default::default() };
+        paths.note(paths.choose(assignment, |_| true).into_iter().map(|path| (path, result.clone())));
+        paths.faults(None).into_iter().map(|(code, _)| code).collect()
+    }
+
+    #[test]
+    fn a_host_probes_three_peers_of_thousands_and_none_that_may_have_a_firewall() {
+        let mut assignment = with_peers(5000);
+        let rows = assignment.endpoints.get_mut(&fixture::NETWORK).unwrap();
+        Arc::make_mut(&mut rows[&WorkloadId(101)]).may_filter = true;
+        let peers: Vec<u64> = Paths::default().choose(&assignment, |_| true).iter().map(|path| path.key.1.0).collect();
+        assert_eq!(peers, [100, 102, 103]);
+        assert_eq!(Paths::default().choose(&assignment, |_| false), []);
+    }
+
+    #[test]
+    fn a_path_is_broken_after_three_failures_in_a_row_and_until_it_passes() {
+        let assignment = with_peers(1);
+        for (outcome, largest, code) in [
+            (Outcome::Silent, 0, Code::PathBroken),
+            (Outcome::Silent, 1450, Code::PathDropsTcp),
+            (Outcome::Refused, 1300, Code::PathNarrow),
+        ] {
+            let paths = &mut Paths::default();
+            let mut next = |fails| {
+                round(
+                    paths,
+                    &assignment,
+                    if fails { outcome } else { Outcome::Refused },
+                    if fails { largest } else { 1450 },
+                )
+            };
+            let said = [true, true, false, true, true, true, true, false].map(|fails| next(fails) == [code]);
+            assert_eq!(said, [false, false, false, false, false, true, true, false], "{code}");
+        }
+    }
+}

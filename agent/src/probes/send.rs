@@ -1,0 +1,122 @@
+//! Sends probes from a network namespace.
+
+use nix::errno::Errno;
+use shoal_kernel::NetNs;
+use shoal_proto::pb::{self, probe_result::Outcome};
+use socket2::{Domain, Protocol, Socket, Type};
+use std::{
+    io::{self, Read as _},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    time::Duration,
+};
+use tokio::{
+    net::{TcpSocket, UdpSocket},
+    time::{Instant, sleep, timeout},
+};
+
+use super::packet;
+
+/// TCP repeats its first packet after a second.
+const TCP_PATIENCE: Duration = Duration::from_millis(1500);
+/// Most servers do not answer an empty datagram, so a healthy trace waits this long.
+const UDP_PATIENCE: Duration = Duration::from_millis(400);
+/// For the first pings, and for the second attempt with more sizes.
+const PING_PATIENCE: [Duration; 2] = [Duration::from_millis(400), Duration::from_millis(1000)];
+const SMALL_BYTES: u16 = 84;
+/// The MTU of loopback is more than a packet can have.
+const LARGEST_BYTES: u16 = 65_000;
+/// Messages that are read at a time. The socket also gets a container's own ICMP from that address.
+const READS: usize = 256;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Probe {
+    pub(crate) to: SocketAddr,
+    pub(crate) is_udp: bool,
+    /// 0: any.
+    pub(crate) source_port: u16,
+    pub(crate) tries_sizes: bool,
+}
+
+impl Probe {
+    /// A TCP connection is closed at once, and a datagram is empty.
+    pub(crate) async fn send(self, from: &NetNs) -> pb::ProbeResult {
+        let sizes = async { if self.tries_sizes { sizes(from, self.to.ip()).await.ok() } else { None } };
+        let mut begun = Instant::now();
+        let contact = async { (self.contact(from, &mut begun).await, begun.elapsed()) };
+        let ((contact, took), sizes) = tokio::join!(contact, sizes);
+        let outcome = match contact.as_ref().map_err(io::Error::kind) {
+            Ok(()) => Outcome::Answered,
+            Err(io::ErrorKind::ConnectionRefused) => Outcome::Refused,
+            Err(io::ErrorKind::TimedOut) => Outcome::Silent,
+            Err(io::ErrorKind::NetworkUnreachable) => Outcome::NoRoute,
+            Err(_) => Outcome::Failed,
+        };
+        let (mtu, largest) = sizes.unwrap_or_default();
+        let error = contact.err().map(|error| error.raw_os_error().map_or("", |n| Errno::from_raw(n).desc()));
+        pb::ProbeResult {
+            outcome: outcome.into(),
+            error: error.unwrap_or_default().to_owned(),
+            micros: u64::try_from(took.as_micros()).unwrap_or(u64::MAX),
+            mtu_bytes: mtu.into(),
+            largest_bytes: largest.into(),
+        }
+    }
+
+    async fn contact(self, from: &NetNs, begun: &mut Instant) -> io::Result<()> {
+        let kind = if self.is_udp { Type::DGRAM } else { Type::STREAM };
+        let socket = from.socket(Domain::for_address(self.to), kind, None).await?;
+        let any: IpAddr = if self.to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        // An earlier trace may have left this port in TIME_WAIT.
+        socket.set_reuse_address(!self.is_udp)?;
+        socket.bind(&SocketAddr::new(any, self.source_port).into())?;
+        *begun = Instant::now();
+        if !self.is_udp {
+            return timeout(TCP_PATIENCE, TcpSocket::from_std_stream(socket.into()).connect(self.to)).await?.map(drop);
+        }
+        let socket = UdpSocket::from_std(socket.into())?;
+        socket.connect(self.to).await?;
+        socket.send(&[]).await?;
+        timeout(UDP_PATIENCE, socket.recv(&mut [0])).await?.map(drop)
+    }
+}
+
+/// The MTU of the route, and the largest ping that came back. If a router says that the first one is too large, the kernel splits
+/// the second: such a path works.
+async fn sizes(from: &NetNs, to: IpAddr) -> io::Result<(u16, u16)> {
+    let (is_v4, id, at) = (to.is_ipv4(), rand::random(), SocketAddr::new(to, 0));
+    let icmp = if is_v4 { Protocol::ICMPV4 } else { Protocol::ICMPV6 };
+    let socket: Socket = from.socket(Domain::for_address(at), Type::RAW, Some(icmp)).await?;
+    socket.connect(&at.into())?;
+    let mtu = if is_v4 { rustix::net::sockopt::ip_mtu(&socket) } else { rustix::net::sockopt::ipv6_mtu(&socket) }?;
+    let mtu = u16::try_from(mtu).unwrap_or(u16::MAX).min(LARGEST_BYTES);
+    let below = (0..=20).map(|step| mtu.saturating_sub(step * 10)).chain([1450, 1400, 1350, 1300, 1200, 1000, 576]);
+    let ladder = below.filter(|bytes| (SMALL_BYTES..=mtu).contains(bytes)).chain([SMALL_BYTES]).collect();
+    let (mut largest, mut buffer) = (0, [0; packet::CAPTURED_BYTES]);
+    for (sizes, patience) in [vec![mtu], ladder].into_iter().zip(PING_PATIENCE) {
+        for bytes in sizes {
+            // A packet that cannot be sent gets no answer.
+            let _ = socket.send(&packet::echo(is_v4, id, bytes));
+        }
+        let (end, mut pause) = (Instant::now() + patience, Duration::from_millis(1));
+        loop {
+            // The last read comes after the end, so a busy daemon misses no answer.
+            let is_last = Instant::now() >= end;
+            for _ in 0..READS {
+                match (&socket).read(&mut buffer) {
+                    Ok(length) => largest = largest.max(packet::echoed(is_v4, id, &buffer[..length]).unwrap_or(0)),
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                    Err(_) => {}
+                }
+            }
+            if largest >= mtu {
+                return Ok((mtu, mtu));
+            }
+            if is_last {
+                break;
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(Duration::from_millis(50));
+        }
+    }
+    Ok((mtu, largest))
+}

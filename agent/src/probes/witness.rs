@@ -1,0 +1,159 @@
+//! Watches the packets of one trace pass, and reads what the kernel has on their way.
+
+use nix::sys::socket::{LinkAddr, recvfrom};
+use shoal_common::{NetworkId, WorkloadId};
+use shoal_dns::RESOLVER_ADDRESS;
+use shoal_kernel::NetNs;
+use shoal_plan::{Ns, names};
+use shoal_proto::pb::{self, sighting::Place};
+use socket2::{Domain, Socket, Type};
+use std::{collections::BTreeMap, io, net::SocketAddr, os::fd::AsRawFd as _, time::Duration};
+use tokio::time::timeout;
+
+use super::{namespace, packet};
+use crate::Host;
+
+/// ETH_P_ALL, in network order: such a socket sees a packet before any firewall does, and after all of them.
+const ALL_PROTOCOLS: i32 = 3_u16.to_be() as i32;
+/// PACKET_OUTGOING of packet(7).
+const OUTGOING: u8 = 4;
+/// PACKET_OTHERHOST: a frame for another MAC address. Outside of a sandbox, the kernel discards it.
+const FOR_ANOTHER: u8 = 3;
+/// Packets that are read in one namespace, and sockets that are listed for one workload.
+const MOST: usize = 1024;
+/// For the reconciler, which may be in a long pass.
+const COMPARE_PATIENCE: Duration = Duration::from_secs(2);
+
+struct Capture {
+    place: Place,
+    workload: u64,
+    socket: Socket,
+    links: BTreeMap<u32, String>,
+}
+
+pub(crate) struct Witness {
+    host: Host,
+    asked: pb::WitnessRequest,
+    first_port: u16,
+    captures: Vec<Capture>,
+}
+
+fn workload(id: u64) -> Option<WorkloadId> {
+    (id != 0).then_some(WorkloadId(id))
+}
+
+impl Witness {
+    /// A namespace that does not exist sees nothing.
+    pub(crate) async fn open(host: Host, asked: pb::WitnessRequest) -> io::Result<Self> {
+        let first_port = u16::try_from(asked.first_port).map_err(io::Error::other)?;
+        let sandboxes = asked.networks.iter().map(|id| (Place::Sandbox, Ns::Sandbox(NetworkId(*id))));
+        let shared = [(Place::Host, Ns::Host), (Place::Tunnel, Ns::Tunnel)].into_iter().chain(sandboxes);
+        let shared = shared.map(|(place, ns)| (place, 0, host.kernel().netns(ns)));
+        let own = asked.workloads.iter().filter(|id| **id != 0);
+        let own = own.map(|id| (Place::Workload, *id, namespace(&host, workload(*id))));
+        let existing: Vec<_> = shared.chain(own).filter_map(|(place, id, ns)| Some((place, id, ns.ok()?))).collect();
+        let mut captures = Vec::new();
+        for (place, workload, ns) in existing {
+            let socket = ns.socket(Domain::PACKET, Type::DGRAM, Some(ALL_PROTOCOLS.into())).await?;
+            socket.attach_filter(&packet::filter(first_port))?;
+            let capture = Capture { place, workload, socket, links: ns.links().await? };
+            // What came before the filter may have filled the socket.
+            capture.sightings(first_port, 0);
+            captures.push(capture);
+        }
+        Ok(Self { host, asked, first_port, captures })
+    }
+
+    /// What was seen until `ended`.
+    pub(crate) async fn report(self, ended: impl Future<Output = ()>) -> pb::WitnessReply {
+        let (mut reply, ()) = tokio::join!(self.inspect(), ended);
+        let vxlan_port = self.host.assignment().node.as_ref().map_or(0, |node| node.data_path_port);
+        reply.sightings =
+            self.captures.iter().flat_map(|capture| capture.sightings(self.first_port, vxlan_port)).collect();
+        // To close a packet socket, the kernel waits for a grace period of RCU.
+        drop(tokio::task::spawn_blocking(move || drop(self.captures)));
+        reply
+    }
+
+    async fn inspect(&self) -> pb::WitnessReply {
+        let symptoms = self.host.checkup().borrow().symptoms.clone();
+        let mut reply = pb::WitnessReply { symptoms, ..Default::default() };
+        for id in &self.asked.workloads {
+            let Ok(ns) = namespace(&self.host, workload(*id)) else {
+                reply.absent.push(*id);
+                continue;
+            };
+            for is_udp in [false, true] {
+                let socket = |at: SocketAddr| pb::ListeningSocket {
+                    workload: *id,
+                    address: at.ip().to_string(),
+                    port: at.port().into(),
+                    is_udp,
+                };
+                reply
+                    .sockets
+                    .extend(listening(&ns, is_udp).await.unwrap_or_default().into_iter().take(MOST).map(socket));
+            }
+        }
+        let network = NetworkId(self.asked.networks.first().copied().unwrap_or(0));
+        reply.vteps = self.vteps(network).await.unwrap_or_default();
+        let tables = self.host.kernel().foreign_rules().await.unwrap_or_default();
+        reply.tables = tables.into_iter().map(|table| table.name).collect();
+        if let Ok(Some(Ok(checked))) = timeout(COMPARE_PATIENCE, self.host.checks().ask_with_firewall(network)).await {
+            (reply.is_compared, reply.generation) = (true, checked.generation.0);
+            (reply.differences, reply.firewall) = (checked.differences, checked.firewall.unwrap_or_default());
+        }
+        reply
+    }
+
+    async fn vteps(&self, network: NetworkId) -> Option<BTreeMap<String, String>> {
+        let sandbox = Ns::Sandbox(network);
+        self.asked.addresses.first()?;
+        let world = self.host.kernel().observe(&[sandbox].into()).await.ok()?;
+        let link = world.namespaces.get(&sandbox)?.links.get(&names::vxlan())?;
+        let vtep = |address: &String| {
+            let ip: std::net::IpAddr = address.parse().ok()?;
+            let mac = link.neighbours.iter().find(|neighbour| neighbour.ip == ip)?.mac;
+            Some((address.clone(), link.fdb.iter().find(|entry| entry.mac == mac)?.dst.to_string()))
+        };
+        Some(self.asked.addresses.iter().filter_map(vtep).collect())
+    }
+}
+
+/// Without the sockets of the resolver.
+pub(super) async fn listening(ns: &NetNs, is_udp: bool) -> io::Result<Vec<SocketAddr>> {
+    Ok(ns.listening(is_udp).await?.into_iter().filter(|at| at.ip() != RESOLVER_ADDRESS).collect())
+}
+
+impl Capture {
+    /// Empties the socket. Equal sightings count once.
+    fn sightings(&self, first_port: u16, vxlan_port: u16) -> Vec<pb::Sighting> {
+        let (mut found, mut buffer) = (Vec::new(), [0; packet::CAPTURED_BYTES]);
+        for _ in 0..MOST {
+            let Ok((length, Some(at))) = recvfrom::<LinkAddr>(self.socket.as_raw_fd(), &mut buffer) else { break };
+            let Some(traced) = packet::traced(&buffer[..length.min(buffer.len())], first_port, vxlan_port) else {
+                continue;
+            };
+            let link =
+                u32::try_from(at.ifindex()).ok().and_then(|index| self.links.get(&index)).cloned().unwrap_or_default();
+            let sighting = pb::Sighting {
+                place: self.place.into(),
+                workload: self.workload,
+                is_shoals_link: link.parse().is_ok_and(|link| names::is_ours(&link) || link == names::default_bridge()),
+                link,
+                port: traced.port.into(),
+                is_answer: traced.is_answer,
+                is_outgoing: at.pkttype() == OUTGOING,
+                is_encapsulated: traced.is_encapsulated,
+                to: traced.to.to_string(),
+            };
+            if at.pkttype() == FOR_ANOTHER && self.place != Place::Sandbox && !sighting.is_shoals_link {
+                continue;
+            }
+            if !found.contains(&sighting) {
+                found.push(sighting);
+            }
+        }
+        found
+    }
+}

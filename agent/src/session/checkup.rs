@@ -1,0 +1,35 @@
+//! The checkup that goes with some heartbeats. Managers keep it in memory, so each session begins with one.
+
+use shoal_common::Timestamp;
+use shoal_proto::pb;
+use std::time::Duration;
+use tokio::time::Instant;
+
+use crate::Host;
+
+const REPEAT: Duration = Duration::from_secs(10);
+
+/// The last one of this session, without its figures.
+#[derive(Debug, Default)]
+pub(super) struct CheckupSent(Option<(Instant, pb::Checkup)>);
+
+impl CheckupSent {
+    pub(super) fn next(&mut self, host: &Host, certificate_expires: Timestamp) -> Option<pb::Checkup> {
+        let found = {
+            let found = host.checkup().borrow();
+            pb::Checkup { paths: found.paths.probed(), symptoms: found.symptoms.clone(), ..Default::default() }
+        };
+        if self.0.as_ref().is_some_and(|(at, sent)| at.elapsed() < REPEAT && *sent == found) {
+            return None;
+        }
+        self.0 = Some((Instant::now(), found.clone()));
+        let space = host.runtime().images().space().ok();
+        Some(pb::Checkup {
+            time_ms: shoal_rt::clock::now().0,
+            disk_total_bytes: space.map_or(0, |space| space.total_bytes),
+            disk_free_bytes: space.map_or(0, |space| space.free_bytes),
+            certificate_expires_ms: certificate_expires.0,
+            ..found
+        })
+    }
+}

@@ -1,0 +1,66 @@
+//! What a host counts, for metrics. It is read at each scrape, so what is gone leaves nothing.
+
+use shoal_dns::Counts;
+use shoal_image::Space;
+use shoal_runtime::{ContainerState, Stats};
+use std::{collections::BTreeMap, sync::atomic::Ordering};
+
+use crate::{Host, containers};
+
+#[derive(Debug)]
+pub struct HostUsage {
+    /// By name. Of two tasks in one slot, the newer one.
+    pub containers: BTreeMap<String, ContainerUsage>,
+    pub disk: Option<Space>,
+    pub name_queries: u64,
+    pub forwarded_queries: u64,
+    /// Operations with which the reconciler has undone what others did.
+    pub repairs: u64,
+    pub paths_passed: usize,
+    pub paths_failed: usize,
+}
+
+#[derive(Debug)]
+pub struct ContainerUsage {
+    /// Both are empty for a standalone container.
+    pub service: String,
+    pub slot: String,
+    pub stats: Stats,
+    pub oom_kills: u64,
+    pub started_ms: u64,
+    /// By this host. A task that ends is replaced instead.
+    pub restarts: u32,
+}
+
+impl Host {
+    pub async fn usage(&self) -> HostUsage {
+        let (assignment, runtime, mut all) = (self.assignment(), self.runtime(), BTreeMap::new());
+        for (id, state) in containers::of(runtime) {
+            let ContainerState::Running { started_at_ms: started_ms, .. } = state else { continue };
+            let (task, container) = (assignment.tasks.get(&assignment.stack(id)), assignment.containers.get(&id));
+            let name = container.map(|it| it.spec.name.to_string()).or_else(|| task.map(|it| it.name.clone()));
+            let (Some(name), Ok(stats)) = (name, runtime.stats(&containers::id(id)).await) else { continue };
+            let (service, slot) = task.map(|it| (it.service_name.to_string(), it.slot.to_string())).unwrap_or_default();
+            let (oom_kills, restarts) =
+                (runtime.oom_kills(&containers::id(id)), container.map_or(0, |it| it.known.restarts));
+            all.insert(name, ContainerUsage { service, slot, stats, oom_kills, started_ms, restarts });
+        }
+        let counts = if all.is_empty() { Counts::default() } else { self.name_counts().await };
+        let paths = self.checkup().borrow().paths.probed();
+        let paths_passed = paths.iter().filter(|path| path.code.is_empty()).count();
+        HostUsage {
+            containers: all,
+            disk: runtime.images().space().ok(),
+            name_queries: counts.queries,
+            forwarded_queries: counts.forwarded,
+            repairs: self.repairs().load(Ordering::Relaxed),
+            paths_passed,
+            paths_failed: paths.len() - paths_passed,
+        }
+    }
+
+    /// Zero while there is no resolver.
+    pub(crate) async fn name_counts(&self) -> Counts {
+        self.resolver().counts().await.unwrap_or_default()
+    }
+}

@@ -1,0 +1,122 @@
+//! `doctor` and `explain`.
+
+use shoal_client::Client;
+use shoal_common::finding::{Code, Severity};
+use shoal_flags::args::diagnosis::{Doctor, Explain};
+use shoal_proto::pb;
+use std::process::ExitCode;
+
+use super::show;
+use crate::{
+    failure::{Exit, Failure},
+    out,
+};
+
+/// Hosts that a note names.
+const MOST_NAMED: usize = 5;
+
+pub(super) async fn run(client: &Client, a: &Doctor) -> Result<ExitCode, Failure> {
+    let pb::ListFindingsReply { mut findings, mut unexamined } = examine(client).await?;
+    if let Some(node) = &a.node {
+        let request = pb::GetOverviewRequest { node: node.clone(), ..Default::default() };
+        // A misspelt host must not look healthy.
+        client.diagnosis().get_overview(request).await?;
+        findings.retain(|finding| finding.host == *node || finding.code == Code::NoQuorum.as_str());
+        unexamined.retain(|host| host == node);
+    }
+    if !unexamined.is_empty() {
+        let named = unexamined.iter().take(MOST_NAMED).map(String::as_str).collect::<Vec<_>>().join(", ");
+        out::note(format!(
+            "note: {} hosts have sent no checkup, so only their conditions are known: {named}",
+            unexamined.len()
+        ));
+    }
+    show::rows(a.format.as_ref(), "CODE", &findings, || print(&findings))?;
+    Ok(match findings.iter().map(|finding| finding.severity == Severity::Error.as_str()).max() {
+        None => ExitCode::SUCCESS,
+        Some(false) => ExitCode::from(Exit::Warnings as u8),
+        Some(true) => ExitCode::from(Exit::Broken as u8),
+    })
+}
+
+/// A host that is no manager tells what it knows of itself.
+pub(super) async fn examine(client: &Client) -> Result<pb::ListFindingsReply, Failure> {
+    let refusal = match client.diagnosis().list_findings(pb::ListFindingsRequest {}).await {
+        Ok(reply) => return Ok(reply.into_inner()),
+        Err(status) if status.code() == tonic::Code::FailedPrecondition => status,
+        Err(status) => return Err(status.into()),
+    };
+    let own = client.local().status(pb::StatusRequest {}).await?.into_inner();
+    if own.node == 0 {
+        return Err(refusal.into());
+    }
+    out::note("note: this host is not a manager, so only its own conditions are shown");
+    let mut faults: Vec<(String, String)> = own.conditions.into_iter().map(|it| (it.code, it.message)).collect();
+    faults.extend(
+        (!own.connected).then(|| (Code::HostSilent.to_string(), format!("no manager serves it: {}", own.unconnected))),
+    );
+    faults.extend((!own.message.is_empty()).then(|| (Code::Stalled.to_string(), own.message)));
+    let finding = |(code, message): (String, String)| {
+        let known = code.parse::<Code>().ok();
+        let (severity, remedy) = known.map_or((Severity::Warning, ""), |code| (code.severity(), code.remedy()));
+        let (severity, remedy) = (severity.as_str().to_owned(), remedy.to_owned());
+        pb::Finding { code, severity, host: own.hostname.clone(), object: String::new(), message, remedy }
+    };
+    Ok(pb::ListFindingsReply { findings: faults.into_iter().map(finding).collect(), unexamined: Vec::new() })
+}
+
+fn print(findings: &[pb::Finding]) -> Result<(), Failure> {
+    if findings.is_empty() {
+        return out::line("Nothing is wrong.");
+    }
+    let width = |header: &str, of: fn(&pb::Finding) -> &str| {
+        findings.iter().map(|it| of(it).chars().count()).fold(header.len(), usize::max)
+    };
+    let (codes, hosts) = (width("CODE", |it| &it.code), width("HOST", |it| &it.host));
+    let row = |[severity, code, host, object]: [&str; 4]| {
+        out::row(format!("{severity:<8}   {code:<codes$}   {host:<hosts$}   {object}").trim_end())
+    };
+    row(["SEVERITY", "CODE", "HOST", "OBJECT"])?;
+    // Findings with one code follow each other, and share their remedy.
+    for alike in findings.chunk_by(|a, b| a.code == b.code) {
+        for finding in alike {
+            row([&finding.severity, &finding.code, &finding.host, &finding.object].map(String::as_str))?;
+            out::wrapped("    ", &finding.message)?;
+        }
+        if !alike[0].remedy.is_empty() {
+            out::wrapped("    Remedy: ", &alike[0].remedy)?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn explain(a: &Explain) -> Result<(), Failure> {
+    let Some(code) = a.code else {
+        return Code::ALL.iter().try_for_each(|code| out::wrapped(&format!("{code:<21}"), code.meaning()));
+    };
+    out::row(format!("{code} ({})", code.severity().as_str()))?;
+    out::wrapped("  ", code.meaning())?;
+    out::wrapped("  Remedy: ", code.remedy())
+}
+
+#[cfg(test)]
+mod guide {
+    use super::*;
+
+    #[test]
+    fn the_reference_has_every_code() {
+        const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/codes.md");
+        let row = |code: &Code| {
+            format!("| `{code}` | {} | {} | {} |\n", code.severity().as_str(), code.meaning(), code.remedy())
+        };
+        let text = format!(
+            "# The codes of `doctor` and `trace`\n\nA test writes this page. `shoal explain CODE` prints the same.\n\n\
+             | Code | Severity | Meaning | Remedy |\n|---|---|---|---|\n{}",
+            Code::ALL.iter().map(row).collect::<String>()
+        );
+        if std::env::var_os("SHOAL_WRITE_GUIDE").is_some() {
+            std::fs::write(PAGE, &text).unwrap();
+        }
+        assert!(std::fs::read_to_string(PAGE).unwrap_or_default() == text, "run this test with SHOAL_WRITE_GUIDE=1");
+    }
+}

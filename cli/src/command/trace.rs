@@ -1,0 +1,68 @@
+//! `trace`.
+
+use shoal_client::Client;
+use shoal_flags::args::diagnosis::Trace;
+use shoal_proto::pb;
+use std::process::ExitCode;
+
+use super::show;
+use crate::{
+    failure::{Exit, Failure},
+    out,
+};
+
+/// A longer name of a host gets a line of its own width.
+const HOST_COLUMNS: usize = 16;
+
+pub(super) async fn run(client: &Client, a: &Trace) -> Result<ExitCode, Failure> {
+    let request = pb::TraceRequest { from: a.from.clone(), to: a.to.clone() };
+    let trace = client.diagnosis().trace(request).await?.into_inner();
+    show::one(a.format.as_ref(), &trace, || print(&trace, a.verbose))?;
+    Ok(if trace.arrived { ExitCode::SUCCESS } else { ExitCode::from(Exit::Broken as u8) })
+}
+
+fn print(trace: &pb::TraceReply, verbose: bool) -> Result<(), Failure> {
+    out::row(format!("{} -> {}", trace.from, trace.to))?;
+    let width = trace.hops.iter().map(|hop| hop.host.chars().count()).max().unwrap_or(0).min(HOST_COLUMNS);
+    for hop in trace.hops.iter().filter(|hop| verbose || hop.state != "unreached") {
+        let mark = match hop.state.as_str() {
+            "broken" => "FAIL",
+            "unknown" => "?",
+            "unreached" => "-",
+            other => other,
+        };
+        let head = format!("  {mark:<4}  {:<8}  {:<width$}  ", hop.name, hop.host);
+        if !verbose && hop.state != "broken" {
+            out::wrapped(&head, if hop.saw.is_empty() { &hop.should } else { &hop.saw })?;
+            continue;
+        }
+        out::row(head.trim_end())?;
+        for (what, text) in [("should", &hop.should), ("is", &hop.is), ("saw", &hop.saw)] {
+            if !text.is_empty() {
+                out::wrapped(&format!("          {what:<8}"), text)?;
+            }
+        }
+    }
+    out::line("")?;
+    let tried = trace.backends.len();
+    let lost: Vec<String> = trace
+        .backends
+        .iter()
+        .filter(|it| !it.code.is_empty())
+        .map(|it| format!("{} on {}", it.name, it.host))
+        .collect();
+    if trace.arrived {
+        let untried =
+            if trace.untried > 0 { format!("; {} more were not tried", trace.untried) } else { String::new() };
+        return out::row(if tried > 1 {
+            format!("Packets have arrived at {tried} tasks{untried}.")
+        } else {
+            "The packet has arrived.".to_owned()
+        });
+    }
+    out::wrapped(&format!("{}: ", trace.code), &trace.message)?;
+    if tried > 1 && !lost.is_empty() {
+        out::wrapped("Failed: ", &format!("{} of {tried}: {}", lost.len(), lost.join(", ")))?;
+    }
+    out::wrapped("Remedy: ", &trace.remedy)
+}

@@ -1,0 +1,180 @@
+//! `ui`: serves a page on loopback, and answers its questions through the user's own connection to the cluster.
+//!
+//! Other users of the machine, and any website, can send requests to that port. So each path begins with a random token, and
+//! `Host` must be the loopback address: a website's own name may resolve to it.
+
+mod streams;
+
+use axum::{
+    body::Body,
+    http::{HeaderValue, Method, Request, StatusCode, header},
+    response::{IntoResponse as _, Response},
+};
+use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use serde::Serialize;
+use sha2::{Digest as _, Sha256};
+use shoal_client::Client;
+use shoal_flags::args::diagnosis::Ui;
+use shoal_proto::pb;
+use std::{convert::Infallible, net::Ipv4Addr, sync::Arc};
+use tokio::{net::TcpListener, sync::Semaphore};
+
+use crate::{
+    failure::{Exit, Failure},
+    out,
+};
+
+/// The names and contents of the files in `page`.
+const FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/page.rs"));
+const TYPES: [(&str, &str); 4] = [
+    (".html", "text/html; charset=utf-8"),
+    (".css", "text/css"),
+    (".js", "text/javascript"),
+    (".svg", "image/svg+xml"),
+];
+const HEADERS: [(header::HeaderName, &str); 4] = [
+    (
+        header::CONTENT_SECURITY_POLICY,
+        "default-src 'self'; img-src 'self' data:; base-uri 'none'; frame-ancestors 'none'",
+    ),
+    (header::REFERRER_POLICY, "no-referrer"),
+    (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    (header::CACHE_CONTROL, "no-store"),
+];
+const CONNECTIONS: usize = 64;
+
+struct Server {
+    client: Client,
+    token: String,
+}
+
+/// Ends at ctrl-C.
+pub(crate) async fn serve(client: Client, a: &Ui) -> Result<(), Failure> {
+    // A host that is no manager, or a user without rights, gets an error here and no empty page.
+    client.diagnosis().list_findings(pb::ListFindingsRequest {}).await?;
+    let port = a.port.unwrap_or(0);
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
+    let listener =
+        listener.map_err(|e| Failure::new(Exit::Conflict, format!("cannot listen at 127.0.0.1:{port}: {e}")))?;
+    let server = Arc::new(Server { client, token: format!("{:032x}", rand::random::<u128>()) });
+    out::line(format!("http://{}/{}/", listener.local_addr()?, server.token))?;
+    out::note("Open this link. Whoever has it sees what you see, until you press ctrl-C.");
+    tokio::select! {
+        failed = accept(listener, server) => Ok(failed?),
+        signal = tokio::signal::ctrl_c() => Ok(signal?),
+    }
+}
+
+async fn accept(listener: TcpListener, server: Arc<Server>) -> std::io::Result<()> {
+    let connections = Arc::new(Semaphore::new(CONNECTIONS));
+    while let Ok(permit) = Arc::clone(&connections).acquire_owned().await {
+        let (stream, server) = (listener.accept().await?.0, Arc::clone(&server));
+        stream.set_nodelay(true)?;
+        tokio::spawn(async move {
+            let (_permit, server) = (permit, &*server);
+            let service = service_fn(|request| async move { Ok::<_, Infallible>(server.answer(request).await) });
+            // A browser may close a connection at any time.
+            let _ =
+                http1::Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), service).await;
+        });
+    }
+    Ok(())
+}
+
+impl Server {
+    async fn answer(&self, request: Request<Incoming>) -> Response {
+        let (request, _) = request.into_parts();
+        let host = request.headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+        let mut response = match admitted(host, request.uri.path(), &self.token) {
+            None => refusal(StatusCode::FORBIDDEN, "open the link that 'shoal ui' has printed"),
+            Some(path) => {
+                let answer = self.route(&request.method, path, request.uri.query().unwrap_or_default()).await;
+                answer.unwrap_or_else(|failure| refusal(status(failure.exit), &failure.message))
+            }
+        };
+        response.headers_mut().extend(HEADERS.map(|(name, value)| (name, HeaderValue::from_static(value))));
+        response
+    }
+
+    async fn route(&self, method: &Method, path: &str, query: &str) -> Result<Response, Failure> {
+        let value = |key: &str| {
+            form_urlencoded::parse(query.as_bytes()).find(|(name, _)| name == key).map(|(_, value)| value.into_owned())
+        };
+        let text = |key| value(key).unwrap_or_default();
+        let client = self.client.clone();
+        Ok(match (method.as_str(), path) {
+            ("GET", "api/live") => streams::live(client),
+            ("GET", "api/logs") => match value("container") {
+                Some(container) => streams::container_logs(client, container, text("node")),
+                None => streams::service_logs(client, text("service")),
+            },
+            ("GET", "api/tasks") => {
+                let request = pb::GetOverviewRequest { service: text("service"), node: text("node") };
+                json(StatusCode::OK, &client.diagnosis().get_overview(request).await?.into_inner().tasks)
+            }
+            ("POST", "api/trace") => {
+                let request = pb::TraceRequest { from: text("from"), to: text("to") };
+                json(StatusCode::OK, &client.diagnosis().trace(request).await?.into_inner())
+            }
+            ("GET", path) => file(if path.is_empty() { "index.html" } else { path }),
+            _ => refusal(StatusCode::METHOD_NOT_ALLOWED, "this page changes nothing"),
+        })
+    }
+}
+
+/// The path behind the token. The port is not compared, so that `ssh -L` may forward another one.
+fn admitted<'a>(host: &str, path: &'a str, token: &str) -> Option<&'a str> {
+    let (name, port) = host.split_once(':').unwrap_or((host, "80"));
+    let (given, rest) = path.strip_prefix('/')?.split_once('/')?;
+    // The time of a comparison of digests tells nothing about the token.
+    let has_token = Sha256::digest(given) == Sha256::digest(token);
+    (has_token && ["127.0.0.1", "localhost"].contains(&name) && port.parse::<u16>().is_ok()).then_some(rest)
+}
+
+fn file(name: &str) -> Response {
+    let content = FILES.iter().find(|(known, _)| *known == name);
+    match content.zip(TYPES.iter().find(|(end, _)| name.ends_with(end))) {
+        Some(((_, content), (_, kind))) => ([(header::CONTENT_TYPE, *kind)], Body::from(*content)).into_response(),
+        None => refusal(StatusCode::NOT_FOUND, "there is no such file"),
+    }
+}
+
+fn status(exit: Exit) -> StatusCode {
+    match exit {
+        Exit::NotFound => StatusCode::NOT_FOUND,
+        Exit::NotAllowed => StatusCode::FORBIDDEN,
+        Exit::NoManager => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::BAD_REQUEST,
+    }
+}
+
+fn refusal(status: StatusCode, message: &str) -> Response {
+    json(status, &serde_json::json!({ "Message": message }))
+}
+
+fn json(status: StatusCode, value: &impl Serialize) -> Response {
+    (status, [(header::CONTENT_TYPE, "application/json")], serde_json::to_string(value).unwrap_or_default())
+        .into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_needs_the_token_and_a_name_of_loopback() {
+        assert_eq!(admitted("127.0.0.1:4000", "/t0/api/live", "t0"), Some("api/live"));
+        assert_eq!(admitted("localhost:9", "/t0/", "t0"), Some(""));
+        for (host, path) in [
+            ("127.0.0.1:4000", "/"),
+            ("127.0.0.1:4000", "/api/live"),
+            ("127.0.0.1:4000", "/t/"),
+            ("site.example:4000", "/t0/"),
+            ("localhost.site.example", "/t0/"),
+            ("", "/t0/"),
+        ] {
+            assert_eq!(admitted(host, path, "t0"), None, "{host}{path}");
+        }
+    }
+}

@@ -1,0 +1,315 @@
+//! What is wrong, or about to be. Pure.
+
+use shoal_common::{
+    NodeId, ServiceId, Timestamp, WorkloadId,
+    condition::Condition,
+    container::{Phase, Wanted},
+    finding::{Code, Severity},
+    node::{Availability, Liveness},
+    service::UpdateState,
+    task::{DesiredState, Slot, TaskState},
+};
+use shoal_proto::pb;
+use shoal_raft::space::Level;
+use shoal_state::{Node, Object, Rights, Service, State, Task};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use super::examination::Examination;
+use crate::api::view::{self, host_name};
+
+const DISK_PERCENT: u64 = 85;
+/// A large disk with so much room is not about to be full.
+const DISK_ROOM_BYTES: u64 = 20 << 30;
+/// More than a heartbeat can be late.
+const SKEW: Duration = Duration::from_secs(10);
+const CERTIFICATE_NOTICE: Duration = Duration::from_secs(7 * 24 * 3600);
+const ADDRESSES_PERCENT: u128 = 90;
+/// Failures in a row.
+const LOOP: u32 = 3;
+/// How long a failure is shown after its task was replaced.
+const RECENT: Duration = Duration::from_secs(300);
+/// A replacement that has run for so long has ended a loop.
+const STEADY: Duration = Duration::from_secs(60);
+const PLACED_WITHIN: Duration = Duration::from_secs(10);
+const RUNS_WITHIN: Duration = Duration::from_secs(300);
+
+/// Errors first. Everybody sees what concerns hosts, as in the list of nodes.
+pub(super) fn findings(it: &Examination, rights: Rights<'_>) -> Vec<pb::Finding> {
+    let mut found = Findings { it, rights, all: Vec::new() };
+    found.managers();
+    it.state.nodes.values().for_each(|node| found.host(node));
+    found.networks();
+    it.state.services.values().filter(|service| rights.sees(*service)).for_each(|service| found.service(service));
+    found.containers();
+    let order = |it: &pb::Finding| (it.severity.clone(), it.code.clone(), it.host.clone(), it.object.clone());
+    found.all.sort_by_cached_key(order);
+    found.all
+}
+
+pub(super) fn unexamined(it: &Examination) -> Vec<String> {
+    let nodes = it.state.nodes.values().filter(|node| it.is_up(node.id) && it.checkup(node.id).is_none());
+    nodes.map(|node| node.description.hostname.clone()).collect()
+}
+
+/// Warnings for a deploy: hosts of the service's tasks whose overlays do not work.
+pub(crate) fn cut_off(state: &State, service: ServiceId) -> Vec<String> {
+    const MOST: usize = 8;
+    let nodes: BTreeSet<NodeId> =
+        state.tasks_of_service(service).filter(|task| task.is_live()).filter_map(|task| task.node).collect();
+    let conditions = nodes.iter().filter_map(|node| state.nodes.get(node)).flat_map(|node| {
+        let of_paths = node.description.conditions.iter().filter(|it| it.code().parse().is_ok_and(Code::is_of_a_path));
+        of_paths.map(|it| {
+            format!("{}: {}; see 'shoal doctor'", node.description.hostname, with_hostnames(state, it.message()))
+        })
+    });
+    conditions.take(MOST).collect()
+}
+
+/// A host knows the others only by their ids.
+fn with_hostnames(state: &State, message: &str) -> String {
+    let named = |word: &str| {
+        Some(
+            state
+                .nodes
+                .get(&word.parse::<NodeId>().ok().filter(|id| id.to_string() == word)?)?
+                .description
+                .hostname
+                .clone(),
+        )
+    };
+    message.split(' ').map(|word| named(word).unwrap_or_else(|| word.to_owned())).collect::<Vec<_>>().join(" ")
+}
+
+/// The last failed task of each slot that is failing, and whether that is a loop.
+pub(super) fn failed<'a>(state: &'a State, service: &Service, now: Timestamp) -> Vec<(&'a Task, bool)> {
+    let mut slots: BTreeMap<Slot, (Option<&Task>, Option<&Task>)> = BTreeMap::new();
+    for task in state.tasks_of_service(service.id).filter(|task| task.spec_version == service.spec_version) {
+        let (failed, later) = slots.entry(task.slot).or_default();
+        match task.status.state {
+            TaskState::Failed | TaskState::Rejected => (*failed, *later) = (Some(task), None),
+            _ => *later = Some(task),
+        }
+    }
+    let failing = |(failed, later): (Option<&'a Task>, Option<&'a Task>)| {
+        let failed = failed?;
+        // A slot that was given up keeps its task. One that was scaled away has no task that is wanted.
+        let holder =
+            Some(later.unwrap_or(failed)).filter(|task| task.desired == DesiredState::Running || later.is_none())?;
+        let is_recent = now.since(failed.status.since) < RECENT;
+        let is_mended = holder.is_serving() || holder.status.state == TaskState::Complete;
+        let is_open = holder.desired == DesiredState::Running && !is_mended;
+        let is_steady = is_mended && (now.since(holder.status.since) >= STEADY || !holder.is_serving());
+        (is_recent || is_open).then_some((failed, !is_steady && failed.failures.is_some_and(|n| n >= LOOP)))
+    };
+    let is_wanted = |slots: &Vec<_>| !slots.is_empty() && view::wanted(state, service) > 0;
+    Some(slots.into_values().filter_map(failing).collect()).filter(is_wanted).unwrap_or_default()
+}
+
+struct Findings<'a> {
+    it: &'a Examination,
+    rights: Rights<'a>,
+    all: Vec<pb::Finding>,
+}
+
+impl Findings<'_> {
+    fn add(&mut self, code: Code, node: Option<NodeId>, object: &str, message: String) {
+        self.all.push(pb::Finding {
+            code: code.to_string(),
+            severity: code.severity().as_str().to_owned(),
+            host: host_name(&self.it.state, node),
+            object: object.to_owned(),
+            message,
+            remedy: code.remedy().to_owned(),
+        });
+    }
+
+    fn managers(&mut self) {
+        let Examination { state, missing, leadership, .. } = self.it;
+        let all = state.managers().count();
+        if !self.it.has_quorum {
+            let names: Vec<String> = missing.keys().map(|node| host_name(state, Some(*node))).collect();
+            let names = if names.is_empty() {
+                "they answer, and have no leader".to_owned()
+            } else {
+                format!("missing: {}", names.join(", "))
+            };
+            let message = format!(
+                "{} of {all} managers are needed; {names}. All else is as of entry {}",
+                all / 2 + 1,
+                state.applied
+            );
+            self.add(Code::NoQuorum, None, "", message);
+        }
+        let voters = leadership.voters.len();
+        let margin =
+            leadership.voters.iter().filter(|node| !missing.contains_key(node)).count().checked_sub(voters / 2 + 1);
+        let margin = match margin {
+            None => String::new(),
+            Some(0) => "; if one more manager fails, the quorum is lost".to_owned(),
+            Some(more) => format!("; {more} more may fail"),
+        };
+        for (node, why) in missing {
+            self.add(Code::ManagerMissing, Some(*node), "", format!("{why}{margin}"));
+        }
+        if self.it.log_space == Level::Full {
+            self.add(Code::DiskLow, Some(self.it.here), "", "the disk of the managers' log is full".to_owned());
+        }
+    }
+
+    fn host(&mut self, node: &Node) {
+        let (state, here) = (&self.it.state, Some(node.id));
+        if node.liveness == Liveness::Down {
+            // Whoever drains a host or lets it leave knows that it goes.
+            if !node.left && node.availability != Availability::Drain {
+                self.add(Code::HostDown, here, "", "it sends no heartbeats".to_owned());
+            }
+            return;
+        }
+        if let Err(why) = state.admits(&node.description) {
+            self.add(Code::HostOutdated, here, "", why.to_string());
+        }
+        node.description.conditions.iter().for_each(|condition| self.condition(node, condition));
+        if let Some(checkup) = self.it.checkup(node.id) {
+            self.figures(node, checkup);
+            checkup.symptoms.iter().for_each(|symptom| self.symptom(node.id, symptom));
+        }
+    }
+
+    fn condition(&mut self, node: &Node, condition: &Condition) {
+        let message = with_hostnames(&self.it.state, condition.message());
+        let Ok(code) = condition.code().parse::<Code>() else {
+            // The host has a later version.
+            let (code, severity) = (condition.code().to_owned(), Severity::Warning.as_str().to_owned());
+            let host = node.description.hostname.clone();
+            return self.all.push(pb::Finding { code, severity, host, message, ..Default::default() });
+        };
+        // Containers of a host that is down do not answer, and that host has its own finding.
+        let mut peers = condition
+            .message()
+            .split(' ')
+            .filter(|word| word.starts_with("node-"))
+            .filter_map(|word| word.parse().ok());
+        if !code.is_of_a_path() || peers.any(|peer| self.it.is_up(peer)) {
+            self.add(code, Some(node.id), "", message);
+        }
+    }
+
+    fn figures(&mut self, node: &Node, checkup: &pb::Checkup) {
+        let pb::Checkup { disk_total_bytes: total, disk_free_bytes: free, .. } = *checkup;
+        let percent = total.saturating_sub(free).saturating_mul(100).checked_div(total).unwrap_or(0);
+        let is_low = node.description.conditions.iter().any(|it| it.code() == Code::DiskLow.as_str());
+        if percent >= DISK_PERCENT && free < DISK_ROOM_BYTES && !is_low {
+            let message = format!("the disk of its data directory is {percent} % full; {} MiB are free", free >> 20);
+            self.add(Code::DiskFilling, Some(node.id), "", message);
+        }
+        let heard_ms = self.it.checkups.get(&node.id).map_or(checkup.time_ms, |heard| heard.heard_ms);
+        let skew = Duration::from_millis(heard_ms.abs_diff(checkup.time_ms));
+        if skew > SKEW {
+            let way = if checkup.time_ms > heard_ms { "ahead of" } else { "behind" };
+            self.add(
+                Code::ClockSkew,
+                Some(node.id),
+                "",
+                format!("its clock is {} s {way} that of its manager", skew.as_secs()),
+            );
+        }
+        let left = Timestamp(checkup.certificate_expires_ms).since(self.it.now);
+        if left < CERTIFICATE_NOTICE {
+            let message = format!("its certificate ends in {} hours", left.as_secs() / 3600);
+            self.add(Code::CertificateExpiring, Some(node.id), "", message);
+        }
+    }
+
+    /// A host speaks only of its own workloads.
+    fn symptom(&mut self, node: NodeId, symptom: &pb::Symptom) {
+        let (state, id) = (&self.it.state, WorkloadId(symptom.workload));
+        let Ok(code) = symptom.code.parse() else { return };
+        let container = || state.containers.get(&id).filter(|it| it.node == node).map(|it| it.spec.name.as_str());
+        let task =
+            || state.tasks_of_node(node).find(|task| (task.id == id || task.sidecars.contains(&id)) && task.is_live());
+        let object = match (symptom.service, symptom.workload) {
+            (0, 0) => Some(String::new()),
+            (0, _) => match container() {
+                Some(name) => self.rights.sees(Object::Named(name)).then(|| name.to_owned()),
+                None => task().filter(|task| self.rights.sees(*task)).map(Task::name),
+            },
+            (service, _) => state
+                .services
+                .get(&ServiceId(service))
+                .filter(|it| self.rights.sees(*it))
+                .map(|it| it.spec.name.to_string()),
+        };
+        if let Some(object) = object {
+            self.add(code, Some(node), &object, symptom.message.clone());
+        }
+    }
+
+    fn networks(&mut self) {
+        for network in self.it.state.networks.values() {
+            let is_low = |pool: &&shoal_state::ipam::Pool| {
+                let used = u128::from(pool.used());
+                used > 0 && used * 100 >= pool.free().saturating_add(used).saturating_mul(ADDRESSES_PERCENT)
+            };
+            if let Some(pool) =
+                network.pools.iter().find(is_low).filter(|_| self.rights.knows_of(Object::Network(network)))
+            {
+                let message = format!("{} addresses of {} are left", pool.free(), pool.subnet().net);
+                self.add(Code::AddressesLow, network.spec.driver.node(), network.name().as_str(), message);
+            }
+        }
+    }
+
+    fn service(&mut self, service: &Service) {
+        let Examination { state, now, .. } = self.it;
+        let name = service.spec.name.as_str();
+        let others = |slots: usize| if slots > 1 { format!(" (and {} more slots)", slots - 1) } else { String::new() };
+        let failing = failed(state, service, *now);
+        if let Some((task, is_loop)) = failing.iter().max_by_key(|(task, is_loop)| (*is_loop, task.id)) {
+            let times = task.failures.filter(|n| *n > 1).map(|n| format!(" {n} times in a row")).unwrap_or_default();
+            let message =
+                format!("{} has failed{times}: {}{}", task.name(), task.status.message, others(failing.len()));
+            self.add(if *is_loop { Code::CrashLoop } else { Code::TaskFailed }, task.node, name, message);
+        }
+        let is_stuck = |task: &&Task| {
+            let within = if task.status.state == TaskState::Pending { PLACED_WITHIN } else { RUNS_WITHIN };
+            task.is_live() && task.status.state < TaskState::Running && now.since(task.created) >= within
+        };
+        let stuck: Vec<&Task> = state.tasks_of_service(service.id).filter(is_stuck).collect();
+        if let Some(task) = stuck.first() {
+            let state = task.status.state.to_string().to_lowercase();
+            let message = format!("{} is {state}: {}", task.name(), task.status.message);
+            self.add(
+                Code::TaskStuck,
+                task.node,
+                name,
+                format!("{}{}", message.trim_end_matches([':', ' ']), others(stuck.len())),
+            );
+        }
+        if let Some(update) =
+            service.update.as_ref().filter(|it| matches!(it.state, UpdateState::Paused | UpdateState::RollbackPaused))
+        {
+            self.add(Code::UpdatePaused, None, name, update.message.clone());
+        }
+    }
+
+    fn containers(&mut self) {
+        for container in self.it.state.containers.values() {
+            let (status, name) = (&container.status, container.spec.name.as_str());
+            let is_brief = status.phase == Phase::Running && self.it.now.since(status.since) < STEADY;
+            let loops = container.wanted == Wanted::Running
+                && status.restarts >= LOOP
+                && (status.phase == Phase::Restarting || is_brief);
+            if loops && self.rights.sees(Object::Named(name)) {
+                self.add(
+                    Code::CrashLoop,
+                    Some(container.node),
+                    name,
+                    format!("it was restarted {} times", status.restarts),
+                );
+            }
+        }
+    }
+}

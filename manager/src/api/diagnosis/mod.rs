@@ -1,0 +1,96 @@
+//! The `Diagnosis` service. `findings` and `overview` are pure functions of an `Examination`.
+
+mod examination;
+mod findings;
+mod overview;
+#[cfg(test)]
+mod tests;
+mod trace;
+
+use shoal_common::user::Principal;
+use shoal_proto::{
+    MAX_MESSAGE_BYTES,
+    pb::{self, diagnosis_server},
+};
+use shoal_raft::space::Level;
+use std::sync::Arc;
+use tonic::{Request, Response, Status};
+
+use super::{Answer, caller::Caller};
+use crate::{ManagerHandle, others::Others};
+use examination::Examination;
+pub(super) use findings::cut_off;
+
+/// Clones share their connections to other managers.
+#[derive(Debug, Clone)]
+pub struct Diagnosis {
+    handle: ManagerHandle,
+    others: Arc<Others>,
+}
+
+/// What a manager adds to the metrics of its host.
+#[derive(Debug)]
+pub struct Figures {
+    pub overview: pb::Overview,
+    pub findings: Vec<pb::Finding>,
+    pub term: u64,
+    pub is_leader: bool,
+    pub voters: usize,
+    pub is_log_short_of_space: bool,
+    /// Service, slot, and how many of its tasks have failed in a row. Only slots that are failing.
+    pub failing: Vec<(String, String, u32)>,
+}
+
+impl Diagnosis {
+    pub fn new(handle: ManagerHandle) -> Self {
+        Self { handle, others: Arc::default() }
+    }
+
+    pub fn service(self) -> diagnosis_server::DiagnosisServer<Self> {
+        diagnosis_server::DiagnosisServer::new(self).max_encoding_message_size(MAX_MESSAGE_BYTES)
+    }
+
+    /// `None`: this host is not a manager.
+    pub async fn figures(&self) -> Option<Figures> {
+        let it = Examination::take(&self.handle.manager().ok()?, self.handle.checkups(), &self.others).await;
+        let rights = it.state.rights(Principal::Root);
+        let failed = it.state.services.values().flat_map(|service| findings::failed(&it.state, service, it.now));
+        Some(Figures {
+            overview: overview::without_findings(&it, rights),
+            findings: findings::findings(&it, rights),
+            term: it.leadership.term,
+            is_leader: it.leadership.is_self,
+            voters: it.leadership.voters.len(),
+            is_log_short_of_space: it.log_space != Level::Enough,
+            failing: failed
+                .map(|(task, _)| (task.service_name.to_string(), task.slot.to_string(), task.failures.unwrap_or(1)))
+                .collect(),
+        })
+    }
+
+    async fn examine<T>(&self, request: &Request<T>) -> Result<(Examination, Caller), Status> {
+        let manager = self.handle.manager_once_known().await?;
+        let caller = Caller::user(&manager, request);
+        Ok((Examination::take(&manager, self.handle.checkups(), &self.others).await, caller))
+    }
+}
+
+#[tonic::async_trait]
+impl diagnosis_server::Diagnosis for Diagnosis {
+    async fn trace(&self, request: Request<pb::TraceRequest>) -> Answer<pb::TraceReply> {
+        let manager = self.handle.manager_once_known().await?;
+        let caller = Caller::user(&manager, &request);
+        Ok(Response::new(trace::trace(&manager, caller, request.into_inner()).await?))
+    }
+
+    async fn list_findings(&self, request: Request<pb::ListFindingsRequest>) -> Answer<pb::ListFindingsReply> {
+        let (it, caller) = self.examine(&request).await?;
+        let findings = findings::findings(&it, caller.rights(&it.state));
+        Ok(Response::new(pb::ListFindingsReply { findings, unexamined: findings::unexamined(&it) }))
+    }
+
+    async fn get_overview(&self, request: Request<pb::GetOverviewRequest>) -> Answer<pb::Overview> {
+        let (it, caller) = self.examine(&request).await?;
+        Ok(Response::new(overview::overview(&it, caller.rights(&it.state), request.get_ref())?))
+    }
+}

@@ -1,0 +1,196 @@
+//! The cluster in brief, as far as the caller may see it. Pure.
+
+use shoal_common::{NetworkId, NodeId, ServiceId, container::Wanted, service::Mode, task::Endpoint};
+use shoal_proto::pb;
+use shoal_state::{Container, Network, Node, Object, Rights, Service, State, Task};
+use std::collections::BTreeMap;
+
+use super::{examination::Examination, findings::findings};
+use crate::api::{
+    find,
+    status::Refusal,
+    view::{self, count, host_name},
+};
+
+/// Tasks, and paths that have passed. Nobody reads a map with more.
+const MOST_ROWS: usize = 2000;
+/// Findings, and paths that have failed.
+const MOST_FAULTS: usize = 1000;
+/// JavaScript counts no further.
+const MOST_ADDRESSES: u64 = 1 << 53;
+
+pub(super) fn overview(
+    it: &Examination,
+    rights: Rights<'_>,
+    asked: &pb::GetOverviewRequest,
+) -> Result<pb::Overview, Refusal> {
+    let state = &*it.state;
+    let (mut tasks, node): (Vec<&Task>, _) = match (asked.service.as_str(), asked.node.as_str()) {
+        ("", "") => {
+            let mut findings = findings(it, rights);
+            let all_findings = count(findings.len());
+            findings.truncate(MOST_FAULTS);
+            return Ok(pb::Overview { findings, all_findings, ..without_findings(it, rights) });
+        }
+        ("", node) => {
+            let node = find::node(state, node)?.id;
+            (state.tasks_of_node(node).filter(|task| rights.sees(*task)).collect(), Some(node))
+        }
+        (service, _) => (state.tasks_of_service(find::visible_service(state, rights, service)?.id).collect(), None),
+    };
+    tasks.sort_by_key(|task| (!task.is_live(), &task.service_name, task.slot, std::cmp::Reverse(task.id)));
+    let containers = node.into_iter().flat_map(|node| state.containers_of_node(node)).filter(|it| sees(rights, it));
+    let rows = containers.map(|it| container(state, it)).chain(tasks.into_iter().map(|it| task(state, it)));
+    Ok(pb::Overview { tasks: rows.take(MOST_ROWS).collect(), ..Default::default() })
+}
+
+fn sees(rights: Rights<'_>, container: &Container) -> bool {
+    rights.sees(Object::Named(container.spec.name.as_str()))
+}
+
+/// Paths that have passed, and that have failed.
+type Tally = [u32; 2];
+
+pub(super) fn without_findings(it: &Examination, rights: Rights<'_>) -> pb::Overview {
+    let state = &*it.state;
+    let shared =
+        state.networks.values().filter(|it| it.spec.driver.node().is_none() && rights.knows_of(Object::Network(it)));
+    let mut networks: BTreeMap<NetworkId, (&Network, Tally)> = shared.map(|it| (it.id, (it, [0, 0]))).collect();
+    let (mut hosts, mut paths) = (Vec::new(), [Vec::new(), Vec::new()]);
+    for node in state.nodes.values() {
+        let mut own = [0, 0];
+        for path in it
+            .checkup(node.id)
+            .into_iter()
+            .flat_map(|checkup| &checkup.paths)
+            .filter(|path| it.is_up(NodeId(path.peer)))
+        {
+            let Some((network, tally)) = networks.get_mut(&NetworkId(path.network)) else { continue };
+            let kind = usize::from(!path.code.is_empty());
+            (own[kind], tally[kind]) = (own[kind] + 1, tally[kind] + 1);
+            paths[kind].push((*network, node, path));
+        }
+        hosts.push(host(it, node, own));
+    }
+    let [passed, failed] = paths;
+    let passed = if passed.len() <= MOST_ROWS { passed } else { Vec::new() };
+    let paths = failed.into_iter().take(MOST_FAULTS).chain(passed).map(|(network, node, path)| pb::PathSummary {
+        network: network.name().to_string(),
+        from: node.description.hostname.clone(),
+        to: host_name(state, Some(NodeId(path.peer))),
+        code: path.code.clone(),
+    });
+    let stacks =
+        state.stacks.iter().flat_map(|(name, stack)| stack.services.iter().map(move |id| (*id, name.as_str())));
+    let stacks: BTreeMap<ServiceId, &str> = stacks.collect();
+    let services: Vec<&Service> = state.services.values().filter(|service| rights.sees(*service)).collect();
+    let tasks = services.iter().flat_map(|service| state.tasks_of_service(service.id));
+    let tasks: Vec<&Task> = tasks.filter(|task| !task.status.state.is_terminal()).collect();
+    let containers: Vec<_> =
+        state.containers.values().filter(|it| it.wanted == Wanted::Running && sees(rights, it)).collect();
+    let all_tasks = tasks.len() + containers.len();
+    let rows = tasks.into_iter().map(|it| task(state, it)).chain(containers.into_iter().map(|it| container(state, it)));
+    pb::Overview {
+        cluster: state.cluster.as_ref().map(|cluster| cluster.settings.id.clone()).unwrap_or_default(),
+        index: state.applied.0,
+        time_ms: it.now.0,
+        has_quorum: it.has_quorum,
+        hosts,
+        paths: paths.collect(),
+        networks: networks.into_values().map(|(it, tally)| network(it, tally)).collect(),
+        tasks: if all_tasks <= MOST_ROWS { rows.collect() } else { Vec::new() },
+        all_tasks: count(all_tasks),
+        services: services.iter().map(|it| service(state, it, stacks.get(&it.id).unwrap_or(&""))).collect(),
+        ..Default::default()
+    }
+}
+
+fn lower(word: impl ToString) -> String {
+    word.to_string().to_lowercase()
+}
+
+fn host(it: &Examination, node: &Node, [paths_passed, paths_failed]: Tally) -> pb::HostSummary {
+    let leads = it.has_quorum && it.leadership.leader == Some(node.id);
+    pb::HostSummary {
+        id: node.id.to_string(),
+        name: node.description.hostname.clone(),
+        address: node.description.vtep.to_string(),
+        role: if leads { "leader".to_owned() } else { lower(node.role) },
+        state: lower(node.liveness),
+        availability: lower(node.availability),
+        tasks: count(it.state.tasks_of_node(node.id).filter(|task| !task.status.state.is_terminal()).count()),
+        paths_passed,
+        paths_failed,
+    }
+}
+
+fn network(network: &Network, [paths_passed, paths_failed]: Tally) -> pb::NetworkSummary {
+    let free = network.pools.first().map_or(0, |pool| u64::try_from(pool.free()).unwrap_or(u64::MAX));
+    pb::NetworkSummary {
+        name: network.name().to_string(),
+        driver: network.spec.driver.to_string(),
+        subnets: network.subnets().map(|subnet| subnet.net.to_string()).collect(),
+        encrypted: network.spec.is_encrypted(),
+        internal: network.spec.internal,
+        used_addresses: network.pools.first().map_or(0, |pool| pool.used()),
+        free_addresses: free.min(MOST_ADDRESSES),
+        paths_passed,
+        paths_failed,
+    }
+}
+
+pub(super) fn network_names(state: &State, ids: impl Iterator<Item = NetworkId>) -> Vec<String> {
+    ids.filter_map(|id| Some(state.networks.get(&id)?.name().to_string())).collect()
+}
+
+fn service(state: &State, service: &Service, stack: &str) -> pb::ServiceSummary {
+    let mode = match service.spec.mode {
+        _ if service.spec.job.is_some() => "job",
+        Mode::Replicated { .. } => "replicated",
+        Mode::Global => "global",
+    };
+    pb::ServiceSummary {
+        name: service.spec.name.to_string(),
+        stack: stack.to_owned(),
+        image: service.spec.container.image.clone(),
+        mode: mode.to_owned(),
+        running: count(state.tasks_of_service(service.id).filter(|task| task.is_serving()).count()),
+        wanted: view::wanted(state, service),
+        completed: view::completed(state, service),
+        networks: network_names(state, service.spec.networks.iter().map(|it| it.network)),
+        ports: service.ingress.iter().map(ToString::to_string).collect(),
+        update: service.update.as_ref().map(|update| update.state.to_string()).unwrap_or_default(),
+    }
+}
+
+fn placed(state: &State, node: Option<NodeId>, endpoints: &[Endpoint]) -> pb::TaskSummary {
+    pb::TaskSummary {
+        host: host_name(state, node),
+        addresses: endpoints.iter().flat_map(Endpoint::addresses).map(|ip| ip.to_string()).collect(),
+        networks: network_names(state, endpoints.iter().map(|endpoint| endpoint.network)),
+        ..Default::default()
+    }
+}
+
+fn task(state: &State, task: &Task) -> pb::TaskSummary {
+    pb::TaskSummary {
+        id: task.id.to_string(),
+        name: task.name(),
+        service: task.service_name.to_string(),
+        state: lower(task.status.state),
+        message: task.status.message.clone(),
+        since_ms: task.status.since.0,
+        ..placed(state, task.node, &task.endpoints)
+    }
+}
+
+fn container(state: &State, container: &Container) -> pb::TaskSummary {
+    pb::TaskSummary {
+        id: container.id.to_string(),
+        name: container.spec.name.to_string(),
+        state: lower(container.status.phase),
+        message: container.status.message.clone(),
+        since_ms: container.status.since.0,
+        ..placed(state, Some(container.node), &container.endpoints)
+    }
+}

@@ -1,0 +1,160 @@
+use shoal_common::{
+    NodeId, Timestamp,
+    service::Mode,
+    task::{Slot, TaskState},
+    user::Principal,
+};
+use shoal_proto::pb::{self, probe_result::Outcome, sighting::Place};
+use shoal_raft::{Leadership, space::Level};
+use shoal_state::State;
+
+use super::{
+    examination::Examination,
+    findings::findings,
+    trace::{
+        route::{End, Route},
+        verdict::{Evidence, judge},
+    },
+};
+use crate::api::view::tests::{cluster, create, report, spec, start};
+
+const NOW: Timestamp = Timestamp(60_000);
+const DAY_MS: u64 = 24 * 3600 * 1000;
+
+fn examined(state: State, checkup: pb::Checkup) -> Examination {
+    let heard = pb::HeardCheckup { node: 2, checkup: Some(checkup), age_ms: 0, heard_ms: NOW.0 };
+    Examination {
+        state: state.into(),
+        now: NOW,
+        here: NodeId(1),
+        leadership: Leadership { voters: [NodeId(1)].into(), ..Default::default() },
+        has_quorum: true,
+        missing: Default::default(),
+        checkups: [(NodeId(2), heard)].into(),
+        log_space: Level::Enough,
+    }
+}
+
+fn healthy() -> pb::Checkup {
+    let (disk_total_bytes, disk_free_bytes) = (10 << 30, 5 << 30);
+    pb::Checkup {
+        time_ms: NOW.0,
+        disk_total_bytes,
+        disk_free_bytes,
+        certificate_expires_ms: 60 * DAY_MS,
+        ..Default::default()
+    }
+}
+
+fn codes(it: &Examination) -> Vec<String> {
+    findings(it, it.state.rights(Principal::Root)).into_iter().map(|it| format!("{} {}", it.code, it.host)).collect()
+}
+
+#[test]
+fn each_figure_of_a_host_has_its_finding() {
+    let of_another_host = pb::Symptom { code: "OutOfMemory".into(), workload: 77, ..Default::default() };
+    for (checkup, expected) in [
+        (healthy(), None),
+        (pb::Checkup { disk_free_bytes: 1 << 30, ..healthy() }, Some("DiskFilling w2")),
+        (pb::Checkup { disk_total_bytes: 1 << 40, disk_free_bytes: 100 << 30, ..healthy() }, None),
+        (pb::Checkup { time_ms: NOW.0 + 9_000, ..healthy() }, None),
+        (pb::Checkup { time_ms: NOW.0 - 30_000, ..healthy() }, Some("ClockSkew w2")),
+        (pb::Checkup { certificate_expires_ms: 3 * DAY_MS, ..healthy() }, Some("CertificateExpiring w2")),
+        (pb::Checkup { symptoms: vec![of_another_host], ..healthy() }, None),
+    ] {
+        assert_eq!(codes(&examined(cluster(), checkup)), Vec::from_iter(expected));
+    }
+}
+
+#[test]
+fn a_failure_is_shown_for_five_minutes_after_its_task_was_replaced() {
+    let mut state = cluster();
+    let web = create(&mut state, spec(Mode::Replicated { replicas: 1 }));
+    let first = start(&mut state, web, Slot::Replica(1), 2);
+    report(&mut state, 2, first, TaskState::Failed);
+    start(&mut state, web, Slot::Replica(1), 1);
+    let it = examined(state, healthy());
+    assert_eq!(codes(&it), ["TaskFailed w2"]);
+    assert_eq!(codes(&Examination { now: Timestamp(600_000), ..it }), [""; 0]);
+}
+
+/// From web.1 on m1 to port 80 of web.2 on w2. The packet is seen at the first `seen` places of its way.
+fn traced(seen: usize, outcome: Outcome, change: impl FnOnce(&mut Evidence)) -> pb::TraceReply {
+    let mut state = cluster();
+    let web = create(&mut state, spec(Mode::Replicated { replicas: 2 }));
+    let [from, to] = [1, 2].map(|n| start(&mut state, web, Slot::Replica(n), n.into()));
+    let rights = state.rights(Principal::Root);
+    let source = End::find(&state, rights, "web.1", NodeId(1)).unwrap();
+    let address = state.tasks[&to].endpoints[0].v4.unwrap();
+    let route = Route::to(&state, rights, source, &[address.into()], Some(80), false).unwrap();
+    let mut reports = [pb::WitnessReply::default(), pb::WitnessReply::default()];
+    reports[0].vteps.insert(address.to_string(), "192.168.7.1".into());
+    reports[1].sockets.push(pb::ListeningSocket { workload: to.0, address: "0.0.0.0".into(), port: 80, is_udp: false });
+    let way = [
+        (Place::Workload, from.0),
+        (Place::Sandbox, 0),
+        (Place::Host, 0),
+        (Place::Host, 0),
+        (Place::Sandbox, 0),
+        (Place::Workload, to.0),
+    ];
+    for (at, (place, workload)) in way.into_iter().enumerate().take(seen) {
+        let link = if place == Place::Sandbox { "vx0" } else { "eth0" }.to_owned();
+        let (is_outgoing, is_encapsulated) = (at < 3, place == Place::Host);
+        let sighting = pb::Sighting {
+            place: place.into(),
+            workload,
+            link,
+            port: 64,
+            is_outgoing,
+            is_encapsulated,
+            ..Default::default()
+        };
+        reports[at / 3].sightings.push(sighting);
+    }
+    let result =
+        pb::ProbeResult { outcome: outcome.into(), mtu_bytes: 1450, largest_bytes: 1450, ..Default::default() };
+    let mut evidence = Evidence {
+        first_port: 64,
+        results: Ok(vec![result]),
+        reports: (1..).map(NodeId).zip(reports.map(Ok)).collect(),
+    };
+    change(&mut evidence);
+    judge(&route, &evidence).reply(Default::default())
+}
+
+fn hops_in(trace: &pb::TraceReply, state: &str) -> Vec<String> {
+    trace.hops.iter().filter(|hop| hop.state == state).map(|hop| format!("{} {}", hop.name, hop.host)).collect()
+}
+
+#[test]
+fn the_broken_hop_is_the_first_that_has_not_seen_the_packet() {
+    let expected = [
+        ("source m1", "ContainerBlocks"),
+        ("sandbox m1", "KernelDiffers"),
+        ("tunnel m1", "PathBroken"),
+        ("underlay w2", "PathBroken"),
+        ("firewall w2", "FirewallBlocks"),
+        ("backend w2", "KernelDiffers"),
+        ("listener w2", "ContainerBlocks"),
+    ];
+    for (seen, (hop, code)) in expected.into_iter().enumerate() {
+        let trace = traced(seen, Outcome::Silent, |_| {});
+        assert_eq!((hops_in(&trace, "broken"), &*trace.code, trace.arrived), (vec![hop.to_owned()], code, false));
+        assert_eq!(hops_in(&trace, "ok").len(), seen);
+    }
+    assert!(traced(6, Outcome::Answered, |_| {}).arrived);
+}
+
+#[test]
+fn the_hops_of_a_host_that_has_not_reported_are_never_good() {
+    for (outcome, code) in [(Outcome::Answered, ""), (Outcome::Silent, "HostSilent")] {
+        let trace = traced(3, outcome, |evidence| drop(evidence.reports.insert(NodeId(2), Err("it was lost".into()))));
+        assert_eq!(trace.code, code);
+        assert_eq!(hops_in(&trace, "unknown")[0], "underlay w2");
+        assert!(
+            hops_in(&trace, "ok").iter().all(|hop| !hop.ends_with("w2") || hop.starts_with("listener")),
+            "{trace:?}"
+        );
+    }
+}

@@ -1,0 +1,77 @@
+//! `TO[:PORT][/udp]`.
+
+use shoal_common::Invalid;
+use std::{net::IpAddr, num::NonZeroU16, str::FromStr};
+
+/// RFC 1035 §2.3.4.
+const NAME_MAX_BYTES: usize = 253;
+const LABEL_MAX_BYTES: usize = 63;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Destination {
+    pub(super) host: Host,
+    pub(super) port: Option<u16>,
+    pub(super) is_udp: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Host {
+    Name(String),
+    Address(IpAddr),
+    Node(String),
+}
+
+impl FromStr for Destination {
+    type Err = Invalid;
+    fn from_str(text: &str) -> Result<Self, Invalid> {
+        parse(text)
+            .ok_or_else(|| Invalid::new("to", text, "a name, an address or node:NAME, then :PORT and /udp if you like"))
+    }
+}
+
+fn parse(text: &str) -> Option<Destination> {
+    let (rest, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+    let is_udp = [("tcp", false), ("udp", true)].into_iter().find(|(name, _)| *name == protocol)?.1;
+    let node = rest.strip_prefix("node:").filter(|name| name.parse::<u16>().is_err());
+    let rest = node.unwrap_or(rest);
+    let address = |host: &str| host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>().ok();
+    let (host, port) = match rest.rsplit_once(':').filter(|_| address(rest).is_none()) {
+        Some((host, port)) => (host, Some(port.parse::<NonZeroU16>().ok()?.get())),
+        None => (rest, None),
+    };
+    let is_label = |label: &str| {
+        (1..=LABEL_MAX_BYTES).contains(&label.len())
+            && label.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
+    };
+    let name = host.strip_suffix('.').unwrap_or(host);
+    let host = match address(host) {
+        _ if node.is_some() => Host::Node(host.to_owned()),
+        Some(address) if !address.is_unspecified() && !address.is_multicast() => Host::Address(address.to_canonical()),
+        None if name.len() <= NAME_MAX_BYTES && name.split('.').all(is_label) => Host::Name(name.to_ascii_lowercase()),
+        Some(_) | None => return None,
+    };
+    Some(Destination { host, port, is_udp })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_form_is_read_and_nothing_else() {
+        let v6 = || Host::Address("fd00::1".parse().unwrap());
+        for (text, host, port, is_udp) in [
+            ("API", Host::Name("api".into()), None, false),
+            ("example.org.:53/udp", Host::Name("example.org".into()), Some(53), true),
+            ("fd00::1", v6(), None, false),
+            ("[fd00::1]:80/tcp", v6(), Some(80), false),
+            ("node:w1:8080", Host::Node("w1".into()), Some(8080), false),
+            ("node:3000", Host::Name("node".into()), Some(3000), false),
+        ] {
+            assert_eq!(text.parse(), Ok(Destination { host, port, is_udp }), "{text}");
+        }
+        for text in ["", "api:0", "api:http", "api/sctp", "http://api", "a b", "a..b", "0.0.0.0:80", "api:65536"] {
+            assert!(text.parse::<Destination>().is_err(), "{text}");
+        }
+    }
+}

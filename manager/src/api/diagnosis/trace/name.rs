@@ -1,0 +1,152 @@
+//! The first hop: what a name should lead to, and what the resolver has said. Pure.
+
+use shoal_common::{NetworkId, finding::Code, network::Driver, task::Endpoint};
+use shoal_proto::pb;
+use shoal_state::{Object, Rights, Service, State};
+use std::net::IpAddr;
+
+use super::{
+    route::{End, no_backend},
+    verdict::{Verdict, hop},
+};
+use crate::api::diagnosis::overview::network_names;
+
+/// Names that differ by more are no slips.
+const LIKENESS: f64 = 0.6;
+
+#[derive(Debug)]
+pub(super) enum Expected {
+    /// `idle`: why it has no address to give.
+    Here {
+        what: String,
+        addresses: Vec<IpAddr>,
+        idle: Option<String>,
+    },
+    /// It exists on other networks. A sentence.
+    Elsewhere(String),
+    /// A single label that the cluster does not have, and the most similar name.
+    Unknown(Option<String>),
+    Outside,
+}
+
+impl Expected {
+    pub(super) fn is_outside(&self) -> bool {
+        matches!(self, Self::Outside)
+    }
+}
+
+pub(super) fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str) -> Expected {
+    // As in Docker, the default bridge has no names.
+    let has_names = |id: &NetworkId| {
+        state.networks.get(id).is_some_and(|it| !matches!(&it.spec.driver, Driver::Bridge(bridge) if bridge.is_default))
+    };
+    let own: Vec<NetworkId> = from.endpoints.iter().map(|endpoint| endpoint.network).filter(has_names).collect();
+    let on_own = |endpoints: &[Endpoint]| -> Vec<IpAddr> {
+        endpoints.iter().filter(|endpoint| own.contains(&endpoint.network)).flat_map(Endpoint::addresses).collect()
+    };
+    let elsewhere = |networks: Vec<NetworkId>| {
+        let listed =
+            |ids: Vec<NetworkId>| Some(network_names(state, ids.into_iter()).join(", ")).filter(|it| !it.is_empty());
+        let [here, there] =
+            [own.clone(), networks].map(|ids| listed(ids).unwrap_or_else(|| "no network with names".to_owned()));
+        Expected::Elsewhere(format!("{} is on {here}, and {name} on {there}", from.name))
+    };
+    let shares = |service: &&Service| service.spec.networks.iter().any(|it| own.contains(&it.network));
+    let wanted = name.strip_prefix("tasks.").unwrap_or(name);
+    let is_called = |service: &&Service| {
+        let mut aliases = service.spec.networks.iter().flat_map(|it| &it.aliases);
+        service.spec.name.as_str() == wanted || aliases.any(|alias| alias.as_str() == wanted)
+    };
+    let visible = || state.services.values().filter(|service| rights.sees(*service));
+    let services: Vec<&Service> = state.services.values().filter(is_called).filter(|it| rights.sees(*it)).collect();
+    if let Some(service) = services.iter().copied().find(shares) {
+        let vips = service.vips.iter().filter(|(network, _)| own.contains(network) && wanted == name);
+        let mut addresses: Vec<IpAddr> =
+            vips.flat_map(|(_, vip)| [vip.v4.map(IpAddr::from), vip.v6.map(IpAddr::from)]).flatten().collect();
+        let serving = || state.tasks_of_service(service.id).filter(|task| task.is_serving());
+        let what = format!("the {} of {}", if addresses.is_empty() { "tasks" } else { "VIP" }, service.spec.name);
+        if addresses.is_empty() {
+            addresses.extend(serving().flat_map(|task| on_own(&task.endpoints)));
+        }
+        return Expected::Here {
+            what,
+            addresses,
+            idle: serving().next().is_none().then(|| no_backend(state, service)),
+        };
+    }
+    let of_task =
+        name.split_once('.').and_then(|(service, _)| state.find_service(service)).filter(|it| rights.sees(*it));
+    let tasks = of_task.into_iter().flat_map(|service| state.tasks_of_service(service.id));
+    let tasks =
+        tasks.filter(|task| task.is_live() && task.name() == name).map(|task| (&task.endpoints, task.is_serving()));
+    let containers =
+        state.containers.values().filter(|it| it.spec.name.as_str() == name && rights.sees(Object::Named(name)));
+    let found: Vec<_> = tasks.chain(containers.map(|it| (&it.endpoints, it.is_serving()))).collect();
+    if let Some((endpoints, is_serving)) = found.iter().find(|(endpoints, _)| !on_own(endpoints).is_empty()) {
+        let idle = (!is_serving).then(|| format!("{name} does not run"));
+        return Expected::Here { what: format!("the address of {name}"), addresses: on_own(endpoints), idle };
+    }
+    match (services.first(), found.first()) {
+        (Some(service), _) => elsewhere(service.spec.networks.iter().map(|it| it.network).collect()),
+        (None, Some((endpoints, _))) => elsewhere(endpoints.iter().map(|it| it.network).collect()),
+        (None, None) if name.contains('.') || from.namespace.is_none() => Expected::Outside,
+        (None, None) => {
+            let names = visible().flat_map(|service| {
+                let aliases = service.spec.networks.iter().flat_map(|it| &it.aliases).map(|alias| alias.as_str());
+                aliases.chain([service.spec.name.as_str()])
+            });
+            let alike = names.map(|other| (strsim::normalized_damerau_levenshtein(name, other), other));
+            let best = alike.filter(|(likeness, _)| *likeness >= LIKENESS).max_by(|a, b| a.0.total_cmp(&b.0));
+            Expected::Unknown(best.map(|(_, other)| other.to_owned()))
+        }
+    }
+}
+
+/// The hop and the addresses, or the end of the trace.
+pub(super) fn judge(
+    from: &End,
+    name: &str,
+    expected: &Expected,
+    reply: &pb::ResolveReply,
+) -> Result<(pb::Hop, Vec<IpAddr>), Verdict> {
+    let addresses: Vec<IpAddr> = reply.addresses.iter().filter_map(|address| address.parse().ok()).collect();
+    let should = match expected {
+        Expected::Here { what, .. } => format!("{name} is {what}"),
+        Expected::Elsewhere(_) | Expected::Unknown(_) => format!("no network of {} has the name {name}", from.name),
+        Expected::Outside => format!("upstream servers know {name}"),
+    };
+    let saw = match (&addresses[..], reply.failure.as_str()) {
+        ([only], _) => format!("{name} is {only}"),
+        ([first, more @ ..], _) => format!("{name} is {first} and {} more", more.len()),
+        (_, "unknown") => "no such name (NXDOMAIN)".to_owned(),
+        (_, "upstream") => "the resolver has failed (SERVFAIL)".to_owned(),
+        _ => "no answer".to_owned(),
+    };
+    let servers = Some(reply.upstream.join(", ")).filter(|it| !it.is_empty()).unwrap_or_else(|| "none".to_owned());
+    let is = if expected.is_outside() { format!("servers of resolv.conf: {servers}") } else { String::new() };
+    let hop = pb::Hop { is, saw, ..hop("name", &from.host, should) };
+    let (code, message) = match (expected, addresses.first(), reply.failure.as_str()) {
+        (Expected::Here { addresses: known, idle: None, .. }, Some(_), _)
+            if !addresses.iter().any(|it| known.contains(it)) =>
+        {
+            (Code::Stalled, format!("the resolver of {} has another address for {name} than the managers", from.host))
+        }
+        (_, Some(_), _) => return Ok((hop, addresses)),
+        (Expected::Elsewhere(sentence), ..) => (Code::NoCommonNetwork, sentence.clone()),
+        (_, _, "silent") => {
+            (Code::ResolverSilent, format!("the resolver of {} does not answer {}", from.host, from.name))
+        }
+        (Expected::Here { idle: Some(why), .. }, ..) => (Code::NoBackend, why.clone()),
+        (Expected::Here { .. }, ..) => {
+            (Code::Stalled, format!("the resolver of {} does not know {name} yet", from.host))
+        }
+        (Expected::Outside, _, "upstream") => {
+            (Code::UpstreamDnsDown, format!("the name servers of {} give no answer ({servers})", from.host))
+        }
+        (Expected::Unknown(Some(other)), ..) => {
+            (Code::UnknownName, format!("nothing is called {name}; did you mean {other}?"))
+        }
+        (Expected::Unknown(None) | Expected::Outside, ..) => (Code::UnknownName, format!("nothing is called {name}")),
+    };
+    Err(Verdict::broken(hop, code, message))
+}

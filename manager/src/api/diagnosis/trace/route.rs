@@ -1,0 +1,411 @@
+//! Where the packets of a trace should go, according to the state. Pure.
+
+use shoal_common::{
+    Invalid, NetworkId, NodeId, ServiceId, Vni, WorkloadId,
+    container::Networking,
+    finding::Code,
+    network::Driver,
+    port::{Protocol, PublishedPort},
+    task::Endpoint,
+};
+use shoal_proto::pb;
+use shoal_state::{Container, Network, Node, Object, Rejection, Rights, Service, State, Task};
+use std::{collections::BTreeSet, fmt, net::IpAddr};
+
+use super::{
+    Destination, number,
+    verdict::{Verdict, hop},
+};
+use crate::api::{diagnosis::overview::network_names, find, status::Refusal, view::host_name};
+
+/// Of one service. Those on different hosts come first.
+const MOST_BACKENDS: usize = 16;
+/// Without a port, a trace goes to one at which nothing listens: the refusal shows that the packet has arrived.
+const CLOSED_PORT: u16 = 1;
+/// Other machines mostly drop what comes to such a port.
+const OUTSIDE_PORT: u16 = 443;
+
+/// A task, a container or a host.
+#[derive(Debug, Clone)]
+pub(crate) struct End {
+    pub(super) name: String,
+    pub(super) node: NodeId,
+    pub(super) host: String,
+    pub(super) vtep: String,
+    /// `None`: a host.
+    pub(super) id: Option<WorkloadId>,
+    /// The workload whose network namespace it has. `None`: the host's.
+    pub(super) namespace: Option<WorkloadId>,
+    pub(super) endpoints: Vec<Endpoint>,
+}
+
+impl End {
+    fn of_node(state: &State, node: NodeId) -> Self {
+        let (host, vtep) =
+            (host_name(state, Some(node)), state.nodes.get(&node).map(|it| it.description.vtep.to_string()));
+        Self {
+            name: host.clone(),
+            node,
+            host,
+            vtep: vtep.unwrap_or_default(),
+            id: None,
+            namespace: None,
+            endpoints: Vec::new(),
+        }
+    }
+
+    fn of_task(state: &State, task: &Task) -> Option<Self> {
+        let namespace = Some(task.id).filter(|_| !task.spec.container.tuning.host.network);
+        let endpoints = task.endpoints.clone();
+        Some(Self { name: task.name(), id: Some(task.id), namespace, endpoints, ..Self::of_node(state, task.node?) })
+    }
+
+    fn of_container(state: &State, container: &Container) -> Self {
+        let host = Self::of_node(state, container.node);
+        let stack = match container.spec.networking {
+            Networking::Host => host,
+            Networking::Of(other) => match (state.containers.get(&other), state.tasks.get(&other)) {
+                (Some(owner), _) => Self::of_container(state, owner),
+                (None, task) => task.and_then(|task| Self::of_task(state, task)).unwrap_or(host),
+            },
+            Networking::None | Networking::Own(_) => {
+                Self { namespace: Some(container.id), endpoints: container.endpoints.clone(), ..host }
+            }
+        };
+        Self { name: container.spec.name.to_string(), id: Some(container.id), ..stack }
+    }
+
+    /// The source that a user has named. Of containers with one name, that on `here` comes first.
+    pub(crate) fn find(state: &State, rights: Rights<'_>, name: &str, here: NodeId) -> Result<Self, Refusal> {
+        if let Some(node) = name.strip_prefix("node:") {
+            return Ok(Self::of_node(state, find::node(state, node)?.id));
+        }
+        let id = name.parse::<WorkloadId>().ok();
+        let service = state.find_service(name.split('.').next().unwrap_or(name)).filter(|it| rights.sees(*it));
+        let named = service
+            .into_iter()
+            .flat_map(|it| state.tasks_of_service(it.id))
+            .filter(|it| !name.contains('.') || it.name() == name);
+        let tasks: Vec<&Task> = named
+            .chain(id.and_then(|id| state.tasks.get(&id)).map(AsRef::as_ref).filter(|it| rights.sees(*it)))
+            .collect();
+        let containers = state.containers.values().filter(|it| it.spec.name.as_str() == name || Some(it.id) == id);
+        let mut containers: Vec<_> =
+            containers.filter(|it| rights.sees(Object::Named(it.spec.name.as_str()))).collect();
+        containers.sort_by_key(|it| it.node != here);
+        // A task that is not healthy yet may be the very one that cannot reach something.
+        let has_network =
+            |task: &&&Task| task.is_live() && task.status.state >= shoal_common::task::TaskState::Starting;
+        let task = tasks.iter().filter(has_network).min_by_key(|task| (!task.is_serving(), task.slot));
+        let container = || containers.iter().find(|it| it.is_serving()).map(|it| Self::of_container(state, it));
+        match task.and_then(|task| Self::of_task(state, task)).or_else(container) {
+            Some(end) => Ok(end),
+            None if tasks.is_empty() && containers.is_empty() && service.is_none() => {
+                Err(Rejection::NotFound { kind: "service, task or container".into(), name: name.to_owned() }.into())
+            }
+            None => {
+                Err(Invalid::new("from", name, "something that runs: packets leave from its network namespace").into())
+            }
+        }
+    }
+
+    pub(super) fn workload(&self) -> u64 {
+        number(self.namespace)
+    }
+}
+
+impl fmt::Display for End {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.id.is_some() { write!(f, "{} on {}", self.name, self.host) } else { write!(f, "host {}", self.host) }
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Backend {
+    pub(super) end: End,
+    pub(super) address: IpAddr,
+    pub(super) port: u16,
+}
+
+/// The network that both ends are on.
+#[derive(Debug, Clone)]
+pub(super) struct Common {
+    pub(super) id: NetworkId,
+    pub(super) name: String,
+    /// `None`: it is no overlay.
+    pub(super) vni: Option<Vni>,
+    pub(super) is_encrypted: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(super) enum Way {
+    /// Through the VIP of this service.
+    Vip(Common, String),
+    Direct(Common),
+    /// Through a port of a host, for a service or for the only backend.
+    Published {
+        entry: End,
+        service: Option<ServiceId>,
+    },
+    /// To a program of a host, which is the only backend.
+    Host,
+    Outside,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Route {
+    pub(super) from: End,
+    pub(super) way: Way,
+    pub(super) address: IpAddr,
+    pub(super) port: u16,
+    /// Otherwise only the path is tried.
+    pub(super) has_port: bool,
+    pub(super) is_udp: bool,
+    pub(super) backends: Vec<Backend>,
+    pub(super) untried: usize,
+    /// What leaves the source's networks passes the host's firewall. Not so on a macvlan.
+    pub(super) leaves_through_host: bool,
+}
+
+fn protocol(is_udp: bool) -> Protocol {
+    if is_udp { Protocol::Udp } else { Protocol::Tcp }
+}
+
+/// A host is on no overlay, so it reaches a service at its own address and the published port.
+pub(super) fn through_own_host(
+    state: &State,
+    rights: Rights<'_>,
+    from: &End,
+    name: &str,
+    to: &Destination,
+) -> Option<(IpAddr, u16)> {
+    let service = state.find_service(name).filter(|it| from.id.is_none() && rights.sees(*it))?;
+    let mut ports = service.ingress.iter().filter(|it| it.protocol == protocol(to.is_udp));
+    let port = ports.find(|it| to.port.is_none_or(|port| [it.port, it.target].contains(&port)))?;
+    Some((port.host_ip().unwrap_or(state.nodes.get(&from.node)?.description.vtep), port.port))
+}
+
+pub(super) fn no_backend(state: &State, service: &Service) -> String {
+    let last = state.tasks_of_service(service.id).filter(|task| !task.status.message.is_empty()).last();
+    let why = last.map(|task| format!("; {}: {}", task.name(), task.status.message)).unwrap_or_default();
+    format!("no task of {} runs and is healthy{why}", service.spec.name)
+}
+
+/// Serving tasks and containers that the caller sees.
+fn members(state: &State, rights: Rights<'_>, network: NetworkId, is_wanted: impl Fn(&[Endpoint]) -> bool) -> Vec<End> {
+    let tasks = state.tasks_of_network(network).filter(|it| is_wanted(&it.endpoints) && rights.sees(*it));
+    let containers = state.containers_of_network(network).filter(|it| is_wanted(&it.endpoints) && it.is_serving());
+    let containers = containers.filter(|it| rights.sees(Object::Named(it.spec.name.as_str())));
+    tasks.filter_map(|it| End::of_task(state, it)).chain(containers.map(|it| End::of_container(state, it))).collect()
+}
+
+impl Route {
+    /// `addresses`: at least one. To the caller, what it may not see is outside.
+    pub(crate) fn to(
+        state: &State,
+        rights: Rights<'_>,
+        from: End,
+        addresses: &[IpAddr],
+        port: Option<u16>,
+        is_udp: bool,
+    ) -> Result<Self, Verdict> {
+        let address = addresses[0];
+        let networks: Vec<&Network> = from.endpoints.iter().filter_map(|it| state.networks.get(&it.network)).collect();
+        let way_out = networks.iter().find(|it| !it.spec.internal);
+        let mut route = Self {
+            leaves_through_host: from.namespace.is_some()
+                && way_out.is_some_and(|it| !matches!(it.spec.driver, Driver::Macvlan(_))),
+            from,
+            way: Way::Outside,
+            address,
+            port: port.unwrap_or(CLOSED_PORT),
+            has_port: port.is_some(),
+            is_udp,
+            backends: Vec::new(),
+            untried: 0,
+        };
+        let has_address = |it: &&Network| it.subnets().any(|subnet| subnet.net.contains(&address));
+        let is_host = |it: &&Node| it.description.vtep == address || it.description.addresses.contains(&address);
+        let own = state.nodes.get(&route.from.node).filter(|_| address.is_loopback() && route.from.namespace.is_none());
+        if let Some(network) = networks.into_iter().find(has_address) {
+            route.within(state, rights, network, addresses)?;
+        }
+        if matches!(route.way, Way::Outside) {
+            match own.or_else(|| state.nodes.values().find(is_host)) {
+                Some(node) => route.at_host(state, rights, node)?,
+                None => route.beyond(state, rights)?,
+            }
+        }
+        let mut hosts = BTreeSet::new();
+        // The first backend of each other host, then the rest.
+        route.backends.sort_by_key(|it| it.end.node == route.from.node);
+        let (mut first, rest): (Vec<_>, Vec<_>) = route.backends.drain(..).partition(|it| hosts.insert(it.end.node));
+        first.extend(rest);
+        route.untried = first.len().saturating_sub(MOST_BACKENDS);
+        first.truncate(MOST_BACKENDS);
+        route.backends = first;
+        Ok(route)
+    }
+
+    fn within(
+        &mut self,
+        state: &State,
+        rights: Rights<'_>,
+        network: &Network,
+        addresses: &[IpAddr],
+    ) -> Result<(), Verdict> {
+        let common = Common {
+            id: network.id,
+            name: network.name().to_string(),
+            vni: network.vni,
+            is_encrypted: network.spec.is_encrypted(),
+        };
+        let is_v4 = self.address.is_ipv4();
+        let on_it = |endpoints: &[Endpoint]| {
+            endpoints
+                .iter()
+                .filter(|it| it.network == network.id)
+                .flat_map(Endpoint::addresses)
+                .find(|ip| ip.is_ipv4() == is_v4)
+        };
+        let has_vip = |it: &&Service| {
+            it.vips
+                .get(&network.id)
+                .is_some_and(|vip| [vip.v4.map(IpAddr::from), vip.v6.map(IpAddr::from)].contains(&Some(self.address)))
+        };
+        let (way, ends) = match state.services_of_network(network.id).find(has_vip).filter(|it| rights.sees(*it)) {
+            Some(service) => (Way::Vip(common, service.spec.name.to_string()), self.serving(state, service)?),
+            None => (
+                Way::Direct(common),
+                members(state, rights, network.id, |it| on_it(it).is_some_and(|ip| addresses.contains(&ip))),
+            ),
+        };
+        let backend = |end: End| Some(Backend { address: on_it(&end.endpoints)?, port: self.port, end });
+        self.backends = ends.into_iter().filter_map(backend).collect();
+        if !self.backends.is_empty() {
+            self.way = way;
+        }
+        // The rest of a macvlan is a LAN. Elsewhere, only the gateway and guests remain.
+        self.leaves_through_host = false;
+        Ok(())
+    }
+
+    fn serving(&self, state: &State, service: &Service) -> Result<Vec<End>, Verdict> {
+        let serving = state.tasks_of_service(service.id).filter(|task| task.is_serving());
+        let ends: Vec<End> = serving.filter_map(|task| End::of_task(state, task)).collect();
+        let should = format!("a task of {} takes the connection", service.spec.name);
+        if ends.is_empty() {
+            Err(Verdict::broken(hop("backend", "", should), Code::NoBackend, no_backend(state, service)))
+        } else {
+            Ok(ends)
+        }
+    }
+
+    fn at_host(&mut self, state: &State, rights: Rights<'_>, node: &Node) -> Result<(), Verdict> {
+        let entry = End::of_node(state, node.id);
+        let (address, port, protocol) = (self.address, self.port, protocol(self.is_udp));
+        let fits = |it: &PublishedPort| {
+            (it.host_port, it.protocol) == (port, protocol)
+                && it.host_ip.is_none_or(|ip| ip.is_unspecified() || ip == address)
+        };
+        let target = |ports: &[PublishedPort]| ports.iter().find(|it| fits(it)).map(|it| it.container_port);
+        let of_service = state.publishing().filter(|it| rights.sees(*it)).find_map(|service| {
+            Some((service, service.ingress.iter().find(|it| it.on_a_host().next().is_some_and(|it| fits(&it)))?.target))
+        });
+        let (service, ends, port) = if let Some((service, target)) = of_service {
+            let mut ends = self.serving(state, service)?;
+            // A host that has tasks passes nothing on.
+            if ends.iter().any(|end| end.node == node.id) {
+                ends.retain(|end| end.node == node.id);
+            }
+            (Some(service.id), ends, target)
+        } else {
+            let tasks = state.tasks_of_node(node.id).filter(|it| rights.sees(*it));
+            let tasks = tasks.filter_map(|it| Some((target(&it.ports)?, End::of_task(state, it)?)));
+            let containers =
+                state.containers_of_node(node.id).filter(|it| rights.sees(Object::Named(it.spec.name.as_str())));
+            let containers = containers.filter_map(|it| Some((target(&it.ports)?, End::of_container(state, it))));
+            let Some((target, end)) = tasks.chain(containers).next() else {
+                if !self.has_port && !self.is_udp {
+                    // The one port that a host's firewall has to let pass.
+                    self.port = node.description.control_addr.port();
+                }
+                (self.way, self.backends) = (Way::Host, vec![Backend { end: entry, address, port: self.port }]);
+                return Ok(());
+            };
+            (None, vec![end], target)
+        };
+        let backend = |end: End| {
+            let own = end.endpoints.iter().flat_map(Endpoint::addresses).next();
+            Backend { address: own.unwrap_or(address), port, end }
+        };
+        (self.way, self.backends) = (Way::Published { entry, service }, ends.into_iter().map(backend).collect());
+        Ok(())
+    }
+
+    /// An address of an overlay that the source is not on would leave the cluster, and be lost there.
+    fn beyond(&mut self, state: &State, rights: Rights<'_>) -> Result<(), Verdict> {
+        if !self.has_port {
+            (self.port, self.has_port) = (OUTSIDE_PORT, true);
+        }
+        let own = || self.from.endpoints.iter().map(|it| it.network);
+        let is_used = |it: &&Network| it.vni.is_some() && it.pools.iter().any(|pool| pool.is_used(self.address));
+        let other = state.networks.values().filter(is_used).find(|it| rights.knows_of(Object::Network(it)));
+        let Some(other) = other.filter(|it| own().all(|id| id != it.id)) else { return Ok(()) };
+        let own = Some(network_names(state, own()).join(", "))
+            .filter(|it| !it.is_empty())
+            .unwrap_or_else(|| "no network".to_owned());
+        let message = format!("{} is on {own}, and {} on {}", self.from.name, self.address, other.name());
+        Err(Verdict::broken(
+            hop("source", &self.from.host, format!("it is on {}", other.name())),
+            Code::NoCommonNetwork,
+            message,
+        ))
+    }
+
+    pub(super) fn common(&self) -> Option<&Common> {
+        match &self.way {
+            Way::Vip(common, _) | Way::Direct(common) => Some(common),
+            Way::Published { .. } | Way::Host | Way::Outside => None,
+        }
+    }
+
+    /// On a common network, one probe for each backend, and then one for the VIP. Otherwise a single one.
+    pub(super) fn targets(&self, first_port: u32) -> Vec<pb::ProbeTarget> {
+        let direct = self.backends.iter().filter(|_| self.common().is_some()).map(|it| (it.address, true));
+        let whole = match self.way {
+            Way::Direct(_) => None,
+            Way::Vip(..) => Some((self.address, false)),
+            Way::Published { .. } | Way::Host | Way::Outside => Some((self.address, true)),
+        };
+        let target = |(source_port, (address, tries_sizes)): (u32, (IpAddr, bool))| pb::ProbeTarget {
+            address: address.to_string(),
+            port: self.port.into(),
+            is_udp: self.is_udp,
+            source_port,
+            tries_sizes,
+        };
+        (first_port..).zip(direct.chain(whole)).map(target).collect()
+    }
+
+    pub(super) fn nodes(&self) -> BTreeSet<NodeId> {
+        let entry = if let Way::Published { entry, .. } = &self.way { Some(entry) } else { None };
+        self.ends().chain(entry).map(|end| end.node).collect()
+    }
+
+    fn ends(&self) -> impl Iterator<Item = &End> {
+        self.backends.iter().map(|it| &it.end).chain([&self.from])
+    }
+
+    pub(super) fn witness_request(&self, node: NodeId, first_port: u32) -> pb::WitnessRequest {
+        let workloads: BTreeSet<u64> = self.ends().filter(|end| end.node == node).map(End::workload).collect();
+        let is_overlay = self.common().is_some_and(|it| it.vni.is_some());
+        let remote = self.backends.iter().filter(|it| is_overlay && node == self.from.node && it.end.node != node);
+        pb::WitnessRequest {
+            first_port,
+            networks: self.common().map(|it| it.id.0).into_iter().collect(),
+            workloads: workloads.into_iter().collect(),
+            addresses: remote.map(|it| it.address.to_string()).collect(),
+        }
+    }
+}

@@ -1,0 +1,408 @@
+//! Names the first hop that a packet has not passed. Pure.
+//!
+//! A hop is good only if a packet was seen there or behind it. Where a host has not reported, it is unknown.
+
+use shoal_common::{NodeId, finding::Code};
+use shoal_proto::pb::{self, probe_result::Outcome, sighting::Place};
+use std::{collections::BTreeMap, net::IpAddr};
+
+use super::{
+    route::{Backend, End, Route, Way},
+    station::{Station, Stations},
+};
+
+const OK: &str = "ok";
+const BROKEN: &str = "broken";
+const UNKNOWN: &str = "unknown";
+const UNREACHED: &str = "unreached";
+/// Sockets that a sentence names.
+const MOST_SOCKETS: usize = 4;
+
+/// What the hosts have said, or why one has not.
+#[derive(Debug)]
+pub(crate) struct Evidence {
+    pub(crate) first_port: u32,
+    /// In the order of [`Route::targets`].
+    pub(crate) results: Result<Vec<pb::ProbeResult>, String>,
+    pub(crate) reports: BTreeMap<NodeId, Result<pb::WitnessReply, String>>,
+}
+
+impl Evidence {
+    pub(super) fn report(&self, node: NodeId) -> Option<&pb::WitnessReply> {
+        self.reports.get(&node)?.as_ref().ok()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Verdict {
+    hops: Vec<pb::Hop>,
+    fault: Option<(Code, String)>,
+    backends: Vec<pb::TracedBackend>,
+    untried: usize,
+}
+
+pub(super) fn hop(name: &str, host: &str, should: String) -> pb::Hop {
+    pb::Hop { name: name.to_owned(), host: host.to_owned(), state: OK.to_owned(), should, ..Default::default() }
+}
+
+impl Verdict {
+    pub(super) fn broken(hop: pb::Hop, code: Code, message: String) -> Self {
+        let mut verdict = Self::default();
+        verdict.push(hop, Some((code, message)));
+        verdict
+    }
+
+    pub(super) fn silent_source(from: &End, why: &str) -> Self {
+        let hop = hop("source", &from.host, format!("{} sends the packet", from.name));
+        Self::broken(hop, Code::HostSilent, format!("{} cannot send it: {why}", from.host))
+    }
+
+    pub(super) fn after(mut self, earlier: Vec<pb::Hop>) -> Self {
+        self.hops.splice(..0, earlier);
+        self
+    }
+
+    pub(crate) fn reply(self, ends: pb::TraceReply) -> pb::TraceReply {
+        let (code, message) = self.fault.unzip();
+        pb::TraceReply {
+            arrived: code.is_none(),
+            code: code.map(|code| code.to_string()).unwrap_or_default(),
+            remedy: code.map_or("", Code::remedy).to_owned(),
+            message: message.unwrap_or_default(),
+            hops: self.hops,
+            backends: self.backends,
+            untried: crate::api::view::count(self.untried),
+            ..ends
+        }
+    }
+
+    /// The first fault counts, and no hop behind it was reached.
+    fn push(&mut self, mut hop: pb::Hop, fault: Option<(Code, String)>) {
+        if self.fault.is_some() {
+            hop = pb::Hop { state: UNREACHED.to_owned(), saw: String::new(), ..hop };
+        } else if let Some((code, _)) = &fault {
+            (if *code == Code::HostSilent { UNKNOWN } else { BROKEN }).clone_into(&mut hop.state);
+            self.fault = fault;
+        }
+        self.hops.push(hop);
+    }
+}
+
+pub(crate) fn judge(route: &Route, evidence: &Evidence) -> Verdict {
+    let results = match &evidence.results {
+        Ok(results) if results.len() == route.targets(0).len() => results,
+        Ok(_) => return Verdict::silent_source(&route.from, "it has left out probes"),
+        Err(why) => return Verdict::silent_source(&route.from, why),
+    };
+    let probes: Vec<Probe<'_>> =
+        (evidence.first_port..).zip(results).map(|(port, result)| Probe { route, evidence, port, result }).collect();
+    if route.common().is_none() {
+        return probes[0].judge(probes[0].chosen());
+    }
+    let mut verdicts: Vec<Verdict> =
+        probes.iter().zip(&route.backends).map(|(probe, backend)| probe.judge(Some(backend))).collect();
+    let traced = |(verdict, backend): (&Verdict, &Backend)| pb::TracedBackend {
+        name: backend.end.name.clone(),
+        host: backend.end.host.clone(),
+        address: backend.address.to_string(),
+        code: verdict.fault.as_ref().map(|(code, _)| code.to_string()).unwrap_or_default(),
+    };
+    let backends = verdicts.iter().zip(&route.backends).map(traced).collect();
+    let shown = verdicts.iter().position(|verdict| verdict.fault.is_some()).unwrap_or(0);
+    let direct = verdicts.swap_remove(shown);
+    let mut verdict = Verdict { backends, untried: route.untried, ..Verdict::default() };
+    if let (Way::Vip(_, service), Some(probe)) = (&route.way, probes.last()) {
+        let (hop, fault) = probe.vip(service);
+        // A VIP that has chosen a broken backend works.
+        verdict.push(hop, fault.filter(|_| direct.fault.is_none()));
+    }
+    if verdict.fault.is_none() {
+        verdict.hops.extend(direct.hops);
+        verdict.fault = direct.fault;
+    }
+    verdict
+}
+
+/// One packet, and what came of it.
+struct Probe<'a> {
+    route: &'a Route,
+    evidence: &'a Evidence,
+    /// Its source port.
+    port: u32,
+    result: &'a pb::ProbeResult,
+}
+
+impl<'a> Probe<'a> {
+    fn sightings(&self, node: NodeId, is_answer: bool) -> impl Iterator<Item = &'a pb::Sighting> {
+        let all = self.evidence.report(node).into_iter().flat_map(|report| &report.sightings);
+        let port = self.port;
+        all.filter(move |it| it.port == port && it.is_answer == is_answer)
+    }
+
+    /// The backend to which the hosts have led it, or would have.
+    fn chosen(&self) -> Option<&'a Backend> {
+        let progress = |backend: &&Backend| {
+            let at_its_host = || self.sightings(backend.end.node, false).filter(|it| !it.is_outgoing);
+            (!at_its_host().any(|it| it.workload == backend.end.workload()), at_its_host().next().is_none())
+        };
+        self.route.backends.iter().min_by_key(progress)
+    }
+
+    fn vip(&self, service: &str) -> (pb::Hop, Option<(Code, String)>) {
+        let Route { from, address, backends, untried, .. } = self.route;
+        let should = format!("{address} leads to the tasks of {service} ({})", backends.len() + untried);
+        let chosen =
+            self.sightings(from.node, false).find(|it| it.place() == Place::Sandbox && it.to != address.to_string());
+        let name = |to: &str| {
+            backends
+                .iter()
+                .find(|it| it.address.to_string() == to)
+                .map_or_else(|| to.to_owned(), |it| it.end.name.clone())
+        };
+        let saw = chosen.map(|it| format!("{address} has led to {}", name(&it.to)));
+        let is_passed = match self.result.outcome() {
+            Outcome::Answered => true,
+            Outcome::Refused => chosen.is_some() && !self.route.has_port,
+            Outcome::Silent => chosen.is_some() && self.route.is_udp,
+            Outcome::Unspecified | Outcome::NoRoute | Outcome::Failed => false,
+        };
+        let fault = match chosen {
+            _ if is_passed => None,
+            Some(it) => Some((
+                Code::NoAnswer,
+                format!("the VIP has led to {0}, which did not take the connection; trace to {0}", it.to),
+            )),
+            None => Some((Code::KernelDiffers, format!("{} does not translate {address}", from.host))),
+        };
+        let is = Stations::new(self.evidence).kernel(from.node);
+        let state = if chosen.is_some() || is_passed { OK } else { UNKNOWN }.to_owned();
+        (pb::Hop { is, state, saw: saw.unwrap_or_default(), ..hop("vip", &from.host, should) }, fault)
+    }
+
+    fn judge(&self, backend: Option<&Backend>) -> Verdict {
+        let (route, outcome, mut verdict) = (self.route, self.result.outcome(), Verdict::default());
+        if outcome == Outcome::NoRoute {
+            let hop = pb::Hop {
+                saw: self.result.error.clone(),
+                ..hop("source", &route.from.host, format!("a route leads to {}", route.address))
+            };
+            return Verdict::broken(
+                hop,
+                Code::NoRoute,
+                format!("{} or its gateway has no route to {}", route.from, route.address),
+            );
+        }
+        let mut stations = Stations::new(self.evidence);
+        stations.source(&route.from);
+        match (&route.way, backend) {
+            (Way::Vip(network, _) | Way::Direct(network), Some(to)) if to.end.namespace != route.from.namespace => {
+                stations.across(network, &route.from, &to.end, Some(to.address.to_string()));
+            }
+            (Way::Published { entry, service }, Some(to)) => {
+                if let Some(taken) = self.taken(entry, service.map_or(0, |id| id.0), to) {
+                    let hop = pb::Hop {
+                        is: taken.clone(),
+                        ..hop("port", &entry.host, format!("port {} leads to {}", route.port, to.end.name))
+                    };
+                    return Verdict::broken(hop, Code::PortTaken, format!("{}: {taken}", entry.host));
+                }
+                stations.out(route, Some(entry.node));
+                stations.to_hosts(&route.from, &[entry]);
+                stations.published(route, entry, to);
+            }
+            (Way::Host, Some(to)) => {
+                stations.out(route, Some(to.end.node));
+                stations.to_hosts(&route.from, &[&to.end]);
+            }
+            (Way::Outside, _) => stations.out(route, None),
+            _ => {}
+        }
+        // A host may change the source port on the way to a published port. The refusal then shows that the packet has arrived.
+        let is_deaf = backend.and_then(|to| self.sockets(to)).is_none_or(|(fitting, _)| !fitting);
+        let has_refused = outcome == Outcome::Refused
+            && is_deaf
+            && (matches!(route.way, Way::Published { .. }) || route.common().is_some_and(|it| it.vni.is_some()));
+        self.walk(stations.all, false, outcome == Outcome::Answered || has_refused, &mut verdict);
+        match backend {
+            Some(to) => self.listener(to, &mut verdict),
+            None => self.outside(&mut verdict),
+        }
+        self.size(&mut verdict);
+        verdict
+    }
+
+    fn taken(&self, entry: &End, service: u64, to: &Backend) -> Option<String> {
+        let port = format!("port {} ", self.route.port);
+        let mut symptoms =
+            self.evidence.report(entry.node)?.symptoms.iter().filter(|it| it.code == Code::PortTaken.as_str());
+        let is_its = |it: &&pb::Symptom| {
+            it.message.starts_with(&port) && it.service == service && (service != 0 || it.workload == to.end.workload())
+        };
+        symptoms.find(is_its).map(|it| it.message.clone())
+    }
+
+    /// `is_delivered`: the answer has shown that the packet has passed them all.
+    fn walk(&self, stations: Vec<Station>, is_answer: bool, is_delivered: bool, verdict: &mut Verdict) {
+        let seen = |station: &Station| {
+            station.nodes.iter().flat_map(|node| self.sightings(*node, is_answer)).find(|it| (station.test)(it))
+        };
+        let passed = if is_delivered {
+            stations.len()
+        } else {
+            stations.iter().rposition(|it| seen(it).is_some()).map_or(0, |at| at + 1)
+        };
+        for (at, station) in stations.into_iter().enumerate() {
+            let silent = station.nodes.iter().find_map(|node| self.evidence.reports.get(node)?.as_ref().err());
+            let (state, saw, fault) = match (seen(&station), silent) {
+                (Some(sighting), _) => (OK, sighted(sighting), None),
+                (None, Some(why)) => {
+                    let host = Some(station.hop.host.as_str()).filter(|host| !host.is_empty()).unwrap_or("a host");
+                    let fault =
+                        (Code::HostSilent, format!("the packet is lost here or later, and {host} cannot tell: {why}"));
+                    (UNKNOWN, format!("{host} has not reported: {why}"), Some(fault).filter(|_| at >= passed))
+                }
+                (None, None) if at < passed => (OK, "it has come further".to_owned(), None),
+                (None, None) => (BROKEN, "nothing".to_owned(), Some(station.lost)),
+            };
+            verdict.push(pb::Hop { state: state.to_owned(), saw, ..station.hop }, fault);
+        }
+    }
+
+    /// Whether a socket of the backend takes the packet, and all its sockets of that protocol.
+    fn sockets(&self, to: &Backend) -> Option<(bool, Vec<(IpAddr, u32)>)> {
+        let all = self.evidence.report(to.end.node)?.sockets.iter();
+        let own = all.filter(|it| it.workload == to.end.workload() && it.is_udp == self.route.is_udp);
+        let own: Vec<(IpAddr, u32)> = own.filter_map(|it| Some((it.address.parse().ok()?, it.port))).collect();
+        let takes = |ip: IpAddr| ip == to.address || (ip.is_unspecified() && (ip.is_ipv6() || to.address.is_ipv4()));
+        Some((own.iter().any(|(ip, port)| takes(*ip) && *port == u32::from(to.port)), own))
+    }
+
+    fn listener(&self, to: &Backend, verdict: &mut Verdict) {
+        let (route, outcome, End { name, host, .. }) = (self.route, self.result.outcome(), &to.end);
+        let port = format!("{}/{}", to.port, if route.is_udp { "udp" } else { "tcp" });
+        let should = if route.has_port {
+            format!("{name} listens at {port}")
+        } else {
+            format!("{name} answers; no port was named")
+        };
+        let Some((fits, sockets)) = self.sockets(to) else {
+            let fault = match outcome {
+                Outcome::Answered => None,
+                Outcome::Refused => {
+                    route.has_port.then(|| (Code::NothingListens, format!("{} refuses {port}", to.end)))
+                }
+                _ => Some((Code::HostSilent, format!("{host} has not reported what became of the packet"))),
+            };
+            let state = if outcome == Outcome::Answered { OK } else { UNKNOWN }.to_owned();
+            return verdict.push(pb::Hop { state, saw: self.outcome(), ..hop("listener", host, should) }, fault);
+        };
+        let at_port: Vec<_> =
+            sockets.iter().filter(|(_, port)| !route.has_port || *port == u32::from(to.port)).collect();
+        let listed = if at_port.is_empty() { sockets.iter().collect() } else { at_port.clone() };
+        let address =
+            |(ip, port): &&(IpAddr, u32)| if ip.is_ipv6() { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") };
+        let listed = listed.iter().take(MOST_SOCKETS).map(address).collect::<Vec<_>>().join(", ");
+        let is = if listed.is_empty() { "it listens at no port".to_owned() } else { format!("it listens at {listed}") };
+        let is_hidden =
+            !at_port.is_empty() && if route.has_port { !fits } else { at_port.iter().all(|(ip, _)| ip.is_loopback()) };
+        let has_answered =
+            self.sightings(to.end.node, true).any(|it| it.is_outgoing && it.workload == to.end.workload());
+        let blocks = || match to.end.namespace {
+            None => (Code::FirewallBlocks, format!("the packet reaches {host}, whose firewall does not let it in")),
+            Some(_) => (Code::ContainerBlocks, format!("the packet reaches {}, which does not take it", to.end)),
+        };
+        let fault = match outcome {
+            Outcome::Answered => None,
+            _ if is_hidden => {
+                Some((Code::ListensOnLoopback, format!("{} listens only at {listed}, not at {}", to.end, to.address)))
+            }
+            Outcome::Refused if !route.has_port => None,
+            _ if route.has_port && !fits => {
+                Some((Code::NothingListens, format!("nothing listens at {port} of {}; {is}", to.end)))
+            }
+            Outcome::Silent if route.is_udp || has_answered => None,
+            _ => Some(blocks()),
+        };
+        let lacks_answer = fault.is_none() && outcome == Outcome::Silent && !route.is_udp;
+        let saw = if lacks_answer { "it has answered".to_owned() } else { self.outcome() };
+        verdict.push(pb::Hop { is, saw, ..hop("listener", host, should) }, fault);
+        if lacks_answer && verdict.fault.is_none() {
+            self.way_back(to, verdict);
+        }
+    }
+
+    /// Of the way back, only the hop at which the answer is lost is shown.
+    fn way_back(&self, to: &Backend, verdict: &mut Verdict) {
+        let (from, mut stations, mut back) = (&self.route.from, Stations::new(self.evidence), Verdict::default());
+        if let Some(network) = self.route.common() {
+            stations.across(network, &to.end, from, None);
+        }
+        self.walk(stations.all, true, false, &mut back);
+        let lost = back.hops.into_iter().rfind(|hop| hop.state != UNREACHED).zip(back.fault);
+        let (hop, (code, message)) = lost.unwrap_or_else(|| {
+            let hop =
+                pb::Hop { saw: "nothing".to_owned(), ..hop("", &from.host, format!("{} gets the answer", from.name)) };
+            (
+                hop,
+                (
+                    Code::FirewallBlocks,
+                    format!("a firewall of {}, or one on the way from {}, drops it", from.name, to.end.host),
+                ),
+            )
+        });
+        verdict.push(pb::Hop { name: "answer".to_owned(), ..hop }, Some((code, format!("on the way back: {message}"))));
+    }
+
+    fn outside(&self, verdict: &mut Verdict) {
+        let to = std::net::SocketAddr::new(self.route.address, self.route.port);
+        let fault = match self.result.outcome() {
+            Outcome::Answered => None,
+            Outcome::Refused => Some((Code::NothingListens, format!("{to} refuses the connection"))),
+            _ => Some((Code::NoAnswer, format!("{to}: {}", self.outcome()))),
+        };
+        verdict.push(pb::Hop { saw: self.outcome(), ..hop("outside", "", format!("{to} answers")) }, fault);
+    }
+
+    fn size(&self, verdict: &mut Verdict) {
+        let pb::ProbeResult { mtu_bytes: mtu @ 1.., largest_bytes: largest, .. } = *self.result else { return };
+        let saw = match largest {
+            0 => "no ping came back, of any size".to_owned(),
+            _ if largest < mtu => format!("the largest ping that came back had {largest} bytes"),
+            _ => format!("a ping of {mtu} bytes came back"),
+        };
+        // Other machines may drop large pings on purpose.
+        let is_narrow = (1..mtu).contains(&largest) && !matches!(self.route.way, Way::Outside);
+        let far =
+            verdict.hops.iter().rev().map(|hop| hop.host.as_str()).find(|host| !host.is_empty()).unwrap_or_default();
+        let message = format!(
+            "between {} and {far}, packets of {mtu} bytes are lost; those of {largest} pass",
+            self.route.from.host
+        );
+        let state = if largest >= mtu { OK } else { UNKNOWN }.to_owned();
+        let hop = pb::Hop {
+            state,
+            saw,
+            is: format!("the route's MTU is {mtu}"),
+            ..hop("size", "", "full-size packets pass both ways".to_owned())
+        };
+        verdict.push(hop, is_narrow.then_some((Code::PathNarrow, message)));
+    }
+
+    fn outcome(&self) -> String {
+        let millis = self.result.micros as f64 / 1000.0;
+        match self.result.outcome() {
+            Outcome::Answered if self.route.is_udp => format!("an answer after {millis:.1} ms"),
+            Outcome::Answered => format!("connected after {millis:.1} ms"),
+            Outcome::Refused if self.route.has_port => "refused".to_owned(),
+            Outcome::Refused => format!("its kernel answered after {millis:.1} ms"),
+            Outcome::Silent if self.route.is_udp => "no answer to an empty datagram".to_owned(),
+            Outcome::Silent => "no answer".to_owned(),
+            Outcome::Unspecified | Outcome::NoRoute | Outcome::Failed => self.result.error.clone(),
+        }
+    }
+}
+
+fn sighted(it: &pb::Sighting) -> String {
+    let way = if it.is_outgoing { "out through" } else { "in at" };
+    format!("{way} {}{}", it.link, if it.is_encapsulated { ", in VXLAN" } else { "" })
+}

@@ -1,0 +1,144 @@
+//! Faults between hosts.
+
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
+use shoal_tests::{Lab, Shape, eventually, story};
+
+use super::{BROKEN, NOTICED_WITHIN, finds, says, serve, sh, shoal, traces};
+
+/// Runs `check` while a table of another program has this rule.
+fn with_rule<T>(
+    lab: &Lab,
+    host: &str,
+    hook: &str,
+    rule: &str,
+    check: impl FnOnce() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let table = format!("table inet other {{ chain guard {{ type filter hook {hook} priority 0; {rule}; }}; }}");
+    lab.exec(host, ["nft", &table])?.success()?;
+    let checked = check()?;
+    sh(lab, host, "nft delete table inet other")?;
+    Ok(checked)
+}
+
+fn begin(lab: &Lab) -> anyhow::Result<()> {
+    lab.import("page")?;
+    shoal(lab, "network create -d overlay --ipv6 app")?;
+    serve(lab, "web", "w1", "--network app page idle")?;
+    serve(lab, "api", "w2", "--network app -p 8080:80 page serve").map(drop)
+}
+
+fn overview(lab: &Lab) -> anyhow::Result<Value> {
+    Ok(serde_json::from_str::<Value>(&shoal(lab, "support -o -")?)?["Overview"].take())
+}
+
+#[test]
+fn a_trace_names_the_hop_and_the_host_at_which_a_packet_is_lost() -> anyhow::Result<()> {
+    story(Shape { managers: 1, workers: 2 }, |lab| {
+        begin(lab)?;
+        let trace = traces(lab, "web api:80", "")?;
+        let hops = trace["Hops"].as_array().context("hops")?;
+        let names: Vec<&str> =
+            hops.iter().filter(|hop| hop["State"] == "ok").filter_map(|hop| hop["Name"].as_str()).collect();
+        ensure!(
+            names.join(" ") == "name vip source sandbox tunnel underlay firewall backend listener size",
+            "{trace:#}"
+        );
+        ensure!(hops.iter().all(|hop| hop["Saw"] != "it has come further"), "{trace:#}");
+        let vip =
+            shoal(lab, "service inspect api --format json")?.parse::<Value>()?["Endpoint"]["VirtualIPs"][0]["IPv6"]
+                .take();
+        let v6 = format!("web [{}]:80", vip.as_str().context("a VIP")?);
+        let w2 = sh(lab, "w2", "ip -4 -o addr show eth0 | awk '{ sub(\"/.*\", \"\", $4); printf $4 }'")?;
+        for ends in
+            [&v6, "web.1 api.1", "api api:80", "node:m1 api", "node:m1 node:w1:8080", "web node:w2:8080", "web node:m1"]
+        {
+            traces(lab, ends, "")?;
+        }
+
+        with_rule(lab, "w2", "input", "udp dport 4789 drop", || {
+            says(&traces(lab, &v6, "FirewallBlocks firewall w2")?, "rule 1 of chain guard in table inet other")?;
+            let shown = lab.shoal("m1", ["trace", "web", "api:80"])?;
+            ensure!(
+                shown.status.code() == Some(BROKEN) && shown.stdout.lines().all(|line| line.len() <= 80),
+                "{shown}"
+            );
+            says(&traces(lab, "api web", "FirewallBlocks answer w2")?, "on the way back")
+        })?;
+        with_rule(lab, "w1", "output", "udp dport 4789 drop", || traces(lab, "web api:80", "PathBroken tunnel w1"))?;
+        with_rule(lab, "w2", "input", "udp dport 4789 meta length gt 1400 drop", || {
+            says(&traces(lab, "web api:80", "PathNarrow size")?, "those of 1350 pass")
+        })?;
+        with_rule(lab, "w2", "forward", "reject", || {
+            traces(lab, "node:m1 node:w2:8080", "FirewallBlocks port w2")?;
+            traces(lab, "node:m1 node:w1:8080", "FirewallBlocks firewall w2")?;
+            traces(lab, "api node:m1", "FirewallBlocks firewall w2")
+        })?;
+        with_rule(lab, "w2", "input", "tcp dport 99 drop", || {
+            traces(lab, "node:w1 node:w2:99", "NothingListens listener w2")
+        })?;
+
+        // The switch delivers to another host what is meant for w2.
+        let astray = sh(lab, "m1", "ip -o link show eth0 | grep -o 'ether [^ ]*' | cut -c7-")?;
+        sh(lab, "w1", &format!("ip neigh replace {w2} dev eth0 lladdr {astray}"))?;
+        traces(lab, "web api:80", "PathBroken underlay w2")?;
+        sh(lab, "w1", &format!("ip neigh del {w2} dev eth0"))?;
+
+        shoal(lab, "network create -d overlay --opt encrypted --internal vault")?;
+        serve(lab, "bank", "w1", "--network vault page idle")?;
+        serve(lab, "safe", "w2", "--network vault page serve")?;
+        traces(lab, "bank safe:80", "")?;
+        traces(lab, "bank 192.0.2.1:80", "NoRoute source w1")?;
+        with_rule(lab, "w2", "input", "meta l4proto udp drop", || {
+            traces(lab, "bank safe:80", "PathBroken underlay w2")
+        })?;
+
+        // The packet needs no daemon on its way. What cannot be seen is not called good.
+        traces(lab, "web api:80", "")?;
+        let tables = sh(lab, "w2", "nft list tables")?;
+        lab.lab(["kill", "w2"])?.success()?;
+        let trace: Value =
+            serde_json::from_str(&lab.shoal("m1", "trace --format json node:m1 node:w2:8080".split(' '))?.stdout)?;
+        let mut of_w2 = trace["Hops"]
+            .as_array()
+            .context("hops")?
+            .iter()
+            .filter(|hop| hop["Host"] == "w2" && hop["Name"] != "listener");
+        ensure!(of_w2.all(|hop| hop["State"] != "ok"), "{trace:#}");
+        ensure!(sh(lab, "w2", "nft list tables; ss -0aH")? == tables);
+        Ok(())
+    })
+}
+
+#[test]
+fn hosts_notice_a_broken_path_by_themselves_and_replace_no_task() -> anyhow::Result<()> {
+    story(Shape { managers: 1, workers: 2 }, |lab| {
+        begin(lab)?;
+        // Its silence is its own business.
+        serve(lab, "vpn", "m1", "--network app --sysctl net.ipv4.icmp_echo_ignore_all=1 page idle")?;
+        let probed = eventually("both hosts have probed", NOTICED_WITHIN, || {
+            let overview = overview(lab)?;
+            ensure!(overview["Networks"][0]["PathsPassed"] == 2, "{overview}");
+            Ok(overview)
+        })?;
+        finds(lab, &[])?;
+
+        // The hook `prerouting` stands for a firewall between the hosts: Shoal does not read its rules.
+        with_rule(lab, "w2", "prerouting", "udp dport 4789 drop", || {
+            says(&finds(lab, &["PathBroken w1", "PathBroken w2"])?[0], "no overlay packet comes back from w2")?;
+            for line in ["node ls", "network inspect app", "events --since 5m --until 0s"] {
+                let shown = shoal(lab, line)?;
+                ensure!(shown.contains("PathBroken"), "{line}: {shown}");
+            }
+            let deploy = lab.shoal("m1", "service update --label-add seen=yes web".split(' '))?;
+            ensure!(deploy.stderr.contains("warning: w1: no overlay packet"), "{deploy}");
+            Ok(())
+        })?;
+        with_rule(lab, "w2", "prerouting", "udp dport 4789 meta length gt 1400 drop", || {
+            says(&finds(lab, &["PathNarrow w1", "PathNarrow w2"])?[0], "those of 1350 pass")
+        })?;
+        finds(lab, &[])?;
+        ensure!(overview(lab)?["Tasks"] == probed["Tasks"]);
+        Ok(())
+    })
+}
