@@ -1,0 +1,46 @@
+// The keys of the page: `/` for the filter, Escape to clear, and arrows on the map.
+
+import { amend } from './route.js';
+
+/** @type {Record<string, [number, number] | undefined>} */
+const DIRECTIONS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
+
+/** A step sideways counts this many times its length, so that the focus stays in its row or column. */
+const SIDEWAYS_COST = 4;
+
+/** @param {KeyboardEvent} event */
+export function handleKey(event) {
+  const { key, target } = event;
+  if (event.ctrlKey || event.metaKey || event.altKey || !(target instanceof HTMLElement)) return;
+  if (target instanceof HTMLInputElement) return;
+  const direction = DIRECTIONS[key];
+  if (key === '/') document.getElementById('filter')?.focus();
+  else if (key === 'Escape') amend({ from: '', to: '' });
+  else if (direction && target.matches('.end')) nearestEnd(target, direction)?.focus();
+  else return;
+  event.preventDefault();
+}
+
+/**
+ * @param {HTMLElement} origin
+ * @param {[number, number]} direction
+ */
+function nearestEnd(origin, [right, down]) {
+  const [x, y] = centre(origin);
+  let nearest;
+  let lowestCost = Infinity;
+  for (const end of /** @type {NodeListOf<HTMLElement>} */ (document.querySelectorAll('.end'))) {
+    const [endX, endY] = centre(end);
+    const ahead = (endX - x) * right + (endY - y) * down;
+    const sideways = Math.abs((endX - x) * down + (endY - y) * right);
+    const cost = ahead + SIDEWAYS_COST * sideways;
+    if (ahead > end.offsetHeight / 2 && cost < lowestCost) [nearest, lowestCost] = [end, cost];
+  }
+  return nearest;
+}
+
+/** @param {HTMLElement} element */
+function centre(element) {
+  const { x, y, width, height } = element.getBoundingClientRect();
+  return [x + width / 2, y + height / 2];
+}

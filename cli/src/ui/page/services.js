@@ -1,0 +1,75 @@
+// The services by stack, and the page of one service.
+
+import { h } from './dom.js';
+import { findingsCard } from './findings.js';
+import { count, facts } from './format.js';
+import { logCard } from './logs.js';
+import { groupBy, selectServices, serviceStatus } from './model.js';
+import { badge, card, filterBox, heading, link, MAX_ROWS, note, omitted, table, terms } from './parts.js';
+import { tasksCard } from './tasks.js';
+
+/**
+ * @param {State} state
+ * @param {Overview} overview
+ */
+export function stacksPage({ route }, { Services }) {
+  const found = selectServices(Services, route.filter);
+  const stacks = new Set(Services.map((service) => service.Stack).filter(Boolean));
+  const cards = [...groupBy(found.slice(0, MAX_ROWS), (service) => service.Stack)].map(([stack, services]) =>
+    card(
+      stack || 'No stack',
+      table(services, (service) => service.Name, {
+        Service: (service) => link({ page: 'service', name: service.Name }, h('b', {}, service.Name)),
+        Tasks: (service) => badge(serviceStatus(service)),
+        Mode: (service) => facts(service.Mode, service.Update !== 'completed' && update(service)),
+        Image: (service) => h('code', { title: service.Image }, service.Image.split('@')[0]),
+        Networks: (service) => service.Networks.join(', '),
+        Ports: ports,
+      }),
+    ),
+  );
+  const summary = facts(count(stacks.size, 'stack'), count(Services.length, 'service'));
+  return [
+    heading('Stacks', summary, filterBox(route, 'Filter services')),
+    ...cards,
+    found.length === 0 && card('', note('No services.')),
+    omitted(found.length, MAX_ROWS),
+  ];
+}
+
+/**
+ * @param {State} state
+ * @param {Overview} overview
+ */
+export function servicePage(state, overview) {
+  const { route } = state;
+  const service = overview.Services.find(({ Name }) => Name === route.name);
+  if (!service) return [heading(route.name, 'The cluster has no such service.')];
+  const details = terms({
+    Tasks: badge(serviceStatus(service)),
+    Mode: service.Mode,
+    Image: h('code', {}, service.Image),
+    Networks: service.Networks.join(', '),
+    Ports: ports(service),
+    Update: update(service),
+  });
+  const summary = service.Stack ? `A service of the stack ${service.Stack}` : 'A service';
+  const [tasks, logs] = [tasksCard(state, overview), logCard(state)];
+  return [
+    heading(service.Name, summary, filterBox(route, 'Filter tasks')),
+    h('div.card.details', {}, details),
+    findingsCard(overview, (finding) => finding.Object === service.Name),
+    // Whoever has asked for the logs of one task should not have to scroll to them.
+    ...(route.task ? [logs, tasks] : [tasks, logs]),
+  ];
+}
+
+/** @param {Service} service */
+function ports({ Ports }) {
+  return Ports.length > 0 && h('code', {}, Ports.join(' '));
+}
+
+/** @param {Service} service */
+function update({ Update }) {
+  return Update.replace('_', ' ');
+}

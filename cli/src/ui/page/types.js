@@ -1,0 +1,157 @@
+// The JSON of the server, and the state of the page. Only the type checker reads this file.
+// proto/shoal/v1/diagnosis.proto describes the fields of the server's messages.
+
+/**
+ * @typedef {object} Overview
+ * @property {string} Cluster
+ * @property {number} TimeMs
+ * @property {boolean} HasQuorum
+ * @property {Host[]} Hosts
+ * @property {Network[]} Networks
+ * @property {Service[]} Services
+ * @property {Task[]} Tasks
+ * @property {Path[]} Paths
+ * @property {Finding[]} Findings
+ * @property {number} AllFindings
+ * @property {number} AllTasks
+ */
+
+/**
+ * @typedef {object} Host
+ * @property {string} Id
+ * @property {string} Name
+ * @property {string} Address
+ * @property {string} Role
+ * @property {string} State
+ * @property {string} Availability
+ * @property {number} Tasks
+ * @property {number} PathsPassed
+ * @property {number} PathsFailed
+ */
+
+/**
+ * @typedef {object} Network
+ * @property {string} Name
+ * @property {string} Driver
+ * @property {string[]} Subnets
+ * @property {boolean} Encrypted
+ * @property {boolean} Internal
+ * @property {number} UsedAddresses
+ * @property {number} FreeAddresses
+ * @property {number} PathsPassed
+ * @property {number} PathsFailed
+ */
+
+/**
+ * @typedef {object} Service
+ * @property {string} Name
+ * @property {string} Stack
+ * @property {string} Image
+ * @property {string} Mode
+ * @property {number} Running
+ * @property {number} Wanted
+ * @property {number} Completed
+ * @property {string[]} Networks
+ * @property {string[]} Ports
+ * @property {string} Update
+ */
+
+/**
+ * @typedef {object} Task
+ * @property {string} Id
+ * @property {string} Name
+ * @property {string} Service
+ * @property {string} Host
+ * @property {string} State
+ * @property {string} Message
+ * @property {number} SinceMs
+ * @property {string[]} Addresses
+ * @property {string[]} Networks
+ */
+
+/**
+ * @typedef {object} Trace
+ * @property {string} From
+ * @property {string} To
+ * @property {boolean} Arrived
+ * @property {string} Code
+ * @property {string} Message
+ * @property {string} Remedy
+ * @property {Hop[]} Hops
+ * @property {Backend[]} Backends
+ * @property {number} Untried
+ */
+
+/** @typedef {{Network: string, From: string, To: string, Code: string}} Path */
+/** @typedef {{Name: string, Host: string, State: string, Should: string, Is: string, Saw: string}} Hop */
+/** @typedef {{Name: string, Host: string, Address: string, Code: string}} Backend */
+/** @typedef {{Task: string, Host: string, TimeMs: number, Stderr: boolean, Text: string}} LogLine */
+
+/**
+ * @typedef {object} Finding
+ * @property {string} Code
+ * @property {string} Severity
+ * @property {string} Host
+ * @property {string} Object
+ * @property {string} Message
+ * @property {string} Remedy
+ */
+
+/**
+ * @typedef {object} ClusterEvent
+ * @property {number} TimeMs
+ * @property {string} Kind
+ * @property {string} Name
+ * @property {string} Action
+ * @property {Record<string, string>} Attributes
+ */
+
+/**
+ * How something is doing. Each tone has a colour and a shape.
+ * @typedef {'good' | 'busy' | 'warn' | 'bad' | 'idle'} Tone
+ * @typedef {{tone: Tone, text: string}} Status
+ */
+
+/**
+ * The parameters of an address after `#`. Those that it lacks are empty.
+ * @typedef {object} Route
+ * @property {string} page
+ * @property {string} name The service or host that the page is about.
+ * @property {string} filter
+ * @property {string} from
+ * @property {string} to
+ * @property {string} task The task of a service whose logs are shown.
+ */
+
+/**
+ * The answer to a request. It has neither field while the request is under way.
+ * @template T
+ * @typedef {{value?: T, error?: string}} Answer
+ */
+
+/**
+ * An item of a stream, with a key that stays the same when older items are dropped.
+ * @template T
+ * @typedef {T & {key: string}} Keyed
+ */
+
+/** @typedef {{lines: Keyed<LogLine>[], trouble: string, hasEnded: boolean}} Log */
+
+/**
+ * All that the views draw.
+ * @typedef {object} State
+ * @property {Route} route
+ * @property {Overview | undefined} overview
+ * @property {string} trouble Why the overview may be out of date. Empty while it is live.
+ * @property {Keyed<ClusterEvent>[]} events Oldest first.
+ * @property {Answer<Trace> | undefined} trace
+ * @property {Answer<Task[]>} tasks Of the service or host that the page is about.
+ * @property {Log} log
+ */
+
+/**
+ * The description of an element.
+ * @typedef {{tag: string, props: Props, children: (View | string)[]}} View
+ * @typedef {Record<string, string | number | boolean | undefined | ((event: any) => void)>} Props
+ * @typedef {View | string | number | false | undefined} Child
+ */
