@@ -12,7 +12,7 @@ const MAX_BUTTONS = 12;
 const CELL = 10;
 /** @type {Record<Tone, string>} */
 const SHAPES = {
-  good: 'm2 2h6v6h-6z',
+  good: 'm1.5 5a3.5 3.5 0 0 0 7 0a3.5 3.5 0 0 0-7 0',
   busy: 'm5 0l5 5l-5 5l-5-5z',
   warn: 'm5 0l5 9.5h-10z',
   bad: 'm0 2l2-2l3 3l3-3l2 2l-3 3l3 3l-2 2l-3-3l-3 3l-2-2l3-3z',
@@ -20,7 +20,7 @@ const SHAPES = {
 };
 
 /** @type {Record<Tone, string>} */
-const WORDS = { good: 'well', busy: 'changing', warn: 'impaired', bad: 'down', idle: 'idle' };
+const WORDS = { good: 'healthy', busy: 'changing', warn: 'impaired', bad: 'down', idle: 'idle' };
 
 /** @typedef {{name: string, end: string, status: Status, details: Partial<Route>}} Cell */
 

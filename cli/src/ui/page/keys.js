@@ -5,6 +5,8 @@ import { amend } from './route.js';
 /** @type {Record<string, [number, number] | undefined>} */
 const DIRECTIONS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
 
+/** An end that is less far ahead is in the same row or column. */
+const MIN_STEP_PX = 8;
 /** A step sideways counts this many times its length, so that the focus stays in its row or column. */
 const SIDEWAYS_COST = 4;
 
@@ -34,7 +36,7 @@ function nearestEnd(origin, [right, down]) {
     const ahead = (endX - x) * right + (endY - y) * down;
     const sideways = Math.abs((endX - x) * down + (endY - y) * right);
     const cost = ahead + SIDEWAYS_COST * sideways;
-    if (ahead > end.offsetHeight / 2 && cost < lowestCost) [nearest, lowestCost] = [end, cost];
+    if (ahead > MIN_STEP_PX && cost < lowestCost) [nearest, lowestCost] = [end, cost];
   }
   return nearest;
 }

@@ -3,6 +3,7 @@
 import { h } from './dom.js';
 import { clock } from './format.js';
 import { badge, heading, link, note } from './parts.js';
+import { openLog } from './store.js';
 
 /** Colours and cursor movements of a terminal (ECMA-48, 5.4), which would show as noise. */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: these sequences begin with one
@@ -34,6 +35,7 @@ export function logCard({ route, log, tasks }) {
       {},
       isOfTask ? `Logs of ${task?.Name ?? route.task}` : 'Logs',
       isOfTask && link({ ...route, task: '' }, 'Show all tasks'),
+      log.hasEnded && h('button.plain', { onclick: openLog }, 'Follow again'),
       badge(logStatus(log)),
     ),
     log.trouble && note(log.trouble),
@@ -47,7 +49,7 @@ export function logCard({ route, log, tasks }) {
  */
 function logStatus({ hasEnded, trouble }) {
   if (hasEnded) return { tone: 'idle', text: 'ended' };
-  return trouble ? { tone: 'warn', text: 'interrupted' } : { tone: 'good', text: 'following' };
+  return trouble ? { tone: 'warn', text: 'incomplete' } : { tone: 'good', text: 'following' };
 }
 
 /** @param {Keyed<LogLine>} entry */

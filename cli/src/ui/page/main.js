@@ -18,7 +18,6 @@ function draw(state) {
   const follows = !log || log.scrollHeight - log.scrollTop - log.clientHeight < FOLLOW_SLACK_PX;
 
   render(document.body, shell(state));
-  document.title = title(state);
 
   if (follows) document.querySelector('.log')?.scrollTo({ top: 1e9 });
   const page = `${state.route.page} ${state.route.name}`;
@@ -28,6 +27,8 @@ function draw(state) {
 
 addEventListener('keydown', handleKey);
 start((state) => {
+  // A hidden tab gets no frames, but its title is visible.
+  if (document.title !== title(state)) document.title = title(state);
   if (!isScheduled) requestAnimationFrame(() => draw(state));
   isScheduled = true;
 });

@@ -176,9 +176,10 @@ function cells(route, row, columns) {
 function taskButton(route, task) {
   const { tone, text } = taskStatus(task);
   const title = facts(task.Name, text, task.Message, ...task.Addresses);
-  const label = task.Service ? task.Name.match(/\.(\d{1,5})$/)?.[1] : task.Name;
+  const slot = task.Name.match(/\.(\d+)$/);
+  const label = task.Service ? slot && `#${slot[1]}` : task.Name;
   const props = { key: task.Id, class: `task ${tone}`, title, 'aria-label': title, tabindex: -1 };
-  return endButton(route, task.Name, props, mark(tone), label && h('span', {}, label));
+  return endButton(route, task.Name, props, mark(tone), label ? h('span', {}, label) : undefined);
 }
 
 function legend() {

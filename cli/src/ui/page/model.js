@@ -18,6 +18,20 @@ const TASK_TONES = {
 };
 
 /**
+ * Gives each host and service its worst finding, so that none with a finding looks healthy.
+ * @param {Overview} overview
+ * @returns {Overview}
+ */
+export function withFindings(overview) {
+  const about = groupBy(overview.Findings, (finding) => finding.Object || `node:${finding.Host}`);
+  return {
+    ...overview,
+    Hosts: overview.Hosts.map((host) => ({ ...host, finding: about.get(`node:${host.Name}`)?.[0] })),
+    Services: overview.Services.map((service) => ({ ...service, finding: about.get(service.Name)?.[0] })),
+  };
+}
+
+/**
  * @param {Task} task
  * @returns {Status}
  */
@@ -31,6 +45,7 @@ export function taskStatus(task) {
  */
 export function hostStatus(host) {
   if (host.State !== 'ready') return { tone: host.State === 'down' ? 'bad' : 'warn', text: host.State };
+  if (host.finding) return { tone: 'warn', text: host.finding.Code };
   if (host.PathsFailed > 0) return { tone: 'warn', text: count(host.PathsFailed, 'failed probe') };
   if (host.Availability !== 'active') return { tone: 'idle', text: host.Availability };
   return { tone: 'good', text: 'ready' };
@@ -40,12 +55,12 @@ export function hostStatus(host) {
  * @param {Service} service
  * @returns {Status}
  */
-export function serviceStatus({ Mode, Running, Wanted, Completed, Update }) {
+export function serviceStatus({ Mode, Running, Wanted, Completed, Update, finding }) {
   if (Mode === 'job') return { tone: Running > 0 ? 'busy' : 'idle', text: `${number(Completed)} done` };
   const text = `${number(Running)}/${number(Wanted)}`;
   if (Update === 'updating' || Update === 'rollback_started') return { tone: 'busy', text };
   if (Running < Wanted) return { tone: Running === 0 ? 'bad' : 'warn', text };
-  if (Update.endsWith('paused')) return { tone: 'warn', text };
+  if (finding || Update.endsWith('paused')) return { tone: 'warn', text };
   return { tone: Wanted === 0 ? 'idle' : 'good', text };
 }
 

@@ -96,7 +96,7 @@ export function note(...children) {
  * @param {number} shown
  */
 export function omitted(all, shown) {
-  return all > shown && note(`${number(all - shown)} more are not shown. Use the filter to find them.`);
+  return all > shown && note(`${number(all - shown)} more are not listed. Use the filter to find them.`);
 }
 
 /**

@@ -59,7 +59,7 @@ export function servicePage(state, overview) {
     heading(service.Name, summary, filterBox(route, 'Filter tasks')),
     h('div.card.details', {}, details),
     findingsCard(overview, (finding) => finding.Object === service.Name),
-    // Whoever has asked for the logs of one task should not have to scroll to them.
+    // The logs of a chosen task come first, so that they are in view.
     ...(route.task ? [logs, tasks] : [tasks, logs]),
   ];
 }

@@ -1,6 +1,7 @@
 // Holds the state, and keeps open the requests that the current route needs.
 
 import * as api from './api.js';
+import { withFindings } from './model.js';
 import { currentRoute } from './route.js';
 
 /** Older events and log lines are dropped, so that a page that stays open does not grow. */
@@ -32,7 +33,7 @@ export function start(onChange) {
   api.followCluster({
     open: () => update({ events: [] }),
     overview: (overview) => {
-      update({ overview, trouble: '' });
+      update({ overview: withFindings(overview), trouble: '' });
       refreshTasks();
     },
     events: (events) => update({ events: [...state.events, ...events.map(keyed)].slice(-MAX_EVENTS) }),
@@ -93,7 +94,8 @@ async function refreshTasks() {
   else update({ tasks: { value: state.tasks.value, ...tasks } });
 }
 
-function openLog() {
+/** Follows the logs that the route names, if any, from their last lines on. */
+export function openLog() {
   closeLog();
   const query = logQuery(state.route);
   if (!query) return;
@@ -105,7 +107,7 @@ function openLog() {
     open: () => change({ lines: [], trouble: '' }),
     line: (line) => {
       if (log.lines.push(keyed(line)) > MAX_LOG_LINES) log.lines.shift();
-      change({ trouble: '' });
+      changed();
     },
     trouble: (trouble) => change({ trouble }),
     end: () => change({ hasEnded: true }),

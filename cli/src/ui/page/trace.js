@@ -18,7 +18,7 @@ export function tracePanel({ route, trace }) {
     field('to', route.to, 'name or address, and :PORT'),
     h('button.primary', {}, 'Trace'),
   );
-  const clear = h('button.clear', { onclick: () => amend({ from: '', to: '' }) }, 'Clear');
+  const clear = h('button.plain', { onclick: () => amend({ from: '', to: '' }) }, 'Clear');
   return h(
     'aside.card.trace',
     { 'aria-label': 'Trace', 'data-open': Boolean(route.from || route.to) },

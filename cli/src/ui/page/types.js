@@ -27,6 +27,7 @@
  * @property {number} Tasks
  * @property {number} PathsPassed
  * @property {number} PathsFailed
+ * @property {Finding} [finding] Added by `withFindings`.
  */
 
 /**
@@ -54,6 +55,7 @@
  * @property {string[]} Networks
  * @property {string[]} Ports
  * @property {string} Update
+ * @property {Finding} [finding] Added by `withFindings`.
  */
 
 /**
