@@ -5,6 +5,7 @@ import { amend } from './route.js';
 /** @type {Record<string, [number, number] | undefined>} */
 const DIRECTIONS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
 
+const LINE_PX = 24;
 /** An end that is less far ahead is in the same row or column. */
 const MIN_STEP_PX = 8;
 /** A step sideways counts this many times its length, so that the focus stays in its row or column. */
@@ -41,8 +42,11 @@ function nearestEnd(origin, [right, down]) {
   return nearest;
 }
 
-/** @param {HTMLElement} element */
+/**
+ * Upright names of hosts differ in height, so this is the centre of the element's first line.
+ * @param {HTMLElement} element
+ */
 function centre(element) {
   const { x, y, width, height } = element.getBoundingClientRect();
-  return [x + width / 2, y + height / 2];
+  return [x + width / 2, y + Math.min(height, LINE_PX) / 2];
 }

@@ -24,7 +24,7 @@ export function tasksCard({ route, tasks }, overview) {
       Addresses: (task) => task.Addresses.length > 0 && h('code', {}, task.Addresses.join(' ')),
       Open: actions,
     });
-  return card('Tasks', tasks.error ? note(tasks.error) : !rows && note('Loading…'), rows);
+  return card('Tasks', tasks.error ? note(tasks.error) : !rows && note('Loading…'), h('div.bounded', {}, rows));
 }
 
 /** @param {Task} task */
