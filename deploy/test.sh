@@ -36,6 +36,7 @@ fetch() {
     [ "$(uname -m)" != x86_64 ] || (repo=$PWD work=$fetching && . tests/scripts/vm/machine.sh && kernel)
     ! have micromamba || tests/scripts/newer.sh --fetch
     ! have micromamba || deploy/audit.sh --fetch
+    ! have micromamba || deploy/lint-page.sh --fetch
     return 0
 }
 
@@ -125,10 +126,11 @@ fi
 [ $build_status -ne 0 ] || [ $# -gt 0 ] || [ "$(uname -m)" != x86_64 ] ||
     step machines tests/scripts/vm/cluster.sh --short target/debug/shoal
 if ! have micromamba; then
-    echo "== newer, audit: SKIPPED, because micromamba is not installed"
+    echo "== newer, audit, page: SKIPPED, because micromamba is not installed"
 elif [ $# -eq 0 ]; then
     step newer newer
     step audit deploy/audit.sh
+    step page deploy/lint-page.sh
 fi
 
 step lint linted

@@ -9,7 +9,11 @@ use std::{
     io::{self, Write as _},
     net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs as _, UdpSocket},
     os::unix::net::UnixDatagram,
-    sync::mpsc::{Receiver, SyncSender, sync_channel},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+        mpsc::{Receiver, SyncSender, sync_channel},
+    },
     thread,
     time::{Duration, Instant},
 };
@@ -21,8 +25,9 @@ use crate::{
 
 const JOURNAL: &str = "/run/systemd/journal/socket";
 const SYSLOG: &str = "/dev/log";
-/// Pieces of output that wait for the receiver. Each is one read of at most 64 KiB.
-const WAITING: usize = 256;
+/// Pieces of output that wait for the receiver, and their size together. A piece is often a single line.
+const WAITING: usize = 8192;
+const WAITING_BYTES: usize = 8 << 20;
 /// For a connection, for one write, and for the last lines after the container has ended.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Between attempts to connect. Lines are lost meanwhile.
@@ -39,12 +44,16 @@ struct Origin {
     host: String,
 }
 
+/// Encoded lines, after the number of those that were lost before them.
+type Piece = (u64, Vec<u8>);
+
 #[derive(Debug)]
 pub(crate) struct Forwarder {
     origin: Origin,
     /// The queue, and a channel that closes when the thread ends. The thread begins with the first line: a supervisor forks
     /// before that.
-    running: Option<(SyncSender<(u64, Vec<u8>)>, Receiver<()>)>,
+    running: Option<(SyncSender<Piece>, Receiver<()>)>,
+    waiting_bytes: Arc<AtomicUsize>,
     /// Lines for which the queue had no room.
     lost: u64,
 }
@@ -57,7 +66,7 @@ impl Forwarder {
             std::fs::read_to_string("/proc/sys/kernel/hostname").map_or_else(|_| "-".into(), |name| name.trim().into());
         let (id, image) = (record.id.clone(), record.image.clone());
         let origin = Origin { to: forward.to.clone(), tag: forward.tag_of(&name, &id, &image), name, id, image, host };
-        Self { origin, running: None, lost: 0 }
+        Self { origin, running: None, waiting_bytes: Arc::default(), lost: 0 }
     }
 
     /// `encoded`: whole lines, as in the log.
@@ -65,15 +74,26 @@ impl Forwarder {
         let (queue, _) = self.running.get_or_insert_with(|| {
             let ((queue, pieces), (alive, ended), origin) =
                 (sync_channel(WAITING), sync_channel(0), self.origin.clone());
+            let waiting_bytes = Arc::clone(&self.waiting_bytes);
             // Without the thread the queue is closed, and all lines count as lost.
             let _ = thread::Builder::new().name("forward".into()).spawn(move || {
                 let _alive = alive;
-                deliver(&origin, &pieces);
+                deliver(
+                    &origin,
+                    pieces
+                        .iter()
+                        .inspect(|(_, piece): &Piece| _ = waiting_bytes.fetch_sub(piece.len(), Ordering::Relaxed)),
+                );
             });
             (queue, ended)
         });
-        self.lost =
-            if queue.try_send((self.lost, encoded.to_vec())).is_ok() { 0 } else { self.lost + log::lines(encoded) };
+        let has_room = self.waiting_bytes.fetch_add(encoded.len(), Ordering::Relaxed) < WAITING_BYTES;
+        if has_room && queue.try_send((self.lost, encoded.to_vec())).is_ok() {
+            self.lost = 0;
+        } else {
+            self.waiting_bytes.fetch_sub(encoded.len(), Ordering::Relaxed);
+            self.lost += log::lines(encoded);
+        }
     }
 }
 
@@ -86,8 +106,7 @@ impl Drop for Forwarder {
     }
 }
 
-/// Each piece comes with the number of lines that were lost before it.
-fn deliver(origin: &Origin, pieces: &Receiver<(u64, Vec<u8>)>) {
+fn deliver(origin: &Origin, pieces: impl Iterator<Item = Piece>) {
     let (mut connection, mut next_attempt, mut lost) = (None::<Connection>, Instant::now(), 0);
     let mut send = |line: &LogLine| {
         let message = origin.message(line);

@@ -18,9 +18,10 @@ const MOST_NAMED: usize = 5;
 pub(super) async fn run(client: &Client, a: &Doctor) -> Result<ExitCode, Failure> {
     let pb::ListFindingsReply { mut findings, mut unexamined } = examine(client).await?;
     if let Some(node) = &a.node {
-        let request = pb::GetOverviewRequest { node: node.clone(), ..Default::default() };
         // A misspelt host must not look healthy.
-        client.diagnosis().get_overview(request).await?;
+        let hosts = client.diagnosis().get_overview(pb::GetOverviewRequest::default()).await?.into_inner().hosts;
+        let host = hosts.into_iter().find(|host| host.name == *node || host.id == *node);
+        let node = &host.ok_or_else(|| Failure::new(Exit::NotFound, format!("there is no node {node}")))?.name;
         findings.retain(|finding| finding.host == *node || finding.code == Code::NoQuorum.as_str());
         unexamined.retain(|host| host == node);
     }

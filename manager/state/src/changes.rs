@@ -150,6 +150,10 @@ impl State {
         for row in before.nodes.diff(&self.nodes) {
             self.node(before, sides(&row), &mut touched, &mut stale);
         }
+        // What an endpoint shows depends on the level.
+        if before.level != self.level {
+            stale.endpoints.extend(self.tasks_by_network.iter().copied());
+        }
         for (network, id) in stale.endpoints {
             if visible.look_at_endpoint(self, network, id) {
                 touched.endpoints.insert(network);

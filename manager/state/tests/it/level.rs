@@ -56,6 +56,22 @@ fn a_host_gets_the_steps_of_a_start_back_only_at_the_levels_that_expect_them() {
 }
 
 #[test]
+fn a_new_level_tells_hosts_which_of_the_existing_endpoints_may_filter() {
+    let mut w = World::with_files();
+    let blue = w.network(crate::world::network("blue", &[]));
+    let mut vpn = service("vpn", 1, &[blue]);
+    vpn.container.privileges.privileged = true;
+    let vpn = w.service(vpn);
+    w.orchestrate(vec![w.create(vpn, 1, Some(2))]);
+    w.apply(describe(1, "m1", Level::KNOWN.0)).unwrap();
+    let may_filter =
+        |w: &World| shoal_state::assignment(&w.state, NodeId(2)).unwrap().endpoints[&blue][&w.task(vpn, 1)].may_filter;
+    assert!(!may_filter(&w));
+    w.apply(Command::RaiseLevel { level: Level::PROBES_PATHS }).unwrap();
+    assert!(may_filter(&w));
+}
+
+#[test]
 fn a_level_is_raised_once_every_manager_knows_it_and_none_that_does_not_joins_later() {
     let mut w = World::three_nodes();
     assert_eq!(w.state.level, Level(1), "that of the first manager");

@@ -112,6 +112,10 @@ fn each_way_out_of_a_stack_needs_its_grant_on_every_path_to_a_container() {
         ("host:shop", &|s| s.container.tuning.host.pid = true),
         ("host:shop", &|s| s.container.tuning.host.ipc = true),
         ("host:shop", &|s| s.container.tuning.host.network = true),
+        ("host:shop", &|s| {
+            let server = [("syslog-address".to_owned(), "udp://127.0.0.1".to_owned())].into();
+            s.container.tuning.log = shoal_common::service::LogPolicy::of_options("syslog", &server).unwrap();
+        }),
         ("use:bank", &|s| s.container.files.push(key.clone())),
         ("use:bank", &|s| s.networks.push(NetworkAttachment { network: bank, aliases: vec![] })),
         ("use:bank", &|s| _ = mount(s, volume("bank_data"))),

@@ -34,6 +34,11 @@ pub(super) fn live_in_the_background(docker: Docker) -> anyhow::Result<()> {
     docker.prints("docker stats --no-stream --format {{.Name}}; docker top web | grep -c httpd", "web\n1")?;
 
     docker.prints("echo in | docker exec -i -e A=1 -w /www web sh -c 'echo $(cat) $A $PWD'", "in 1 /www")?;
+    // Input that the process leaves unread is no failure.
+    docker.prints(
+        "for n in 1 2 3 4 5 6; do yes | docker exec -i web head -1 || echo failed; done | xargs",
+        "y y y y y y",
+    )?;
     docker.fails("docker exec web sh -c 'echo oh >&2; exit 3'", 3, "oh")?;
     docker.fails("docker exec web nowhere", 127, "executable file not found")?;
     docker.sh("docker exec -d web touch /tmp/detached")?.success()?;

@@ -282,8 +282,18 @@ impl Route {
         };
         let backend = |end: End| Some(Backend { address: on_it(&end.endpoints)?, port: self.port, end });
         self.backends = ends.into_iter().filter_map(backend).collect();
+        let is_held =
+            network.pools.iter().any(|pool| pool.is_used(self.address) || pool.subnet().gateway == self.address);
         if !self.backends.is_empty() {
             self.way = way;
+        } else if !is_held && !matches!(network.spec.driver, Driver::Macvlan(_)) {
+            let (address, name) = (self.address, network.name());
+            let message = format!("nothing on {name} has the address {address}; a task that had it may have ended");
+            return Err(Verdict::broken(
+                hop("backend", "", format!("a container has {address}")),
+                Code::NoBackend,
+                message,
+            ));
         }
         // The rest of a macvlan is a LAN. Elsewhere, only the gateway and guests remain.
         self.leaves_through_host = false;
