@@ -5,7 +5,8 @@ import { clock } from './format.js';
 import { matches } from './model.js';
 import { card, filterBox, heading, table } from './parts.js';
 
-const USER = 'shoal.user';
+/** Attributes that say what other columns say. */
+const REPEATED = /^(name=|shoal\.user=|com\.docker\.swarm\.)/;
 
 /** @param {State} state */
 export function eventsPage({ route, events }) {
@@ -16,10 +17,10 @@ export function eventsPage({ route, events }) {
     Time: (event) => h('time', { title: new Date(event.TimeMs).toLocaleString() }, clock(event.TimeMs)),
     Object: (event) => [h('span.muted', {}, event.Kind), ' ', h('b', {}, event.Name)],
     Action: (event) => event.Action,
-    User: (event) => event.Attributes[USER],
+    User: (event) => event.Attributes['shoal.user'],
     Attributes: (event) =>
       pairs(event)
-        .filter((pair) => !pair.startsWith(`${USER}=`) && pair !== `name=${event.Name}`)
+        .filter((pair) => !REPEATED.test(pair))
         .map((pair) => h('code.pair', {}, pair)),
   });
   return [heading('Events', 'Newest first', filterBox(route, 'Filter events')), card('', rows)];
