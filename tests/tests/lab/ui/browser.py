@@ -1,0 +1,223 @@
+"""Uses the page of `shoal ui` in Chromium: `browser.py SHOAL LAB`.
+
+The lab has the managers m1, m2 and m3, each with the image `page`. This kills the daemon of its leader.
+"""
+
+import http.client
+import json
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import contextmanager
+from urllib.parse import urlsplit
+
+from selenium import webdriver
+from selenium.webdriver.chrome.service import Service
+from selenium.webdriver.common.keys import Keys
+
+# For each condition and each command. Only a failure takes this long.
+DEADLINE_S = 90
+MARKUP = "<img id=injected src=x><b>bold</b>"
+CHROMIUM_FLAGS = [
+    "--headless",
+    "--no-sandbox",
+    "--window-size=1400,900",
+    "--disable-dev-shm-usage",
+    # Nothing may leave the machine.
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--no-proxy-server",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+]
+
+
+def wait_for(what, condition):
+    """Returns the first true value of `condition`, and prints how long that took."""
+    begin = time.monotonic()
+    while not (value := condition()):
+        assert time.monotonic() - begin < DEADLINE_S, f"timed out after {DEADLINE_S} s waiting for {what}"
+        time.sleep(0.05)
+    print(f"{time.monotonic() - begin:5.2f} s  {what}", flush=True)
+    return value
+
+
+class Lab:
+    """Commands and the page go through a manager that does not lead."""
+
+    def __init__(self, program, name):
+        self.program, self.name = program, name
+        self.host = "m1"
+        self.host = "m2" if self.leader() == "m1" else "m1"
+
+    def run(self, *args):
+        command = [self.program, "lab", "--name", self.name, *args]
+        return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, timeout=DEADLINE_S).stdout
+
+    def shoal(self, *args):
+        return self.run("exec", self.host, "--", "shoal", *args)
+
+    def leader(self):
+        def find():
+            nodes = map(json.loads, self.shoal("node", "ls", "--format", "json").splitlines())
+            return next((node["Hostname"] for node in nodes if node["Raft"] == "leader"), None)
+
+        return wait_for("a leader", find)
+
+    def socket(self):
+        hosts = map(json.loads, self.run("ls", "--format", "json").splitlines())
+        return next(host["socket"] for host in hosts if host["host"] == self.host)
+
+
+class Page:
+    def __init__(self, driver):
+        self.driver = driver
+
+    def texts(self, selector):
+        """Reads in one step, so that no update comes between finding an element and reading it."""
+        script = "return [...document.querySelectorAll(arguments[0])].map((element) => element.textContent)"
+        return self.driver.execute_script(script, selector)
+
+    def wait_for_text(self, what, selector, text):
+        wait_for(what, lambda: any(text in found for found in self.texts(selector)))
+
+    def press(self, selector):
+        """Uses the keyboard, because a click misses an element that an update has just moved."""
+        wait_for(selector, lambda: self.texts(selector))
+        self.driver.find_element("css selector", selector).send_keys(Keys.ENTER)
+
+    def running_tasks(self, service):
+        return len(self.texts(f".task.good[data-end^='{service}.']"))
+
+
+@contextmanager
+def serving(lab):
+    with subprocess.Popen([lab.program, "-H", lab.socket(), "ui"], stdout=subprocess.PIPE, text=True) as server:
+        try:
+            url = server.stdout.readline().strip()
+            assert url.startswith("http://127.0.0.1:"), f"shoal ui printed {url!r}"
+            yield url
+        finally:
+            server.kill()
+
+
+@contextmanager
+def browsing(url):
+    options = webdriver.ChromeOptions()
+    for flag in CHROMIUM_FLAGS:
+        options.add_argument(flag)
+    options.set_capability("goog:loggingPrefs", {"browser": "SEVERE"})
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as home:
+        service = Service("/usr/bin/chromedriver", env={**os.environ, "HOME": home, "TMPDIR": home})
+        with webdriver.Chrome(service=service, options=options) as driver:
+            driver.get(url)
+            page = Page(driver)
+            try:
+                yield page
+            except AssertionError:
+                print("The page shows:", driver.execute_script("return document.body.innerText"), sep="\n")
+                raise
+
+
+def deploy(lab):
+    lab.shoal("network", "create", "--driver", "overlay", "front")
+    create = ["service", "create", "--detach", "--network", "front", "--no-resolve-image"]
+    lab.shoal(*create, "--name", "api", "--mode", "global", "page", "serve")
+    command = ["sh", "-c", f"echo '{MARKUP}'; exec idle"]
+    lab.shoal(*create, "--name", "web", "--container-label", f"note={MARKUP}", "page", *command)
+
+
+def a_request_needs_the_token_and_the_right_host(url):
+    link = urlsplit(url)
+
+    def status(path, host):
+        connection = http.client.HTTPConnection(link.hostname, link.port, timeout=DEADLINE_S)
+        connection.request("GET", path, headers={"Host": host})
+        with connection.getresponse() as response:
+            return response.status
+
+    for path in ["", "api/live"]:
+        assert status(link.path + path, link.netloc) == 200
+        assert status(f"/{path}", link.netloc) == 403
+        assert status(f"/{'0' * 32}/{path}", link.netloc) == 403
+        assert status(link.path + path, f"other.example:{link.port}") == 403
+
+
+def the_map_shows_hosts_tasks_and_a_probe(page):
+    wait_for("all tasks", lambda: (page.running_tasks("api"), page.running_tasks("web")) == (3, 1))
+    assert page.texts(".matrix thead .end") == ["m1", "m2", "m3"]
+    page.wait_for_text("a green edge", ".edge.good", "on front: passed")
+
+
+def two_ends_show_their_trace(page):
+    page.press(".end[data-end=web]")
+    page.press(".end[data-end=api]")
+    wait_for("the chosen ends", lambda: page.texts(".end[data-role]") == ["api", "web"])
+    page.driver.find_element("name", "to").send_keys(":80", Keys.ENTER)
+
+    def has_arrived():
+        # A task that runs may not listen yet.
+        if page.texts(".verdict.bad, .verdict.warn"):
+            page.press(".trace .primary")
+        return any("api:80" in verdict for verdict in page.texts(".verdict.good"))
+
+    wait_for("the trace", has_arrived)
+    hops = page.texts(".hop.good h4")
+    assert hops[0].startswith("name") and any(hop.startswith("listener") for hop in hops), hops
+    assert set(page.texts(".hop dt")) == {"should", "is", "saw"}
+
+
+def a_scaled_service_appears_and_the_focus_stays(lab, page):
+    field = page.driver.find_element("name", "from")
+    field.send_keys(".1")
+    lab.shoal("service", "scale", "--detach", "web=3")
+    wait_for("the scaled service", lambda: len(page.texts(".task[data-end^='web.']")) == 3)
+    wait_for("its running tasks", lambda: page.running_tasks("web") == 3)
+    assert page.driver.switch_to.active_element == field
+    assert field.get_property("value") == "web.1"
+
+
+def markup_stays_text(page):
+    page.press("a[href='#/service?name=web']")
+    page.wait_for_text("the log line", ".log samp", MARKUP)
+    assert not page.texts("#injected")
+    page.press("nav a[href='#/events']")
+    page.wait_for_text("the label", ".pair", f"note={MARKUP}")
+    assert not page.texts("#injected")
+
+
+def the_page_goes_on_without_the_leader(lab, page):
+    page.press("nav a[href='#/map']")
+    # A busy machine may have elected the manager that the page talks to. A restart ends its term.
+    while (leader := lab.leader()) == lab.host:
+        lab.run("stop", lab.host)
+        lab.run("start", lab.host)
+    lab.run("kill", leader)
+    leads = f".matrix thead .end[title*=leader]:not([data-end='node:{leader}'])"
+    wait_for("another leader on the map", lambda: page.texts(leads))
+    lab.shoal("service", "scale", "--detach", "web=4")
+    wait_for("a task of the new leader", lambda: page.texts(".task[data-end='web.4']"))
+    page.press("nav a[href='#/events']")
+    page.wait_for_text("its event", ".pair", "replicas.new=4")
+
+
+def main(program, name):
+    # Unwinds the stack, which ends the browser and the server.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+    lab = Lab(program, name)
+    deploy(lab)
+    with serving(lab) as url, browsing(url) as page:
+        a_request_needs_the_token_and_the_right_host(url)
+        the_map_shows_hosts_tasks_and_a_probe(page)
+        two_ends_show_their_trace(page)
+        a_scaled_service_appears_and_the_focus_stays(lab, page)
+        markup_stays_text(page)
+        the_page_goes_on_without_the_leader(lab, page)
+        errors = page.driver.get_log("browser")
+        assert not errors, errors
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
