@@ -9,6 +9,9 @@ import { runTrace } from './store.js';
 /** @type {Record<string, Tone | undefined>} */
 const HOP_TONES = { ok: 'good', broken: 'bad', unknown: 'warn', unreached: 'idle' };
 
+/** The hops before a broken one that begin unfolded. */
+const LEADING_HOPS = 2;
+
 /** @param {State} state */
 export function tracePanel({ route, trace }) {
   const form = h(
@@ -25,7 +28,7 @@ export function tracePanel({ route, trace }) {
     h('h2', {}, 'Trace', (route.from || route.to) && clear),
     form,
     h('div', { 'aria-live': 'polite' }, outcome(route, trace)),
-    trace?.value && h('ol.hops', {}, trace.value.Hops.map(hop)),
+    trace?.value && hops(trace.value),
     trace?.value && backends(trace.value),
   );
 }
@@ -83,16 +86,26 @@ function verdict({ From, To, Arrived, Code, Message, Remedy }) {
   );
 }
 
-/** @param {Hop} hop */
-function hop({ Name, Host, State, Should, Is, Saw }) {
+/**
+ * If a hop is broken, only it and the hops just before it begin unfolded, so that it is in view.
+ * @param {Trace} trace
+ */
+function hops({ Hops }) {
+  const broken = Hops.findIndex(({ State }) => State === 'broken');
+  const isOpen = (/** @type {number} */ index) => broken < 0 || (index >= broken - LEADING_HOPS && index <= broken);
+  const items = Hops.map((each, index) => hop(each, isOpen(index)));
+  return h('ol.hops', {}, items);
+}
+
+/**
+ * @param {Hop} hop
+ * @param {boolean} open
+ */
+function hop({ Name, Host, State, Should, Is, Saw }, open) {
   const tone = HOP_TONES[State] ?? 'warn';
-  return h(
-    'li.hop',
-    { class: tone },
-    mark(tone),
-    h('h4', {}, Name, Host && h('span.muted', {}, `on ${Host}`), h('em', {}, State)),
-    terms({ should: Should, is: Is, saw: Saw }),
-  );
+  const summary = h('summary', {}, Name, Host && h('span.muted', {}, `on ${Host}`), h('em', {}, State));
+  const details = h('details', { open }, summary, terms({ should: Should, is: Is, saw: Saw }));
+  return h('li.hop', { class: tone }, mark(tone), details);
 }
 
 /** @param {Trace} trace */

@@ -164,7 +164,7 @@ def two_ends_show_their_trace(page):
         return any("api:80" in verdict for verdict in page.texts(".verdict.good"))
 
     wait_for("the trace", has_arrived)
-    hops = page.texts(".hop.good h4")
+    hops = page.texts(".hop.good summary")
     assert hops[0].startswith("name") and any(hop.startswith("listener") for hop in hops), hops
     assert set(page.texts(".hop dt")) == {"should", "is", "saw"}
 
