@@ -32,10 +32,11 @@ export function shell(state) {
   const { route, overview, trouble } = state;
   const { page, tab, view } = pageOf(route);
   const content = overview ? view(state, overview) : [note('Waiting for the cluster…')];
+  const isStale = trouble !== '' || !overview?.HasQuorum;
   return [
     header(state, tab),
     h('div', { role: 'status' }, banner(state)),
-    h('main', { key: `${page} ${route.name}`, class: `${page}-page`, 'data-stale': Boolean(trouble) }, content),
+    h('main', { key: `${page} ${route.name}`, class: `${page}-page`, 'data-stale': isStale }, content),
   ];
 }
 
