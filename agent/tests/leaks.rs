@@ -30,6 +30,8 @@ const BATCH_LIMIT: Duration = Duration::from_secs(90);
 /// Batches before the first measurement. By then, pools and caches are filled, and the threads of the runtime have
 /// started.
 const WARM_UP: u64 = 3;
+/// They span more time than a probe waits for its answer.
+const SAMPLES: usize = 10;
 /// Ended containers whose logs are kept (`tasks::KEPT`), each with its descriptors closed.
 const KEPT: usize = 10;
 /// tokio's blocking pool gives work to the thread that has waited longest, so a pool that has grown ends its threads
@@ -140,7 +142,13 @@ async fn many_tasks_leave_no_descriptor_namespace_thread_or_memory_behind() {
         eventually("only one supervisor is left", || supervisors(&machine).len() == 1).await;
         eventually("few ended containers are kept", || daemon.host.runtime().list().len() <= KEPT + 1).await;
         let supervisor = supervisors(&machine)[0];
-        [std::process::id().cast_signed(), resolver, supervisor].map(held)
+        // No host answers the probes of paths here, so they hold their sockets for a part of each round.
+        let mut samples = Vec::new();
+        for _ in 0..SAMPLES {
+            samples.push([std::process::id().cast_signed(), resolver, supervisor].map(held));
+            tokio::time::sleep(Duration::from_millis(250)).await;
+        }
+        samples.into_iter().min_by_key(|[daemon, ..]| (daemon.namespaces, daemon.fds)).unwrap()
     };
     let mut next = 1_000;
     let mut run = async |batches: u64| {

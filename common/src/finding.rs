@@ -111,7 +111,7 @@ codes! {
     FirewallBlocks: Error,
         "A rule of another program drops packets of containers on a host. Every table can drop a packet, so Shoal \
          cannot overrule it.",
-        "let them pass in that firewall: 'nft list ruleset' or 'iptables-save' shows its rules";
+        "accept these packets in that firewall: 'nft list ruleset' or 'iptables-save' shows its rules";
     PathBroken: Error,
         "Packets of an overlay leave one host, and do not reach the other, or do not come back.",
         "let UDP pass between these hosts in every firewall and security group: port 4789, or the tunnels' ports \
@@ -159,7 +159,7 @@ codes! {
     NoCommonNetwork: Error,
         "The destination exists, and shares no network with the source. Names and addresses are valid only within \
          a network.",
-        "put both on one network: shoal service update --network-add NETWORK NAME";
+        "put both on one network (shoal service update --network-add), or go through a published port";
     NoBackend: Error,
         "A service has no task that runs and is healthy, or a container does not run.",
         "see 'shoal service ps NAME', or 'shoal ps --all'";

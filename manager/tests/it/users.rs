@@ -9,6 +9,7 @@ use shoal_common::{
 };
 use shoal_proto::{
     Call, Needs,
+    convert::network_spec,
     pb::{self, users_client::UsersClient},
 };
 use shoal_rt::UserKey;
@@ -125,6 +126,10 @@ async fn every_call_to_a_host_reaches_only_the_containers_and_volumes_of_granted
         });
         let created = stage.propose(Command::CreateContainer { node: stage.manager.node, spec }).await;
         let Ok(Reply::Container(id, _)) = created else { panic!("{created:?}") };
+        let overlay = pb::NetworkSpec { name: name.to_owned(), driver: "overlay".to_owned(), ..Default::default() };
+        let spec = network_spec(overlay, |_| Ok::<_, shoal_common::Invalid>(stage.manager.node)).unwrap();
+        let created = stage.propose(Command::CreateNetwork { spec }).await;
+        let Ok(Reply::Network(network)) = created else { panic!("{created:?}") };
         let (container, name) = (id.0, || name.to_owned());
         macro_rules! ask {
             ($($call:ident: $message:ident { $($field:ident: $value:expr),* }),* $(,)?) => {
@@ -149,6 +154,7 @@ async fn every_call_to_a_host_reaches_only_the_containers_and_volumes_of_granted
             NodeDiskCopyFromContainer: CopyFromContainerRequest { container: container },
             NodeDiskCopyToContainer: CopyToContainerRequest { container: container },
             NodeDiskCreateContainerFiles: CreateContainerFilesRequest { container: container },
+            NodeContainersCheckNetwork: CheckNetworkRequest { network: network.0 },
             NodeContainersListVolumes: ListVolumesRequest { volumes: vec![name()] },
             NodeContainersCreateVolume: CreateVolumeRequest { name: name() },
             NodeContainersRemoveVolume: RemoveVolumeRequest { name: name() },

@@ -72,6 +72,7 @@ fn an_anonymous_volume_needs_no_grant_unless_its_name_could_be_somebodys() {
         let mut spec = service("shop_job", 1, &[]);
         mount(&mut spec, MountSource::Anonymous(name.parse().unwrap()));
         let mut job = Box::new(run("shop_job", vec![]));
+        job.networking = shoal_common::container::Networking::None;
         job.container = spec.container;
         let outcome = w.clone().by(ana, None, Command::CreateContainer { node: NodeId(1), spec: job });
         assert_eq!(lacking(outcome).as_deref(), grant, "{name}");

@@ -49,7 +49,10 @@ pub(super) fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str
             |ids: Vec<NetworkId>| Some(network_names(state, ids.into_iter()).join(", ")).filter(|it| !it.is_empty());
         let [here, there] =
             [own.clone(), networks].map(|ids| listed(ids).unwrap_or_else(|| "no network with names".to_owned()));
-        Expected::Elsewhere(format!("{} is on {here}, and {name} on {there}", from.name))
+        Expected::Elsewhere(match from.namespace {
+            Some(_) => format!("{} is on {here}, and {name} on {there}", from.name),
+            None => format!("{name} is on {there}, and a host reaches it only through a published port"),
+        })
     };
     let shares = |service: &&Service| service.spec.networks.iter().any(|it| own.contains(&it.network));
     let wanted = name.strip_prefix("tasks.").unwrap_or(name);

@@ -159,7 +159,7 @@ impl<'a> Probe<'a> {
                 .find(|it| it.address.to_string() == to)
                 .map_or_else(|| to.to_owned(), |it| it.end.name.clone())
         };
-        let saw = chosen.map(|it| format!("{address} has led to {}", name(&it.to)));
+        let saw = chosen.map(|it| format!("it translates; at random, it chose {}", name(&it.to)));
         let is_passed = match self.result.outcome() {
             Outcome::Answered => true,
             Outcome::Refused => chosen.is_some() && !self.route.has_port,
