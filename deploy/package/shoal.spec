@@ -26,6 +26,7 @@ find %{buildroot} -type f -printf '/%%P\n' | sed 's,^/etc/,%%config(noreplace) /
 %dir /etc/shoal
 %dir /usr/lib/shoal
 %dir /usr/share/licenses/shoal
+%dir /usr/share/shoal
 
 # The argument of each script says how many versions of the package are installed when it has ended.
 

@@ -25,13 +25,18 @@ fn a_locked_manager_needs_the_key_after_a_start_and_gives_it_to_the_others() -> 
         let said = lab.shoal("m1", ["cluster", "update", "--autolock"])?.success()?;
         let old = lab.shoal("m1", ["unlock-key", "-q"])?.success()?.trim().to_owned();
         ensure!(said.contains(&old), "{said}");
-        let key = lab.shoal("m2", ["unlock-key", "-q", "--rotate"])?.success()?.trim().to_owned();
         let is_locked = |host: &str| {
             let file = std::fs::read(lab.data(host)?.join("raft/key"))?;
             ensure!(file.starts_with(b"shoal locked"), "{host} has the key in the clear");
-            Ok(())
+            Ok(file)
         };
-        eventually("all keys are locked", UNLOCKED_WITHIN, || ["m1", "m2", "m3"].into_iter().try_for_each(is_locked))?;
+        let files = || ["m1", "m2", "m3"].into_iter().map(is_locked).collect::<anyhow::Result<Vec<_>>>();
+        let before = eventually("all keys are locked", UNLOCKED_WITHIN, files)?;
+        let key = lab.shoal("m2", ["unlock-key", "-q", "--rotate"])?.success()?.trim().to_owned();
+        eventually("all are locked with the new key", UNLOCKED_WITHIN, || {
+            ensure!(files()?.iter().zip(&before).all(|(now, before)| now != before));
+            Ok(())
+        })?;
 
         restart(lab, &["m3"])?;
         let refused = lab.shoal("m3", ["node", "ls"])?;
