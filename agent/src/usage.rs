@@ -1,5 +1,6 @@
 //! What a host counts, for metrics. It is read at each scrape, so what is gone leaves nothing.
 
+use shoal_common::container::Wanted;
 use shoal_dns::Counts;
 use shoal_image::Space;
 use shoal_runtime::{ContainerState, Stats};
@@ -25,9 +26,10 @@ pub struct ContainerUsage {
     /// Both are empty for a standalone container.
     pub service: String,
     pub slot: String,
-    pub stats: Stats,
+    /// `None`: it waits for its restart.
+    pub stats: Option<Stats>,
     pub oom_kills: u64,
-    pub started_ms: u64,
+    pub started_ms: Option<u64>,
     /// By this host. A task that ends is replaced instead.
     pub restarts: u32,
 }
@@ -36,10 +38,15 @@ impl Host {
     pub async fn usage(&self) -> HostUsage {
         let (assignment, runtime, mut all) = (self.assignment(), self.runtime(), BTreeMap::new());
         for (id, state) in containers::of(runtime) {
-            let ContainerState::Running { started_at_ms: started_ms, .. } = state else { continue };
+            let started_ms =
+                if let ContainerState::Running { started_at_ms, .. } = state { Some(started_at_ms) } else { None };
             let (task, container) = (assignment.tasks.get(&assignment.stack(id)), assignment.containers.get(&id));
-            let name = container.map(|it| it.spec.name.to_string()).or_else(|| task.map(|it| it.name.clone()));
-            let (Some(name), Ok(stats)) = (name, runtime.stats(&containers::id(id)).await) else { continue };
+            // The sidecars of all tasks have the same name.
+            let parts = task.map(|it| it.name.as_str()).into_iter().chain(container.map(|it| it.spec.name.as_str()));
+            let name = Some(parts.collect::<Vec<_>>().join("/")).filter(|name| !name.is_empty());
+            let is_wanted = container.is_some_and(|it| it.wanted == Wanted::Running);
+            let Some(name) = name.filter(|_| started_ms.is_some() || is_wanted) else { continue };
+            let stats = runtime.stats(&containers::id(id)).await.ok();
             let (service, slot) = task.map(|it| (it.service_name.to_string(), it.slot.to_string())).unwrap_or_default();
             let (oom_kills, restarts) =
                 (runtime.oom_kills(&containers::id(id)), container.map_or(0, |it| it.known.restarts));

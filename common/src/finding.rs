@@ -125,7 +125,7 @@ codes! {
         "on both hosts: ethtool -K LINK tx-checksum-ip-generic off";
     UpstreamDnsDown: Error,
         "No server of a host's resolv.conf answers. Its containers find the cluster's names, and no others.",
-        "mend /etc/resolv.conf on that host, or the way to its servers";
+        "mend these servers or the way to them, or name others in /etc/resolv.conf or --dns";
     ResolverSilent: Error,
         "The resolver at 127.0.0.11 does not answer a container.",
         "see the daemon's log on that host, and any firewall in the container";
@@ -138,6 +138,12 @@ codes! {
     TaskStuck: Error,
         "A task has had no host for 10 s, or has not come to run within five minutes.",
         "see 'shoal service ps NAME'; it goes on when the cause is gone";
+    Unhealthy: Warning,
+        "A standalone container fails its health check, or a sidecar of a task keeps ending.",
+        "see 'shoal inspect NAME', or 'shoal service logs --sidecar SIDECAR NAME'";
+    Paused: Warning,
+        "A container is frozen. Its kernel still accepts connections, and no program answers them.",
+        "shoal unpause NAME";
     UpdatePaused: Warning,
         "Too many new tasks have failed, so an update or a rollback waits for its user.",
         "mend it with 'shoal service update', or go back with 'shoal service rollback'";
@@ -159,7 +165,7 @@ codes! {
     NoCommonNetwork: Error,
         "The destination exists, and shares no network with the source. Names and addresses are valid only within \
          a network.",
-        "put both on one network (shoal service update --network-add), or go through a published port";
+        "put both on one network ('service update --network-add', 'network connect'), or go through a published port";
     NoBackend: Error,
         "A service has no task that runs and is healthy, or a container does not run.",
         "see 'shoal service ps NAME', or 'shoal ps --all'";
@@ -171,9 +177,9 @@ codes! {
          or its program accepts no more connections.",
         "look at the rules in that container, and at the load of its program";
     NoAnswer: Error,
-        "A packet has left the last host of the cluster, and nothing came back. With UDP, the destination may \
-         just have had nothing to say.",
-        "check the destination, and the routers and firewalls on the way";
+        "Nothing came back from a destination that Shoal cannot watch, or no neighbour answers for its address. With \
+         UDP, the destination may just have had nothing to say.",
+        "check that the destination is on, and the routers and firewalls on the way";
 }
 
 impl Code {

@@ -136,6 +136,9 @@ impl fmt::Display for DesiredState {
     }
 }
 
+/// The message of a running task after the trouble with its sidecars has ended. An empty one would not replace the last.
+pub const SIDECARS_RUN_AGAIN: &str = "its sidecars run again";
+
 /// The last known status of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -103,6 +103,10 @@ fn symptom(code: Code, workload: WorkloadId, message: String) -> pb::Symptom {
     pb::Symptom { code: code.to_string(), workload: workload.0, service: 0, message }
 }
 
+pub(super) fn paused(host: &Host, id: WorkloadId) -> Option<pb::Symptom> {
+    host.runtime().is_paused(&containers::id(id)).then(|| symptom(Code::Paused, id, "it is paused".to_owned()))
+}
+
 fn of_network(converged: &Converged) -> Vec<pb::Symptom> {
     let taken = converged.taken.iter().map(|(holder, message)| match holder {
         Holder::Container(id) => symptom(Code::PortTaken, *id, message.clone()),
@@ -123,6 +127,7 @@ async fn examine_containers(host: &Host, assignment: &Assignment) -> Vec<pb::Sym
         if let kills @ 1.. = host.runtime().oom_kills(&containers::id(id)) {
             found.push(symptom(Code::OutOfMemory, id, format!("the kernel has killed {kills} of its processes")));
         }
+        found.extend(paused(host, id));
         let ports = published(assignment, id);
         let has_started = shoal_rt::clock::now().since(shoal_common::Timestamp(started_at_ms)) >= START;
         let Some(ns) = (has_started && !ports.is_empty()).then(|| namespace(host, Some(id)).ok()).flatten() else {

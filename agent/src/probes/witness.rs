@@ -1,7 +1,7 @@
 //! Watches the packets of one trace pass, and reads what the kernel has on their way.
 
 use nix::sys::socket::{LinkAddr, recvfrom};
-use shoal_common::{NetworkId, WorkloadId};
+use shoal_common::{NetworkId, WorkloadId, finding::Code};
 use shoal_dns::RESOLVER_ADDRESS;
 use shoal_kernel::NetNs;
 use shoal_plan::{Ns, names};
@@ -10,7 +10,7 @@ use socket2::{Domain, Socket, Type};
 use std::{collections::BTreeMap, io, net::SocketAddr, os::fd::AsRawFd as _, time::Duration};
 use tokio::time::timeout;
 
-use super::{namespace, packet};
+use super::{checkup::paused, namespace, packet};
 use crate::Host;
 
 /// ETH_P_ALL, in network order: such a socket sees a packet before any firewall does, and after all of them.
@@ -76,7 +76,10 @@ impl Witness {
     }
 
     async fn inspect(&self) -> pb::WitnessReply {
-        let symptoms = self.host.checkup().borrow().symptoms.clone();
+        let mut symptoms = self.host.checkup().borrow().symptoms.clone();
+        // That checkup may be some seconds old.
+        symptoms.retain(|symptom| symptom.code != Code::Paused.as_str());
+        symptoms.extend(self.asked.workloads.iter().filter_map(|id| paused(&self.host, workload(*id)?)));
         let mut reply = pb::WitnessReply { symptoms, ..Default::default() };
         for id in &self.asked.workloads {
             let Ok(ns) = namespace(&self.host, workload(*id)) else {

@@ -146,8 +146,7 @@ impl Tasks {
         life.waits = matches!(step, Step::Wait);
         let runs = matches!(container, Some(ContainerState::Running { .. }));
         if runs && tie.trouble != life.trouble {
-            // An empty message would not replace the last one.
-            let news = tie.trouble.as_deref().unwrap_or("its sidecars run again");
+            let news = tie.trouble.as_deref().unwrap_or(shoal_common::task::SIDECARS_RUN_AGAIN);
             self.reports.warn(id, news);
             life.trouble.clone_from(&tie.trouble);
         }

@@ -93,7 +93,7 @@ pub(crate) enum Command {
     Doctor(diagnosis::Doctor),
     /// Explain a code of 'doctor' or 'trace'
     Explain(diagnosis::Explain),
-    /// Write the state of the cluster to a file for a bug report, without secrets
+    /// Write the state of the cluster to a file for a bug report, without specs and secrets
     Support(diagnosis::Support),
     /// Serve a live page about the cluster on this machine
     Ui(diagnosis::Ui),

@@ -111,22 +111,22 @@ impl Metrics {
             });
             self.family(kind, name, help, series);
         };
-        each(Counter, "container_cpu_seconds", "CPU time", |it| Some(it.stats.cpu_nanos as f64 / 1e9));
+        each(Counter, "container_cpu_seconds", "CPU time", |it| Some(it.stats?.cpu_nanos as f64 / 1e9));
         each(Gauge, "container_memory_bytes", "Memory without inactive file cache", |it| {
-            Some(it.stats.memory_bytes as f64)
+            Some(it.stats?.memory_bytes as f64)
         });
         each(Gauge, "container_memory_limit_bytes", "The limit of memory", |it| {
-            Some(it.stats.memory_limit_bytes? as f64)
+            Some(it.stats?.memory_limit_bytes? as f64)
         });
-        each(Gauge, "container_processes", "Processes and threads", |it| Some(it.stats.pids as f64));
+        each(Gauge, "container_processes", "Processes and threads", |it| Some(it.stats?.pids as f64));
         each(Counter, "container_oom_kills", "Processes that were killed for lack of memory", |it| {
             Some(it.oom_kills as f64)
         });
         each(Gauge, "container_start_time_seconds", "When it started; changes with each restart", |it| {
-            Some(it.started_ms as f64 / 1e3)
+            Some(it.started_ms? as f64 / 1e3)
         });
-        each(Counter, "container_restarts", "Restarts by its host; tasks are replaced instead", |it| {
-            Some(it.restarts.into())
+        each(Counter, "container_restarts", "Restarts by its host; not of tasks and sidecars", |it| {
+            it.service.is_empty().then_some(it.restarts.into())
         });
     }
 

@@ -23,7 +23,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 pub mod users;
-mod view;
+pub(crate) mod view;
 mod volume;
 mod watch;
 mod write;

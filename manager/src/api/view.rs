@@ -301,4 +301,4 @@ pub(super) fn count(n: usize) -> u32 {
 }
 
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;

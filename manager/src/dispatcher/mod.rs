@@ -13,6 +13,7 @@ mod images;
 mod intake;
 mod pace;
 mod reports;
+mod stale;
 mod streams;
 
 use futures::{
@@ -132,7 +133,9 @@ impl Dispatcher for Dispatch {
         let held = Held { generation: LogIndex(r.have_generation), digest: r.have_digest };
         let (sent, level) = (Sent::new(held, state.applied), state.level);
         tasks::detached("assignments of one agent", async move {
+            let conditions = stale::conditions(manager.consensus.state(), node, description.conditions.clone());
             tokio::select! {
+                () = conditions => {}
                 () = assignments::send(open, place, sent, feed, handle.vacated(), tx) => {}
                 never = describe_at_its_level(manager, node, from, description, level) => match never {},
             }

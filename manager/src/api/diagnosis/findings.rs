@@ -5,9 +5,10 @@ use shoal_common::{
     condition::Condition,
     container::{Phase, Wanted},
     finding::{Code, Severity},
+    health::Health,
     node::{Availability, Liveness},
     service::UpdateState,
-    task::{DesiredState, Slot, TaskState},
+    task::{DesiredState, SIDECARS_RUN_AGAIN, Slot, TaskState},
 };
 use shoal_proto::pb;
 use shoal_raft::space::Level;
@@ -273,6 +274,12 @@ impl Findings<'_> {
                 format!("{} has failed{times}: {}{}", task.name(), task.status.message, others(failing.len()));
             self.add(if *is_loop { Code::CrashLoop } else { Code::TaskFailed }, task.node, name, message);
         }
+        let has_trouble = |task: &&Task| {
+            task.is_serving() && !task.sidecars.is_empty() && !["", SIDECARS_RUN_AGAIN].contains(&&*task.status.message)
+        };
+        if let Some(task) = state.tasks_of_service(service.id).find(has_trouble) {
+            self.add(Code::Unhealthy, task.node, name, format!("{}: {}", task.name(), task.status.message));
+        }
         let is_stuck = |task: &&Task| {
             let within = if task.status.state == TaskState::Pending { PLACED_WITHIN } else { RUNS_WITHIN };
             task.is_live() && task.status.state < TaskState::Running && now.since(task.created) >= within
@@ -302,6 +309,12 @@ impl Findings<'_> {
             let loops = container.wanted == Wanted::Running
                 && status.restarts >= LOOP
                 && (status.phase == Phase::Restarting || is_brief);
+            if container.is_serving()
+                && status.health == Some(Health::Unhealthy)
+                && self.rights.sees(Object::Named(name))
+            {
+                self.add(Code::Unhealthy, Some(container.node), name, status.message.clone());
+            }
             if loops && self.rights.sees(Object::Named(name)) {
                 self.add(
                     Code::CrashLoop,

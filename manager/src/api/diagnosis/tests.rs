@@ -12,7 +12,8 @@ use super::{
     examination::Examination,
     findings::findings,
     trace::{
-        route::{End, Route},
+        End,
+        route::Route,
         verdict::{Evidence, judge},
     },
 };
@@ -116,6 +117,7 @@ fn traced(seen: usize, outcome: Outcome, change: impl FnOnce(&mut Evidence)) -> 
         pb::ProbeResult { outcome: outcome.into(), mtu_bytes: 1450, largest_bytes: 1450, ..Default::default() };
     let mut evidence = Evidence {
         first_port: 64,
+        relayed: Vec::new(),
         results: Ok(vec![result]),
         reports: (1..).map(NodeId).zip(reports.map(Ok)).collect(),
     };
@@ -130,7 +132,7 @@ fn hops_in(trace: &pb::TraceReply, state: &str) -> Vec<String> {
 #[test]
 fn the_broken_hop_is_the_first_that_has_not_seen_the_packet() {
     let expected = [
-        ("source m1", "ContainerBlocks"),
+        ("source m1", "NoAnswer"),
         ("sandbox m1", "KernelDiffers"),
         ("tunnel m1", "PathBroken"),
         ("underlay w2", "PathBroken"),

@@ -98,7 +98,7 @@ fn each_way_out_of_a_stack_needs_its_grant_on_every_path_to_a_container() {
     let volume = |name: &str| MountSource::volume(name).unwrap();
     let root = Backing { kind: "none".to_owned(), device: "/".to_owned(), options: "bind".to_owned() };
     type Way<'a> = (&'a str, &'a dyn Fn(&mut ServiceSpec));
-    let ways: [Way; 20] = [
+    let ways: [Way; 21] = [
         ("mounts:shop", &|s| _ = mount(s, MountSource::Bind("/".to_owned()))),
         ("mounts:shop", &|s| mount(s, volume("shop_data")).volume.backing = Some(root.clone())),
         ("mounts:shop", &|s| docker_socket(s, "host")),

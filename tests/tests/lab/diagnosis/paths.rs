@@ -69,6 +69,12 @@ fn a_trace_names_the_hop_and_the_host_at_which_a_packet_is_lost() -> anyhow::Res
         with_rule(lab, "w2", "input", "udp dport 4789 meta length gt 1400 drop", || {
             says(&traces(lab, "web api:80", "PathNarrow size")?, "those of 1350 pass")
         })?;
+        with_rule(lab, "w2", "input", "meta length gt 1400 drop", || {
+            says(&traces(lab, "node:m1 node:w1:8080", "PathNarrow size")?, "between w1 and w2")
+        })?;
+        // A machine that is off.
+        traces(lab, "web 172.31.0.77:80", "NoAnswer firewall w1")?;
+        traces(lab, "node:m1 172.31.0.77:80", "NoAnswer source m1")?;
         with_rule(lab, "w2", "forward", "reject", || {
             traces(lab, "node:m1 node:w2:8080", "FirewallBlocks port w2")?;
             traces(lab, "node:m1 node:w1:8080", "FirewallBlocks firewall w2")?;

@@ -32,6 +32,13 @@ fn faults_of_containers_have_their_own_codes() -> anyhow::Result<()> {
             "--detach --restart-condition none --health-cmd false --health-interval 200ms --health-retries 1 page idle",
         )?;
         shoal(lab, "run -d --name last --network tiny page idle")?;
+        shoal(lab, "run -d --name frozen -p 8083:80 page serve")?;
+        traces(lab, "node:w1 node:m1:8083", "")?;
+        shoal(lab, "pause frozen")?;
+        let with_sidecar =
+            ["service", "create", "--detach", "--name", "pair", "--constraint", "node.hostname==w1", "--sidecar"];
+        lab.shoal("m1", [&with_sidecar[..], &["--name log page sh -c 'sleep 0.3; exit 4'", "page", "idle"]].concat())?
+            .success()?;
         sh(lab, "m1", "setsid busybox httpd -p 8082 </dev/null >/dev/null 2>&1")?;
         serve(lab, "late", "w1", "--detach -p 8082:80 page serve")?;
         serve(lab, "hungry", "w1", "--limit-memory 16m page idle")?;
@@ -45,6 +52,10 @@ fn faults_of_containers_have_their_own_codes() -> anyhow::Result<()> {
         traces(lab, "node:m1 node:w1:8081", "NothingListens listener w1")?;
         says(&traces(lab, "web postgres", "NoCommonNetwork name m1")?, "web.1 is on app, and postgres on back")?;
         says(&traces(lab, "web postgers", "UnknownName name m1")?, "did you mean postgres?")?;
+        traces(lab, "shy 127.0.0.1:80", "")?;
+        traces(lab, "shy 127.0.0.1:81", "NothingListens listener w1")?;
+        traces(lab, "web 10.0.0.99:80", "NoBackend backend")?;
+        traces(lab, "node:w1 node:m1:8083", "Paused listener m1")?;
         traces(lab, "web nowhere", "NoBackend backend")?;
         traces(lab, "node:w1 node:m1:8082", "PortTaken port m1")?;
         // A lab has no way to the servers of its resolv.conf.
@@ -69,7 +80,9 @@ fn faults_of_containers_have_their_own_codes() -> anyhow::Result<()> {
             "UpstreamDnsDown m1",
             "AddressesLow tiny",
             "OutOfMemory w1 hungry.1",
+            "Paused m1 frozen",
             "TaskFailed w1 sick",
+            "Unhealthy w1 pair",
         ];
         // Without a server in resolv.conf, none is down.
         let has_upstream =
@@ -86,8 +99,8 @@ fn faults_of_containers_have_their_own_codes() -> anyhow::Result<()> {
         let bundle = shoal(lab, "support -o -")?;
         ensure!(bundle.contains("CrashLoop") && bundle.contains("web.1") && !bundle.contains(CANARY), "{bundle}");
 
-        shoal(lab, "service rm web shy api nowhere crash sick late hungry")?;
-        shoal(lab, "rm -f last")?;
+        shoal(lab, "service rm web shy api nowhere crash sick late hungry pair")?;
+        shoal(lab, "rm -f last frozen")?;
         finds(lab, &[]).map(drop)
     })
 }

@@ -2,13 +2,14 @@
 //! names the first hop that one did not pass. Only this module has effects.
 
 mod destination;
+mod end;
 mod name;
 pub(super) mod route;
 mod station;
 pub(super) mod verdict;
 
 use futures::{StreamExt as _, future::join_all, stream};
-use shoal_common::{NodeId, WorkloadId, user::Right};
+use shoal_common::{NodeId, user::Right};
 use shoal_proto::pb::{self, node_probes_client::NodeProbesClient};
 use shoal_rt::{Expect, connect::root_cause};
 use shoal_state::{Object, Rights, State};
@@ -23,7 +24,8 @@ use crate::{
 };
 pub(super) use destination::Destination;
 use destination::Host;
-use route::{End, Route, Way};
+pub(super) use end::End;
+use route::{Route, Way};
 use verdict::{Evidence, Verdict};
 
 /// For a connection and its first answer, and for a report.
@@ -44,7 +46,7 @@ pub(super) async fn trace(
     let (state, rights) = (&*state, caller.rights(&state));
     let to: Destination = asked.to.parse()?;
     let from = End::find(state, rights, &asked.from, caller.node)?;
-    let shown = pb::TraceReply { from: from.to_string(), to: asked.to, ..Default::default() };
+    let mut shown = pb::TraceReply { from: from.to_string(), to: asked.to, ..Default::default() };
     let mut source = match within(HOST_PATIENCE, connect(manager, state, from.node)).await {
         Ok(source) => source,
         Err(why) => return Ok(Verdict::silent_source(&from, &why).reply(shown)),
@@ -56,6 +58,7 @@ pub(super) async fn trace(
         Host::Name(name) => match route::through_own_host(state, rights, &from, name, &to) {
             Some((address, published)) => {
                 port = Some(published);
+                shown.to += &format!(", at its published port {published}");
                 vec![address]
             }
             None => {
@@ -110,12 +113,29 @@ async fn gather(manager: &Manager, state: &State, route: &Route, mut source: Pro
     });
     let witnesses = join_all(opening.collect::<Vec<_>>()).await;
     let request = pb::ProbeRequest { workload: route.from.workload(), targets: route.targets(first_port) };
-    let results = within(SOURCE_PATIENCE, answer(source.probe(request))).await.map(|reply| reply.results);
+    let (results, relayed) =
+        tokio::join!(within(SOURCE_PATIENCE, answer(source.probe(request))), relayed(manager, state, route));
+    let results = results.map(|reply| reply.results);
     let reports = witnesses
         .into_iter()
         .map(|(node, witness)| async move { (node, within(HOST_PATIENCE, async { witness?.report().await }).await) });
     let reports: BTreeMap<_, _> = join_all(reports.collect::<Vec<_>>()).await.into_iter().collect();
-    Evidence { first_port, results, reports }
+    Evidence { first_port, results, relayed, reports }
+}
+
+/// The sizes that pass between the hosts of [`Route::relays`].
+async fn relayed(manager: &Manager, state: &State, route: &Route) -> Vec<pb::ProbeResult> {
+    let Some((entry, others)) = route.relays() else { return Vec::new() };
+    let target = |end: &&End| pb::ProbeTarget {
+        address: end.vtep.clone(),
+        port: 1,
+        is_udp: true,
+        source_port: 0,
+        tries_sizes: true,
+    };
+    let request = pb::ProbeRequest { workload: 0, targets: others.iter().map(target).collect() };
+    let asked = async { answer(connect(manager, state, entry.node).await?.probe(request)).await };
+    within(HOST_PATIENCE, asked).await.map(|reply| reply.results).unwrap_or_default()
 }
 
 /// A host that watches. It stops when this is dropped.
@@ -162,9 +182,4 @@ fn reason(status: &Status) -> String {
 
 async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     timeout(limit, work).await.unwrap_or_else(|_| Err(format!("no answer within {} s", limit.as_secs())))
-}
-
-/// On the wire, 0 stands for the host's own namespace.
-fn number(workload: Option<WorkloadId>) -> u64 {
-    workload.map_or(0, |id| id.0)
 }

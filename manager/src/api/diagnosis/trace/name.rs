@@ -6,7 +6,8 @@ use shoal_state::{Object, Rights, Service, State};
 use std::net::IpAddr;
 
 use super::{
-    route::{End, no_backend},
+    End,
+    route::no_backend,
     verdict::{Verdict, hop},
 };
 use crate::api::diagnosis::overview::network_names;
@@ -83,8 +84,11 @@ pub(super) fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str
     let tasks =
         tasks.filter(|task| task.is_live() && task.name() == name).map(|task| (&task.endpoints, task.is_serving()));
     let containers =
-        state.containers.values().filter(|it| it.spec.name.as_str() == name && rights.sees(Object::Named(name)));
-    let found: Vec<_> = tasks.chain(containers.map(|it| (&it.endpoints, it.is_serving()))).collect();
+        || state.containers.values().filter(|it| it.spec.name.as_str() == name && rights.sees(Object::Named(name)));
+    if let Some(owner) = containers().find_map(|it| state.containers.get(&it.spec.networking.shared()?)) {
+        return Expected::Unknown(Some(owner.spec.name.to_string()));
+    }
+    let found: Vec<_> = tasks.chain(containers().map(|it| (&it.endpoints, it.is_serving()))).collect();
     if let Some((endpoints, is_serving)) = found.iter().find(|(endpoints, _)| !on_own(endpoints).is_empty()) {
         let idle = (!is_serving).then(|| format!("{name} does not run"));
         return Expected::Here { what: format!("the address of {name}"), addresses: on_own(endpoints), idle };
@@ -125,8 +129,12 @@ pub(super) fn judge(
         (_, "upstream") => "the resolver has failed (SERVFAIL)".to_owned(),
         _ => "no answer".to_owned(),
     };
-    let servers = Some(reply.upstream.join(", ")).filter(|it| !it.is_empty()).unwrap_or_else(|| "none".to_owned());
-    let is = if expected.is_outside() { format!("servers of resolv.conf: {servers}") } else { String::new() };
+    let (whose, servers) = match &from.name_servers[..] {
+        [] => (&from.host, reply.upstream.clone()),
+        own => (&from.name, own.iter().map(ToString::to_string).collect()),
+    };
+    let servers = Some(servers.join(", ")).filter(|it| !it.is_empty()).unwrap_or_else(|| "none".to_owned());
+    let is = if expected.is_outside() { format!("servers of {whose}: {servers}") } else { String::new() };
     let hop = pb::Hop { is, saw, ..hop("name", &from.host, should) };
     let (code, message) = match (expected, addresses.first(), reply.failure.as_str()) {
         (Expected::Here { addresses: known, idle: None, .. }, Some(_), _)
@@ -144,7 +152,7 @@ pub(super) fn judge(
             (Code::Stalled, format!("the resolver of {} does not know {name} yet", from.host))
         }
         (Expected::Outside, _, "upstream") => {
-            (Code::UpstreamDnsDown, format!("the name servers of {} give no answer ({servers})", from.host))
+            (Code::UpstreamDnsDown, format!("the name servers of {whose} fail or give no answer ({servers})"))
         }
         (Expected::Unknown(Some(other)), ..) => {
             (Code::UnknownName, format!("nothing is called {name}; did you mean {other}?"))

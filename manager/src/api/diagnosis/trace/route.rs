@@ -1,22 +1,21 @@
 //! Where the packets of a trace should go, according to the state. Pure.
 
 use shoal_common::{
-    Invalid, NetworkId, NodeId, ServiceId, Vni, WorkloadId,
-    container::Networking,
+    NetworkId, NodeId, ServiceId, Vni,
     finding::Code,
     network::Driver,
     port::{Protocol, PublishedPort},
     task::Endpoint,
 };
 use shoal_proto::pb;
-use shoal_state::{Container, Network, Node, Object, Rejection, Rights, Service, State, Task};
-use std::{collections::BTreeSet, fmt, net::IpAddr};
+use shoal_state::{Network, Node, Object, Rights, Service, State};
+use std::{collections::BTreeSet, net::IpAddr};
 
 use super::{
-    Destination, number,
+    Destination, End,
     verdict::{Verdict, hop},
 };
-use crate::api::{diagnosis::overview::network_names, find, status::Refusal, view::host_name};
+use crate::api::diagnosis::overview::network_names;
 
 /// Of one service. Those on different hosts come first.
 const MOST_BACKENDS: usize = 16;
@@ -24,101 +23,6 @@ const MOST_BACKENDS: usize = 16;
 const CLOSED_PORT: u16 = 1;
 /// Other machines mostly drop what comes to such a port.
 const OUTSIDE_PORT: u16 = 443;
-
-/// A task, a container or a host.
-#[derive(Debug, Clone)]
-pub(crate) struct End {
-    pub(super) name: String,
-    pub(super) node: NodeId,
-    pub(super) host: String,
-    pub(super) vtep: String,
-    /// `None`: a host.
-    pub(super) id: Option<WorkloadId>,
-    /// The workload whose network namespace it has. `None`: the host's.
-    pub(super) namespace: Option<WorkloadId>,
-    pub(super) endpoints: Vec<Endpoint>,
-}
-
-impl End {
-    fn of_node(state: &State, node: NodeId) -> Self {
-        let (host, vtep) =
-            (host_name(state, Some(node)), state.nodes.get(&node).map(|it| it.description.vtep.to_string()));
-        Self {
-            name: host.clone(),
-            node,
-            host,
-            vtep: vtep.unwrap_or_default(),
-            id: None,
-            namespace: None,
-            endpoints: Vec::new(),
-        }
-    }
-
-    fn of_task(state: &State, task: &Task) -> Option<Self> {
-        let namespace = Some(task.id).filter(|_| !task.spec.container.tuning.host.network);
-        let endpoints = task.endpoints.clone();
-        Some(Self { name: task.name(), id: Some(task.id), namespace, endpoints, ..Self::of_node(state, task.node?) })
-    }
-
-    fn of_container(state: &State, container: &Container) -> Self {
-        let host = Self::of_node(state, container.node);
-        let stack = match container.spec.networking {
-            Networking::Host => host,
-            Networking::Of(other) => match (state.containers.get(&other), state.tasks.get(&other)) {
-                (Some(owner), _) => Self::of_container(state, owner),
-                (None, task) => task.and_then(|task| Self::of_task(state, task)).unwrap_or(host),
-            },
-            Networking::None | Networking::Own(_) => {
-                Self { namespace: Some(container.id), endpoints: container.endpoints.clone(), ..host }
-            }
-        };
-        Self { name: container.spec.name.to_string(), id: Some(container.id), ..stack }
-    }
-
-    /// The source that a user has named. Of containers with one name, that on `here` comes first.
-    pub(crate) fn find(state: &State, rights: Rights<'_>, name: &str, here: NodeId) -> Result<Self, Refusal> {
-        if let Some(node) = name.strip_prefix("node:") {
-            return Ok(Self::of_node(state, find::node(state, node)?.id));
-        }
-        let id = name.parse::<WorkloadId>().ok();
-        let service = state.find_service(name.split('.').next().unwrap_or(name)).filter(|it| rights.sees(*it));
-        let named = service
-            .into_iter()
-            .flat_map(|it| state.tasks_of_service(it.id))
-            .filter(|it| !name.contains('.') || it.name() == name);
-        let tasks: Vec<&Task> = named
-            .chain(id.and_then(|id| state.tasks.get(&id)).map(AsRef::as_ref).filter(|it| rights.sees(*it)))
-            .collect();
-        let containers = state.containers.values().filter(|it| it.spec.name.as_str() == name || Some(it.id) == id);
-        let mut containers: Vec<_> =
-            containers.filter(|it| rights.sees(Object::Named(it.spec.name.as_str()))).collect();
-        containers.sort_by_key(|it| it.node != here);
-        // A task that is not healthy yet may be the very one that cannot reach something.
-        let has_network =
-            |task: &&&Task| task.is_live() && task.status.state >= shoal_common::task::TaskState::Starting;
-        let task = tasks.iter().filter(has_network).min_by_key(|task| (!task.is_serving(), task.slot));
-        let container = || containers.iter().find(|it| it.is_serving()).map(|it| Self::of_container(state, it));
-        match task.and_then(|task| Self::of_task(state, task)).or_else(container) {
-            Some(end) => Ok(end),
-            None if tasks.is_empty() && containers.is_empty() && service.is_none() => {
-                Err(Rejection::NotFound { kind: "service, task or container".into(), name: name.to_owned() }.into())
-            }
-            None => {
-                Err(Invalid::new("from", name, "something that runs: packets leave from its network namespace").into())
-            }
-        }
-    }
-
-    pub(super) fn workload(&self) -> u64 {
-        number(self.namespace)
-    }
-}
-
-impl fmt::Display for End {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.id.is_some() { write!(f, "{} on {}", self.name, self.host) } else { write!(f, "host {}", self.host) }
-    }
-}
 
 #[derive(Debug, Clone)]
 pub(super) struct Backend {
@@ -147,7 +51,7 @@ pub(super) enum Way {
         entry: End,
         service: Option<ServiceId>,
     },
-    /// To a program of a host, which is the only backend.
+    /// To a program of a host, or to the source's own loopback. That is the only backend.
     Host,
     Outside,
 }
@@ -165,6 +69,8 @@ pub(crate) struct Route {
     pub(super) untried: usize,
     /// What leaves the source's networks passes the host's firewall. Not so on a macvlan.
     pub(super) leaves_through_host: bool,
+    /// The address is on a link of the source's host, so its own machine has to answer ARP.
+    pub(super) is_neighbour: bool,
 }
 
 fn protocol(is_udp: bool) -> Protocol {
@@ -215,6 +121,10 @@ impl Route {
         let mut route = Self {
             leaves_through_host: from.namespace.is_some()
                 && way_out.is_some_and(|it| !matches!(it.spec.driver, Driver::Macvlan(_))),
+            is_neighbour: state
+                .nodes
+                .get(&from.node)
+                .is_some_and(|it| it.description.underlay.iter().any(|link| link.contains(&address))),
             from,
             way: Way::Outside,
             address,
@@ -227,7 +137,10 @@ impl Route {
         let has_address = |it: &&Network| it.subnets().any(|subnet| subnet.net.contains(&address));
         let is_host = |it: &&Node| it.description.vtep == address || it.description.addresses.contains(&address);
         let own = state.nodes.get(&route.from.node).filter(|_| address.is_loopback() && route.from.namespace.is_none());
-        if let Some(network) = networks.into_iter().find(has_address) {
+        if address.is_loopback() && own.is_none() {
+            let itself = Backend { end: route.from.clone(), address, port: route.port };
+            (route.way, route.backends, route.leaves_through_host) = (Way::Host, vec![itself], false);
+        } else if let Some(network) = networks.into_iter().find(has_address) {
             route.within(state, rights, network, addresses)?;
         }
         if matches!(route.way, Way::Outside) {
@@ -346,20 +259,29 @@ impl Route {
             (None, vec![end], target)
         };
         let backend = |end: End| {
-            let own = end.endpoints.iter().flat_map(Endpoint::addresses).next();
+            let own =
+                end.endpoints.iter().flat_map(Endpoint::addresses).min_by_key(|ip| ip.is_ipv4() != address.is_ipv4());
             Backend { address: own.unwrap_or(address), port, end }
         };
         (self.way, self.backends) = (Way::Published { entry, service }, ends.into_iter().map(backend).collect());
         Ok(())
     }
 
-    /// An address of an overlay that the source is not on would leave the cluster, and be lost there.
+    /// An address of a network that the source is not on would be lost.
     fn beyond(&mut self, state: &State, rights: Rights<'_>) -> Result<(), Verdict> {
         if !self.has_port {
             (self.port, self.has_port) = (OUTSIDE_PORT, true);
         }
         let own = || self.from.endpoints.iter().map(|it| it.network);
-        let is_used = |it: &&Network| it.vni.is_some() && it.pools.iter().any(|pool| pool.is_used(self.address));
+        // A host itself reaches its bridges.
+        let is_apart = |it: &Network| {
+            it.vni.is_some() || (it.spec.driver.node() == Some(self.from.node) && self.from.namespace.is_some())
+        };
+        let is_used = |it: &&Network| {
+            is_apart(it)
+                && it.subnets().all(|subnet| subnet.gateway != self.address)
+                && it.pools.iter().any(|pool| pool.is_used(self.address))
+        };
         let other = state.networks.values().filter(is_used).find(|it| rights.knows_of(Object::Network(it)));
         let Some(other) = other.filter(|it| own().all(|id| id != it.id)) else { return Ok(()) };
         let own = Some(network_names(state, own()).join(", "))
@@ -396,6 +318,14 @@ impl Route {
             tries_sizes,
         };
         (first_port..).zip(direct.chain(whole)).map(target).collect()
+    }
+
+    /// The host of a published port, and the other hosts to which it passes connections on.
+    pub(super) fn relays(&self) -> Option<(&End, Vec<&End>)> {
+        let Way::Published { entry, .. } = &self.way else { return None };
+        let mut hosts = BTreeSet::from([entry.node]);
+        let others: Vec<&End> = self.backends.iter().map(|it| &it.end).filter(|end| hosts.insert(end.node)).collect();
+        (!others.is_empty()).then_some((entry, others))
     }
 
     pub(super) fn nodes(&self) -> BTreeSet<NodeId> {

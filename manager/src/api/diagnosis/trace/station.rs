@@ -4,7 +4,8 @@ use shoal_common::{NodeId, finding::Code};
 use shoal_proto::pb::{self, sighting::Place};
 
 use super::{
-    route::{Backend, Common, End, Route},
+    End,
+    route::{Backend, Common, Route},
     verdict::{Evidence, hop},
 };
 
@@ -47,7 +48,7 @@ impl<'a> Stations<'a> {
             None => String::new(),
             Some(report) if !report.firewall.is_empty() => report.firewall.clone(),
             Some(report) if report.tables.is_empty() => "no other program filters input or forwarding".to_owned(),
-            Some(report) => format!("other programs filter in these tables: {}", report.tables.join(", ")),
+            Some(report) => format!("other programs filter input or forwarding in: {}", report.tables.join(", ")),
         }
     }
 
@@ -63,18 +64,40 @@ impl<'a> Stations<'a> {
         self.add(pb::Hop { is, ..hop(name, &at.host, should) }, at.node, lost, test);
     }
 
-    pub(super) fn source(&mut self, from: &End) {
+    /// A host that has sent nothing to another machine has dropped the packet, or has found nobody to send it to.
+    fn unsent(&self, route: &Route) -> Option<(Code, String)> {
+        let Route { from, address, .. } = route;
+        let report = self.evidence.report(from.node).filter(|report| report.firewall.is_empty())?;
+        let is_silent =
+            self.evidence.results.iter().flatten().all(|it| it.outcome() == pb::probe_result::Outcome::Silent);
+        let tables = if report.tables.is_empty() {
+            String::new()
+        } else {
+            format!(", or a rule of {} drops it", report.tables.join(", "))
+        };
+        let whom = if route.is_neighbour { address.to_string() } else { format!("the router to {address}") };
+        let is_likely = is_silent && (route.is_neighbour || report.tables.is_empty());
+        is_likely.then(|| {
+            (Code::NoAnswer, format!("{} has sent nothing: {whom} does not answer on its link{tables}", from.host))
+        })
+    }
+
+    pub(super) fn source(&mut self, route: &Route) {
+        let from = &route.from;
         let (workload, should) = (from.workload(), format!("{} sends the packet", from.name));
         let sent = move |it: &pb::Sighting| {
             it.is_outgoing && it.workload == workload && (workload != 0 || it.place() == Place::Host)
         };
-        let code = if workload == 0 { Code::FirewallBlocks } else { Code::ContainerBlocks };
-        self.add(
-            hop("source", &from.host, should),
-            from.node,
-            (code, format!("the packet does not leave {}", from.name)),
-            sent,
-        );
+        let stays = |code| (code, format!("the packet does not leave {}", from.name));
+        let lost = match workload {
+            0 => self.unsent(route).unwrap_or_else(|| stays(Code::FirewallBlocks)),
+            _ if from.may_filter => stays(Code::ContainerBlocks),
+            _ => {
+                let why = "nobody has the address, or the network keeps the two apart";
+                (Code::NoAnswer, format!("no neighbour of {} answers for {}: {why}", from.name, route.address))
+            }
+        };
+        self.add(hop("source", &from.host, should), from.node, lost, sent);
     }
 
     /// From the link of one container to that of another.
@@ -106,6 +129,7 @@ impl<'a> Stations<'a> {
                 move |it: &pb::Sighting| it.place() == outer && it.is_encapsulated && it.is_outgoing == is_outgoing
             };
             self.inside_shoal("sandbox", from, format!("the bridge of {name} passes it to VXLAN"), in_sandbox(true));
+            let unseen = if network.is_encrypted { ", or its firewall drops WireGuard" } else { "" };
             let through = if network.is_encrypted { " in WireGuard" } else { "" };
             let should = format!("VXLAN {}{through} leads to {} ({})", vni.get(), to.host, to.vtep);
             let entry =
@@ -125,7 +149,7 @@ impl<'a> Stations<'a> {
             self.add(pb::Hop { is, ..hop("tunnel", &from.host, should) }, from.node, lost, encapsulated(true));
             let lost = (
                 Code::PathBroken,
-                format!("the packet leaves {} and does not reach {} ({})", from.host, to.host, to.vtep),
+                format!("the packet leaves {} and does not reach {} ({}){unseen}", from.host, to.host, to.vtep),
             );
             self.add(
                 hop("underlay", &to.host, format!("the network carries it from {between}")),
@@ -160,6 +184,9 @@ impl<'a> Stations<'a> {
                 "it instead of forwarding it, or has no route",
                 leaves,
             );
+            if let (Some(lost), Some(last)) = (self.unsent(route), self.all.last_mut()) {
+                last.lost = lost;
+            }
         }
     }
 

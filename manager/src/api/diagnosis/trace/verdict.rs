@@ -7,7 +7,8 @@ use shoal_proto::pb::{self, probe_result::Outcome, sighting::Place};
 use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{
-    route::{Backend, End, Route, Way},
+    End,
+    route::{Backend, Route, Way},
     station::{Station, Stations},
 };
 
@@ -24,6 +25,8 @@ pub(crate) struct Evidence {
     pub(crate) first_port: u32,
     /// In the order of [`Route::targets`].
     pub(crate) results: Result<Vec<pb::ProbeResult>, String>,
+    /// In the order of [`Route::relays`].
+    pub(crate) relayed: Vec<pb::ProbeResult>,
     pub(crate) reports: BTreeMap<NodeId, Result<pb::WitnessReply, String>>,
 }
 
@@ -193,7 +196,7 @@ impl<'a> Probe<'a> {
             );
         }
         let mut stations = Stations::new(self.evidence);
-        stations.source(&route.from);
+        stations.source(route);
         match (&route.way, backend) {
             (Way::Vip(network, _) | Way::Direct(network), Some(to)) if to.end.namespace != route.from.namespace => {
                 stations.across(network, &route.from, &to.end, Some(to.address.to_string()));
@@ -227,7 +230,20 @@ impl<'a> Probe<'a> {
             Some(to) => self.listener(to, &mut verdict),
             None => self.outside(&mut verdict),
         }
-        self.size(&mut verdict);
+        if !route.address.is_loopback() {
+            let far =
+                if let Way::Published { entry, .. } = &route.way { Some(entry) } else { backend.map(|to| &to.end) };
+            size(self.result, &route.from, far, &mut verdict);
+        }
+        if let Some((entry, others)) = route.relays() {
+            let narrowest = self
+                .evidence
+                .relayed
+                .iter()
+                .zip(others)
+                .min_by_key(|(it, _)| (it.largest_bytes == 0, it.largest_bytes));
+            narrowest.into_iter().for_each(|(result, to)| size(result, entry, Some(to), &mut verdict));
+        }
         verdict
     }
 
@@ -311,7 +327,14 @@ impl<'a> Probe<'a> {
             None => (Code::FirewallBlocks, format!("the packet reaches {host}, whose firewall does not let it in")),
             Some(_) => (Code::ContainerBlocks, format!("the packet reaches {}, which does not take it", to.end)),
         };
+        let report = self.evidence.report(to.end.node);
+        let is_paused = |it: &pb::Symptom| it.code == Code::Paused.as_str() && it.workload == to.end.workload();
+        let may_filter =
+            to.end.may_filter || (to.end.namespace.is_none() && report.is_some_and(|it| !it.tables.is_empty()));
         let fault = match outcome {
+            _ if report.is_some_and(|it| it.symptoms.iter().any(is_paused)) => {
+                Some((Code::Paused, format!("{} is paused", to.end)))
+            }
             Outcome::Answered => None,
             _ if is_hidden => {
                 Some((Code::ListensOnLoopback, format!("{} listens only at {listed}, not at {}", to.end, to.address)))
@@ -320,6 +343,10 @@ impl<'a> Probe<'a> {
             _ if route.has_port && !fits => {
                 Some((Code::NothingListens, format!("nothing listens at {port} of {}; {is}", to.end)))
             }
+            Outcome::Silent if route.is_udp && may_filter => Some((
+                Code::NoAnswer,
+                format!("the datagram reaches {}; whether its firewall lets it in cannot be seen", to.end),
+            )),
             Outcome::Silent if route.is_udp || has_answered => None,
             _ => Some(blocks()),
         };
@@ -363,31 +390,6 @@ impl<'a> Probe<'a> {
         verdict.push(pb::Hop { saw: self.outcome(), ..hop("outside", "", format!("{to} answers")) }, fault);
     }
 
-    fn size(&self, verdict: &mut Verdict) {
-        let pb::ProbeResult { mtu_bytes: mtu @ 1.., largest_bytes: largest, .. } = *self.result else { return };
-        let saw = match largest {
-            0 => "no ping came back, of any size".to_owned(),
-            _ if largest < mtu => format!("the largest ping that came back had {largest} bytes"),
-            _ => format!("a ping of {mtu} bytes came back"),
-        };
-        // Other machines may drop large pings on purpose.
-        let is_narrow = (1..mtu).contains(&largest) && !matches!(self.route.way, Way::Outside);
-        let far =
-            verdict.hops.iter().rev().map(|hop| hop.host.as_str()).find(|host| !host.is_empty()).unwrap_or_default();
-        let message = format!(
-            "between {} and {far}, packets of {mtu} bytes are lost; those of {largest} pass",
-            self.route.from.host
-        );
-        let state = if largest >= mtu { OK } else { UNKNOWN }.to_owned();
-        let hop = pb::Hop {
-            state,
-            saw,
-            is: format!("the route's MTU is {mtu}"),
-            ..hop("size", "", "full-size packets pass both ways".to_owned())
-        };
-        verdict.push(hop, is_narrow.then_some((Code::PathNarrow, message)));
-    }
-
     fn outcome(&self) -> String {
         let millis = self.result.micros as f64 / 1000.0;
         match self.result.outcome() {
@@ -400,6 +402,25 @@ impl<'a> Probe<'a> {
             Outcome::Unspecified | Outcome::NoRoute | Outcome::Failed => self.result.error.clone(),
         }
     }
+}
+
+/// `to`: `None` for other machines, which may drop large pings on purpose.
+fn size(result: &pb::ProbeResult, from: &End, to: Option<&End>, verdict: &mut Verdict) {
+    let pb::ProbeResult { mtu_bytes: mtu @ 1.., largest_bytes: largest, .. } = *result else { return };
+    if to.is_some_and(|to| to.node == from.node) {
+        return;
+    }
+    let far = to.map_or("there", |to| to.host.as_str());
+    let saw = match largest {
+        0 => format!("no ping came back from {far}, of any size"),
+        _ if largest < mtu => format!("the largest ping that came back from {far} had {largest} bytes"),
+        _ => format!("a ping of {mtu} bytes came back from {far}"),
+    };
+    let message = format!("between {} and {far}, packets of {mtu} bytes are lost; those of {largest} pass", from.host);
+    let state = if largest >= mtu { OK } else { UNKNOWN }.to_owned();
+    let should = format!("full-size packets pass between {} and {far}", from.host);
+    let hop = pb::Hop { state, saw, is: format!("the route's MTU is {mtu}"), ..hop("size", "", should) };
+    verdict.push(hop, (to.is_some() && (1..mtu).contains(&largest)).then_some((Code::PathNarrow, message)));
 }
 
 fn sighted(it: &pb::Sighting) -> String {

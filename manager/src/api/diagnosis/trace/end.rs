@@ -1,0 +1,118 @@
+//! The ends of a trace. Pure.
+
+use shoal_common::{Invalid, NodeId, WorkloadId, container::Networking, service::ContainerSpec, task::Endpoint};
+use shoal_state::{Container, Object, Rejection, Rights, State, Task};
+use std::{fmt, net::IpAddr};
+
+use crate::api::{find, status::Refusal, view::host_name};
+
+/// A task, a container or a host.
+#[derive(Debug, Clone)]
+pub(crate) struct End {
+    pub(super) name: String,
+    pub(super) node: NodeId,
+    pub(super) host: String,
+    pub(super) vtep: String,
+    /// `None`: a host.
+    pub(super) id: Option<WorkloadId>,
+    /// The workload whose network namespace it has. `None`: the host's.
+    pub(super) namespace: Option<WorkloadId>,
+    pub(super) endpoints: Vec<Endpoint>,
+    /// It may have a firewall of its own.
+    pub(super) may_filter: bool,
+    /// Those of `--dns`.
+    pub(super) name_servers: Vec<IpAddr>,
+}
+
+impl End {
+    pub(super) fn of_node(state: &State, node: NodeId) -> Self {
+        let (host, vtep) =
+            (host_name(state, Some(node)), state.nodes.get(&node).map(|it| it.description.vtep.to_string()));
+        Self {
+            name: host.clone(),
+            node,
+            host,
+            vtep: vtep.unwrap_or_default(),
+            id: None,
+            namespace: None,
+            endpoints: Vec::new(),
+            may_filter: false,
+            name_servers: Vec::new(),
+        }
+    }
+
+    fn with(self, spec: &ContainerSpec) -> Self {
+        Self { may_filter: self.may_filter || spec.may_filter(), name_servers: spec.dns.servers.clone(), ..self }
+    }
+
+    pub(super) fn of_task(state: &State, task: &Task) -> Option<Self> {
+        let namespace = Some(task.id).filter(|_| !task.spec.container.tuning.host.network);
+        let endpoints = task.endpoints.clone();
+        let may_filter = task.spec.sidecars.iter().any(|sidecar| sidecar.container.may_filter());
+        let host = Self::of_node(state, task.node?);
+        Some(
+            Self { name: task.name(), id: Some(task.id), namespace, endpoints, may_filter, ..host }
+                .with(&task.spec.container),
+        )
+    }
+
+    pub(super) fn of_container(state: &State, container: &Container) -> Self {
+        let host = Self::of_node(state, container.node);
+        let stack = match container.spec.networking {
+            Networking::Host => host,
+            Networking::Of(other) => match (state.containers.get(&other), state.tasks.get(&other)) {
+                (Some(owner), _) => Self::of_container(state, owner),
+                (None, task) => task.and_then(|task| Self::of_task(state, task)).unwrap_or(host),
+            },
+            Networking::None | Networking::Own(_) => {
+                Self { namespace: Some(container.id), endpoints: container.endpoints.clone(), ..host }
+            }
+        };
+        Self { name: container.spec.name.to_string(), id: Some(container.id), ..stack }.with(&container.spec.container)
+    }
+
+    /// The source that a user has named. Of containers with one name, that on `here` comes first.
+    pub(crate) fn find(state: &State, rights: Rights<'_>, name: &str, here: NodeId) -> Result<Self, Refusal> {
+        if let Some(node) = name.strip_prefix("node:") {
+            return Ok(Self::of_node(state, find::node(state, node)?.id));
+        }
+        let id = name.parse::<WorkloadId>().ok();
+        let service = state.find_service(name.split('.').next().unwrap_or(name)).filter(|it| rights.sees(*it));
+        let named = service
+            .into_iter()
+            .flat_map(|it| state.tasks_of_service(it.id))
+            .filter(|it| !name.contains('.') || it.name() == name);
+        let tasks: Vec<&Task> = named
+            .chain(id.and_then(|id| state.tasks.get(&id)).map(AsRef::as_ref).filter(|it| rights.sees(*it)))
+            .collect();
+        let containers = state.containers.values().filter(|it| it.spec.name.as_str() == name || Some(it.id) == id);
+        let mut containers: Vec<_> =
+            containers.filter(|it| rights.sees(Object::Named(it.spec.name.as_str()))).collect();
+        containers.sort_by_key(|it| it.node != here);
+        // A task that is not healthy yet may be the very one that cannot reach something.
+        let has_network =
+            |task: &&&Task| task.is_live() && task.status.state >= shoal_common::task::TaskState::Starting;
+        let task = tasks.iter().filter(has_network).min_by_key(|task| (!task.is_serving(), task.slot));
+        let container = || containers.iter().find(|it| it.is_serving()).map(|it| Self::of_container(state, it));
+        match task.and_then(|task| Self::of_task(state, task)).or_else(container) {
+            Some(end) => Ok(end),
+            None if tasks.is_empty() && containers.is_empty() && service.is_none() => {
+                Err(Rejection::NotFound { kind: "service, task or container".into(), name: name.to_owned() }.into())
+            }
+            None => {
+                Err(Invalid::new("from", name, "something that runs: packets leave from its network namespace").into())
+            }
+        }
+    }
+
+    /// On the wire, 0 stands for the host's own namespace.
+    pub(super) fn workload(&self) -> u64 {
+        self.namespace.map_or(0, |id| id.0)
+    }
+}
+
+impl fmt::Display for End {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.id.is_some() { write!(f, "{} on {}", self.name, self.host) } else { write!(f, "host {}", self.host) }
+    }
+}
