@@ -43,7 +43,8 @@ const VALUES: [&str; 25] = [
 
 /// The commands of the guides, and each flag of the commands that become specs, with a value that the parser takes.
 fn command_lines(command: &mut clap::Command) -> Vec<String> {
-    let guides = String::from_utf8(shoal_fuzz::files(GUIDES).concat()).unwrap();
+    let guides: String =
+        shoal_fuzz::files(GUIDES).into_iter().filter_map(|file| String::from_utf8(file).ok()).collect();
     let commands = guides.lines().filter_map(|line| line.strip_prefix("    shoal "));
     let mut lines: Vec<String> = commands.map(|line| line.split(" #").next().unwrap().trim().to_owned()).collect();
     for verb in ["create", "service create", "service update", "network create", "pod create"] {

@@ -243,6 +243,7 @@ fn a_new_stack_takes_no_name_that_a_user_of_a_shorter_one_has_in_use() {
     let mut w = World::with_users();
     let ana = w.user("ana", &["deploy:shop"]);
     let mut job = Box::new(run("shop_job", vec![]));
+    job.networking = shoal_common::container::Networking::None;
     job.container = mounting("shop_job", "shop_uk_data").container;
     let labels = [("com.docker.stack.namespace".to_owned(), "shop_uk".to_owned())].into();
     let by_label = Command::CreateService { spec: Box::new(ServiceSpec { labels, ..service("shop_uk_db", 1, &[]) }) };

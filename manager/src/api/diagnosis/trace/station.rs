@@ -191,7 +191,7 @@ impl<'a> Stations<'a> {
     }
 
     /// To a link of one of these hosts.
-    pub(super) fn to_hosts(&mut self, from: &End, to: &[&End]) {
+    pub(super) fn reach_hosts(&mut self, from: &End, to: &[&End]) {
         let Some(first) = to.first().filter(|_| to.iter().all(|end| end.node != from.node)) else { return };
         let hosts =
             if to.iter().all(|end| end.node == first.node) { first.host.as_str() } else { "a host with a task" };
@@ -221,7 +221,7 @@ impl<'a> Stations<'a> {
         if to.node == entry.node {
             return self.inside_shoal("backend", to, format!("its network passes it to {}", to.name), arrives);
         }
-        self.to_hosts(entry, &route.backends.iter().map(|it| &it.end).collect::<Vec<_>>());
+        self.reach_hosts(entry, &route.backends.iter().map(|it| &it.end).collect::<Vec<_>>());
         self.firewall(
             to,
             format!("{} passes it to {}", to.host, to.name),

@@ -210,12 +210,12 @@ impl<'a> Probe<'a> {
                     return Verdict::broken(hop, Code::PortTaken, format!("{}: {taken}", entry.host));
                 }
                 stations.out(route, Some(entry.node));
-                stations.to_hosts(&route.from, &[entry]);
+                stations.reach_hosts(&route.from, &[entry]);
                 stations.published(route, entry, to);
             }
             (Way::Host, Some(to)) => {
                 stations.out(route, Some(to.end.node));
-                stations.to_hosts(&route.from, &[&to.end]);
+                stations.reach_hosts(&route.from, &[&to.end]);
             }
             (Way::Outside, _) => stations.out(route, None),
             _ => {}
