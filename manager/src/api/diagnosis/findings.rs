@@ -131,7 +131,9 @@ impl Findings<'_> {
         let Examination { state, missing, leadership, .. } = self.it;
         let all = state.managers().count();
         if !self.it.has_quorum {
-            let names: Vec<String> = missing.keys().map(|node| host_name(state, Some(*node))).collect();
+            let mut names: Vec<String> = missing.keys().map(|node| host_name(state, Some(*node))).collect();
+            // Ids follow the order of joining, which nobody knows.
+            names.sort();
             let names = if names.is_empty() {
                 "they answer, and have no leader".to_owned()
             } else {
