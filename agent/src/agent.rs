@@ -94,7 +94,10 @@ impl Agent {
 
         let facts = HostFacts {
             vtep: membership.description.vtep,
+            translated: Some(host.local_address(membership.description.vtep))
+                .filter(|ip| *ip != membership.description.vtep),
             underlay_mtu: membership.description.underlay_mtu,
+            is_unfiltered: false,
             keeps_idle: false,
             adds_hops: false,
             closed: BTreeSet::new(),

@@ -91,6 +91,7 @@ pub(crate) fn row(id: u64, node: NodeId, serving: bool) -> Arc<EndpointAssignmen
         task_name: format!("web.{id}"),
         aliases: vec![],
         serving,
+        early: false,
     })
 }
 
@@ -114,6 +115,8 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
             role: Role::Worker,
             data_path_port: 4789,
             managers: [(ELSEWHERE, "192.0.2.2:2377".parse().unwrap())].into(),
+            floating: Default::default(),
+            relaying: None,
         }),
         networks: [(
             NETWORK,
@@ -124,6 +127,7 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
                 internal: false,
                 mtu: None,
                 underlay: None,
+                policy: Default::default(),
             },
         )]
         .into(),
@@ -133,6 +137,7 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
         guests: [].into(),
         containers: [].into(),
         ingress: [].into(),
+        entries: Default::default(),
     }
 }
 

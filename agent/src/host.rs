@@ -213,6 +213,11 @@ impl Host {
         guest.spec.boot == self.0.boot && !is_released && exists()
     }
 
+    /// The address on a link of this host at which packets to the advertised one arrive.
+    pub(crate) fn local_address(&self, advertised: IpAddr) -> IpAddr {
+        advertised
+    }
+
     pub(crate) fn dns_listen(&self) -> Option<SocketAddr> {
         self.0.dns_listen
     }
@@ -307,6 +312,9 @@ impl Host {
             generic: Default::default(),
             routes: facts.routes.into_iter().collect(),
             conditions: Vec::new(),
+            relays: self.0.kernel.adds_hops().await.is_ok(),
+            own: facts.addresses.clone(),
+            floating: Vec::new(),
             hostname,
             control_addr,
             vtep,

@@ -19,11 +19,14 @@ use crate::{
     WorkloadId,
     container::{RunSpec, RunStatus, Wanted},
     data::{Claimed, Copies},
+    floating::Duty,
     guest::GuestSpec,
     name::Labels,
     network::{BridgeOptions, MacvlanMode},
     node::Role,
+    policy::{Allowed, PolicyMode},
     port::{ExposedPort, IngressPort, NamedPort, PublishedPort},
+    relay::{Relayed, Relaying, Seated},
     service::{ContainerSpec, EndpointMode, Resources},
     task::{DesiredState, Endpoint, Slot, TaskState},
     trust::Trust,
@@ -39,6 +42,9 @@ pub type Endpoints = OrdMap<WorkloadId, Arc<EndpointAssignment>>;
 
 /// The tunnels of other hosts. Shared like [`Endpoints`].
 pub type Tunnels = OrdMap<NodeId, Arc<TunnelAssignment>>;
+
+/// The hosts that may pass connections on to this one. Shared like [`Endpoints`].
+pub type Entries = OrdMap<NodeId, Seated>;
 
 type ByNetwork<K, V> = BTreeMap<NetworkId, OrdMap<K, V>>;
 
@@ -58,10 +64,12 @@ tables::assignment! {
     b'g' guests: BTreeMap<WorkloadId, Arc<GuestAssignment>>,
     /// The services that have ports on every host of the cluster.
     b'i' ingress: BTreeMap<ServiceId, Arc<IngressAssignment>>,
-    /// The hosts with WireGuard links, this one included. Empty if no network of this node is encrypted.
+    /// The hosts with WireGuard links, this one included. Empty if this node sends nothing encrypted.
     b'w' tunnels: OrdMap<NodeId, Arc<TunnelAssignment>>,
     /// Images that this node has to get before an update may go on.
     b'p' pulls: BTreeMap<WorkloadId, PullAssignment>,
+    /// All hosts with a seat. Empty if no task of this node has a port on every host.
+    b'r' entries: OrdMap<NodeId, Seated>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,6 +102,11 @@ pub struct NodeAssignment {
     pub claimed: Claimed,
     #[serde(default, skip_serializing_if = "Trust::is_empty")]
     pub trust: Trust,
+    /// `None`: it has no seat, or no service has ports on every host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relaying: Option<Relaying>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub floating: BTreeMap<IpAddr, Duty>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,6 +123,8 @@ pub struct NetworkAssignment {
     /// packets than the link of another host carries loses them, and gets no error.
     #[serde(default)]
     pub underlay: Option<Mtu>,
+    #[serde(default, skip_serializing_if = "PolicyMode::is_open")]
+    pub policy: PolicyMode,
 }
 
 /// How a network is realised on this node.
@@ -156,6 +171,15 @@ pub struct EndpointAssignment {
     /// It may have a firewall of its own, so its silence says nothing about the path to its host.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_filter: bool,
+    /// Names lead to it, although it does not serve yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub early: bool,
+}
+
+impl EndpointAssignment {
+    pub fn is_named(&self) -> bool {
+        self.serving || self.early
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -168,6 +192,9 @@ pub struct ServiceAssignment {
     pub vip4: Option<Ipv4Addr>,
     pub vip6: Option<Ipv6Addr>,
     pub ports: Vec<NamedPort>,
+    /// Empty unless the network enforces them.
+    #[serde(default, skip_serializing_if = "Allowed::is_empty")]
+    pub allowed: Allowed,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -216,9 +243,12 @@ pub struct IngressAssignment {
     pub ports: Vec<IngressPort>,
     /// The hosts with tasks that serve, or that are finishing existing connections.
     pub hosts: BTreeMap<NodeId, IngressHost>,
-    /// The addresses of all hosts, which may use the relay ports. Empty if no port has a binding.
+    /// All addresses of those hosts that have a seat. A host cannot answer its own address through another one.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub relays: BTreeSet<IpAddr>,
+    pub own: BTreeSet<IpAddr>,
+    /// Whether the hop between hosts has to be encrypted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypted: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -228,6 +258,9 @@ pub struct IngressHost {
     pub v6: Option<Ipv6Addr>,
     /// How many tasks serve there.
     pub tasks: u32,
+    /// `None`: it has no seat, so it is reached at the published port itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relayed: Option<Relayed>,
 }
 
 /// A standalone container: everything that its host needs to run and to describe it without a manager.
@@ -383,6 +416,7 @@ mod tests {
             internal: false,
             mtu: None,
             underlay: None,
+            policy: Default::default(),
         };
         Assignment {
             generation: Generation(generation),
@@ -403,6 +437,8 @@ mod tests {
             views: Views::default(),
             hostname: String::new(),
             labels: Labels::new(),
+            floating: Default::default(),
+            relaying: None,
         }
     }
 

@@ -162,6 +162,12 @@ codes! {
     UnknownName: Error,
         "Neither the cluster nor the upstream resolver has this name.",
         "check its spelling";
+    PolicyDenies: Error,
+        "The network enforces its policy, and no rule allows the connection. The message names the rule.",
+        "add the rule with shoal service update, or to the stack file";
+    AddressUnheld: Error,
+        "No host has a floating address: none is suitable, or another machine answers for it.",
+        "see shoal address ls; a host needs a link in the address's subnet";
     NoCommonNetwork: Error,
         "The destination exists, and shares no network with the source. Names and addresses are valid only within \
          a network.",

@@ -135,9 +135,21 @@ pub struct NodeDescription {
     pub routes: Vec<IpNet>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,
+    /// Whether it can pass connections on with their client's address ([`crate::relay`]). In a user namespace, some kernels
+    /// do not let it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub relays: bool,
+    /// The addresses of all its links, up to [`NodeDescription::MOST_OWN`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub own: Vec<IpAddr>,
+    /// The floating addresses that it has now.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub floating: Vec<IpAddr>,
 }
 
 impl NodeDescription {
+    pub const MOST_OWN: usize = 64;
+
     /// Without what the managers of a cluster at this level could not read.
     #[must_use]
     pub fn for_level(mut self, level: Level) -> Self {
@@ -146,6 +158,9 @@ impl NodeDescription {
         }
         if level < Level::PULLS_FIRST {
             (self.routes, self.conditions) = Default::default();
+        }
+        if level < Level::RELAYS_PORTS {
+            (self.relays, self.own, self.floating) = Default::default();
         }
         self
     }

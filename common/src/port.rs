@@ -115,7 +115,7 @@ pub struct IngressPort {
 pub struct Binding {
     pub host_ip: IpAddr,
     /// A host without a task cannot reach that address of another host. It passes connections on to this port, which
-    /// only answers the hosts of the cluster.
+    /// exists only inside of the hop ([`crate::relay`]).
     pub relay_port: u16,
 }
 

@@ -40,6 +40,7 @@ impl Call {
             | Call::DispatcherGetFiles
             | Call::DispatcherGetLogin
             | Call::DispatcherFindNeededImages
+            | Call::DispatcherReportTalks
             | Call::DispatcherOfferedUnlockKey
             | Call::RaftAppendEntries
             | Call::RaftVote
@@ -60,6 +61,7 @@ impl Call {
             // These show hosts and images, which all stacks share.
             Call::ControlGetCluster
             | Call::ControlListNodes
+            | Call::ControlListAddresses
             | Call::LocalNodeStatus
             | Call::LocalNodeGetPullProgress
             | Call::LocalNodeListImages
@@ -73,6 +75,7 @@ impl Call {
             | Call::ControlServiceLogs
             | Call::ControlListFiles
             | Call::ControlListClaims
+            | Call::ControlSuggestPolicy
             | Call::ControlListStacks
             | Call::DiagnosisTrace
             | Call::DiagnosisListFindings
@@ -105,6 +108,7 @@ impl Call {
             | Call::HostControlRemoveHostNetwork
             | Call::ControlCreateNetwork
             | Call::ControlRemoveNetwork
+            | Call::ControlUpdateNetwork
             | Call::ControlCreateService
             | Call::ControlUpdateService
             | Call::ControlRebalanceServices
@@ -151,6 +155,8 @@ impl Call {
             | Call::ControlGetUnlockKey
             | Call::ControlSetRegistry
             | Call::ControlRemoveRegistry
+            | Call::ControlCreateAddress
+            | Call::ControlRemoveAddress
             | Call::GuestsAttach
             | Call::GuestsDetach
             | Call::GuestsCheck

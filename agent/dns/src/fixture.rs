@@ -34,6 +34,7 @@ fn network(name: &str, vni: u32, nets: &[&str], internal: bool) -> NetworkAssign
         internal,
         mtu: None,
         underlay: None,
+        policy: Default::default(),
     }
 }
 
@@ -45,6 +46,7 @@ fn service(name: &str, mode: EndpointMode, vips: [Option<&str>; 2]) -> ServiceAs
         vip4: vips[0].map(|ip| ip.parse().unwrap()),
         vip6: vips[1].map(|ip| ip.parse().unwrap()),
         ports: vec![],
+        allowed: Default::default(),
     }
 }
 
@@ -59,6 +61,7 @@ pub(crate) fn endpoint(network: NetworkId, service: u64, name: &str, v4: &str, s
         task_name: name.to_owned(),
         aliases: vec![],
         serving,
+        early: false,
     }
 }
 

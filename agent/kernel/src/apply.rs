@@ -12,12 +12,7 @@ use nix::errno::Errno;
 use rtnetlink::packet_route::link::{InfoKind, LinkMessage};
 use shoal_common::LinkName;
 use shoal_plan::{Ns, Op, nft::Family};
-use std::{
-    collections::BTreeMap,
-    io,
-    os::fd::AsFd,
-    sync::{Arc, PoisonError},
-};
+use std::{collections::BTreeMap, io, os::fd::AsFd, sync::Arc};
 
 use crate::{
     error::Error,
@@ -25,7 +20,7 @@ use crate::{
     namespace::Namespace,
     namespaces::Namespaces,
     netlink::{
-        Refusal, Socket, conntrack,
+        Refusal, Socket,
         request::{self, VethEnd},
         route,
     },
@@ -312,9 +307,7 @@ impl Run<'_> {
             Op::ForgetFlows { flows, .. } => {
                 self.settle();
                 let Some(namespace) = self.namespace(op)? else { return Ok(()) };
-                let forgotten = conntrack::forget(&mut namespace.filter(), flows)?;
-                // The next observation shows whether these were all.
-                *namespace.flows.lock().unwrap_or_else(PoisonError::into_inner) = None;
+                let forgotten = crate::flows::forget(&namespace, flows)?;
                 tracing::debug!(ns = %namespace.ns, forgotten, "deleted stale tracked connections");
                 Ok(())
             }

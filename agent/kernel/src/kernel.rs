@@ -1,9 +1,10 @@
 //! The agent's interface to the kernel of this host.
 
+use shoal_common::NetworkId;
 use shoal_common::{Mtu, WorkloadId, assignment::GuestAssignment, guest::GuestSpec};
-use shoal_plan::{Flow, Ns, Op, World, capacity::Capacity, firewall::Ruleset, nft::Family};
+use shoal_plan::{Backend, Flow, Ns, Op, World, capacity::Capacity, firewall::Ruleset, nft::Family};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     io,
     net::IpAddr,
     path::{Path, PathBuf},
@@ -16,6 +17,7 @@ use crate::{
     capacity,
     error::Error,
     firewall,
+    flows::{self, Connection},
     handle::NetNs,
     monitor::Changes,
     namespaces::{Adopted, Namespaces},
@@ -68,10 +70,16 @@ impl Kernel {
         }
     }
 
-    /// The tracked connections of these sandboxes, as in an observation, but without the rest.
-    pub async fn flows(&self, sandboxes: &BTreeSet<Ns>) -> Result<BTreeMap<Ns, BTreeSet<Flow>>, Error> {
-        let (inner, sandboxes) = (self.0.clone(), sandboxes.clone());
-        blocking(move || sandboxes.into_iter().map(|ns| Ok((ns, observe::flows(&inner, ns)?))).collect()).await
+    /// The translated connections of a sandbox that these backends answer.
+    pub async fn flows(&self, sandbox: Ns, backends: Vec<Backend>) -> Result<BTreeSet<Flow>, Error> {
+        let inner = self.0.clone();
+        blocking(move || flows::of_backends(&inner, sandbox, &backends)).await
+    }
+
+    /// Who has talked to whom on an overlay lately, on this host.
+    pub async fn connections(&self, network: NetworkId) -> Result<Vec<Connection>, Error> {
+        let inner = self.0.clone();
+        blocking(move || flows::connections(&inner, Ns::Sandbox(network))).await
     }
 
     /// Applies all ops in order; a failure does not stop the rest. Returns each failure with its index in `ops`.

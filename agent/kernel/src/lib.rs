@@ -18,6 +18,7 @@ mod blocking;
 mod capacity;
 mod error;
 mod firewall;
+mod flows;
 mod handle;
 mod kernel;
 mod modules;
@@ -35,6 +36,7 @@ pub mod underlay;
 
 pub use apply::OpError;
 pub use error::Error;
+pub use flows::Connection;
 pub use handle::NetNs;
 pub use kernel::{Kernel, KernelConfig};
 pub use modules::load_br_netfilter;

@@ -29,8 +29,9 @@ use crate::{
     ours::{is_kernels, is_our_table},
 };
 
-/// RTNLGRP_* of `linux/rtnetlink.h`: links, neighbours, addresses, routes, and the sysctls that send notifications.
-const ROUTE_GROUPS: [u32; 8] = [1, 3, 5, 7, 9, 11, 24, 25];
+/// RTNLGRP_* of `linux/rtnetlink.h`: links, neighbours, addresses, routes, routing rules, and the sysctls that send
+/// notifications.
+const ROUTE_GROUPS: [u32; 10] = [1, 3, 5, 7, 8, 9, 11, 19, 24, 25];
 /// NFNLGRP_NFTABLES of `linux/netfilter/nfnetlink.h`.
 const NFTABLES_GROUP: u32 = 7;
 /// Notifications have about 1.5 KiB. A larger one is not parsed and counts as a change.
@@ -164,6 +165,7 @@ const RTM_NEWROUTE: u16 = 24;
 const RTM_DELROUTE: u16 = 25;
 const RTM_NEWNEIGH: u16 = 28;
 const RTM_DELNEIGH: u16 = 29;
+const RTM_DELRULE: u16 = 33;
 const RTM_NEWNETCONF: u16 = 80;
 const RTM_DELNETCONF: u16 = 81;
 
@@ -179,7 +181,7 @@ const CLONED: u32 = 0x200;
 
 fn route_matters(ns: Ns, kind: u16, payload: &[u8]) -> bool {
     match kind {
-        RTM_NEWLINK | RTM_DELLINK | RTM_NEWNETCONF | RTM_DELNETCONF => true,
+        RTM_NEWLINK | RTM_DELLINK | RTM_NEWNETCONF | RTM_DELNETCONF | RTM_DELRULE => true,
         // The kernel adds its own link-local addresses some time after a link is up. They are not changes.
         RTM_NEWADDR | RTM_DELADDR => !v6_of(payload).is_some_and(|ip| is_kernels(ns, ip)),
         RTM_NEWNEIGH | RTM_DELNEIGH => {
@@ -195,7 +197,7 @@ fn route_matters(ns: Ns, kind: u16, payload: &[u8]) -> bool {
                 state & NUD_PERMANENT != 0 || told
             }
         }
-        // We add no routes in the host's namespace.
+        // In the host's namespace we add none to the main table.
         RTM_NEWROUTE | RTM_DELROUTE if ns == Ns::Host => false,
         RTM_NEWROUTE | RTM_DELROUTE => {
             let (Some(&[table, protocol]), Some(flags)) = (payload.get(4..6), payload.get(8..12)) else { return true };

@@ -1,9 +1,9 @@
 //! One open network namespace: a handle on it, and sockets that belong to it.
 
 use rtnetlink::sys::protocols::{NETLINK_NETFILTER, NETLINK_ROUTE};
-use shoal_plan::{Firewall, Flow, Ns};
+use shoal_plan::{Firewall, Ns};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fs, io,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
     path::PathBuf,
@@ -12,6 +12,7 @@ use std::{
 use tokio::runtime;
 
 use crate::{
+    flows,
     monitor::{Dirty, Monitor, Subscriptions},
     netlink::Socket,
     netns::{self, Identity},
@@ -21,13 +22,6 @@ use crate::{
 /// The lists of legacy tables in one namespace. An open file shows the tables of its namespace to any thread. To enter
 /// the namespace for each reading would take 2 ms.
 pub(crate) type Lists = BTreeMap<Firewall, fs::File>;
-
-/// The tracked connections, as read while the table had this digest.
-#[derive(Debug)]
-pub(crate) struct SeenFlows {
-    pub(crate) digest: String,
-    pub(crate) flows: BTreeSet<Flow>,
-}
 
 /// An open network namespace. It exists at least until this is dropped.
 #[derive(Debug)]
@@ -39,7 +33,7 @@ pub(crate) struct Namespace {
     filter: Mutex<Socket>,
     pub(crate) tables: Mutex<tables::Memory>,
     pub(crate) sysctls: Mutex<sysctl::Open>,
-    pub(crate) flows: Mutex<Option<SeenFlows>>,
+    pub(crate) flows: Mutex<Option<flows::Known>>,
     pub(crate) firewalls: Mutex<Lists>,
     _monitor: Monitor,
 }

@@ -6,12 +6,13 @@
 
 use nix::errno::Errno;
 use shoal_plan::{
-    Backend, Set, Shared,
+    Backend, Set, Shared, differences,
     nft::{Chain, Family},
 };
 use std::{collections::BTreeMap, sync::PoisonError, time::Duration};
 
 use crate::{
+    flows,
     namespace::Namespace,
     netlink::{Refusal, nftables, table},
     ours::{FAMILIES, is_our_table},
@@ -101,12 +102,18 @@ pub(crate) struct Change<'a> {
 pub(crate) fn change(ns: &Namespace, family: Family, change: &Change<'_>) -> Result<(), Refusal> {
     let key = (number(family), family.table().to_owned());
     let memory = || ns.tables.lock().unwrap_or_else(PoisonError::into_inner);
-    if memory().made.get(&key).is_none_or(|made| made.digest != change.before) {
+    let Some(led) = memory().made.get(&key).filter(|made| made.digest == change.before).map(|made| made.leads.clone())
+    else {
         return Err(Refusal { errno: Errno::ESTALE, message: Some("the table is not as expected".to_owned()) });
-    }
+    };
     let made = Made::now(change.digest, change.leads.clone());
     let transaction = table::change(key.0, family.table(), change.gone, change.come);
-    apply(ns, transaction, Some((key.clone(), made)), false).inspect_err(|_| drop(memory().made.remove(&key)))
+    apply(ns, transaction, Some((key.clone(), made)), false).inspect_err(|_| drop(memory().made.remove(&key)))?;
+    if let Some(led) = led.filter(|_| family == Family::Inet) {
+        let (lost, _) = differences(&led, change.leads);
+        flows::follow(ns, [change.before, change.digest], [change.gone, change.come], lost.into_iter());
+    }
+    Ok(())
 }
 
 /// Deletes a table if it exists.

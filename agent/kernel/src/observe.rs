@@ -18,10 +18,10 @@ use std::{
 
 use crate::{
     error::Error,
-    firewall,
-    namespace::{Namespace, SeenFlows},
+    firewall, flows,
+    namespace::Namespace,
     namespaces::Namespaces,
-    netlink::{Refusal, conntrack, route, wireguard::Wireguard},
+    netlink::{Refusal, route, wireguard::Wireguard},
     nft,
     ours::is_ours,
     sysctl,
@@ -44,13 +44,6 @@ pub(crate) fn world(kernel: &Namespaces, namespaces: &BTreeSet<Ns>) -> Result<Wo
     }
     let world = read.iter().map(|(ns, reading)| (*ns, reading.seen(&read).into())).collect();
     Ok(World { namespaces: world })
-}
-
-/// The tracked connections that the table of a sandbox may have translated.
-pub(crate) fn flows(kernel: &Namespaces, sandbox: Ns) -> Result<BTreeSet<Flow>, Error> {
-    let Some(namespace) = kernel.namespace(sandbox)? else { return Ok(BTreeSet::new()) };
-    let flows = conntrack::flows(&mut namespace.filter(), |flow| flow.answers != flow.to);
-    flows.map_err(|source| Error::Observe { ns: sandbox, what: "tracked connections", source })
 }
 
 /// One namespace. Its veth links do not know their other ends yet.
@@ -279,9 +272,7 @@ impl Reading {
         Ok(())
     }
 
-    /// Reads the tracked connections that one of our tables may have translated. That can take 7 ms
-    /// ([`conntrack::flows`]), so it is done only once per table. While the table is unchanged, new connections go where
-    /// it says.
+    /// Reads the tracked connections that one of our tables may have translated.
     fn flows(&mut self) -> Result<(), Refusal> {
         let Some(table) = self.seen.tables.get(&Family::Inet) else { return Ok(()) };
         let own: BTreeSet<IpAddr> = match self.namespace.ns {
@@ -293,16 +284,9 @@ impl Reading {
                 all.filter(|ip| !ip.is_loopback()).collect()
             }
         };
-        let mut kept = self.namespace.flows.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(kept) = kept.as_ref().filter(|kept| kept.digest == table.digest) {
-            self.seen.flows.clone_from(&kept.flows);
-            return Ok(());
-        }
         // An untranslated connection matters only if its destination is this host.
         let matters = |flow: &Flow| flow.answers != flow.to || own.contains(&flow.to.ip());
-        self.seen.flows = conntrack::flows(&mut self.namespace.filter(), matters)?;
-        let digest = Some(&table.digest).filter(|digest| !digest.is_empty());
-        *kept = digest.map(|digest| SeenFlows { digest: digest.clone(), flows: self.seen.flows.clone() });
+        self.seen.flows = flows::observe(&self.namespace, &table.digest, matters)?;
         Ok(())
     }
 

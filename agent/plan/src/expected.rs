@@ -12,7 +12,7 @@ use crate::{
     nft::Family,
     ns::Ns,
     shared::{Set, Shared, differences},
-    world::{Link, LinkKind, Namespace, Table, World},
+    world::{Backend, Link, LinkKind, Namespace, Table, World},
 };
 
 /// The state `before` of those `changed` namespaces that need no observation for a plan. `right` are the namespaces
@@ -28,7 +28,7 @@ pub fn expected(before: &World, after: &World, changed: &BTreeSet<Ns>, right: &B
         (Some(old), Some(new)) if old.tenant.or(new.tenant).is_some() => false,
         (Some(old), Some(new)) => {
             *ns != Ns::Host
-                || (!loses_leads(old, new)
+                || (lost_leads(old, new).is_empty()
                     && has_free_names(old, new)
                     && forwarding::own(old) == forwarding::own(new)
                     && firewall::wanted(old) == firewall::wanted(new))
@@ -64,11 +64,12 @@ fn has_free_names(old: &Namespace, new: &Namespace) -> bool {
     old.links.keys().chain(new.links.keys()).filter(differs).all(names::is_ours)
 }
 
-/// Whether tracked connections may have to be deleted. They are never assumed: the caller reads those of a sandbox and
-/// adds them to the expected state.
-pub fn loses_leads(old: &Namespace, new: &Namespace) -> bool {
-    old.tables.iter().any(|(family, old)| {
+/// The backends whose tracked connections may have to be deleted. Connections are never assumed: the caller reads those of a
+/// sandbox and adds them to the expected state.
+pub fn lost_leads(old: &Namespace, new: &Namespace) -> Vec<Backend> {
+    let lost = |(family, old): (&Family, &Shared<Table>)| {
         let (none, kept) = (Set::new(), new.tables.get(family).and_then(|new| new.leads.as_ref()));
-        old.leads.as_ref().is_some_and(|old| !differences(old, kept.unwrap_or(&none)).0.is_empty())
-    })
+        old.leads.as_ref().map(|old| differences(old, kept.unwrap_or(&none)).0).unwrap_or_default()
+    };
+    old.tables.iter().flat_map(lost).collect()
 }

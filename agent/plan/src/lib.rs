@@ -20,12 +20,12 @@ mod why;
 pub mod world;
 
 pub use desired::{Desired, HostFacts, desired, is_same_network, link_of, listeners};
-pub use expected::{expected, loses_leads, recognise};
+pub use expected::{expected, lost_leads, recognise};
 pub use listen::{Behind, Holder, Listener, Listeners};
 pub use ns::Ns;
 pub use op::Op;
 pub use plan::plan;
-pub use shared::{Set, Shared};
+pub use shared::{Set, Shared, differences};
 pub use trouble::{Trouble, TroubleKind};
 pub use why::Why;
 pub use world::{

@@ -11,7 +11,7 @@ use std::{
 pub type Set<T> = imbl::OrdSet<T>;
 
 /// What is only in the first set, and what is only in the second.
-pub(crate) fn differences<T: Ord + Clone>(a: &Set<T>, b: &Set<T>) -> (Vec<T>, Vec<T>) {
+pub fn differences<T: Ord + Clone>(a: &Set<T>, b: &Set<T>) -> (Vec<T>, Vec<T>) {
     let (mut only_a, mut only_b) = (Vec::new(), Vec::new());
     for item in a.diff(b) {
         match item {

@@ -16,8 +16,8 @@ use shoal_common::{
 };
 use shoal_kernel::{Kernel, OpError};
 use shoal_plan::{
-    Desired, HostFacts, Namespace, Ns, Op, Shared, Trouble, World, expected, is_same_network, listeners, loses_leads,
-    plan, recognise, tenant::Tenant,
+    Desired, HostFacts, Ns, Op, Trouble, World, expected, is_same_network, listeners, lost_leads, plan, recognise,
+    tenant::Tenant,
 };
 use shoal_rt::Backoff;
 use shoal_runtime::Runtime;
@@ -390,16 +390,10 @@ impl Reconciler {
 
     /// Reads the `unseen` namespaces, and for the `expected` ones only the tracked connections that may have to go.
     async fn observe(&self, unseen: &BTreeSet<Ns>, expected: &mut World) -> Result<World, shoal_kernel::Error> {
-        let loses = |(ns, old): (&Ns, &Shared<Namespace>)| {
-            let new = self.desired.namespaces.get(ns).filter(|new| loses_leads(old, new));
-            new.is_some().then_some(*ns)
-        };
-        let losing: BTreeSet<Ns> = expected.namespaces.iter().filter_map(loses).collect();
-        if !losing.is_empty() {
-            for (ns, flows) in self.kernel.flows(&losing).await? {
-                if let Some(namespace) = expected.namespaces.get_mut(&ns) {
-                    namespace.flows = flows;
-                }
+        for (ns, old) in &mut expected.namespaces {
+            let lost = self.desired.namespaces.get(ns).map(|new| lost_leads(old, new)).unwrap_or_default();
+            if !lost.is_empty() {
+                old.flows = self.kernel.flows(*ns, lost).await?;
             }
         }
         self.kernel.observe(unseen).await

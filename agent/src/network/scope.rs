@@ -72,6 +72,8 @@ mod tests {
             keeps_idle: true,
             adds_hops: true,
             closed: BTreeSet::new(),
+            is_unfiltered: false,
+            translated: None,
         };
         desired(&fixture::assignment(1, &[1, 2, 3]), &facts, &tasks.iter().map(|t| WorkloadId(*t)).collect())
     }

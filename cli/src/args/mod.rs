@@ -14,8 +14,8 @@ use clap::{Args, Parser, Subcommand};
 use shoal_client::endpoint::Endpoint;
 use shoal_common::Name;
 use shoal_flags::args::{
-    Format, cluster, container, context, diagnosis, events, image, import, ipam, login, network, node, pod, registry,
-    secret, service, stack, system, user, volume,
+    Format, address, cluster, container, context, diagnosis, events, image, import, ipam, login, network, node, pod,
+    policy, registry, secret, service, stack, system, user, volume,
 };
 use std::{any::TypeId, time::Duration};
 
@@ -110,6 +110,12 @@ pub(crate) enum Command {
     /// Reserve addresses of networks for containers and machines that are not Shoal's
     #[command(subcommand)]
     Ipam(ipam::Ipam),
+    /// Manage floating addresses, which move to another host when theirs is lost
+    #[command(subcommand)]
+    Address(address::Address),
+    /// Get the rules for who may connect to whom on a network
+    #[command(subcommand)]
+    Policy(policy::Policy),
     /// Manage services
     #[command(subcommand)]
     Service(service::Service),

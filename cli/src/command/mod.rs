@@ -1,5 +1,6 @@
 //! The commands: each sends its requests to the daemon and prints the result.
 
+mod address;
 mod archive;
 mod audit;
 mod backup;
@@ -24,6 +25,7 @@ mod network;
 mod node;
 mod nodes;
 mod pod;
+mod policy;
 mod prune;
 mod registry;
 mod service;
@@ -86,6 +88,8 @@ pub(crate) async fn run(daemon: &Connection, command: Command) -> Result<ExitCod
         Command::Explain(a) => doctor::explain(&a),
         Command::Support(a) => support::run(&client().await?, &a).await,
         Command::Ui(a) => crate::ui::serve(client().await?, &a).await,
+        Command::Address(verb) => address::run(&client().await?, &verb).await,
+        Command::Policy(verb) => policy::run(&client().await?, &verb).await,
         Command::Ipam(verb) => ipam::run(&client().await?, &verb).await,
         Command::Info(f) | Command::System(System::Info(f)) => cluster::info(&client().await?, &f).await,
         // `main` has handled these before it started the async runtime.

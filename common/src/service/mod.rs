@@ -19,7 +19,7 @@ mod update;
 use serde::{Deserialize, Serialize};
 use std::{borrow::Cow, fmt, str::FromStr};
 
-use crate::{Alias, Invalid, Name, NetworkId, file::FileMount, name::Labels};
+use crate::{Alias, Invalid, Name, NetworkId, file::FileMount, name::Labels, policy::Allowed};
 
 pub use crate::port::{IngressPort, NamedPort, Protocol, Publish, PublishMode};
 pub use container::{ContainerSpec, Dns, HostAddress, Privileges, Terminal};
@@ -69,6 +69,11 @@ pub struct ServiceSpec<N = NetworkId> {
     /// Things of a host that each task needs for itself.
     #[serde(default, skip_serializing_if = "Need::is_empty")]
     pub generic: Need,
+    #[serde(default, skip_serializing_if = "Allowed::is_empty")]
+    pub allowed: Allowed,
+    /// Names lead to its tasks before they are healthy, so that they can find each other.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub resolve_early: bool,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -87,6 +92,7 @@ impl ServiceSpec {
             || self.networks != next.networks
             || self.resources != next.resources
             || self.generic != next.generic
+            || self.resolve_early != next.resolve_early
             || !self.published(PublishMode::Host).eq(next.published(PublishMode::Host))
     }
 

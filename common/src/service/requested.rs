@@ -26,6 +26,8 @@ impl ServiceSpec<String> {
             rollback: UpdatePolicy::default(),
             job: is_job.then(Job::default),
             generic: Default::default(),
+            allowed: Default::default(),
+            resolve_early: false,
         }
     }
 
@@ -72,6 +74,8 @@ impl ServiceSpec<String> {
             rollback: self.rollback,
             job: self.job,
             generic: self.generic,
+            allowed: self.allowed,
+            resolve_early: self.resolve_early,
         })
     }
 }

@@ -16,6 +16,7 @@ extern crate self as shoal_control;
 
 mod board;
 mod draft;
+pub mod floating;
 pub mod keys;
 #[cfg(test)]
 #[path = "../tests/decide/lab.rs"]

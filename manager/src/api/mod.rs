@@ -1,6 +1,7 @@
 //! The `Control` service, for the users of managers. There is one file for each noun; `status` maps refusals to gRPC
 //! statuses.
 
+mod address;
 mod backup;
 mod caller;
 mod cluster;
@@ -15,6 +16,7 @@ mod network;
 mod node;
 mod placement;
 mod plan;
+mod policy;
 mod registry;
 mod service;
 mod stack;
@@ -179,6 +181,26 @@ impl control_server::Control for Control {
 
     async fn remove_registry(&self, r: Request<pb::RemoveRegistryRequest>) -> Answer<pb::RemoveRegistryReply> {
         answer!(self, registry::remove, for caller of r)
+    }
+
+    async fn update_network(&self, r: Request<pb::UpdateNetworkRequest>) -> Answer<pb::UpdateNetworkReply> {
+        answer!(self, policy::set, for caller of r)
+    }
+
+    async fn suggest_policy(&self, r: Request<pb::SuggestPolicyRequest>) -> Answer<pb::SuggestPolicyReply> {
+        answer!(self, policy::suggest, for caller of r)
+    }
+
+    async fn create_address(&self, r: Request<pb::CreateAddressRequest>) -> Answer<pb::CreateAddressReply> {
+        answer!(self, address::create, for caller of r)
+    }
+
+    async fn list_addresses(&self, r: Request<pb::ListAddressesRequest>) -> Answer<pb::ListAddressesReply> {
+        answer!(self, address::list, for caller of r)
+    }
+
+    async fn remove_address(&self, r: Request<pb::RemoveAddressRequest>) -> Answer<pb::RemoveAddressReply> {
+        answer!(self, address::remove, for caller of r)
     }
 
     async fn list_claims(&self, r: Request<pb::ListClaimsRequest>) -> Answer<pb::ListClaimsReply> {

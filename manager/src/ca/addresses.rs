@@ -86,6 +86,9 @@ mod tests {
             level: Default::default(),
             addresses: addresses.iter().map(|a| a.parse().unwrap()).collect(),
             default_bridge: None,
+            floating: Default::default(),
+            own: Default::default(),
+            relays: false,
         }
     }
 

@@ -187,6 +187,9 @@ mod tests {
             level: Default::default(),
             addresses: vec![],
             default_bridge: None,
+            floating: Default::default(),
+            own: Default::default(),
+            relays: false,
         })
     }
 

@@ -89,6 +89,7 @@ mod tests {
             task_name: "web.1".to_owned(),
             aliases: vec![],
             serving,
+            early: false,
         })
     }
 

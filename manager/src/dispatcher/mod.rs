@@ -274,6 +274,10 @@ impl Dispatcher for Dispatch {
         Ok(Response::new(pb::FindNeededImagesReply { ids: images::needed(&state, request.into_inner().images) }))
     }
 
+    async fn report_talks(&self, _: Request<pb::ReportTalksRequest>) -> Result<Response<pb::ReportTalksReply>, Status> {
+        todo!()
+    }
+
     async fn offered_unlock_key(
         &self,
         _: Request<pb::OfferedUnlockKeyRequest>,

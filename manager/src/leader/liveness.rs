@@ -122,6 +122,9 @@ mod tests {
             level: Default::default(),
             addresses: vec![],
             default_bridge: None,
+            floating: Default::default(),
+            own: Default::default(),
+            relays: false,
         };
         let mut state = State::default();
         let command = Command::InitCluster { cluster: Box::new(settings), node };

@@ -3,6 +3,7 @@
 //! Each loop compares the state with what is wanted and proposes changes. All loops end with the leadership, and start
 //! from zero on the next leader.
 
+mod floating;
 mod jobs;
 mod keys;
 mod liveness;
@@ -42,6 +43,7 @@ pub async fn run(manager: Manager, heard: Heard, tasks: Tasks) {
             begin(&duties, "leader: orchestration", orchestrate::run(manager.clone()));
             begin(&duties, "leader: jobs", jobs::run(manager.clone()));
             begin(&duties, "leader: keys", keys::run(manager.clone()));
+            begin(&duties, "leader: floating addresses", floating::run(manager.clone()));
             begin(&duties, "leader: rotation of the CA", rotation::run(manager.clone()));
             begin(&duties, "leader: membership", membership::run(manager.clone()));
         } else {

@@ -300,6 +300,9 @@ pub(crate) mod tests {
             level: Level::KNOWN,
             addresses: vec![],
             default_bridge: None,
+            floating: Default::default(),
+            own: Default::default(),
+            relays: false,
         };
         Founding {
             encryption: Default::default(),

@@ -10,6 +10,8 @@ use shoal_common::{
     name::Labels,
     network::Driver,
     node::NodeDescription,
+    policy::{Allowed, PolicyMode},
+    relay::{Relayed, Seated},
     service::{ContainerSpec, Device, EndpointMode, Sidecar},
     task::{Endpoint, TaskState},
 };
@@ -65,6 +67,7 @@ pub(crate) fn network_assignment(state: &State, network: &Network, node: NodeId)
         internal: network.spec.internal,
         mtu: network.spec.mtu,
         underlay: state.visible().underlay(network.id).filter(|_| is_overlay),
+        policy: state.policy_of(network.id),
     })
 }
 
@@ -173,6 +176,7 @@ fn guest_endpoint(state: &State, guest: &Guest) -> Option<EndpointAssignment> {
         task_name: format!("guest-{}", guest.id.0),
         aliases: spec.attachment.aliases.iter().map(Name::to_string).chain([id]).collect(),
         serving: true,
+        early: false,
         may_filter: state.level >= Level::PROBES_PATHS,
     })
 }
@@ -194,6 +198,7 @@ fn task_endpoint(state: &State, network: NetworkId, task: &Task) -> Option<Endpo
             .into_iter()
             .collect(),
         serving: task.is_serving(),
+        early: task.spec.resolve_early && task.is_live() && !task.is_serving(),
         may_filter: state.level >= Level::PROBES_PATHS
             && (task.spec.container.may_filter() || task.spec.sidecars.iter().any(|s| s.container.may_filter())),
     })
@@ -213,6 +218,7 @@ fn container_endpoint(state: &State, network: NetworkId, container: &Container) 
         task_name: container.spec.name.to_string(),
         aliases: aliases.collect(),
         serving: container.is_serving(),
+        early: false,
         // The members of a pod may.
         may_filter: state.level >= Level::PROBES_PATHS
             && (container.spec.container.may_filter() || container.spec.kind == shoal_common::container::Kind::Pod),
@@ -229,11 +235,11 @@ pub(crate) fn services(
     state: &State,
     network: NetworkId,
 ) -> impl Iterator<Item = ((NetworkId, ServiceId), ServiceAssignment)> {
-    state.services_of_network(network).map(move |service| ((network, service.id), on_network(service, network)))
+    state.services_of_network(network).map(move |service| ((network, service.id), on_network(state, service, network)))
 }
 
 /// One service, as every node on the network sees it.
-pub(crate) fn on_network(service: &Service, network: NetworkId) -> ServiceAssignment {
+pub(crate) fn on_network(state: &State, service: &Service, network: NetworkId) -> ServiceAssignment {
     let vip = service.vips.get(&network).copied();
     let attachment = service.spec.networks.iter().find(|a| a.network == network);
     ServiceAssignment {
@@ -243,28 +249,50 @@ pub(crate) fn on_network(service: &Service, network: NetworkId) -> ServiceAssign
         vip4: vip.and_then(|vip| vip.v4),
         vip6: vip.and_then(|vip| vip.v6),
         ports: service.spec.container.ports.clone(),
+        allowed: match state.policy_of(network) {
+            PolicyMode::Enforce => service.spec.allowed.clone(),
+            PolicyMode::Open | PolicyMode::Learn => Allowed::default(),
+        },
     }
 }
 
 pub(crate) fn ingress(state: &State, service: &Service) -> IngressAssignment {
-    let mut hosts: BTreeMap<NodeId, IngressHost> = BTreeMap::new();
-    for (node, serves) in state.tasks_of_service(service.id).filter_map(Task::ingress_place) {
+    let mut row = IngressAssignment { ports: service.ingress.clone(), ..IngressAssignment::default() };
+    row.encrypted = encrypts_hop(state, service.spec.networks.iter().map(|attachment| attachment.network));
+    for task in state.tasks_of_service(service.id) {
+        let Some((node, serves)) = task.ingress_place() else { continue };
         let Some(node) = state.nodes.get(&node) else { continue };
-        let host = hosts.entry(node.id).or_insert_with(|| ingress_host(node));
+        let host = row.hosts.entry(node.id).or_insert_with(|| {
+            row.own.extend(own_addresses(node));
+            ingress_host(node)
+        });
         host.tasks += u32::from(serves);
+        // It may be of a version with other networks.
+        row.encrypted |= encrypts_hop(state, task.endpoints.iter().map(|endpoint| endpoint.network));
+        if let Some(relayed) = host.relayed.as_mut().filter(|_| serves) {
+            let leads_out =
+                |e: &&Endpoint| state.networks.get(&e.network).is_some_and(|network| !network.spec.internal);
+            for endpoint in task.endpoints.iter().filter(leads_out) {
+                relayed.has_v4 |= endpoint.v4.is_some();
+                relayed.has_v6 |= endpoint.v6.is_some();
+            }
+        }
     }
-    let relays = has_relays(service).then(|| state.nodes.values().flat_map(relay_addresses));
-    IngressAssignment { ports: service.ingress.clone(), hosts, relays: relays.into_iter().flatten().collect() }
+    row
 }
 
-pub(crate) fn has_relays(service: &Service) -> bool {
-    service.ingress.iter().any(|port| port.binding.is_some())
+fn encrypts_hop(state: &State, networks: impl Iterator<Item = NetworkId>) -> bool {
+    let mut networks = networks.filter_map(|id| state.networks.get(&id));
+    state.level >= Level::RELAYS_PORTS && networks.any(|network| network.spec.is_encrypted())
 }
 
-/// The addresses from which a host may pass connections on to relay ports.
-pub(crate) fn relay_addresses(node: &Node) -> Vec<IpAddr> {
-    let all = node.description.addresses.iter().copied().chain([node.description.vtep]);
-    all.filter(|ip| !node.left && ip.is_ipv4() == node.description.vtep.is_ipv4()).collect()
+/// The addresses that the kernel of a host with a seat takes for its own.
+pub(crate) fn own_addresses(node: &Node) -> &[IpAddr] {
+    if node.seat.is_some() { &node.description.own } else { &[] }
+}
+
+pub(crate) fn seated(node: &Node) -> Option<Seated> {
+    node.seat.filter(|_| !node.left).map(|seat| Seated { seat, vtep: node.description.vtep })
 }
 
 /// The addresses at which other hosts reach this node.
@@ -274,6 +302,7 @@ pub(crate) fn ingress_host(node: &Node) -> IngressHost {
         v4: addresses.iter().find_map(|ip| if let IpAddr::V4(ip) = ip { Some(*ip) } else { None }),
         v6: addresses.iter().find_map(|ip| if let IpAddr::V6(ip) = ip { Some(*ip) } else { None }),
         tasks: 0,
+        relayed: seated(node).map(|to| Relayed { to, has_v4: false, has_v6: false }),
     }
 }
 

@@ -126,6 +126,8 @@ impl State {
             }
             Command::CreateNetwork { spec } => spec.name.to_string(),
             Command::RemoveNetwork { network } => self.networks.get(network)?.name().to_string(),
+            Command::SetPolicy { network, mode } => format!("{} {mode}", self.networks.get(network)?.name()),
+            Command::CreateAddress { address, .. } | Command::RemoveAddress { address } => address.to_string(),
             Command::CreateFile { kind, name, .. } | Command::UpdateFile { kind, name, .. } => format!("{kind} {name}"),
             Command::RemoveFiles { kind, names } => format!("{kind} {}", listed(names)),
             Command::CreateContainer { spec, .. } => format!("{} {}", spec.name, spec.container.image),
@@ -157,6 +159,8 @@ impl State {
             | Command::SetLiveness { .. }
             | Command::LeaveCluster { .. }
             | Command::TurnKeys { .. }
+            | Command::LearnTalks { .. }
+            | Command::PlaceAddress { .. }
             | Command::RunJob { .. }
             | Command::RaiseLevel { .. }
             | Command::Checkpoint { .. }

@@ -56,6 +56,7 @@ struct Stale {
     ingress: BTreeSet<ServiceId>,
     tunnels: BTreeSet<NodeId>,
     managers: bool,
+    entries: bool,
 }
 
 impl State {
@@ -133,7 +134,7 @@ impl State {
             touched.nodes.insert(key(&row).0);
         }
         for row in before.services.diff(&self.services) {
-            service(sides(&row), &mut touched, &mut stale);
+            self.service(before, sides(&row), &mut touched, &mut stale);
         }
         touched.nodes.extend(self.with_other_claims(before));
         for row in before.networks.diff(&self.networks) {
@@ -148,11 +149,24 @@ impl State {
             }
         }
         for row in before.nodes.diff(&self.nodes) {
-            self.node(before, sides(&row), &mut touched, &mut stale);
+            let [old, new] = sides(&row);
+            let seat = |node: &Node| Some((assign::seated(node)?, node.description.underlay_mtu));
+            if old.and_then(seat) != new.and_then(seat) {
+                visible.look_at_seat(old, new);
+                touched.nodes.insert(key(&row));
+                stale.entries = true;
+            }
+            self.node(before, [old, new], &mut touched, &mut stale);
         }
+        for row in before.floating.diff(&self.floating) {
+            touched.nodes.extend(both(sides(&row)).flat_map(|floating| &floating.hosts));
+        }
+        let policies = before.policies.diff(&self.policies).map(|row| key(&row));
+        touched.networks.extend(policies.filter(|network| before.policy_of(*network) != self.policy_of(*network)));
         // What an endpoint shows depends on the level.
         if before.level != self.level {
             stale.endpoints.extend(self.tasks_by_network.iter().copied());
+            stale.ingress.extend(&self.publishing);
         }
         for (network, id) in stale.endpoints {
             if visible.look_at_endpoint(self, network, id) {
@@ -176,7 +190,13 @@ impl State {
         for node in stale.tunnels {
             if visible.look_at_tunnel(self, node) {
                 touched.networks.extend(visible.encrypted());
+                touched.all |= visible.encrypts_ingress();
             }
+        }
+        if stale.entries {
+            touched.all |= before.visible().relay_underlay() != visible.relay_underlay();
+            let tasks = self.publishing.iter().flat_map(|service| self.tasks_of_service(*service));
+            touched.nodes.extend(tasks.filter(|task| !task.status.state.is_terminal()).filter_map(|task| task.node));
         }
         touched.all |= before.visible().key_turn(before) != visible.key_turn(self);
         let views = |state: &State| state.cluster.as_ref().map(|cluster| cluster.views.clone());
@@ -273,27 +293,30 @@ impl State {
         if old.map(tunnel) != new.map(tunnel) {
             stale.tunnels.insert(id);
         }
-        if old.map(ingress_host) != new.map(ingress_host) {
+        let reached = |node| (ingress_host(node), assign::own_addresses(node));
+        if old.map(reached) != new.map(reached) {
             stale.ingress.extend(tasks().map(|task| task.service));
         }
-        if old.map(assign::relay_addresses) != new.map(assign::relay_addresses) {
-            stale.ingress.extend(self.publishing().filter(|s| assign::has_relays(s)).map(|service| service.id));
-        }
     }
-}
 
-fn service(sides: [Option<&Service>; 2], touched: &mut Touched, stale: &mut Stale) {
-    let networks = both(sides).flat_map(|service| service.spec.networks.iter().map(|a| a.network));
-    for network in networks.collect::<BTreeSet<_>>() {
-        let is_on = |service: &&Service| service.spec.networks.iter().any(|a| a.network == network);
-        let [old, new] = sides.map(|service| service.filter(is_on).map(|service| on_network(service, network)));
-        if old != new {
-            touched.networks.insert(network);
+    fn service(&self, before: &State, sides: [Option<&Service>; 2], touched: &mut Touched, stale: &mut Stale) {
+        let [old, new] = sides;
+        let networks = |service: &Service| Vec::from_iter(service.spec.networks.iter().map(|a| a.network));
+        for network in both(sides).flat_map(networks).collect::<BTreeSet<_>>() {
+            let shown = |state, service: Option<&Service>| {
+                let on_it = service.filter(|service| service.spec.networks.iter().any(|a| a.network == network));
+                on_it.map(|service| on_network(state, service, network))
+            };
+            if shown(before, old) != shown(self, new) {
+                touched.networks.insert(network);
+            }
         }
-    }
-    let [old, new] = sides.map(|service| service.map_or(&[][..], |s| &s.ingress[..]));
-    if old != new {
-        stale.ingress.extend(both(sides).map(|service| service.id));
+        let published = |service: Option<&Service>| {
+            service.filter(|it| !it.ingress.is_empty()).map(|it| (it.ingress.clone(), networks(it)))
+        };
+        if published(old) != published(new) {
+            stale.ingress.extend(both(sides).map(|service| service.id));
+        }
     }
 }
 

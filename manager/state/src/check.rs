@@ -28,6 +28,13 @@ pub fn violations(state: &State) -> Vec<String> {
     ports(state, &mut found);
     files(state, &mut found);
     indexes(state, &mut found);
+    let seats: Vec<_> = state.nodes.values().filter_map(|node| node.seat).collect();
+    if BTreeSet::from_iter(&seats).len() != seats.len() {
+        found.push("two nodes have one seat".to_owned());
+    }
+    for network in state.policies.keys().filter(|network| !state.networks.contains_key(network)) {
+        found.push(format!("{network} has a policy, and does not exist"));
+    }
     for (digest, key) in state.keys.iter().filter(|(_, key)| !state.users.contains_key(&key.user)) {
         found.push(format!("key {digest} belongs to {}, which does not exist", key.user));
     }

@@ -8,7 +8,7 @@ mod user;
 
 use serde::{Deserialize, Serialize};
 use std::{
-    net::{Ipv4Addr, Ipv6Addr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
     time::Duration,
 };
 
@@ -17,10 +17,12 @@ use shoal_common::{
     Alias, Level, LogIndex, Name, NetworkId, NodeId, ServiceId, Timestamp, UnlockKey, WorkloadId,
     container::{Attachment, RunSpec},
     file::{Content, FileKind, FileName},
+    floating::FloatingSpec,
     guest::GuestSpec,
     name::Labels,
     network::NetworkSpec,
     node::{Availability, Liveness, NodeDescription, Role},
+    policy::{PolicyMode, Talk},
     registry::{RegistryName, RegistrySettings},
     service::{Milestone, ServiceSpec},
     tunnel::Turn,
@@ -152,6 +154,27 @@ pub enum Command {
     },
     RemoveNetwork {
         network: NetworkId,
+    },
+    SetPolicy {
+        network: NetworkId,
+        mode: PolicyMode,
+    },
+    /// A host has seen connections that need these rules. Skipped unless the network learns.
+    LearnTalks {
+        network: NetworkId,
+        talks: Vec<Talk>,
+    },
+    CreateAddress {
+        address: IpAddr,
+        spec: FloatingSpec,
+    },
+    /// The leader has chosen [`crate::Floating::hosts`].
+    PlaceAddress {
+        address: IpAddr,
+        hosts: Vec<NodeId>,
+    },
+    RemoveAddress {
+        address: IpAddr,
     },
     CreateService {
         spec: Box<ServiceSpec>,

@@ -36,6 +36,15 @@ impl Command {
             Command::SetRegistry { .. } | Command::RemoveRegistry { .. } | Command::ReportPulls { .. } => {
                 Level::PULLS_FIRST
             }
+            Command::SetPolicy { .. } | Command::LearnTalks { .. } => Level::HAS_POLICIES,
+            Command::CreateAddress { .. } | Command::PlaceAddress { .. } | Command::RemoveAddress { .. } => {
+                Level::FLOATS_ADDRESSES
+            }
+            Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }
+                if description.relays || !description.own.is_empty() || !description.floating.is_empty() =>
+            {
+                Level::RELAYS_PORTS
+            }
             Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }
                 if !description.routes.is_empty() || !description.conditions.is_empty() =>
             {
@@ -135,6 +144,11 @@ impl Command {
             Command::Note { .. } => "Note",
             Command::CreateNetwork { .. } => "CreateNetwork",
             Command::RemoveNetwork { .. } => "RemoveNetwork",
+            Command::SetPolicy { .. } => "SetPolicy",
+            Command::LearnTalks { .. } => "LearnTalks",
+            Command::CreateAddress { .. } => "CreateAddress",
+            Command::PlaceAddress { .. } => "PlaceAddress",
+            Command::RemoveAddress { .. } => "RemoveAddress",
             Command::CreateService { .. } => "CreateService",
             Command::UpdateService { .. } => "UpdateService",
             Command::RemoveService { .. } => "RemoveService",
@@ -181,6 +195,8 @@ fn of_service(spec: &ServiceSpec) -> Level {
         && spec.job.is_none()
         && spec.generic.is_empty();
     let own = match is_basic {
+        _ if !spec.allowed.is_empty() => Level::HAS_POLICIES,
+        _ if spec.resolve_early => Level::NAMES_EARLY,
         _ if !spec.placement.platforms.is_empty() => Level::PULLS_FIRST,
         _ if spec.publish.iter().any(|publish| publish.host_ip.is_some()) => Level::BINDS_PORTS,
         _ if spec.container.extra_hosts.iter().any(|(_, at)| *at == HostAddress::Gateway) => Level::SHARES_HOST,

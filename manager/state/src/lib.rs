@@ -45,8 +45,8 @@ pub use reply::{Did, Outcome, Rejection, Reply, StackChange};
 pub use rights::{Object, Rights};
 pub use specs::TaskSpec;
 pub use state::{
-    Claim, Cluster, Container, Data, File, FileVersion, Guest, Key, Network, Node, Pull, Rotation, Service, Stack,
-    State, Task, UpdateStatus, User, called,
+    Claim, Cluster, Container, Data, File, FileVersion, Floating, Guest, Key, Network, Node, Policy, Pull, Rotation,
+    Service, Stack, State, Task, UpdateStatus, User, called,
 };
 pub use table::Table;
 pub use view::{View, assignment, view, view_after};

@@ -30,6 +30,8 @@ pub struct TaskSpec {
     pub labels: Labels,
     #[serde(default, skip_serializing_if = "Need::is_empty")]
     pub generic: Need,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub resolve_early: bool,
 }
 
 impl TaskSpec {
@@ -49,6 +51,7 @@ impl TaskSpec {
                 false => Labels::new(),
             },
             generic: service.generic.clone(),
+            resolve_early: service.resolve_early,
         }
     }
 }

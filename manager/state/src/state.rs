@@ -7,6 +7,7 @@ mod file;
 mod network;
 mod node;
 mod pull;
+mod reach;
 mod service;
 mod task;
 mod user;
@@ -14,7 +15,7 @@ mod user;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeSet,
-    net::{Ipv4Addr, Ipv6Addr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
     str::FromStr,
     sync::Arc,
 };
@@ -57,6 +58,7 @@ pub use file::{File, FileVersion};
 pub use network::{Network, NetworkKey};
 pub use node::{Node, NodeKey};
 pub use pull::Pull;
+pub use reach::{Floating, Policy};
 pub use service::{Earlier, Run, Service, ServiceKey, UpdateStatus, Vip};
 pub use task::Task;
 pub use user::{Key, User};
@@ -116,6 +118,11 @@ pub struct State {
     pub deploys: Table<Name, Deploys>,
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub registries: Table<RegistryName, Arc<RegistrySettings>>,
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub floating: Table<IpAddr, Arc<Floating>>,
+    /// Of the overlays that are not open.
+    #[serde(default, skip_serializing_if = "Table::is_empty")]
+    pub policies: Table<NetworkId, Arc<Policy>>,
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub users: Table<UserId, Arc<User>>,
     #[serde(default, skip_serializing_if = "Table::is_empty")]

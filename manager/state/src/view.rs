@@ -4,8 +4,8 @@
 use shoal_common::{
     Generation, Level, LogIndex, NetworkId, NodeId, WorkloadId,
     assignment::{
-        Assignment, AssignmentDelta, ContainerAssignment, Endpoints, GuestAssignment, NodeAssignment, TaskAssignment,
-        Tunnels,
+        Assignment, AssignmentDelta, ContainerAssignment, Endpoints, Entries, GuestAssignment, NodeAssignment,
+        TaskAssignment, Tunnels,
     },
     service::Sidecar,
 };
@@ -158,6 +158,8 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
     let networks = || on.iter().filter_map(|id| state.networks.get(id));
     let endpoints = networks().map(|n| (n.id, visible.endpoints(n.id))).collect();
     let (hostname, labels) = for_templates(state, of).unzip();
+    let serves_ports = tasks.values().any(|task| state.publishing.contains(&task.service));
+    let relaying = visible.relaying(node);
     let rest = Assignment {
         generation: Generation::default(),
         node: Some(NodeAssignment {
@@ -173,6 +175,8 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
             hostname: hostname.cloned().unwrap_or_default(),
             labels: labels.cloned().unwrap_or_default(),
             claimed: state.claimed_on(node),
+            relaying,
+            floating: state.duties_of(node),
         }),
         networks: networks().filter_map(|n| Some((n.id, network_assignment(state, n, node)?))).collect(),
         endpoints: BTreeMap::new(),
@@ -182,6 +186,7 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
         guests,
         ingress: visible.ingress().map(|(id, row)| (*id, Arc::clone(row))).collect(),
         tunnels: tunnels(state, networks()),
+        entries: if serves_ports && relaying.is_some() { visible.entries().clone() } else { Entries::default() },
         pulls: state.pulls_of_node(node).map(|pull| (pull.id, pull.assigned.clone())).collect(),
     };
     Some(View { generation: state.applied.into(), rest: rest.into(), endpoints, sources: sources.into() })
@@ -203,5 +208,6 @@ pub fn view_after(state: &State, node: NodeId, before: &View) -> Option<View> {
 
 /// The tunnels that a node on these networks needs.
 fn tunnels<'a>(state: &State, mut on: impl Iterator<Item = &'a Network>) -> Tunnels {
-    if on.any(|network| network.spec.is_encrypted()) { state.visible().tunnels().clone() } else { Tunnels::default() }
+    let are_needed = on.any(|network| network.spec.is_encrypted()) || state.visible().encrypts_ingress();
+    if are_needed { state.visible().tunnels().clone() } else { Tunnels::default() }
 }

@@ -5,7 +5,8 @@
 
 use shoal_common::{
     Mtu, NetworkId, NodeId, ServiceId, WorkloadId,
-    assignment::{Endpoints, IngressAssignment, Tunnels},
+    assignment::{Endpoints, Entries, IngressAssignment, Tunnels},
+    relay::Relaying,
     tunnel::Turn,
 };
 use std::{
@@ -16,7 +17,7 @@ use std::{
 
 use crate::{
     assign,
-    state::State,
+    state::{Node, State},
     table::{Index, Table},
 };
 
@@ -44,6 +45,10 @@ pub(crate) struct Visible {
     tunnels: Tunnels,
     /// Networks that hosts encrypt.
     encrypted: Index<NetworkId>,
+    /// The hosts that have a seat.
+    entries: Entries,
+    /// Their underlay MTUs, in order.
+    relay_underlays: Index<(Mtu, NodeId)>,
 }
 
 /// Empty in a state that was read from a snapshot, until the first use. All clones share it.
@@ -86,8 +91,9 @@ impl Visible {
         for service in &state.publishing {
             visible.look_at_ingress(state, *service);
         }
-        for node in state.nodes.keys() {
-            visible.look_at_tunnel(state, *node);
+        for node in state.nodes.values() {
+            visible.look_at_tunnel(state, node.id);
+            visible.look_at_seat(None, Some(node));
         }
         for network in state.networks.values() {
             visible.look_at_network(state, network.id);
@@ -174,6 +180,36 @@ impl Visible {
             None => drop(self.ingress.remove(&service)),
         }
         true
+    }
+
+    /// Whether the hop of any published port is encrypted. Then every host needs tunnels.
+    pub(crate) fn encrypts_ingress(&self) -> bool {
+        self.ingress.values().any(|row| row.encrypted)
+    }
+
+    pub(crate) fn entries(&self) -> &Entries {
+        &self.entries
+    }
+
+    /// `None` if no connection can be passed on.
+    pub(crate) fn relay_underlay(&self) -> Option<Mtu> {
+        self.relay_underlays.get_min().map(|(mtu, _)| *mtu).filter(|_| !self.ingress.is_empty())
+    }
+
+    pub(crate) fn relaying(&self, node: NodeId) -> Option<Relaying> {
+        Some(Relaying { seat: self.entries.get(&node)?.seat, underlay: self.relay_underlay()? })
+    }
+
+    /// Updates the seat of a host.
+    pub(crate) fn look_at_seat(&mut self, old: Option<&Node>, new: Option<&Node>) {
+        if let Some(old) = old {
+            self.entries.remove(&old.id);
+            self.relay_underlays.remove(&(old.description.underlay_mtu, old.id));
+        }
+        if let Some((new, seated)) = new.and_then(|new| Some((new, assign::seated(new)?))) {
+            self.entries.insert(new.id, seated);
+            self.relay_underlays.insert((new.description.underlay_mtu, new.id));
+        }
     }
 
     pub(crate) fn tunnels(&self) -> &Tunnels {

@@ -9,6 +9,9 @@ use shoal_common::{
         Assignment, AssignmentDelta, ContainerAssignment, IngressAssignment, IngressHost, LinkAssignment, MapDelta,
         NetworkAssignment, NetworkKind, NodeAssignment, ServiceAssignment,
     },
+    floating::Duty,
+    policy::PolicyMode,
+    relay::Relayed,
     tunnel::Turn,
 };
 use std::{
@@ -29,6 +32,7 @@ use super::{
     guest::{guest, guest_entry},
     network::{bridge_options, mtu},
     pull::{pull, pull_entry},
+    reach::{addresses, allowed, duties, relaying, seated, seated_entry, texts, with_duty},
     run::{exposed, published, recorded},
     tasks::{task_entries, tasks},
     tunnel::{tunnel, tunnel_entry},
@@ -40,6 +44,8 @@ impl TryFrom<pb::NodeAssignment> for NodeAssignment {
 
     fn try_from(n: pb::NodeAssignment) -> Result<Self, Invalid> {
         Ok(Self {
+            relaying: relaying(&n)?,
+            floating: duties(&n)?,
             id: id("id", n.id, NodeId)?,
             role: enumerated::<pb::Role, _>("role", n.role)?,
             data_path_port: port("data_path_port", n.data_path_port)?,
@@ -82,6 +88,10 @@ impl From<NodeAssignment> for pb::NodeAssignment {
             labels: n.labels,
             claimed: claimed_entries(n.claimed),
             trust: super::trust_message(n.trust),
+            seat: n.relaying.map_or(0, |own| own.seat.into()),
+            relay_underlay: n.relaying.map_or(0, |own| own.underlay.get()),
+            holds: with_duty(&n.floating, Duty::Hold),
+            stands_by: with_duty(&n.floating, Duty::StandBy),
         }
     }
 }
@@ -99,6 +109,7 @@ fn network(n: pb::NetworkAssignment) -> Result<(NetworkId, NetworkAssignment), I
         internal: n.internal,
         mtu: mtu("mtu", n.mtu)?,
         underlay: mtu("underlay_mtu", n.underlay_mtu)?,
+        policy: if n.policy.is_empty() { PolicyMode::Open } else { n.policy.parse()? },
     };
     Ok((id("id", n.id, NetworkId)?, value))
 }
@@ -145,6 +156,7 @@ fn network_entry((key, n): (NetworkId, NetworkAssignment)) -> pb::NetworkAssignm
         internal: n.internal,
         mtu: n.mtu.map_or(0, Mtu::get),
         underlay_mtu: n.underlay.map_or(0, Mtu::get),
+        policy: text(Some(n.policy).filter(|policy| !policy.is_open())),
         ..of
     }
 }
@@ -170,6 +182,7 @@ fn service(s: pb::ServiceAssignment) -> Result<((NetworkId, ServiceId), ServiceA
         vip4: read_unless_empty("vip4", &s.vip4, AN_IPV4_ADDRESS)?,
         vip6: read_unless_empty("vip6", &s.vip6, AN_IPV6_ADDRESS)?,
         ports: ports("ports", s.ports)?,
+        allowed: allowed(&s.allow_from, &s.allow_to)?,
     };
     Ok(((id("network", s.network, NetworkId)?, id("service", s.service, ServiceId)?), value))
 }
@@ -184,6 +197,8 @@ fn service_entry(((network, service), s): ((NetworkId, ServiceId), ServiceAssign
         vip4: text(s.vip4),
         vip6: text(s.vip6),
         ports: s.ports.into_iter().map(Into::into).collect(),
+        allow_from: texts(s.allowed.from),
+        allow_to: texts(s.allowed.to),
     }
 }
 
@@ -196,10 +211,16 @@ fn ingress(a: pb::IngressAssignment) -> Result<(ServiceId, Arc<IngressAssignment
                 v4: read_unless_empty("v4", &h.v4, AN_IPV4_ADDRESS)?,
                 v6: read_unless_empty("v6", &h.v6, AN_IPV6_ADDRESS)?,
                 tasks: h.tasks,
+                relayed: h.seated.map(seated).transpose()?.map(|(_, to)| Relayed {
+                    to,
+                    has_v4: h.has_v4,
+                    has_v6: h.has_v6,
+                }),
             };
             Ok((id("node", h.node, NodeId)?, host))
         })?,
-        relays: a.relays.iter().map(|ip| address("relays", ip)).collect::<Result<_, _>>()?,
+        own: addresses("own", &a.own)?,
+        encrypted: a.encrypted,
     };
     Ok((id("service", a.service, ServiceId)?, Arc::new(value)))
 }
@@ -211,12 +232,16 @@ fn ingress_entry((key, a): (ServiceId, Arc<IngressAssignment>)) -> pb::IngressAs
         v4: text(h.v4),
         v6: text(h.v6),
         tasks: h.tasks,
+        seated: h.relayed.map(|relayed| seated_entry((node, relayed.to))),
+        has_v4: h.relayed.is_some_and(|relayed| relayed.has_v4),
+        has_v6: h.relayed.is_some_and(|relayed| relayed.has_v6),
     };
     pb::IngressAssignment {
         service: key.0,
         ports: a.ports.into_iter().map(Into::into).collect(),
         hosts: a.hosts.into_iter().map(host).collect(),
-        relays: a.relays.iter().map(ToString::to_string).collect(),
+        own: texts(a.own),
+        encrypted: a.encrypted,
     }
 }
 
@@ -318,6 +343,7 @@ impl TryFrom<pb::Assignment> for Assignment {
             pulls: map("pulls", a.pulls, pull)?,
             ingress: map("ingress", a.ingress, ingress)?,
             tunnels: map("tunnels", a.tunnels, tunnel)?.into_iter().collect(),
+            entries: map("entries", a.entries, seated)?.into_iter().collect(),
         })
     }
 }
@@ -343,6 +369,7 @@ impl From<Assignment> for pb::Assignment {
             pulls: a.pulls.into_iter().map(pull_entry).collect(),
             ingress: a.ingress.into_iter().map(ingress_entry).collect(),
             tunnels: a.tunnels.into_iter().map(tunnel_entry).collect(),
+            entries: a.entries.into_iter().map(seated_entry).collect(),
         }
     }
 }
@@ -384,6 +411,10 @@ impl TryFrom<pb::AssignmentDelta> for AssignmentDelta {
                 upsert: map("ingress", d.ingress, ingress)?,
                 remove: gone("ingress_gone", d.ingress_gone, |s| id("id", s, ServiceId))?,
             },
+            entries: MapDelta {
+                upsert: map("entries", d.entries, seated)?,
+                remove: gone("entries_gone", d.entries_gone, |n| id("id", n, NodeId))?,
+            },
             tunnels: MapDelta {
                 upsert: map("tunnels", d.tunnels, tunnel)?,
                 remove: gone("tunnels_gone", d.tunnels_gone, |n| id("id", n, NodeId))?,
@@ -420,6 +451,8 @@ impl From<AssignmentDelta> for pb::AssignmentDelta {
             ingress_gone: d.ingress.remove.into_iter().map(|s| s.0).collect(),
             tunnels: d.tunnels.upsert.into_iter().map(tunnel_entry).collect(),
             tunnels_gone: d.tunnels.remove.into_iter().map(|n| n.0).collect(),
+            entries: d.entries.upsert.into_iter().map(seated_entry).collect(),
+            entries_gone: d.entries.remove.into_iter().map(|n| n.0).collect(),
         }
     }
 }

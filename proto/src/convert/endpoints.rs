@@ -68,12 +68,13 @@ fn endpoint(network: NetworkId, e: pb::EndpointAssignment) -> Result<(WorkloadId
         aliases: e.aliases,
         serving: e.serving,
         may_filter: e.may_filter,
+        early: e.early,
     };
     Ok((id("task", e.task, WorkloadId)?, Arc::new(value)))
 }
 
 fn endpoint_entry((task, e): (WorkloadId, Arc<EndpointAssignment>)) -> pb::EndpointAssignment {
-    let EndpointAssignment { endpoint, node, vtep, service, task_name, aliases, serving, may_filter } =
+    let EndpointAssignment { endpoint, node, vtep, service, task_name, aliases, serving, may_filter, early } =
         Arc::unwrap_or_clone(e);
     let is_derived = derived(endpoint.v4, endpoint.v6) == Some(endpoint.mac);
     pb::EndpointAssignment {
@@ -89,6 +90,7 @@ fn endpoint_entry((task, e): (WorkloadId, Arc<EndpointAssignment>)) -> pb::Endpo
         aliases,
         serving,
         may_filter,
+        early,
     }
 }
 
@@ -142,6 +144,7 @@ mod tests {
             task_name: "web.1".to_owned(),
             aliases: vec![],
             serving: true,
+            early: false,
         })
     }
 

@@ -17,6 +17,7 @@ mod network;
 mod node;
 mod policy;
 mod pull;
+mod reach;
 mod registry;
 mod report;
 mod resources;

@@ -13,6 +13,7 @@ use super::{
         A_SOCKET_ADDRESS, A_SUBNET, Inside, address, each, enumeration, read, read_unless_empty, required, subnet, text,
     },
     network::mtu,
+    reach::{addresses, texts},
     tunnel::{keys, keys_bytes},
 };
 
@@ -38,6 +39,8 @@ impl TryFrom<pb::NodeDescription> for NodeDescription {
             ("routes", d.routes.len(), LINKS),
             ("addresses", d.addresses.len(), ADDRESSES),
             ("conditions", d.conditions.len(), Condition::MOST),
+            ("own", d.own.len(), Self::MOST_OWN),
+            ("floating", d.floating.len(), shoal_common::floating::MOST),
         ] {
             if count > most {
                 return Err(Invalid::new(field, format!("{count} of them"), format!("at most {most}")));
@@ -72,6 +75,9 @@ impl TryFrom<pb::NodeDescription> for NodeDescription {
             generic: d.generic.parse()?,
             routes: each("routes", d.routes, |field, route| subnet(field, &route))?,
             conditions: each("conditions", d.conditions, |field, condition| condition.try_into().inside(field))?,
+            relays: d.relays,
+            own: addresses("own", &d.own)?,
+            floating: addresses("floating", &d.floating)?,
         })
     }
 }
@@ -130,6 +136,9 @@ impl From<NodeDescription> for pb::NodeDescription {
             generic: d.generic.to_string(),
             routes: d.routes.iter().map(ToString::to_string).collect(),
             conditions: d.conditions.into_iter().map(Into::into).collect(),
+            relays: d.relays,
+            own: texts(d.own),
+            floating: texts(d.floating),
         }
     }
 }

@@ -12,6 +12,7 @@ use shoal_common::{
 
 use super::{
     field::{Inside, each, labels, message, parsed, port},
+    reach::{allowed, texts},
     run::refuse_own_stack,
 };
 
@@ -78,6 +79,8 @@ impl TryFrom<pb::ServiceSpec> for ServiceSpec<String> {
                 schedule: Some(job.schedule).filter(|schedule| !schedule.is_empty()),
             }),
             generic: s.generic.parse()?,
+            allowed: allowed(&s.allow_from, &s.allow_to)?,
+            resolve_early: s.resolve_early,
         };
         for (n, pb::NetworkAttachment { network, aliases }) in s.networks.into_iter().enumerate() {
             let aliases = each(&format!("networks[{n}].aliases"), aliases, |field, alias| parsed(field, &alias))?;
@@ -236,6 +239,9 @@ impl<N: ToString> From<ServiceSpec<N>> for pb::ServiceSpec {
                 .job
                 .map(|job| pb::Job { max_concurrent: job.max_concurrent, schedule: job.schedule.unwrap_or_default() }),
             generic: s.generic.to_string(),
+            allow_from: texts(s.allowed.from),
+            allow_to: texts(s.allowed.to),
+            resolve_early: s.resolve_early,
         }
     }
 }

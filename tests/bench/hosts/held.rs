@@ -145,6 +145,7 @@ mod tests {
                 task_name: format!("web.{task}"),
                 aliases: vec![],
                 serving: *serving,
+                early: false,
             };
             (TaskId(*task), Arc::new(row))
         };

@@ -76,5 +76,8 @@ fn description(number: usize, address: Ipv4Addr) -> NodeDescription {
         level: Level::KNOWN,
         addresses: vec![address.into()],
         default_bridge: None,
+        floating: Default::default(),
+        own: Default::default(),
+        relays: false,
     }
 }

@@ -43,6 +43,8 @@ pub(super) fn host() -> Assignment {
         views: Default::default(),
         hostname: String::new(),
         labels: Default::default(),
+        floating: Default::default(),
+        relaying: None,
     });
     host
 }

@@ -1,7 +1,8 @@
 //! Lists and deletes tracked connections (`linux/netfilter/nfnetlink_conntrack.h`). A translated connection stays with
 //! its backend even after that backend is gone.
 
-use shoal_plan::{Flow, nft::Protocol};
+use shoal_common::port::ExposedPort;
+use shoal_plan::{Backend, Flow, nft::Protocol};
 use std::{
     collections::BTreeSet,
     net::{IpAddr, SocketAddr},
@@ -11,6 +12,7 @@ use super::{
     Refusal, Socket,
     attr::{Message, NESTED, NFGEN, attribute, push, request},
 };
+use crate::flows::Connection;
 
 const SUBSYSTEM: u16 = 1 << 8;
 const GET: u16 = SUBSYSTEM | 1;
@@ -94,25 +96,126 @@ pub(super) fn is_empty(socket: &mut Socket) -> Result<bool, Refusal> {
     Ok(count(socket)? == Some(0))
 }
 
-/// The flows that match `which`. Equal ones are returned once.
-pub(crate) fn flows(socket: &mut Socket, which: impl Fn(&Flow) -> bool) -> Result<BTreeSet<Flow>, Refusal> {
-    let mut flows = BTreeSet::new();
-    // A dump walks the table of all namespaces, which takes 7 ms with the kernel's defaults.
-    if is_empty(socket)? {
-        return Ok(flows);
+/// Connections that the kernel can pick by itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Among {
+    All,
+    AnsweredBy(Backend),
+    ToUdpPort(u16),
+}
+
+impl Among {
+    pub(crate) fn holds(self, flow: &Flow) -> bool {
+        match self {
+            Among::All => true,
+            Among::AnsweredBy(by) => by.ip == flow.answers.ip() && by.port.is_none_or(|it| it == flow.answers.port()),
+            Among::ToUdpPort(port) => flow.transport == Protocol::Udp && flow.to.port() == port,
+        }
     }
-    socket.dump(&request(GET, 0, &[0; NFGEN]), |message| flows.extend(flow(&message).filter(&which)))?;
+
+    /// The bodies of dumps that have at least these connections. Linux before 5.8 ignores the filter.
+    fn dumps(self) -> Vec<Vec<u8>> {
+        const AF_INET: u8 = 2;
+        const AF_INET6: u8 = 10;
+        const IPPROTO_UDP: u8 = 17;
+        const CTA_FILTER: u16 = 25;
+        /// CTA_FILTER_F_CTA_*: the parts of a tuple that are compared.
+        const IP_SRC: u32 = 1;
+        const PROTO_NUM: u32 = 1 << 3;
+        const PROTO_DST_PORT: u32 = 1 << 5;
+        let attributes = |all: &[(u16, &[u8])]| {
+            let mut bytes = Vec::new();
+            all.iter().for_each(|(kind, value)| push(&mut bytes, *kind, value));
+            bytes
+        };
+        // CTA_FILTER_{ORIG,REPLY}_FLAGS have the numbers of their tuples.
+        let filtered = |family: u8, tuple: u16, compared: u32, parts: &[(u16, &[u8])]| {
+            let flags = attributes(&[(tuple, &compared.to_ne_bytes())]);
+            let filter = attributes(&[(tuple | NESTED, &attributes(parts)), (CTA_FILTER | NESTED, &flags)]);
+            [vec![family, 0, 0, 0], filter].concat()
+        };
+        match self {
+            Among::All => vec![vec![0; NFGEN]],
+            Among::AnsweredBy(Backend { ip: IpAddr::V4(ip), .. }) => {
+                let from = attributes(&[(CTA_IP_V4_SRC, &ip.octets())]);
+                vec![filtered(AF_INET, CTA_TUPLE_REPLY, IP_SRC, &[(CTA_TUPLE_IP | NESTED, &from)])]
+            }
+            // Many kernels invert the comparison of IPv6 addresses (ctnetlink_filter_match_tuple).
+            Among::AnsweredBy(Backend { ip: IpAddr::V6(_), .. }) => vec![vec![AF_INET6, 0, 0, 0]],
+            Among::ToUdpPort(port) => {
+                let to = attributes(&[(CTA_PROTO_NUM, &[IPPROTO_UDP]), (CTA_PROTO_DST_PORT, &port.to_be_bytes())]);
+                let of = |family| {
+                    filtered(family, CTA_TUPLE_ORIG, PROTO_NUM | PROTO_DST_PORT, &[(CTA_TUPLE_PROTO | NESTED, &to)])
+                };
+                vec![of(AF_INET), of(AF_INET6)]
+            }
+        }
+    }
+}
+
+/// Calls `each` for these connections, at least once.
+fn visit(
+    socket: &mut Socket,
+    among: &BTreeSet<Among>,
+    mut each: impl FnMut(Flow, &Message<'_>),
+) -> Result<(), Refusal> {
+    /// The kernel has no index: each dump passes over the buckets of all namespaces, which takes as long as to copy about
+    /// this many connections.
+    const ONE_PASS: usize = 2_000;
+    let tracked = if among.is_empty() { Some(0) } else { count(socket)? };
+    if tracked == Some(0) {
+        return Ok(());
+    }
+    let mut dumps: BTreeSet<Vec<u8>> = among.iter().flat_map(|among| among.dumps()).collect();
+    if among.contains(&Among::All) || tracked.is_some_and(|all| (all as usize) < (dumps.len() - 1) * ONE_PASS) {
+        dumps = Among::All.dumps().into_iter().collect();
+    }
+    for dump in dumps {
+        socket.dump(&request(GET, 0, &dump), |message| {
+            if let Some(flow) = flow(&message).filter(|flow| among.iter().any(|among| among.holds(flow))) {
+                each(flow, &message);
+            }
+        })?;
+    }
+    Ok(())
+}
+
+/// The flows of these connections. Equal ones are returned once.
+pub(crate) fn flows(socket: &mut Socket, among: &BTreeSet<Among>) -> Result<BTreeSet<Flow>, Refusal> {
+    let mut flows = BTreeSet::new();
+    visit(socket, among, |flow, _| flows.extend([flow]))?;
     Ok(flows)
+}
+
+/// The ends of all connections, of any protocol.
+pub(crate) fn connections(socket: &mut Socket) -> Result<BTreeSet<Connection>, Refusal> {
+    const CTA_STATUS: u16 = 3;
+    const IPS_SEEN_REPLY: u32 = 2;
+    let connection = |message: &Message<'_>| {
+        let body = inner(message);
+        let source = |tuple| address(attribute(body, tuple)?, CTA_IP_V4_SRC, CTA_IP_V6_SRC);
+        let status = u32::from_be_bytes(attribute(body, CTA_STATUS)?.try_into().ok()?);
+        Some(Connection {
+            client: source(CTA_TUPLE_ORIG)?,
+            client_port: port(attribute(body, CTA_TUPLE_ORIG)?, CTA_PROTO_SRC_PORT),
+            server: source(CTA_TUPLE_REPLY)?,
+            port: flow(message).map(|flow| ExposedPort { number: flow.answers.port(), protocol: flow.transport }),
+            is_answered: status & IPS_SEEN_REPLY != 0,
+        })
+    };
+    let mut all = BTreeSet::new();
+    if !is_empty(socket)? {
+        socket.dump(&request(GET, 0, &[0; NFGEN]), |message| all.extend(connection(&message)))?;
+    }
+    Ok(all)
 }
 
 /// Deletes the connections with these flows and returns how many there were. A connection that ended in the meantime
 /// counts as well.
-pub(crate) fn forget(socket: &mut Socket, these: &BTreeSet<Flow>) -> Result<usize, Refusal> {
+pub(crate) fn forget(socket: &mut Socket, among: &BTreeSet<Among>, these: &BTreeSet<Flow>) -> Result<usize, Refusal> {
     let mut deletions = Vec::new();
-    socket.dump(&request(GET, 0, &[0; NFGEN]), |message| {
-        if flow(&message).is_some_and(|f| these.contains(&f))
-            && let Some(original) = attribute(inner(&message), CTA_TUPLE_ORIG)
-        {
+    visit(socket, among, |flow, message| {
+        if let Some(original) = attribute(inner(message), CTA_TUPLE_ORIG).filter(|_| these.contains(&flow)) {
             let mut body = message.payload[..NFGEN].to_vec();
             push(&mut body, CTA_TUPLE_ORIG | NESTED, original);
             deletions.push(request(DELETE, 0, &body));

@@ -186,10 +186,12 @@ fn flows_are_deleted_by_destination() {
         socket.send_to(b"x", "127.0.0.3:99").unwrap();
     })
     .unwrap();
-    let here = |f: &shoal_plan::Flow| f.to.ip() == std::net::Ipv4Addr::new(127, 0, 0, 2);
+    let here = [conntrack::Among::AnsweredBy(shoal_plan::Backend { ip: [127, 0, 0, 2].into(), port: None })].into();
     assert!(conntrack::is_empty(&mut fresh().filter).unwrap() && !conntrack::is_empty(&mut ns.filter).unwrap());
-    let found = conntrack::flows(&mut ns.filter, here).unwrap();
-    let forgotten = conntrack::forget(&mut ns.filter, &found);
+    let found = conntrack::flows(&mut ns.filter, &here).unwrap();
+    let to_port = |port| conntrack::flows(&mut ns.filter, &[conntrack::Among::ToUdpPort(port)].into()).unwrap().len();
+    assert_eq!([99, 98].map(to_port), [2, 0]);
+    let forgotten = conntrack::forget(&mut ns.filter, &here, &found);
     assert_eq!(forgotten.unwrap(), 1);
     let seen = sh(&ns, "conntrack -L -p udp 2>/dev/null");
     assert!(seen.contains("dst=127.0.0.3") && !seen.contains("dst=127.0.0.2"), "{seen}");

@@ -40,8 +40,8 @@ fn cluster() -> Cluster {
         .run_at(41, &[BLUE], &[tcp(9080)])
         .with(11, 1, CLIENT, &[BLUE]);
     let ports = vec![IngressPort { port: 8090, target: PORT, protocol: Protocol::Tcp, binding: None }];
-    let hosts = [(NodeId(2), IngressHost { v4: Some(THERE), v6: None, tasks: 1 })].into();
-    cluster.ingress.insert(WEB, IngressAssignment { relays: Default::default(), ports, hosts });
+    let hosts = [(NodeId(2), IngressHost { v4: Some(THERE), v6: None, tasks: 1, relayed: None })].into();
+    cluster.ingress.insert(WEB, IngressAssignment { ports, hosts, encrypted: false, own: Default::default() });
     cluster
 }
 

@@ -44,7 +44,11 @@ use settings::Settings;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostFacts {
     pub vtep: Vtep,
+    /// The address of a link that the network translates `vtep` to, if it is not that itself.
+    pub translated: Option<IpAddr>,
     pub underlay_mtu: Mtu,
+    /// Whether no other program has rules for what the host receives or forwards. They might ask for a connection's state.
+    pub is_unfiltered: bool,
     /// Whether the kernel supports our own timeout for idle connections (CONFIG_NF_CONNTRACK_TIMEOUT).
     pub keeps_idle: bool,
     /// Whether rules may change the hop limit of a packet.

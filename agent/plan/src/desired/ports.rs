@@ -209,7 +209,7 @@ impl Ports {
     ) {
         let (transport, is_v4, relays_v4) = (port.protocol, host_ip.is_ipv4(), cut.host.vtep.is_ipv4());
         let relayed = targets(&self.here(cut, service, port, relays_v4));
-        let from: Addresses = ingress.relays.iter().copied().filter(|ip| ip.is_ipv4() == relays_v4).collect();
+        let from: Addresses = ingress.own.iter().copied().filter(|ip| ip.is_ipv4() == relays_v4).collect();
         if !from.is_empty() {
             self.relay_ports.insert((transport, relay_port), from.clone());
             let relay =

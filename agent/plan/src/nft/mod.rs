@@ -55,6 +55,24 @@ pub fn has_policy(chains: &[Shared<Chain>]) -> bool {
     chains.iter().flat_map(|chain| &chain.rules).any(|rule| rule.action == Action::KeepIdle)
 }
 
+/// The destination ports that rules of these chains translate.
+pub fn translated_ports(chains: &[Shared<Chain>]) -> BTreeSet<(Protocol, u16)> {
+    let mut ports = BTreeSet::new();
+    for rule in chains
+        .iter()
+        .filter(|chain| chain.entry == Entry::Hook(Hook::NatPrerouting) || chain.entry == Entry::Hook(Hook::NatOutput))
+        .flat_map(|chain| &chain.rules)
+    {
+        if let Action::TranslateByPort(to) = &rule.action {
+            ports.extend(to.keys());
+        }
+        ports.extend(
+            rule.matches.iter().filter_map(|it| if let Match::Port(of, port) = it { Some((*of, *port)) } else { None }),
+        );
+    }
+    ports
+}
+
 fn policy() -> String {
     let (open, half_closed) = (IDLE.as_secs(), HALF_CLOSED.as_secs());
     // It serves IPv6 as well: the kernel looks at the transport only.

@@ -266,17 +266,24 @@ fn ports_of_services_prefer_tasks_of_this_host() {
     let ports = vec![IngressPort { port: 8080, target: 80, protocol: Protocol::Tcp, binding: None }];
     let host = |last: u8, tasks| {
         let (v4, v6) = ([192, 0, 2, last].into(), format!("2001:db8::{last:x}").parse().unwrap());
-        (NodeId(last.into()), IngressHost { v4: Some(v4), v6: Some(v6), tasks })
+        (NodeId(last.into()), IngressHost { v4: Some(v4), v6: Some(v6), tasks, relayed: None })
     };
     let mut far = Cluster::default();
     far.ingress.insert(
         WEB,
-        IngressAssignment { relays: Default::default(), ports: ports.clone(), hosts: [host(2, 2), host(3, 1)].into() },
+        IngressAssignment {
+            ports: ports.clone(),
+            hosts: [host(2, 2), host(3, 1)].into(),
+            encrypted: false,
+            own: Default::default(),
+        },
     );
     step("ingress-elsewhere", &Cluster::default(), &far);
     let mut near = Cluster::default().with(11, 1, WEB, &[BLUE]).with(12, 1, WEB, &[BLUE]).with(13, 1, WEB, &[BRIDGE]);
-    near.ingress
-        .insert(WEB, IngressAssignment { relays: Default::default(), ports, hosts: [host(1, 3), host(2, 2)].into() });
+    near.ingress.insert(
+        WEB,
+        IngressAssignment { ports, hosts: [host(1, 3), host(2, 2)].into(), encrypted: false, own: Default::default() },
+    );
     step("ingress-here", &far, &near);
     // Tasks that do not serve yet, or no longer serve, get no connections.
     near.members.get_mut(&11).unwrap().serving = false;

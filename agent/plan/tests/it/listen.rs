@@ -63,12 +63,19 @@ fn every_published_port_has_a_listener_that_may_lead_to_the_other_address_family
 #[test]
 fn a_port_of_a_service_has_a_listener_on_every_host() {
     let ports = vec![IngressPort { port: 8080, target: 80, protocol: Protocol::Tcp, binding: None }];
-    let host = |last: u8| (NodeId(last.into()), IngressHost { v4: Some([192, 0, 2, last].into()), v6: None, tasks: 1 });
+    let host = |last: u8| {
+        (NodeId(last.into()), IngressHost { v4: Some([192, 0, 2, last].into()), v6: None, tasks: 1, relayed: None })
+    };
     let of_both = |(node, host): (NodeId, IngressHost)| (node, IngressHost { v6: "2001:db8::7".parse().ok(), ..host });
     let mut far = Cluster::default();
     far.ingress.insert(
         WEB,
-        IngressAssignment { relays: Default::default(), ports: ports.clone(), hosts: [host(2), host(3)].into() },
+        IngressAssignment {
+            ports: ports.clone(),
+            hosts: [host(2), host(3)].into(),
+            encrypted: false,
+            own: Default::default(),
+        },
     );
     let elsewhere = "svc-1 at 192.0.2.2:8080 192.0.2.3:8080";
     assert_eq!(
@@ -78,7 +85,12 @@ fn a_port_of_a_service_has_a_listener_on_every_host() {
     let mut near = Cluster::default().with(11, 1, WEB, &[BRIDGE]);
     near.ingress.insert(
         WEB,
-        IngressAssignment { relays: Default::default(), ports: ports.clone(), hosts: [host(1), host(2)].into() },
+        IngressAssignment {
+            ports: ports.clone(),
+            hosts: [host(1), host(2)].into(),
+            encrypted: false,
+            own: Default::default(),
+        },
     );
     assert_eq!(
         lines(&near.assignment(1)),
@@ -88,7 +100,12 @@ fn a_port_of_a_service_has_a_listener_on_every_host() {
     let mut four = Cluster::default().with(11, 1, WEB, &[LAN]);
     four.ingress.insert(
         WEB,
-        IngressAssignment { relays: Default::default(), ports, hosts: [of_both(host(1)), of_both(host(2))].into() },
+        IngressAssignment {
+            ports,
+            hosts: [of_both(host(1)), of_both(host(2))].into(),
+            encrypted: false,
+            own: Default::default(),
+        },
     );
     let four = four.assignment(1);
     let to = "svc-1 at 172.20.8.11:80";
@@ -99,8 +116,9 @@ fn a_port_of_a_service_has_a_listener_on_every_host() {
 #[test]
 fn a_host_forwards_to_other_hosts_for_as_long_as_connections_may_lead_there() {
     let ports = vec![IngressPort { port: 8080, target: 80, protocol: Protocol::Tcp, binding: None }];
-    let host =
-        |last: u8, tasks| (NodeId(last.into()), IngressHost { v4: Some([192, 0, 2, last].into()), v6: None, tasks });
+    let host = |last: u8, tasks| {
+        (NodeId(last.into()), IngressHost { v4: Some([192, 0, 2, last].into()), v6: None, tasks, relayed: None })
+    };
     let with_task = Cluster::default().with(11, 1, WEB, &[BRIDGE]);
     for (mut cluster, hosts, relays) in [
         (with_task.clone(), vec![host(1, 1), host(2, 1)], true),
@@ -109,7 +127,12 @@ fn a_host_forwards_to_other_hosts_for_as_long_as_connections_may_lead_there() {
     ] {
         cluster.ingress.insert(
             WEB,
-            IngressAssignment { relays: Default::default(), ports: ports.clone(), hosts: hosts.into_iter().collect() },
+            IngressAssignment {
+                ports: ports.clone(),
+                hosts: hosts.into_iter().collect(),
+                encrypted: false,
+                own: Default::default(),
+            },
         );
         let assignment = cluster.assignment(1);
         let world = desired(&assignment, &facts(1), &local(&assignment));

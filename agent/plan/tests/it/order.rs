@@ -135,13 +135,22 @@ type Runs = BTreeMap<u16, (Run, [Option<Wanted>; 2])>;
 
 /// The cluster before and after. A container that stays keeps its addresses.
 fn clusters() -> impl Strategy<Value = [Cluster; 2]> {
-    let host =
-        |(node, tasks)| (NodeId(node), IngressHost { v4: Some([192, 0, 2, node as u8].into()), v6: None, tasks });
+    let host = |(node, tasks)| {
+        (NodeId(node), IngressHost { v4: Some([192, 0, 2, node as u8].into()), v6: None, tasks, relayed: None })
+    };
     let hosts = || collection::btree_map(2u64..4, 0u32..3, 0..3);
     let ingress = move |hosts: BTreeMap<u64, u32>| {
         let ports = vec![IngressPort { port: 9090, target: 80, protocol: Protocol::Tcp, binding: None }];
-        [(WEB, IngressAssignment { relays: Default::default(), ports, hosts: hosts.into_iter().map(host).collect() })]
-            .into()
+        [(
+            WEB,
+            IngressAssignment {
+                ports,
+                hosts: hosts.into_iter().map(host).collect(),
+                encrypted: false,
+                own: Default::default(),
+            },
+        )]
+        .into()
     };
     let (members, runs) =
         (collection::btree_map(10u16..18, member(), 0..8), collection::btree_map(30u16..33, run(), 0..3));
@@ -185,7 +194,7 @@ proptest! {
 fn the_law_notices_a_missing_namespace() {
     let web = |last| Cluster::default().with(last, 1, WEB, &[BLUE]);
     let ports = vec![IngressPort { port: 9090, target: 80, protocol: Protocol::Tcp, binding: None }];
-    let ingress = IngressAssignment { relays: Default::default(), ports, hosts: BTreeMap::new() };
+    let ingress = IngressAssignment { ports, hosts: BTreeMap::new(), encrypted: false, own: Default::default() };
     let cluster = Cluster { ingress: [(WEB, ingress)].into(), ..web(12) };
     let mut model = Model::default();
     model.reach(&wanted(&cluster.assignment(1)));

@@ -1,5 +1,6 @@
 //! The arguments of the commands that talk to a daemon, as clap parses them.
 
+pub mod address;
 pub mod cluster;
 pub mod container;
 pub mod context;
@@ -13,6 +14,7 @@ pub mod login;
 pub mod network;
 pub mod node;
 pub mod pod;
+pub mod policy;
 pub mod registry;
 pub mod secret;
 pub mod service;

@@ -57,6 +57,9 @@ fn web() -> pb::Service {
         rollback: None,
         job: None,
         generic: Default::default(),
+        allow_from: Default::default(),
+        allow_to: Default::default(),
+        resolve_early: false,
     };
     pb::Service {
         id: 12,

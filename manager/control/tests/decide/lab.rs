@@ -364,6 +364,8 @@ pub fn spec(name: &str, replicas: u32) -> ServiceSpec {
         rollback: UpdatePolicy::default(),
         job: None,
         generic: Default::default(),
+        allowed: Default::default(),
+        resolve_early: false,
     }
 }
 
@@ -390,6 +392,9 @@ pub fn description(n: u64) -> NodeDescription {
         level: Level::KNOWN,
         addresses: vec![],
         default_bridge: None,
+        floating: Default::default(),
+        own: Default::default(),
+        relays: false,
     }
 }
 

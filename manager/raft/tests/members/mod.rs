@@ -281,6 +281,9 @@ fn description(hostname: &str) -> NodeDescription {
         level: Default::default(),
         addresses: vec![],
         default_bridge: None,
+        floating: Default::default(),
+        own: Default::default(),
+        relays: false,
     }
 }
 

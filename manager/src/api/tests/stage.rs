@@ -203,6 +203,9 @@ fn description(hostname: &str, addr: SocketAddr) -> NodeDescription {
         level: Default::default(),
         addresses: vec![],
         default_bridge: None,
+        floating: Default::default(),
+        own: Default::default(),
+        relays: false,
     }
 }
 

@@ -76,6 +76,9 @@ fn description(hostname: &str) -> NodeDescription {
         level: Default::default(),
         addresses: vec![],
         default_bridge: None,
+        floating: Default::default(),
+        own: Default::default(),
+        relays: false,
     }
 }
 
@@ -97,6 +100,8 @@ pub(crate) fn spec(mode: Mode) -> ServiceSpec {
         rollback: UpdatePolicy::default(),
         job: None,
         generic: Default::default(),
+        allowed: Default::default(),
+        resolve_early: false,
     }
 }
 

@@ -14,6 +14,7 @@ mod network;
 mod node;
 mod ports;
 mod pull;
+mod reach;
 mod registry;
 mod report;
 mod restart;
@@ -105,6 +106,11 @@ impl State {
             Command::Note { .. } => Ok(Reply::Done),
             Command::CreateNetwork { spec } => self.create_network(entry, spec),
             Command::RemoveNetwork { network } => self.remove_network(*network),
+            Command::SetPolicy { network, mode } => self.set_policy(entry, *network, *mode),
+            Command::LearnTalks { network, talks } => self.learn_talks(*network, talks),
+            Command::CreateAddress { address, spec } => self.create_address(entry, *address, spec),
+            Command::PlaceAddress { address, hosts } => self.place_address(*address, hosts),
+            Command::RemoveAddress { address } => self.remove_address(*address),
             Command::CreateService { spec } => self.create_service(entry, spec),
             Command::UpdateService { service, version, spec, rollback } => {
                 self.update_service(entry, *service, *version, spec, *rollback)

@@ -87,6 +87,7 @@ impl State {
         let users: BTreeSet<String> = self.users_of_network(id).collect();
         if users.is_empty() {
             self.networks.remove(&id);
+            self.policies.remove(&id);
             return Ok(Reply::Done);
         }
         let mut named: Vec<String> = users.iter().take(USERS_NAMED).cloned().collect();

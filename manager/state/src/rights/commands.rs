@@ -54,6 +54,7 @@ impl Rights<'_> {
 
             Command::CreateNetwork { spec } => self.may_lay(Object::Named(spec.name.as_str()), spec),
             Command::RemoveNetwork { network }
+            | Command::SetPolicy { network, .. }
             | Command::ReserveAddress { network, .. }
             | Command::ReleaseAddress { network, .. } => self.may_change_network(*network),
 
@@ -92,6 +93,10 @@ impl Rights<'_> {
             | Command::TurnKeys { .. }
             | Command::ShowNames { .. }
             | Command::LimitHistory { .. }
+            | Command::LearnTalks { .. }
+            | Command::CreateAddress { .. }
+            | Command::PlaceAddress { .. }
+            | Command::RemoveAddress { .. }
             | Command::LockManagers { .. }
             | Command::RotateJoinToken { .. }
             | Command::RunJob { .. }

@@ -6,8 +6,9 @@ use shoal_common::{
     NodeId, Timestamp,
     name::Labels,
     node::{Availability, Liveness, NodeDescription, Role},
+    relay::Seat,
 };
-use std::{cmp::Reverse, sync::Arc};
+use std::{cmp::Reverse, net::IpAddr, sync::Arc};
 
 use crate::rows::Row;
 
@@ -26,9 +27,17 @@ pub struct Node {
     pub public_key_sha256: String,
     pub labels: Labels,
     pub joined: Timestamp,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seat: Option<Seat>,
 }
 
 impl Node {
+    /// Whether a machine on one of its links may have this address.
+    pub fn is_on_link_of(&self, address: IpAddr) -> bool {
+        let is_inside = |net: &IpNet| net.contains(&address) && ![net.network(), net.broadcast()].contains(&address);
+        self.description.underlay.iter().any(is_inside)
+    }
+
     /// Whether it may get new tasks.
     pub fn is_schedulable(&self) -> bool {
         self.availability == Availability::Active && self.liveness == Liveness::Ready
@@ -42,6 +51,7 @@ pub enum NodeKey {
     Hostname(Arc<str>),
     /// The subnet of one of its links, with its prefix length: the smallest come first.
     Link(Reverse<u8>, IpNet),
+    Seat(Seat),
 }
 
 impl Row for Node {
@@ -53,6 +63,6 @@ impl Row for Node {
         let key = NodeKey::PublicKey(self.public_key_sha256.as_str().into());
         let name = NodeKey::Hostname(self.description.hostname.as_str().into());
         let links = self.description.underlay.iter().map(|net| NodeKey::Link(Reverse(net.prefix_len()), net.trunc()));
-        manager.into_iter().chain([key, name]).chain(links).collect()
+        manager.into_iter().chain([key, name]).chain(links).chain(self.seat.map(NodeKey::Seat)).collect()
     }
 }

@@ -168,11 +168,4 @@ fn a_port_at_one_address_has_a_relay_port_that_all_hosts_may_use() {
     for taken in [bound("127.0.0.1"), at(Some(8080), Ingress), at(Some(30_001), Ingress)] {
         assert!(matches!(create(&mut w, publishing("other", &[taken])), Err(Rejection::PortTaken { .. })));
     }
-    let relays = |w: &World| assignment(&w.state, NodeId(1)).unwrap().ingress[&web].relays.clone();
-    let vtep = "192.0.2.77".parse().unwrap();
-    let description = NodeDescription { vtep, ..description("w3") };
-    w.apply(Command::DescribeNode { node: NodeId(3), description }).unwrap();
-    assert!(relays(&w).contains(&vtep));
-    w.apply(Command::LeaveCluster { node: NodeId(3) }).unwrap();
-    assert!(!relays(&w).contains(&vtep));
 }

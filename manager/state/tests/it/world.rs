@@ -145,6 +145,9 @@ pub(crate) fn description(hostname: &str) -> NodeDescription {
         level: shoal_common::Level(1),
         addresses: vec![],
         default_bridge: hostname.starts_with('h').then(Default::default),
+        floating: Default::default(),
+        own: Default::default(),
+        relays: false,
     }
 }
 
@@ -182,6 +185,8 @@ pub(crate) fn service(name: &str, replicas: u32, networks: &[NetworkId]) -> Serv
         rollback: UpdatePolicy::default(),
         job: None,
         generic: Default::default(),
+        allowed: Default::default(),
+        resolve_early: false,
     }
 }
 

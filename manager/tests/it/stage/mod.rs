@@ -177,6 +177,9 @@ pub(crate) fn description(name: &str, control_addr: SocketAddr) -> NodeDescripti
         level: shoal_common::Level::KNOWN,
         addresses: vec![],
         default_bridge: None,
+        floating: Default::default(),
+        own: Default::default(),
+        relays: false,
     }
 }
 

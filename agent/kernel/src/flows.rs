@@ -1,0 +1,116 @@
+//! Which tracked connections to read, and when.
+//!
+//! A connection can disagree with a table only if the table has lost its backend, or has begun to translate its UDP port.
+//! So all connections are read once, and after a change of ours the kernel is asked for those alone.
+
+use shoal_common::port::ExposedPort;
+use shoal_plan::{
+    Backend, Flow, Ns, Shared,
+    nft::{self, Chain, Protocol},
+};
+use std::{
+    collections::BTreeSet,
+    mem,
+    net::IpAddr,
+    sync::{MutexGuard, PoisonError},
+};
+
+use crate::{
+    error::Error,
+    namespace::Namespace,
+    namespaces::Namespaces,
+    netlink::{
+        Refusal,
+        conntrack::{self, Among},
+    },
+};
+
+/// A tracked connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Connection {
+    pub client: IpAddr,
+    /// 0 if its protocol has no ports.
+    pub client_port: u16,
+    /// After the translation of a VIP.
+    pub server: IpAddr,
+    /// `None`: its protocol has no ports.
+    pub port: Option<ExposedPort>,
+    pub is_answered: bool,
+}
+
+/// What is known of a namespace's connections while its table has this digest.
+#[derive(Debug)]
+pub(crate) struct Known {
+    digest: String,
+    flows: BTreeSet<Flow>,
+    /// These have to be read again.
+    stale: BTreeSet<Among>,
+}
+
+fn known(namespace: &Namespace) -> MutexGuard<'_, Option<Known>> {
+    namespace.flows.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// All flows that `matter` and that may disagree with the table, which has this digest. It is empty if the table is unknown.
+pub(crate) fn observe(
+    namespace: &Namespace,
+    digest: &str,
+    matter: impl Fn(&Flow) -> bool,
+) -> Result<BTreeSet<Flow>, Refusal> {
+    let mut kept = known(namespace);
+    let nothing = || Known { digest: digest.to_owned(), flows: BTreeSet::new(), stale: [Among::All].into() };
+    let mut now = kept.take().filter(|kept| kept.digest == digest).unwrap_or_else(nothing);
+    let stale = mem::take(&mut now.stale);
+    now.flows.retain(|flow| !stale.iter().any(|among| among.holds(flow)));
+    now.flows.extend(conntrack::flows(&mut namespace.filter(), &stale)?.into_iter().filter(matter));
+    let flows = now.flows.clone();
+    *kept = Some(now).filter(|_| !digest.is_empty());
+    Ok(flows)
+}
+
+/// Notes that we have changed the table from one digest to another, and that it has lost these backends.
+pub(crate) fn follow(
+    namespace: &Namespace,
+    [before, after]: [&str; 2],
+    [gone, come]: [&[Shared<Chain>]; 2],
+    lost: impl Iterator<Item = Backend>,
+) {
+    if let Some(kept) = known(namespace).as_mut().filter(|kept| kept.digest == before) {
+        after.clone_into(&mut kept.digest);
+        kept.stale.extend(lost.map(Among::AnsweredBy));
+        if namespace.ns == Ns::Host {
+            let opened = &nft::translated_ports(come) - &nft::translated_ports(gone);
+            let udp = opened.into_iter().filter(|(transport, _)| *transport == Protocol::Udp);
+            kept.stale.extend(udp.map(|(_, port)| Among::ToUdpPort(port)));
+        }
+    }
+}
+
+/// Deletes the connections with these flows, and returns how many there were.
+pub(crate) fn forget(namespace: &Namespace, flows: &BTreeSet<Flow>) -> Result<usize, Refusal> {
+    let around = |flow: &Flow| Among::AnsweredBy(Backend { ip: flow.answers.ip(), port: None });
+    let among: BTreeSet<Among> = flows.iter().map(around).collect();
+    let forgotten = conntrack::forget(&mut namespace.filter(), &among, flows)?;
+    if let Some(kept) = known(namespace).as_mut() {
+        // The next observation shows whether these were all.
+        kept.stale.extend(among);
+    }
+    Ok(forgotten)
+}
+
+pub(crate) fn of_backends(kernel: &Namespaces, ns: Ns, backends: &[Backend]) -> Result<BTreeSet<Flow>, Error> {
+    let Some(namespace) = kernel.namespace(ns)? else { return Ok(BTreeSet::new()) };
+    let among = backends.iter().copied().map(Among::AnsweredBy).collect();
+    let flows = conntrack::flows(&mut namespace.filter(), &among).map_err(|source| unread(ns, source))?;
+    Ok(flows.into_iter().filter(|flow| flow.answers != flow.to).collect())
+}
+
+pub(crate) fn connections(kernel: &Namespaces, ns: Ns) -> Result<Vec<Connection>, Error> {
+    let Some(namespace) = kernel.namespace(ns)? else { return Ok(Vec::new()) };
+    let all = conntrack::connections(&mut namespace.filter()).map_err(|source| unread(ns, source))?;
+    Ok(all.into_iter().collect())
+}
+
+fn unread(ns: Ns, source: Refusal) -> Error {
+    Error::Observe { ns, what: "tracked connections", source }
+}

@@ -1,0 +1,4 @@
+#[derive(Debug, Clone, clap::Subcommand)]
+pub enum Address {
+    Ls,
+}

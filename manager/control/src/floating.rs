@@ -1,0 +1,136 @@
+//! Which hosts look after each floating address.
+//!
+//! The log names two, and they settle between them which one has it: a host takes an address only while no machine answers
+//! for it. So a failover needs no manager, and a host that only lacks its daemon keeps the address.
+
+use shoal_common::{
+    NodeId,
+    node::{Availability, Liveness},
+    service::Placement,
+};
+use shoal_state::{Command, Floating, Node, State};
+use std::{collections::BTreeMap, net::IpAddr};
+
+use crate::meets_constraints;
+
+/// The next change, if an address needs other hosts.
+pub fn decide(state: &State) -> Option<Command> {
+    state.floating.iter().find_map(|(address, floating)| {
+        let hosts = hosts(state, *address, floating);
+        (hosts != floating.hosts).then_some(Command::PlaceAddress { address: *address, hosts })
+    })
+}
+
+/// The hosts that could have it, whether they are up or not.
+pub fn suitable<'s>(
+    state: &'s State,
+    address: IpAddr,
+    floating: &Floating,
+) -> impl Iterator<Item = &'s Node> + use<'s> {
+    let placement = Placement { constraints: floating.spec.constraints.clone(), ..Placement::default() };
+    state.nodes.values().filter(move |node| {
+        !node.left
+            && node.availability != Availability::Drain
+            && node.is_on_link_of(address)
+            && meets_constraints(node, &placement)
+    })
+}
+
+fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
+    // Whether one of a host's tasks serves. A move ends connections, so a holder whose task only starts keeps the address.
+    let mut tasks: BTreeMap<NodeId, bool> = BTreeMap::new();
+    let service = floating.spec.service.as_ref().and_then(|name| state.find_service(name.as_str()));
+    for task in service.into_iter().flat_map(|service| state.tasks_of_service(service.id)) {
+        if let Some(node) = task.node.filter(|_| !task.status.state.is_terminal()) {
+            *tasks.entry(node).or_default() |= task.is_serving();
+        }
+    }
+    let mut load: BTreeMap<NodeId, usize> = BTreeMap::new();
+    for (_, other) in state.floating.iter().filter(|(other, _)| **other != address) {
+        other.hosts.first().into_iter().for_each(|node| *load.entry(*node).or_default() += 1);
+    }
+    let place = |node: &Node| floating.hosts.iter().position(|id| *id == node.id);
+    let has_it = |node: &Node| place(node).is_some() && node.description.floating.contains(&address);
+    let is_up = |node: &Node| node.liveness == Liveness::Ready;
+    let has_task = |node: &Node| tasks.get(&node.id).is_some_and(|serves| *serves || place(node).is_some());
+
+    let all = suitable(state, address, floating);
+    let mut all: Vec<&Node> = all.filter(|node| node.is_schedulable() || has_it(node)).collect();
+    let is_better = |node: &&Node| node.is_schedulable() && tasks.get(&node.id) == Some(&true);
+    let has_better = all.iter().any(is_better);
+    // A holder gives the address up only when it is not named any more.
+    all.retain(|node| !(has_it(node) && is_up(node) && has_better && !has_task(node)));
+    if all.iter().any(|node| has_it(node) && is_up(node)) {
+        all.retain(|node| is_up(node));
+    }
+    all.sort_by_key(|node| {
+        (!has_it(node), !has_task(node), place(node).unwrap_or(usize::MAX), load.get(&node.id).copied(), node.id)
+    });
+    all.into_iter().take(2).map(|node| node.id).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lab::Lab;
+    use shoal_common::{Timestamp, floating::FloatingSpec};
+
+    const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(198, 51, 100, 50));
+
+    fn floating(lab: &mut Lab, spec: FloatingSpec) {
+        for id in Vec::from_iter(lab.state.nodes.keys().copied()) {
+            change(&mut lab.state, id.0, |node| node.description.underlay = vec!["198.51.100.0/24".parse().unwrap()]);
+        }
+        lab.state.floating.insert(ADDRESS, Floating { spec, created: Timestamp(0), hosts: Vec::new() }.into());
+    }
+
+    fn change(state: &mut State, id: u64, change: impl FnOnce(&mut Node)) {
+        let mut node = state.nodes[&NodeId(id)].clone();
+        change(&mut node);
+        state.nodes.insert(node.id, node);
+    }
+
+    fn has_it(state: &mut State, id: u64, has_it: bool) {
+        change(state, id, |node| node.description.floating = Vec::from_iter(has_it.then_some(ADDRESS)));
+    }
+
+    fn settled(state: &mut State) -> Vec<u64> {
+        if let Some(Command::PlaceAddress { hosts, .. }) = decide(state) {
+            std::sync::Arc::make_mut(state.floating.get_mut(&ADDRESS).unwrap()).hosts = hosts;
+        }
+        assert_eq!(decide(state), None);
+        state.floating[&ADDRESS].hosts.iter().map(|id| id.0).collect()
+    }
+
+    #[test]
+    fn a_silent_holder_stays_until_the_standby_has_taken_over() {
+        let mut lab = Lab::new(3);
+        floating(&mut lab, FloatingSpec::default());
+        let state = &mut lab.state;
+        assert_eq!(settled(state), [1, 2]);
+        has_it(state, 1, true);
+        change(state, 1, |node| node.liveness = Liveness::Down);
+        assert_eq!(settled(state), [1, 2]);
+        has_it(state, 2, true);
+        assert_eq!(settled(state), [2, 3]);
+        change(state, 1, |node| node.liveness = Liveness::Ready);
+        assert_eq!(settled(state), [2, 3], "it does not move back");
+        has_it(state, 1, false);
+        change(state, 2, |node| node.availability = Availability::Pause);
+        assert_eq!(settled(state), [2, 3]);
+        change(state, 2, |node| node.availability = Availability::Drain);
+        assert_eq!(settled(state), [3, 1]);
+    }
+
+    #[test]
+    fn it_goes_to_a_suitable_host_with_a_task() {
+        let mut lab = Lab::new(4);
+        let constraints = vec!["node.id!=node-1".parse().unwrap()];
+        floating(&mut lab, FloatingSpec { service: "web".parse().ok(), constraints });
+        assert_eq!(settled(&mut lab.state), [2, 3]);
+        has_it(&mut lab.state, 2, true);
+        lab.create("web", 1, |spec| spec.placement.constraints = vec!["node.id==node-4".parse().unwrap()]);
+        lab.settle();
+        assert_eq!(settled(&mut lab.state), [4, 3]);
+    }
+}

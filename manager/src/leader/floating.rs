@@ -1,0 +1,23 @@
+//! Chooses the hosts of floating addresses.
+
+use shoal_control::floating;
+use shoal_rt::Paced;
+use tokio::time::sleep;
+
+use super::{PAUSE, propose, retry};
+use crate::Manager;
+
+pub(super) async fn run(manager: Manager) {
+    let (mut states, mut backoff) = (Paced::new(manager.consensus.state(), 5 * PAUSE), retry());
+    loop {
+        let state = states.borrow_and_update().clone();
+        match floating::decide(&state) {
+            Some(command) => match propose(&manager, command).await {
+                true => backoff.reset(),
+                false => sleep(backoff.delay()).await,
+            },
+            None if states.changed().await.is_err() => return,
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Floating addresses, and the policies of networks.
+
+use shoal_common::{
+    Invalid, NetworkId, NodeId,
+    floating::{self, FloatingSpec},
+    network::Driver,
+    policy::{PolicyMode, Talk},
+};
+use std::{net::IpAddr, sync::Arc};
+
+use super::{Entry, not_found};
+use crate::{
+    reply::{Outcome, Reply},
+    state::{Floating, Node, Policy, State},
+};
+
+impl State {
+    /// What was learned stays until the network learns again, or is open.
+    pub(super) fn set_policy(&mut self, entry: Entry, id: NetworkId, mode: PolicyMode) -> Outcome {
+        let network = self.network(id)?;
+        if network.spec.driver != Driver::Overlay {
+            let expected = format!("an overlay, because a {} has no policy", network.spec.driver);
+            return Err(Invalid::new("network", network.name(), expected).into());
+        }
+        let before = self.policies.get(&id).map(|policy| Policy::clone(policy)).unwrap_or_default();
+        let policy = match mode {
+            _ if mode == before.mode => return Ok(Reply::Done),
+            PolicyMode::Open => None,
+            PolicyMode::Learn => Some(Policy { mode, learned_since: Some(entry.at), ..Policy::default() }),
+            PolicyMode::Enforce => Some(Policy { mode, learned_until: Some(entry.at), ..before }),
+        };
+        match policy {
+            Some(policy) => drop(self.policies.insert(id, policy.into())),
+            None => drop(self.policies.remove(&id)),
+        }
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn learn_talks(&mut self, id: NetworkId, talks: &[Talk]) -> Outcome {
+        if let Some(policy) = self.policies.get_mut(&id).map(Arc::make_mut) {
+            for talk in talks {
+                match (policy.lacks(talk), policy.has_room_for(talk)) {
+                    (true, true) => drop(policy.talks.insert(talk.clone())),
+                    (true, false) => policy.is_incomplete = true,
+                    (false, _) => {}
+                }
+            }
+        }
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn create_address(&mut self, entry: Entry, address: IpAddr, spec: &FloatingSpec) -> Outcome {
+        let refuse = |expected: String| Err(Invalid::new("address", address, expected).into());
+        if self.floating.contains_key(&address) {
+            return refuse("another one: this one floats already".to_owned());
+        }
+        if self.floating.len() >= floating::MOST {
+            return refuse(format!("at most {} floating addresses", floating::MOST));
+        }
+        let present = || self.nodes.values().filter(|node| !node.left);
+        let has_it = |node: &&Node| node.description.vtep == address || node.description.own.contains(&address);
+        if let Some(node) = present().find(has_it) {
+            return refuse(format!("a free one: this one belongs to {}", node.description.hostname));
+        }
+        if !present().any(|node| node.is_on_link_of(address)) {
+            return refuse("one for a machine in a subnet that a host has a link in".to_owned());
+        }
+        if let Some((network, _)) = self.networks.overlapping(address.into(), None)
+            && network.subnets().any(|subnet| subnet.ip_range.unwrap_or(subnet.net).contains(&address))
+        {
+            return refuse(format!("one that network {} cannot give to a container", network.name()));
+        }
+        self.floating.insert(address, Floating { spec: spec.clone(), created: entry.at, hosts: Vec::new() }.into());
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn place_address(&mut self, address: IpAddr, hosts: &[NodeId]) -> Outcome {
+        if let Some(floating) = self.floating.get_mut(&address) {
+            Arc::make_mut(floating).hosts = hosts.to_vec();
+        }
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn remove_address(&mut self, address: IpAddr) -> Outcome {
+        self.floating.remove(&address).map(|_| Reply::Done).ok_or_else(|| not_found("address", address))
+    }
+}

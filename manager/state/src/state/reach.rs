@@ -1,0 +1,67 @@
+//! Floating addresses, and the policies of networks.
+
+use serde::{Deserialize, Serialize};
+use shoal_common::{
+    NetworkId, NodeId, Timestamp,
+    floating::{Duty, FloatingSpec},
+    policy::{PolicyMode, Rule, Talk},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
+
+use super::{Node, State};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Floating {
+    pub spec: FloatingSpec,
+    pub created: Timestamp,
+    /// The host that is to hold it, and then the one that stands by. Which of them has it, their descriptions say.
+    pub hosts: Vec<NodeId>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Policy {
+    pub mode: PolicyMode,
+    /// When it last began to learn, and when it stopped.
+    pub learned_since: Option<Timestamp>,
+    pub learned_until: Option<Timestamp>,
+    pub talks: BTreeSet<Talk>,
+    /// A limit of [`Talk`] was reached.
+    pub is_incomplete: bool,
+}
+
+impl Policy {
+    /// Whether a report of this would change anything.
+    pub fn lacks(&self, talk: &Talk) -> bool {
+        self.mode == PolicyMode::Learn && !self.talks.contains(talk) && (self.has_room_for(talk) || !self.is_incomplete)
+    }
+
+    pub(crate) fn has_room_for(&self, talk: &Talk) -> bool {
+        let is_outside = |talk: &Talk| matches!(talk.rule, Rule::To(_));
+        let outside = || self.talks.iter().filter(|other| other.service == talk.service && is_outside(other)).count();
+        self.talks.len() < Talk::MOST && !(is_outside(talk) && outside() >= Talk::MOST_OUTSIDE)
+    }
+}
+
+impl State {
+    pub fn policy_of(&self, network: NetworkId) -> PolicyMode {
+        self.policies.get(&network).map(|policy| policy.mode).unwrap_or_default()
+    }
+
+    /// Of the hosts that are meant to, those that have last said that they have the address.
+    pub fn holders(&self, address: IpAddr) -> impl Iterator<Item = &Node> {
+        let hosts = self.floating.get(&address).into_iter().flat_map(|floating| &floating.hosts);
+        hosts.filter_map(|id| self.nodes.get(id)).filter(move |node| node.description.floating.contains(&address))
+    }
+
+    pub(crate) fn duties_of(&self, node: NodeId) -> BTreeMap<IpAddr, Duty> {
+        let duty = |floating: &Floating| {
+            floating.hosts.iter().zip([Duty::Hold, Duty::StandBy]).find(|(id, _)| **id == node).map(|(_, duty)| duty)
+        };
+        self.floating.iter().filter_map(|(address, floating)| Some((*address, duty(floating)?))).collect()
+    }
+}

@@ -1,0 +1,79 @@
+//! Policies, floating addresses, and the hop of published ports.
+
+use crate::pb::{self, talk};
+use shoal_common::{
+    Invalid, Mtu, NodeId,
+    floating::Duty,
+    policy::{Allowed, Rule, Talk},
+    relay::{Relaying, Seated},
+};
+use std::{collections::BTreeMap, net::IpAddr};
+
+use super::{
+    endpoints::{vtep, vtep_bytes},
+    field::{address, id, parsed, required},
+};
+
+pub(super) fn texts<T: ToString>(all: impl IntoIterator<Item = T>) -> Vec<String> {
+    all.into_iter().map(|one| one.to_string()).collect()
+}
+
+pub(super) fn addresses<C: FromIterator<IpAddr>>(field: &str, all: &[String]) -> Result<C, Invalid> {
+    all.iter().map(|ip| address(field, ip)).collect()
+}
+
+pub(super) fn allowed(from: &[String], to: &[String]) -> Result<Allowed, Invalid> {
+    for (field, count) in [("allow-from", from.len()), ("allow-to", to.len())] {
+        if count > Allowed::MOST {
+            return Err(Invalid::new(field, format!("{count} rules"), format!("at most {}", Allowed::MOST)));
+        }
+    }
+    Ok(Allowed {
+        from: from.iter().map(|rule| rule.parse()).collect::<Result<_, _>>()?,
+        to: to.iter().map(|rule| rule.parse()).collect::<Result<_, _>>()?,
+    })
+}
+
+impl TryFrom<pb::Talk> for Talk {
+    type Error = Invalid;
+
+    fn try_from(t: pb::Talk) -> Result<Self, Invalid> {
+        let rule = match required("rule", t.rule)? {
+            talk::Rule::AllowFrom(rule) => Rule::From(rule.parse()?),
+            talk::Rule::AllowTo(rule) => Rule::To(rule.parse()?),
+        };
+        Ok(Self { service: parsed("service", &t.service)?, rule })
+    }
+}
+
+impl From<Talk> for pb::Talk {
+    fn from(t: Talk) -> Self {
+        let rule = match t.rule {
+            Rule::From(rule) => talk::Rule::AllowFrom(rule.to_string()),
+            Rule::To(rule) => talk::Rule::AllowTo(rule.to_string()),
+        };
+        Self { service: t.service.into(), rule: Some(rule) }
+    }
+}
+
+pub(super) fn duties(n: &pb::NodeAssignment) -> Result<BTreeMap<IpAddr, Duty>, Invalid> {
+    let all = [(&n.holds, Duty::Hold), (&n.stands_by, Duty::StandBy)].into_iter();
+    all.flat_map(|(all, duty)| all.iter().map(move |ip| Ok((address("holds", ip)?, duty)))).collect()
+}
+
+pub(super) fn with_duty(all: &BTreeMap<IpAddr, Duty>, duty: Duty) -> Vec<String> {
+    texts(all.iter().filter(|(_, own)| **own == duty).map(|(ip, _)| ip))
+}
+
+pub(super) fn relaying(n: &pb::NodeAssignment) -> Result<Option<Relaying>, Invalid> {
+    let own = || Ok(Relaying { seat: n.seat.try_into()?, underlay: Mtu::try_from(n.relay_underlay)? });
+    (n.seat != 0).then(own).transpose()
+}
+
+pub(super) fn seated(s: pb::Seated) -> Result<(NodeId, Seated), Invalid> {
+    Ok((id("node", s.node, NodeId)?, Seated { seat: s.seat.try_into()?, vtep: vtep(&s.vtep)? }))
+}
+
+pub(super) fn seated_entry((node, s): (NodeId, Seated)) -> pb::Seated {
+    pb::Seated { node: node.0, seat: s.seat.into(), vtep: vtep_bytes(s.vtep) }
+}
