@@ -22,7 +22,7 @@ use crate::{
     netlink::{
         Refusal, Socket,
         request::{self, VethEnd},
-        route,
+        route, routing,
     },
     nft, sysctl,
 };
@@ -289,6 +289,10 @@ impl Run<'_> {
             Op::DelRoute { route, .. } => {
                 self.put_at(at, &route.link, |index| request::delete_route(route.to, route.via, index))
             }
+            Op::AddRouting { link, routing, .. } => {
+                self.put_at(at, link, |index| routing::change(*routing, Some(index)))
+            }
+            Op::DelRouting { routing, .. } => self.put(at, routing::change(*routing, None)),
             Op::ReplaceTable { family, chains, digest, leads, .. } => {
                 self.settle();
                 let Some(namespace) = self.namespace(op)? else { return Ok(()) };

@@ -124,7 +124,7 @@ pub(crate) fn delete(ns: &Namespace, family: Family) -> Result<(), Refusal> {
 /// NFPROTO_*.
 fn number(family: Family) -> u8 {
     match family {
-        Family::Inet | Family::Idle | Family::Forward | Family::Hops => 1,
+        Family::Inet | Family::Idle | Family::Forward | Family::Hops | Family::Policy => 1,
         Family::Bridge => 7,
     }
 }

@@ -21,7 +21,7 @@ use crate::{
     firewall, flows,
     namespace::Namespace,
     namespaces::Namespaces,
-    netlink::{Refusal, route, wireguard::Wireguard},
+    netlink::{Refusal, route, routing, wireguard::Wireguard},
     nft,
     ours::is_ours,
     sysctl,
@@ -112,7 +112,7 @@ impl Reading {
             }
         }
         for family in [AddressFamily::Inet, AddressFamily::Inet6] {
-            // We add no routes in the host's namespace.
+            // We add none to the host's main table.
             for route in if named.is_empty() || ns == Ns::Host {
                 Vec::new()
             } else {
@@ -120,6 +120,9 @@ impl Reading {
             } {
                 reading.seen.routes.extend(route_of(&route, |index| named.get(&index).map(|(name, _)| name.clone())));
             }
+        }
+        if ns == Ns::Host {
+            reading.seen.routing = routing::observe(&mut socket).map_err(failed("routing rules"))?;
         }
         drop(socket);
         reading.seen.links = named.into_values().map(|(name, link)| (name, link.into())).collect();
@@ -160,7 +163,9 @@ impl Reading {
             }
             let mine = match self.namespace.ns {
                 Ns::Host => is_ours(message),
-                Ns::Tunnel | Ns::Sandbox(_) | Ns::Task(_) | Ns::Guest(_) => !FALLBACK_TUNNELS.contains(&name),
+                Ns::Tunnel | Ns::Relay | Ns::Sandbox(_) | Ns::Task(_) | Ns::Guest(_) => {
+                    !FALLBACK_TUNNELS.contains(&name)
+                }
             };
             // No request can refer to a name that `LinkName` does not accept (one with a space, for example).
             let Ok(name) = name.parse::<LinkName>() else { continue };
@@ -276,7 +281,7 @@ impl Reading {
     fn flows(&mut self) -> Result<(), Refusal> {
         let Some(table) = self.seen.tables.get(&Family::Inet) else { return Ok(()) };
         let own: BTreeSet<IpAddr> = match self.namespace.ns {
-            Ns::Tunnel | Ns::Task(_) | Ns::Guest(_) => return Ok(()),
+            Ns::Tunnel | Ns::Relay | Ns::Task(_) | Ns::Guest(_) => return Ok(()),
             Ns::Sandbox(_) => BTreeSet::new(),
             Ns::Host => {
                 let ours = self.seen.links.values().map(|link| &link.addresses);

@@ -6,7 +6,8 @@ use std::net::IpAddr;
 
 use crate::netlink::route;
 
-pub(crate) const FAMILIES: [Family; 5] = [Family::Inet, Family::Bridge, Family::Idle, Family::Forward, Family::Hops];
+pub(crate) const FAMILIES: [Family; 6] =
+    [Family::Inet, Family::Bridge, Family::Idle, Family::Forward, Family::Hops, Family::Policy];
 
 /// Whether a link in the host's namespace is ours.
 pub(crate) fn is_ours(link: &LinkMessage) -> bool {

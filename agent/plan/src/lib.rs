@@ -13,6 +13,7 @@ pub mod nft;
 pub mod ns;
 pub mod op;
 pub mod plan;
+pub mod relay;
 mod shared;
 pub mod tenant;
 mod trouble;

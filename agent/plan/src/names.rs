@@ -18,6 +18,9 @@ pub const FORWARD_TABLE: &str = "shoal_forward";
 /// The table (family `inet`) in a sandbox that keeps it from counting as a hop.
 pub const HOPS_TABLE: &str = "shoal_hops";
 
+/// The table (family `inet`) in a sandbox that enforces the policy of its network.
+pub const POLICY_TABLE: &str = "shoal_policy";
+
 /// Prefix of the host's ends of the sandboxes' uplinks.
 pub const HOST_LINK_PREFIX: &str = LinkName::OWN_UPLINK;
 /// Prefix of the ports of the host's bridges.
@@ -50,6 +53,7 @@ pub const fn sysctls(ns: Ns) -> &'static [&'static str] {
             "net/ipv6/conf/all/disable_ipv6",
             "net/ipv6/conf/default/disable_ipv6",
         ],
+        Ns::Relay => &[],
         Ns::Sandbox(_) => &[
             "net/ipv4/ip_forward",
             "net/ipv6/conf/all/forwarding",
@@ -100,6 +104,8 @@ pub const CLOSE_WAIT: &str = "net/netfilter/nf_conntrack_tcp_timeout_close_wait"
 pub const LINK_SYSCTLS: &[(&str, &str)] = &[
     ("net/ipv4/conf/", "/route_localnet"),
     ("net/ipv4/conf/", "/forwarding"),
+    ("net/ipv4/conf/", "/rp_filter"),
+    ("net/ipv4/conf/", "/src_valid_mark"),
     ("net/ipv6/conf/", "/disable_ipv6"),
     ("net/ipv6/conf/", "/accept_ra"),
     ("net/ipv6/conf/", "/accept_dad"),
@@ -146,6 +152,11 @@ pub fn bridge() -> LinkName {
 /// The VXLAN link of a network, in its sandbox.
 pub fn vxlan() -> LinkName {
     link("vx0".to_owned())
+}
+
+/// The VXLAN link of the hops in clear, or of the encrypted ones, in [`Ns::Relay`].
+pub fn relay_vxlan(encrypted: bool) -> LinkName {
+    link(format!("vx{}", u8::from(encrypted)))
 }
 
 /// The WireGuard link for the keys of this turn, in [`Ns::Tunnel`].

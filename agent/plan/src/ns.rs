@@ -15,6 +15,8 @@ pub enum Ns {
     /// Where the host's encrypted tunnels end. Nothing else leads out of it, so what an encrypted network sends from
     /// here cannot leave in clear.
     Tunnel,
+    /// Between the host and the VXLAN links over which published ports lead to other hosts ([`crate::relay`]).
+    Relay,
     /// One per network that a task of this host is on: its bridge, its VXLAN link, its VIPs.
     Sandbox(NetworkId),
     /// One per task or standalone container.
@@ -29,6 +31,7 @@ impl fmt::Display for Ns {
         match self {
             Ns::Host => f.pad("host"),
             Ns::Tunnel => f.pad("tunnel"),
+            Ns::Relay => f.pad("relay"),
             Ns::Sandbox(network) => network.fmt(f),
             Ns::Task(task) => task.fmt(f),
             Ns::Guest(guest) => f.pad(&format!("{GUEST}{}", guest.0)),
@@ -42,13 +45,14 @@ impl FromStr for Ns {
         match s {
             "host" => Ok(Ns::Host),
             "tunnel" => Ok(Ns::Tunnel),
+            "relay" => Ok(Ns::Relay),
             _ => s
                 .parse()
                 .map(Ns::Sandbox)
                 .or_else(|_| s.parse().map(Ns::Task))
                 .ok()
                 .or_else(|| s.strip_prefix(GUEST)?.parse().ok().map(WorkloadId).map(Ns::Guest))
-                .ok_or_else(|| Invalid::new("namespace", s, "host, tunnel, net-N, task-N or guest-N")),
+                .ok_or_else(|| Invalid::new("namespace", s, "host, tunnel, relay, net-N, task-N or guest-N")),
         }
     }
 }

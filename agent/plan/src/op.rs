@@ -11,6 +11,7 @@ use crate::{
     names,
     nft::{Chain, Family},
     ns::Ns,
+    relay::Routing,
     shared::{Set, Shared},
     tenant::Given,
     why::Why,
@@ -195,6 +196,17 @@ pub enum Op {
         ns: Ns,
         route: Route,
     },
+    /// `link` is that of [`crate::relay`].
+    AddRouting {
+        ns: Ns,
+        link: LinkName,
+        routing: Routing,
+    },
+    DelRouting {
+        ns: Ns,
+        link: LinkName,
+        routing: Routing,
+    },
     /// Removes these chains from our table and adds others, in one transaction. A chain that is in both changes its
     /// rules. Fails if the table is not as we created it.
     ChangeTable {
@@ -271,6 +283,8 @@ impl Op {
             | Op::DelNeighbour { ns, .. }
             | Op::AddRoute { ns, .. }
             | Op::DelRoute { ns, .. }
+            | Op::AddRouting { ns, .. }
+            | Op::DelRouting { ns, .. }
             | Op::ChangeTable { ns, .. }
             | Op::ReplaceTable { ns, .. }
             | Op::DelTable { ns, .. }
@@ -307,6 +321,8 @@ impl Op {
             | Op::AddBridgeFdb { link, .. }
             | Op::DelBridgeFdb { link, .. }
             | Op::SetNeighbour { link, .. }
+            | Op::AddRouting { link, .. }
+            | Op::DelRouting { link, .. }
             | Op::DelNeighbour { link, .. } => Some(link.as_str()),
             Op::AddRoute { route, .. } | Op::DelRoute { route, .. } => Some(route.link.as_str()),
             Op::SetSysctl { path, .. } => names::sysctl_link(path),

@@ -3,6 +3,8 @@
 //! A plan may be abandoned at any point. The next plan starts from what is there: it repeats nothing, and there is
 //! nothing to undo.
 
+mod tables;
+
 use std::{
     borrow::Cow,
     collections::{BTreeMap, BTreeSet},
@@ -12,13 +14,14 @@ use shoal_common::{LinkName, tunnel::PublicKey};
 
 use crate::{
     firewall, forwarding, impossible, names,
-    nft::{self, Family},
     ns::Ns,
     op::Op,
+    relay::{self, Routing},
     shared::{self, Set, Shared},
     tenant,
-    world::{Backend, Flow, Link, LinkKind, Namespace, Neighbour, Peer, Route, Table, World},
+    world::{Link, LinkKind, Namespace, Neighbour, Peer, Route, World},
 };
+use tables::tables;
 
 /// The operations that make `actual` equal to `desired` in the observed namespaces. Other namespaces are not touched.
 /// To create a veth pair, the namespaces of both ends must be observed.
@@ -152,7 +155,7 @@ fn is_ours(ns: Ns, link: &LinkName) -> bool {
     match ns {
         // Only our own links are observed there.
         Ns::Host => true,
-        Ns::Tunnel | Ns::Sandbox(_) => true,
+        Ns::Tunnel | Ns::Relay | Ns::Sandbox(_) => true,
         // A container may create links of its own.
         Ns::Task(_) => link.as_str().starts_with("eth"),
         // The runtime and its plugins may create links there too. Ours go with their other end.
@@ -215,6 +218,7 @@ fn delete(ns: Ns, name: &LinkName, now: &mut World, steps: &mut Steps) {
 /// What goes with a link.
 fn forget(ns: &mut Namespace, link: &LinkName) {
     ns.routes.retain(|route| route.link != *link);
+    ns.routing.retain(|part| !(matches!(part, Routing::Gateway(_)) && *link == relay::link()));
     ns.sysctls.retain(|path, _| names::sysctl_link(path) != Some(link.as_str()));
 }
 
@@ -311,7 +315,7 @@ fn missing_links(
 
 /// Whether a veth pair is created from this end: that of the bridge, or the sandbox's end of the uplink.
 fn makes_pairs(ns: Ns, peer: Ns) -> bool {
-    matches!((ns, peer), (Ns::Sandbox(_), _) | (Ns::Host, Ns::Task(_) | Ns::Guest(_)))
+    matches!((ns, peer), (Ns::Relay | Ns::Sandbox(_), _) | (Ns::Host, Ns::Task(_) | Ns::Guest(_)))
 }
 
 /// Records a link as the kernel creates it: down, without addresses.
@@ -401,8 +405,12 @@ fn peers(ns: Ns, name: &LinkName, want: &Link, have: &Link, steps: &mut Steps) {
 }
 
 fn routes(ns: Ns, want: &Namespace, have: &Namespace, steps: &mut Steps) {
-    // The host's routes are its own. We add none there, and delete none.
+    // The host's main table is its own. We add no route there, and delete none.
     if ns == Ns::Host {
+        let gone = have.routing.difference(&want.routing);
+        steps.del_routes.extend(gone.map(|old| Op::DelRouting { ns, link: relay::link(), routing: *old }));
+        let come = want.routing.difference(&have.routing);
+        steps.add_routes.extend(come.map(|new| Op::AddRouting { ns, link: relay::link(), routing: *new }));
         return;
     }
     let is_replaced = |old: &&Route| want.routes.iter().any(|new| new.to == old.to);
@@ -415,86 +423,4 @@ fn routes(ns: Ns, want: &Namespace, have: &Namespace, steps: &mut Steps) {
     for route in want.routes.difference(&have.routes).filter(|new| !is_there(new)) {
         steps.add_routes.push(Op::AddRoute { ns, route: route.clone() });
     }
-}
-
-fn tables(ns: Ns, want: &Namespace, have: &Namespace, steps: &mut Steps) {
-    // That table follows from the observation, so no desired world has it.
-    let is_surplus = |family: &Family| *family != Family::Forward && !want.tables.contains_key(family);
-    for (family, table) in have.tables.iter().filter(|(family, _)| is_surplus(family)) {
-        let leads = table.leads.as_ref().is_none_or(|leads| !leads.is_empty());
-        let step = if leads { &mut steps.lead_away } else { &mut steps.del_tables };
-        step.push(Op::DelTable { ns, family: *family });
-    }
-    for (family, table) in &want.tables {
-        let before = have.tables.get(family);
-        if before.is_none_or(|b| b.digest != table.digest) {
-            replace(ns, *family, table, before.map(|before| &**before), steps);
-        }
-        let flows: BTreeSet<Flow> = have.flows.iter().filter(|flow| table.is_stray(flow)).copied().collect();
-        if *family == Family::Inet && !flows.is_empty() {
-            steps.forget_flows.push(Op::ForgetFlows { ns, flows });
-        }
-    }
-}
-
-/// The operation that turns one table into the other by its chains. `None` if the chains of the first are unknown, or if
-/// the tables differ in something else.
-fn change(ns: Ns, family: Family, before: &Table, table: &Table) -> Option<Op> {
-    let others = |table: &Table| (nft::maps(&table.chains), nft::has_policy(&table.chains));
-    if before.chains.is_empty() || others(before) != others(table) {
-        return None;
-    }
-    let by_name = |table: &'_ Table| -> BTreeMap<String, Shared<nft::Chain>> {
-        table.chains.iter().map(|chain| (chain.name.clone(), chain.clone())).collect()
-    };
-    let (old, new) = (by_name(before), by_name(table));
-    let differs = |name: &String| old.get(name) != new.get(name);
-    let differing = |chains: &BTreeMap<String, Shared<nft::Chain>>| {
-        chains.iter().filter(|(name, _)| differs(name)).map(|(_, chain)| chain.clone()).collect()
-    };
-    let (gone, come): (Vec<Shared<nft::Chain>>, Vec<Shared<nft::Chain>>) = (differing(&old), differing(&new));
-    // A chain keeps its hook or its key while its rules change.
-    let keeps_entry = |chain: &Shared<nft::Chain>| old.get(&chain.name).is_none_or(|old| old.entry == chain.entry);
-    let (before, digest) = (before.digest.clone(), table.digest.clone());
-    let leads = table.leads.clone().unwrap_or_default();
-    come.iter().all(keeps_entry).then_some(Op::ChangeTable { ns, family, gone, come, before, digest, leads })
-}
-
-/// No rule leads to a target before it answers, or after it stops. So rules that lead to old targets are removed first,
-/// and rules that lead to new ones are added last. Rules that separate links exist before the links and outlive them.
-fn replace(ns: Ns, family: Family, table: &Table, before: Option<&Table>, steps: &mut Steps) {
-    let op = |before: Option<&Table>, table: &Table| {
-        let whole = || Op::ReplaceTable {
-            ns,
-            family,
-            chains: table.chains.clone(),
-            digest: table.digest.clone(),
-            leads: table.leads.clone().unwrap_or_default(),
-        };
-        before.and_then(|before| change(ns, family, before, table)).unwrap_or_else(whole)
-    };
-    let new = table.leads.clone().unwrap_or_default();
-    // The old targets are unknown, so assume that they are the new ones.
-    let old = before.map_or_else(|| Some(Set::new()), |before| before.leads.clone()).unwrap_or_else(|| new.clone());
-    let (lost, gained) = shared::differences(&old, &new);
-    let loses = lost.iter().any(|lead| !table.flows.alive.contains(lead) && !holds_all(table, lead));
-    let gains = !gained.is_empty();
-    let is_guard = !(matches!(ns, Ns::Sandbox(_)) && family == Family::Inet);
-    let in_between = if gains { Cow::Owned(nft::leading_to(table, &old)) } else { Cow::Borrowed(table) };
-    let differs = before.is_none_or(|before| before.digest != in_between.digest);
-    let is_first = loses || (is_guard && (!gains || steps.brings_links(ns)) && differs);
-    if loses {
-        steps.lead_away.push(op(before, &in_between));
-    } else if is_first {
-        steps.add_guards.push(op(before, &in_between));
-    }
-    if gains || !(loses || is_guard) {
-        let step = if ns == Ns::Host { &mut steps.lead_there } else { &mut steps.add_tables };
-        step.push(op(if is_first { Some(&in_between) } else { before }, table));
-    }
-}
-
-/// Whether established connections may go on at every port of this backend's address.
-fn holds_all(table: &Table, lead: &Backend) -> bool {
-    table.flows.alive.contains(&Backend { port: None, ..*lead })
 }

@@ -13,6 +13,7 @@ use crate::{
     forwarding::Forwards,
     nft::rule::{Chain, Family, Protocol},
     ns::Ns,
+    relay::Routing,
     shared::{Set, Shared},
     tenant::{Given, Tenant},
 };
@@ -61,6 +62,8 @@ pub struct Namespace {
     pub loopback_up: bool,
     /// Unicast routes of the main table, except those that the kernel adds with an address (`proto kernel`).
     pub routes: BTreeSet<Route>,
+    /// In the host's namespace.
+    pub routing: BTreeSet<Routing>,
     /// nftables tables with our name ([`crate::names::TABLE`]).
     pub tables: BTreeMap<Family, Shared<Table>>,
     /// The sysctls that we set: path below `/proc/sys` to value. An observation has those in [`crate::names::sysctls`]

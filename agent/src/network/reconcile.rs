@@ -229,7 +229,10 @@ impl Reconciler {
         let namespaces = Namespaces::of(&assignment, &containers::of(&self.runtime), &connected);
         let mut changed = BTreeSet::new();
         let mut without_a_look = World::default();
-        let other_underlay = due.concerns(Ns::Host) && self.look_at_underlay().await;
+        let mut other_underlay = due.concerns(Ns::Host) && self.look_at_underlay().await;
+        if self.first || due == Due::Everything {
+            other_underlay |= self.look_at_input_rules().await;
+        }
         let told = !Arc::ptr_eq(&assignment, &self.told);
         let is_other = namespaces != self.namespaces || (told && !is_same_network(&self.told, &assignment));
         if is_other || self.first {

@@ -49,6 +49,8 @@ pub(crate) fn is_too_narrow(ops: &[Op], scope: &BTreeSet<Ns>, done: &BTreeSet<Ns
         | Op::DelNeighbour { .. }
         | Op::AddRoute { .. }
         | Op::DelRoute { .. }
+        | Op::AddRouting { .. }
+        | Op::DelRouting { .. }
         | Op::ChangeTable { .. }
         | Op::ReplaceTable { .. }
         | Op::DelTable { .. }

@@ -1,5 +1,7 @@
 //! Published ports of services: on every host of the cluster, or on the hosts of the tasks.
 
+mod clients;
+
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, story};
@@ -331,16 +333,16 @@ fn a_port_at_one_address_answers_there_on_every_host_and_nowhere_else() -> anyho
         }
         closed(lab, "m1", "http://172.31.0.101:8081/")?;
 
-        // The relay port is for the hosts themselves: not for their containers, nor for another address.
-        let relay = lab
-            .shoal("m1", ["service", "inspect", "-f", "{{(index .Endpoint.Ports 0).RelayPort}}", "web"])?
-            .success()?;
-        let url = format!("http://172.31.0.101:{}/", relay.trim());
+        // The port inside of the hop is open neither on the hosts, nor to their containers.
+        let port = "{{(index .Endpoint.Ports 0).RelayPort}}";
+        let port = lab.shoal("m1", ["service", "inspect", "-f", port, "web"])?.success()?;
+        closed(lab, "w2", &format!("http://172.31.0.101:{}/", port.trim()))?;
+        let others = lab.exec("w2", ["ip", "-4", "neighbour", "show", "dev", "shxfff"])?.success()?;
+        let url = format!("http://{}:{}/", others.split(' ').next().context("a serving host")?, port.trim());
         answers(lab, "w2", &url)?;
         // As the first process, wget would ignore the signal of `timeout`.
         let inside = lab.shoal("w2", ["run", "--rm", "--init", "page", "timeout", "2", "wget", "-O-", &url])?;
         ensure!(matches!(inside.status.code(), Some(1 | 143)) && !inside.stdout.contains("web-1"), "{inside}");
-        lab.exec("w2", ["ip", "address", "add", "172.31.0.200/24", "dev", "eth0"])?.success()?;
-        lab.exec("w2", ["curl", "-sS", "-m", "2", "--interface", "172.31.0.200", &url])?.failure(7).map(drop)
+        Ok(())
     })
 }

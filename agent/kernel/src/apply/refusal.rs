@@ -86,6 +86,7 @@ pub(super) fn takes_away(op: &Op) -> bool {
         | Op::DelBridgeFdb { .. }
         | Op::DelNeighbour { .. }
         | Op::DelRoute { .. }
+        | Op::DelRouting { .. }
         | Op::DelTable { .. }
         | Op::ForgetFlows { .. } => true,
         Op::AddNetns { .. }
@@ -112,6 +113,7 @@ pub(super) fn takes_away(op: &Op) -> bool {
         | Op::AddBridgeFdb { .. }
         | Op::SetNeighbour { .. }
         | Op::AddRoute { .. }
+        | Op::AddRouting { .. }
         | Op::ChangeTable { .. }
         | Op::ReplaceTable { .. }
         | Op::SetFirewall { .. } => false,
@@ -122,12 +124,15 @@ pub(super) fn takes_away(op: &Op) -> bool {
 /// another kind.
 pub(super) fn is_true_already(op: &Op, errno: Errno) -> bool {
     match op {
-        Op::AddAddress { .. } | Op::AddFdb { .. } | Op::AddBridgeFdb { .. } => errno == Errno::EEXIST,
+        Op::AddAddress { .. } | Op::AddFdb { .. } | Op::AddBridgeFdb { .. } | Op::AddRouting { .. } => {
+            errno == Errno::EEXIST
+        }
         Op::DelLink { .. } => errno == Errno::ENODEV,
         Op::DelAddress { .. } => matches!(errno, Errno::EADDRNOTAVAIL | Errno::ENODEV),
         Op::DelFdb { .. } | Op::DelBridgeFdb { .. } | Op::DelNeighbour { .. } => {
             matches!(errno, Errno::ENOENT | Errno::ENODEV)
         }
+        Op::DelRouting { .. } => matches!(errno, Errno::ESRCH | Errno::ENOENT),
         Op::DelRoute { .. } => matches!(errno, Errno::ESRCH | Errno::ENODEV),
         Op::AddNetns { .. }
         | Op::DelNetns { .. }

@@ -5,6 +5,7 @@ pub(crate) mod conntrack;
 pub(crate) mod nftables;
 pub(crate) mod request;
 pub(crate) mod route;
+pub(crate) mod routing;
 pub(crate) mod ruleset;
 pub(crate) mod socket;
 pub(crate) mod table;

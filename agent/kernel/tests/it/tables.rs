@@ -1,11 +1,11 @@
 //! Compares our tables in the kernel with those that `nft` writes from the same text: `nft` lists both alike.
 
 use crate::fixture::Host;
-use shoal_common::{MacAddr, Vni};
+use shoal_common::{MacAddr, Mtu, Vni};
 use shoal_plan::{
     Backend, Namespace, Ns, Op, Set, Table, World,
     nft::{self, Family, Protocol, Vip},
-    plan,
+    plan, relay,
 };
 use std::{
     collections::BTreeSet,
@@ -57,7 +57,7 @@ fn guard(ports: &[nft::Port]) -> Option<Table> {
 fn vxlan(peers: &[&str], port: u16) -> nft::Vxlan {
     let vni = |n: u32| Vni::try_from(0x1005 + n).unwrap();
     let peers = (0..).zip(peers).map(|(n, ip)| (ip.parse::<IpAddr>().unwrap(), vni(n))).collect();
-    nft::Vxlan { port, peers, overlays: true }
+    nft::Vxlan { port, peers, overlays: true, untracked: None }
 }
 
 async fn write(host: &Host, family: Family, table: &Table) {
@@ -143,7 +143,18 @@ async fn nft_lists_our_tables_like_its_own() {
         balanced(Protocol::Tcp, 82, &["192.0.2.2:82", "192.0.2.2:82", "192.0.2.3:82"], true),
         balanced(Protocol::Tcp, 82, &["[2001:db8::2]:82"], true),
     ];
+    let hop = |to, ip| nft::Balanced {
+        access: nft::Access::Hop(relay::block(ip, true)),
+        ..balanced(Protocol::Tcp, 83, to, false)
+    };
+    let theirs = ["192.0.2.2", "192.0.2.3", "2001:db8::2"].map(|ip| ip.parse().unwrap()).into();
     let tables = [
+        nft::host(&nft::Host {
+            ingress: vec![hop(&["10.0.9.11:80"], nft::Ip::V4), hop(&["[fd00:9::b]:80"], nft::Ip::V6)],
+            relay: Some(nft::Relay { vtep: [192, 0, 2, 1].into(), mtu: Mtu::ETHERNET, theirs, serves: true }),
+            vxlan: Some(nft::Vxlan { untracked: Some([192, 0, 2, 1].into()), ..vxlan(&["192.0.2.2"], 4789) }),
+            ..bridges(&[("shoal0", open.clone())])
+        }),
         nft::host(&nft::Host { ingress: ingress.clone(), ..Default::default() }),
         nft::host(&nft::Host {
             ports: ports.clone(),
@@ -216,9 +227,20 @@ async fn nft_lists_our_tables_like_its_own() {
     ];
     let of_bridges = ports.iter().filter_map(|ports| guard(ports)).map(|table| (Family::Bridge, table));
     let tables = tables.into_iter().map(|table| (Family::Inet, table)).chain([(Family::Idle, nft::idle())]);
-    for (family, table) in tables.chain(of_bridges) {
+    // `nft` 1.0.6 lists the ports of a policy wrongly, also its own.
+    let peers = ["10.0.9.11/32", "10.0.9.12/32", "10.1.0.0/20", "10.2.0.0/20", "fd00:9::b/128"]
+        .map(|net| (net.parse().unwrap(), None));
+    let permitted = |name: &str, end| {
+        let chain = shoal_plan::Shared::from(nft::permitted(name.to_owned(), end, &peers.into()));
+        [v4(11).into(), v4(12).into(), v6(11).into()].map(|ip: IpAddr| (ip, chain.clone())).into()
+    };
+    let (clients, servers) = (permitted("clients", nft::End::Client), permitted("servers", nft::End::Server));
+    let policy = nft::policy(&nft::Permits { clients, servers, ..Default::default() });
+    let others =
+        [(Family::Policy, policy), (Family::Bridge, nft::only_ip(&nft::relay(MacAddr([2, 0x53, 0, 0, 32, 0]))))];
+    for (family, table) in tables.chain(of_bridges).chain(others) {
         // Only one table at a time, of whichever family.
-        for other in [Family::Inet, Family::Bridge, Family::Idle] {
+        for other in [Family::Inet, Family::Bridge, Family::Idle, Family::Policy] {
             ours.kernel.apply(&Op::DelTable { ns: Ns::Host, family: other }).await.unwrap();
         }
         write(&ours, family, &table).await;

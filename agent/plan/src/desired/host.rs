@@ -21,7 +21,6 @@ pub(super) fn namespace(
         ports: ports.host.clone(),
         detours: ports.detours.clone(),
         ingress: ports.ingress.clone(),
-        relay_ports: ports.relay_ports.clone(),
         alive: ports.alive.clone(),
         loopback: ports.loopback.iter().map(ToString::to_string).collect(),
         ..nft::Host::default()
@@ -44,6 +43,9 @@ pub(super) fn namespace(
             host.namespace.forwards.v6 |= is_used && has_v6(network);
         }
     }
+    if let Some(relay) = &cut.relay {
+        relay.on_host(cut, &mut host);
+    }
     for to in ports.ingress.iter().filter(|port| port.elsewhere).flat_map(|port| &port.to) {
         host.namespace.forwards.v4 |= to.is_ipv4();
         host.namespace.forwards.v6 |= to.is_ipv6();
@@ -54,6 +56,9 @@ pub(super) fn namespace(
         elsewhere.flat_map(|ingress| &ingress.ports).filter(|p| !p.host_ip().is_some_and(|ip| ip.is_loopback()));
     host.namespace.relayed = forwarded.map(|port| (port.protocol, port.port)).collect();
     if !host.namespace.relayed.is_empty() {
+        let others = cut.assignment.ingress.values().flat_map(|row| &row.hosts).filter(|(on, _)| **on != cut.node.id);
+        host.namespace.forwards.v6 |=
+            cut.relay.is_some() && others.filter_map(|(_, it)| it.relayed).any(|it| it.has_v6);
         host.namespace.forwards.v4 |= cut.host.vtep.is_ipv4();
         host.namespace.forwards.v6 |= cut.host.vtep.is_ipv6();
     }
@@ -63,7 +68,8 @@ pub(super) fn namespace(
         if table.keeps_idle {
             namespace.tables.insert(nft::Family::Idle, nft::idle().into());
         }
-        table.vxlan = Some(nft::Vxlan { port: cut.node.data_path_port, peers, overlays: has_overlays });
+        let untracked = (has_overlays && cut.host.is_unfiltered).then(|| cut.local_address());
+        table.vxlan = Some(nft::Vxlan { port: cut.node.data_path_port, peers, overlays: has_overlays, untracked });
         parts.host.turn();
         let table = parts.host.get((), table, |table| nft::host(table).into());
         namespace.tables.insert(nft::Family::Inet, table);

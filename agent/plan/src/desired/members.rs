@@ -35,6 +35,7 @@ pub(super) struct Members {
     backends: BTreeMap<(ServiceId, bool), nft::Backends>,
     /// The chains of the backends.
     pub(super) chains: Kept<String, Shared<nft::Addresses>, Shared<nft::Chain>>,
+    pub(super) permits: super::policy::Chains,
 }
 
 impl Members {

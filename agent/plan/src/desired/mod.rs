@@ -8,7 +8,9 @@ mod macvlan;
 mod members;
 mod on_host;
 mod overlay;
+mod policy;
 mod ports;
+mod relay;
 mod same;
 mod settings;
 mod transit;
@@ -47,7 +49,7 @@ pub struct HostFacts {
     /// The address of a link that the network translates `vtep` to, if it is not that itself.
     pub translated: Option<IpAddr>,
     pub underlay_mtu: Mtu,
-    /// Whether no other program has rules for what the host receives or forwards. They might ask for a connection's state.
+    /// Whether no other program has rules for what the host receives. They might ask for a connection's state.
     pub is_unfiltered: bool,
     /// Whether the kernel supports our own timeout for idle connections (CONFIG_NF_CONNTRACK_TIMEOUT).
     pub keeps_idle: bool,
@@ -72,6 +74,7 @@ struct Ground {
     node: NodeId,
     data_path_port: u16,
     vtep: Vtep,
+    translated: Option<IpAddr>,
     underlay_mtu: Mtu,
     networks: BTreeMap<NetworkId, NetworkAssignment>,
 }
@@ -83,6 +86,7 @@ struct Parts {
     members: BTreeMap<NetworkId, Members>,
     sandboxes: Kept<NetworkId, overlay::Inputs, Shared<Namespace>>,
     tunnel: Kept<(), tunnel::Inputs, Shared<Namespace>>,
+    relay: Kept<(), relay::Inputs, Shared<Namespace>>,
     guards: Guards,
     host: Kept<(), nft::Host, Shared<Table>>,
 }
@@ -116,13 +120,14 @@ impl Desired {
 impl Ground {
     fn of(cut: &Cut<'_>) -> Self {
         let NodeAssignment { id: node, data_path_port, .. } = *cut.node;
-        let HostFacts { vtep, underlay_mtu, .. } = *cut.host;
-        Self { node, data_path_port, vtep, underlay_mtu, networks: cut.assignment.networks.clone() }
+        let HostFacts { vtep, translated, underlay_mtu, .. } = *cut.host;
+        Self { node, data_path_port, vtep, translated, underlay_mtu, networks: cut.assignment.networks.clone() }
     }
 
     fn is_of(&self, cut: &Cut<'_>) -> bool {
         (self.node, self.data_path_port) == (cut.node.id, cut.node.data_path_port)
-            && (self.vtep, self.underlay_mtu) == (cut.host.vtep, cut.host.underlay_mtu)
+            && (self.vtep, self.translated, self.underlay_mtu)
+                == (cut.host.vtep, cut.host.translated, cut.host.underlay_mtu)
             && self.networks == cut.assignment.networks
     }
 }
@@ -152,6 +157,10 @@ fn world(cut: &Cut<'_>, parts: &mut Parts) -> World {
         }
     }
     parts.members.retain(|id, _| world.namespaces.contains_key(&Ns::Sandbox(*id)));
+    parts.relay.turn();
+    if let Some(inputs) = cut.relay.clone() {
+        world.namespaces.insert(Ns::Relay, parts.relay.get((), inputs, |inputs| inputs.namespace(cut).into()));
+    }
     parts.tunnel.turn();
     if let Some(inputs) = tunnel::Inputs::of(cut, &parts.members) {
         world.namespaces.insert(Ns::Tunnel, parts.tunnel.get((), inputs, |inputs| inputs.namespace().into()));
@@ -199,13 +208,20 @@ struct Cut<'a> {
     node: &'a NodeAssignment,
     host: &'a HostFacts,
     local: BTreeMap<WorkloadId, &'a [Endpoint]>,
+    relay: Option<relay::Inputs>,
 }
 
 impl<'a> Cut<'a> {
     /// `None` if this host has no assignment.
     fn of(assignment: &'a Assignment, host: &'a HostFacts, tasks: &BTreeSet<WorkloadId>) -> Option<Self> {
         let node = assignment.node.as_ref()?;
-        Some(Self { assignment, node, host, local: local(assignment, tasks) })
+        let cut = Self { assignment, node, host, local: local(assignment, tasks), relay: None };
+        Some(Self { relay: relay::Inputs::of(&cut), ..cut })
+    }
+
+    /// The address from which this host sends VXLAN in clear.
+    fn local_address(&self) -> IpAddr {
+        self.host.translated.unwrap_or(self.host.vtep)
     }
 
     fn ns(&self, id: WorkloadId) -> Ns {

@@ -5,6 +5,7 @@ use ipnet::IpNet;
 use shoal_common::{
     NetworkId, NodeId, ServiceId, Vni, WorkloadId,
     assignment::{Endpoints, NetworkAssignment, NetworkKind},
+    policy::PolicyMode,
     service::EndpointMode,
     task::Endpoint,
 };
@@ -12,7 +13,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::{
     Cut, Guards, default_route, gateway_mac, gateways, guarded_port, has_v6, members::Members, on_host::Host,
-    ports::Ports, sysctls, transit::Transit,
+    policy::Rules, ports::Ports, sysctls, transit::Transit,
 };
 use crate::{
     names, nft,
@@ -31,6 +32,8 @@ pub(super) struct Inputs {
     here: Vec<(WorkloadId, Endpoint)>,
     vips: Vec<(ServiceId, Option<Ipv4Addr>, Option<Ipv6Addr>)>,
     ports: Vec<nft::Publication>,
+    /// `None` unless the network enforces them.
+    rules: Option<Rules>,
 }
 
 impl Inputs {
@@ -43,6 +46,7 @@ impl Inputs {
             here: cut.on(id).map(|(task, endpoint)| (task, endpoint.clone())).collect(),
             vips: vips.map(|((_, service), s)| (*service, s.vip4, s.vip6)).collect(),
             ports: ports.sandboxes.get(&id).cloned().unwrap_or_default(),
+            rules: cut.network(id).filter(|it| it.policy == PolicyMode::Enforce).map(|_| Rules::of(cut, id)),
         }
     }
 
@@ -121,12 +125,13 @@ pub(super) fn namespace(
     let mtu = cut.mtu(network);
     let mut ns = Namespace { loopback_up: true, ..Namespace::default() };
     let half_closed = nft::HALF_CLOSED.as_secs().to_string();
+    // So that VIPs are translated, answers translated back, and a policy applies, for frames that only cross the bridge.
+    let is_tracked = if inputs.vips.is_empty() && network.policy.is_open() { "0" } else { "1" };
     ns.sysctls = sysctls([
         ("net/ipv4/ip_forward", "1"),
         ("net/ipv6/conf/all/forwarding", "1"),
-        // So that VIPs are translated, and answers translated back, for frames that only cross the bridge.
-        ("net/bridge/bridge-nf-call-iptables", "1"),
-        ("net/bridge/bridge-nf-call-ip6tables", "1"),
+        ("net/bridge/bridge-nf-call-iptables", is_tracked),
+        ("net/bridge/bridge-nf-call-ip6tables", is_tracked),
         ("net/ipv4/conf/all/send_redirects", "0"),
         ("net/ipv4/conf/default/send_redirects", "0"),
         // A new namespace may inherit these settings from a host on which IPv6 is off.
@@ -144,8 +149,9 @@ pub(super) fn namespace(
     bridge.addresses = gateways(network).chain(vips.iter().map(|vip| IpNet::from(vip.ip))).collect();
     ns.links.insert(names::bridge(), bridge.into());
 
-    let through = if is_encrypted(network) { Ns::Tunnel } else { Ns::Host };
-    let kind = LinkKind::Vxlan { vni, local: cut.host.vtep, port: cut.node.data_path_port, through };
+    let (through, local) =
+        if is_encrypted(network) { (Ns::Tunnel, cut.host.vtep) } else { (Ns::Host, cut.local_address()) };
+    let kind = LinkKind::Vxlan { vni, local, port: cut.node.data_path_port, through };
     let mut vxlan = Link::new(kind, mtu);
     vxlan.master = Some(names::bridge());
     // All entries come from the assignment, so nothing is learned. Broadcast and multicast still go to the link,
@@ -193,6 +199,12 @@ pub(super) fn namespace(
     };
     let table = nft::sandbox(&sandbox, chain);
     ns.tables.insert(nft::Family::Inet, table.into());
-    ns.tables.extend(guards.table(Ns::Sandbox(inputs.id), &guarded).map(|table| (nft::Family::Bridge, table.into())));
+    let mut ports = guards.table(Ns::Sandbox(inputs.id), &guarded);
+    if let Some(rules) = &inputs.rules {
+        ns.tables
+            .insert(nft::Family::Policy, rules.table(&inputs.endpoints, &inputs.here, &mut members.permits).into());
+        ports = ports.as_ref().map(nft::only_ip);
+    }
+    ns.tables.extend(ports.map(|table| (nft::Family::Bridge, table.into())));
     ns
 }

@@ -1,11 +1,13 @@
 //! Published ports: which port of the host leads to which container, and over which link.
 
+mod ingress;
+
 use ipnet::IpNet;
 use shoal_common::{
-    LinkName, NetworkId, ServiceId, WorkloadId,
-    assignment::{IngressAssignment, NetworkKind, TaskAssignment},
+    LinkName, NetworkId, WorkloadId,
+    assignment::{NetworkKind, TaskAssignment},
     container::Wanted,
-    port::{Binding, IngressPort, Protocol, PublishedPort},
+    port::{Protocol, PublishedPort},
     task::{DesiredState, TaskState},
 };
 use std::{
@@ -17,7 +19,7 @@ use super::{Cut, transit::Transit};
 use crate::{
     listen::{Behind, Holder, Listener, Listeners},
     names,
-    nft::{Access, Addresses, Balanced, Publication, backend},
+    nft::{Balanced, Publication, backend},
     shared::Set,
     world::Backend,
 };
@@ -29,8 +31,6 @@ pub(super) struct Ports {
     pub(super) detours: BTreeSet<(IpNet, Protocol, SocketAddr)>,
     /// Published ports of services.
     pub(super) ingress: Vec<Balanced>,
-    /// See [`crate::nft::Host::relay_ports`].
-    pub(super) relay_ports: BTreeMap<(Protocol, u16), Addresses>,
     /// For containers on overlays: the translation from the sandbox's end of the uplink to the container. It exists for
     /// as long as the container, whether its ports are published or not. So it exists before anything leads to it, and
     /// after.
@@ -60,10 +60,7 @@ pub(super) fn of(cut: &Cut<'_>) -> Ports {
     }
     for (service, ingress) in &cut.assignment.ingress {
         for port in &ingress.ports {
-            match port.binding {
-                None => ports.open(cut, *service, ingress, port),
-                Some(binding) => ports.bound(cut, *service, ingress, port, binding),
-            }
+            ports.balance(cut, *service, ingress, port);
         }
     }
     ports
@@ -165,94 +162,6 @@ impl Ports {
         inside.push(Publication { host_ip: Some(transit), transport, port, to });
         Some(SocketAddr::new(transit, port))
     }
-
-    /// Leads to the tasks that serve on this host, which see the client's own address. Without any, leads to the other
-    /// hosts, in proportion to their tasks. If no task here has the connection's address family, the listener relays
-    /// it.
-    fn open(&mut self, cut: &Cut<'_>, service: ServiceId, ingress: &IngressAssignment, port: &IngressPort) {
-        let entry = Entry { transport: port.protocol, port: port.port };
-        let here = [true, false].map(|is_v4| self.here(cut, service, port, is_v4));
-        // Only if no task here has either family. Otherwise two hosts whose tasks lack the same family would send
-        // its connections to each other for ever.
-        let elsewhere = here.iter().all(Vec::is_empty);
-        let [v4, v6] = [(true, &here[0]), (false, &here[1])].map(|(is_v4, here)| {
-            let there = self.there(cut, ingress, port.port, is_v4);
-            let to = if elsewhere { there } else { targets(here) };
-            (Balanced { transport: entry.transport, port: entry.port, to, elsewhere, access: Access::Open }, here)
-        });
-        for (is_v4, own, other) in [(true, &v4, &v6), (false, &v6, &v4)] {
-            let to = if own.0.to.is_empty() { &other.0.to } else { &own.0.to };
-            if to.is_empty() {
-                continue;
-            }
-            let at = SocketAddr::new(unspecified(is_v4), entry.port);
-            let listener = Listener { transport: entry.transport, at };
-            self.listeners.insert(listener, Behind { holder: Holder::Service(service), to: to.clone() });
-            // A host of an IPv4 cluster does not begin to forward IPv6 for this. The listener relays such connections,
-            // if it can.
-            let is_relayed = elsewhere && !is_v4 && cut.host.vtep.is_ipv4() && entry.transport != Protocol::Sctp;
-            if !is_relayed && !own.0.to.is_empty() && !cut.host.closed.contains(&listener) {
-                self.ingress.push(own.0.clone());
-                own.1.iter().for_each(|inwards| self.by_loopback(inwards.link.clone(), is_v4));
-            }
-        }
-    }
-
-    /// The same for a port at one address. Other hosts are reached at their relay port, in the family of the cluster.
-    fn bound(
-        &mut self,
-        cut: &Cut<'_>,
-        service: ServiceId,
-        ingress: &IngressAssignment,
-        port: &IngressPort,
-        Binding { host_ip, relay_port }: Binding,
-    ) {
-        let (transport, is_v4, relays_v4) = (port.protocol, host_ip.is_ipv4(), cut.host.vtep.is_ipv4());
-        let relayed = targets(&self.here(cut, service, port, relays_v4));
-        let from: Addresses = ingress.own.iter().copied().filter(|ip| ip.is_ipv4() == relays_v4).collect();
-        if !from.is_empty() {
-            self.relay_ports.insert((transport, relay_port), from.clone());
-            let relay =
-                Balanced { transport, port: relay_port, to: relayed, elsewhere: false, access: Access::From(from) };
-            self.ingress.extend((!relay.to.is_empty()).then_some(relay));
-        }
-        let there = self.there(cut, ingress, relay_port, relays_v4);
-
-        let [own, other] = [is_v4, !is_v4].map(|is_v4| self.here(cut, service, port, is_v4));
-        let elsewhere = own.is_empty() && other.is_empty();
-        let Some(to) = [targets(&own), targets(&other), there].into_iter().find(|to| !to.is_empty()) else { return };
-        let listener = Listener { transport, at: SocketAddr::new(host_ip, port.port) };
-        self.listeners.insert(listener, Behind { holder: Holder::Service(service), to: to.clone() });
-        // The listener relays what the kernel cannot translate. On a host that lacks the address, it is closed.
-        let needs_listener =
-            to.iter().any(|to| to.is_ipv4() != is_v4) || (host_ip.is_loopback() && (elsewhere || !is_v4));
-        if !needs_listener && !cut.host.closed.contains(&listener) {
-            self.ingress.push(Balanced { transport, port: port.port, to, elsewhere, access: Access::At(host_ip) });
-            own.into_iter().for_each(|inwards| self.by_loopback(inwards.link, is_v4));
-        }
-    }
-
-    /// The tasks of this host that serve the port.
-    fn here(&mut self, cut: &Cut<'_>, service: ServiceId, port: &IngressPort, is_v4: bool) -> Vec<Inwards> {
-        let own = cut.assignment.tasks.iter().filter(|(_, task)| task.service == service);
-        own.filter_map(|(id, task)| self.inwards(cut, *id, port.target, is_v4, port.protocol).filter(|_| serves(task)))
-            .collect()
-    }
-
-    /// This port of the other hosts, once for each task that serves there.
-    fn there(&mut self, cut: &Cut<'_>, ingress: &IngressAssignment, port: u16, is_v4: bool) -> Vec<SocketAddr> {
-        let mut all = Vec::new();
-        for (_, host) in ingress.hosts.iter().filter(|(node, _)| **node != cut.node.id) {
-            let Some(ip) = (if is_v4 { host.v4.map(IpAddr::V4) } else { host.v6.map(IpAddr::V6) }) else { continue };
-            self.alive.insert(backend(SocketAddr::new(ip, port)));
-            all.extend(std::iter::repeat_n(SocketAddr::new(ip, port), host.tasks as usize));
-        }
-        all
-    }
-}
-
-fn targets(tasks: &[Inwards]) -> Vec<SocketAddr> {
-    tasks.iter().map(|inwards| inwards.to).collect()
 }
 
 /// Whether a task gets connections to its service's ports.

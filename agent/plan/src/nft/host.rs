@@ -9,11 +9,12 @@ use std::{
 };
 
 use super::{
-    Action, Addresses, Balanced, Hook, Interface, Match, Protocol, Publication, Rule, at, backend, balance, publish,
-    rule, table,
+    Access, Action, Addresses, Balanced, Hook, Interface, Match, Protocol, Publication, Relay, Rule, at, backend,
+    balance, publish, relay, rule, table,
 };
 use crate::{
     names,
+    relay::is_hop,
     shared::Set,
     world::{Backend, Flows, Table},
 };
@@ -30,8 +31,8 @@ pub struct Host {
     pub detours: BTreeSet<(IpNet, Protocol, SocketAddr)>,
     /// Published ports of services.
     pub ingress: Vec<Balanced>,
-    /// The relay ports of services, each with the addresses of all hosts.
-    pub relay_ports: BTreeMap<(Protocol, u16), Addresses>,
+    /// `None` if this host is no end of a hop.
+    pub relay: Option<Relay>,
     /// Links over which connections from the host to 127.0.0.1 reach a container.
     pub loopback: BTreeSet<String>,
     /// The address blocks of the sandboxes' uplinks.
@@ -51,6 +52,9 @@ pub struct Vxlan {
     pub peers: BTreeSet<(IpAddr, Vni)>,
     /// Whether there is an overlay on this host. Without one, the port may belong to another program.
     pub overlays: bool,
+    /// The address at which this host sends and receives VXLAN, if those packets need no connection tracking. Each inner
+    /// connection would be one more outer one in each direction.
+    pub untracked: Option<IpAddr>,
 }
 
 /// What the host's table must know about a bridge.
@@ -82,6 +86,12 @@ pub fn host(of: &Host) -> Table {
         at(Hook::NatPostrouting, "post", post(of)),
         at(Hook::FilterInput, "in", input(of)),
     ]);
+    chains.extend(of.relay.iter().flat_map(Relay::marks));
+    if let Some((vxlan, own)) = of.vxlan.as_ref().and_then(|vxlan| Some((vxlan, vxlan.untracked?))) {
+        let untrack = |own| vec![rule([vxlan.port(), own], Action::Untrack)];
+        chains.push(at(Hook::RawPrerouting, "outer_in", untrack(Match::To([own].into()))));
+        chains.push(at(Hook::RawOutput, "outer_out", untrack(Match::From([own].into()))));
+    }
     // The processes of the host must not encapsulate either, neither to others nor to this host itself. Otherwise a
     // user who may not configure links could write into every network.
     let mut sent = tags(of, Direction::Out);
@@ -93,7 +103,8 @@ pub fn host(of: &Host) -> Table {
     }
     let pools = of.bridges.values().flat_map(|bridge| &bridge.subnets).chain(&of.transits).copied().collect();
     let backends = of.ports.iter().map(|p| p.to).chain(of.ingress.iter().flat_map(|p| p.to.iter().copied()));
-    let open = of.ports.iter().map(|p| (p.transport, p.port)).chain(of.ingress.iter().map(|p| (p.transport, p.port)));
+    let asked_here = of.ingress.iter().filter(|p| !matches!(p.access, Access::Hop(_)));
+    let open = of.ports.iter().map(|p| (p.transport, p.port)).chain(asked_here.map(|p| (p.transport, p.port)));
     table(chains, backends.map(backend).collect(), Flows { alive: of.alive.clone(), pools, open: open.collect() })
 }
 
@@ -113,7 +124,7 @@ impl Host {
     }
 
     fn publishes(&self) -> bool {
-        !self.ports.is_empty() || !self.ingress.is_empty()
+        !self.ports.is_empty() || !self.ingress.is_empty() || self.relay.is_some()
     }
 
     /// The targets of published ports that are on this host.
@@ -169,6 +180,7 @@ fn forward(of: &Host) -> Vec<Rule> {
         rules.extend(about(bridges(), |these| forged(Interface::OneOf(these))));
         rules.extend(vxlan.overlays.then(|| forged(uplinks())));
     }
+    rules.extend(of.relay.iter().flat_map(Relay::clamps));
     if !of.bridges.is_empty() || of.publishes() {
         rules.push(rule([Match::UnderWay], Action::Accept));
         let internal = || of.which(|b| b.internal);
@@ -183,21 +195,23 @@ fn forward(of: &Host) -> Vec<Rule> {
         rules.extend(about(bridges(), out));
         rules.push(rule([Match::In(uplinks()), Match::Out(uplinks())], Action::Drop));
     }
-    // A container leaves with this host's address, which the relay ports of the others trust.
-    let relay_ports = of.relay_ports.iter();
-    rules.extend(relay_ports.map(|((transport, port), hosts)| {
-        rule([Match::To(hosts.clone()), Match::Port(*transport, *port)], Action::Drop)
-    }));
+    if of.relay.is_some() {
+        rules.extend([Match::In(relay::link()), Match::Out(relay::link())].map(|it| rule([it], Action::Drop)));
+    }
     rules
 }
 
 fn post(of: &Host) -> Vec<Rule> {
     let mut rules = Vec::new();
-    // The answer of the other host must return through this host.
+    // The answer of a host that is reached at its published port must return through this host.
     let elsewhere = of.ingress.iter().filter(|port| port.elsewhere).flat_map(|port| &port.to).map(SocketAddr::ip);
-    let (v4, v6): (Addresses, Addresses) = elsewhere.partition(IpAddr::is_ipv4);
+    let (v4, v6): (Addresses, Addresses) = elsewhere.filter(|ip| !is_hop(*ip)).partition(IpAddr::is_ipv4);
     let hosts = [v4, v6].into_iter().filter(|hosts| !hosts.is_empty());
     rules.extend(hosts.map(|hosts| rule([Match::Translated, Match::To(hosts)], Action::Masquerade)));
+    if let Some(relay) = &of.relay {
+        let bridges = Some(of.which(|_| true)).filter(|these| !these.is_empty()).map(Interface::OneOf);
+        rules.extend(relay.sources(bridges.into_iter().chain([uplinks()])));
+    }
     rules.extend(of.detours.iter().map(|(asker, transport, to)| {
         let to = [Match::To([to.ip()].into()), Match::Port(*transport, to.port())];
         rule([vec![Match::Translated, Match::FromNet(*asker)], to.into()].concat(), Action::Masquerade)
@@ -257,6 +271,7 @@ fn input(of: &Host) -> Vec<Rule> {
     let to_loopback =
         |these| rule([Match::In(Interface::OneOf(these)), Match::ToNet(loopback()), Match::Fresh], Action::Drop);
     rules.extend(about(of.loopback.clone(), to_loopback));
+    rules.extend(of.relay.is_some().then(|| rule([Match::In(relay::link()), Match::Fresh], Action::Drop)));
     // VXLAN of a network is accepted only from the other hosts of that network. This host's own address is not among
     // them, because it sends nothing to itself.
     if let Some(vxlan) = of.vxlan.as_ref().filter(|vxlan| vxlan.overlays) {

@@ -4,12 +4,15 @@ mod bridge;
 mod edit;
 mod forward;
 mod host;
+mod policy;
+mod relay;
 pub(crate) mod rule;
 mod sandbox;
 mod text;
 mod tunnel;
 
 use data_encoding::HEXLOWER;
+use ipnet::IpNet;
 use sha2::{Digest, Sha256};
 use shoal_common::LinkName;
 use std::{
@@ -22,8 +25,10 @@ pub use bridge::{Port, port, ports};
 pub use edit::{Edit, edits};
 pub use forward::{Forward, forward};
 pub use host::{Bridge, Host, Vxlan, host};
+pub use policy::{Peers, Permits, only_ip, permitted, policy};
+pub use relay::{Relay, relay};
 pub use rule::{
-    Action, Addresses, Chain, Entry, Family, HALF_CLOSED, Hook, IDLE, IDLE_POLICY, Interface, Ip, Key, Map, Match,
+    Action, Addresses, Chain, End, Entry, Family, HALF_CLOSED, Hook, IDLE, IDLE_POLICY, Interface, Ip, Key, Map, Match,
     Protocol, RETURN_PORTS, Receiver, Rule, TAG,
 };
 pub(crate) use sandbox::whole;
@@ -38,7 +43,7 @@ use crate::{
 
 /// The whole table, as input for `nft -f`. nft 1.0.6 needs one statement per line.
 pub fn text(family: Family, chains: &[Shared<Chain>]) -> String {
-    let policy = if has_policy(chains) { policy() } else { String::new() };
+    let policy = if has_policy(chains) { idle_policy() } else { String::new() };
     let chained = chains.iter().map(|chain| chain.to_string()).collect::<String>();
     let mapped = maps(chains).into_iter().map(|map| text::map(map, chains)).collect::<String>();
     format!("table {family} {} {{\n{policy}{mapped}{chained}}}\n", family.table())
@@ -73,7 +78,7 @@ pub fn translated_ports(chains: &[Shared<Chain>]) -> BTreeSet<(Protocol, u16)> {
     ports
 }
 
-fn policy() -> String {
+fn idle_policy() -> String {
     let (open, half_closed) = (IDLE.as_secs(), HALF_CLOSED.as_secs());
     // It serves IPv6 as well: the kernel looks at the transport only.
     format!(
@@ -98,7 +103,7 @@ pub fn idle() -> Table {
 
 fn table(chains: impl IntoIterator<Item = impl Into<Shared<Chain>>>, leads: Set<Backend>, flows: Flows) -> Table {
     let chains: Vec<Shared<Chain>> = chains.into_iter().map(Into::into).collect();
-    let policy = if has_policy(&chains) { policy() } else { String::new() };
+    let policy = if has_policy(&chains) { idle_policy() } else { String::new() };
     let all = chains.iter().fold(Sha256::new_with_prefix(policy), |all, chain| all.chain_update(chain.digest()));
     Table { chains, digest: HEXLOWER.encode(&all.finalize()[..16]), leads: Some(leads), flows }
 }
@@ -144,6 +149,13 @@ pub(crate) fn leading_to(of: &Table, these: &Set<Backend>) -> Table {
             | Action::Reset
             | Action::Reject
             | Action::GotoBy(_)
+            | Action::Goto(_)
+            | Action::GotoFor(..)
+            | Action::Mark(_)
+            | Action::ClampSegments(_)
+            | Action::TranslateSource(_)
+            | Action::ReturnToEntry(_)
+            | Action::Untrack
             | Action::GotoOneOf(_) => true,
         });
         Chain::new(chain.name.clone(), chain.entry.clone(), rules)
@@ -224,6 +236,14 @@ pub(crate) fn without(of: &Table, links: &BTreeSet<LinkName>) -> Table {
                 | Match::VxlanFrom(_)
                 | Match::Tag
                 | Match::Tagged
+                | Match::FromHere
+                | Match::AskedAt(_)
+                | Match::SentBy(_)
+                | Match::Opens
+                | Match::FrameTo(_)
+                | Match::NotIp
+                | Match::Among(..)
+                | Match::AmongAt(..)
                 | Match::FromProcess => true,
             })
         });
@@ -263,7 +283,7 @@ pub struct Balanced {
     pub port: u16,
     /// Of one family, and at least one.
     pub to: Vec<SocketAddr>,
-    /// `to` are other hosts. They answer this host, not the client.
+    /// `to` are other hosts. Their answers return through this one.
     pub elsewhere: bool,
     pub access: Access,
 }
@@ -275,8 +295,8 @@ pub enum Access {
     Open,
     /// Those to this one.
     At(IpAddr),
-    /// Those that come from these hosts.
-    From(Addresses),
+    /// Those that another host passes on to an address of this block ([`crate::relay`]).
+    Hop(IpNet),
 }
 
 /// `local` is as in [`publish`].
@@ -289,22 +309,25 @@ fn balance(ports: &[Balanced], local: bool) -> Vec<Rule> {
             [to] => Action::TranslateTo(to.ip(), to.port()),
             _ => Action::TranslateToEither(of.to.clone()),
         };
-        let from = match &of.access {
+        match &of.access {
             Access::At(ip) => {
                 rules.extend((local || !ip.is_loopback()).then(|| rule([Match::To([*ip].into()), port()], action())));
                 continue;
             }
-            Access::From(_) if local => continue,
-            Access::From(hosts) => Some(Match::From(hosts.clone())),
-            Access::Open => None,
-        };
+            Access::Hop(block) => {
+                rules
+                    .extend((!local).then(|| rule([Match::In(relay::link()), Match::ToNet(*block), port()], action())));
+                continue;
+            }
+            Access::Open => {}
+        }
         // A packet to another host cannot have the source address 127.0.0.1.
         if local && is_v4 && !of.elsewhere {
             rules.push(rule([Match::To([Ipv4Addr::LOCALHOST.into()].into()), port()], action()));
         }
         let loopback = if is_v4 { "127.0.0.0/8" } else { "::1/128" };
         let not_loopback = loopback.parse().map(Match::NotToNet);
-        let matches: Vec<Match> = not_loopback.into_iter().chain([Match::ToHere, port()]).chain(from).collect();
+        let matches: Vec<Match> = not_loopback.into_iter().chain([Match::ToHere, port()]).collect();
         rules.push(rule(matches, action()));
     }
     rules

@@ -49,6 +49,8 @@ pub enum Family {
     Forward,
     /// IPv4 and IPv6 on the uplink of a sandbox ([`crate::nft::hops`]).
     Hops,
+    /// IPv4 and IPv6 in a sandbox whose network enforces its policy ([`crate::nft::policy()`]).
+    Policy,
 }
 
 impl Family {
@@ -59,6 +61,7 @@ impl Family {
             Family::Idle => names::IDLE_TABLE,
             Family::Forward => names::FORWARD_TABLE,
             Family::Hops => names::HOPS_TABLE,
+            Family::Policy => names::POLICY_TABLE,
         }
     }
 }
@@ -165,6 +168,12 @@ pub enum Hook {
     AfterNatOutput,
     /// `type filter hook postrouting priority srcnat + 1`
     AfterNatPostrouting,
+    /// `type filter hook prerouting priority raw`: before connections are tracked.
+    RawPrerouting,
+    /// `type filter hook output priority raw`
+    RawOutput,
+    /// `type route hook output priority mangle`: a packet whose mark changes is routed again.
+    RouteOutput,
     /// `type filter hook prerouting priority dstnat`, of a bridge: before br_netfilter and everything else.
     BridgePrerouting,
     /// `type filter hook forward priority filter`, of a bridge: from one port to another.
@@ -236,6 +245,29 @@ pub enum Match {
     /// An ICMP or ICMPv6 error: destination unreachable.
     Unreachable(Ip),
     Fragment(Ip),
+    /// From an address of this host.
+    FromHere,
+    /// Of a connection whose client has asked an address of this block.
+    AskedAt(IpNet),
+    /// From this end of its connection.
+    SentBy(End),
+    /// TCP with the flag SYN.
+    Opens,
+    /// On a bridge: for this MAC address.
+    FrameTo(MacAddr),
+    /// On a bridge: neither IP nor ARP, or with a VLAN tag.
+    NotIp,
+    /// This end of its connection is in one of these subnets. They have one family and one prefix length. At least one.
+    Among(End, BTreeSet<IpNet>),
+    /// The same, each with a port of the server.
+    AmongAt(End, Protocol, BTreeSet<(IpNet, u16)>),
+}
+
+/// An end of a tracked connection. The server is the one that answers, after any translation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum End {
+    Client,
+    Server,
 }
 
 /// The receiver that a frame was sent to, even if br_netfilter has translated its destination since.
@@ -250,6 +282,14 @@ pub enum Receiver {
 pub enum Ip {
     V4,
     V6,
+}
+
+impl Ip {
+    pub const BOTH: [Ip; 2] = [Ip::V4, Ip::V6];
+
+    pub fn of(address: IpAddr) -> Self {
+        if address.is_ipv4() { Ip::V4 } else { Ip::V6 }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -292,6 +332,17 @@ pub enum Action {
     GotoOneOf(Vec<(String, usize)>),
     /// To the chain that has its key in this map ([`Entry::Key`]), if there is one.
     GotoBy(Map),
+    Goto(String),
+    /// To the chain of the address of this end, if there is one. Of one family, and at least one.
+    GotoFor(End, BTreeMap<IpAddr, String>),
+    /// Sets these bits of the packet's mark. The next rules apply too.
+    Mark(u32),
+    /// Lowers the largest segment that a TCP packet announces. The next rules apply too.
+    ClampSegments(u16),
+    TranslateSource(IpAddr),
+    /// On a bridge: sends the frame to the entry that its source address names ([`crate::relay::ENTRY_BITS`]).
+    ReturnToEntry(Ip),
+    Untrack,
 }
 
 impl Action {

@@ -9,10 +9,10 @@ use std::{
 };
 
 use super::rule::{
-    Action, Addresses, Chain, Entry, Family, Hook, IDLE_POLICY, Interface, Ip, Key, Map, Match, Protocol, RETURN_PORTS,
-    Receiver, Rule, TAG,
+    Action, Addresses, Chain, End, Entry, Family, Hook, IDLE_POLICY, Interface, Ip, Key, Map, Match, Protocol,
+    RETURN_PORTS, Receiver, Rule, TAG,
 };
-use crate::shared::Shared;
+use crate::{relay::ENTRY_BITS, shared::Shared};
 
 impl fmt::Display for Chain {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -64,6 +64,9 @@ impl fmt::Display for Hook {
             Hook::AfterNatPrerouting => "type filter hook prerouting priority -99",
             Hook::AfterNatOutput => "type filter hook output priority -99",
             Hook::AfterNatPostrouting => "type filter hook postrouting priority 101",
+            Hook::RawPrerouting => "type filter hook prerouting priority raw",
+            Hook::RawOutput => "type filter hook output priority raw",
+            Hook::RouteOutput => "type route hook output priority mangle",
             Hook::BridgePrerouting => "type filter hook prerouting priority dstnat",
             Hook::BridgeForward => "type filter hook forward priority filter",
         })
@@ -155,7 +158,34 @@ impl fmt::Display for Match {
             // More fragments follow, or this one has an offset.
             Match::Fragment(Ip::V4) => f.write_str("ip frag-off & 0x3fff != 0"),
             Match::Fragment(Ip::V6) => f.write_str("ip6 nexthdr 44"),
+            Match::FromHere => f.write_str("fib saddr type local"),
+            Match::AskedAt(net) => write!(f, "ct original {} daddr {}", family_of(net), net_text(net)),
+            Match::SentBy(end) => write!(f, "ct direction {}", end.direction()),
+            Match::Opens => f.write_str("tcp flags syn"),
+            Match::FrameTo(mac) => write!(f, "ether daddr {mac}"),
+            Match::NotIp => f.write_str("ether type != ip ether type != ip6 ether type != arp"),
+            Match::Among(end, these) => {
+                write!(f, "{} {{ {} }}", end.subnet(these.first()), join(these.iter(), |net| net.addr().to_string()))
+            }
+            Match::AmongAt(end, transport, these) => {
+                let all = join(these.iter(), |(net, port)| format!("{} . {port}", net.addr()));
+                let subnet = end.subnet(these.first().map(|(net, _)| net));
+                write!(f, "ct protocol {transport} {subnet} . ct reply proto-src {{ {all} }}")
+            }
         }
+    }
+}
+
+impl End {
+    fn direction(self) -> &'static str {
+        if self == End::Client { "original" } else { "reply" }
+    }
+
+    /// Its address, cut to the prefix length of this subnet.
+    fn subnet(self, like: Option<&IpNet>) -> String {
+        let mask =
+            like.filter(|net| net.prefix_len() < net.max_prefix_len()).map(|net| format!(" & {}", net.netmask()));
+        format!("ct {} {} saddr{}", self.direction(), like.map_or("ip", family_of), mask.unwrap_or_default())
     }
 }
 
@@ -190,7 +220,7 @@ fn net_text(net: &IpNet) -> String {
 impl fmt::Display for Family {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Family::Inet | Family::Idle | Family::Forward | Family::Hops => "inet",
+            Family::Inet | Family::Idle | Family::Forward | Family::Hops | Family::Policy => "inet",
             Family::Bridge => "bridge",
         })
     }
@@ -258,6 +288,19 @@ impl fmt::Display for Action {
                 };
                 write!(f, "{key} vmap @{}", map.name())
             }
+            Action::Goto(chain) => write!(f, "goto {chain}"),
+            Action::GotoFor(end, chains) => {
+                let key = end.subnet(chains.keys().next().map(|ip| IpNet::from(*ip)).as_ref());
+                write!(f, "{key} vmap {{ {} }}", join(chains.iter(), |(ip, chain)| format!("{ip} : goto {chain}")))
+            }
+            Action::Mark(bits) => write!(f, "meta mark set meta mark | {bits:#010x}"),
+            Action::ClampSegments(bytes) => write!(f, "tcp option maxseg size set {bytes}"),
+            Action::TranslateSource(ip) => write!(f, "snat {} to {ip}", family([ip].into_iter())),
+            Action::ReturnToEntry(ip) => {
+                let (kind, source) = if *ip == Ip::V4 { ("ip", 96) } else { ("ip6", 160) };
+                write!(f, "meta protocol {kind} @ll,16,32 set @nh,{source},32 & {ENTRY_BITS:#x}")
+            }
+            Action::Untrack => f.write_str("notrack"),
             Action::GotoOneOf(shares) => {
                 let mut end = 0;
                 let one = |(chain, share): &(String, usize)| {

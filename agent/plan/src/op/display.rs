@@ -5,8 +5,9 @@ use std::fmt;
 use super::Op;
 use crate::{
     firewall, names,
-    nft::{self, Edit},
+    nft::{self, Edit, Ip},
     ns::Ns,
+    relay::{ARRIVES, RETURNS, Routing, TABLE},
     world::{Firewall, Flow, Peer},
 };
 
@@ -119,6 +120,22 @@ impl fmt::Display for Op {
                     write!(f, " via {via}")?;
                 }
                 write!(f, " dev {}", route.link)
+            }
+            Op::AddRouting { ns, link, routing } | Op::DelRouting { ns, link, routing } => {
+                let verb = if matches!(self, Op::AddRouting { .. }) { "add" } else { "del" };
+                let rule = |ip| format!("ip -n {ns} -{} rule {verb} priority", if ip == Ip::V4 { 4 } else { 6 });
+                let marked = |bit: u32| format!("fwmark {bit:#x}/{bit:#x}");
+                match *routing {
+                    Routing::Gateway(via) => {
+                        write!(f, "ip -n {ns} route {verb} default via {via} dev {link} table {TABLE}")
+                    }
+                    Routing::Arriving(ip) => {
+                        write!(f, "{} {} iif {link} {} table main", rule(ip), Routing::ARRIVING, marked(ARRIVES))
+                    }
+                    Routing::Returning(ip) => {
+                        write!(f, "{} {} {} table {TABLE}", rule(ip), Routing::RETURNING, marked(RETURNS))
+                    }
+                }
             }
             Op::ChangeTable { ns, family, gone, come, digest, .. } => {
                 let of = format!("{family} {}", family.table());

@@ -56,10 +56,10 @@ fn ingress() -> impl Strategy<Value = BTreeMap<ServiceId, IngressAssignment>> {
     };
     let hosts = collection::vec((1u64..4, 1u32..3).prop_map(host), 0..3);
     let ports = vec![IngressPort { port: 9090, target: 80, protocol: Protocol::Tcp, binding: None }];
-    let one = hosts.prop_map(move |hosts| IngressAssignment {
+    let one = (hosts, any::<bool>()).prop_map(move |(hosts, encrypted)| IngressAssignment {
         ports: ports.clone(),
         hosts: hosts.into_iter().collect(),
-        encrypted: false,
+        encrypted,
         own: Default::default(),
     });
     collection::btree_map(sample::select(vec![WEB, DB]), one, 0..2)
@@ -69,12 +69,17 @@ fn cluster() -> impl Strategy<Value = Cluster> {
     let (members, runs) =
         (collection::btree_map(10u16..18, member(), 0..8), collection::btree_map(30u16..36, run(), 0..6));
     let bridges = collection::btree_set(sample::select(vec![BRIDGE, LAN, QUIET]), 0..3);
-    (members, runs, bridges, ingress()).prop_map(|(members, runs, bridges, ingress)| Cluster {
-        members,
-        runs,
-        bridges,
-        ingress,
-    })
+    let policy = proptest::option::weighted(0.3, crate::policy::rules());
+    (members, runs, bridges, ingress(), any::<bool>(), policy).prop_map(
+        |(members, runs, bridges, ingress, is_seated, policy)| Cluster {
+            members,
+            runs,
+            bridges,
+            ingress,
+            is_seated,
+            policy,
+        },
+    )
 }
 
 /// What node 1 should be like.
@@ -183,7 +188,11 @@ impl Damage {
             }
             Damage::ForgetTables(n) => model.world.namespaces.get_mut(&ns(n)).unwrap().tables.clear(),
             Damage::ForgetSysctls(n) => model.world.namespaces.get_mut(&ns(n)).unwrap().sysctls.clear(),
-            Damage::ForgetRoutes(n) => model.world.namespaces.get_mut(&ns(n)).unwrap().routes.clear(),
+            Damage::ForgetRoutes(n) => {
+                let namespace = model.world.namespaces.get_mut(&ns(n)).unwrap();
+                namespace.routes.clear();
+                namespace.routing.pop_last();
+            }
             Damage::ForgetEntries(n, l) => {
                 if let Some(name) = link(model, n, l) {
                     let link = model.world.namespaces.get_mut(&ns(n)).unwrap().links.get_mut(&name).unwrap();

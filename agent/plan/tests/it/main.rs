@@ -8,3 +8,5 @@ mod guests;
 mod laws;
 mod listen;
 mod order;
+mod policy;
+mod relay;

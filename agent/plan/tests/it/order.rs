@@ -101,7 +101,7 @@ fn astray(world: &World) -> Vec<String> {
                 Ns::Host => answers_from_host(world, SocketAddr::new(ip, port.unwrap_or(0))),
                 Ns::Sandbox(_) => answers_in_sandbox(world, *ns, ip),
                 // It leads to the resolver's socket, which the model does not have.
-                Ns::Tunnel | Ns::Task(_) | Ns::Guest(_) => true,
+                Ns::Tunnel | Ns::Relay | Ns::Task(_) | Ns::Guest(_) => true,
             };
             if !answers {
                 found.push(format!("{ns} leads to {ip} {port:?}"));
@@ -166,6 +166,8 @@ fn clusters() -> impl Strategy<Value = [Cluster; 2]> {
                 .collect(),
             bridges: BTreeSet::new(),
             ingress: ingress(hosts),
+            is_seated: Default::default(),
+            policy: Default::default(),
         })
     })
 }

@@ -3,7 +3,7 @@
 use shoal_common::chain;
 use shoal_plan::{
     Trouble,
-    firewall::{Outside, cutting_off},
+    firewall::{Hook, Outside, cutting_off},
 };
 
 use super::Reconciler;
@@ -21,6 +21,14 @@ impl Reconciler {
             // Nothing was learned, so the last ones stay.
             Err(error) => tracing::debug!(error = chain(&error), "cannot check the host's network"),
         }
+    }
+
+    /// Whether [`shoal_plan::HostFacts::is_unfiltered`] has changed.
+    pub(super) async fn look_at_input_rules(&mut self) -> bool {
+        let Ok(tables) = self.kernel.foreign_rules().await else { return false };
+        let mut input = tables.iter().flat_map(|table| table.chains.values()).filter(|it| it.hook == Some(Hook::Input));
+        let now = input.all(|chain| !chain.drops && chain.rules.is_empty());
+        std::mem::replace(&mut self.facts.is_unfiltered, now) != now
     }
 
     pub(super) async fn troubles_now(&self) -> Result<Vec<Trouble>, shoal_kernel::Error> {

@@ -8,6 +8,7 @@ use shoal_common::{
     guest::GuestSpec,
     network::{BridgeOptions, Driver, MacvlanOptions, NetworkSpec},
     node::{Availability, Liveness, NodeDescription, Role},
+    policy::{PolicyMode, Rule, Talk},
     pull::PullStatus,
     service::{EndpointMode, Mode, Publish, PublishMode, UpdateState},
     task::{Slot, TaskState},
@@ -59,6 +60,7 @@ fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
     let svc = |n| ServiceId(pick(state.services.keys().map(|k| k.0).collect(), n));
     let task = |n| WorkloadId(pick(state.tasks.keys().map(|k| k.0).collect(), n));
     let container = |n| WorkloadId(pick(state.containers.keys().map(|k| k.0).collect(), n));
+    let floating = [198, 51, 100, 50 + u8::from(flag)].into();
     let shape = |name: String| {
         let mut spec = service(&name, n, &[]);
         let mut networks = vec![net(a)];
@@ -73,6 +75,10 @@ fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
             spec.mode = Mode::Global;
         }
         spec.publish = publish(n);
+        if state.level == Level::KNOWN {
+            spec.allowed.from.insert(format!("s{a}").parse().unwrap());
+            spec.resolve_early = flag;
+        }
         spec
     };
     match kind {
@@ -275,6 +281,25 @@ fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
             }
             None => Command::RaiseLevel { level: Level::KNOWN },
         },
+        52 | 53 => {
+            let known = state.nodes.get(&node(a)).map_or_else(|| description("seated"), |it| it.description.clone());
+            let (own, underlay) = (vec![[192, 0, 2, n as u8].into()], vec!["198.51.100.0/24".parse().unwrap()]);
+            let underlay_mtu = (1400 + n).try_into().unwrap();
+            let description =
+                NodeDescription { relays: n > 0, own, underlay, underlay_mtu, level: Level::KNOWN, ..known };
+            Command::DescribeNode { node: node(a), description }
+        }
+        54 => Command::SetPolicy {
+            network: net(a),
+            mode: [PolicyMode::Open, PolicyMode::Learn, PolicyMode::Enforce][n as usize % 3],
+        },
+        55 => {
+            let talk = Talk { service: "s1".parse().unwrap(), rule: Rule::From(format!("s{b}:80").parse().unwrap()) };
+            Command::LearnTalks { network: net(a), talks: vec![talk] }
+        }
+        56 => Command::CreateAddress { address: floating, spec: Default::default() },
+        57 => Command::PlaceAddress { address: floating, hosts: vec![node(a), node(b)] },
+        58 => Command::RemoveAddress { address: floating },
         36 if flag => Command::LeaveCluster { node: node(a) },
         _ => {
             let of = task(a);
@@ -302,7 +327,7 @@ proptest! {
 
     #[test]
     fn no_sequence_of_commands_breaks_an_invariant(
-        dice in proptest::collection::vec((0u8..52, 0u64..12, 0u64..12, 0u32..9, any::<bool>()), 1..120)
+        dice in proptest::collection::vec((0u8..59, 0u64..12, 0u64..12, 0u32..9, any::<bool>()), 1..120)
     ) {
         let mut state = State::default();
         let mut log: Vec<Proposal> = Vec::new();

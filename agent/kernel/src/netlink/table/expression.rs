@@ -162,10 +162,16 @@ impl Expressions<'_> {
 
     pub(super) fn of_family(&mut self, family: Family) {
         const NFT_META_NFPROTO: u32 = 15;
-        if self.network != family.protocol {
+        const NFPROTO_BRIDGE: u8 = 7;
+        if std::mem::replace(&mut self.network, family.protocol) == family.protocol {
+            return;
+        }
+        if self.table.family == NFPROTO_BRIDGE {
+            self.meta(NFT_META_PROTOCOL, REG_1);
+            self.compare(true, if family.protocol == NFPROTO_IPV4 { &ETHERTYPE_IPV4 } else { &ETHERTYPE_IPV6 });
+        } else {
             self.meta(NFT_META_NFPROTO, REG_1);
             self.compare(true, &[family.protocol]);
-            self.network = family.protocol;
         }
     }
 

@@ -4,6 +4,7 @@
 mod expression;
 mod rule;
 mod set;
+mod tracked;
 
 use shoal_plan::{
     Shared,
@@ -153,6 +154,9 @@ impl Table<'_> {
                 Hook::AfterNatPrerouting => ("filter", 0, -99),
                 Hook::AfterNatOutput => ("filter", 3, -99),
                 Hook::AfterNatPostrouting => ("filter", 4, 101),
+                Hook::RawPrerouting => ("filter", 0, -300),
+                Hook::RawOutput => ("filter", 3, -300),
+                Hook::RouteOutput => ("route", 3, -150),
                 Hook::BridgePrerouting => ("filter", 0, -300),
                 Hook::BridgeForward => ("filter", 2, -200),
             };

@@ -13,8 +13,8 @@ use super::{
     },
     number, push,
     set::{
-        Element, IFNAME_BYTES, Set, TYPE_BITS, TYPE_ICMPV6, TYPE_IFNAME, TYPE_IPV4, TYPE_PORT, TYPE_PROTOCOL, Value,
-        bytes_of, padded, verdict,
+        Element, IFNAME_BYTES, NFT_GOTO, Set, TYPE_BITS, TYPE_ICMPV6, TYPE_IFNAME, TYPE_IPV4, TYPE_PORT, TYPE_PROTOCOL,
+        Value, bytes_of, padded, verdict,
     },
     string,
 };
@@ -75,14 +75,15 @@ impl Expressions<'_> {
                 self.of_family(family);
                 self.in_net(net, family.destination, matches!(matched, Match::ToNet(_)));
             }
-            Match::ToHere => {
+            Match::ToHere | Match::FromHere => {
                 const NFT_FIB_RESULT_ADDRTYPE: u32 = 3;
+                const NFTA_FIB_F_SADDR: u32 = 1;
                 const NFTA_FIB_F_DADDR: u32 = 2;
                 const RTN_LOCAL: u32 = 2;
                 self.push("fib", |b| {
                     number(b, 1, REG_1);
                     number(b, 2, NFT_FIB_RESULT_ADDRTYPE);
-                    number(b, 3, NFTA_FIB_F_DADDR);
+                    number(b, 3, if *matched == Match::ToHere { NFTA_FIB_F_DADDR } else { NFTA_FIB_F_SADDR });
                 });
                 self.compare(true, &RTN_LOCAL.to_ne_bytes());
             }
@@ -246,6 +247,27 @@ impl Expressions<'_> {
                 let elements = all.map(|key| Element { key, value: None }).into();
                 self.lookup(Set { key_type: TYPE_PROTOCOL, key_bytes: 1, value: None, elements }, true, None);
             }
+            Match::AskedAt(net) => self.asked_at(net),
+            Match::SentBy(end) => self.sent_by(*end),
+            Match::Among(end, these) => self.among(*end, these),
+            Match::AmongAt(end, transport, these) => self.among_at(*end, protocol(*transport), these),
+            Match::Opens => {
+                const SYN: u8 = 2;
+                self.of_transport(protocol(Protocol::Tcp));
+                self.payload(2, 13, 1, REG_1);
+                self.masked(&[SYN]);
+                self.compare(false, &[0]);
+            }
+            Match::FrameTo(mac) => {
+                self.payload(LINK_HEADER, 0, 6, REG_1);
+                self.compare(true, &mac.0);
+            }
+            Match::NotIp => {
+                for known in [ETHERTYPE_IPV4, ETHERTYPE_IPV6, ETHERTYPE_ARP] {
+                    self.payload(LINK_HEADER, 12, 2, REG_1);
+                    self.compare(false, &known);
+                }
+            }
             Match::Tcp => self.of_transport(protocol(Protocol::Tcp)),
             Match::Port(transport, port) => {
                 self.of_transport(protocol(*transport));
@@ -356,6 +378,37 @@ impl Expressions<'_> {
                     string(b, 1, map.name());
                 });
             }
+            Action::Goto(chain) => self.immediate(VERDICT, |b| verdict(b, NFT_GOTO, Some(chain))),
+            Action::GotoFor(end, chains) => self.goto_for(*end, chains),
+            Action::Mark(bits) => self.tag(!bits, *bits),
+            Action::ClampSegments(bytes) => {
+                const TCPOPT_MSS: u8 = 2;
+                const NFT_EXTHDR_OP_TCPOPT: u32 = 1;
+                self.immediate(REG_1, |b| push(b, 1, &bytes.to_be_bytes()));
+                self.push("exthdr", |b| {
+                    number(b, 7, REG_1);
+                    push(b, 2, &[TCPOPT_MSS]);
+                    number(b, 3, 2);
+                    number(b, 4, 2);
+                    number(b, 6, NFT_EXTHDR_OP_TCPOPT);
+                });
+            }
+            Action::TranslateSource(ip) => {
+                self.immediate(REG_1, |b| push(b, 1, &bytes_of(*ip)));
+                self.push("nat", |b| {
+                    number(b, 1, 0);
+                    number(b, 2, family([*ip]).protocol.into());
+                    number(b, 3, REG_1);
+                });
+            }
+            Action::ReturnToEntry(ip) => {
+                let family = Family::from(*ip);
+                self.of_family(family);
+                self.payload(1, family.source + family.bytes - 4, 4, REG_1);
+                self.masked(&shoal_plan::relay::ENTRY_BITS.to_be_bytes());
+                self.rewrite(LINK_HEADER, 2, 4, None);
+            }
+            Action::Untrack => self.push("notrack", |_| {}),
             Action::GotoOneOf(shares) => self.goto_one_of(shares),
         }
     }

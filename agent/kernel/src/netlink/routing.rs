@@ -1,0 +1,109 @@
+//! The policy routing of a host that serves published ports ([`shoal_plan::relay`]; `linux/fib_rules.h`).
+
+use nix::errno::Errno;
+use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
+use shoal_plan::{
+    nft::Ip,
+    relay::{self, ARRIVES, RETURNS, Routing, TABLE},
+};
+use std::{collections::BTreeSet, net::IpAddr};
+
+use super::{
+    Refusal, Socket,
+    attr::{attribute, push, request},
+};
+
+const RTM_NEWROUTE: u16 = 24;
+const RTM_DELROUTE: u16 = 25;
+const RTM_GETROUTE: u16 = 26;
+const RTM_NEWRULE: u16 = 32;
+const RTM_DELRULE: u16 = 33;
+const RTM_GETRULE: u16 = 34;
+/// `struct rtmsg`, and `struct fib_rule_hdr`.
+const HEADER: usize = 12;
+
+const RTA_OIF: u16 = 4;
+const RTA_GATEWAY: u16 = 5;
+/// Also FRA_TABLE.
+const RTA_TABLE: u16 = 15;
+const FRA_IIFNAME: u16 = 3;
+const FRA_PRIORITY: u16 = 6;
+const FRA_FWMARK: u16 = 10;
+const FRA_FWMASK: u16 = 16;
+const FRA_PROTOCOL: u16 = 21;
+
+const RT_TABLE_MAIN: u32 = 254;
+/// systemd-networkd deletes the rules and routes of every other protocol that it did not add itself.
+const RTPROT_KERNEL: u8 = 2;
+
+/// `kind`: RTN_UNICAST, which is also FR_ACT_TO_TBL, or 0 in a dump.
+fn header(ip: Ip, protocol: u8, kind: u8) -> Vec<u8> {
+    vec![if ip == Ip::V4 { 2 } else { 10 }, 0, 0, 0, 0, protocol, 0, kind, 0, 0, 0, 0]
+}
+
+/// The attributes by which a rule is ours.
+fn rule(routing: Routing) -> Vec<(u16, Vec<u8>)> {
+    let (priority, bit, table, link) = match routing {
+        Routing::Arriving(_) => (Routing::ARRIVING, ARRIVES, RT_TABLE_MAIN, Some(relay::link())),
+        Routing::Returning(_) | Routing::Gateway(_) => (Routing::RETURNING, RETURNS, TABLE, None),
+    };
+    let numbers = [(FRA_PRIORITY, priority), (FRA_FWMARK, bit), (FRA_FWMASK, bit), (RTA_TABLE, table)];
+    let link = link.map(|link| (FRA_IIFNAME, format!("{link}\0").into_bytes()));
+    numbers.into_iter().map(|(kind, value)| (kind, value.to_ne_bytes().into())).chain(link).collect()
+}
+
+/// The request that adds a part over the link with this index, or that deletes it.
+pub(crate) fn change(routing: Routing, over: Option<u32>) -> Vec<u8> {
+    match routing {
+        Routing::Gateway(via) => {
+            let mut body = header(Ip::of(via), RTPROT_KERNEL, 1);
+            push(&mut body, RTA_TABLE, &TABLE.to_ne_bytes());
+            match via {
+                IpAddr::V4(via) => push(&mut body, RTA_GATEWAY, &via.octets()),
+                IpAddr::V6(via) => push(&mut body, RTA_GATEWAY, &via.octets()),
+            }
+            let Some(index) = over else { return request(RTM_DELROUTE, 0, &body) };
+            push(&mut body, RTA_OIF, &index.to_ne_bytes());
+            request(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, &body)
+        }
+        Routing::Arriving(ip) | Routing::Returning(ip) => {
+            let mut body = header(ip, 0, 1);
+            rule(routing).into_iter().for_each(|(kind, value)| push(&mut body, kind, &value));
+            push(&mut body, FRA_PROTOCOL, &[RTPROT_KERNEL]);
+            if over.is_some() {
+                request(RTM_NEWRULE, NLM_F_CREATE | NLM_F_EXCL, &body)
+            } else {
+                request(RTM_DELRULE, 0, &body)
+            }
+        }
+    }
+}
+
+pub(crate) fn observe(socket: &mut Socket) -> Result<BTreeSet<Routing>, Refusal> {
+    let mut found = BTreeSet::new();
+    for ip in Ip::BOTH {
+        dump(socket, RTM_GETRULE, &header(ip, 0, 0), |attributes| {
+            let is_it =
+                |it: &Routing| rule(*it).iter().all(|(kind, value)| attribute(attributes, *kind) == Some(value));
+            found.extend([Routing::Arriving(ip), Routing::Returning(ip)].into_iter().filter(is_it));
+        })?;
+        let mut of_table = header(ip, 0, 0);
+        push(&mut of_table, RTA_TABLE, &TABLE.to_ne_bytes());
+        dump(socket, RTM_GETROUTE, &of_table, |attributes| {
+            let is_ours = attribute(attributes, RTA_TABLE) == Some(&TABLE.to_ne_bytes());
+            let via = attribute(attributes, RTA_GATEWAY).filter(|_| is_ours).unwrap_or_default();
+            let via =
+                <[u8; 4]>::try_from(via).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(via).map(IpAddr::from));
+            found.extend(via.ok().filter(|via| relay::is_hop(*via)).map(Routing::Gateway));
+        })?;
+    }
+    Ok(found)
+}
+
+/// A table that was never used does not exist, and a kernel may lack IPv6 or policy routing.
+fn dump(socket: &mut Socket, kind: u16, body: &[u8], mut each: impl FnMut(&[u8])) -> Result<(), Refusal> {
+    match socket.dump(&request(kind, 0, body), |message| each(message.payload.get(HEADER..).unwrap_or_default())) {
+        Err(refusal) if matches!(refusal.errno, Errno::ENOENT | Errno::EAFNOSUPPORT | Errno::EOPNOTSUPP) => Ok(()),
+        dumped => dumped,
+    }
+}

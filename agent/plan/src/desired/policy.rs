@@ -1,0 +1,70 @@
+//! From the rules of services to the addresses that the endpoints on this host may talk to.
+
+use ipnet::IpNet;
+use shoal_common::{
+    Name, NetworkId, ServiceId, WorkloadId,
+    assignment::{Endpoints, ServiceAssignment},
+    policy::Allowed,
+    port::ExposedPort,
+    task::Endpoint,
+};
+use std::collections::BTreeMap;
+
+use super::{Cut, kept::Kept};
+use crate::{
+    nft::{self, Chain, End, Peers},
+    shared::Shared,
+    world::Table,
+};
+
+/// The services of a network.
+#[derive(Debug, PartialEq)]
+pub(super) struct Rules(BTreeMap<ServiceId, (Name, Allowed)>);
+
+/// The chains of the last table.
+pub(super) type Chains = Kept<String, Peers, Shared<Chain>>;
+
+impl Rules {
+    pub(super) fn of(cut: &Cut<'_>, id: NetworkId) -> Self {
+        let services = cut.assignment.services.range((id, ServiceId(0))..=(id, ServiceId(u64::MAX)));
+        let rules = |service: &ServiceAssignment| (service.name.clone(), service.allowed.clone());
+        Self(services.map(|((_, id), service)| (*id, rules(service))).collect())
+    }
+
+    /// An endpoint without a service gets no chain, so all its packets are dropped.
+    pub(super) fn table(&self, endpoints: &Endpoints, here: &[(WorkloadId, Endpoint)], chains: &mut Chains) -> Table {
+        let mut addresses: BTreeMap<&Name, Vec<IpNet>> = BTreeMap::new();
+        for row in endpoints.values() {
+            if let Some((name, _)) = row.service.and_then(|service| self.0.get(&service)) {
+                addresses.entry(name).or_default().extend(row.endpoint.addresses().map(IpNet::from));
+            }
+        }
+        let tasks = |(name, port): (&Name, Option<ExposedPort>)| -> Vec<_> {
+            addresses.get(name).into_iter().flatten().map(|address| (*address, port)).collect()
+        };
+        let mut local: BTreeMap<ServiceId, Vec<&Endpoint>> = BTreeMap::new();
+        for (service, endpoint) in here.iter().filter_map(|(id, it)| Some((endpoints.get(id)?.service?, it))) {
+            local.entry(service).or_default().push(endpoint);
+        }
+        let mut permits = nft::Permits::default();
+        chains.turn();
+        for (id, own) in local {
+            let Some((name, allowed)) = self.0.get(&id) else { continue };
+            let clients = allowed.from.iter().map(|rule| (&rule.service, rule.port));
+            let servers = self.0.values().flat_map(|(server, of)| {
+                of.from.iter().filter(|rule| rule.service == *name).map(move |rule| (server, rule.port))
+            });
+            let outside = allowed.to.iter().map(|rule| (rule.net, rule.port));
+            for (kind, end, peers, by_address) in [
+                ("clients", End::Client, clients.flat_map(tasks).collect::<Peers>(), &mut permits.clients),
+                ("servers", End::Server, servers.flat_map(tasks).collect(), &mut permits.servers),
+                ("outside", End::Server, outside.collect(), &mut permits.outside),
+            ] {
+                let name = format!("svc{}_{kind}", id.0);
+                let chain = chains.get(name.clone(), peers, |peers| nft::permitted(name, end, peers).into());
+                by_address.extend(own.iter().flat_map(|it| it.addresses()).map(|address| (address, chain.clone())));
+            }
+        }
+        nft::policy(&permits)
+    }
+}

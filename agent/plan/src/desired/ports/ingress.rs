@@ -1,0 +1,101 @@
+//! The ports that a service has on every host. They lead to the tasks that serve on this host. Without any, they lead to the
+//! other hosts, in proportion to their tasks.
+
+use shoal_common::{
+    ServiceId,
+    assignment::{IngressAssignment, IngressHost},
+    port::{IngressPort, Protocol},
+};
+use std::net::{IpAddr, SocketAddr};
+
+use super::{Cut, Inwards, Ports, serves, unspecified};
+use crate::{
+    listen::{Behind, Holder, Listener},
+    nft::{Access, Balanced, Ip, backend},
+    relay::{self, Side},
+};
+
+impl Ports {
+    pub(super) fn balance(
+        &mut self,
+        cut: &Cut<'_>,
+        service: ServiceId,
+        ingress: &IngressAssignment,
+        port: &IngressPort,
+    ) {
+        let here = Ip::BOTH.map(|ip| self.here(cut, service, port, ip));
+        let there = Ip::BOTH.map(|ip| self.there(cut, ingress, port, ip));
+        // Only if no task here has either family. Otherwise two hosts whose tasks lack the same family would send
+        // its connections to each other for ever.
+        let elsewhere = here.iter().all(Vec::is_empty);
+        let to = if elsewhere { there } else { here.each_ref().map(|all| all.iter().map(|it| it.to).collect()) };
+        let transport = port.protocol;
+        for (ip, own, other, here) in [(Ip::V4, &to[0], &to[1], &here[0]), (Ip::V6, &to[1], &to[0], &here[1])] {
+            let is_v4 = ip == Ip::V4;
+            let balanced = |port, access| Balanced { transport, port, to: own.clone(), elsewhere, access };
+            // A host of an IPv4 cluster begins to forward IPv6 only if the client keeps its address by that.
+            let is_masqueraded = elsewhere && own.iter().any(|to| !relay::is_hop(to.ip()));
+            let is_relayed = is_masqueraded && !is_v4 && cut.host.vtep.is_ipv4() && transport != Protocol::Sctp;
+            let is_translated = !own.is_empty() && !is_relayed;
+            // An entry may not know yet that the last task here has stopped serving. Then the connection takes a second hop.
+            if is_translated && cut.relay.as_ref().is_some_and(|relay| relay.serves()) {
+                self.ingress.push(balanced(hop_port(port), Access::Hop(relay::block(ip, ingress.encrypted))));
+            }
+
+            let at = port.host_ip().unwrap_or(unspecified(is_v4));
+            let behind = if own.is_empty() { other } else { own };
+            if Ip::of(at) != ip || behind.is_empty() {
+                continue;
+            }
+            // The listener relays what the kernel cannot translate. On a host that lacks the address, it is closed.
+            let listener = Listener { transport, at: SocketAddr::new(at, port.port) };
+            self.listeners.insert(listener, Behind { holder: Holder::Service(service), to: behind.clone() });
+            let needs_listener = at.is_loopback() && (elsewhere || !is_v4);
+            if is_translated && !needs_listener && !cut.host.closed.contains(&listener) {
+                self.ingress.push(balanced(port.port, port.host_ip().map_or(Access::Open, Access::At)));
+                here.iter().for_each(|inwards| self.by_loopback(inwards.link.clone(), is_v4));
+            }
+        }
+    }
+
+    /// The tasks of this host that serve the port.
+    fn here(&mut self, cut: &Cut<'_>, service: ServiceId, port: &IngressPort, ip: Ip) -> Vec<Inwards> {
+        let own = cut.assignment.tasks.iter().filter(|(_, task)| task.service == service);
+        own.filter_map(|(id, task)| {
+            self.inwards(cut, *id, port.target, ip == Ip::V4, port.protocol).filter(|_| serves(task))
+        })
+        .collect()
+    }
+
+    /// The other hosts, once for each task that serves there.
+    fn there(&mut self, cut: &Cut<'_>, ingress: &IngressAssignment, port: &IngressPort, ip: Ip) -> Vec<SocketAddr> {
+        let mut all = Vec::new();
+        for (_, host) in ingress.hosts.iter().filter(|(node, _)| **node != cut.node.id) {
+            let published = published_at(host, port, ip);
+            // Earlier connections go on the way that they have taken.
+            self.alive.extend(published.map(backend));
+            let to = match cut.node.relaying.zip(host.relayed) {
+                Some((own, other)) => {
+                    let side = |encrypted| Side { seat: own.seat, encrypted };
+                    let hop = |encrypted| SocketAddr::new(side(encrypted).to(ip, other.to.seat), hop_port(port));
+                    self.alive.extend([false, true].map(|encrypted| backend(hop(encrypted))));
+                    (if ip == Ip::V4 { other.has_v4 } else { other.has_v6 }).then(|| hop(ingress.encrypted))
+                }
+                None => published,
+            };
+            all.extend(to.into_iter().flat_map(|to| std::iter::repeat_n(to, host.tasks as usize)));
+        }
+        all
+    }
+}
+
+/// The port inside of the hop. Several services may have one port, each at another address.
+fn hop_port(port: &IngressPort) -> u16 {
+    port.binding.map_or(port.port, |binding| binding.relay_port)
+}
+
+/// Where a host is reached if it has no seat, or this one has none.
+fn published_at(host: &IngressHost, port: &IngressPort, ip: Ip) -> Option<SocketAddr> {
+    let address = if ip == Ip::V4 { host.v4.map(IpAddr::V4) } else { host.v6.map(IpAddr::V6) };
+    address.filter(|_| port.binding.is_none()).map(|address| SocketAddr::new(address, port.port))
+}

@@ -1,0 +1,139 @@
+//! The links of the hop of published ports ([`crate::relay`]). A bridge in a namespace of its own joins the host's link with two
+//! VXLAN links, one in clear and one through the tunnels.
+
+use shoal_common::{
+    Mtu, NodeId, Vni, Vtep,
+    assignment::Entries,
+    relay::{Seat, Seated},
+};
+use std::collections::BTreeSet;
+
+use super::{Cut, on_host::Host, transit::Transit};
+use crate::{
+    names,
+    nft::{self, Ip},
+    ns::Ns,
+    relay::{self, Routing, Side},
+    world::{Fdb, Link, LinkKind, Namespace, Neighbour, PortFlags},
+};
+
+/// What the links are computed from.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Inputs {
+    node: NodeId,
+    seat: Seat,
+    mtu: Mtu,
+    /// The other hosts with tasks, each with whether the hop to it is encrypted. Beside an encrypted one there is also the hop
+    /// in clear: a service may have had connections before it got an encrypted network.
+    servers: BTreeSet<(Seated, bool)>,
+    /// All hosts, if this one has tasks.
+    entries: Entries,
+    /// Whether it has tasks of a service whose hop is encrypted.
+    serves_encrypted: bool,
+}
+
+impl Inputs {
+    /// `None` if no connection passes between this host and another one.
+    pub(super) fn of(cut: &Cut<'_>) -> Option<Self> {
+        let (own, node) = (cut.node.relaying?, cut.node.id);
+        let rows = || cut.assignment.ingress.values();
+        let has_tunnels = cut.node.key_turn.is_some();
+        let mut servers = BTreeSet::new();
+        for row in rows() {
+            for other in row.hosts.iter().filter(|(id, _)| **id != node).filter_map(|(_, host)| host.relayed) {
+                servers.extend([(other.to, false), (other.to, row.encrypted && has_tunnels)]);
+            }
+        }
+        let is_encrypted = |service| cut.assignment.ingress.get(service).is_some_and(|row| row.encrypted);
+        let underlay = own.underlay.min(cut.host.underlay_mtu);
+        let inputs = Self {
+            node,
+            seat: own.seat,
+            mtu: underlay.inside_overlay(cut.host.vtep, rows().any(|row| row.encrypted)),
+            servers,
+            entries: cut.assignment.entries.clone(),
+            serves_encrypted: has_tunnels && cut.assignment.tasks.values().any(|task| is_encrypted(&task.service)),
+        };
+        Some(inputs).filter(|it| it.serves() || !it.servers.is_empty())
+    }
+
+    pub(super) fn serves(&self) -> bool {
+        self.entries.keys().any(|id| *id != self.node)
+    }
+
+    fn side(&self, encrypted: bool) -> Side {
+        Side { seat: self.seat, encrypted }
+    }
+
+    fn others(&self, encrypted: bool) -> impl Iterator<Item = Seated> {
+        let entries =
+            self.entries.iter().filter(move |(id, _)| **id != self.node && (self.serves_encrypted || !encrypted));
+        let servers = self.servers.iter().filter(move |(_, is)| *is == encrypted);
+        entries.map(|(_, entry)| *entry).chain(servers.map(|(server, _)| *server))
+    }
+
+    /// The hosts that send VXLAN of the hop to this one, in clear or through the tunnels.
+    pub(super) fn hosts(&self, encrypted: bool) -> impl Iterator<Item = (Vtep, Vni)> {
+        self.others(encrypted).map(|other| (other.vtep, Vni::RELAY))
+    }
+
+    pub(super) fn namespace(&self, cut: &Cut<'_>) -> Namespace {
+        let mut ns = Namespace { loopback_up: true, ..Namespace::default() };
+        ns.links.insert(names::bridge(), Link::new(LinkKind::Bridge, self.mtu).into());
+        let port = |kind| {
+            let port = PortFlags { learning: false, flood: false, mcast_flood: false, ..PortFlags::default() };
+            Link { master: Some(names::bridge()), port, ..Link::new(kind, self.mtu) }
+        };
+        let host = self.side(false).mac();
+        let uplink = port(LinkKind::Veth { peer: Some((Ns::Host, relay::link())) });
+        ns.links.insert(names::uplink(), Link { bridge_fdb: [host].into_iter().collect(), ..uplink }.into());
+        for (encrypted, through, local) in [(false, Ns::Host, cut.local_address()), (true, Ns::Tunnel, cut.host.vtep)] {
+            let mut vxlan = port(LinkKind::Vxlan { vni: Vni::RELAY, local, port: cut.node.data_path_port, through });
+            for Seated { seat, vtep } in self.others(encrypted) {
+                let mac = Side { seat, encrypted }.mac();
+                vxlan.fdb.insert(Fdb { mac, dst: vtep });
+                vxlan.bridge_fdb.insert(mac);
+            }
+            if !vxlan.fdb.is_empty() {
+                ns.links.insert(names::relay_vxlan(encrypted), vxlan.into());
+            }
+        }
+        ns.tables.insert(nft::Family::Bridge, nft::relay(host).into());
+        ns
+    }
+
+    /// Adds the host's link, its routing, and its part of the host's table.
+    pub(super) fn on_host(&self, cut: &Cut<'_>, host: &mut Host<'_>) {
+        let name = relay::link();
+        let mut link = Link::new(LinkKind::Veth { peer: Some((Ns::Relay, names::uplink())) }, self.mtu);
+        link.mac = Some(self.side(false).mac());
+        for ip in Ip::BOTH {
+            link.addresses.extend([false, true].map(|encrypted| self.side(encrypted).own(ip)));
+            link.neighbours.extend(self.servers.iter().map(|&(Seated { seat, .. }, encrypted)| Neighbour {
+                ip: self.side(encrypted).to(ip, seat),
+                mac: Side { seat, encrypted }.mac(),
+            }));
+            if self.serves() {
+                let gateway = self.side(false).gateway(ip);
+                link.neighbours.insert(Neighbour { ip: gateway, mac: relay::gateway_mac() });
+                host.namespace.routing.extend([
+                    Routing::Gateway(gateway),
+                    Routing::Arriving(ip),
+                    Routing::Returning(ip),
+                ]);
+            }
+        }
+        for (setting, value) in [("forwarding", "1"), ("rp_filter", "2"), ("src_valid_mark", "1")] {
+            host.set(format!("net/ipv4/conf/{name}/{setting}"), value);
+        }
+        for setting in ["disable_ipv6", "accept_ra", "accept_dad"] {
+            host.set(format!("net/ipv6/conf/{name}/{setting}"), "0");
+        }
+        host.add(name, link);
+        host.has_overlays = true;
+        host.peers.extend(self.hosts(false));
+        host.table.transits.extend(Transit::pools());
+        let theirs = cut.assignment.ingress.values().flat_map(|row| &row.own).copied().collect();
+        host.table.relay = Some(nft::Relay { vtep: cut.host.vtep, mtu: self.mtu, theirs, serves: self.serves() });
+    }
+}

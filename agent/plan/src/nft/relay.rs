@@ -1,0 +1,80 @@
+//! The rules for the hop of published ports ([`crate::relay`]): in the host's table, and on the bridge of the hop.
+
+use shoal_common::{LinkName, MacAddr, Mtu, Vtep};
+
+use super::{Action, Addresses, Chain, End, Hook, Interface, Ip, Match, Rule, at, guard, rule};
+use crate::{
+    names,
+    relay::{self, ARRIVES, RETURNS},
+    world::Table,
+};
+
+/// What the host's table must know about the hop.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Relay {
+    pub vtep: Vtep,
+    pub mtu: Mtu,
+    /// The addresses of the serving hosts. Such a host would keep an answer to its own address.
+    pub theirs: Addresses,
+    /// Whether other hosts may pass connections on to this one.
+    pub serves: bool,
+}
+
+pub(super) fn link() -> Interface {
+    Interface::Named(relay::link().to_string())
+}
+
+impl Relay {
+    /// The chains that mark the packets of connections from other hosts, for their routing. ICMP errors of this host count
+    /// as answers.
+    pub(super) fn marks(&self) -> Vec<Chain> {
+        let both = |end, bits| {
+            let of = |ip| [Match::AskedAt(relay::block(ip, false)), Match::SentBy(end), Match::Translated];
+            Ip::BOTH.map(|ip| rule(of(ip), Action::Mark(bits))).to_vec()
+        };
+        let answers = || both(End::Server, RETURNS);
+        let passing = [answers(), both(End::Client, RETURNS | ARRIVES)].concat();
+        let chains = [at(Hook::AfterNatPrerouting, "hop", passing), at(Hook::RouteOutput, "hop_errors", answers())];
+        chains.into_iter().filter(|_| self.serves).collect()
+    }
+
+    /// So TCP needs no path MTU discovery for the hop: many clients never get ICMP errors.
+    pub(super) fn clamps(&self) -> [Rule; 2] {
+        [(Ip::V4, 40), (Ip::V6, 60)].map(|(ip, headers)| {
+            let bytes = u16::try_from(self.mtu.get() - headers).unwrap_or(u16::MAX);
+            rule([Match::Out(link()), Match::Of(ip), Match::Opens], Action::ClampSegments(bytes))
+        })
+    }
+
+    /// Every client keeps its address, unless it is on this host or on a serving one. `within`: our links with containers.
+    pub(super) fn sources(&self, within: impl Iterator<Item = Interface>) -> Vec<Rule> {
+        let as_this_host = |from: Match, ip: Ip| {
+            let action = if ip == Ip::of(self.vtep) { Action::TranslateSource(self.vtep) } else { Action::Masquerade };
+            let family = (!matches!(from, Match::From(_))).then_some(Match::Of(ip));
+            rule(Vec::from_iter([Match::Out(link()), from].into_iter().chain(family)), action)
+        };
+        let of_family = |ip| self.theirs.iter().copied().filter(|it| Ip::of(*it) == ip).collect::<Addresses>();
+        let theirs = Ip::BOTH.into_iter().map(|ip| (of_family(ip), ip)).filter(|(these, _)| !these.is_empty());
+        let mut rules: Vec<Rule> = theirs.map(|(these, ip)| as_this_host(Match::From(these), ip)).collect();
+        rules.push(rule([Match::In(link())], Action::Accept));
+        for from in within.map(Match::In).chain([Match::FromHere]) {
+            rules.extend(Ip::BOTH.map(|ip| as_this_host(from.clone(), ip)));
+        }
+        rules
+    }
+}
+
+/// The table of the hop's bridge. `host` is the MAC address of the host's link.
+pub fn relay(host: MacAddr) -> Table {
+    let named = |link: LinkName| Interface::Named(link.to_string());
+    let mut rules = Vec::new();
+    for ip in Ip::BOTH {
+        rules.push(rule([Match::FrameTo(relay::gateway_mac())], Action::ReturnToEntry(ip)));
+        let encrypted = relay::block(ip, true);
+        let in_clear = |it| rule([Match::In(named(names::relay_vxlan(false))), it], Action::Drop);
+        rules.extend([Match::FromNet(encrypted), Match::ToNet(encrypted)].map(in_clear));
+    }
+    // Nothing crosses from one VXLAN link to the other.
+    rules.push(rule([Match::NotIn(named(names::uplink()))], Action::TakeIn(host)));
+    guard(vec![at(Hook::BridgePrerouting, "port", rules).into()])
+}

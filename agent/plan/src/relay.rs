@@ -1,0 +1,134 @@
+//! The addresses and the routing of the hop of published ports ([`shoal_common::relay`]).
+//!
+//! The entry translates a connection's destination to an address that holds its own seat and that of the serving host, and
+//! leaves the source as it is. So the serving host knows from each tracked connection where its answers have to go, and one
+//! client port can reach a task through two entries at once.
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use shoal_common::{LinkName, MacAddr, Vni, relay::Seat};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use crate::{names, nft::Ip};
+
+/// 248.0.0.0/5, in the reserved block that also has the sandboxes' uplinks. Then come the bit [`ENCRYPTED`] and the two seats.
+const BLOCK: u32 = 0xf800_0000;
+const BLOCK_BITS: u8 = 5;
+/// An IPv6 address ends with the same 32 bits.
+const BLOCK_V6: u128 = 0xfd73_686f_616c_0001_0000_0000_0000_0000;
+const ENCRYPTED: u32 = 1 << (2 * Seat::BITS);
+/// The bits of an address that are also the end of its entry's MAC address.
+pub const ENTRY_BITS: u32 = ENCRYPTED | (((1 << Seat::BITS) - 1) << Seat::BITS);
+/// The seat of no host. What is sent there goes to the entry that its source address names.
+const GATEWAY: u32 = Seat::MOST + 1;
+
+/// The bit of a packet's mark that routes it by [`TABLE`].
+pub const RETURNS: u32 = 0x1000_0000;
+/// Set beside it in the other direction. Such a packet is routed as usual, and only the check of its source uses [`TABLE`]. So
+/// a host needs no route to the client.
+pub const ARRIVES: u32 = 0x0800_0000;
+/// The routing table of answers. The digits are "sh" in ASCII, hex.
+pub const TABLE: u32 = 7368;
+
+/// The host's link to the hop.
+pub fn link() -> LinkName {
+    names::host_uplink(Vni::RELAY)
+}
+
+fn net(ip: Ip, bits: u32, prefix: u8) -> IpNet {
+    match ip {
+        Ip::V4 => IpNet::new_assert(Ipv4Addr::from_bits(bits).into(), prefix),
+        Ip::V6 => IpNet::new_assert(Ipv6Addr::from_bits(BLOCK_V6 | u128::from(bits)).into(), 96 + prefix),
+    }
+}
+
+/// The addresses of all hops, or of the encrypted ones.
+pub fn block(ip: Ip, only_encrypted: bool) -> IpNet {
+    if only_encrypted { net(ip, BLOCK | ENCRYPTED, BLOCK_BITS + 1) } else { net(ip, BLOCK, BLOCK_BITS) }
+}
+
+pub fn is_hop(address: IpAddr) -> bool {
+    block(Ip::of(address), false).contains(&address)
+}
+
+/// A host's end of the hops in clear, or of the encrypted ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Side {
+    pub seat: Seat,
+    pub encrypted: bool,
+}
+
+impl Side {
+    fn bits(self) -> u32 {
+        (u32::from(self.encrypted) * ENCRYPTED) | (u32::from(self.seat) << Seat::BITS)
+    }
+
+    fn at(self, ip: Ip, seat: u32) -> IpNet {
+        net(ip, BLOCK | self.bits() | seat, 32 - Seat::BITS as u8)
+    }
+
+    /// Where this entry reaches a serving host.
+    pub fn to(self, ip: Ip, server: Seat) -> IpAddr {
+        self.at(ip, server.into()).addr()
+    }
+
+    /// The entry's own address. Its subnet has all serving hosts.
+    pub(crate) fn own(self, ip: Ip) -> IpNet {
+        self.at(ip, self.seat.into())
+    }
+
+    pub(crate) fn gateway(self, ip: Ip) -> IpAddr {
+        self.at(ip, GATEWAY).addr()
+    }
+
+    pub(crate) fn mac(self) -> MacAddr {
+        mac(self.bits())
+    }
+}
+
+pub(crate) fn gateway_mac() -> MacAddr {
+    mac(GATEWAY << Seat::BITS)
+}
+
+fn mac(bits: u32) -> MacAddr {
+    let mut bytes = [0x02, 0x53, 0, 0, 0, 0];
+    bytes[2..].copy_from_slice(&bits.to_be_bytes());
+    MacAddr(bytes)
+}
+
+/// A part of the policy routing of a serving host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Routing {
+    /// The default route of [`TABLE`].
+    Gateway(IpAddr),
+    /// The rule for [`ARRIVES`].
+    Arriving(Ip),
+    /// The rule for [`RETURNS`].
+    Returning(Ip),
+}
+
+impl Routing {
+    /// The priorities of the rules: before those with which VPN clients take all traffic.
+    pub const ARRIVING: u32 = 73;
+    pub const RETURNING: u32 = 74;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_names_the_mac_address_of_its_entry() {
+        let seats = [1, 2, 4096, Seat::MOST].map(|n| Seat::try_from(n).unwrap());
+        for (seat, encrypted) in seats.into_iter().flat_map(|seat| [(seat, false), (seat, true)]) {
+            let side = Side { seat, encrypted };
+            for server in seats {
+                let IpAddr::V4(to) = side.to(Ip::V4, server) else { panic!("IPv6") };
+                assert_eq!(mac(to.to_bits() & ENTRY_BITS), side.mac());
+                assert_eq!(block(Ip::V4, true).contains(&IpAddr::V4(to)), encrypted);
+                assert!(side.own(Ip::V6).contains(&side.to(Ip::V6, server)) && is_hop(side.to(Ip::V6, server)));
+            }
+            assert!(side.mac() != gateway_mac());
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The hop of published ports.
+
+use crate::fixture::cluster::{BLUE, Cluster, WEB, wanted};
+use shoal_common::{
+    NodeId,
+    assignment::{IngressAssignment, IngressHost},
+    port::{IngressPort, Protocol},
+};
+use shoal_plan::{Flow, Ns, World, nft::Family, relay};
+use std::net::SocketAddr;
+
+/// Node 1 has no task, and node 2 has so many.
+fn entry(tasks: u32, is_seated: bool, encrypted: bool) -> World {
+    let server = IngressHost { v4: Some([192, 0, 2, 2].into()), v6: None, tasks, relayed: None };
+    let ports = vec![IngressPort { port: 8080, target: 80, protocol: Protocol::Tcp, binding: None }];
+    let row = IngressAssignment { ports, hosts: [(NodeId(2), server)].into(), encrypted, ..Default::default() };
+    wanted(
+        &Cluster { ingress: [(WEB, row)].into(), is_seated, ..Cluster::default() }
+            .with(11, 2, WEB, &[BLUE])
+            .assignment(1),
+    )
+}
+
+fn target(world: &World) -> SocketAddr {
+    let leads = world.namespaces[&Ns::Host].tables[&Family::Inet].leads.as_ref().unwrap();
+    assert_eq!(leads.len(), 1);
+    leads.iter().map(|lead| SocketAddr::new(lead.ip, lead.port.unwrap())).next().unwrap()
+}
+
+#[test]
+fn a_connection_outlives_the_way_that_it_took() {
+    let ways = [entry(1, false, false), entry(1, true, false), entry(1, true, true)];
+    assert_eq!(ways.each_ref().map(|way| target(way).ip().to_string()), ["192.0.2.2", "248.0.32.2", "252.0.32.2"]);
+    for (before, after) in ways.iter().zip(&ways[1..]) {
+        let open = Flow {
+            transport: Protocol::Tcp,
+            to: ([192, 0, 2, 1], 8080).into(),
+            answers: target(before),
+            opening: false,
+        };
+        let host = &after.namespaces[&Ns::Host];
+        assert!(!host.tables[&Family::Inet].is_stray(&open));
+        assert!(host.tables[&Family::Inet].is_stray(&Flow { opening: true, ..open }));
+        let has_neighbour = host.links[&relay::link()].neighbours.iter().any(|it| it.ip == open.answers.ip());
+        assert_eq!(has_neighbour, relay::is_hop(open.answers.ip()));
+    }
+}
+
+#[test]
+fn the_links_of_an_entry_do_not_grow_with_the_tasks() {
+    let [few, many] = [1, 500].map(|tasks| entry(tasks, true, true));
+    for ns in [Ns::Host, Ns::Relay, Ns::Tunnel] {
+        assert_eq!(few.namespaces[&ns].links, many.namespaces[&ns].links);
+    }
+    assert_eq!(target(&few), target(&many));
+}
