@@ -19,6 +19,7 @@ const SHOWN: &[&str] = &[
     "ServiceSummary",
     "TaskSummary",
     "PathSummary",
+    "MissingRule",
     "FloatingAddress",
 ];
 

@@ -165,6 +165,9 @@ codes! {
     PolicyDenies: Error,
         "The network enforces its policy, and no rule allows the connection. The message names the rule.",
         "add the rule with shoal service update, or to the stack file";
+    RuleUnmatched: Warning,
+        "A rule of a service on a network that enforces its policy names a service that does not exist, so it allows nothing.",
+        "correct the name, or remove the rule: shoal service update --allow-from-rm";
     AddressUnheld: Error,
         "No host has a floating address: none is suitable, or another machine answers for it.",
         "see shoal address ls; a host needs a link in the address's subnet";

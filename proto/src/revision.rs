@@ -151,6 +151,9 @@ mod tests {
             rollback: Some(update.clone()),
             update: Some(update),
             forced: 3,
+            allow_from: vec!["web:80".into()],
+            allow_to: vec!["192.0.2.0/24".into()],
+            resolve_early: true,
             ..Default::default()
         }
     }
@@ -204,5 +207,8 @@ mod tests {
         let second_release = completed(sent.clone(), 0).container.unwrap();
         assert_eq!((second_release.files.len(), second_release.apparmor.as_str()), (0, "unconfined"));
         assert_eq!(completed(sent.clone(), SPEC_REVISION), sent);
+        let without_rules = pb::ServiceSpec { allow_from: Vec::new(), allow_to: Vec::new(), resolve_early: false, ..rich() };
+        assert_eq!(completed(without_rules.clone(), 0), rich());
+        assert_eq!(completed(without_rules.clone(), SPEC_REVISION), without_rules);
     }
 }

@@ -87,7 +87,13 @@ pub(super) fn network(state: &State, network: &Network, users: Vec<pb::NetworkUs
         users,
         hosts: hosts(state, network),
         mtu: network_mtu(state, network).map_or(0, Mtu::get),
+        policy: policy(state, network),
     }
+}
+
+/// Only overlays have one.
+pub(super) fn policy(state: &State, network: &Network) -> String {
+    network.vni.map(|_| state.policy_of(network.id).to_string()).unwrap_or_default()
 }
 
 /// The hosts of a network's tasks and containers. A local network always has its host.
