@@ -207,7 +207,8 @@ mod tests {
         let second_release = completed(sent.clone(), 0).container.unwrap();
         assert_eq!((second_release.files.len(), second_release.apparmor.as_str()), (0, "unconfined"));
         assert_eq!(completed(sent.clone(), SPEC_REVISION), sent);
-        let without_rules = pb::ServiceSpec { allow_from: Vec::new(), allow_to: Vec::new(), resolve_early: false, ..rich() };
+        let without_rules =
+            pb::ServiceSpec { allow_from: Vec::new(), allow_to: Vec::new(), resolve_early: false, ..rich() };
         assert_eq!(completed(without_rules.clone(), 0), rich());
         assert_eq!(completed(without_rules.clone(), SPEC_REVISION), without_rules);
     }

@@ -219,4 +219,6 @@ fn enclosing(question: &Query) -> u8 {
 }
 
 #[cfg(test)]
+mod early_tests;
+#[cfg(test)]
 mod tests;

@@ -1,7 +1,7 @@
 //! The names of one network: its part of the assignment, with indexes.
 //!
 //! A changed endpoint changes only its own rows of the indexes. What a name stands for is put together when it is asked
-//! for.
+//! for. A task that resolves early counts as serving here: only its VIP waits for it.
 
 use hickory_proto::rr::Name;
 use imbl::OrdMap;
@@ -154,7 +154,7 @@ impl Network {
             }
             let Some(task_name) = Labels::parse(&row.task_name) else { continue };
             self.point(row.endpoint.addresses(), &task_name);
-            if let Some(service) = row.service.filter(|_| row.serving) {
+            if let Some(service) = row.service.filter(|_| row.is_named()) {
                 let (v4, v6) = (row.endpoint.v4, row.endpoint.v6);
                 self.instances.insert((service, id), Arc::new(Instance { target: task_name.to_name(), v4, v6 }));
             }
@@ -223,7 +223,7 @@ impl Network {
         for claim in self.claims(name)? {
             match claim.of {
                 Claimant::Endpoint(id) => {
-                    let row = self.endpoints.get(&id).filter(|row| row.serving || asks == Some(id));
+                    let row = self.endpoints.get(&id).filter(|row| row.is_named() || asks == Some(id));
                     row.into_iter().for_each(|row| entry.add(row.endpoint.v4, row.endpoint.v6));
                 }
                 Claimant::Service(id) | Claimant::Tasks(id) => {

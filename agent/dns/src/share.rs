@@ -1,5 +1,5 @@
 //! Limits how much of the host's resolver one container may use: queries in flight to upstream servers, and answers per
-//! second. A container above its limit waits or is refused; the others are not affected.
+//! second while others ask too. A container above its limit waits or is refused; the others are not affected.
 
 use std::{
     sync::{
@@ -13,23 +13,49 @@ use std::{
 /// descriptor.
 pub(crate) const IN_FLIGHT: usize = 1024;
 
-/// Answers per second to one container, for cluster names. A build that resolves as fast as it can stays far below
-/// this. A loop that does nothing but resolve can use about a tenth of a core.
+/// Answers per second to one container while others ask too. A build that resolves as fast as it can stays far below
+/// this. A loop that does nothing but resolve can then use about a tenth of a core.
 const ANSWERS_PER_SECOND: u32 = 20_000;
 
 /// The burst that one container may receive before the rate applies.
 const ANSWERS_AT_ONCE: u32 = 4_000;
 
+/// For how long a query counts as competition. It is longer than the pause after a batch, so a container that waits for its
+/// rate does not free the others from theirs. It is shorter than a burst, so a rare query slows nobody.
+const COMPETES_FOR: Duration = Duration::from_millis(50);
+
 /// What all containers of the host share.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Pool {
     in_flight: Arc<AtomicUsize>,
+    /// The number of the next share.
+    next: Arc<AtomicUsize>,
+    recent: Arc<Mutex<Recent>>,
+}
+
+/// Which containers were answered last.
+#[derive(Debug, Default)]
+struct Recent {
+    last: Option<(usize, Instant)>,
+    /// The last answer to any other container than that one.
+    other: Option<Instant>,
+}
+
+impl Recent {
+    /// Notes an answer, and returns whether another container competes.
+    fn note(&mut self, share: usize, now: Instant) -> bool {
+        if let Some((_, at)) = self.last.replace((share, now)).filter(|(last, _)| *last != share) {
+            self.other = Some(at);
+        }
+        self.other.is_some_and(|at| now.saturating_duration_since(at) < COMPETES_FOR)
+    }
 }
 
 /// The part of one container.
 #[derive(Debug)]
 pub(crate) struct Share {
     pool: Pool,
+    number: usize,
     own: AtomicUsize,
     pace: Mutex<Pace>,
 }
@@ -47,7 +73,8 @@ impl Drop for Permit<'_> {
 
 impl Share {
     pub(crate) fn of(pool: &Pool) -> Self {
-        Self { pool: pool.clone(), own: AtomicUsize::new(0), pace: Mutex::new(Pace::full(Instant::now())) }
+        let number = pool.next.fetch_add(1, Ordering::Relaxed);
+        Self { pool: pool.clone(), number, own: AtomicUsize::new(0), pace: Mutex::new(Pace::full(Instant::now())) }
     }
 
     /// A permit for one more query, if this container may have one.
@@ -59,8 +86,12 @@ impl Share {
         may_forward(own, all).then_some(permit)
     }
 
-    /// Accounts for `answers`. If the container was too fast, returns the time until which it must wait.
+    /// Accounts for `answers`. If the container was too fast, returns the time until which it must wait. Answers cost
+    /// nothing while no other container asks.
     pub(crate) fn answered(&self, answers: u32, now: Instant) -> Option<Instant> {
+        if answers == 0 || !self.pool.recent.lock().unwrap_or_else(PoisonError::into_inner).note(self.number, now) {
+            return None;
+        }
         self.pace.lock().unwrap_or_else(PoisonError::into_inner).spend(answers, now)
     }
 }
@@ -123,6 +154,32 @@ mod tests {
         let share = Share::of(&Pool::default());
         let held: Vec<_> = std::iter::from_fn(|| share.forward()).take(IN_FLIGHT).collect();
         assert_eq!(held.len(), IN_FLIGHT / 2);
+    }
+
+    /// The answers in two seconds to containers that each want a batch of 64 in every period, if they may.
+    fn answers<const N: usize>(periods_us: [u64; N]) -> [u32; N] {
+        let pool = Pool::default();
+        let shares = periods_us.map(|_| Share::of(&pool));
+        let begun = Instant::now();
+        let (mut due, mut got) = ([begun; N], [0; N]);
+        while let Some(n) = (0..N).min_by_key(|n| due[*n]).filter(|n| due[*n] < begun + Duration::from_secs(2)) {
+            got[n] += 64;
+            let wanted = due[n] + Duration::from_micros(periods_us[n]);
+            due[n] = shares[n].answered(64, due[n]).map_or(wanted, |allowed| allowed.max(wanted));
+        }
+        got
+    }
+
+    #[test]
+    fn a_container_is_limited_only_while_others_ask() {
+        let limit = 2 * ANSWERS_PER_SECOND..2 * ANSWERS_PER_SECOND + 2 * ANSWERS_AT_ONCE;
+        assert_eq!(answers([320]), [400_000]);
+        let [greedy, rare] = answers([320, 1_000_000]);
+        assert!(greedy > 370_000 && rare == 128, "{greedy} and {rare}");
+        let [greedy, steady] = answers([320, 20_000]);
+        assert!(limit.contains(&greedy) && steady == 6400, "{greedy} and {steady}");
+        let all = answers([320, 100, 640]);
+        assert!(all.iter().all(|got| limit.contains(got)), "{all:?}");
     }
 
     #[test]

@@ -27,7 +27,7 @@ const CONTAINERS_EVERY: u32 = 3;
 /// How long a program may take to listen.
 const START: Duration = Duration::from_secs(10);
 /// A port at which nothing listens, so that the kernel answers and no program notices.
-const CLOSED_PORT: u16 = 1;
+pub(crate) const CLOSED_PORT: u16 = 1;
 const UPSTREAM_PATIENCE: Duration = Duration::from_secs(3);
 /// Rounds in a row without an answer.
 const UPSTREAM_FAILURES: u32 = 3;

@@ -2,8 +2,9 @@
 
 use shoal_common::{
     NetworkId, NodeId, Vtep, WorkloadId,
-    assignment::{Assignment, EndpointAssignment, Endpoints, NetworkKind},
+    assignment::{Assignment, EndpointAssignment, Endpoints, NetworkAssignment, NetworkKind},
     finding::Code,
+    policy::PolicyMode,
 };
 use shoal_proto::pb::{self, probe_result::Outcome};
 use std::{collections::BTreeMap, net::IpAddr};
@@ -44,6 +45,11 @@ fn answers(row: &EndpointAssignment) -> bool {
     row.serving && !row.may_filter
 }
 
+/// A policy drops probes like any other packet of their container.
+fn carries_probes(network: &NetworkAssignment) -> bool {
+    matches!(network.kind, NetworkKind::Overlay { .. }) && network.policy != PolicyMode::Enforce
+}
+
 impl Paths {
     /// From this host's oldest endpoint on each overlay to the hosts of the endpoints that follow it. So the paths of all hosts
     /// form a ring. `is_wired`: whether a workload has its network.
@@ -53,9 +59,8 @@ impl Paths {
         local.sort();
         for id in local.into_iter().filter(|id| is_wired(*id)) {
             for network in assignment.local_endpoints(id).iter().map(|endpoint| endpoint.network) {
-                let is_overlay =
-                    matches!(assignment.networks.get(&network).map(|n| &n.kind), Some(NetworkKind::Overlay { .. }));
-                let rows = assignment.endpoints.get(&network).filter(|_| is_overlay);
+                let is_probed = assignment.networks.get(&network).is_some_and(carries_probes);
+                let rows = assignment.endpoints.get(&network).filter(|_| is_probed);
                 if let Some(rows) = rows.filter(|rows| rows.get(&id).is_some_and(|row| answers(row))) {
                     sources.entry(network).or_insert((id, rows));
                 }
@@ -174,6 +179,15 @@ mod tests {
         let peers: Vec<u64> = Paths::default().choose(&assignment, |_| true).iter().map(|path| path.key.1.0).collect();
         assert_eq!(peers, [100, 102, 103]);
         assert_eq!(Paths::default().choose(&assignment, |_| false), []);
+    }
+
+    #[test]
+    fn a_network_that_enforces_its_policy_has_no_broken_path() {
+        let (mut assignment, paths) = (with_peers(1), &mut Paths::default());
+        let faults = [(); 3].map(|()| round(paths, &assignment, Outcome::Silent, 0));
+        assert_eq!(faults[2], [Code::PathBroken]);
+        assignment.networks.get_mut(&fixture::NETWORK).unwrap().policy = PolicyMode::Enforce;
+        assert_eq!(round(paths, &assignment, Outcome::Silent, 0), []);
     }
 
     #[test]

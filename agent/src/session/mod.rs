@@ -6,6 +6,7 @@ mod merge;
 mod removal;
 pub(crate) mod report;
 pub(crate) mod stall;
+mod talks;
 
 use rand::seq::SliceRandom;
 use shoal_common::{
@@ -130,6 +131,13 @@ impl End {
 impl Session {
     /// Talks to managers until `shutdown`.
     pub(crate) async fn run(self, shutdown: CancellationToken) {
+        tokio::select! {
+            () = self.rounds(shutdown) => {}
+            () = talks::run(&self.host, self.assignment.subscribe(), self.manager.subscribe()) => {}
+        }
+    }
+
+    async fn rounds(&self, shutdown: CancellationToken) {
         let (mut tempo, mut stall) = (Tempo::default(), Stall::default());
         let mut last = None;
         let mut removal = Removal::default();

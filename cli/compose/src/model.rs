@@ -56,6 +56,9 @@ keys! {
         pub dns_search: Vec<Spanned<String>>,
         pub dns_opt: Vec<Spanned<String>>,
         pub extra_hosts: Vec<Spanned<ExtraHost>>,
+        pub allow_from: Vec<Spanned<String>> as "x-shoal-allow-from",
+        pub allow_to: Vec<Spanned<String>> as "x-shoal-allow-to",
+        pub resolve_early: bool as "x-shoal-resolve-early",
 
         /// With those of `tmpfs`.
         pub volumes: Vec<Spanned<Mount>>,

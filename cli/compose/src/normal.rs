@@ -29,7 +29,13 @@ pub(crate) fn activate(tree: &mut Node, around: &Surroundings, loader: &mut Load
     let named = loader.variables.get("COMPOSE_PROFILES").filter(|_| around.profiles.is_empty());
     let named = named.into_iter().flat_map(|all| all.split(',')).map(|name| name.trim().to_owned());
     let profiles: Vec<String> = around.profiles.iter().cloned().chain(named).collect();
-    services.retain(|_, service| is_active(service, &profiles));
+    let mut inactive = BTreeSet::new();
+    services.retain(|key, service| {
+        let is_active = is_active(service, &profiles);
+        inactive.extend((!is_active).then(|| key.to_lowercase()));
+        is_active
+    });
+    forget_clients(services, &inactive);
     if there_were && services.is_empty() {
         loader.report.error(&at, "no service has an active profile", "name one with --profile");
     }
@@ -242,6 +248,15 @@ fn links(services: &mut Map, loader: &mut Loader<'_>) {
                 let advice = "the link has no effect; expected a service of this project";
                 loader.report.note(&link.at, format!("there is no service {name} to link to"), advice);
             }
+        }
+    }
+}
+
+/// Removes the rules that name these services. They would get no prefix, and so admit a service outside of the stack.
+fn forget_clients(services: &mut Map, gone: &BTreeSet<String>) {
+    for rules in services.values_mut().filter_map(|service| service.keys().get_mut("x-shoal-allow-from")) {
+        if let Value::List(rules) = &mut rules.value {
+            rules.retain(|rule| rule.as_text().is_none_or(|rule| !gone.contains(&crate::stack::client_of(rule))));
         }
     }
 }

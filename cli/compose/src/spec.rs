@@ -4,6 +4,7 @@ mod container;
 
 use shoal_common::{
     Invalid,
+    policy::Allowed,
     port::{Publish, PublishMode},
     service::{
         self, Amount, HOST_NETWORK, NetworkAttachment, Placement, Resources, ServiceSpec, UpdateOrder, UpdatePolicy,
@@ -41,6 +42,11 @@ impl Stack {
             placement: placement(service)?,
             publish: service.ports.iter().map(|port| publish(port)).collect(),
             generic: generic(service)?,
+            allowed: Allowed {
+                from: service.allow_from.iter().map(|rule| parsed(rule, &rule.at)).collect::<Result<_, _>>()?,
+                to: service.allow_to.iter().map(|rule| parsed(rule, &rule.at)).collect::<Result<_, _>>()?,
+            },
+            resolve_early: service.resolve_early,
             ..ServiceSpec::new(parsed(name, &service.at)?, service.image.value.clone(), mode, is_job)
         };
         if let Some(schedule) = &deploy.schedule {

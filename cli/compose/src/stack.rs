@@ -40,6 +40,8 @@ impl Project {
         let (config_names, configs) = renamed(project.configs, stack, as_it_is, &mut report);
         let service_name = |key: &str| format!("{stack}_{key}").to_lowercase();
 
+        let keys: BTreeSet<String> = project.services.keys().map(|key| key.to_lowercase()).collect();
+
         let mut services = BTreeMap::new();
         for (key, mut service) in project.services {
             let at = service.at.clone();
@@ -70,6 +72,9 @@ impl Project {
                 .into_iter()
                 .map(|(key, dependency)| (service_name(&key), dependency))
                 .collect();
+            for rule in this.allow_from.iter_mut().filter(|rule| keys.contains(&client_of(rule))) {
+                rule.value = service_name(rule);
+            }
             this.labels.insert(NAMESPACE_LABEL.to_owned(), stack.to_owned());
             this.deploy.labels.insert(NAMESPACE_LABEL.to_owned(), stack.to_owned());
             this.deploy.labels.insert(IMAGE_LABEL.to_owned(), this.image.value.clone());
@@ -89,6 +94,11 @@ impl Project {
             false => Ok(Stack { name: stack.to_owned(), project, notes }),
         }
     }
+}
+
+/// The service that a rule of `x-shoal-allow-from` names.
+pub(crate) fn client_of(rule: &str) -> String {
+    rule.split_once(':').map_or(rule, |(service, _)| service).to_lowercase()
 }
 
 /// The name of a service or a network, which is a DNS label in lower case.

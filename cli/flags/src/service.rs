@@ -7,6 +7,7 @@ use shoal_common::{
     service::{ContainerSpec, Dns, Mode, NetworkAttachment, Placement, ServiceSpec, generic::Need},
 };
 use shoal_proto::convert::checked_service;
+use std::collections::BTreeSet;
 
 use crate::{
     Usage,
@@ -53,6 +54,8 @@ pub fn create(c: &Create, random: u64) -> Result<Spec, Usage> {
         ..usual
     };
     join(&mut spec, &c.network)?;
+    spec.allowed.from.extend(c.rules.allow_from.iter().cloned());
+    spec.allowed.to.extend(&c.rules.allow_to);
     add_needs(&mut spec.generic, &c.generic_resource);
     secret::update(&mut spec.container.files, FileKind::Secret, &[], &c.secret)?;
     secret::update(&mut spec.container.files, FileKind::Config, &[], &c.config)?;
@@ -75,6 +78,8 @@ pub fn update(mut spec: Spec, u: &Update, networks_gone: &[String]) -> Result<Sp
     add_needs(&mut spec.generic, &u.generic_resource_add);
     change(&mut spec.placement.constraints, "constraint-rm", &u.constraint_rm, &u.constraint_add)?;
     change(&mut spec.placement.preferences, "placement-pref-rm", &u.placement_pref_rm, &u.placement_pref_add)?;
+    change_rules(&mut spec.allowed.from, "allow-from-rm", &u.rules.allow_from_rm, &u.rules.allow_from_add)?;
+    change_rules(&mut spec.allowed.to, "allow-to-rm", &u.rules.allow_to_rm, &u.rules.allow_to_add)?;
     update_container(&mut spec.container, u)?;
     spec.forced += u64::from(u.force);
     unpublish(&mut spec.publish, &u.publish_rm)?;
@@ -144,6 +149,20 @@ fn change<T: Clone + PartialEq + ToString>(list: &mut Vec<T>, flag: &str, gone: 
     Ok(())
 }
 
+fn change_rules<T: Clone + Ord + ToString>(
+    rules: &mut BTreeSet<T>,
+    flag: &str,
+    gone: &[T],
+    new: &[T],
+) -> Result<(), Usage> {
+    if let Some(unknown) = gone.iter().find(|rule| !rules.contains(rule)) {
+        return Err(Usage::missing(flag, &format!("rule {}", unknown.to_string())));
+    }
+    rules.retain(|rule| !gone.contains(rule));
+    rules.extend(new.iter().cloned());
+    Ok(())
+}
+
 /// Appends what the list does not have yet.
 fn add<T: Clone + PartialEq>(list: &mut Vec<T>, new: &[T]) {
     for item in new {
@@ -201,6 +220,7 @@ fn settle(spec: &mut Spec, s: &Settings) -> Result<(), Usage> {
         set_replicas(spec, replicas)?;
     }
     set(&mut spec.endpoint_mode, s.endpoint_mode);
+    set(&mut spec.resolve_early, s.resolve_early);
     settle_container(&mut spec.container, s)?;
     set(&mut spec.resources.limits.nano_cpus, s.limit_cpu);
     set(&mut spec.resources.limits.memory_bytes, s.limit_memory);

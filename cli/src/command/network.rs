@@ -46,6 +46,12 @@ pub(super) async fn run(daemon: &Connection, verb: &Network) -> Result<(), Failu
         #[cfg(not(feature = "host"))]
         Network::Export(_) => Err(Failure::usage(crate::args::unbuilt::ONLY_A_CLIENT)),
         Network::Ls(a) => ls(client, a).await,
+        Network::Update(u) => {
+            let (network, policy) = (u.network.clone(), u.policy.to_string());
+            let request = pb::UpdateNetworkRequest { network, policy, request_id: request_id() };
+            out::warnings(&client.control().update_network(request).await?.into_inner().warnings);
+            out::line(&u.network)
+        }
         Network::Inspect(i) => {
             inspect_each(
                 i.format.format.as_ref(),

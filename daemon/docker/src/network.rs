@@ -31,6 +31,8 @@ pub struct Row {
     /// The network's host, if its scope is local.
     pub node: String,
     pub subnets: String,
+    /// open, learn or enforce. Only overlays have one.
+    pub policy: String,
 }
 
 pub fn row(n: &pb::Network) -> Row {
@@ -46,6 +48,7 @@ pub fn row(n: &pb::Network) -> Row {
         scope: scope(n).to_owned(),
         node: n.node_name.clone(),
         subnets: n.subnets.iter().map(|s| s.subnet.as_str()).collect::<Vec<_>>().join(","),
+        policy: n.policy.clone(),
     }
 }
 
@@ -96,6 +99,7 @@ pub struct Network {
     #[serde(rename = "MTU")]
     pub mtu: u32,
     pub allow_overlap: bool,
+    pub policy: String,
     pub hosts: BTreeMap<String, HostCheck>,
     pub leases: BTreeMap<String, Lease>,
     pub services: BTreeMap<String, VirtualIps>,
@@ -213,6 +217,7 @@ pub fn inspected(n: &pb::Network, heard: &Heard) -> Network {
         vni: n.vni,
         mtu: n.mtu,
         allow_overlap: spec.allow_overlap,
+        policy: n.policy.clone(),
         hosts: heard.iter().map(|(name, heard)| (name.clone(), host_check(heard.clone()))).collect(),
         leases: leases.map(|u| (u.name.clone(), Lease { ipv4: u.v4.clone(), ipv6: u.v6.clone() })).collect(),
         services: vips.map(|u| (u.name.clone(), VirtualIps { v4: u.v4.clone(), v6: u.v6.clone() })).collect(),
@@ -314,6 +319,7 @@ mod tests {
         let spec =
             pb::NetworkSpec { name: "blue".into(), driver: "overlay".into(), ipv6: true, labels, ..Default::default() };
         pb::Network {
+            policy: "open".into(),
             id: 4,
             spec: Some(spec),
             vni: 4096,
@@ -338,7 +344,7 @@ mod tests {
         let want = json!({
             "CreatedAt": "1970-01-01T00:00:01.000Z", "Driver": "overlay", "ID": "net-4", "IPv6": "true",
             "Internal": "false", "Labels": "a=1,b=2", "Name": "blue", "Scope": "swarm", "Node": "",
-            "Subnets": "10.0.1.0/24,fd00::/64",
+            "Subnets": "10.0.1.0/24,fd00::/64", "Policy": "open",
         });
         assert_eq!(json!(&row(&blue())), want);
     }
@@ -370,7 +376,7 @@ mod tests {
                              "IPv6Address": "", "Node": "" },
             },
             "Options": {}, "Labels": { "a": "1", "b": "2" },
-            "Node": "", "VNI": 4096, "MTU": 1450, "AllowOverlap": false,
+            "Node": "", "VNI": 4096, "MTU": 1450, "AllowOverlap": false, "Policy": "open",
             "Leases": {}, "Services": { "web": { "VIPv4": "10.0.1.2", "VIPv6": "fd00::2" } },
             "Hosts": {
                 "m1": { "KernelAgrees": true, "Differences": [], "Generation": 7 },

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use shoal_common::{LogIndex, Timestamp};
+use shoal_common::{LogIndex, Timestamp, policy::Allowed, service::ServiceSpec};
 use shoal_control::{BATCH_CHANGES, Survey};
 use shoal_proto::pb;
 use shoal_state::{Command, Proposal, Reply, StackChange, State, state::Service};
@@ -85,12 +85,19 @@ fn tasks(new: &Service, before: &State, after: &State) -> Option<String> {
 /// The fields that differ. Environment variables may contain passwords, so only their names are shown.
 fn differences(old: Option<&Service>, new: &Service) -> Vec<String> {
     let mut found = Vec::new();
-    if let Some(old) = old
-        && let (Ok(old), Ok(new)) = (serde_json::to_value(&old.spec), serde_json::to_value(&new.spec))
-    {
+    let Some(old) = old else { return found };
+    let without_rules =
+        |of: &Service| serde_json::to_value(ServiceSpec { allowed: Allowed::default(), ..of.spec.clone() });
+    if let (Ok(old), Ok(new)) = (without_rules(old), without_rules(new)) {
         compare("", &old, &new, &mut found);
     }
-    found
+    let (old, new) = (&old.spec.allowed, &new.spec.allowed);
+    [found, changed_rules("allow-from", &old.from, &new.from), changed_rules("allow-to", &old.to, &new.to)].concat()
+}
+
+fn changed_rules<T: Ord + std::fmt::Display>(kind: &str, old: &BTreeSet<T>, new: &BTreeSet<T>) -> Vec<String> {
+    let did = |rule| if new.contains(rule) { "added" } else { "removed" };
+    old.symmetric_difference(new).map(|rule| format!("{kind} {rule} is {}", did(rule))).collect()
 }
 
 fn compare(path: &str, old: &Value, new: &Value, found: &mut Vec<String>) {

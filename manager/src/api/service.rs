@@ -7,7 +7,7 @@ use shoal_state::{Command, Rejection, Reply, Service, State};
 
 use super::{
     caller::Caller,
-    find, limits, placement,
+    find, limits, placement, policy,
     status::Refusal,
     view, volume,
     write::{here, request, reused, write, write_on},
@@ -25,7 +25,7 @@ pub(super) async fn create(
     let request = request(&asked.request_id, caller, Call::ControlCreateService, &asked)?;
     let make = |state: &State| {
         let spec = Box::new(spec(state, asked.spec.clone(), manager.node, None)?);
-        let warnings = warnings(state, &spec, None);
+        let warnings = warnings(state, caller, &spec, None);
         Ok((Command::CreateService { spec }, warnings))
     };
     let (Reply::Service(id, version), warnings) = write_on(manager, caller, request, here(manager), 1, make).await?
@@ -50,7 +50,7 @@ pub(super) async fn update(
         if rollback && asked.revision == 0 {
             check_rollback(service, &spec)?;
         }
-        let warnings = warnings(state, &spec, Some(&service.spec));
+        let warnings = warnings(state, caller, &spec, Some(&service.spec));
         Ok((Command::UpdateService { service: service.id, version, spec, rollback }, warnings))
     };
     let tries = if asked.version == 0 { ANY_VERSION_TRIES } else { 1 };
@@ -137,10 +137,11 @@ pub(super) async fn rebalance(
 }
 
 /// Those that did not hold for the present spec already.
-fn warnings(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Vec<String> {
+fn warnings(state: &State, caller: Caller, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Vec<String> {
     let of = |spec| {
         let others = state.services.values().map(|service| &service.spec);
-        sharing(state, spec, others).into_iter().chain(DockerSocket::note(spec)).collect::<Vec<_>>()
+        let of_policy = policy::warnings::of_service(state, caller.rights(state), spec, &[]);
+        sharing(state, spec, others).into_iter().chain(DockerSocket::note(spec)).chain(of_policy).collect::<Vec<_>>()
     };
     let known = before.map(of).unwrap_or_default();
     of(spec).into_iter().filter(|warning| !known.contains(warning)).collect()

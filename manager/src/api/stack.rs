@@ -4,6 +4,7 @@ use shoal_common::{
     Invalid, Name, NetworkId, NodeId,
     docker_socket::DockerSocket,
     file::{Content, FileKind},
+    service::{NetworkAttachment, ServiceSpec},
 };
 use shoal_proto::{
     Call,
@@ -12,7 +13,7 @@ use shoal_proto::{
 };
 use shoal_rt::clock;
 use shoal_state::{
-    Command, FileSpec, Object, Proposal, Rejection, Stack, StackNetwork, StackService, StackSpec, State,
+    Command, FileSpec, Object, Proposal, Rejection, Rights, Stack, StackNetwork, StackService, StackSpec, State,
 };
 use std::cell::RefCell;
 
@@ -20,7 +21,7 @@ use super::{
     caller::Caller,
     find, limits, placement,
     plan::{changes, plan},
-    service,
+    policy, service,
     status::Refusal,
     volume,
     write::{request, reused, write},
@@ -41,7 +42,8 @@ pub(super) async fn deploy(
     let own = || spec.services.iter().map(|service| &service.spec);
     limits::check_count(&state, own())?;
     let shared = own().flat_map(|service| shoal_control::sharing(&state, service, own()));
-    let warnings = shared.chain(own().filter_map(DockerSocket::note)).collect();
+    let of_policies = policy_warnings(&state, caller.rights(&state), &spec);
+    let warnings = shared.chain(own().filter_map(DockerSocket::note)).chain(of_policies).collect();
     let command = Command::DeployStack { name, spec, prune };
     if dry_run || !expected.is_empty() {
         // A plan shows what the services are now, and never comes to `apply`.
@@ -62,6 +64,23 @@ pub(super) async fn deploy(
     }
     let reply = changes(write(manager, caller, request, command).await?).ok_or_else(|| reused(request))?;
     Ok(pb::StackReply { warnings, ..reply })
+}
+
+/// A network that the deploy creates is open, and has no id yet.
+fn policy_warnings(state: &State, rights: Rights<'_>, stack: &StackSpec) -> Vec<String> {
+    let peers: Vec<&Name> = stack.services.iter().map(|service| &service.spec.name).collect();
+    let attachment = |network: &StackNetwork| {
+        let network = match network {
+            StackNetwork::Own(name) => state.find_network(name.as_str(), None)?.id,
+            StackNetwork::Existing(id) => *id,
+        };
+        Some(NetworkAttachment { network, aliases: Vec::new() })
+    };
+    let of = |service: &StackService| {
+        let networks = service.networks.iter().filter_map(|(network, _)| attachment(network)).collect();
+        policy::warnings::of_service(state, rights, &ServiceSpec { networks, ..service.spec.clone() }, &peers)
+    };
+    stack.services.iter().flat_map(of).collect()
 }
 
 pub(super) async fn roll_back(

@@ -15,6 +15,7 @@ mod pace;
 mod reports;
 mod stale;
 mod streams;
+pub(crate) mod talks;
 
 use futures::{
     StreamExt as _,
@@ -274,8 +275,18 @@ impl Dispatcher for Dispatch {
         Ok(Response::new(pb::FindNeededImagesReply { ids: images::needed(&state, request.into_inner().images) }))
     }
 
-    async fn report_talks(&self, _: Request<pb::ReportTalksRequest>) -> Result<Response<pb::ReportTalksReply>, Status> {
-        todo!()
+    async fn report_talks(
+        &self,
+        request: Request<pb::ReportTalksRequest>,
+    ) -> Result<Response<pb::ReportTalksReply>, Status> {
+        let manager = self.handle.manager()?;
+        let node = peer::node(&request)?.node;
+        // The caller's assignment has come from this member, so its state is new enough.
+        let state = manager.consensus.state().borrow().clone();
+        if let Some(command) = talks::news(&state, node, request.into_inner())? {
+            propose(&manager, command).await?;
+        }
+        Ok(Response::new(pb::ReportTalksReply {}))
     }
 
     async fn offered_unlock_key(

@@ -63,7 +63,7 @@ impl Network {
     pub(crate) fn tasks_behind(&self, name: &[u8]) -> impl Iterator<Item = Task<'_>> {
         self.claims(name).into_iter().flatten().flat_map(|claim| {
             let (one, service) = match claim.of {
-                Claimant::Endpoint(id) => (self.task(id).filter(|task| task.endpoint.serving), None),
+                Claimant::Endpoint(id) => (self.task(id).filter(|task| task.endpoint.is_named()), None),
                 Claimant::Service(id) | Claimant::Tasks(id) => (None, Some(id)),
             };
             one.into_iter().chain(service.into_iter().flat_map(|id| self.tasks_of(id)))
@@ -72,7 +72,7 @@ impl Network {
 
     /// All tasks and containers that serve.
     pub(crate) fn all_tasks(&self) -> impl Iterator<Item = Task<'_>> {
-        self.endpoints.keys().filter_map(|id| self.task(*id)).filter(|task| task.endpoint.serving)
+        self.endpoints.keys().filter_map(|id| self.task(*id)).filter(|task| task.endpoint.is_named())
     }
 
     /// The addresses of the hosts that have endpoints of the network.

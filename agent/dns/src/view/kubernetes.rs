@@ -75,7 +75,7 @@ pub(super) fn pointer(zone: &Zone, scope: &Scope, domain: &Domain, ip: IpAddr) -
     let parent: Vec<&[u8]> =
         [&*network.name, b"svc"].into_iter().chain(domain.as_str().split('.').map(str::as_bytes)).collect();
     match network.task_at(ip) {
-        Some(task) if !task.endpoint.serving => None,
+        Some(task) if !task.endpoint.is_named() => None,
         Some(task) if task.endpoint.service.is_some() => target(&task, &parent),
         // Virtual IPs and standalone containers: their cluster name is a single label and the network's name.
         Some(_) | None => Some(Labels::join([Labels::of(own).label(0)].into_iter().chain(parent))?.to_name()),
@@ -182,7 +182,7 @@ fn tasks<'z>(
     let found = named.chain(address_of(host).and_then(|ip| network.task_at(ip)));
     let belongs = |task: &Task<'_>| {
         task.service_and_slot().is_some_and(|(name, _)| name.as_bytes() == service)
-            && (task.endpoint.serving || asks == Some(task.id))
+            && (task.endpoint.is_named() || asks == Some(task.id))
     };
     found.filter(belongs).map(|task| (task.id, task)).collect()
 }

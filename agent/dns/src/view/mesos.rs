@@ -90,7 +90,7 @@ fn tasks<'z>(zone: &'z Zone, scope: &'z Scope, label: &[u8]) -> Vec<Task<'z>> {
     let id = std::str::from_utf8(label).ok().and_then(|label| label.rsplit('-').nth(1)?.parse().ok()).map(WorkloadId);
     let found = zone.visible(scope).flat_map(|network| {
         let named = id.and_then(|id| network.task(id));
-        let named = named.filter(|task| task.endpoint.serving && canonical(task).as_bytes() == label);
+        let named = named.filter(|task| task.endpoint.is_named() && canonical(task).as_bytes() == label);
         network.tasks_behind(&key).chain(named).collect::<Vec<_>>()
     });
     found.collect()

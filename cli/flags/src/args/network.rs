@@ -15,6 +15,8 @@ pub enum Network {
     /// List the networks of the cluster and of this host
     #[command(visible_alias = "list")]
     Ls(Ls),
+    /// Change what an overlay does with the rules of its services
+    Update(Update),
     /// Connect a container to a network; the container may run
     Connect(Connect),
     /// Disconnect a container from a network; the container may run
@@ -130,6 +132,17 @@ pub struct Rm {
     /// Names or ids
     #[arg(required = true, value_name = "NETWORK")]
     pub networks: Vec<String>,
+}
+
+/// `network update`.
+#[derive(Debug, Args)]
+pub struct Update {
+    /// open (everybody reaches everybody), learn (the same, and record it for 'policy suggest'), or enforce (drop what no
+    /// --allow-from or --allow-to of a service allows)
+    #[arg(long, value_name = "MODE")]
+    pub policy: shoal_common::policy::PolicyMode,
+    /// Name or id
+    pub network: String,
 }
 
 /// `network connect`.

@@ -7,7 +7,7 @@ use shoal_common::{
 };
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
-use super::{Inspection, Rows, TaskRows};
+use super::{Inspection, Rows, TaskRows, policy};
 use crate::{
     health::Health,
     rolling::Rolling,
@@ -62,6 +62,9 @@ pub struct Settings {
     /// What the service's name resolves to: vip (one virtual address) or dnsrr (the tasks' addresses)
     #[arg(long)]
     pub endpoint_mode: Option<EndpointMode>,
+    /// Let names lead to tasks that are not healthy yet, so that the members of a cluster find each other
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub resolve_early: Option<bool>,
     /// When to replace a task that ended: none, on-failure or any
     #[arg(long)]
     pub restart_condition: Option<RestartCondition>,
@@ -225,6 +228,8 @@ pub struct Create {
     #[arg(long, value_name = "ARGUMENTS", value_parser = words, allow_hyphen_values = true)]
     pub sidecar: Vec<Words>,
     #[command(flatten)]
+    pub rules: policy::Rules,
+    #[command(flatten)]
     pub settings: Settings,
     #[command(flatten)]
     pub wait: Wait,
@@ -350,6 +355,8 @@ pub struct Update {
     /// Sidecar to remove: NAME; repeatable
     #[arg(long, value_name = "NAME")]
     pub sidecar_rm: Vec<String>,
+    #[command(flatten)]
+    pub rules: policy::RuleChanges,
     /// Replace all tasks, even if nothing has changed
     #[arg(long)]
     pub force: bool,

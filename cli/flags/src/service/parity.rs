@@ -56,6 +56,9 @@ const SETTINGS: &[(&str, &str, &str, &[&str])] = &[
     ("--pid=$", "pid", r#""$""#, &["host", "private"]),
     ("--secret=source=key,target=$", "secrets", r#"[{"source":"key","target":"$"}]"#, &["a/b", "/b"]),
     ("--mount=type=volume,target=$", "volumes", r#"["$"]"#, &["/data"]),
+    ("--allow-from=$", "x-shoal-allow-from", r#"["$"]"#, &["proxy", "other_web:80", "dns:53/udp"]),
+    ("--allow-to=$", "x-shoal-allow-to", r#"["$"]"#, &["0.0.0.0/0", "192.0.2.7:443", "[2001:db8::1]:53/udp"]),
+    ("--resolve-early=$", "x-shoal-resolve-early", "$", &["true", "false"]),
 ];
 const TEXTS: &[&str] = &["", "b c", "{{upstreams 80}}"];
 const TIMES: &[&str] = &["0s", "1m30s", "1.5s"];
@@ -76,6 +79,15 @@ fn by_file(service: Value) -> Option<Spec> {
     let loaded = shoal_compose::load(&[file], &Surroundings::default(), &|_| Err(std::io::ErrorKind::NotFound.into()));
     let stack = loaded.ok()?.project.in_stack("s").ok()?;
     checked(stack.spec("s_app", &stack.project.services["s_app"]).ok()?.0).ok()
+}
+
+#[test]
+fn a_rule_that_names_a_service_of_the_file_gets_the_prefix_of_the_stack() {
+    let spec = by_file(json!({"image": "bb", "x-shoal-allow-from": ["app:2380", "App", "apple"]})).unwrap();
+    assert_eq!(Vec::from_iter(spec.allowed.from.iter().map(ToString::to_string)), ["apple", "s_app", "s_app:2380"]);
+    for (key, wrong) in [("x-shoal-allow-from", "app:http"), ("x-shoal-allow-to", "example.org:443")] {
+        assert_eq!(by_file(json!({"image": "bb", key: [wrong]})), None);
+    }
 }
 
 #[test]

@@ -296,3 +296,20 @@ fn an_update_changes_single_limits_settings_devices_and_groups() {
         assert!(updated(before.clone(), flags).is_err(), "{flags}");
     }
 }
+
+#[test]
+fn rules_are_added_and_removed_in_any_spelling() {
+    let spec =
+        created("--name db --allow-from web:5432/tcp --allow-to 192.0.2.7:443 --resolve-early postgres").unwrap();
+    let kept = updated(spec.clone(), "--allow-from job --allow-from-add web:5432 --allow-to-add ::/0").unwrap();
+    assert_eq!(
+        (kept.allow_from.join(" "), kept.allow_to.join(" ")),
+        ("job web:5432".into(), "192.0.2.7/32:443 ::/0".into())
+    );
+    assert!(kept.resolve_early);
+    let bare =
+        updated(spec.clone(), "--allow-from-rm web:5432 --allow-to-rm 192.0.2.7/32:443/tcp --resolve-early=false");
+    assert_eq!(bare.unwrap(), created("--name db postgres").unwrap());
+    let refusal = updated(spec, "--allow-from-rm web").unwrap_err();
+    assert_eq!(refusal.message, "allow-from-rm: the service has no rule web");
+}

@@ -5,7 +5,7 @@ import { count, facts, number } from './format.js';
 import { grid } from './grid.js';
 import { matrix } from './matrix.js';
 import { matches, probeStatus, selectMap, worstFirst } from './model.js';
-import { badge, card, filterBox, heading, link, note, omitted, table } from './parts.js';
+import { badge, card, filterBox, heading, hostLink, link, note, omitted, table } from './parts.js';
 import { tracePanel } from './trace.js';
 
 /** Beyond these, a column for each host and a row for each service are no longer legible. */
@@ -31,7 +31,7 @@ export function mapPage(state, overview) {
   return [
     h('div.picture', {}, top, picture(state, overview)),
     tracePanel(state),
-    h('div.lists', {}, failedProbes(route, overview), networks(route, overview)),
+    h('div.lists', {}, failedProbes(route, overview), networks(route, overview), floating(route, overview)),
   ];
 }
 
@@ -73,11 +73,28 @@ function networks(route, { Networks }) {
   const rows = table(worstFirst(found, probeStatus).slice(0, MAX_LISTED), (network) => network.Name, {
     Name: (network) => link({ ...route, filter: network.Name }, h('b', {}, network.Name)),
     Driver: (network) => facts(network.Driver, network.Encrypted && 'encrypted', network.Internal && 'internal'),
+    Policy: ({ Name, Policy }) => Policy && link({ page: 'policy', filter: Name }, Policy),
     Subnets: (network) => h('code', {}, network.Subnets.join(' ')),
     Addresses: addresses,
     Paths: (network) => badge(probeStatus(network)),
   });
   return card('Networks', rows, omitted(found.length, MAX_LISTED));
+}
+
+/**
+ * @param {Route} route
+ * @param {Overview} overview
+ */
+function floating({ filter }, overview) {
+  const found = overview.Addresses.filter(({ Address, Service, Holder }) => matches(filter, Address, Service, Holder));
+  if (found.length === 0) return undefined;
+  const rows = table(found.slice(0, MAX_LISTED), ({ Address }) => Address, {
+    Address: ({ Address }) => h('code', {}, Address),
+    Host: ({ Holder }) => (Holder ? hostLink(overview, Holder) : badge({ tone: 'bad', text: 'none' })),
+    Standby: ({ Standby }) => hostLink(overview, Standby),
+    Service: ({ Service }) => Service && link({ page: 'service', name: Service }, Service),
+  });
+  return card('Floating addresses', rows, omitted(found.length, MAX_LISTED));
 }
 
 /** @param {Network} network */

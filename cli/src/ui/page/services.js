@@ -8,6 +8,9 @@ import { groupBy, selectServices, serviceStatus } from './model.js';
 import { badge, card, filterBox, heading, link, MAX_ROWS, note, omitted, table, terms } from './parts.js';
 import { tasksCard } from './tasks.js';
 
+/** Rules of each kind among the details of a service. */
+const MAX_RULES = 6;
+
 /**
  * @param {State} state
  * @param {Overview} overview
@@ -51,6 +54,9 @@ export function servicePage(state, overview) {
     Image: h('code', {}, service.Image),
     Networks: service.Networks.join(', '),
     Ports: ports(service),
+    'Allows from': rules(service, service.AllowFrom),
+    'Allows to': rules(service, service.AllowTo),
+    Names: service.ResolveEarly && 'lead to tasks that are not healthy yet',
     Update: update(service),
   });
   const summary = service.Stack ? `A service of the stack ${service.Stack}` : 'A service';
@@ -67,6 +73,15 @@ export function servicePage(state, overview) {
 /** @param {Service} service */
 function ports({ Ports }) {
   return Ports.length > 0 && h('code', {}, Ports.join(' '));
+}
+
+/**
+ * @param {Service} service
+ * @param {string[]} all
+ */
+function rules({ Name }, all) {
+  const more = all.length > MAX_RULES && `${all.length - MAX_RULES} more`;
+  return all.length > 0 && link({ page: 'policy', filter: Name }, facts(...all.slice(0, MAX_RULES), more));
 }
 
 /** @param {Service} service */

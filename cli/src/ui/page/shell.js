@@ -9,6 +9,7 @@ import { containerPage } from './logs.js';
 import { mapPage } from './map.js';
 import { clusterStatus } from './model.js';
 import { badge, link, mark, note } from './parts.js';
+import { policyPage } from './policy.js';
 import { href } from './route.js';
 import { servicePage, stacksPage } from './services.js';
 
@@ -17,6 +18,7 @@ const PAGES = [
   { page: 'map', tab: 'Map', view: mapPage },
   { page: 'stacks', tab: 'Stacks', view: stacksPage },
   { page: 'hosts', tab: 'Hosts', view: hostsPage },
+  { page: 'policy', tab: 'Policy', view: policyPage },
   { page: 'findings', tab: 'Findings', view: findingsPage },
   { page: 'events', tab: 'Events', view: eventsPage },
   { page: 'service', tab: 'Stacks', view: servicePage },

@@ -12,6 +12,7 @@
  * @property {Task[]} Tasks
  * @property {Path[]} Paths
  * @property {Finding[]} Findings
+ * @property {FloatingAddress[]} Addresses
  * @property {number} AllFindings
  * @property {number} AllTasks
  */
@@ -39,6 +40,8 @@
  * @property {boolean} Internal
  * @property {number} UsedAddresses
  * @property {number} FreeAddresses
+ * @property {string} Policy
+ * @property {{Service: string, AllowFrom: string, AllowTo: string}[]} Missing
  * @property {number} PathsPassed
  * @property {number} PathsFailed
  */
@@ -55,6 +58,9 @@
  * @property {string[]} Networks
  * @property {string[]} Ports
  * @property {string} Update
+ * @property {string[]} AllowFrom
+ * @property {string[]} AllowTo
+ * @property {boolean} ResolveEarly
  * @property {Finding} [finding] Added by `withFindings`.
  */
 
@@ -84,6 +90,7 @@
  * @property {number} Untried
  */
 
+/** @typedef {{Address: string, Service: string, Holder: string, Standby: string}} FloatingAddress */
 /** @typedef {{Network: string, From: string, To: string, Code: string}} Path */
 /** @typedef {{Name: string, Host: string, State: string, Should: string, Is: string, Saw: string}} Hop */
 /** @typedef {{Name: string, Host: string, Address: string, Code: string}} Backend */

@@ -17,6 +17,10 @@ pub struct ServiceSpec {
     pub update_config: UpdateConfig,
     pub rollback_config: UpdateConfig,
     pub endpoint_spec: EndpointSpec,
+    // Shoal's own fields.
+    pub allow_from: Vec<String>,
+    pub allow_to: Vec<String>,
+    pub resolve_early: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -256,6 +260,9 @@ impl From<pb::ServiceSpec> for ServiceSpec {
                 mode: spec.endpoint_mode,
                 ports: spec.publish.into_iter().map(Into::into).collect(),
             },
+            allow_from: spec.allow_from,
+            allow_to: spec.allow_to,
+            resolve_early: spec.resolve_early,
         }
     }
 }

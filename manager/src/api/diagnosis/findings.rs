@@ -7,6 +7,7 @@ use shoal_common::{
     finding::{Code, Severity},
     health::Health,
     node::{Availability, Liveness},
+    policy::PolicyMode,
     service::UpdateState,
     task::{DesiredState, SIDECARS_RUN_AGAIN, Slot, TaskState},
 };
@@ -19,7 +20,10 @@ use std::{
 };
 
 use super::examination::Examination;
-use crate::api::view::{self, host_name};
+use crate::api::{
+    policy::warnings::unmatched,
+    view::{self, host_name},
+};
 
 const DISK_PERCENT: u64 = 85;
 /// A large disk with so much room is not about to be full.
@@ -35,6 +39,8 @@ const RECENT: Duration = Duration::from_secs(300);
 /// A replacement that has run for so long has ended a loop.
 const STEADY: Duration = Duration::from_secs(60);
 const PLACED_WITHIN: Duration = Duration::from_secs(10);
+/// A host first asks whether another machine has the address.
+const HELD_WITHIN: Duration = Duration::from_secs(10);
 const RUNS_WITHIN: Duration = Duration::from_secs(300);
 
 /// Errors first. Everybody sees what concerns hosts, as in the list of nodes.
@@ -43,6 +49,7 @@ pub(super) fn findings(it: &Examination, rights: Rights<'_>) -> Vec<pb::Finding>
     found.managers();
     it.state.nodes.values().for_each(|node| found.host(node));
     found.networks();
+    found.addresses();
     it.state.services.values().filter(|service| rights.sees(*service)).for_each(|service| found.service(service));
     found.containers();
     let order = |it: &pb::Finding| (it.severity.clone(), it.code.clone(), it.host.clone(), it.object.clone());
@@ -265,6 +272,22 @@ impl Findings<'_> {
         }
     }
 
+    fn addresses(&mut self) {
+        let Examination { state, now, .. } = self.it;
+        for (address, floating) in state.floating.iter().filter(|(_, it)| now.since(it.created) >= HELD_WITHIN) {
+            if state.holders(*address).any(|node| self.it.is_up(node.id)) {
+                continue;
+            }
+            let meant = floating.hosts.first().copied();
+            let why = match meant {
+                Some(node) if self.it.is_up(node) => "its host has not taken it; another machine may answer for it",
+                Some(_) => "its host is down",
+                None => "no host that is up has a link in its subnet and meets its constraints",
+            };
+            self.add(Code::AddressUnheld, meant, &address.to_string(), why.to_owned());
+        }
+    }
+
     fn service(&mut self, service: &Service) {
         let Examination { state, now, .. } = self.it;
         let name = service.spec.name.as_str();
@@ -301,6 +324,11 @@ impl Findings<'_> {
             service.update.as_ref().filter(|it| matches!(it.state, UpdateState::Paused | UpdateState::RollbackPaused))
         {
             self.add(Code::UpdatePaused, None, name, update.message.clone());
+        }
+        if service.spec.networks.iter().any(|it| state.policy_of(it.network) == PolicyMode::Enforce)
+            && let Some(message) = unmatched(state, self.rights, &service.spec, &[])
+        {
+            self.add(Code::RuleUnmatched, None, name, message);
         }
     }
 

@@ -1,6 +1,12 @@
 //! The cluster in brief, as far as the caller may see it. Pure.
 
-use shoal_common::{NetworkId, NodeId, ServiceId, container::Wanted, service::Mode, task::Endpoint};
+use shoal_common::{
+    NetworkId, NodeId, ServiceId,
+    container::Wanted,
+    policy::{Rule, Talk},
+    service::Mode,
+    task::Endpoint,
+};
 use shoal_proto::pb;
 use shoal_state::{Container, Network, Node, Object, Rights, Service, State, Task};
 use std::collections::BTreeMap;
@@ -8,6 +14,7 @@ use std::collections::BTreeMap;
 use super::{examination::Examination, findings::findings};
 use crate::api::{
     find,
+    policy::Learned,
     status::Refusal,
     view::{self, count, host_name},
 };
@@ -97,7 +104,8 @@ pub(super) fn without_findings(it: &Examination, rights: Rights<'_>) -> pb::Over
         has_quorum: it.has_quorum,
         hosts,
         paths: paths.collect(),
-        networks: networks.into_values().map(|(it, tally)| network(it, tally)).collect(),
+        networks: networks.into_values().map(|(it, tally)| network(state, rights, it, tally)).collect(),
+        addresses: addresses(it, rights),
         tasks: if all_tasks <= MOST_ROWS { rows.collect() } else { Vec::new() },
         all_tasks: count(all_tasks),
         services: services.iter().map(|it| service(state, it, stacks.get(&it.id).unwrap_or(&""))).collect(),
@@ -124,7 +132,36 @@ fn host(it: &Examination, node: &Node, [paths_passed, paths_failed]: Tally) -> p
     }
 }
 
-fn network(network: &Network, [paths_passed, paths_failed]: Tally) -> pb::NetworkSummary {
+fn addresses(it: &Examination, rights: Rights<'_>) -> Vec<pb::FloatingAddress> {
+    let state = &*it.state;
+    let address = |(address, floating): (&std::net::IpAddr, &std::sync::Arc<shoal_state::Floating>)| {
+        let holder = state.holders(*address).map(|node| node.id).find(|node| it.is_up(*node));
+        let service = floating.spec.service.as_ref().filter(|name| rights.sees(state.object_of_service(name.as_str())));
+        pb::FloatingAddress {
+            address: address.to_string(),
+            service: service.map(ToString::to_string).unwrap_or_default(),
+            holder: host_name(state, holder),
+            standby: host_name(state, floating.hosts.iter().copied().skip(1).find(|node| Some(*node) != holder)),
+            ..Default::default()
+        }
+    };
+    state.floating.iter().map(address).collect()
+}
+
+fn missing_rule(talk: &Talk) -> pb::MissingRule {
+    let (allow_from, allow_to) = match &talk.rule {
+        Rule::From(rule) => (rule.to_string(), String::new()),
+        Rule::To(rule) => (String::new(), rule.to_string()),
+    };
+    pb::MissingRule { service: talk.service.to_string(), allow_from, allow_to }
+}
+
+fn network(
+    state: &State,
+    rights: Rights<'_>,
+    network: &Network,
+    [paths_passed, paths_failed]: Tally,
+) -> pb::NetworkSummary {
     let free = network.pools.first().map_or(0, |pool| u64::try_from(pool.free()).unwrap_or(u64::MAX));
     pb::NetworkSummary {
         name: network.name().to_string(),
@@ -134,6 +171,8 @@ fn network(network: &Network, [paths_passed, paths_failed]: Tally) -> pb::Networ
         internal: network.spec.internal,
         used_addresses: network.pools.first().map_or(0, |pool| pool.used()),
         free_addresses: free.min(MOST_ADDRESSES),
+        policy: view::policy(state, network),
+        missing: Learned::on(state, rights, network).missing().take(MOST_FAULTS).map(missing_rule).collect(),
         paths_passed,
         paths_failed,
     }
@@ -160,6 +199,9 @@ fn service(state: &State, service: &Service, stack: &str) -> pb::ServiceSummary 
         networks: network_names(state, service.spec.networks.iter().map(|it| it.network)),
         ports: service.ingress.iter().map(ToString::to_string).collect(),
         update: service.update.as_ref().map(|update| update.state.to_string()).unwrap_or_default(),
+        allow_from: service.spec.allowed.from.iter().map(ToString::to_string).collect(),
+        allow_to: service.spec.allowed.to.iter().map(ToString::to_string).collect(),
+        resolve_early: service.spec.resolve_early,
     }
 }
 

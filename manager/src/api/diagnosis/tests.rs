@@ -1,12 +1,13 @@
 use shoal_common::{
-    NodeId, Timestamp,
+    NetworkId, NodeId, Timestamp,
+    policy::{AllowFrom, PolicyMode},
     service::Mode,
     task::{Slot, TaskState},
     user::Principal,
 };
 use shoal_proto::pb::{self, probe_result::Outcome, sighting::Place};
 use shoal_raft::{Leadership, space::Level};
-use shoal_state::State;
+use shoal_state::{Command, State};
 
 use super::{
     examination::Examination,
@@ -17,7 +18,7 @@ use super::{
         verdict::{Evidence, judge},
     },
 };
-use crate::api::view::tests::{cluster, create, report, spec, start};
+use crate::api::view::tests::{apply, cluster, cluster_at, create, report, spec, start};
 
 const NOW: Timestamp = Timestamp(60_000);
 const DAY_MS: u64 = 24 * 3600 * 1000;
@@ -81,8 +82,19 @@ fn a_failure_is_shown_for_five_minutes_after_its_task_was_replaced() {
 
 /// From web.1 on m1 to port 80 of web.2 on w2. The packet is seen at the first `seen` places of its way.
 fn traced(seen: usize, outcome: Outcome, change: impl FnOnce(&mut Evidence)) -> pb::TraceReply {
-    let mut state = cluster();
-    let web = create(&mut state, spec(Mode::Replicated { replicas: 2 }));
+    traced_in(cluster(), &[], seen, outcome, change)
+}
+
+fn traced_in(
+    mut state: State,
+    rules: &[&str],
+    seen: usize,
+    outcome: Outcome,
+    change: impl FnOnce(&mut Evidence),
+) -> pb::TraceReply {
+    let mut spec = spec(Mode::Replicated { replicas: 2 });
+    spec.allowed.from.extend(rules.iter().map(|rule| rule.parse::<AllowFrom>().unwrap()));
+    let web = create(&mut state, spec);
     let [from, to] = [1, 2].map(|n| start(&mut state, web, Slot::Replica(n), n.into()));
     let rights = state.rights(Principal::Root);
     let source = End::find(&state, rights, "web.1", NodeId(1)).unwrap();
@@ -159,4 +171,36 @@ fn the_hops_of_a_host_that_has_not_reported_are_never_good() {
             "{trace:?}"
         );
     }
+}
+
+fn enforcing() -> State {
+    let mut state = cluster_at(shoal_common::Level::KNOWN);
+    apply(&mut state, Command::SetPolicy { network: NetworkId(3), mode: PolicyMode::Enforce });
+    state
+}
+
+#[test]
+fn the_policy_is_blamed_only_if_a_rule_is_missing() {
+    for (rule, seen, outcome, code, hop) in [
+        ("web:81", 5, Outcome::Silent, "PolicyDenies", Some("policy w2")),
+        ("web:81", 6, Outcome::Answered, "KernelDiffers", Some("policy w2")),
+        ("web:80", 6, Outcome::Answered, "", None),
+        ("web", 5, Outcome::Silent, "KernelDiffers", Some("policy w2")),
+        ("web", 3, Outcome::Silent, "PathBroken", Some("underlay w2")),
+    ] {
+        let trace = traced_in(enforcing(), &[rule], seen, outcome, |_| {});
+        assert_eq!((&*trace.code, hops_in(&trace, "broken").first().map(String::as_str)), (code, hop), "{trace:?}");
+        assert_eq!(trace.message.ends_with("shoal service update --allow-from web:80 web"), code == "PolicyDenies");
+    }
+}
+
+#[test]
+fn an_address_without_a_host_and_a_rule_without_a_service_are_findings() {
+    let mut state = enforcing();
+    let mut web = spec(Mode::Replicated { replicas: 0 });
+    web.allowed.from.insert("wbe:80".parse().unwrap());
+    create(&mut state, web);
+    let floating = shoal_state::Floating { spec: Default::default(), created: Timestamp(0), hosts: vec![NodeId(2)] };
+    state.floating.insert("192.168.7.200".parse().unwrap(), floating.into());
+    assert_eq!(codes(&examined(state, healthy())), ["AddressUnheld w2", "RuleUnmatched "]);
 }

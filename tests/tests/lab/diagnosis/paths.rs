@@ -63,9 +63,17 @@ fn a_trace_names_the_hop_and_the_host_at_which_a_packet_is_lost() -> anyhow::Res
                 shown.status.code() == Some(BROKEN) && shown.stdout.lines().all(|line| line.len() <= 80),
                 "{shown}"
             );
+            // The hop of a published port is in VXLAN too.
+            says(&traces(lab, "node:m1 node:w1:8080", "FirewallBlocks firewall w2")?, "w2 drops VXLAN from w1")?;
             says(&traces(lab, "api web", "FirewallBlocks answer w2")?, "on the way back")
         })?;
-        with_rule(lab, "w1", "output", "udp dport 4789 drop", || traces(lab, "web api:80", "PathBroken tunnel w1"))?;
+        with_rule(lab, "w1", "output", "udp dport 4789 drop", || {
+            traces(lab, "node:m1 node:w1:8080", "PathBroken tunnel w1")?;
+            traces(lab, "web api:80", "PathBroken tunnel w1")
+        })?;
+        with_rule(lab, "w2", "prerouting", "iifname eth0 tcp dport 8080 drop", || {
+            traces(lab, "node:m1 node:w1:8080", "")
+        })?;
         with_rule(lab, "w2", "input", "udp dport 4789 meta length gt 1400 drop", || {
             says(&traces(lab, "web api:80", "PathNarrow size")?, "those of 1350 pass")
         })?;

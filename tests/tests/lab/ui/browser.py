@@ -188,6 +188,16 @@ def markup_stays_text(page):
     assert not page.texts("#injected")
 
 
+def the_policy_shows_who_may_reach_whom(lab, page):
+    lab.shoal("service", "update", "--detach", "--allow-from", "web:80", "--allow-to", "192.0.2.0/24", "api")
+    lab.shoal("network", "update", "--policy", "learn", "front")
+    page.press("nav a[href='#/policy']")
+    page.wait_for_text("the mode", ".mode", "Learns")
+    page.wait_for_text("the rule", "[data-pair='web api'] .badge.good", "80")
+    page.wait_for_text("the way out", "[data-pair='api (outside)'] .badge.good", "192.0.2.0/24")
+    assert page.texts("[data-pair='api web']") == [""]
+
+
 def the_page_goes_on_without_the_leader(lab, page):
     page.press("nav a[href='#/map']")
     # A busy machine may have elected the manager that the page talks to. A restart ends its term.
@@ -214,6 +224,7 @@ def main(program, name):
         two_ends_show_their_trace(page)
         a_scaled_service_appears_and_the_focus_stays(lab, page)
         markup_stays_text(page)
+        the_policy_shows_who_may_reach_whom(lab, page)
         the_page_goes_on_without_the_leader(lab, page)
         errors = page.driver.get_log("browser")
         assert not errors, errors

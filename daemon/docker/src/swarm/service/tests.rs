@@ -158,3 +158,17 @@ fn a_service_of_a_stack_has_the_image_as_its_file_names_it_and_no_spelling() {
     let spec = spec.unwrap();
     assert_eq!((spec.container.unwrap().image, spec.labels.len()), (format!("web{digest}"), 1));
 }
+
+#[test]
+fn an_update_keeps_rules_whether_or_not_its_client_sends_them_back() {
+    let plain = create(&json!({ "TaskTemplate": { "ContainerSpec": { "Image": "web" } } })).unwrap();
+    let (allow_from, allow_to) = (vec!["web:5432".to_owned()], vec!["192.0.2.0/24".to_owned()]);
+    let present = unspelled(pb::ServiceSpec { allow_from, allow_to, resolve_early: true, ..plain });
+    let update = |sent: &Value| updated(sent.to_string().as_bytes(), &present, KNOWS_ALL).map(unspelled);
+    let mut sent = seen(&present);
+    assert_eq!((&sent["AllowFrom"], update(&sent)), (&json!(["web:5432"]), Ok(present.clone())));
+    sent["AllowFrom"][0] = "other".into();
+    assert!(update(&sent).is_err());
+    sent.as_object_mut().unwrap().retain(|key, _| !["AllowFrom", "AllowTo", "ResolveEarly"].contains(&key.as_str()));
+    assert_eq!(update(&sent), Ok(present.clone()));
+}

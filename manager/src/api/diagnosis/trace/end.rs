@@ -1,6 +1,6 @@
 //! The ends of a trace. Pure.
 
-use shoal_common::{Invalid, NodeId, WorkloadId, container::Networking, service::ContainerSpec, task::Endpoint};
+use shoal_common::{Invalid, Name, NodeId, WorkloadId, container::Networking, service::ContainerSpec, task::Endpoint};
 use shoal_state::{Container, Object, Rejection, Rights, State, Task};
 use std::{fmt, net::IpAddr};
 
@@ -15,6 +15,8 @@ pub(crate) struct End {
     pub(super) vtep: String,
     /// `None`: a host.
     pub(super) id: Option<WorkloadId>,
+    /// That of the task whose network namespace it has.
+    pub(super) service: Option<Name>,
     /// The workload whose network namespace it has. `None`: the host's.
     pub(super) namespace: Option<WorkloadId>,
     pub(super) endpoints: Vec<Endpoint>,
@@ -34,6 +36,7 @@ impl End {
             host,
             vtep: vtep.unwrap_or_default(),
             id: None,
+            service: None,
             namespace: None,
             endpoints: Vec::new(),
             may_filter: false,
@@ -50,8 +53,9 @@ impl End {
         let endpoints = task.endpoints.clone();
         let may_filter = task.spec.sidecars.iter().any(|sidecar| sidecar.container.may_filter());
         let host = Self::of_node(state, task.node?);
+        let service = Some(task.service_name.clone());
         Some(
-            Self { name: task.name(), id: Some(task.id), namespace, endpoints, may_filter, ..host }
+            Self { name: task.name(), id: Some(task.id), service, namespace, endpoints, may_filter, ..host }
                 .with(&task.spec.container),
         )
     }

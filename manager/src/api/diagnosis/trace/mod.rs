@@ -4,6 +4,7 @@
 mod destination;
 mod end;
 mod name;
+mod policy;
 pub(super) mod route;
 mod station;
 pub(super) mod verdict;
@@ -68,7 +69,7 @@ pub(super) async fn trace(
                 }
                 let request = pb::ResolveRequest { workload: from.workload(), name: name.clone() };
                 let judged = match within(SOURCE_PATIENCE, answer(source.resolve(request))).await {
-                    Ok(reply) => name::judge(&from, name, &expected, &reply),
+                    Ok(reply) => name::judge(&from, name, &expected, &reply, policy::closed_name_servers(state, &from)),
                     Err(why) => Err(Verdict::silent_source(&from, &why)),
                 };
                 match judged {

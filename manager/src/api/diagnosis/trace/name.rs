@@ -2,7 +2,7 @@
 
 use shoal_common::{NetworkId, finding::Code, network::Driver, task::Endpoint};
 use shoal_proto::pb;
-use shoal_state::{Object, Rights, Service, State};
+use shoal_state::{Object, Rights, Service, State, Task};
 use std::net::IpAddr;
 
 use super::{
@@ -36,6 +36,10 @@ impl Expected {
     }
 }
 
+fn is_named(task: &Task) -> bool {
+    task.is_serving() || (task.spec.resolve_early && task.is_live() && task.node.is_some())
+}
+
 pub(super) fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str) -> Expected {
     // As in Docker, the default bridge has no names.
     let has_names = |id: &NetworkId| {
@@ -67,7 +71,8 @@ pub(super) fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str
         let vips = service.vips.iter().filter(|(network, _)| own.contains(network) && wanted == name);
         let mut addresses: Vec<IpAddr> =
             vips.flat_map(|(_, vip)| [vip.v4.map(IpAddr::from), vip.v6.map(IpAddr::from)]).flatten().collect();
-        let serving = || state.tasks_of_service(service.id).filter(|task| task.is_serving());
+        let counts = if addresses.is_empty() { is_named } else { Task::is_serving };
+        let serving = || state.tasks_of_service(service.id).filter(|task| counts(task));
         let what = format!("the {} of {}", if addresses.is_empty() { "tasks" } else { "VIP" }, service.spec.name);
         if addresses.is_empty() {
             addresses.extend(serving().flat_map(|task| on_own(&task.endpoints)));
@@ -82,7 +87,7 @@ pub(super) fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str
         name.split_once('.').and_then(|(service, _)| state.find_service(service)).filter(|it| rights.sees(*it));
     let tasks = of_task.into_iter().flat_map(|service| state.tasks_of_service(service.id));
     let tasks =
-        tasks.filter(|task| task.is_live() && task.name() == name).map(|task| (&task.endpoints, task.is_serving()));
+        tasks.filter(|task| task.is_live() && task.name() == name).map(|task| (&task.endpoints, is_named(task)));
     let containers =
         || state.containers.values().filter(|it| it.spec.name.as_str() == name && rights.sees(Object::Named(name)));
     if let Some(owner) = containers().find_map(|it| state.containers.get(&it.spec.networking.shared()?)) {
@@ -109,12 +114,13 @@ pub(super) fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str
     }
 }
 
-/// The hop and the addresses, or the end of the trace.
+/// The hop and the addresses, or the end of the trace. `denial`: why a policy keeps the source from its name servers.
 pub(super) fn judge(
     from: &End,
     name: &str,
     expected: &Expected,
     reply: &pb::ResolveReply,
+    denial: Option<String>,
 ) -> Result<(pb::Hop, Vec<IpAddr>), Verdict> {
     let addresses: Vec<IpAddr> = reply.addresses.iter().filter_map(|address| address.parse().ok()).collect();
     let should = match expected {
@@ -151,9 +157,10 @@ pub(super) fn judge(
         (Expected::Here { .. }, ..) => {
             (Code::Stalled, format!("the resolver of {} does not know {name} yet", from.host))
         }
-        (Expected::Outside, _, "upstream") => {
-            (Code::UpstreamDnsDown, format!("the name servers of {whose} fail or give no answer ({servers})"))
-        }
+        (Expected::Outside, _, "upstream") => match denial {
+            Some(why) => (Code::PolicyDenies, format!("on the way to the name servers of {whose}, {why}")),
+            None => (Code::UpstreamDnsDown, format!("the name servers of {whose} fail or give no answer ({servers})")),
+        },
         (Expected::Unknown(Some(other)), ..) => {
             (Code::UnknownName, format!("nothing is called {name}; did you mean {other}?"))
         }

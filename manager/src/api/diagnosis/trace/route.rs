@@ -4,7 +4,7 @@ use shoal_common::{
     NetworkId, NodeId, ServiceId, Vni,
     finding::Code,
     network::Driver,
-    port::{Protocol, PublishedPort},
+    port::{ExposedPort, Protocol, PublishedPort},
     task::Endpoint,
 };
 use shoal_proto::pb;
@@ -13,6 +13,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use super::{
     Destination, End,
+    policy::{self, Ruling},
     verdict::{Verdict, hop},
 };
 use crate::api::diagnosis::overview::network_names;
@@ -29,6 +30,16 @@ pub(super) struct Backend {
     pub(super) end: End,
     pub(super) address: IpAddr,
     pub(super) port: u16,
+    /// Of the common network, if it enforces its policy.
+    pub(super) ruling: Option<Ruling>,
+}
+
+/// How a host without a task passes a published port on.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Relay {
+    /// The hosts with tasks that it reaches in VXLAN. It reaches the others at the published port, with its own address.
+    pub(super) seated: BTreeSet<NodeId>,
+    pub(super) is_encrypted: bool,
 }
 
 /// The network that both ends are on.
@@ -71,6 +82,9 @@ pub(crate) struct Route {
     pub(super) leaves_through_host: bool,
     /// The address is on a link of the source's host, so its own machine has to answer ARP.
     pub(super) is_neighbour: bool,
+    /// Of the network that the packet leaves, if that enforces its policy.
+    pub(super) ruling: Option<Ruling>,
+    pub(super) relay: Relay,
 }
 
 fn protocol(is_udp: bool) -> Protocol {
@@ -133,12 +147,14 @@ impl Route {
             is_udp,
             backends: Vec::new(),
             untried: 0,
+            ruling: None,
+            relay: Relay::default(),
         };
         let has_address = |it: &&Network| it.subnets().any(|subnet| subnet.net.contains(&address));
         let is_host = |it: &&Node| it.description.vtep == address || it.description.addresses.contains(&address);
         let own = state.nodes.get(&route.from.node).filter(|_| address.is_loopback() && route.from.namespace.is_none());
         if address.is_loopback() && own.is_none() {
-            let itself = Backend { end: route.from.clone(), address, port: route.port };
+            let itself = Backend { end: route.from.clone(), address, port: route.port, ruling: None };
             (route.way, route.backends, route.leaves_through_host) = (Way::Host, vec![itself], false);
         } else if let Some(network) = networks.into_iter().find(has_address) {
             route.within(state, rights, network, addresses)?;
@@ -157,7 +173,27 @@ impl Route {
         route.untried = first.len().saturating_sub(MOST_BACKENDS);
         first.truncate(MOST_BACKENDS);
         route.backends = first;
+        route.consult_policies(state);
         Ok(route)
+    }
+
+    fn consult_policies(&mut self, state: &State) {
+        let protocol = protocol(self.is_udp);
+        let Some(network) = self.common().map(|it| it.id) else {
+            self.ruling =
+                Ruling::outwards(state, &self.from, self.address, ExposedPort { number: self.port, protocol });
+            return;
+        };
+        let open =
+            self.backends.first().and_then(|to| policy::open_port(state, network, &self.from, &to.end, protocol));
+        if let Some(open) = open.filter(|_| !self.has_port) {
+            (self.port, self.has_port) = (open, true);
+        }
+        let port = self.has_port.then_some(ExposedPort { number: self.port, protocol });
+        for backend in &mut self.backends {
+            (backend.port, backend.ruling) =
+                (self.port, Ruling::within(state, network, &self.from, &backend.end, port));
+        }
     }
 
     fn within(
@@ -193,7 +229,7 @@ impl Route {
                 members(state, rights, network.id, |it| on_it(it).is_some_and(|ip| addresses.contains(&ip))),
             ),
         };
-        let backend = |end: End| Some(Backend { address: on_it(&end.endpoints)?, port: self.port, end });
+        let backend = |end: End| Some(Backend { address: on_it(&end.endpoints)?, port: self.port, ruling: None, end });
         self.backends = ends.into_iter().filter_map(backend).collect();
         let is_held =
             network.pools.iter().any(|pool| pool.is_used(self.address) || pool.subnet().gateway == self.address);
@@ -241,6 +277,13 @@ impl Route {
             if ends.iter().any(|end| end.node == node.id) {
                 ends.retain(|end| end.node == node.id);
             }
+            let has_seat = |id: &NodeId| node.seat.and(state.nodes.get(id)).is_some_and(|other| other.seat.is_some());
+            let networks = ends.iter().flat_map(|end| &end.endpoints).map(|it| it.network);
+            let networks = networks.chain(service.spec.networks.iter().map(|it| it.network));
+            self.relay = Relay {
+                seated: ends.iter().map(|end| end.node).filter(has_seat).collect(),
+                is_encrypted: networks.filter_map(|id| state.networks.get(&id)).any(|it| it.spec.is_encrypted()),
+            };
             (Some(service.id), ends, target)
         } else {
             let tasks = state.tasks_of_node(node.id).filter(|it| rights.sees(*it));
@@ -253,7 +296,8 @@ impl Route {
                     // The one port that a host's firewall has to let pass.
                     self.port = node.description.control_addr.port();
                 }
-                (self.way, self.backends) = (Way::Host, vec![Backend { end: entry, address, port: self.port }]);
+                let host = Backend { end: entry, address, port: self.port, ruling: None };
+                (self.way, self.backends) = (Way::Host, vec![host]);
                 return Ok(());
             };
             (None, vec![end], target)
@@ -261,7 +305,7 @@ impl Route {
         let backend = |end: End| {
             let own =
                 end.endpoints.iter().flat_map(Endpoint::addresses).min_by_key(|ip| ip.is_ipv4() != address.is_ipv4());
-            Backend { address: own.unwrap_or(address), port, end }
+            Backend { address: own.unwrap_or(address), port, ruling: None, end }
         };
         (self.way, self.backends) = (Way::Published { entry, service }, ends.into_iter().map(backend).collect());
         Ok(())
@@ -304,11 +348,13 @@ impl Route {
 
     /// On a common network, one probe for each backend, and then one for the VIP. Otherwise a single one.
     pub(super) fn targets(&self, first_port: u32) -> Vec<pb::ProbeTarget> {
-        let direct = self.backends.iter().filter(|_| self.common().is_some()).map(|it| (it.address, true));
+        let may_ping = |ruling: &Option<Ruling>| ruling.as_ref().is_none_or(|it| it.allows_pings);
+        let direct =
+            self.backends.iter().filter(|_| self.common().is_some()).map(|it| (it.address, may_ping(&it.ruling)));
         let whole = match self.way {
             Way::Direct(_) => None,
             Way::Vip(..) => Some((self.address, false)),
-            Way::Published { .. } | Way::Host | Way::Outside => Some((self.address, true)),
+            Way::Published { .. } | Way::Host | Way::Outside => Some((self.address, may_ping(&self.ruling))),
         };
         let target = |(source_port, (address, tries_sizes)): (u32, (IpAddr, bool))| pb::ProbeTarget {
             address: address.to_string(),

@@ -1,10 +1,11 @@
 //! The places that a packet should pass, in order: what shows that it has, and what it means if it has not. Pure.
 
-use shoal_common::{NodeId, finding::Code};
+use shoal_common::{LinkName, NodeId, Vni, finding::Code};
 use shoal_proto::pb::{self, sighting::Place};
 
 use super::{
     End,
+    policy::Ruling,
     route::{Backend, Common, Route},
     verdict::{Evidence, hop},
 };
@@ -100,8 +101,29 @@ impl<'a> Stations<'a> {
         self.add(hop("source", &from.host, should), from.node, lost, sent);
     }
 
+    /// Where the policy judges the packet: on the host of `to`, or on that of the source if it leaves the network. The packet
+    /// has passed if it is seen at the next place.
+    pub(super) fn policy(&mut self, ruling: &Ruling, from: &End, to: Option<&End>) {
+        let (at, workload) = (to.unwrap_or(from), to.map(End::workload));
+        let is = ruling.rule.clone().unwrap_or_else(|_| "no rule allows it".to_owned());
+        let lost = match ruling.denial() {
+            Some(why) => (Code::PolicyDenies, why),
+            None => {
+                let kernel = self.kernel(at.node);
+                (
+                    Code::KernelDiffers,
+                    format!("the packet is lost inside {}, although {is}; its kernel: {kernel}", at.host),
+                )
+            }
+        };
+        let hop = pb::Hop { is, ..hop("policy", &at.host, format!("the policy of {} lets it pass", ruling.network)) };
+        self.add(hop, at.node, lost, move |it| {
+            !it.is_outgoing && workload.map_or(it.place() == Place::Host, |workload| it.workload == workload)
+        });
+    }
+
     /// From the link of one container to that of another.
-    pub(super) fn across(&mut self, network: &Common, from: &End, to: &End, address: Option<String>) {
+    pub(super) fn across(&mut self, network: &Common, from: &End, to: &End, backend: Option<&Backend>) {
         let (workload, name) = (to.workload(), &network.name);
         let arrives = move |it: &pb::Sighting| it.workload == workload && !it.is_outgoing;
         let delivers = format!("the bridge of {name} passes it to {}", to.name);
@@ -124,14 +146,8 @@ impl<'a> Stations<'a> {
                     it.place() == Place::Sandbox && it.link == "vx0" && it.is_outgoing == is_outgoing
                 }
             };
-            let outer = if network.is_encrypted { Place::Tunnel } else { Place::Host };
-            let encapsulated = |is_outgoing| {
-                move |it: &pb::Sighting| it.place() == outer && it.is_encapsulated && it.is_outgoing == is_outgoing
-            };
             self.inside_shoal("sandbox", from, format!("the bridge of {name} passes it to VXLAN"), in_sandbox(true));
-            let unseen = if network.is_encrypted { ", or its firewall drops WireGuard" } else { "" };
-            let through = if network.is_encrypted { " in WireGuard" } else { "" };
-            let should = format!("VXLAN {}{through} leads to {} ({})", vni.get(), to.host, to.vtep);
+            let address = backend.map(|it| it.address.to_string());
             let entry =
                 address.and_then(|address| Some((self.evidence.report(from.node)?.vteps.get(&address), address)));
             let is = match &entry {
@@ -139,32 +155,46 @@ impl<'a> Stations<'a> {
                 Some((None, address)) => format!("it has no entry for {address}"),
                 None => String::new(),
             };
-            let lost = match entry {
-                Some((None, _)) => (Code::KernelDiffers, format!("{} does not know where {} is", from.host, to.name)),
-                Some(_) | None => {
-                    let why = "a firewall drops its outgoing VXLAN, or it has no route or no neighbour";
-                    (Code::PathBroken, format!("{} sends nothing to {} ({}): {why}", from.host, to.host, to.vtep))
-                }
-            };
-            self.add(pb::Hop { is, ..hop("tunnel", &from.host, should) }, from.node, lost, encapsulated(true));
-            let lost = (
-                Code::PathBroken,
-                format!("the packet leaves {} and does not reach {} ({}){unseen}", from.host, to.host, to.vtep),
-            );
-            self.add(
-                hop("underlay", &to.host, format!("the network carries it from {between}")),
-                to.node,
-                lost,
-                encapsulated(false),
-            );
-            self.firewall(
-                to,
-                format!("{} accepts VXLAN from {}", to.host, from.host),
-                &format!("VXLAN from {}", from.host),
-                in_sandbox(false),
-            );
+            let tunnel = self.all.len();
+            self.vxlan(vni, network.is_encrypted, from, to, in_sandbox(false));
+            self.all[tunnel].hop.is = is;
+            if let Some((None, _)) = entry {
+                self.all[tunnel].lost =
+                    (Code::KernelDiffers, format!("{} does not know where {} is", from.host, to.name));
+            }
+        }
+        if let Some(ruling) = backend.and_then(|it| it.ruling.as_ref()) {
+            self.policy(ruling, from, Some(to));
         }
         self.inside_shoal("backend", to, delivers, arrives);
+    }
+
+    /// From one host to another. `unpacked`: where the packet comes out.
+    fn vxlan(
+        &mut self,
+        vni: Vni,
+        is_encrypted: bool,
+        from: &End,
+        to: &End,
+        unpacked: impl Fn(&pb::Sighting) -> bool + 'static,
+    ) {
+        let (here, there) = (&from.host, &to.host);
+        let (outer, through, unseen) = match is_encrypted {
+            true => (Place::Tunnel, " in WireGuard", ", or its firewall drops WireGuard"),
+            false => (Place::Host, "", ""),
+        };
+        let encapsulated = |is_outgoing| {
+            move |it: &pb::Sighting| it.place() == outer && it.is_encapsulated && it.is_outgoing == is_outgoing
+        };
+        let should = format!("VXLAN {}{through} leads to {there} ({})", vni.get(), to.vtep);
+        let why = "a firewall drops its outgoing VXLAN, or it has no route or no neighbour";
+        let lost = (Code::PathBroken, format!("{here} sends nothing to {there} ({}): {why}", to.vtep));
+        self.add(hop("tunnel", here, should), from.node, lost, encapsulated(true));
+        let should = format!("the network carries it from {here} to {there}");
+        let lost =
+            (Code::PathBroken, format!("the packet leaves {here} and does not reach {there} ({}){unseen}", to.vtep));
+        self.add(hop("underlay", there, should), to.node, lost, encapsulated(false));
+        self.firewall(to, format!("{there} accepts VXLAN from {here}"), &format!("VXLAN from {here}"), unpacked);
     }
 
     /// From a container to the links of its host that lead to other machines.
@@ -172,6 +202,9 @@ impl<'a> Stations<'a> {
         let from = &route.from;
         if !route.leaves_through_host {
             return;
+        }
+        if let Some(ruling) = &route.ruling {
+            self.policy(ruling, from, None);
         }
         self.inside_shoal("sandbox", from, "its gateway passes it to the host".to_owned(), |it| {
             it.place() == Place::Host && !it.is_outgoing
@@ -211,7 +244,9 @@ impl<'a> Stations<'a> {
     pub(super) fn published(&mut self, route: &Route, entry: &End, backend: &Backend) {
         let (address, to) = (route.address.to_string(), &backend.end);
         let is_translated = move |it: &pb::Sighting| it.place() == Place::Host && it.is_outgoing && it.to != address;
-        let should = format!("{} passes port {} on to {to}", entry.host, route.port);
+        let is_seated = route.relay.seated.contains(&to.node);
+        let how = if is_seated || to.node == entry.node { "" } else { ", with its own address as the client's" };
+        let should = format!("{} passes port {} on to {to}{how}", entry.host, route.port);
         self.firewall(entry, should, &format!("connections to port {}", route.port), is_translated);
         if let Some(last) = self.all.last_mut() {
             "port".clone_into(&mut last.hop.name);
@@ -221,7 +256,13 @@ impl<'a> Stations<'a> {
         if to.node == entry.node {
             return self.inside_shoal("backend", to, format!("its network passes it to {}", to.name), arrives);
         }
-        self.reach_hosts(entry, &route.backends.iter().map(|it| &it.end).collect::<Vec<_>>());
+        if is_seated {
+            let link = format!("{}{:x}", LinkName::OWN_UPLINK, Vni::RELAY.get());
+            let unpacked = move |it: &pb::Sighting| it.place() == Place::Host && !it.is_outgoing && it.link == link;
+            self.vxlan(Vni::RELAY, route.relay.is_encrypted, entry, to, unpacked);
+        } else {
+            self.reach_hosts(entry, &route.backends.iter().map(|it| &it.end).collect::<Vec<_>>());
+        }
         self.firewall(
             to,
             format!("{} passes it to {}", to.host, to.name),

@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{
     End,
+    policy::Ruling,
     route::{Backend, Route, Way},
     station::{Station, Stations},
 };
@@ -197,9 +198,14 @@ impl<'a> Probe<'a> {
         }
         let mut stations = Stations::new(self.evidence);
         stations.source(route);
+        let ruling = route.ruling.as_ref().or(backend.and_then(|to| to.ruling.as_ref()));
+        if let Some(ruling) = ruling.filter(|it| it.rule.is_err()) {
+            stations.policy(ruling, &route.from, backend.filter(|_| route.ruling.is_none()).map(|to| &to.end));
+            return self.denied(stations, ruling);
+        }
         match (&route.way, backend) {
             (Way::Vip(network, _) | Way::Direct(network), Some(to)) if to.end.namespace != route.from.namespace => {
-                stations.across(network, &route.from, &to.end, Some(to.address.to_string()));
+                stations.across(network, &route.from, &to.end, Some(to));
             }
             (Way::Published { entry, service }, Some(to)) => {
                 if let Some(taken) = self.taken(entry, service.map_or(0, |id| id.0), to) {
@@ -243,6 +249,21 @@ impl<'a> Probe<'a> {
                 .zip(others)
                 .min_by_key(|(it, _)| (it.largest_bytes == 0, it.largest_bytes));
             narrowest.into_iter().for_each(|(result, to)| size(result, entry, Some(to), &mut verdict));
+        }
+        verdict
+    }
+
+    /// Whatever else is on its way, such a packet should not arrive.
+    fn denied(&self, stations: Stations<'_>, ruling: &Ruling) -> Verdict {
+        let mut verdict = Verdict::default();
+        self.walk(stations.all, false, self.result.outcome() == Outcome::Answered, &mut verdict);
+        if verdict.fault.is_none()
+            && let Some(hop) = verdict.hops.pop()
+        {
+            let message =
+                format!("{} lets the packet pass, although no rule of {} allows it", hop.host, ruling.network);
+            let should = format!("the policy of {} drops it", ruling.network);
+            verdict.push(pb::Hop { should, ..hop }, Some((Code::KernelDiffers, message)));
         }
         verdict
     }

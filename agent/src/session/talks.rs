@@ -1,0 +1,80 @@
+//! Tells the managers who connects to whom on the networks that learn. Other networks cost nothing here.
+
+mod learner;
+
+use shoal_common::{
+    NetworkId,
+    assignment::Assignment,
+    chain,
+    policy::{PolicyMode, Talk},
+};
+use shoal_proto::pb;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
+
+use super::deadline;
+use crate::{Host, files::Manager};
+use learner::Learner;
+
+/// The kernel forgets a connection 10 s after a reset.
+const ROUND: Duration = Duration::from_secs(3);
+/// A network may have begun to learn again between two assignments. Managers write nothing for what they know.
+const REPEAT: Duration = Duration::from_secs(60);
+const MANAGER_PATIENCE: Duration = Duration::from_secs(3);
+
+/// Never ends.
+pub(super) async fn run(
+    host: &Host,
+    mut assignments: watch::Receiver<Arc<Assignment>>,
+    manager: watch::Receiver<Manager>,
+) {
+    let mut learners: BTreeMap<NetworkId, Learner> = BTreeMap::new();
+    let (mut next, mut repeated) = (Instant::now(), Instant::now());
+    loop {
+        let assignment = assignments.borrow_and_update().clone();
+        let learning = assignment.networks.iter().filter(|(_, network)| network.policy == PolicyMode::Learn);
+        let mut before = std::mem::take(&mut learners);
+        learners.extend(learning.map(|(id, _)| (*id, before.remove(id).unwrap_or_default())));
+        learners.iter_mut().for_each(|(id, learner)| learner.follow(&assignment, *id));
+        tokio::select! {
+            Ok(()) = assignments.changed(), if learners.is_empty() || Instant::now() < next => continue,
+            () = sleep_until(next), if !learners.is_empty() => next = Instant::now() + ROUND,
+            else => std::future::pending::<()>().await,
+        }
+        if repeated.elapsed() >= REPEAT {
+            learners.values_mut().for_each(Learner::repeat);
+            repeated = Instant::now();
+        }
+        for (network, learner) in &mut learners {
+            match host.kernel().connections(*network).await {
+                Ok(connections) => {
+                    // A task may have come while the kernel was read.
+                    learner.follow(&host.assignment(), *network);
+                    learner.note(&connections);
+                }
+                Err(error) => tracing::debug!(%network, error = chain(&error), "cannot read tracked connections"),
+            }
+        }
+        let client = manager.borrow().clone();
+        report(client, &mut learners).await;
+    }
+}
+
+/// What a manager has not accepted is sent again in the next round.
+async fn report(client: Manager, learners: &mut BTreeMap<NetworkId, Learner>) {
+    let Some(mut client) = client else { return };
+    for (network, learner) in learners {
+        for talks in learner.unreported().chunks(Talk::AT_ONCE) {
+            let request =
+                pb::ReportTalksRequest { network: network.0, talks: talks.iter().cloned().map(Into::into).collect() };
+            if let Err(status) = deadline(MANAGER_PATIENCE, client.report_talks(request)).await {
+                tracing::debug!(%network, error = status.message(), "a manager did not accept learned connections");
+                break;
+            }
+            learner.acknowledged(talks);
+        }
+    }
+}

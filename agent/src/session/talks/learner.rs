@@ -1,0 +1,234 @@
+//! From the tracked connections of a network to the rules that they need. Pure.
+//!
+//! Addresses are reused, and the kernel remembers a connection for longer than its task lives. So each connection gets its
+//! names once, when it is first seen.
+
+use ipnet::IpNet;
+use shoal_common::{
+    Name, NetworkId,
+    assignment::{Assignment, EndpointAssignment, Endpoints, MapDelta},
+    policy::{AllowFrom, AllowTo, Rule, Talk},
+    port::{ExposedPort, Protocol},
+};
+use shoal_kernel::Connection;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    net::IpAddr,
+};
+
+use crate::probes::checkup::CLOSED_PORT;
+
+/// Linux gives clients their ports from here on.
+const FIRST_CLIENT_PORT: u16 = 32_768;
+
+/// The client and its port, the server and its port.
+type Flow = (IpAddr, u16, IpAddr, ExposedPort);
+
+#[derive(Debug, Default)]
+pub(super) struct Learner {
+    subnets: Vec<IpNet>,
+    endpoints: Endpoints,
+    /// The service that has an address, or has had it since the last read. `None`: a container without a service, or several
+    /// services in turn.
+    owners: BTreeMap<IpAddr, Option<Name>>,
+    /// Addresses that were given up since the last read.
+    departed: BTreeSet<IpAddr>,
+    /// Those of the last read.
+    flows: BTreeSet<Flow>,
+    /// With whether a manager has it.
+    talks: BTreeMap<Talk, bool>,
+    /// How many of these lead out of the network, by service.
+    outside: BTreeMap<Name, usize>,
+}
+
+impl Learner {
+    /// Takes every assignment, so that a task that comes and goes between two reads has a name.
+    pub(super) fn follow(&mut self, assignment: &Assignment, id: NetworkId) {
+        let Some(network) = assignment.networks.get(&id) else { return };
+        self.subnets = network.subnets.iter().map(|subnet| subnet.net).collect();
+        let before = mem::replace(&mut self.endpoints, assignment.endpoints.get(&id).cloned().unwrap_or_default());
+        let MapDelta { upsert, remove } = MapDelta::between_shared(&before, &self.endpoints);
+        let old = remove.iter().chain(upsert.keys()).filter_map(|id| before.get(id));
+        self.departed.extend(old.flat_map(|row| row.endpoint.addresses()));
+        for row in upsert.values() {
+            let service = service_of(row);
+            for address in row.endpoint.addresses() {
+                let is_doubtful = self.owners.get(&address).is_some_and(|owner| *owner != service);
+                self.owners.insert(address, service.clone().filter(|_| !is_doubtful));
+                if !is_doubtful {
+                    self.departed.remove(&address);
+                }
+            }
+        }
+    }
+
+    /// Takes all connections that the kernel has now.
+    pub(super) fn note(&mut self, connections: &[Connection]) {
+        let before = mem::replace(&mut self.flows, connections.iter().filter_map(flow).collect());
+        let new: BTreeSet<Talk> = self.flows.difference(&before).filter_map(|flow| self.talk(*flow)).collect();
+        new.into_iter().for_each(|talk| self.add(talk));
+        let departed = mem::take(&mut self.departed);
+        if !departed.is_empty() {
+            self.owners.retain(|address, _| !departed.contains(address));
+            for row in self.endpoints.values() {
+                let reused = row.endpoint.addresses().filter(|address| departed.contains(address));
+                self.owners.extend(reused.map(|address| (address, service_of(row))));
+            }
+        }
+    }
+
+    pub(super) fn unreported(&self) -> Vec<Talk> {
+        self.talks.iter().filter(|(_, is_reported)| !**is_reported).map(|(talk, _)| talk.clone()).collect()
+    }
+
+    pub(super) fn acknowledged(&mut self, talks: &[Talk]) {
+        self.talks.extend(talks.iter().map(|talk| (talk.clone(), true)));
+    }
+
+    /// Makes all talks unreported.
+    pub(super) fn repeat(&mut self) {
+        self.talks.values_mut().for_each(|is_reported| *is_reported = false);
+    }
+
+    fn talk(&self, (client, _, server, port): Flow) -> Option<Talk> {
+        let (owner, port) = (|address| self.owners.get(&address)?.clone(), Some(port));
+        if self.subnets.iter().any(|subnet| subnet.contains(&server)) {
+            return Some(Talk {
+                service: owner(server)?,
+                rule: Rule::From(AllowFrom { service: owner(client)?, port }),
+            });
+        }
+        let stays_on_link = match server {
+            IpAddr::V4(ip) => ip.is_broadcast(),
+            IpAddr::V6(ip) => ip.is_unicast_link_local(),
+        };
+        let service = owner(client).filter(|_| !stays_on_link && !server.is_multicast())?;
+        Some(Talk { service, rule: Rule::To(AllowTo { net: server.into(), port }) })
+    }
+
+    /// Keeps one more than the managers do, so that they notice the excess.
+    fn add(&mut self, talk: Talk) {
+        if self.talks.contains_key(&talk) || self.talks.len() > Talk::MOST {
+            return;
+        }
+        if let Rule::To(_) = talk.rule {
+            let count = self.outside.entry(talk.service.clone()).or_default();
+            if *count > Talk::MOST_OUTSIDE {
+                return;
+            }
+            *count += 1;
+        }
+        self.talks.insert(talk, false);
+    }
+}
+
+/// A task is called `SERVICE.SLOT`. Its service may have left the network already.
+fn service_of(row: &EndpointAssignment) -> Option<Name> {
+    row.service.and_then(|_| row.task_name.split_once('.')?.0.parse().ok())
+}
+
+/// `None` if it needs no rule. A ping has none either: only a rule for all ports would allow it.
+fn flow(connection: &Connection) -> Option<Flow> {
+    let Connection { client, client_port, server, port, is_answered } = *connection;
+    let port = port?;
+    // Datagrams may go one way only.
+    if port.protocol != Protocol::Udp && (!is_answered || port.number == CLOSED_PORT) {
+        return None;
+    }
+    // The kernel meets a connection that is older than the learning at any packet, and takes its sender for the client.
+    let is_reversed = is_answered && port.number >= FIRST_CLIENT_PORT && (1..FIRST_CLIENT_PORT).contains(&client_port);
+    Some(match is_reversed {
+        true => (server, port.number, client, ExposedPort { number: client_port, ..port }),
+        false => (client, client_port, server, port),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{self, HERE, NETWORK};
+    use shoal_common::WorkloadId;
+    use std::sync::Arc;
+
+    /// Each endpoint as its id, the last byte of its address less ten, and its name. A name without a dot is a container's.
+    fn follow(learner: &mut Learner, endpoints: &[(u64, u64, &str)]) {
+        let row = |(id, at, name): &(u64, u64, &str)| {
+            let row = EndpointAssignment::clone(&fixture::row(*at, HERE, true));
+            let service = row.service.filter(|_| name.contains('.'));
+            (WorkloadId(*id), Arc::new(EndpointAssignment { task_name: (*name).to_owned(), service, ..row }))
+        };
+        let mut assignment = fixture::assignment(1, &[]);
+        assignment.endpoints.insert(NETWORK, endpoints.iter().map(row).collect());
+        learner.follow(&assignment, NETWORK);
+    }
+
+    /// `CLIENT PORT SERVER PORT/PROTOCOL`, and a `?` if nothing has answered.
+    fn connection(text: &str) -> Connection {
+        let words: Vec<&str> = text.split(' ').collect();
+        Connection {
+            client: words[0].parse().unwrap(),
+            client_port: words[1].parse().unwrap(),
+            server: words[2].parse().unwrap(),
+            port: words[3].parse().ok(),
+            is_answered: words.len() == 4,
+        }
+    }
+
+    fn learned(learner: &mut Learner, connections: &[&str]) -> Vec<String> {
+        learner.note(&Vec::from_iter(connections.iter().map(|text| connection(text))));
+        let talks = learner.unreported();
+        learner.acknowledged(&talks);
+        talks.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn a_connection_gives_the_narrowest_rule_that_allows_it() {
+        for (connection, expected) in [
+            ("10.0.1.11 40000 10.0.1.12 5432/tcp", Some("--allow-from web:5432 db")),
+            ("10.0.1.12 5432 10.0.1.11 40000/tcp", Some("--allow-from web:5432 db")),
+            ("10.0.1.11 40000 10.0.1.12 50051/tcp", Some("--allow-from web:50051 db")),
+            ("10.0.1.11 40000 10.0.1.12 514/udp ?", Some("--allow-from web:514/udp db")),
+            ("10.0.1.11 40000 192.0.2.9 443/tcp", Some("--allow-to 192.0.2.9/32:443 web")),
+            ("10.0.1.11 40000 10.0.1.12 22/tcp ?", None),
+            ("10.0.1.11 40000 10.0.1.12 1/tcp", None),
+            ("10.0.1.11 0 10.0.1.12 icmp", None),
+            ("10.0.1.11 40000 10.0.1.1 80/tcp", None),
+            ("10.0.1.11 5353 224.0.0.251 5353/udp ?", None),
+            ("192.0.2.9 40000 10.0.1.11 80/tcp", None),
+            ("10.0.1.13 40000 10.0.1.12 5432/tcp", None),
+            ("10.0.1.11 40000 10.0.1.13 80/tcp", None),
+        ] {
+            let learner = &mut Learner::default();
+            follow(learner, &[(1, 1, "web.1"), (2, 2, "db.1"), (3, 3, "shell")]);
+            assert_eq!(learned(learner, &[connection]), Vec::from_iter(expected), "{connection}");
+            assert_eq!(learned(learner, &[connection]), [""; 0]);
+        }
+    }
+
+    #[test]
+    fn a_connection_keeps_the_names_of_its_time() {
+        let [first, second, third] = [1, 2, 3].map(|n| format!("10.0.1.11 4000{n} 10.0.1.12 {n}0/tcp"));
+        let (learner, db) = (&mut Learner::default(), (2, 2, "db.1"));
+        follow(learner, &[db, (1, 1, "job.1")]);
+        follow(learner, &[db]);
+        assert_eq!(learned(learner, &[&first]), ["--allow-from job:10 db"]);
+        follow(learner, &[db, (3, 1, "web.1")]);
+        assert_eq!(learned(learner, &[&first]), [""; 0]);
+        // Either may have opened it.
+        follow(learner, &[db, (4, 1, "api.1")]);
+        assert_eq!(learned(learner, &[&first, &second]), [""; 0]);
+        assert_eq!(learned(learner, &[&first, &second, &third]), ["--allow-from api:30 db"]);
+        learner.repeat();
+        assert_eq!(learner.unreported().len(), 2);
+    }
+
+    #[test]
+    fn a_crawler_leaves_room_for_the_others() {
+        let learner = &mut Learner::default();
+        follow(learner, &[(1, 1, "web.1"), (2, 2, "db.1")]);
+        let all: Vec<String> = (2..9000).map(|port| format!("10.0.1.11 40000 192.0.2.9 {port}/tcp")).collect();
+        assert_eq!(learned(learner, &Vec::from_iter(all.iter().map(String::as_str))).len(), Talk::MOST_OUTSIDE + 1);
+        assert_eq!(learned(learner, &["10.0.1.11 40000 10.0.1.12 80/tcp"]), ["--allow-from web:80 db"]);
+    }
+}

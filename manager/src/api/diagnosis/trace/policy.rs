@@ -1,0 +1,96 @@
+//! What the policy of a network does with a connection. Pure.
+
+use shoal_common::{
+    NetworkId,
+    policy::{AllowFrom, AllowTo, Allowed, PolicyMode, Rule, Talk},
+    port::{ExposedPort, Protocol},
+};
+use shoal_state::{Network, State};
+use std::net::IpAddr;
+
+use super::End;
+
+/// What a network that enforces its policy says.
+#[derive(Debug, Clone)]
+pub(super) struct Ruling {
+    pub(super) network: String,
+    /// The rule that allows the connection, or why none does.
+    pub(super) rule: Result<String, String>,
+    /// Only a rule without a port allows pings.
+    pub(super) allows_pings: bool,
+}
+
+fn enforcing(state: &State, network: NetworkId) -> Option<&Network> {
+    state.networks.get(&network).filter(|_| state.policy_of(network) == PolicyMode::Enforce)
+}
+
+fn rules<'a>(state: &'a State, of: &End) -> Option<&'a Allowed> {
+    Some(&state.find_service(of.service.as_ref()?.as_str())?.spec.allowed)
+}
+
+impl Ruling {
+    /// For a connection within a network. `port`: `None` if the user has named none.
+    pub(super) fn within(
+        state: &State,
+        network: NetworkId,
+        from: &End,
+        to: &End,
+        port: Option<ExposedPort>,
+    ) -> Option<Self> {
+        let network = enforcing(state, network).filter(|_| from.namespace != to.namespace)?;
+        let (Some(client), Some(service)) = (from.service.clone(), to.service.clone()) else {
+            return Some(Self::without_service(network, if from.service.is_none() { from } else { to }));
+        };
+        let needed =
+            |port| Talk { service: service.clone(), rule: Rule::From(AllowFrom { service: client.clone(), port }) };
+        Some(Self::of(network, rules(state, to), needed(port), &needed(None)))
+    }
+
+    /// For a connection that leaves by the default route. That is on the first network that has a way out for the family.
+    pub(super) fn outwards(state: &State, from: &End, to: IpAddr, port: ExposedPort) -> Option<Self> {
+        let networks = || from.endpoints.iter().filter_map(|it| state.networks.get(&it.network));
+        if to.is_loopback() || networks().flat_map(Network::subnets).any(|subnet| subnet.net.contains(&to)) {
+            return None;
+        }
+        let leads_out =
+            |it: &&Network| !it.spec.internal && it.subnets().any(|own| own.gateway.is_ipv4() == to.is_ipv4());
+        let network = enforcing(state, networks().find(leads_out)?.id)?;
+        let Some(service) = &from.service else { return Some(Self::without_service(network, from)) };
+        let needed = |port| Talk { service: service.clone(), rule: Rule::To(AllowTo { net: to.into(), port }) };
+        Some(Self::of(network, rules(state, from), needed(Some(port)), &needed(None)))
+    }
+
+    fn of(network: &Network, allowed: Option<&Allowed>, needed: Talk, for_pings: &Talk) -> Self {
+        let covers = |talk: &Talk| allowed.is_some_and(|allowed| talk.rule.is_covered_by(allowed));
+        let rule = match covers(&needed) {
+            true => Ok(format!("the rules of {} allow it", needed.service)),
+            false => Err(format!("{} lacks a rule for it: shoal service update {needed}", needed.service)),
+        };
+        Self { network: network.name().to_string(), rule, allows_pings: covers(for_pings) }
+    }
+
+    fn without_service(network: &Network, end: &End) -> Self {
+        let why = format!("{} belongs to no service, so no rule can name it", end.name);
+        Self { network: network.name().to_string(), rule: Err(why), allows_pings: false }
+    }
+
+    /// The message of [`shoal_common::finding::Code::PolicyDenies`].
+    pub(super) fn denial(&self) -> Option<String> {
+        self.rule.as_ref().err().map(|why| format!("{} drops the packet; {why}", self.network))
+    }
+}
+
+/// A port that a rule opens to the source. A trace without a port tries it, because the policy would drop one to a closed port.
+pub(super) fn open_port(state: &State, network: NetworkId, from: &End, to: &End, protocol: Protocol) -> Option<u16> {
+    let (allowed, client) = (rules(state, to)?, from.service.as_ref()?);
+    enforcing(state, network).filter(|_| !allowed.admits(client, None))?;
+    let mut ports = allowed.from.iter().filter(|rule| rule.service == *client).filter_map(|rule| rule.port);
+    ports.find(|port| port.protocol == protocol).map(|port| port.number)
+}
+
+/// The resolver asks the servers of `--dns` from the container's namespace. Says why it reaches none of them.
+pub(super) fn closed_name_servers(state: &State, from: &End) -> Option<String> {
+    let port = ExposedPort { number: 53, protocol: Protocol::Udp };
+    let denials = from.name_servers.iter().map(|server| Ruling::outwards(state, from, *server, port)?.denial());
+    denials.collect::<Option<Vec<_>>>()?.into_iter().next()
+}

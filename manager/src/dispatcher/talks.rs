@@ -1,0 +1,45 @@
+//! What the log lacks of the connections that a host has seen. Pure.
+
+use shoal_common::{
+    Name, NetworkId, NodeId,
+    policy::{Rule, Talk},
+};
+use shoal_proto::pb;
+use shoal_state::{Command, State};
+use std::collections::BTreeSet;
+use tonic::Status;
+
+/// `None` if there is nothing to write. A host speaks only of connections of its own tasks; ended ones count.
+pub(crate) fn news(state: &State, node: NodeId, report: pb::ReportTalksRequest) -> Result<Option<Command>, Status> {
+    let network = NetworkId(report.network);
+    if report.talks.len() > Talk::AT_ONCE {
+        return Err(Status::invalid_argument(format!("expected at most {} connections in a report", Talk::AT_ONCE)));
+    }
+    let talks = report.talks.into_iter().map(Talk::try_from).collect::<Result<BTreeSet<Talk>, _>>();
+    let mut talks = talks.map_err(|invalid| Status::invalid_argument(invalid.to_string()))?;
+    if let Some(wide) = talks.iter().find(|talk| !is_one_connection(talk)) {
+        return Err(Status::invalid_argument(format!("expected one peer and one port, not {wide}")));
+    }
+    let on_it = state.tasks_of_node(node).filter(|task| task.networks.iter().any(|it| it.network == network));
+    let own: BTreeSet<&Name> = on_it.map(|task| &task.service_name).collect();
+    if own.is_empty() {
+        return Err(Status::permission_denied(format!("{node} has no task on {network}")));
+    }
+    let Some(policy) = state.policies.get(&network) else { return Ok(None) };
+    let members: BTreeSet<&Name> = state.services_of_network(network).map(|service| &service.spec.name).collect();
+    talks.retain(|talk| {
+        let ends = match &talk.rule {
+            Rule::From(rule) => [&talk.service, &rule.service],
+            Rule::To(_) => [&talk.service; 2],
+        };
+        ends.iter().all(|end| members.contains(end)) && ends.iter().any(|end| own.contains(end)) && policy.lacks(talk)
+    });
+    Ok((!talks.is_empty()).then(|| Command::LearnTalks { network, talks: talks.into_iter().collect() }))
+}
+
+fn is_one_connection(talk: &Talk) -> bool {
+    match &talk.rule {
+        Rule::From(rule) => rule.port.is_some(),
+        Rule::To(rule) => rule.port.is_some() && rule.net.prefix_len() == rule.net.max_prefix_len(),
+    }
+}
