@@ -70,6 +70,9 @@ missing_for_test() {
     ldconfig -p | grep -q libwrap.so || echo libwrap0
     # The CA of the guide to HTTPS.
     have pebble || echo pebble
+    # The guide to VPNs, on kernels with and without WireGuard.
+    have wg-quick || echo wireguard-tools
+    have wireguard-go || echo wireguard-go
     # The page of `shoal ui`.
     have chromium || echo chromium
     have chromedriver || echo chromium-driver

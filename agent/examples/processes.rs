@@ -1,5 +1,5 @@
-//! `processes supervise DIR`, `processes resolve RUN_DIR RESOLV_CONF` and `processes tunnel …`: what `shoal` is with these
-//! words, for tests and benches of this crate alone.
+//! `processes supervise DIR`, `processes resolve RUN_DIR RESOLV_CONF`, `processes float RUN_DIR` and
+//! `processes tunnel …`: what `shoal` is with these words, for tests and benches of this crate alone.
 
 use std::{path::Path, process::ExitCode};
 
@@ -13,6 +13,9 @@ fn main() -> ExitCode {
         (Some(verb), Some(dir), Some(resolv_conf)) if verb == shoal_agent::resolver::VERB => {
             shoal_rt::telemetry::init();
             shoal_agent::resolver::resolve(Path::new(&dir), Path::new(&resolv_conf))
+        }
+        (Some(verb), Some(dir), None) if verb == shoal_agent::floating::VERB => {
+            shoal_agent::floating::keep(Path::new(&dir))
         }
         _ => ExitCode::FAILURE,
     }

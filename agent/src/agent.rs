@@ -21,6 +21,7 @@ use crate::{
     api::listing,
     containers,
     files::{self, Files},
+    floating,
     guests::GuestNames,
     network::{progress::Converged, reconcile::Reconciler},
     probes::checkup::{self, Checkup},
@@ -132,6 +133,8 @@ impl Agent {
         owner.forever("agent: checkup", async move { shutdown.run_until_cancelled(examining).await.unwrap_or(()) });
         let (known, surroundings) = watch::channel(Surroundings::first(&host, &membership.description));
         let vtep = membership.description.vtep;
+        let (shutdown, directing) = (owner.shutdown(), floating::run(host.clone(), known.clone()));
+        owner.forever("agent: floating", async move { shutdown.run_until_cancelled(directing).await.unwrap_or(()) });
         let follow = surroundings::follow(host.clone(), vtep, converged_rx.clone(), known, owner.shutdown());
         owner.forever("agent: surroundings", follow);
         let agent = Agent {

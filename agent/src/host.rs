@@ -28,7 +28,7 @@ use tokio::sync::watch;
 
 use crate::{
     api::containers::Waiting,
-    files,
+    files, floating,
     network::check::Checks,
     probes::checkup::Checkup,
     resolver::{self, Client},
@@ -51,7 +51,8 @@ pub struct HostConfig {
     /// The parent cgroup of all containers.
     pub cgroup_parent: String,
     /// The program to start as `PROGRAM supervise DIR` for each container, as `PROGRAM resolve RUN_DIR RESOLV_CONF` for the
-    /// resolver, and as `PROGRAM tunnel …` for each WireGuard link, if the kernel has none.
+    /// resolver, as `PROGRAM float RUN_DIR` for floating addresses, and as `PROGRAM tunnel …` for each WireGuard link, if the
+    /// kernel has none.
     pub supervisor: PathBuf,
     /// The host's network namespace; default: that of the calling thread.
     pub host_ns: Option<PathBuf>,
@@ -112,6 +113,7 @@ struct Inner {
     runtime: Runtime,
     kernel: Kernel,
     resolver: Client,
+    program: PathBuf,
     run_dir: PathBuf,
     boot: String,
     dns_listen: Option<SocketAddr>,
@@ -154,11 +156,13 @@ impl Host {
         };
         let runtime = Runtime::open(runtime).await.map_err(Error::Runtime)?;
         let memory = Memory::new(&config.data_dir);
-        let resolver = Client::new(config.supervisor, config.run_dir.clone(), config.resolv_conf, kernel.clone());
+        let resolver =
+            Client::new(config.supervisor.clone(), config.run_dir.clone(), config.resolv_conf, kernel.clone());
         Ok(Self(Arc::new(Inner {
             runtime,
             kernel,
             resolver,
+            program: config.supervisor,
             run_dir: config.run_dir,
             dns_listen: config.dns_listen,
             boot: boot_id().map_err(Error::Boot)?,
@@ -215,18 +219,23 @@ impl Host {
 
     /// The address on a link of this host at which packets to the advertised one arrive.
     pub(crate) fn local_address(&self, advertised: IpAddr) -> IpAddr {
-        advertised
+        self.0.kernel.local_address(advertised)
+    }
+
+    /// [`HostConfig::supervisor`].
+    pub(crate) fn program(&self) -> &Path {
+        &self.0.program
     }
 
     pub(crate) fn dns_listen(&self) -> Option<SocketAddr> {
         self.0.dns_listen
     }
 
-    /// Identifies the present boot of this host.
     pub(crate) fn run_dir(&self) -> &Path {
         &self.0.run_dir
     }
 
+    /// Identifies the present boot of this host.
     pub fn boot(&self) -> &str {
         &self.0.boot
     }
@@ -248,6 +257,10 @@ impl Host {
     /// Stops all containers, because the host will be switched off. From now on, this process starts none.
     pub async fn shut_down(&self) -> Result<(), Error> {
         self.0.shuts_down.store(true, Ordering::SeqCst);
+        // First, so that the standbys take over while the containers stop.
+        if let Err(why) = floating::release(self).await {
+            tracing::warn!("{why}");
+        }
         let present = self.assignment();
         let assignment = if present.node.is_some() { present } else { self.0.memory.last().unwrap_or_default().into() };
         let failures = shutdown::stop_all(&self.0.runtime, &assignment).await;
@@ -313,8 +326,8 @@ impl Host {
             routes: facts.routes.into_iter().collect(),
             conditions: Vec::new(),
             relays: self.0.kernel.adds_hops().await.is_ok(),
-            own: facts.addresses.clone(),
-            floating: Vec::new(),
+            own: facts.own,
+            floating: self.0.kernel.floating().await.unwrap_or_default(),
             hostname,
             control_addr,
             vtep,
@@ -336,7 +349,7 @@ impl Host {
     /// Ends every container, and removes everything of Shoal from the kernel. For a host that has left its cluster: no
     /// [`crate::Agent`] may be running. A failure does not stop the rest; the error lists all of them.
     pub async fn clear(&self) -> Result<(), Error> {
-        let mut failures = Vec::new();
+        let mut failures = Vec::from_iter(floating::release(self).await.err());
         let run_dir = self.0.run_dir.clone();
         match tokio::task::spawn_blocking(move || resolver::quit(&run_dir)).await {
             Ok(Ok(())) => {}

@@ -1,6 +1,6 @@
 //! The agent: carries out on one host what the managers assign to it.
 //!
-//! [`Host`] exists from the daemon's start, in a cluster or not. [`Agent`] runs while the host is in one. It has six
+//! [`Host`] exists from the daemon's start, in a cluster or not. [`Agent`] runs while the host is in one. It has seven
 //! loops. Each is level-triggered: whatever has happened, it looks at the present state and does the next thing.
 //!
 //! - `session` gets assignments from one manager at a time, and sends it heartbeats and reports (`report`).
@@ -8,6 +8,7 @@
 //! - `tasks` does the same for the containers.
 //! - `guests` does what containers of other runtimes need besides their network.
 //! - `resolver` keeps the process running that answers DNS queries, and sends it what has changed.
+//! - `floating` keeps the process running that takes floating addresses, and reports which the host has.
 //! - `probes` sends packets to a few other hosts, and examines ports and containers.
 //!
 //! **Invariants**
@@ -26,6 +27,7 @@ mod disk;
 mod files;
 #[cfg(test)]
 mod fixture;
+pub mod floating;
 mod guests;
 mod host;
 mod network;

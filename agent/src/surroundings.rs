@@ -1,4 +1,4 @@
-//! The parts of a host's description that change while its daemon runs: links, routes and conditions.
+//! The parts of a host's description that change while its daemon runs: links, routes, addresses and conditions.
 
 use ipnet::IpNet;
 use shoal_common::{
@@ -9,7 +9,7 @@ use shoal_common::{
 };
 use shoal_image::Space;
 use shoal_plan::{Trouble, TroubleKind};
-use std::time::Duration;
+use std::{net::IpAddr, time::Duration};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -30,6 +30,9 @@ const DISK_LOW: &str = Code::DiskLow.as_str();
 pub(crate) struct Surroundings {
     pub(crate) underlay: Vec<IpNet>,
     pub(crate) routes: Vec<IpNet>,
+    pub(crate) own: Vec<IpAddr>,
+    /// [`crate::floating`] keeps these up to date.
+    pub(crate) floating: Vec<IpAddr>,
     pub(crate) conditions: Vec<Condition>,
 }
 
@@ -37,7 +40,8 @@ impl Surroundings {
     /// Before the reconciler's first pass.
     pub(crate) fn first(host: &Host, description: &NodeDescription) -> Self {
         let conditions = conditions(host.runtime().images().space().ok(), host.shuts_down(), &[], &[]);
-        Self { underlay: description.underlay.clone(), routes: description.routes.clone(), conditions }
+        let NodeDescription { underlay, routes, own, floating, .. } = description.clone();
+        Self { underlay, routes, own, floating, conditions }
     }
 }
 
@@ -55,7 +59,10 @@ pub(crate) async fn follow(
         if network_read.elapsed() >= NETWORK_EVERY {
             network_read = Instant::now();
             match host.kernel().host_facts(vtep).await {
-                Ok(facts) => (now.underlay, now.routes) = (Vec::from_iter(facts.subnets), Vec::from_iter(facts.routes)),
+                Ok(facts) => {
+                    (now.underlay, now.routes) = (Vec::from_iter(facts.subnets), Vec::from_iter(facts.routes));
+                    now.own = facts.own;
+                }
                 // The reconciler reports a host that has lost its address.
                 Err(error) => tracing::debug!(error = chain(&error), "cannot read the host's links and routes"),
             }
@@ -65,7 +72,10 @@ pub(crate) async fn follow(
         let faults = host.checkup().borrow().faults();
         let condition = |(code, message): (Code, String)| Condition::new(code.as_str(), &message, Effect::Warning).ok();
         now.conditions.extend(faults.into_iter().filter_map(condition));
-        known.send_if_modified(|known| std::mem::replace(known, now) != *known);
+        known.send_if_modified(|known| {
+            now.floating.clone_from(&known.floating);
+            std::mem::replace(known, now) != *known
+        });
     }
 }
 

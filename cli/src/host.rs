@@ -51,6 +51,13 @@ pub(crate) fn internal() -> Option<ExitCode> {
                 }
             }
         }
+        shoal_agent::floating::VERB => {
+            shoal_rt::telemetry::init();
+            match (argv.next(), argv.next()) {
+                (Some(run_dir), None) => shoal_agent::floating::keep(Path::new(&run_dir)),
+                _ => end(&Failure::usage("float RUN_DIR is an internal command: only the daemon runs it")),
+            }
+        }
         shoal_tunnel::VERB => shoal_tunnel::main(argv),
         shoal_daemon::plugin::docker::VERB => shoal_daemon::plugin::docker::main(argv),
         lab::init::VERB => lab::init::main(argv),

@@ -220,6 +220,13 @@ impl Lab {
         )
     }
 
+    /// Runs a command in the network namespace of the switch, which is also the hosts' router. Its bridge is `br0`.
+    pub fn at_switch(&self, command: impl IntoIterator<Item = impl AsRef<OsStr>>) -> anyhow::Result<Output> {
+        let host = self.dir(self.hosts().next().context("a lab has a host")?)?;
+        let netns = format!("--net=/proc/{}/ns/net", pid(&host.join("../../switch/init.pid"))?);
+        run(None, Path::new("nsenter"), [netns.into()].into_iter().chain(own(command)))
+    }
+
     /// The directory that the lab has for a host.
     pub fn dir(&self, host: &str) -> anyhow::Result<PathBuf> {
         let host = self.hosts.iter().find(|h| h.host == host).with_context(|| format!("no host {host}"))?;
@@ -254,11 +261,7 @@ impl Lab {
     }
 
     fn process(&self, host: &str, which: &str) -> anyhow::Result<u32> {
-        let path = self.dir(host)?.join(which).with_extension("pid");
-        let text = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
-        let digits: String =
-            text.chars().skip_while(|c| !c.is_ascii_digit()).take_while(char::is_ascii_digit).collect();
-        digits.parse().with_context(|| format!("{} holds no process id: {text}", path.display()))
+        pid(&self.dir(host)?.join(which).with_extension("pid"))
     }
 
     /// Imports the tests' image under this name on every host.
@@ -330,6 +333,12 @@ impl Drop for Lab {
             Err(e) => eprintln!("cannot take the lab {} down: {e:#}", self.name),
         }
     }
+}
+
+fn pid(file: &Path) -> anyhow::Result<u32> {
+    let text = fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
+    let digits: String = text.chars().skip_while(|c| !c.is_ascii_digit()).take_while(char::is_ascii_digit).collect();
+    digits.parse().with_context(|| format!("{} holds no process id: {text}", file.display()))
 }
 
 fn keep() -> bool {

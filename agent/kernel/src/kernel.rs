@@ -8,20 +8,21 @@ use std::{
     io,
     net::IpAddr,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Mutex, PoisonError},
 };
+use tokio::process::{Child, Command};
 
 use crate::{
     apply,
     blocking::blocking,
     capacity,
     error::Error,
-    firewall,
+    firewall, floating,
     flows::{self, Connection},
     handle::NetNs,
     monitor::Changes,
     namespaces::{Adopted, Namespaces},
-    netlink::Refusal,
+    netlink::{Refusal, route},
     netns, observe,
     ours::is_ours,
     underlay::{self, HostFacts},
@@ -41,24 +42,28 @@ pub struct KernelConfig {
 
 /// Reads, changes and watches the kernel's networking. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Kernel(Arc<Namespaces>);
+pub struct Kernel {
+    inner: Arc<Namespaces>,
+    /// An advertised address that is on no link, and the local one behind it.
+    translation: Arc<Mutex<Option<(IpAddr, IpAddr)>>>,
+}
 
 impl Kernel {
     /// Opens the host's namespace and prepares the directory for ours. Needs CAP_NET_ADMIN and CAP_SYS_ADMIN, and a
     /// tokio runtime.
     pub fn open(config: KernelConfig) -> Result<Self, Error> {
         let KernelConfig { run_dir, host_ns, program } = config;
-        Ok(Self(Arc::new(Namespaces::open(run_dir, host_ns, program)?)))
+        Ok(Self { inner: Arc::new(Namespaces::open(run_dir, host_ns, program)?), translation: Arc::default() })
     }
 
     /// The host's namespace, every one that we created, also those of earlier processes, and those of guests.
     pub fn namespaces(&self) -> Result<BTreeSet<Ns>, Error> {
-        self.0.list()
+        self.inner.list()
     }
 
     /// Reads the state of these namespaces. Those that do not exist are missing from the result.
     pub async fn observe(&self, namespaces: &BTreeSet<Ns>) -> Result<World, Error> {
-        let (inner, namespaces) = (self.0.clone(), namespaces.clone());
+        let (inner, namespaces) = (self.inner.clone(), namespaces.clone());
         blocking(move || observe::world(&inner, &namespaces)).await
     }
 
@@ -72,30 +77,30 @@ impl Kernel {
 
     /// The translated connections of a sandbox that these backends answer.
     pub async fn flows(&self, sandbox: Ns, backends: Vec<Backend>) -> Result<BTreeSet<Flow>, Error> {
-        let inner = self.0.clone();
+        let inner = self.inner.clone();
         blocking(move || flows::of_backends(&inner, sandbox, &backends)).await
     }
 
     /// Who has talked to whom on an overlay lately, on this host.
     pub async fn connections(&self, network: NetworkId) -> Result<Vec<Connection>, Error> {
-        let inner = self.0.clone();
+        let inner = self.inner.clone();
         blocking(move || flows::connections(&inner, Ns::Sandbox(network))).await
     }
 
     /// Applies all ops in order; a failure does not stop the rest. Returns each failure with its index in `ops`.
     pub async fn apply_all(&self, ops: &[Op]) -> Vec<(usize, apply::OpError)> {
-        let (inner, ops) = (self.0.clone(), ops.to_vec());
+        let (inner, ops) = (self.inner.clone(), ops.to_vec());
         blocking(move || apply::all(&inner, &ops)).await
     }
 
     /// Reports changes in the host's namespace and in each one that was observed. For one consumer.
     pub fn changes(&self) -> Changes {
-        self.0.changes()
+        self.inner.changes()
     }
 
     /// The file of the namespace, for starting a process in it.
     pub fn netns_path(&self, ns: Ns) -> PathBuf {
-        self.0.path(ns)
+        self.inner.path(ns)
     }
 
     /// Whether the namespace of a guest exists.
@@ -111,70 +116,114 @@ impl Kernel {
         if exists {
             let adopted =
                 || Adopted { path: netns.into(), inode: *inode, link: key.link.clone(), mac: guest.endpoint.mac };
-            self.0.adopted().entry(id).or_insert_with(adopted);
+            self.inner.adopted().entry(id).or_insert_with(adopted);
         }
         exists
     }
 
     /// The inode of the network namespace at `path`. `None`: there is none, or it is the host's own.
     pub fn foreign_netns(&self, path: &Path) -> io::Result<Option<u64>> {
-        let host = netns::identity(&self.0.path(Ns::Host))?;
+        let host = netns::identity(&self.inner.path(Ns::Host))?;
         Ok(netns::identity(path)?.filter(|found| Some(*found) != host).map(|found| found.inode()))
     }
 
     /// Whether the file of the namespace exists.
     pub fn has_netns(&self, ns: Ns) -> bool {
-        self.0.path(ns).exists()
+        self.inner.path(ns).exists()
     }
 
     /// A handle on a namespace, for opening sockets in it.
     pub fn netns(&self, ns: Ns) -> Result<NetNs, Error> {
-        let opened = netns::open(&self.0.path(ns)).map_err(|source| Error::Open { ns, source })?;
+        let opened = netns::open(&self.inner.path(ns)).map_err(|source| Error::Open { ns, source })?;
         opened.map(NetNs::from).ok_or(Error::Absent(ns))
     }
 
     /// Checks that the kernel supports our own timeout for idle connections. Otherwise returns its refusal.
     pub async fn keeps_idle(&self) -> Result<(), Refusal> {
-        let inner = self.0.clone();
+        let inner = self.inner.clone();
         let table = shoal_plan::nft::idle();
         blocking(move || crate::nft::can(inner.host(), Family::Idle, &table.chains)).await
     }
 
     /// Checks that rules may change the hop limit. Some kernels let no rule in a user namespace change a packet.
     pub async fn adds_hops(&self) -> Result<(), Refusal> {
-        let inner = self.0.clone();
+        let inner = self.inner.clone();
         let table = shoal_plan::nft::hops();
         blocking(move || crate::nft::can(inner.host(), Family::Hops, &table.chains)).await
     }
 
+    /// Where packets to the advertised address arrive. `None`: a link has it. Otherwise `local`, if a router could translate
+    /// the one to the other.
+    pub async fn locate(&self, advertise: IpAddr, local: Option<IpAddr>) -> Result<Option<IpAddr>, Error> {
+        let inner = self.inner.clone();
+        blocking(move || Ok(underlay::locate(&mut inner.host().route(), advertise, local, is_ours)?)).await
+    }
+
+    /// Makes all clones use this answer of [`Kernel::locate`].
+    pub fn translate(&self, advertise: IpAddr, local: Option<IpAddr>) {
+        *self.translation.lock().unwrap_or_else(PoisonError::into_inner) = local.map(|local| (advertise, local));
+    }
+
+    /// The address on a link of this host at which packets to the advertised one arrive.
+    pub fn local_address(&self, advertise: IpAddr) -> IpAddr {
+        let translation = *self.translation.lock().unwrap_or_else(PoisonError::into_inner);
+        translation.filter(|(from, _)| *from == advertise).map_or(advertise, |(_, local)| local)
+    }
+
+    /// The floating addresses that the host has now, in order.
+    pub async fn floating(&self) -> Result<Vec<IpAddr>, Refusal> {
+        let inner = self.inner.clone();
+        let all = blocking(move || route::addresses(&mut inner.host().route())).await?;
+        Ok(floating::held(&all).into_iter().map(|(ip, _)| ip).collect())
+    }
+
+    /// Removes all floating addresses. A failure does not stop the rest; returns the first.
+    pub async fn release_floating(&self) -> Result<(), Refusal> {
+        let inner = self.inner.clone();
+        blocking(move || {
+            let mut socket = inner.host().route();
+            let held = floating::held(&route::addresses(&mut socket)?);
+            held.into_iter().map(|(ip, link)| floating::release(&mut socket, ip, link)).fold(Ok(()), Result::and)
+        })
+        .await
+    }
+
+    /// Starts a process in the host's namespace.
+    pub fn spawn(&self, command: &mut Command) -> io::Result<Child> {
+        self.inner.host().enter(|| {
+            let _context = self.inner.runtime().enter();
+            command.spawn()
+        })?
+    }
+
     /// Facts about the host's own network. `advertise` is the address at which other hosts reach this one.
     pub async fn host_facts(&self, advertise: IpAddr) -> Result<HostFacts, Error> {
-        let inner = self.0.clone();
-        blocking(move || Ok(underlay::facts(&mut inner.host().route(), advertise, is_ours)?)).await
+        let (inner, local) = (self.inner.clone(), self.local_address(advertise));
+        blocking(move || Ok(underlay::facts(&mut inner.host().route(), advertise, local, is_ours)?)).await
     }
 
     /// The rules of other programs for what this host forwards or receives.
     pub async fn foreign_rules(&self) -> Result<Vec<Ruleset>, Error> {
-        let inner = self.0.clone();
+        let inner = self.inner.clone();
         let failed = |source| Error::Observe { ns: Ns::Host, what: "firewalls", source };
         blocking(move || firewall::foreign(inner.host()).map_err(failed)).await
     }
 
     /// How full the kernel's tables are.
     pub async fn capacity(&self) -> Result<Capacity, Error> {
-        let inner = self.0.clone();
+        let inner = self.inner.clone();
         blocking(move || capacity::read(&inner)).await
     }
 
-    /// The MTU of the link that has this address.
+    /// The MTU of the link at which packets to this address arrive.
     pub async fn underlay_mtu(&self, advertise: IpAddr) -> Result<Mtu, Error> {
-        let inner = self.0.clone();
-        blocking(move || Ok(underlay::mtu(&mut inner.host().route(), advertise, is_ours)?)).await
+        let (inner, local) = (self.inner.clone(), self.local_address(advertise));
+        blocking(move || Ok(underlay::mtu(&mut inner.host().route(), local, is_ours)?)).await
     }
 
     /// The address at which other hosts most likely reach this one.
     pub async fn default_advertise_addr(&self) -> Result<IpAddr, Error> {
-        let inner = self.0.clone();
+        let inner = self.inner.clone();
         blocking(move || Ok(underlay::default_advertise_addr(&mut inner.host().route(), is_ours)?)).await
     }
 }

@@ -18,6 +18,7 @@ mod blocking;
 mod capacity;
 mod error;
 mod firewall;
+pub mod floating;
 mod flows;
 mod handle;
 mod kernel;

@@ -9,9 +9,12 @@ use nix::{
     errno::Errno,
     sys::socket::{MsgFlags, recv},
 };
-use rtnetlink::sys::{
-    self, SocketAddr,
-    protocols::{NETLINK_NETFILTER, NETLINK_ROUTE},
+use rtnetlink::{
+    packet_route::address::CacheInfo,
+    sys::{
+        self, SocketAddr,
+        protocols::{NETLINK_NETFILTER, NETLINK_ROUTE},
+    },
 };
 use shoal_plan::{Firewall, Ns};
 use std::{
@@ -25,6 +28,7 @@ use tokio::{io::unix::AsyncFd, runtime, sync::Notify, task::AbortHandle};
 
 use crate::{
     firewall::FIREWALLD,
+    floating::is_brief,
     netlink::attr::{NFGEN, attribute, messages, text},
     ours::{is_kernels, is_our_table},
 };
@@ -182,6 +186,7 @@ const CLONED: u32 = 0x200;
 fn route_matters(ns: Ns, kind: u16, payload: &[u8]) -> bool {
     match kind {
         RTM_NEWLINK | RTM_DELLINK | RTM_NEWNETCONF | RTM_DELNETCONF | RTM_DELRULE => true,
+        RTM_NEWADDR if renews_floating(payload) => false,
         // The kernel adds its own link-local addresses some time after a link is up. They are not changes.
         RTM_NEWADDR | RTM_DELADDR => !v6_of(payload).is_some_and(|ip| is_kernels(ns, ip)),
         RTM_NEWNEIGH | RTM_DELNEIGH => {
@@ -208,10 +213,18 @@ fn route_matters(ns: Ns, kind: u16, payload: &[u8]) -> bool {
     }
 }
 
+/// `struct ifaddrmsg`.
+const IFADDRMSG: usize = 8;
+
+/// Whether a notification only says that the lifetime of a floating address has begun again.
+fn renews_floating(payload: &[u8]) -> bool {
+    const IFA_CACHEINFO: u16 = 6;
+    let lifetime = payload.get(IFADDRMSG..).and_then(|rest| CacheInfo::parse(attribute(rest, IFA_CACHEINFO)?).ok());
+    lifetime.is_some_and(|lifetime| is_brief(&lifetime) && lifetime.tstamp != lifetime.cstamp)
+}
+
 /// The IPv6 address that a notification is about. `None` for IPv4, where the kernel adds no addresses by itself.
 fn v6_of(payload: &[u8]) -> Option<IpAddr> {
-    /// `struct ifaddrmsg`.
-    const IFADDRMSG: usize = 8;
     const IFA_ADDRESS: u16 = 1;
     let octets: [u8; 16] = attribute(payload.get(IFADDRMSG..)?, IFA_ADDRESS)?.try_into().ok()?;
     Some(octets.into())

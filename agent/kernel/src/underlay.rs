@@ -3,16 +3,19 @@
 use ipnet::IpNet;
 use rtnetlink::packet_route::{
     AddressFamily,
-    address::{AddressMessage, AddressScope},
+    address::{AddressHeaderFlags, AddressMessage, AddressScope},
     link::{LinkAttribute, LinkFlags, LinkMessage},
     route::{RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteType},
 };
-use shoal_common::{LinkName, Mtu};
+use shoal_common::{LinkName, Mtu, node::NodeDescription};
 use std::{collections::BTreeSet, net::IpAddr, ops::RangeInclusive};
 
-use crate::netlink::{
-    Refusal, Socket,
-    route::{self, own_address},
+use crate::{
+    floating::is_floating,
+    netlink::{
+        Refusal, Socket,
+        route::{self, own_address},
+    },
 };
 
 /// What overlays need to know about the host's network.
@@ -24,6 +27,8 @@ pub struct HostFacts {
     pub mtu: Mtu,
     /// `advertise`, and the first global address of the other family on that link, if there is one.
     pub addresses: Vec<IpAddr>,
+    /// `advertise`, and the lasting global addresses of all links but ours. At most [`NodeDescription::MOST_OWN`].
+    pub own: Vec<IpAddr>,
     /// The subnets of the host's links, without loopback and our own links.
     pub subnets: BTreeSet<IpNet>,
     /// Where else the host has routes to, in any table: a VPN, or the private network of its provider. At most
@@ -59,6 +64,14 @@ struct Address {
     ip: IpAddr,
     net: Option<IpNet>,
     reaches_out: bool,
+    /// One of IPv6's privacy extensions (RFC 8981).
+    is_temporary: bool,
+}
+
+/// Without floating ones, which say nothing about this host.
+fn addresses(socket: &mut Socket) -> Result<Vec<Address>, Error> {
+    let all = route::addresses(socket).map_err(Error::Read)?;
+    Ok(all.iter().filter(|message| !is_floating(message)).filter_map(address).collect())
 }
 
 fn address(message: &AddressMessage) -> Option<Address> {
@@ -68,21 +81,43 @@ fn address(message: &AddressMessage) -> Option<Address> {
         ip,
         net: IpNet::new(ip, message.header.prefix_len).ok().map(|net| net.trunc()),
         reaches_out: message.header.scope == AddressScope::Universe,
+        // IFA_F_TEMPORARY is the same bit.
+        is_temporary: ip.is_ipv6() && message.header.flags.contains(AddressHeaderFlags::Secondary),
     })
 }
 
-/// Reads the host's network. Ignores links for which `ours` holds.
+/// See [`crate::Kernel::locate`].
+pub(crate) fn locate(
+    socket: &mut Socket,
+    advertise: IpAddr,
+    local: Option<IpAddr>,
+    ours: impl Fn(&LinkMessage) -> bool,
+) -> Result<Option<IpAddr>, Error> {
+    let (links, addresses) = (foreign_links(socket, ours)?, addresses(socket)?);
+    let foreign = || addresses.iter().filter(|a| links.iter().any(|link| link.header.index == a.link));
+    if foreign().any(|a| a.ip == advertise) {
+        return Ok(None);
+    }
+    // No router is between this host and an address in one of its own subnets. Such an address is mistyped.
+    let is_near = addresses.iter().any(|a| a.net.is_some_and(|net| net.contains(&advertise)));
+    let is_routed = !is_near && shoal_common::floating::address(&advertise.to_string()).is_ok();
+    let there: BTreeSet<IpAddr> = foreign().filter(|a| a.reaches_out).map(|a| a.ip).collect();
+    local.filter(|local| is_routed && there.contains(local)).map(Some).ok_or(Error::NotHere(advertise, there))
+}
+
+/// Reads the host's network. Packets to `advertise` arrive at `local`. Ignores links for which `ours` holds.
 pub(crate) fn facts(
     socket: &mut Socket,
     advertise: IpAddr,
+    local: IpAddr,
     ours: impl Fn(&LinkMessage) -> bool,
 ) -> Result<HostFacts, Error> {
     let links = foreign_links(socket, ours)?;
-    let addresses: Vec<Address> = route::addresses(socket).map_err(Error::Read)?.iter().filter_map(address).collect();
+    let addresses = addresses(socket)?;
     let of = |a: &Address| links.iter().find(|link| link.header.index == a.link);
-    let Some(link) = addresses.iter().filter(|a| a.ip == advertise).find_map(of) else {
+    let Some(link) = addresses.iter().filter(|a| a.ip == local).find_map(of) else {
         let there = addresses.iter().filter(|a| a.reaches_out && of(a).is_some()).map(|a| a.ip).collect();
-        return Err(Error::NotHere(advertise, there));
+        return Err(Error::NotHere(local, there));
     };
     let name = route::name(link).unwrap_or_default();
     let other = |a: &&Address| {
@@ -90,6 +125,11 @@ pub(crate) fn facts(
         lasts && a.link == link.header.index
     };
     let other = addresses.iter().find(other).map(|a| a.ip);
+    let lasting = addresses.iter().filter(|a| a.reaches_out && !a.is_temporary && of(a).is_some()).map(|a| a.ip);
+    let mut own: Vec<IpAddr> = lasting.chain([advertise]).collect();
+    own.sort_by_key(|ip| (*ip != advertise, *ip != local, *ip));
+    own.dedup();
+    own.truncate(NodeDescription::MOST_OWN);
     let subnets = addresses
         .iter()
         .filter(|a| a.reaches_out && of(a).is_some_and(|l| !l.header.flags.contains(LinkFlags::Loopback)))
@@ -110,6 +150,7 @@ pub(crate) fn facts(
         link: name.parse().map_err(|_| Error::NotHere(advertise, BTreeSet::new()))?,
         mtu: mtu_of(link)?,
         routes: reported(destinations, &subnets),
+        own,
         subnets,
         way_out,
     })
@@ -153,14 +194,14 @@ fn reported(destinations: Vec<IpNet>, subnets: &BTreeSet<IpNet>) -> BTreeSet<IpN
 
 /// The MTU of the link with this address. It is called often, so it reads no other links. Ignores links for which
 /// `ours` holds.
-pub(crate) fn mtu(socket: &mut Socket, advertise: IpAddr, ours: impl Fn(&LinkMessage) -> bool) -> Result<Mtu, Error> {
-    let addresses: Vec<Address> = route::addresses(socket).map_err(Error::Read)?.iter().filter_map(address).collect();
-    for address in addresses.iter().filter(|a| a.ip == advertise) {
+pub(crate) fn mtu(socket: &mut Socket, local: IpAddr, ours: impl Fn(&LinkMessage) -> bool) -> Result<Mtu, Error> {
+    let addresses = addresses(socket)?;
+    for address in addresses.iter().filter(|a| a.ip == local) {
         if let Some(link) = route::link(socket, address.link).map_err(Error::Read)?.filter(|link| !ours(link)) {
             return mtu_of(&link);
         }
     }
-    Err(Error::NotHere(advertise, addresses.iter().filter(|a| a.reaches_out).map(|a| a.ip).collect()))
+    Err(Error::NotHere(local, addresses.iter().filter(|a| a.reaches_out).map(|a| a.ip).collect()))
 }
 
 fn mtu_of(link: &LinkMessage) -> Result<Mtu, Error> {
@@ -182,8 +223,7 @@ pub(crate) fn default_advertise_addr(
         let link = links.iter().find(|l| l.header.index == a.link);
         a.reaches_out && link.is_some_and(|l| !l.header.flags.contains(LinkFlags::Loopback))
     };
-    let addresses: Vec<Address> =
-        route::addresses(socket).map_err(Error::Read)?.iter().filter_map(address).filter(usable).collect();
+    let addresses: Vec<Address> = addresses(socket)?.into_iter().filter(usable).collect();
     for family in [AddressFamily::Inet, AddressFamily::Inet6] {
         let mut defaults: Vec<_> =
             route::routes(socket, family).map_err(Error::Read)?.iter().filter_map(default_route).collect();

@@ -64,7 +64,7 @@ pub(super) fn run(run_dir: &Path, resolv_conf: &Path) -> Result<(), Error> {
         let listener = UnixListener::bind(&socket).map_err(failed("listen at", socket.clone()))?;
         let mode = Permissions::from_mode(0o600);
         std::fs::set_permissions(&socket, mode).map_err(failed("protect", socket.clone()))?;
-        let process = Arc::new(Process::default());
+        let process = Arc::new(Process { ports: Ports::of_host(run_dir), ..Process::default() });
         tokio::select! {
             () = process.quit.cancelled() => {}
             () = process.follow(resolv_conf) => {}

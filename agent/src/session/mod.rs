@@ -253,10 +253,18 @@ impl Session {
         stall: &mut Stall,
     ) -> End {
         let Found { underlay_mtu, keys } = self.found.borrow().clone();
-        let Surroundings { underlay, routes, mut conditions } = self.surroundings.borrow().clone();
+        let Surroundings { underlay, routes, own, floating, mut conditions } = self.surroundings.borrow().clone();
         conditions.extend(stall.condition());
-        let description =
-            NodeDescription { underlay_mtu, keys, underlay, routes, conditions, ..self.description.clone() };
+        let description = NodeDescription {
+            underlay_mtu,
+            keys,
+            underlay,
+            routes,
+            own,
+            floating,
+            conditions,
+            ..self.description.clone()
+        };
         let held = pb::Assignment::from(Assignment::clone(&self.assignment.borrow().clone()));
         let request = pb::AssignmentsRequest {
             description: Some(description.into()),
@@ -331,7 +339,8 @@ impl Session {
     /// twice.
     async fn let_go(&self) {
         let present = self.assignment.borrow().clone();
-        let empty = Assignment { generation: present.generation, node: present.node.clone(), ..Assignment::default() };
+        let node = present.node.clone().map(|node| NodeAssignment { floating: BTreeMap::new(), ..node });
+        let empty = Assignment { generation: present.generation, node, ..Assignment::default() };
         if empty == *present {
             return;
         }

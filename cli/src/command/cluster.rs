@@ -34,11 +34,28 @@ pub(super) async fn init(client: &Client, a: &Init) -> Result<(), Failure> {
     let r = client.local().init(request).await?.into_inner();
     out::line(format!("Cluster initialized: this host (node-{}) is now a manager.", r.node))?;
     invite(&r)?;
+    warn_of_translation(client).await;
     if a.task_history_limit.is_some() {
         let request = pb::UpdateClusterRequest { task_history_limit: a.task_history_limit, ..Default::default() };
         client.control().update_cluster(request).await?;
     }
     if a.autolock { lock(client).await } else { Ok(()) }
+}
+
+/// The first host cannot tell a translated address from a mistyped one. Those of all others are checked when they join.
+async fn warn_of_translation(client: &Client) {
+    // An error is ignored: the command has done its work.
+    let Ok(listed) = client.control().list_nodes(pb::ListNodesRequest::default()).await else { return };
+    for host in listed.into_inner().nodes.into_iter().filter_map(|node| node.description) {
+        let Ok(ip) = host.vtep.parse::<std::net::IpAddr>() else { continue };
+        let mut subnets = host.underlay.iter().filter_map(|subnet| shoal_common::parse::subnet(subnet).ok());
+        if !ip.is_loopback() && !subnets.any(|subnet| subnet.contains(&ip)) {
+            out::note(format!(
+                "warning: {ip} is in no subnet of this host, so a router must bring its packets here; if it is \
+                 mistyped, run 'shoal leave --force' and begin again"
+            ));
+        }
+    }
 }
 
 /// Prints how other hosts join.

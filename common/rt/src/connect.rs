@@ -77,6 +77,8 @@ async fn connect_for(
     credentials: &Credentials,
 ) -> Result<Channel, Error> {
     let credentials = credentials.clone();
+    let addr =
+        credentials.itself.borrow().filter(|_| expect == Expect::Node(credentials.current().node)).unwrap_or(addr);
     // Raft has one connection to each member, and must not wait for others.
     let turns = (purpose != Purpose::Raft).then(|| credentials.turns.clone());
     channel(addr, expect, limits, turns, move || tls::client(&credentials.current(), purpose)).await

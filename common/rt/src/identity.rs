@@ -2,7 +2,7 @@
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use shoal_common::{NodeId, Timestamp, node::Role, trust::Trust};
-use std::{path::Path, sync::Arc};
+use std::{net::SocketAddr, path::Path, sync::Arc};
 use tokio::sync::watch;
 
 use crate::{
@@ -149,11 +149,22 @@ impl Identity {
 pub struct Credentials {
     identity: watch::Sender<Arc<Identity>>,
     pub(crate) turns: Turns,
+    /// Where this host connects to itself, if not at the address that the others use.
+    pub(crate) itself: watch::Sender<Option<SocketAddr>>,
 }
 
 impl Credentials {
     pub fn new(identity: Identity) -> Self {
-        Self { identity: watch::Sender::new(Arc::new(identity)), turns: Turns::default() }
+        Self {
+            identity: watch::Sender::new(Arc::new(identity)),
+            turns: Turns::default(),
+            itself: watch::Sender::default(),
+        }
+    }
+
+    /// For a host with a translated address: many routers do not send its own packets back to it.
+    pub fn reach_itself_at(&self, local: Option<SocketAddr>) {
+        self.itself.send_replace(local);
     }
 
     pub fn current(&self) -> Arc<Identity> {

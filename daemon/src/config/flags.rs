@@ -51,7 +51,8 @@ pub(crate) struct Settings {
     /// address, port 2377]
     #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
     pub(crate) listen_addr: Option<SocketAddr>,
-    /// Address at which other hosts reach this one [default: the address of the default route's link]
+    /// Address at which other hosts reach this one; a router may translate it [default: the address of the default
+    /// route's link]
     #[arg(long, value_name = "IP", value_parser = ip)]
     pub(crate) advertise_addr: Option<IpAddr>,
     /// UDP port of VXLAN, if a cluster is created on this host [default: 4789]

@@ -138,7 +138,8 @@ impl Config {
     pub(crate) fn misfits(&self) -> Vec<String> {
         let addresses = [
             ("listen-addr", Some(self.listen_addr.ip())),
-            ("advertise-addr", self.advertise_addr),
+            // With both, a router may translate the one to the other.
+            ("advertise-addr", self.advertise_addr.filter(|_| self.listens_only_at().is_none())),
             ("dns-listen", self.dns_listen.map(|at| at.ip())),
             ("mesos-listen", self.mesos_listen.map(|at| at.ip())),
             ("metrics-listen", self.metrics_listen.map(|at| at.ip())),
@@ -150,6 +151,11 @@ impl Config {
         });
         let group = self.socket_group.as_ref().and_then(|group| group.id().err());
         misfits.chain(group.map(|missing| format!("socket-group: {missing}"))).collect()
+    }
+
+    /// The address of `listen-addr`, if that is a single one which other machines can reach.
+    pub(crate) fn listens_only_at(&self) -> Option<IpAddr> {
+        Some(self.listen_addr.ip()).filter(|ip| !ip.is_unspecified() && !ip.is_loopback())
     }
 
     pub(crate) fn identity(&self) -> PathBuf {

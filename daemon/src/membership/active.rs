@@ -41,6 +41,8 @@ impl Cluster {
         opened: Option<Manager>,
     ) -> Active {
         self.handle.set_member(true);
+        let local = joined.place.and_then(|place| place.local);
+        credentials.reach_itself_at(local.map(|ip| (ip, self.config.listen_addr.port()).into()));
         let tasks = Tasks::new(self.fatal.clone());
         let membership =
             Membership { credentials: credentials.clone(), description, managers: joined.managers.clone() };

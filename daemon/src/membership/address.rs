@@ -1,4 +1,5 @@
-//! The address by which the other hosts know this one.
+//! The address by which the other hosts know this one. It may be on none of its links, if a router translates it to one
+//! that is, as clouds do with public addresses.
 
 use anyhow::Context;
 use shoal_common::{Invalid, node::NodeDescription};
@@ -7,34 +8,69 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use tokio::net::TcpListener;
 use tonic::Status;
 
-use super::{Cluster, failed, joined::Joined};
+use super::{
+    Cluster, failed,
+    joined::{Joined, Place},
+};
 
 impl Cluster {
-    pub(super) async fn describe(&self, control_addr: SocketAddr) -> anyhow::Result<NodeDescription> {
+    pub(super) async fn describe(&self, control_addr: SocketAddr, place: Place) -> anyhow::Result<NodeDescription> {
         let hostname = nix::unistd::gethostname().context("cannot read the host's name")?;
+        self.host.kernel().translate(control_addr.ip(), place.local);
         let described = self.host.describe(hostname.to_string_lossy().into_owned(), control_addr, control_addr.ip());
         let (default_bridge, generic) = (self.config.default_bridge.clone(), self.config.generic.clone());
         Ok(NodeDescription { default_bridge, generic, ..described.await? })
     }
 
-    /// Describes this host, which is in a cluster. If it does not have its address any more, takes the configured one. It
-    /// takes no other by itself: links may still come up, and there may be several.
-    pub(super) async fn located(&self, mut joined: Joined) -> anyhow::Result<(Joined, NodeDescription)> {
-        let before = joined.control_addr;
-        let gone = match self.describe(before).await {
-            Ok(description) => return Ok((joined, description)),
-            Err(gone) => gone,
-        };
-        let Some(ip) = self.config.advertise_addr.filter(|ip| *ip != before.ip()) else {
-            return Err(
-                gone.context("if the address of this host has changed, set advertise-addr in its configuration")
-            );
-        };
-        joined.control_addr.set_ip(ip);
-        let description = self.describe(joined.control_addr).await?;
-        joined.store(&self.config.joined()).context("cannot record the new address")?;
-        tracing::warn!(%before, now = %joined.control_addr, "the address of this host has changed");
+    /// Describes this host, which is in a cluster. It takes the configured address if that setting has changed, or if it does
+    /// not have its address any more. It takes no other by itself: links may still come up, and there may be several.
+    pub(super) async fn located(&self, before: Joined) -> anyhow::Result<(Joined, NodeDescription)> {
+        let (was, configured) = (before.control_addr, self.config.advertise_addr);
+        let has_changed = before.place.is_some_and(|place| place.configured != configured);
+        let mut ip = configured.filter(|_| has_changed).unwrap_or(was.ip());
+        let mut place = self.place_again(ip, &before).await;
+        if let Some(other) = configured.filter(|other| *other != ip && place.is_err()) {
+            (ip, place) = (other, self.place_again(other, &before).await);
+        }
+        let place =
+            place.context("if the address of this host has changed, set advertise-addr in its configuration")?;
+        let joined = Joined { control_addr: (ip, was.port()).into(), place: Some(place), ..before.clone() };
+        let description = self.describe(joined.control_addr, place).await?;
+        if ip != was.ip() {
+            joined.store(&self.config.joined()).context("cannot record the new address")?;
+            tracing::warn!(before = %was, now = %joined.control_addr, "the address of this host has changed");
+        } else if joined != before
+            && let Err(error) = joined.store(&self.config.joined())
+        {
+            // A full disk must not keep the daemon from starting.
+            tracing::warn!(%error, "cannot record the settings of this host's address");
+        }
         Ok((joined, description))
+    }
+
+    /// An address that is missing at a start may be lost, or its link may be late. So it counts as translated only if the
+    /// host's address was before, or if the settings name both addresses.
+    async fn place_again(&self, advertised: IpAddr, before: &Joined) -> anyhow::Result<Place> {
+        let listening = self.listening(advertised);
+        let local = match before.place.and_then(|place| place.local) {
+            Some(local) => {
+                let is_here = local.is_ipv4() == advertised.is_ipv4() && UdpSocket::bind((local, 0)).is_ok();
+                listening.or(is_here.then_some(local)).or_else(|| source_towards(advertised).ok())
+            }
+            None => listening.filter(|_| self.config.advertise_addr == Some(advertised)),
+        };
+        self.place(advertised, local).await
+    }
+
+    /// `local`: where packets arrive if no link has the advertised address.
+    async fn place(&self, advertised: IpAddr, local: Option<IpAddr>) -> anyhow::Result<Place> {
+        let local = self.host.kernel().locate(advertised, local).await.context("cannot read the host's network")?;
+        Ok(Place { local, configured: self.config.advertise_addr })
+    }
+
+    /// The one address at which the daemon listens, if others could be translated to it.
+    fn listening(&self, advertised: IpAddr) -> Option<IpAddr> {
+        self.config.listens_only_at().filter(|ip| ip.is_ipv4() == advertised.is_ipv4())
     }
 
     pub(super) fn listen(&self) -> Result<TcpListener, Status> {
@@ -44,30 +80,36 @@ impl Cluster {
 
     /// Taken from the command line, else from the configuration. Else it is the address from which this host reaches
     /// `manager`, or that of the default route's link.
-    pub(super) async fn control_addr(&self, given: &str, manager: Option<SocketAddr>) -> Result<SocketAddr, Status> {
-        let port = self.config.listen_addr.port();
-        if !given.is_empty() {
-            return given
-                .parse::<SocketAddr>()
-                .or_else(|_| given.parse::<IpAddr>().map(|ip| (ip, port).into()))
-                .map_err(|_| {
+    pub(super) async fn control_addr(
+        &self,
+        given: &str,
+        manager: Option<SocketAddr>,
+    ) -> Result<(SocketAddr, Place), Status> {
+        let (port, manager) = (self.config.listen_addr.port(), manager.map(|manager| manager.ip()));
+        let control_addr = match (given, self.config.advertise_addr, manager) {
+            ("", Some(ip), _) => (ip, port).into(),
+            ("", None, Some(manager)) => (source_towards(manager).map_err(failed)?, port).into(),
+            ("", None, None) => (self.host.kernel().default_advertise_addr().await.map_err(failed)?, port).into(),
+            (_, _, _) => {
+                given.parse().or_else(|_| given.parse().map(|ip| SocketAddr::new(ip, port))).map_err(|_| {
                     let expected = "an IP address of this host, or IP:PORT";
                     Status::invalid_argument(Invalid::new("advertise-addr", given, expected).to_string())
-                });
-        }
-        let ip = match (self.config.advertise_addr, manager) {
-            (Some(ip), _) => ip,
-            (None, Some(manager)) => source_towards(manager).map_err(failed)?,
-            (None, None) => self.host.kernel().default_advertise_addr().await.map_err(failed)?,
+                })?
+            }
         };
-        Ok((ip, port).into())
+        let ip = control_addr.ip();
+        let towards = manager.filter(|manager| manager.is_ipv4() == ip.is_ipv4()).unwrap_or(ip);
+        let local = self.listening(ip).or_else(|| source_towards(towards).ok());
+        Ok((control_addr, self.place(ip, local).await.map_err(failed)?))
     }
 }
 
-/// The address that the kernel gives to packets for `manager`. Sends nothing.
-fn source_towards(manager: SocketAddr) -> anyhow::Result<IpAddr> {
-    let any = if manager.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { IpAddr::from(Ipv6Addr::UNSPECIFIED) };
+/// The address that the kernel gives to packets for `other`. Sends nothing.
+fn source_towards(other: IpAddr) -> anyhow::Result<IpAddr> {
+    let any = if other.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { IpAddr::from(Ipv6Addr::UNSPECIFIED) };
     let socket = UdpSocket::bind((any, 0)).context("cannot open a socket")?;
-    socket.connect(manager).with_context(|| format!("this host has no route to {manager}"))?;
+    socket
+        .connect((other, crate::config::DEFAULT_PORT))
+        .with_context(|| format!("this host has no route to {other}"))?;
     Ok(socket.local_addr().context("cannot read the address of a socket")?.ip())
 }

@@ -29,9 +29,9 @@ impl Cluster {
         let mut active = self.active.lock().await;
         self.not_yet_in(active.as_ref())?;
         let manager = resolve(remote).await?;
-        let control_addr = self.control_addr(advertise_addr, Some(manager)).await?;
+        let (control_addr, place) = self.control_addr(advertise_addr, Some(manager)).await?;
         let listener = self.listen()?;
-        let description = self.describe(control_addr).await.map_err(failed)?;
+        let description = self.describe(control_addr, place).await.map_err(failed)?;
         let (key, signing_request_der) = joining::key(&self.config.joining(), token).map_err(failed)?;
         let request = pb::JoinRequest {
             secret: token.secret.clone(),
@@ -71,7 +71,7 @@ impl Cluster {
         if !earlier.chain([&identity.ca[..]]).any(|ca| CaDigest::of(ca) == token.ca) {
             return Err(Status::unavailable(format!("{remote} answers with the certificate of another CA")));
         }
-        let joined = Joined { control_addr, managers, seated: None, stage: Stage::Entering };
+        let joined = Joined { control_addr, managers, seated: None, stage: Stage::Entering, place: Some(place) };
         self.host.forget_memory().map_err(failed)?;
         remove_dir(&self.config.raft_dir()).map_err(failed)?;
         joined.store(&self.config.joined()).map_err(failed)?;

@@ -4,7 +4,12 @@
 use serde::{Deserialize, Serialize};
 use shoal_common::NodeId;
 use shoal_rt::durable;
-use std::{collections::BTreeMap, io, net::SocketAddr, path::Path};
+use std::{
+    collections::BTreeMap,
+    io,
+    net::{IpAddr, SocketAddr},
+    path::Path,
+};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Joined {
@@ -18,6 +23,18 @@ pub(crate) struct Joined {
     pub(crate) seated: Option<String>,
     #[serde(default)]
     pub(crate) stage: Stage,
+    /// `None` in the files of earlier releases.
+    #[serde(default)]
+    pub(crate) place: Option<Place>,
+}
+
+/// How this host came by its address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Place {
+    /// The address on a link to which a router translates it. `None`: a link has the address itself.
+    pub(crate) local: Option<IpAddr>,
+    /// The setting `advertise-addr` at that time. `init` or `join` may have named another address.
+    pub(crate) configured: Option<IpAddr>,
 }
 
 /// Tells a host that has lost its identity from one that has none yet, or none any more.

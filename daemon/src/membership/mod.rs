@@ -33,7 +33,7 @@ use crate::{
     config::Config,
     dial::{line, line_to},
     membership::{
-        joined::{Joined, Stage},
+        joined::{Joined, Place, Stage},
         role::remove_dir,
     },
 };
@@ -198,8 +198,8 @@ impl Cluster {
     pub(crate) async fn init(&self, init: Init) -> Result<Initialised, Status> {
         let mut active = self.active.lock().await;
         self.not_yet_in(active.as_ref())?;
-        let control_addr = self.control_addr(&init.advertise_addr, None).await?;
-        let description = self.describe(control_addr).await.map_err(failed)?;
+        let (control_addr, place) = self.control_addr(&init.advertise_addr, None).await?;
+        let description = self.describe(control_addr, place).await.map_err(failed)?;
         let founding = bootstrap::Founding {
             incarnation: bootstrap::new_incarnation(),
             description: description.clone(),
@@ -212,7 +212,7 @@ impl Cluster {
         let incarnation = founding.incarnation.clone();
         let dir = self.config.raft_dir();
         let founded = async move { bootstrap::found(&dir, founding).await };
-        self.enter_first(&mut active, bootstrap::FIRST, description, incarnation, founded).await
+        self.enter_first(&mut active, bootstrap::FIRST, description, place, incarnation, founded).await
     }
 
     /// Makes this host the first manager of a cluster, which `founded` creates in the directory of the log.
@@ -221,6 +221,7 @@ impl Cluster {
         active: &mut Option<Active>,
         first: NodeId,
         description: NodeDescription,
+        place: Place,
         incarnation: String,
         founded: impl Future<Output = Result<bootstrap::Founded, bootstrap::Error>> + Send + 'static,
     ) -> Result<Initialised, Status> {
@@ -233,6 +234,7 @@ impl Cluster {
             managers: BTreeMap::from([(first, control_addr)]),
             seated: Some(incarnation),
             stage: Stage::Entering,
+            place: Some(place),
         };
         joined.store(&self.config.joined()).map_err(failed)?;
         let founded = apart::on(&self.threads.raft, founded).await.map_err(|error| {

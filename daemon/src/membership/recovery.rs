@@ -50,10 +50,10 @@ impl Cluster {
         if let Some(why) = self.config.retired().map_err(failed)? {
             return refused(why);
         }
-        let control_addr = if advertise_addr.is_empty() {
-            present.control_addr
+        let (control_addr, place) = if advertise_addr.is_empty() {
+            (present.control_addr, None)
         } else {
-            self.control_addr(advertise_addr, None).await?
+            self.control_addr(advertise_addr, None).await.map(|(addr, place)| (addr, Some(place)))?
         };
         let mut others = present.agent.managers();
         others.remove(&node);
@@ -66,7 +66,8 @@ impl Cluster {
         }
 
         let path = self.config.joined();
-        let joined = Joined { control_addr, ..Joined::load(&path).map_err(failed)? };
+        let before = Joined::load(&path).map_err(failed)?;
+        let joined = Joined { control_addr, place: place.or(before.place), ..before };
         let Some(incarnation) = joined.seated.clone() else {
             return refused(format!("{node} has no log of the managers yet, so it cannot continue the cluster"));
         };
@@ -112,7 +113,7 @@ impl Cluster {
     pub(super) async fn again(&self, credentials: Credentials) -> anyhow::Result<Active> {
         let joined = Joined::load(&self.config.joined())?;
         let listener = incoming::listen(self.config.listen_addr)?;
-        let description = self.describe(joined.control_addr).await?;
+        let description = self.describe(joined.control_addr, joined.place.unwrap_or_default()).await?;
         Ok(self.activate(credentials, joined, description, listener, None))
     }
 
@@ -125,13 +126,13 @@ impl Cluster {
     ) -> Result<Initialised, Status> {
         let mut active = self.active.lock().await;
         self.not_yet_in(active.as_ref())?;
-        let control_addr = self.control_addr(advertise_addr, None).await?;
-        let description = self.describe(control_addr).await.map_err(failed)?;
+        let (control_addr, place) = self.control_addr(advertise_addr, None).await?;
+        let description = self.describe(control_addr, place).await.map_err(failed)?;
         let restoring = Restoring::new(backup, description.clone(), availability)?;
         let (first, incarnation, dir) = (restoring.node, bootstrap::new_incarnation(), self.config.raft_dir());
         let named = incarnation.clone();
         let founded = async move { bootstrap::restore(&dir, restoring, named).await };
-        self.enter_first(&mut active, first, description, incarnation, founded).await
+        self.enter_first(&mut active, first, description, place, incarnation, founded).await
     }
 }
 

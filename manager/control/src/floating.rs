@@ -55,7 +55,9 @@ fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
     let has_task = |node: &Node| tasks.get(&node.id).is_some_and(|serves| *serves || place(node).is_some());
 
     let all = suitable(state, address, floating);
-    let mut all: Vec<&Node> = all.filter(|node| node.is_schedulable() || has_it(node)).collect();
+    // If a host were named again before it has let go, it might miss that it was not named, and keep the address.
+    let is_free = |node: &Node| node.is_schedulable() && !node.description.floating.contains(&address);
+    let mut all: Vec<&Node> = all.filter(|node| is_free(node) || has_it(node)).collect();
     let is_better = |node: &&Node| node.is_schedulable() && tasks.get(&node.id) == Some(&true);
     let has_better = all.iter().any(is_better);
     // A holder gives the address up only when it is not named any more.
@@ -132,5 +134,18 @@ mod tests {
         lab.create("web", 1, |spec| spec.placement.constraints = vec!["node.id==node-4".parse().unwrap()]);
         lab.settle();
         assert_eq!(settled(&mut lab.state), [4, 3]);
+    }
+
+    #[test]
+    fn a_former_holder_stands_by_only_after_it_has_let_go() {
+        let mut lab = Lab::new(2);
+        floating(&mut lab, FloatingSpec { service: "web".parse().ok(), constraints: Vec::new() });
+        assert_eq!(settled(&mut lab.state), [1, 2]);
+        has_it(&mut lab.state, 1, true);
+        lab.create("web", 1, |spec| spec.placement.constraints = vec!["node.id==node-2".parse().unwrap()]);
+        lab.settle();
+        assert_eq!(settled(&mut lab.state), [2]);
+        has_it(&mut lab.state, 1, false);
+        assert_eq!(settled(&mut lab.state), [2, 1]);
     }
 }

@@ -1,21 +1,106 @@
+//! Floating addresses.
+
+use shoal_common::{
+    Invalid,
+    floating::{self, FloatingSpec},
+    node::Liveness,
+};
+use shoal_control::floating::suitable;
+use shoal_proto::{Call, pb};
+use shoal_state::{Command, Floating, Node, State};
+use std::{collections::BTreeMap, net::IpAddr};
+
+use super::{
+    caller::Caller,
+    find,
+    status::Refusal,
+    write::{here, request, write, write_on},
+};
+use crate::Manager;
+
+/// Of all constraints of one address. The leader checks each against every host.
+const CONSTRAINTS_MAX_BYTES: usize = 4096;
+
 pub(super) async fn create(
-    _: &crate::Manager,
-    _: super::caller::Caller,
-    _: shoal_proto::pb::CreateAddressRequest,
-) -> Result<shoal_proto::pb::CreateAddressReply, super::status::Refusal> {
-    todo!()
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::CreateAddressRequest,
+) -> Result<pb::CreateAddressReply, Refusal> {
+    let request = request(&asked.request_id, caller, Call::ControlCreateAddress, &asked)?;
+    let address = floating::address(&asked.address)?;
+    let bytes: usize = asked.constraints.iter().map(String::len).sum();
+    if bytes > CONSTRAINTS_MAX_BYTES {
+        let expected = format!("at most {CONSTRAINTS_MAX_BYTES} bytes in all");
+        return Err(Invalid::new("constraints", format!("{bytes} bytes"), expected).into());
+    }
+    let constraints: Vec<_> = asked.constraints.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
+    write_on(manager, caller, request, here(manager), 1, |state| {
+        let service = (!asked.service.is_empty()).then(|| find::service(state, &asked.service)).transpose()?;
+        let spec = FloatingSpec { service: service.map(|it| it.spec.name.clone()), constraints: constraints.clone() };
+        Ok((Command::CreateAddress { address, spec }, ()))
+    })
+    .await?;
+    Ok(pb::CreateAddressReply {})
 }
+
 pub(super) async fn list(
-    _: &crate::Manager,
-    _: super::caller::Caller,
-    _: shoal_proto::pb::ListAddressesRequest,
-) -> Result<shoal_proto::pb::ListAddressesReply, super::status::Refusal> {
-    todo!()
+    manager: &Manager,
+    caller: Caller,
+    _: pb::ListAddressesRequest,
+) -> Result<pb::ListAddressesReply, Refusal> {
+    let state = manager.consensus.read().await?;
+    let mut problems = unheld(&state);
+    let name = |node: Option<&Node>| node.map(|node| node.description.hostname.clone()).unwrap_or_default();
+    let addresses = state.floating.iter().map(|(address, floating)| {
+        let holder = state.holders(*address).min_by_key(|node| node.liveness != Liveness::Ready);
+        let mut others = floating.hosts.iter().filter(|id| holder.is_some_and(|holder| holder.id != **id));
+        let silent = holder.filter(|node| node.liveness == Liveness::Down);
+        let silent = silent.map(|_| format!("{} is down, and may have lost it", name(holder)));
+        let service = floating.spec.service.as_ref().map(ToString::to_string);
+        pb::FloatingAddress {
+            address: address.to_string(),
+            service: service
+                .filter(|name| caller.rights(&state).sees(state.object_of_service(name)))
+                .unwrap_or_default(),
+            constraints: floating.spec.constraints.iter().map(ToString::to_string).collect(),
+            holder: name(holder),
+            standby: name(others.next().or(floating.hosts.get(1)).and_then(|id| state.nodes.get(id))),
+            problem: problems.remove(address).or(silent).unwrap_or_default(),
+        }
+    });
+    Ok(pb::ListAddressesReply { addresses: addresses.collect() })
 }
+
 pub(super) async fn remove(
-    _: &crate::Manager,
-    _: super::caller::Caller,
-    _: shoal_proto::pb::RemoveAddressRequest,
-) -> Result<shoal_proto::pb::RemoveAddressReply, super::status::Refusal> {
-    todo!()
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::RemoveAddressRequest,
+) -> Result<pb::RemoveAddressReply, Refusal> {
+    let request = request(&asked.request_id, caller, Call::ControlRemoveAddress, &asked)?;
+    write(manager, caller, request, Command::RemoveAddress { address: floating::address(&asked.address)? }).await?;
+    Ok(pb::RemoveAddressReply {})
+}
+
+/// Each address without a holder, and why it has none.
+pub(super) fn unheld(state: &State) -> BTreeMap<IpAddr, String> {
+    let all = state.floating.iter().filter(|(address, _)| state.holders(**address).next().is_none());
+    all.map(|(address, floating)| (*address, why_unheld(state, *address, floating))).collect()
+}
+
+fn why_unheld(state: &State, address: IpAddr, floating: &Floating) -> String {
+    let present = || state.nodes.values().filter(|node| !node.left);
+    if let Some(former) = present().find(|node| node.description.floating.contains(&address)) {
+        return format!("{} had it last, and has not confirmed its release", former.description.hostname);
+    }
+    match floating.hosts.first().and_then(|id| state.nodes.get(id)) {
+        Some(node) => format!(
+            "{} has not taken it: another machine answers for it, or the host's link is down or not Ethernet",
+            node.description.hostname
+        ),
+        None if !present().any(|node| node.is_on_link_of(address)) => "no host has a link in its subnet".to_owned(),
+        None if suitable(state, address, floating).next().is_none() => {
+            "each host in its subnet is drained, or does not meet the constraints".to_owned()
+        }
+        None => "each suitable host is down or paused".to_owned(),
+    }
 }

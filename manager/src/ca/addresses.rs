@@ -47,6 +47,14 @@ pub(crate) fn check(
     Ok(())
 }
 
+/// Whether neither the host's subnets nor its connection show that the advertised address leads to it. Then the address is
+/// translated, or mistyped.
+pub(crate) fn is_unproven(from: IpAddr, description: &NodeDescription) -> bool {
+    let NodeDescription { vtep, underlay, .. } = description;
+    let is_elsewhere = !underlay.is_empty() && !underlay.iter().any(|subnet| subnet.contains(vtep));
+    is_elsewhere && from.to_canonical() != *vtep
+}
+
 fn claims(description: &NodeDescription) -> impl Iterator<Item = (&'static str, IpAddr)> {
     let named = [("control_addr", description.control_addr.ip()), ("vtep", description.vtep)];
     let others = description.addresses.iter().map(|address| ("addresses", *address));

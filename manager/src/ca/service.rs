@@ -109,7 +109,7 @@ impl CertificateAuthority for Authority {
         state.admits(&description).map_err(refused)?;
 
         let hostname = description.hostname.clone();
-        if role == Role::Manager {
+        if role == Role::Manager || claims::is_unproven(from.ip(), &description) {
             reach(description.control_addr).await?;
         }
         let description = description.for_level(state.level);
@@ -177,8 +177,8 @@ fn still_votes(node: NodeId, role: Role, leadership: &Leadership) -> Result<(), 
     Ok(())
 }
 
-/// Checks that the managers can reach a new manager. Otherwise it would never vote, and stay half a member. The host
-/// already listens.
+/// Checks that the managers can reach a new manager. Otherwise it would never vote, and stay half a member. The same for
+/// a translated address, which its host cannot check. The host already listens.
 async fn reach(addr: SocketAddr) -> Result<(), Status> {
     let unreached = |why: String| {
         Status::failed_precondition(format!(

@@ -1,1 +1,113 @@
-//! translated
+//! Hosts whose advertised address is on none of their links, as in a cloud.
+
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
+use shoal_tests::{Lab, Shape, eventually, story_without_cluster};
+use std::{fs, time::Duration};
+
+const SETTLES_WITHIN: Duration = Duration::from_secs(60);
+const M1: &str = "198.51.100.11";
+const W1: &str = "198.51.100.101";
+const W1_LATER: &str = "198.51.100.201";
+
+/// The router translates the addresses of m1 and w1, and sends no host's packets back to it. w2 has a public address on its
+/// link. Hosts do not reach each other at their private addresses.
+const ROUTER: &str = r#"
+for port in m1 w1 w2; do bridge link set dev $port isolated on; done
+ip address add 203.0.113.1/24 dev br0
+sysctl -q net.ipv4.conf.all.send_redirects=0 net.ipv4.conf.br0.send_redirects=0
+nft 'table ip cloud {
+    map private { type ipv4_addr : ipv4_addr; elements = { 198.51.100.11 : 172.31.0.11, 198.51.100.101 : 172.31.0.101 }; }
+    map public { type ipv4_addr : ipv4_addr; elements = { 172.31.0.11 : 198.51.100.11, 172.31.0.101 : 198.51.100.101 }; }
+    chain in { type nat hook prerouting priority dstnat; dnat to ip daddr map @private; }
+    chain out { type nat hook postrouting priority srcnat; oifname "br0" snat to ip saddr map @public; }
+    chain through {
+        type filter hook forward priority filter;
+        ip saddr . ip daddr { 172.31.0.11 . 172.31.0.11, 172.31.0.101 . 172.31.0.101 } drop
+        ct status & dnat == 0 ct original ip daddr 172.31.0.0/24 drop
+    }
+}'"#;
+const PUBLIC_HOST: &str = "ip -4 address flush dev eth0; ip address add 203.0.113.2/24 dev eth0
+    ip route add default via 203.0.113.1";
+
+#[test]
+fn hosts_behind_a_translating_router_form_a_cluster_and_keep_it_when_an_address_changes() -> anyhow::Result<()> {
+    story_without_cluster(Shape { managers: 1, workers: 2 }, |lab| {
+        lab.at_switch(["sh", "-ec", ROUTER])?.success()?;
+        lab.exec("w2", ["sh", "-ec", PUBLIC_HOST])?.success()?;
+        let refused = lab.shoal("m1", ["init", "--advertise-addr", "172.31.0.111"])?;
+        ensure!(!refused.status.success() && refused.stderr.contains("no link of this host has"), "{refused}");
+        let said = lab.shoal("m1", ["init", "--advertise-addr", M1])?;
+        ensure!(said.status.success() && said.stderr.contains("is in no subnet of this host"), "{said}");
+        let token = shoal(lab, "join-token -q worker")?;
+        let join = |host, flags: &[&str]| lab.shoal(host, [&["join", "--token", token.trim(), M1], flags].concat());
+        let refused = join("w1", &["--advertise-addr", "198.51.100.110"])?;
+        ensure!(!refused.status.success() && refused.stderr.contains("cannot reach the host back"), "{refused}");
+        join("w1", &["--advertise-addr", W1])?.success()?;
+        join("w2", &[])?.success()?;
+
+        lab.import("page")?;
+        shoal(lab, "network create -d overlay plain")?;
+        shoal(lab, "network create -d overlay --opt encrypted secret")?;
+        for network in ["plain", "secret"] {
+            shoal(lab, &format!("service create --name {network} --mode global --network {network} page serve"))?;
+        }
+        all_talk(lab)?;
+        shoal(lab, "service create --name greeter --mode global page sh -c hostname;idle")?;
+        eventually("the logs of all hosts arrive", SETTLES_WITHIN, || {
+            let logs = shoal(lab, "service logs greeter")?;
+            ensure!(logs.lines().count() == 3, "{logs}");
+            Ok(())
+        })?;
+        shoal(lab, "service create --name door --constraint node.hostname==w1 -p 80:80 page serve")?;
+        for address in [M1, W1, "203.0.113.2"] {
+            let url = format!("http://{address}/");
+            let from = if address == W1 { "m1" } else { "w1" };
+            eventually(&url, SETTLES_WITHIN, || {
+                lab.exec(from, ["curl", "-sSf", "--noproxy", "*", "-m", "2", &url])?.success()
+            })?;
+        }
+
+        lab.lab(["power-off", "m1"])?.success()?;
+        lab.lab(["start", "m1"])?.success()?;
+        lab.lab(["stop", "w1"])?.success()?;
+        let moved = format!(
+            "bridge link set dev m1 isolated on
+             nft 'delete element ip cloud private {{ {W1} }}; add element ip cloud private {{ {W1_LATER} : 172.31.0.101 }}'
+             nft 'delete element ip cloud public {{ 172.31.0.101 }}; add element ip cloud public {{ 172.31.0.101 : {W1_LATER} }}'
+             conntrack -F"
+        );
+        lab.at_switch(["sh", "-ec", &moved])?.success()?;
+        let settings = format!("advertise-addr = '{W1_LATER}'\nlisten-addr = '172.31.0.101:2377'");
+        fs::write(lab.dir("w1")?.join("daemon.toml"), settings)?;
+        lab.lab(["start", "w1"])?.success()?;
+        all_talk(lab)
+    })
+}
+
+fn shoal(lab: &Lab, line: &str) -> anyhow::Result<String> {
+    lab.shoal("m1", line.split(' '))?.success()
+}
+
+/// On each network, each task reaches its service by the VIP, and each other task by its name with the largest packet.
+fn all_talk(lab: &Lab) -> anyhow::Result<()> {
+    for service in ["plain", "secret"] {
+        eventually(&format!("the tasks of {service} talk"), SETTLES_WITHIN, || {
+            let mut tasks = lab.shoal("m1", ["service", "ps", "--format", "json", service])?.json::<Value>()?;
+            tasks.retain(|task| task["State"] == "running" && task["DesiredState"] == "Running");
+            ensure!(tasks.len() == 3, "{tasks:?}");
+            let script = format!(
+                r#"size=$(($(cat /sys/class/net/eth0/mtu) - 28))
+                all=$(nslookup -type=a tasks.{service}. | sed -n 's/^Address: \([0-9.]*\)$/\1/p')
+                [ "$(echo "$all" | wc -l)" = 3 ]
+                for task in $all; do ping -q -c 1 -W 2 -s $size $task; done
+                timeout 2 wget -qO- http://{service}/"#
+            );
+            tasks.iter().try_for_each(|task| {
+                let id = task["ID"].as_str().context("its id")?;
+                lab.shoal("m1", ["exec", id, "sh", "-ec", &script])?.success().map(drop)
+            })
+        })?;
+    }
+    Ok(())
+}

@@ -42,3 +42,42 @@ async fn a_host_knows_where_its_routes_lead_except_for_very_wide_ones() {
     assert_eq!(many.len(), shoal_kernel::underlay::ROUTES);
     assert!(routes.iter().all(|private| many.contains(&private.parse().unwrap())));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_translated_address_stands_for_a_local_one_unless_it_is_in_a_subnet_of_the_host() {
+    let [a, _b] = Host::pair();
+    let (kernel, ip) = (&a.kernel, |text: &str| text.parse::<IpAddr>().unwrap());
+    let (public, local) = (ip("203.0.113.7"), ip("192.0.2.1"));
+    assert_eq!(kernel.locate(local, Some(local)).await.unwrap(), None);
+    assert_eq!(kernel.locate(public, Some(local)).await.unwrap(), Some(local));
+    for wrong in ["192.0.2.9", "127.0.0.9", "0.0.0.0", "224.0.0.9"] {
+        assert!(kernel.locate(ip(wrong), Some(local)).await.is_err(), "{wrong}");
+    }
+    for wrong in [None, Some(ip("127.0.0.1")), Some(ip("192.0.2.9"))] {
+        assert!(kernel.locate(public, wrong).await.is_err(), "{wrong:?}");
+    }
+    kernel.translate(public, Some(local));
+    let facts = kernel.host_facts(public).await.unwrap();
+    assert_eq!((facts.link.as_str(), facts.addresses[0], &facts.own[..2]), ("wire0", public, &[public, local][..]));
+    assert_eq!(kernel.underlay_mtu(public).await.unwrap().get(), 1500);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn floating_addresses_are_no_facts_of_the_host() {
+    let [a, _b] = Host::pair();
+    let facts = async || a.kernel.host_facts([192, 0, 2, 1].into()).await.unwrap();
+    // The first is as from a DHCP server of a cloud.
+    a.run(Ns::Host, "ip addr add 198.51.100.1/32 dev wire0 valid_lft 600 preferred_lft 600");
+    a.run(Ns::Host, "ip link add shb7 up type bridge; ip addr add 172.30.0.1/16 dev shb7");
+    let before = facts().await;
+    let has = |ip: [u8; 4]| before.own.contains(&ip.into());
+    assert!(has([198, 51, 100, 1]) && !has([172, 30, 0, 1]) && !has([127, 0, 0, 1]), "{before:?}");
+    let floating = ["192.0.2.50", "2001:db8:7::50"];
+    let add = floating.map(|ip| format!("ip addr add {ip} dev wire0 valid_lft 10 preferred_lft 0 noprefixroute"));
+    a.run(Ns::Host, &add.join("; "));
+    assert_eq!(a.kernel.floating().await.unwrap(), floating.map(|ip| ip.parse::<IpAddr>().unwrap()));
+    assert_eq!(facts().await, before);
+    a.kernel.release_floating().await.unwrap();
+    assert!(a.kernel.floating().await.unwrap().is_empty());
+    assert_eq!(facts().await, before);
+}

@@ -10,6 +10,7 @@ use std::{
     collections::BTreeMap,
     io,
     net::{SocketAddr, TcpListener as StdTcpListener, UdpSocket as StdUdpSocket},
+    path::{Path, PathBuf},
 };
 use tokio::{
     net::{TcpListener, UdpSocket},
@@ -25,6 +26,8 @@ const SCTP: i32 = 132;
 #[derive(Debug, Default)]
 pub(super) struct Ports {
     open: Mutex<BTreeMap<Listener, Open>>,
+    /// Has the host's duties for floating addresses.
+    run_dir: Option<PathBuf>,
 }
 
 #[derive(Debug)]
@@ -34,6 +37,10 @@ struct Open {
 }
 
 impl Ports {
+    pub(super) fn of_host(run_dir: &Path) -> Self {
+        Self { run_dir: Some(run_dir.to_owned()), ..Self::default() }
+    }
+
     pub(super) async fn is_empty(&self) -> bool {
         self.open.lock().await.is_empty()
     }
@@ -57,7 +64,8 @@ impl Ports {
                 open.to.send_replace(to);
                 continue;
             }
-            match listen(listener, to) {
+            let floats = self.run_dir.as_ref().is_some_and(|dir| crate::floating::is_expected(dir, listener.at.ip()));
+            match listen(listener, floats, to) {
                 Ok(opened) => drop(open.insert(listener, opened)),
                 Err(error) => match Refusal::of(listener, &error) {
                     Refusal::Taken => taken.push(listener),
@@ -76,8 +84,8 @@ impl Ports {
     }
 }
 
-fn listen(listener: Listener, to: Vec<SocketAddr>) -> io::Result<Open> {
-    let socket = socket(listener)?;
+fn listen(listener: Listener, floats: bool, to: Vec<SocketAddr>) -> io::Result<Open> {
+    let socket = socket(listener, floats)?;
     let (to, leads) = watch::channel(to);
     let listening = match listener.transport {
         Protocol::Tcp => {
@@ -97,7 +105,7 @@ fn listen(listener: Listener, to: Vec<SocketAddr>) -> io::Result<Open> {
     Ok(Open { to, listening })
 }
 
-fn socket(Listener { transport, at }: Listener) -> io::Result<Socket> {
+fn socket(Listener { transport, at }: Listener, floats: bool) -> io::Result<Socket> {
     let (kind, protocol) = match transport {
         Protocol::Tcp => (Type::STREAM, socket2::Protocol::TCP),
         Protocol::Udp => (Type::DGRAM, socket2::Protocol::UDP),
@@ -111,6 +119,10 @@ fn socket(Listener { transport, at }: Listener) -> io::Result<Socket> {
     if transport == Protocol::Tcp {
         // Connections that remain from a server that has ended (TIME_WAIT) must not block the port.
         socket.set_reuse_address(true)?;
+    }
+    if floats {
+        // A standby must be ready before it takes the address, which it does also without a daemon. This holds for IPv6 too.
+        socket.set_freebind_v4(true)?;
     }
     socket.bind(&at.into())?;
     if transport != Protocol::Udp {

@@ -1,0 +1,93 @@
+//! When a host takes, keeps and gives up one floating address. Pure.
+//!
+//! Time is counted in rounds. So a keeper that was suspended does not take its own silence for that of the link.
+
+use shoal_common::{MacAddr, floating::Duty};
+use std::time::Duration;
+
+pub(super) const ROUND: Duration = Duration::from_millis(500);
+
+/// The silent round in which the holder takes the address, after three probes.
+const HOLDER_TAKES: u32 = 4;
+/// The same for the standby. It is later by more than a new assignment needs to reach both.
+const STANDBY_TAKES: u32 = 9;
+/// Switches limit the rate of ARP. So the standby probes only after it has missed an announcement.
+const ANNOUNCE_EVERY: u32 = 2;
+/// Well within the address's lifetime in the kernel.
+const RENEW_EVERY: u32 = 4;
+/// A machine that is no keeper shows that it has the address only when it is asked.
+const PROBE_EVERY: u32 = 10;
+/// A conflict is over after so many silent rounds.
+const CALM: u32 = 4;
+/// The round of a conflict in which the holder with the higher MAC address gives way. A standby has by then.
+const TIE_BREAK: u32 = 4;
+/// The round in which any holder gives way: a keeper would have by now, so the other machine is none.
+const GIVE_UP: u32 = 12;
+
+/// What a keeper knows of one address at the beginning of a round.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Facts {
+    pub(super) duty: Duty,
+    /// The kernel has the address.
+    pub(super) has_it: bool,
+    pub(super) own: MacAddr,
+    /// A machine that has used the address since the last round.
+    pub(super) rival: Option<MacAddr>,
+}
+
+/// What to do in one round, in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Op {
+    /// Adds the address, or begins its lifetime again.
+    Renew,
+    Release,
+    Announce,
+    Probe,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Claim {
+    duty: Option<Duty>,
+    /// Rounds since a rival was heard, or since the duty began.
+    silent: u32,
+    /// Rounds since this keeper took or found the address.
+    held: u32,
+    /// Rounds since a conflict began; 0 if there is none.
+    contested: u32,
+}
+
+impl Claim {
+    pub(super) fn round(&mut self, facts: Facts) -> Vec<Op> {
+        // After a change of duty, or a loss of the address, the silence so far was not probed.
+        if self.duty != Some(facts.duty) || (self.held > 0 && !facts.has_it) {
+            *self = Self { duty: Some(facts.duty), ..Self::default() };
+        }
+        self.silent = if facts.rival.is_some() { 0 } else { self.silent.saturating_add(1) };
+        let (takes, probes) = match facts.duty {
+            Duty::Hold => (self.silent >= HOLDER_TAKES, true),
+            Duty::StandBy => (self.silent >= STANDBY_TAKES, self.silent >= ANNOUNCE_EVERY),
+        };
+        if facts.has_it || takes { self.hold(facts) } else { Vec::from_iter(probes.then_some(Op::Probe)) }
+    }
+
+    fn hold(&mut self, Facts { duty, own, rival, .. }: Facts) -> Vec<Op> {
+        let is_contested = rival.is_some() || (self.contested > 0 && self.silent < CALM);
+        self.contested = if is_contested { self.contested + 1 } else { 0 };
+        let loses = |rival| duty == Duty::StandBy || self.contested >= if rival < own { TIE_BREAK } else { GIVE_UP };
+        if rival.is_some_and(loses) {
+            *self = Self { duty: Some(duty), ..Self::default() };
+            return vec![Op::Release];
+        }
+        let round = self.held;
+        self.held = self.held.wrapping_add(1);
+        let due = [
+            (Op::Renew, round.is_multiple_of(RENEW_EVERY)),
+            (Op::Announce, round.is_multiple_of(ANNOUNCE_EVERY)),
+            (Op::Probe, is_contested || self.held.is_multiple_of(PROBE_EVERY)),
+        ];
+        due.into_iter().filter_map(|(op, is_due)| is_due.then_some(op)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

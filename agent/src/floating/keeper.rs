@@ -1,0 +1,156 @@
+//! The keeper's process. In each round it reads its duties and the kernel, acts on each [`Claim`], and listens.
+
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    io::Errno,
+};
+use shoal_common::{MacAddr, chain, floating::Duty};
+use shoal_kernel::floating::{Addresses, Link, Survey, packet_socket};
+use socket2::Socket;
+use std::{
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    io::{self, Read as _},
+    net::IpAddr,
+    path::Path,
+    time::Instant,
+};
+
+use super::{
+    claim::{Claim, Facts, Op, ROUND},
+    frame,
+    orders::{self, Duties},
+};
+
+/// The machines that are remembered for one address in one round.
+const MOST_HEARD: usize = 8;
+
+/// Runs until the host has no duty. If a keeper of another build is wanted, it leaves the addresses to that one.
+pub(super) fn run(run_dir: &Path) -> io::Result<()> {
+    let Some(_lock) = orders::lock(run_dir)? else { return Ok(()) };
+    let mut keeper = Keeper { kernel: Addresses::open()?, kept: BTreeMap::new(), sockets: BTreeMap::new() };
+    let mut logged = Vec::new();
+    while let Some(duties) = orders::read(run_dir)? {
+        let failures = keeper.round(&duties);
+        for failure in failures.iter().filter(|failure| !logged.contains(*failure)) {
+            tracing::warn!("{failure}");
+        }
+        logged = failures;
+        if duties.is_empty() {
+            break;
+        }
+        keeper.listen(Instant::now() + ROUND)?;
+    }
+    Ok(())
+}
+
+struct Keeper {
+    kernel: Addresses,
+    kept: BTreeMap<IpAddr, Kept>,
+    /// By the index of their link, and their type of frames.
+    sockets: BTreeMap<(u32, u16), Socket>,
+}
+
+/// An address that has a duty and a link.
+struct Kept {
+    link: Link,
+    claim: Claim,
+    /// Who has used it since the last round.
+    heard: BTreeSet<MacAddr>,
+}
+
+impl Keeper {
+    /// A failure does not stop the rest; returns all failures.
+    fn round(&mut self, duties: &Duties) -> Vec<String> {
+        let Survey { held, links } = match self.survey(duties) {
+            Ok(survey) => survey,
+            Err(refusal) if refusal.is_torn() => return Vec::new(),
+            Err(refusal) => return vec![format!("cannot read the host's addresses: {}", chain(&refusal))],
+        };
+        let mut failures = Vec::new();
+        for &(ip, index) in held.iter().filter(|(ip, index)| links.get(ip).is_none_or(|link| link.index != *index)) {
+            match self.kernel.release(ip, index) {
+                Ok(()) => tracing::info!(%ip, "released a floating address"),
+                Err(refusal) => failures.push(format!("cannot release {ip}: {}", chain(&refusal))),
+            }
+        }
+        self.kept.retain(|ip, kept| links.get(ip) == Some(&kept.link));
+        let used: BTreeSet<_> = links.iter().map(|(ip, link)| (link.index, frame::ether_type(*ip))).collect();
+        self.sockets.retain(|key, _| used.contains(key));
+        for (&ip, &duty) in duties {
+            let Some(&link) = links.get(&ip) else {
+                failures.push(format!("cannot take {ip}: it is in use here, or no Ethernet link in its subnet is up"));
+                continue;
+            };
+            if let Err(error) = self.keep(ip, link, duty, held.contains(&(ip, link.index))) {
+                // Silence counts only after probes that were sent.
+                self.kept.remove(&ip);
+                self.sockets.remove(&(link.index, frame::ether_type(ip)));
+                failures.push(format!("cannot keep {ip}: {}", chain(&error)));
+            }
+        }
+        failures
+    }
+
+    fn survey(&mut self, duties: &Duties) -> Result<Survey, shoal_kernel::Refusal> {
+        let survey = self.kernel.survey(duties.keys().copied())?;
+        // Linux answers ARP on every link. So a second link on the same switch looks like a rival.
+        let is_contested = |(ip, _): &(IpAddr, u32)| self.kept.get(ip).is_some_and(|kept| !kept.heard.is_empty());
+        if survey.held.iter().any(is_contested) {
+            let own = self.kernel.macs()?;
+            self.kept.values_mut().for_each(|kept| kept.heard.retain(|mac| !own.contains(mac)));
+        }
+        Ok(survey)
+    }
+
+    fn keep(&mut self, ip: IpAddr, link: Link, duty: Duty, has_it: bool) -> io::Result<()> {
+        let ether_type = frame::ether_type(ip);
+        let socket = match self.sockets.entry((link.index, ether_type)) {
+            Entry::Occupied(open) => open.into_mut(),
+            Entry::Vacant(none) => none.insert(packet_socket(link.index, ether_type, &frame::filter())?),
+        };
+        let kept = self.kept.entry(ip).or_insert(Kept { link, claim: Claim::default(), heard: BTreeSet::new() });
+        let rival = std::mem::take(&mut kept.heard).pop_first();
+        for op in kept.claim.round(Facts { duty, has_it, own: link.mac, rival }) {
+            match op {
+                Op::Renew => {
+                    self.kernel.renew(ip, link.index).map_err(io::Error::other)?;
+                    if !has_it {
+                        tracing::info!(%ip, ?duty, "took a floating address");
+                    }
+                }
+                Op::Release => {
+                    self.kernel.release(ip, link.index).map_err(io::Error::other)?;
+                    let to = rival.map(tracing::field::display);
+                    tracing::warn!(%ip, to, "gave a floating address up: another machine has it too");
+                }
+                Op::Announce => drop(socket.send(&frame::announcement(link.mac, ip))?),
+                Op::Probe => drop(socket.send(&frame::probe(link.mac, ip))?),
+            }
+        }
+        Ok(())
+    }
+
+    fn listen(&mut self, until: Instant) -> io::Result<()> {
+        let mut bytes = [0; frame::READ_BYTES];
+        while let Some(left) = until.checked_duration_since(Instant::now()) {
+            let mut ready: Vec<_> = self.sockets.values().map(|socket| PollFd::new(socket, PollFlags::IN)).collect();
+            match poll(&mut ready, Some(&Timespec::try_from(left).map_err(io::Error::other)?)) {
+                Ok(_) | Err(Errno::INTR) => {}
+                Err(errno) => return Err(errno.into()),
+            }
+            for (&(index, _), mut socket) in &self.sockets {
+                // An error means that there is no frame, or that the link went down, which the next survey shows.
+                if let Some((ip, mac)) =
+                    socket.read(&mut bytes).ok().and_then(|length| frame::claimed(&bytes[..length]))
+                    && let Some(kept) = self.kept.get_mut(&ip)
+                    && kept.link.index == index
+                    && kept.link.mac != mac
+                    && kept.heard.len() < MOST_HEARD
+                {
+                    kept.heard.insert(mac);
+                }
+            }
+        }
+        Ok(())
+    }
+}
