@@ -1,5 +1,5 @@
-//! Warns of published ports of services on encrypted networks. A host without a task passes connections to such a port on
-//! to another host, outside of any overlay.
+//! Warns of published ports of services on encrypted networks, while a host has no seat ([`shoal_common::relay`]). Such a host
+//! passes connections on outside of any overlay.
 
 use shoal_client::Client;
 use shoal_proto::pb;
@@ -32,11 +32,16 @@ async fn warnings(client: &Client, services: Vec<String>) -> Result<Vec<String>,
         let mut networks = shoal_client::networks::list(client, &names, "").await?.into_iter().filter_map(|n| n.spec);
         warnings.extend(networks.find(pb::NetworkSpec::encrypted).map(|network| {
             format!(
-                "network {} is encrypted, but connections to the published ports of {} travel between hosts in clear: \
-                 use TLS for them, or publish with mode=host",
+                "network {} is encrypted, but connections to the published ports of {} may travel between hosts in \
+                 clear: upgrade all hosts, use TLS for them, or publish with mode=host",
                 network.name, spec.name
             )
         }));
     }
-    Ok(warnings)
+    if warnings.is_empty() {
+        return Ok(warnings);
+    }
+    let nodes = client.control().list_nodes(pb::ListNodesRequest::default()).await?.into_inner().nodes;
+    let has_seat = |node: &pb::Node| node.description.as_ref().is_some_and(|it| it.relays);
+    Ok(if nodes.iter().all(has_seat) { Vec::new() } else { warnings })
 }

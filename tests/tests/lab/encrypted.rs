@@ -50,7 +50,9 @@ fn what_hosts_send_one_another_is_encrypted_and_outlives_their_keys() -> anyhow:
         // 1500 bytes less those of WireGuard and of VXLAN.
         let mtu = lab.shoal("m1", ["run", "--rm", "--network", "green", "page", "cat", "/sys/class/net/eth0/mtu"])?;
         ensure!(mtu.success()?.trim() == "1390");
-        warns_of_ports_in_clear(lab)?;
+        let ported = "service create -d --replicas 0 --name ported --network green -p 8081:80 page";
+        let said = lab.shoal("m1", ported.split(' '))?;
+        ensure!(said.status.success() && !said.stderr.contains("in clear"), "{said}");
         keeps_packets_while_keys_turn(lab)?;
         outlives_the_daemon_and_its_rules(lab)?;
         for host in HOSTS {
@@ -63,21 +65,6 @@ fn what_hosts_send_one_another_is_encrypted_and_outlives_their_keys() -> anyhow:
         }
         Ok(())
     })
-}
-
-fn warns_of_ports_in_clear(lab: &Lab) -> anyhow::Result<()> {
-    lab.shoal("m1", ["network", "create", "-d", "overlay", "--opt", "encrypted=false", "plain"])?.success()?;
-    for (line, warns) in [
-        ("create -d --replicas 0 --name a --network green -p 8081:80 page", true),
-        ("create -d --replicas 0 --name b --network green -p published=8082,target=80,mode=host page", false),
-        ("create -d --replicas 0 --name c --network plain -p 8083:80 page", false),
-        ("update -d --publish-add 8084:80 b", true),
-        ("update -d --network-add green c", true),
-    ] {
-        let said = lab.shoal("m1", format!("service {line}").split(' '))?;
-        ensure!(said.status.success() && said.stderr.contains("between hosts in clear") == warns, "{line}: {said}");
-    }
-    Ok(())
 }
 
 /// The task on this host: its namespace and its address.
