@@ -1,6 +1,6 @@
 //! Containers on two hosts of a lab, of Shoal and of others, to measure what is between them.
 
-use std::net::UdpSocket;
+use std::{io, net::UdpSocket};
 
 use anyhow::Context as _;
 use serde::Deserialize;
@@ -36,13 +36,17 @@ pub(crate) const NAMES: [&str; 2] = ["client", "server"];
 impl End {
     /// A socket in this namespace.
     pub(crate) fn bind(&self, lab: &Lab, address: &str) -> anyhow::Result<UdpSocket> {
+        self.within(lab, || UdpSocket::bind(address))
+    }
+
+    pub(crate) fn within<T: Send>(&self, lab: &Lab, work: impl FnOnce() -> io::Result<T> + Send) -> anyhow::Result<T> {
         let host = lab.init(self.host)?;
         let path = match self.netns.strip_prefix("/proc/self") {
             Some(own) => format!("/proc/{host}{own}"),
             // Docker names /var/run. That link would lead out of the host's root.
             None => format!("/proc/{host}/root{}", self.netns.trim_start_matches("/var")),
         };
-        machine::in_netns(&path, || UdpSocket::bind(address))
+        machine::in_netns(&path, work)
     }
 
     pub(crate) fn run(&self, lab: &Lab, command: &[&str]) -> anyhow::Result<String> {

@@ -37,12 +37,13 @@ if [ "${1:-}" = pull ]; then
     PATH=$PWD/$built:$PATH exec sh tests/bench/pull.sh
 fi
 rows=("$@")
-[ $# -gt 0 ] || rows=(replicas stack traffic names guests agents tasks overlay scale together failover burn writes)
+[ $# -gt 0 ] || rows=(replicas stack traffic front names guests agents tasks overlay scale together failover burn writes)
 # Installs a program if a row or peer of this name was asked for: needs NAME PROGRAM PACKAGE…
 needs() { [[ " ${rows[*]}" != *" $1"* ]] || have "$2" || install_packages "${@:3}"; }
 needs etcd etcd etcd-server
 needs swarm dockerd docker.io iptables
 needs traffic iperf3 iperf3
+needs front iperf3 iperf3
 needs guests /usr/lib/cni/bridge containernetworking-plugins
 [ $# -eq 0 ] || exec "$built/shoal-bench" "${rows[@]}"
 cargo build --locked --profile "$profile" --quiet -p shoal-agent --example processes

@@ -56,7 +56,7 @@ struct Stale {
     ingress: BTreeSet<ServiceId>,
     tunnels: BTreeSet<NodeId>,
     managers: bool,
-    entries: bool,
+    seats: BTreeSet<NodeId>,
 }
 
 impl State {
@@ -153,13 +153,13 @@ impl State {
             let seat = |node: &Node| Some((assign::seated(node)?, node.description.underlay_mtu));
             if old.and_then(seat) != new.and_then(seat) {
                 visible.look_at_seat(old, new);
-                touched.nodes.insert(key(&row));
-                stale.entries = true;
+                stale.seats.insert(key(&row));
             }
             self.node(before, [old, new], &mut touched, &mut stale);
         }
         for row in before.floating.diff(&self.floating) {
-            touched.nodes.extend(both(sides(&row)).flat_map(|floating| &floating.hosts));
+            let hosts = both(sides(&row)).flat_map(|floating| &floating.hosts);
+            touched.nodes.extend(hosts.filter(|node| before.duties_of(**node) != self.duties_of(**node)));
         }
         let policies = before.policies.diff(&self.policies).map(|row| key(&row));
         touched.networks.extend(policies.filter(|network| before.policy_of(*network) != self.policy_of(*network)));
@@ -193,11 +193,7 @@ impl State {
                 touched.all |= visible.encrypts_ingress();
             }
         }
-        if stale.entries {
-            touched.all |= before.visible().relay_underlay() != visible.relay_underlay();
-            let tasks = self.publishing.iter().flat_map(|service| self.tasks_of_service(*service));
-            touched.nodes.extend(tasks.filter(|task| !task.status.state.is_terminal()).filter_map(|task| task.node));
-        }
+        touched.nodes.extend(self.with_other_hops(before.visible(), visible, &stale.seats));
         touched.all |= before.visible().key_turn(before) != visible.key_turn(self);
         let views = |state: &State| state.cluster.as_ref().map(|cluster| cluster.views.clone());
         touched.all |= views(before) != views(self);
@@ -211,6 +207,20 @@ impl State {
             touched.nodes.extend(self.tasks.values().filter(shown_otherwise).filter_map(|task| task.node));
         }
         touched
+    }
+
+    /// The nodes whose part in the hop of published ports has changed with these seats.
+    fn with_other_hops(&self, before: &Visible, now: &Visible, seats: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let mut nodes: BTreeSet<NodeId> =
+            seats.iter().copied().filter(|node| before.relaying(*node) != now.relaying(*node)).collect();
+        if before.relay_underlay() != now.relay_underlay() {
+            nodes.extend(now.entries().keys());
+        } else if seats.iter().any(|node| before.entries().get(node) != now.entries().get(node)) {
+            let tasks = self.publishing.iter().flat_map(|service| self.tasks_of_service(*service));
+            let serving = tasks.filter(|task| !task.status.state.is_terminal()).filter_map(|task| task.node);
+            nodes.extend(serving.filter(|node| now.relaying(*node).is_some()));
+        }
+        nodes
     }
 
     /// The nodes on which other volumes are claimed than before.

@@ -6,6 +6,7 @@ mod beside;
 mod burn;
 mod diagnosis;
 mod failover;
+mod front;
 mod guests;
 mod names;
 mod overlay;
@@ -106,6 +107,12 @@ pub(crate) const ROWS: &[Row] = &[
         what: "STREAMS of TCP between containers on two lab hosts; with --peer swarm beside Docker's overlay",
         sizes: "1,4",
         run: traffic::run,
+    },
+    Row {
+        name: "front",
+        what: "RULES: an overlay that enforces so many, and a published port through another host, beside the open overlay",
+        sizes: "1000",
+        run: |sizes, _| front::run(sizes),
     },
     Row {
         name: "names",

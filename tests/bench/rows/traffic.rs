@@ -50,7 +50,7 @@ pub(super) fn run(sizes: &[Size], peer: Option<Peer>) -> anyhow::Result<()> {
 }
 
 /// In Gbit/s.
-fn rate(lab: &Lab, ends: &[End], streams: usize) -> anyhow::Result<f64> {
+pub(super) fn rate(lab: &Lab, ends: &[End], streams: usize) -> anyhow::Result<f64> {
     let [client, server] = ends else { anyhow::bail!("a client and a server are needed, not {ends:?}") };
     server.run(lab, &["iperf3", "--server", "--one-off", "--daemon"])?;
     let streams = streams.to_string();

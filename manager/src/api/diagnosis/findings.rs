@@ -274,17 +274,14 @@ impl Findings<'_> {
 
     fn addresses(&mut self) {
         let Examination { state, now, .. } = self.it;
+        let mut unheld = crate::api::address::unheld(state);
         for (address, floating) in state.floating.iter().filter(|(_, it)| now.since(it.created) >= HELD_WITHIN) {
             if state.holders(*address).any(|node| self.it.is_up(node.id)) {
                 continue;
             }
             let meant = floating.hosts.first().copied();
-            let why = match meant {
-                Some(node) if self.it.is_up(node) => "its host has not taken it; another machine may answer for it",
-                Some(_) => "its host is down",
-                None => "no host that is up has a link in its subnet and meets its constraints",
-            };
-            self.add(Code::AddressUnheld, meant, &address.to_string(), why.to_owned());
+            let why = unheld.remove(address).unwrap_or_else(|| "its host is down".to_owned());
+            self.add(Code::AddressUnheld, meant, &address.to_string(), why);
         }
     }
 

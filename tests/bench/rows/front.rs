@@ -1,0 +1,90 @@
+//! Measures what a policy and the hop of published ports cost, beside the open overlay.
+
+use std::{
+    io::Read as _,
+    net::{TcpListener, TcpStream},
+    time::{Duration, Instant},
+};
+
+use anyhow::ensure;
+use shoal_tests::{Lab, Shape, eventually};
+
+use super::traffic::rate;
+use crate::{
+    args::Size,
+    ends::{self, End, NAMES},
+    stats::median,
+    table::Table,
+};
+
+const ROUNDS: usize = 9;
+const IPERF: usize = 5201;
+const CONNECTS_FOR: Duration = Duration::from_secs(1);
+const APPLIES_WITHIN: Duration = Duration::from_secs(10);
+
+pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
+    let lab = Lab::up(Shape { managers: 1, workers: 2 }, None)?;
+    let shoal = |line: &str| lab.shoal("m1", line.split(' '))?.success();
+    lab.import("page")?;
+    shoal("network create -d overlay blue")?;
+    let overlay = ends::of_shoal(&lab, "blue", 1)?;
+    let [client, server] = NAMES;
+    shoal(&format!("service update -d --publish-add {IPERF}:{IPERF} {server}"))?;
+    // From the manager, through the host of the client.
+    let outside = End { host: "m1", netns: "/proc/self/ns/net".to_owned(), address: String::new() };
+    let [hop, direct] = [0, 1].map(|entry| {
+        let address = ends::address(&lab, overlay[entry].host)?;
+        anyhow::Ok([outside.clone(), End { address, ..overlay[1].clone() }])
+    });
+    let (hop, direct) = (hop?, direct?);
+    let table = Table::begin(
+        "front: Gbit/s of one TCP stream, and new connections per second; medians of 9 rounds, and of their ratios",
+        &["rules", "open", "connects", "hop/open", "hop/direct", "enforce/open", "its connects"],
+    );
+    for size in sizes {
+        let rules: Vec<_> = (IPERF..IPERF + size.count).map(|port| format!("--allow-from {client}:{port}")).collect();
+        shoal(&format!("service update -d {} {server}", rules.join(" ")))?;
+        let mut columns: [Vec<f64>; 6] = Default::default();
+        for _ in 0..ROUNDS {
+            let under = |policy: &str| {
+                shoal(&format!("network update --policy {policy} blue"))?;
+                applies(&lab, &overlay, policy == "enforce")?;
+                anyhow::Ok((rate(&lab, &overlay, 1)?, connects(&lab, &overlay)?))
+            };
+            let (enforced, open) = (under("enforce")?, under("open")?);
+            let (hop, direct) = (rate(&lab, &hop, 1)?, rate(&lab, &direct, 1)?);
+            let round = [open.0, open.1, hop / open.0, hop / direct, enforced.0 / open.0, enforced.1 / open.1];
+            columns.iter_mut().zip(round).for_each(|(column, figure)| column.push(figure));
+        }
+        table.row(&[&[size.count as f64], &columns.map(|column| median(&column))[..]].concat());
+    }
+    lab.down()
+}
+
+fn applies(lab: &Lab, ends: &[End], is_enforced: bool) -> anyhow::Result<()> {
+    let tables = "for sandbox in /run/shoal/netns/net-*; do nsenter --net=$sandbox nft list tables; done";
+    eventually("the hosts have the policy", APPLIES_WITHIN, || {
+        for end in ends {
+            ensure!(lab.exec(end.host, ["sh", "-c", tables])?.success()?.contains("shoal_policy") == is_enforced);
+        }
+        Ok(())
+    })
+}
+
+/// Connections per second, one after the other. The server closes each at once.
+fn connects(lab: &Lab, ends: &[End]) -> anyhow::Result<f64> {
+    let address = format!("{}:{IPERF}", ends[1].address);
+    let listener =
+        eventually("iperf3 has ended", APPLIES_WITHIN, || ends[1].within(lab, || TcpListener::bind(&address)))?;
+    ends[0].within(lab, || {
+        let (begun, mut count) = (Instant::now(), 0u32);
+        // One thread is both ends, so no figure depends on how fast another one wakes.
+        while begun.elapsed() < CONNECTS_FOR {
+            let mut connection = TcpStream::connect(&address)?;
+            drop(listener.accept()?);
+            connection.read_to_end(&mut Vec::new())?;
+            count += 1;
+        }
+        Ok(f64::from(count) / begun.elapsed().as_secs_f64())
+    })
+}
