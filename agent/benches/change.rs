@@ -56,6 +56,7 @@ async fn main() {
             vip4: Some([10, 0, 1, 2].into()),
             vip6: None,
             ports: vec![],
+            allowed: Default::default(),
         };
         first.services.insert((NETWORK, told::SERVICE), web);
         (0..size).for_each(|nth| put(&mut first, nth, true));

@@ -42,6 +42,7 @@ fn host(services: u32, tasks: u32) -> Assignment {
         internal: false,
         mtu: None,
         underlay: None,
+        policy: Default::default(),
     };
     a.networks.insert(BLUE, network);
     for s in 0..services {
@@ -53,6 +54,7 @@ fn host(services: u32, tasks: u32) -> Assignment {
             vip4: (s != 0).then(|| Ipv4Addr::from(0x0a01_0000 + s)),
             vip6: None,
             ports: vec![],
+            allowed: Default::default(),
         };
         a.services.insert((BLUE, ServiceId(s.into())), service);
         for t in 0..tasks {
@@ -67,6 +69,7 @@ fn host(services: u32, tasks: u32) -> Assignment {
                 task_name: format!("svc{s}.{}", t + 1),
                 aliases: vec![],
                 serving: true,
+                early: false,
             };
             a.endpoints.entry(BLUE).or_default().insert(WorkloadId(n.into()), Arc::new(endpoint));
         }

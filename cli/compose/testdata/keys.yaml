@@ -140,6 +140,9 @@ services:
     volumes_from: [db]
     working_dir: /code
     x-shoal-docker-api: read
+    x-shoal-allow-from: ["db:80"]
+    x-shoal-allow-to: ["203.0.113.0/24:443"]
+    x-shoal-resolve-early: true
   db:
     extends: {file: keys/base.yaml, service: base}
     cpus: 0.5

@@ -50,8 +50,9 @@ pub(crate) fn check(
 /// Whether neither the host's subnets nor its connection show that the advertised address leads to it. Then the address is
 /// translated, or mistyped.
 pub(crate) fn is_unproven(from: IpAddr, description: &NodeDescription) -> bool {
-    let NodeDescription { vtep, underlay, .. } = description;
-    let is_elsewhere = !underlay.is_empty() && !underlay.iter().any(|subnet| subnet.contains(vtep));
+    let NodeDescription { vtep, underlay, own, .. } = description;
+    // A version that names no addresses of its own accepts no translated one either.
+    let is_elsewhere = !own.is_empty() && !underlay.iter().any(|subnet| subnet.contains(vtep));
     is_elsewhere && from.to_canonical() != *vtep
 }
 

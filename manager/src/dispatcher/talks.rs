@@ -23,7 +23,7 @@ pub(crate) fn news(state: &State, node: NodeId, report: pb::ReportTalksRequest) 
     let on_it = state.tasks_of_node(node).filter(|task| task.networks.iter().any(|it| it.network == network));
     let own: BTreeSet<&Name> = on_it.map(|task| &task.service_name).collect();
     if own.is_empty() {
-        return Err(Status::permission_denied(format!("{node} has no task on {network}")));
+        return Err(Status::failed_precondition(format!("{node} has no task on {network}")));
     }
     let Some(policy) = state.policies.get(&network) else { return Ok(None) };
     let members: BTreeSet<&Name> = state.services_of_network(network).map(|service| &service.spec.name).collect();

@@ -3,7 +3,7 @@
 //! After each entry, every changed row is projected from the old and from the new state. A node is touched only if the
 //! two projections differ. So no kind of change can be forgotten, and the streams of other nodes do nothing.
 
-use shoal_common::{Level, LogIndex, NetworkId, NodeId, ServiceId, Subnet, WorkloadId, node::Role};
+use shoal_common::{Level, LogIndex, NetworkId, NodeId, ServiceId, Subnet, WorkloadId, network::Driver, node::Role};
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
@@ -176,7 +176,8 @@ impl State {
         let has_other_mtu = |network: &&NetworkId| before.visible().underlay(**network) != visible.underlay(**network);
         touched.networks.extend(touched.endpoints.iter().filter(has_other_mtu));
         for (network, node) in stale.underlays {
-            if visible.look_at_underlay(self, network, node) {
+            let is_overlay = self.networks.get(&network).is_some_and(|it| it.spec.driver == Driver::Overlay);
+            if visible.look_at_underlay(self, network, node) && is_overlay {
                 touched.networks.insert(network);
             }
         }

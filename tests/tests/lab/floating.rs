@@ -31,7 +31,10 @@ fn an_address_stays_without_daemons_and_moves_when_its_host_is_lost_or_drained()
         // Neither a daemon nor a manager is needed to keep it, or to move it.
         lab.lab(["kill", "w2", "m1"])?.success()?;
         let renewals = || lab.exec("w2", ["timeout", "3", "ip", "-4", "monitor", "address"]);
-        eventually("the keeper renews it", SETTLES_WITHIN, || Ok(ensure!(renewals()?.stdout.contains(V4))))?;
+        eventually("the keeper renews it", SETTLES_WITHIN, || {
+            ensure!(renewals()?.stdout.contains(V4));
+            Ok(())
+        })?;
         ensure!(answering(lab)?.len() == 1 && holders(lab)? == ["w2"]);
         lab.lab(["partition", "w2"])?.success()?;
         served_by(lab, "w1")?;
@@ -74,7 +77,10 @@ fn an_address_stays_without_daemons_and_moves_when_its_host_is_lost_or_drained()
         held_by(lab, &[])?;
         ensure!(shoal(lab, "address ls -q")?.is_empty());
         eventually("the keepers end", SETTLES_WITHIN, || {
-            lab.hosts().try_for_each(|host| Ok(ensure!(keepers(lab, host)?.is_empty(), "on {host}")))
+            lab.hosts().try_for_each(|host| {
+                ensure!(keepers(lab, host)?.is_empty(), "on {host}");
+                Ok(())
+            })
         })
     })
 }

@@ -78,11 +78,7 @@ function crossTable({ Internal }, { services, pairs }) {
   const cells = published.map((allowed) => h('td', {}, rules({ allowed, missing: [] })));
   const anybody = published.flat().length > 0 && row(h('span.muted', {}, '(published)'), OUTSIDE, cells);
   const corner = h('td.muted', {}, 'from ↓ to →');
-  return h(
-    'div.reach',
-    {},
-    h('table', {}, h('thead', {}, h('tr', {}, corner, head)), h('tbody', {}, rows, anybody)),
-  );
+  return h('div.reach', {}, h('table', {}, h('thead', {}, h('tr', {}, corner, head)), h('tbody', {}, rows, anybody)));
 }
 
 /**

@@ -106,6 +106,7 @@ fn inspect_has_dockers_shape_and_our_own_fields() {
         "CreatedAt": "1970-01-01T00:00:01.000Z",
         "UpdatedAt": "1970-01-01T00:00:02.000Z",
         "Spec": {
+            "AllowFrom": [], "AllowTo": [], "ResolveEarly": false,
             "Name": "web",
             "Labels": { "a": "1" },
             "TaskTemplate": {

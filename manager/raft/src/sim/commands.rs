@@ -61,6 +61,9 @@ fn description(nth: u64, level: Level) -> NodeDescription {
     NodeDescription {
         keys: Default::default(),
         generic: Default::default(),
+        relays: false,
+        own: Vec::new(),
+        floating: Vec::new(),
         routes: Vec::new(),
         conditions: Vec::new(),
         hostname: format!("host-{nth}"),
@@ -171,6 +174,8 @@ fn create_service(dice: &mut Dice, network: NetworkId) -> Command {
         rollback: UpdatePolicy::default(),
         job: None,
         generic: Default::default(),
+        allowed: Default::default(),
+        resolve_early: false,
     };
     Command::CreateService { spec: Box::new(spec) }
 }

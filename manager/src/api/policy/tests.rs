@@ -66,7 +66,7 @@ fn a_report_is_written_only_if_it_is_news_about_the_hosts_own_tasks() {
     for nothing_new in ["shop_db shop_web:5432", "shop_db gone:80", "shop_web 192.0.2.9:443"] {
         assert_eq!(is_written(2, &[nothing_new]), Ok(false), "{nothing_new}");
     }
-    assert_eq!(is_written(1, &["shop_web shop_db:80"]), Err(tonic::Code::PermissionDenied));
+    assert_eq!(is_written(1, &["shop_web shop_db:80"]), Err(tonic::Code::FailedPrecondition));
     for wrong in [&["shop_db shop_web"][..], &["shop_db 0.0.0.0/0:80"], &["shop_db shop_web:80"; Talk::AT_ONCE + 1]] {
         assert_eq!(is_written(2, wrong), Err(tonic::Code::InvalidArgument));
     }
