@@ -100,7 +100,7 @@ impl Agent {
             underlay_mtu: membership.description.underlay_mtu,
             is_unfiltered: false,
             keeps_idle: false,
-            adds_hops: false,
+            rewrites: false,
             closed: BTreeSet::new(),
             answering: BTreeSet::new(),
         };

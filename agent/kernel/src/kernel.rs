@@ -145,8 +145,8 @@ impl Kernel {
         blocking(move || crate::nft::can(inner.host(), Family::Idle, &table.chains)).await
     }
 
-    /// Checks that rules may change the hop limit. Some kernels let no rule in a user namespace change a packet.
-    pub async fn adds_hops(&self) -> Result<(), Refusal> {
+    /// Checks that rules may change the headers of a packet. Some kernels refuse that in a user namespace.
+    pub async fn rewrites(&self) -> Result<(), Refusal> {
         let inner = self.inner.clone();
         let table = shoal_plan::nft::hops();
         blocking(move || crate::nft::can(inner.host(), Family::Hops, &table.chains)).await

@@ -153,10 +153,10 @@ impl Reconciler {
         } else {
             self.facts.keeps_idle = true;
         }
-        let adds_hops = self.kernel.adds_hops().await;
+        let rewrites = self.kernel.rewrites().await;
         let no =
-            |why: &_| tracing::info!(%why, "rules cannot change hop limits: the way out of an overlay costs two hops");
-        self.facts.adds_hops = adds_hops.inspect_err(no).is_ok();
+            |why: &_| tracing::info!(%why, "rules cannot change packets: the way out of an overlay costs two hops");
+        self.facts.rewrites = rewrites.inspect_err(no).is_ok();
         // Subscribe before the first pass, so that no change is missed.
         let mut kernel = self.kernel.changes();
         let mut containers = self.runtime.changes();

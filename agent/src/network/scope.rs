@@ -72,7 +72,7 @@ mod tests {
             vtep: "192.0.2.1".parse().unwrap(),
             underlay_mtu: Mtu::ETHERNET,
             keeps_idle: true,
-            adds_hops: true,
+            rewrites: true,
             closed: BTreeSet::new(),
             is_unfiltered: false,
             translated: None,

@@ -209,6 +209,8 @@ async fn dns_queries_of_a_task_are_redirected_to_the_resolvers_port() {
     resolver.send_to(b"me", from).unwrap();
     assert_eq!(asked.join().unwrap(), (b"me".to_vec(), true));
     assert!(a.inside(task(11), || std::net::TcpStream::connect("127.0.0.11:53").is_ok()).join().unwrap());
+    let tracked = a.run(task(11), "cat /proc/sys/net/netfilter/nf_conntrack_count");
+    assert_eq!(tracked.trim(), "0", "the redirection makes the container track connections");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -80,7 +80,8 @@ fn namespace(cut: &Cut<'_>, id: WorkloadId, endpoints: &[Endpoint]) -> Namespace
     let ways_out = ways_out.filter_map(|is_v4| cut.way_out(endpoints, is_v4));
     ns.routes = ways_out.map(|way| default_route(way.gateway, cut.link(id, way.endpoint))).collect();
     if !endpoints.is_empty() {
-        ns.tables.insert(nft::Family::Inet, nft::task());
+        // A guest's namespace may belong to a user namespace.
+        ns.tables.insert(nft::Family::Inet, nft::task(cut.host.rewrites && !is_guest));
     }
     ns
 }

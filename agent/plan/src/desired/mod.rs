@@ -53,8 +53,8 @@ pub struct HostFacts {
     pub is_unfiltered: bool,
     /// Whether the kernel supports our own timeout for idle connections (CONFIG_NF_CONNTRACK_TIMEOUT).
     pub keeps_idle: bool,
-    /// Whether rules may change the hop limit of a packet.
-    pub adds_hops: bool,
+    /// Whether rules may change the headers of a packet.
+    pub rewrites: bool,
     /// Published ports at which the resolver does not listen: mostly, another program of the host has them.
     pub closed: BTreeSet<Listener>,
     /// The keys of other hosts that answer through this host's WireGuard links.

@@ -177,7 +177,7 @@ pub(super) fn namespace(
         let host = |ip| Neighbour { ip, mac: pair.host_mac() };
         uplink.neighbours = [host(pair.host4.into()), host(pair.host6.into())].into_iter().collect();
         ns.links.insert(names::uplink(), uplink.into());
-        ns.tables.extend(cut.host.adds_hops.then(|| (nft::Family::Hops, nft::hops())));
+        ns.tables.extend(cut.host.rewrites.then(|| (nft::Family::Hops, nft::hops())));
         ns.routes = [default_route(IpAddr::V4(pair.host4), names::uplink())].into();
         if has_v6(network) {
             ns.routes.insert(default_route(IpAddr::V6(pair.host6), names::uplink()));

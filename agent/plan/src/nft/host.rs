@@ -170,7 +170,11 @@ fn tags(of: &Host, direction: Direction) -> Vec<Rule> {
 fn forward(of: &Host) -> Vec<Rule> {
     let bridges = || of.which(|_| true);
     let into = |these| rule([Match::Out(Interface::OneOf(these))], Action::Drop);
-    let mut rules = [tags(of, Direction::In), tags(of, Direction::Out)].concat();
+    let is_stateful = !of.bridges.is_empty() || of.publishes();
+    let mut rules: Vec<Rule> = of.relay.iter().flat_map(Relay::clamps).collect();
+    // Most packets end here. No later rule would tag or drop them.
+    rules.extend(is_stateful.then(|| rule([Match::UnderWay, Match::Tcp], Action::Accept)));
+    rules.extend([tags(of, Direction::In), tags(of, Direction::Out)].concat());
     rules.extend(about(of.which(|b| b.icc), |these| rule([Match::Within(these)], Action::Accept)));
     // Only kernels may encapsulate. VXLAN that a container sends through this host is masqueraded to the host's
     // address, which the other hosts trust (CVE-2023-28840). This rule must come before the one for established
@@ -180,8 +184,7 @@ fn forward(of: &Host) -> Vec<Rule> {
         rules.extend(about(bridges(), |these| forged(Interface::OneOf(these))));
         rules.extend(vxlan.overlays.then(|| forged(uplinks())));
     }
-    rules.extend(of.relay.iter().flat_map(Relay::clamps));
-    if !of.bridges.is_empty() || of.publishes() {
+    if is_stateful {
         rules.push(rule([Match::UnderWay], Action::Accept));
         let internal = || of.which(|b| b.internal);
         rules.extend(about(internal(), |these| rule([Match::In(Interface::OneOf(these))], Action::Drop)));

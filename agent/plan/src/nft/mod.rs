@@ -8,6 +8,7 @@ mod policy;
 mod relay;
 pub(crate) mod rule;
 mod sandbox;
+mod task;
 mod text;
 mod tunnel;
 
@@ -18,7 +19,6 @@ use shoal_common::LinkName;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, SocketAddr},
-    sync::LazyLock,
 };
 
 pub use bridge::{Port, port, ports};
@@ -33,10 +33,10 @@ pub use rule::{
 };
 pub(crate) use sandbox::whole;
 pub use sandbox::{Backends, Sandbox, Vip, hops, one_of, sandbox};
+pub use task::task;
 pub use tunnel::tunnel;
 
 use crate::{
-    names,
     shared::{Set, Shared},
     world::{Backend, Flows, Table},
 };
@@ -156,6 +156,7 @@ pub(crate) fn leading_to(of: &Table, these: &Set<Backend>) -> Table {
             | Action::TranslateSource(_)
             | Action::ReturnToEntry(_)
             | Action::Untrack
+            | Action::ReplacePort { .. }
             | Action::GotoOneOf(_) => true,
         });
         Chain::new(chain.name.clone(), chain.entry.clone(), rules)
@@ -359,22 +360,4 @@ fn publish(ports: &[Publication], local: bool) -> Vec<Rule> {
         rules.push(rule(matches, Action::TranslateByPort(to)));
     }
     rules
-}
-
-/// The table of a task. Sends its DNS queries to 127.0.0.11 to the resolver's own port, so that port 53 stays free for
-/// the container.
-pub fn task() -> Shared<Table> {
-    // Shared, because it is the same for all containers, and a host may have hundreds.
-    static TABLE: LazyLock<Shared<Table>> = LazyLock::new(|| to_resolver().into());
-    TABLE.clone()
-}
-
-fn to_resolver() -> Table {
-    let resolver = IpAddr::from([127, 0, 0, 11]);
-    let redirect = |transport| {
-        let matches = [Match::To([resolver].into()), Match::Port(transport, 53)];
-        rule(matches, Action::TranslateTo(resolver, names::RESOLVER_PORT))
-    };
-    let rules = [Protocol::Udp, Protocol::Tcp].map(redirect).into();
-    guard(vec![at(Hook::NatOutput, "out", rules).into()])
 }

@@ -343,6 +343,13 @@ pub enum Action {
     /// On a bridge: sends the frame to the entry that its source address names ([`crate::relay::ENTRY_BITS`]).
     ReturnToEntry(Ip),
     Untrack,
+    /// Replaces the server's port in one packet, without connection tracking. For TCP and UDP.
+    ReplacePort {
+        sender: End,
+        transport: Protocol,
+        old: u16,
+        new: u16,
+    },
 }
 
 impl Action {

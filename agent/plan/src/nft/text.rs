@@ -301,6 +301,10 @@ impl fmt::Display for Action {
                 write!(f, "meta protocol {kind} @ll,16,32 set @nh,{source},32 & {ENTRY_BITS:#x}")
             }
             Action::Untrack => f.write_str("notrack"),
+            Action::ReplacePort { sender, transport, old, new } => {
+                let field = if *sender == End::Client { "dport" } else { "sport" };
+                write!(f, "{transport} {field} {old} {transport} {field} set {new}")
+            }
             Action::GotoOneOf(shares) => {
                 let mut end = 0;
                 let one = |(chain, share): &(String, usize)| {

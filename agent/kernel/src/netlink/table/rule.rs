@@ -1,7 +1,7 @@
 //! The expressions for each match and each action of a rule.
 
 use shoal_common::Vni;
-use shoal_plan::nft::{Action, IDLE_POLICY, Ip, Map, Match, Protocol, RETURN_PORTS, Receiver, TAG};
+use shoal_plan::nft::{Action, End, IDLE_POLICY, Ip, Map, Match, Protocol, RETURN_PORTS, Receiver, TAG};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::{
@@ -409,6 +409,15 @@ impl Expressions<'_> {
                 self.rewrite(LINK_HEADER, 2, 4, None);
             }
             Action::Untrack => self.push("notrack", |_| {}),
+            Action::ReplacePort { sender, transport, old, new } => {
+                let offset = if *sender == End::Client { 2 } else { 0 };
+                let checksum = if *transport == Protocol::Tcp { 16 } else { 6 };
+                self.of_transport(protocol(*transport));
+                self.payload(2, offset, 2, REG_1);
+                self.compare(true, &old.to_be_bytes());
+                self.immediate(REG_1, |b| push(b, 1, &new.to_be_bytes()));
+                self.rewrite(2, offset, 2, Some(checksum));
+            }
             Action::GotoOneOf(shares) => self.goto_one_of(shares),
         }
     }
