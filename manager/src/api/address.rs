@@ -7,7 +7,7 @@ use shoal_common::{
 };
 use shoal_control::floating::suitable;
 use shoal_proto::{Call, pb};
-use shoal_state::{Command, Floating, Node, State};
+use shoal_state::{Command, Floating, Node, Rights, State};
 use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{
@@ -49,7 +49,11 @@ pub(super) async fn list(
     _: pb::ListAddressesRequest,
 ) -> Result<pb::ListAddressesReply, Refusal> {
     let state = manager.consensus.read().await?;
-    let mut problems = unheld(&state);
+    Ok(pb::ListAddressesReply { addresses: all(&state, caller.rights(&state)) })
+}
+
+pub(super) fn all(state: &State, rights: Rights<'_>) -> Vec<pb::FloatingAddress> {
+    let mut problems = unheld(state);
     let name = |node: Option<&Node>| node.map(|node| node.description.hostname.clone()).unwrap_or_default();
     let addresses = state.floating.iter().map(|(address, floating)| {
         let holder = state.holders(*address).min_by_key(|node| node.liveness != Liveness::Ready);
@@ -59,16 +63,14 @@ pub(super) async fn list(
         let service = floating.spec.service.as_ref().map(ToString::to_string);
         pb::FloatingAddress {
             address: address.to_string(),
-            service: service
-                .filter(|name| caller.rights(&state).sees(state.object_of_service(name)))
-                .unwrap_or_default(),
+            service: service.filter(|name| rights.sees(state.object_of_service(name))).unwrap_or_default(),
             constraints: floating.spec.constraints.iter().map(ToString::to_string).collect(),
             holder: name(holder),
             standby: name(others.next().or(floating.hosts.get(1)).and_then(|id| state.nodes.get(id))),
             problem: problems.remove(address).or(silent).unwrap_or_default(),
         }
     });
-    Ok(pb::ListAddressesReply { addresses: addresses.collect() })
+    addresses.collect()
 }
 
 pub(super) async fn remove(

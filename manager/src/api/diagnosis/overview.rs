@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use super::{examination::Examination, findings::findings};
 use crate::api::{
-    find,
+    address, find,
     policy::Learned,
     status::Refusal,
     view::{self, count, host_name},
@@ -105,7 +105,7 @@ pub(super) fn without_findings(it: &Examination, rights: Rights<'_>) -> pb::Over
         hosts,
         paths: paths.collect(),
         networks: networks.into_values().map(|(it, tally)| network(state, rights, it, tally)).collect(),
-        addresses: addresses(it, rights),
+        addresses: address::all(state, rights),
         tasks: if all_tasks <= MOST_ROWS { rows.collect() } else { Vec::new() },
         all_tasks: count(all_tasks),
         services: services.iter().map(|it| service(state, it, stacks.get(&it.id).unwrap_or(&""))).collect(),
@@ -130,22 +130,6 @@ fn host(it: &Examination, node: &Node, [paths_passed, paths_failed]: Tally) -> p
         paths_passed,
         paths_failed,
     }
-}
-
-fn addresses(it: &Examination, rights: Rights<'_>) -> Vec<pb::FloatingAddress> {
-    let state = &*it.state;
-    let address = |(address, floating): (&std::net::IpAddr, &std::sync::Arc<shoal_state::Floating>)| {
-        let holder = state.holders(*address).map(|node| node.id).find(|node| it.is_up(*node));
-        let service = floating.spec.service.as_ref().filter(|name| rights.sees(state.object_of_service(name.as_str())));
-        pb::FloatingAddress {
-            address: address.to_string(),
-            service: service.map(ToString::to_string).unwrap_or_default(),
-            holder: host_name(state, holder),
-            standby: host_name(state, floating.hosts.iter().copied().skip(1).find(|node| Some(*node) != holder)),
-            ..Default::default()
-        }
-    };
-    state.floating.iter().map(address).collect()
 }
 
 fn missing_rule(talk: &Talk) -> pb::MissingRule {
