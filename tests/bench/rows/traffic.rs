@@ -14,8 +14,8 @@ use crate::{
     table::Table,
 };
 
-const ROUNDS: usize = 5;
-const SECONDS: &str = "2";
+const ROUNDS: usize = 15;
+const SECONDS: &str = "1";
 const LISTENS_WITHIN: Duration = Duration::from_secs(10);
 
 pub(super) fn run(sizes: &[Size], peer: Option<Peer>) -> anyhow::Result<()> {
@@ -29,8 +29,8 @@ pub(super) fn run(sizes: &[Size], peer: Option<Peer>) -> anyhow::Result<()> {
     let others = swarm.map(|swarm| swarm.ends("green", 1)).transpose()?;
     let (hosts, plain) = (ends::of_hosts(&lab)?, ends::plain(&lab)?);
     let table = Table::begin(
-        "traffic: Gbit/s of TCP between two hosts, medians of 5 rounds; the ratios are to a plain VXLAN",
-        &["streams", "hosts", "plain", "Shoal", "by VIP", "Swarm", "Shoal/plain", "VIP/plain", "Swarm/plain"],
+        "traffic: Gbit/s of TCP between two hosts, medians of 15 rounds, and of their ratios",
+        &["streams", "hosts", "plain", "Shoal", "by VIP", "Swarm", "Shoal/plain", "VIP/plain", "Shoal/Swarm"],
     );
     for size in sizes {
         let paths = [Some(&hosts), Some(&plain), Some(&own), Some(&by_vip), others.as_ref()];
@@ -42,9 +42,10 @@ pub(super) fn run(sizes: &[Size], peer: Option<Peer>) -> anyhow::Result<()> {
                 }
             }
         }
-        let rates = rates.map(|rates| median(&rates));
-        let [_, floor, shoal, vip, swarm] = rates;
-        table.row(&[&[size.count as f64], &rates[..], &[shoal / floor, vip / floor, swarm / floor]].concat());
+        let [_, floor, shoal, vip, swarm] = &rates;
+        let ratios = [(shoal, floor), (vip, floor), (shoal, swarm)]
+            .map(|(of, to)| median(&of.iter().zip(to).map(|(of, to)| of / to).collect::<Vec<_>>()));
+        table.row(&[&[size.count as f64], &rates.map(|rates| median(&rates))[..], &ratios].concat());
     }
     lab.down()
 }
