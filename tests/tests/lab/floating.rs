@@ -25,6 +25,7 @@ fn an_address_stays_without_daemons_and_moves_when_its_host_is_lost_or_drained()
         for address in [V4, V6] {
             shoal(lab, &format!("address create -d {address} --service web {ON_WORKERS}"))?;
         }
+        shoal(lab, &format!("service update -d --publish-add {V4}:82:80 door"))?;
         listed(lab, "w2", "w1")?;
         served_by(lab, "w2")?;
 
@@ -47,6 +48,9 @@ fn an_address_stays_without_daemons_and_moves_when_its_host_is_lost_or_drained()
 
         lab.lab(["power-off", "w2"])?.success()?;
         served_by(lab, "w1")?;
+        eventually("a port that is bound to the address has moved too", SETTLES_WITHIN, || {
+            lab.at_switch(["curl", "-sSf", "--noproxy", "*", "--max-time", "1", &format!("http://{V4}:82/")])?.success()
+        })?;
         shoal(lab, "service rm web")?;
         lab.lab(["start", "w2"])?.success()?;
         listed(lab, "w1", "w2")?;
