@@ -121,8 +121,8 @@ impl Reading {
                 reading.seen.routes.extend(route_of(&route, |index| named.get(&index).map(|(name, _)| name.clone())));
             }
         }
-        if ns == Ns::Host {
-            reading.seen.routing = routing::observe(&mut socket).map_err(failed("routing rules"))?;
+        if shoal_plan::routing::link(ns).is_some() {
+            reading.seen.routing = routing::observe(&mut socket, ns == Ns::Host).map_err(failed("routing rules"))?;
         }
         drop(socket);
         reading.seen.links = named.into_values().map(|(name, link)| (name, link.into())).collect();

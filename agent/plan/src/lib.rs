@@ -14,6 +14,7 @@ pub mod ns;
 pub mod op;
 pub mod plan;
 pub mod relay;
+pub mod routing;
 mod shared;
 pub mod tenant;
 mod trouble;

@@ -11,7 +11,7 @@ use crate::{
     names,
     nft::{Chain, Family},
     ns::Ns,
-    relay::Routing,
+    routing::Routing,
     shared::{Set, Shared},
     tenant::Given,
     why::Why,
@@ -196,7 +196,7 @@ pub enum Op {
         ns: Ns,
         route: Route,
     },
-    /// `link` is that of [`crate::relay`].
+    /// `link` is [`crate::routing::link`].
     AddRouting {
         ns: Ns,
         link: LinkName,

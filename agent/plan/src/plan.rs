@@ -16,7 +16,7 @@ use crate::{
     firewall, forwarding, impossible, names,
     ns::Ns,
     op::Op,
-    relay::{self, Routing},
+    relay, routing,
     shared::{self, Set, Shared},
     tenant,
     world::{Link, LinkKind, Namespace, Neighbour, Peer, Route, World},
@@ -218,7 +218,10 @@ fn delete(ns: Ns, name: &LinkName, now: &mut World, steps: &mut Steps) {
 /// What goes with a link.
 fn forget(ns: &mut Namespace, link: &LinkName) {
     ns.routes.retain(|route| route.link != *link);
-    ns.routing.retain(|part| !(matches!(part, Routing::Gateway(_)) && *link == relay::link()));
+    // No namespace has both.
+    if *link == relay::link() || *link == names::uplink() {
+        ns.routing.retain(|part| part.via().is_none());
+    }
     ns.sysctls.retain(|path, _| names::sysctl_link(path) != Some(link.as_str()));
 }
 
@@ -405,12 +408,16 @@ fn peers(ns: Ns, name: &LinkName, want: &Link, have: &Link, steps: &mut Steps) {
 }
 
 fn routes(ns: Ns, want: &Namespace, have: &Namespace, steps: &mut Steps) {
+    if have.routing != want.routing
+        && let Some(link) = routing::link(ns)
+    {
+        let gone = have.routing.difference(&want.routing);
+        steps.del_routes.extend(gone.map(|old| Op::DelRouting { ns, link: link.clone(), routing: *old }));
+        let come = want.routing.difference(&have.routing);
+        steps.add_routes.extend(come.map(|new| Op::AddRouting { ns, link: link.clone(), routing: *new }));
+    }
     // The host's main table is its own. We add no route there, and delete none.
     if ns == Ns::Host {
-        let gone = have.routing.difference(&want.routing);
-        steps.del_routes.extend(gone.map(|old| Op::DelRouting { ns, link: relay::link(), routing: *old }));
-        let come = want.routing.difference(&have.routing);
-        steps.add_routes.extend(come.map(|new| Op::AddRouting { ns, link: relay::link(), routing: *new }));
         return;
     }
     let is_replaced = |old: &&Route| want.routes.iter().any(|new| new.to == old.to);

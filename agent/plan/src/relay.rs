@@ -5,7 +5,6 @@
 //! client port can reach a task through two entries at once.
 
 use ipnet::IpNet;
-use serde::{Deserialize, Serialize};
 use shoal_common::{LinkName, MacAddr, Vni, relay::Seat};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -21,14 +20,6 @@ const ENCRYPTED: u32 = 1 << (2 * Seat::BITS);
 pub const ENTRY_BITS: u32 = ENCRYPTED | (((1 << Seat::BITS) - 1) << Seat::BITS);
 /// The seat of no host. What is sent there goes to the entry that its source address names.
 const GATEWAY: u32 = Seat::MOST + 1;
-
-/// The bit of a packet's mark that routes it by [`TABLE`].
-pub const RETURNS: u32 = 0x1000_0000;
-/// Set beside it in the other direction. Such a packet is routed as usual, and only the check of its source uses [`TABLE`]. So
-/// a host needs no route to the client.
-pub const ARRIVES: u32 = 0x0800_0000;
-/// The routing table of answers. The digits are "sh" in ASCII, hex.
-pub const TABLE: u32 = 7368;
 
 /// The host's link to the hop.
 pub fn link() -> LinkName {
@@ -94,23 +85,6 @@ fn mac(bits: u32) -> MacAddr {
     let mut bytes = [0x02, 0x53, 0, 0, 0, 0];
     bytes[2..].copy_from_slice(&bits.to_be_bytes());
     MacAddr(bytes)
-}
-
-/// A part of the policy routing of a serving host.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Routing {
-    /// The default route of [`TABLE`].
-    Gateway(IpAddr),
-    /// The rule for [`ARRIVES`].
-    Arriving(Ip),
-    /// The rule for [`RETURNS`].
-    Returning(Ip),
-}
-
-impl Routing {
-    /// The priorities of the rules: before those with which VPN clients take all traffic.
-    pub const ARRIVING: u32 = 73;
-    pub const RETURNING: u32 = 74;
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use crate::{
     forwarding::Forwards,
     nft::rule::{Chain, Family, Protocol},
     ns::Ns,
-    relay::Routing,
+    routing::Routing,
     shared::{Set, Shared},
     tenant::{Given, Tenant},
 };
@@ -62,7 +62,7 @@ pub struct Namespace {
     pub loopback_up: bool,
     /// Unicast routes of the main table, except those that the kernel adds with an address (`proto kernel`).
     pub routes: BTreeSet<Route>,
-    /// In the host's namespace.
+    /// In the host's namespace and in sandboxes.
     pub routing: BTreeSet<Routing>,
     /// nftables tables with our name ([`crate::names::TABLE`]).
     pub tables: BTreeMap<Family, Shared<Table>>,

@@ -1,10 +1,11 @@
-//! The policy routing of a host that serves published ports ([`shoal_plan::relay`]; `linux/fib_rules.h`).
+//! Routing by marks ([`shoal_plan::routing`]; `linux/fib_rules.h`).
 
 use nix::errno::Errno;
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use shoal_plan::{
     nft::Ip,
-    relay::{self, ARRIVES, RETURNS, Routing, TABLE},
+    relay,
+    routing::{ARRIVES, NARROW_MTU, RETURNS, Routing, TABLE},
 };
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -24,6 +25,8 @@ const HEADER: usize = 12;
 
 const RTA_OIF: u16 = 4;
 const RTA_GATEWAY: u16 = 5;
+const RTA_METRICS: u16 = 8;
+const RTAX_MTU: u16 = 2;
 /// Also FRA_TABLE.
 const RTA_TABLE: u16 = 15;
 const FRA_IIFNAME: u16 = 3;
@@ -45,7 +48,7 @@ fn header(ip: Ip, protocol: u8, kind: u8) -> Vec<u8> {
 fn rule(routing: Routing) -> Vec<(u16, Vec<u8>)> {
     let (priority, bit, table, link) = match routing {
         Routing::Arriving(_) => (Routing::ARRIVING, ARRIVES, RT_TABLE_MAIN, Some(relay::link())),
-        Routing::Returning(_) | Routing::Gateway(_) => (Routing::RETURNING, RETURNS, TABLE, None),
+        Routing::Returning(_) | Routing::Gateway(_) | Routing::Narrow(_) => (Routing::RETURNING, RETURNS, TABLE, None),
     };
     let numbers = [(FRA_PRIORITY, priority), (FRA_FWMARK, bit), (FRA_FWMASK, bit), (RTA_TABLE, table)];
     let link = link.map(|link| (FRA_IIFNAME, format!("{link}\0").into_bytes()));
@@ -55,7 +58,7 @@ fn rule(routing: Routing) -> Vec<(u16, Vec<u8>)> {
 /// The request that adds a part over the link with this index, or that deletes it.
 pub(crate) fn change(routing: Routing, over: Option<u32>) -> Vec<u8> {
     match routing {
-        Routing::Gateway(via) => {
+        Routing::Gateway(via) | Routing::Narrow(via) => {
             let mut body = header(Ip::of(via), RTPROT_KERNEL, 1);
             push(&mut body, RTA_TABLE, &TABLE.to_ne_bytes());
             match via {
@@ -64,6 +67,11 @@ pub(crate) fn change(routing: Routing, over: Option<u32>) -> Vec<u8> {
             }
             let Some(index) = over else { return request(RTM_DELROUTE, 0, &body) };
             push(&mut body, RTA_OIF, &index.to_ne_bytes());
+            if matches!(routing, Routing::Narrow(_)) {
+                let mut metrics = Vec::new();
+                push(&mut metrics, RTAX_MTU, &NARROW_MTU.to_ne_bytes());
+                push(&mut body, RTA_METRICS, &metrics);
+            }
             request(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, &body)
         }
         Routing::Arriving(ip) | Routing::Returning(ip) => {
@@ -79,9 +87,10 @@ pub(crate) fn change(routing: Routing, over: Option<u32>) -> Vec<u8> {
     }
 }
 
-pub(crate) fn observe(socket: &mut Socket) -> Result<BTreeSet<Routing>, Refusal> {
+/// Of a host, whose routes may be others', or of a sandbox.
+pub(crate) fn observe(socket: &mut Socket, is_host: bool) -> Result<BTreeSet<Routing>, Refusal> {
     let mut found = BTreeSet::new();
-    for ip in Ip::BOTH {
+    for ip in Ip::BOTH.into_iter().filter(|ip| is_host || *ip == Ip::V6) {
         dump(socket, RTM_GETRULE, &header(ip, 0, 0), |attributes| {
             let is_it =
                 |it: &Routing| rule(*it).iter().all(|(kind, value)| attribute(attributes, *kind) == Some(value));
@@ -94,7 +103,9 @@ pub(crate) fn observe(socket: &mut Socket) -> Result<BTreeSet<Routing>, Refusal>
             let via = attribute(attributes, RTA_GATEWAY).filter(|_| is_ours).unwrap_or_default();
             let via =
                 <[u8; 4]>::try_from(via).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(via).map(IpAddr::from));
-            found.extend(via.ok().filter(|via| relay::is_hop(*via)).map(Routing::Gateway));
+            let mtu = attribute(attributes, RTA_METRICS).and_then(|metrics| attribute(metrics, RTAX_MTU));
+            let route = if mtu == Some(&NARROW_MTU.to_ne_bytes()) { Routing::Narrow } else { Routing::Gateway };
+            found.extend(via.ok().filter(|via| !is_host || relay::is_hop(*via)).map(route));
         })?;
     }
     Ok(found)

@@ -237,8 +237,9 @@ async fn nft_lists_our_tables_like_its_own() {
     };
     let (clients, servers) = (permitted("clients", nft::End::Client), permitted("servers", nft::End::Server));
     let policy = nft::policy(&nft::Permits { clients, servers, ..Default::default() });
-    let others =
-        [(Family::Policy, policy), (Family::Bridge, nft::only_ip(&nft::relay(MacAddr([2, 0x53, 0, 0, 32, 0]))))];
+    let mac = MacAddr([2, 0x53, 0, 0, 32, 0]);
+    let narrowing = nft::narrowing(&nft::relay(mac), mac, &["fd00:9::/64".parse().unwrap()].into());
+    let others = [(Family::Policy, policy), (Family::Bridge, nft::only_ip(&narrowing))];
     for (family, table) in tables.chain(of_bridges).chain(others) {
         // Only one table at a time, of whichever family.
         for other in [Family::Inet, Family::Bridge, Family::Idle, Family::Policy] {

@@ -18,6 +18,7 @@ use super::{
 use crate::{
     names, nft,
     ns::Ns,
+    routing::Routing,
     shared::Shared,
     world::{Link, LinkKind, Namespace, Neighbour, PortFlags},
 };
@@ -126,12 +127,13 @@ pub(super) fn namespace(
     let mut ns = Namespace { loopback_up: true, ..Namespace::default() };
     let half_closed = nft::HALF_CLOSED.as_secs().to_string();
     // So that VIPs are translated, answers translated back, and a policy applies, for frames that only cross the bridge.
-    let is_tracked = if inputs.vips.is_empty() && network.policy.is_open() { "0" } else { "1" };
+    let is_tracked = !inputs.vips.is_empty() || !network.policy.is_open();
+    let tracks = if is_tracked { "1" } else { "0" };
     ns.sysctls = sysctls([
         ("net/ipv4/ip_forward", "1"),
         ("net/ipv6/conf/all/forwarding", "1"),
-        ("net/bridge/bridge-nf-call-iptables", is_tracked),
-        ("net/bridge/bridge-nf-call-ip6tables", is_tracked),
+        ("net/bridge/bridge-nf-call-iptables", tracks),
+        ("net/bridge/bridge-nf-call-ip6tables", tracks),
         ("net/ipv4/conf/all/send_redirects", "0"),
         ("net/ipv4/conf/default/send_redirects", "0"),
         // A new namespace may inherit these settings from a host on which IPv6 is off.
@@ -204,6 +206,10 @@ pub(super) fn namespace(
         ns.tables
             .insert(nft::Family::Policy, rules.table(&inputs.endpoints, &inputs.here, &mut members.permits).into());
         ports = ports.as_ref().map(nft::only_ip);
+    }
+    if let Some(gateway) = gateway_mac(network).filter(|_| is_tracked && has_v6(network) && !network.internal) {
+        ports = ports.map(|ports| nft::narrowing(&ports, gateway, &sandbox.pools));
+        ns.routing = [Routing::Narrow(Transit::of(vni).host6.into()), Routing::Returning(nft::Ip::V6)].into();
     }
     ns.tables.extend(ports.map(|table| (nft::Family::Bridge, table.into())));
     ns

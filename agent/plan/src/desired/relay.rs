@@ -13,7 +13,8 @@ use crate::{
     names,
     nft::{self, Ip},
     ns::Ns,
-    relay::{self, Routing, Side},
+    relay::{self, Side},
+    routing::Routing,
     world::{Fdb, Link, LinkKind, Namespace, Neighbour, PortFlags},
 };
 

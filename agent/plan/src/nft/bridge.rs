@@ -1,6 +1,7 @@
 //! The rules for the ports of bridges: a container sends only from its own addresses, and only to the neighbours that
 //! it may reach.
 
+use ipnet::IpNet;
 use shoal_common::MacAddr;
 use std::{
     collections::BTreeSet,
@@ -8,7 +9,7 @@ use std::{
 };
 
 use super::{Action, Chain, Entry, Hook, Interface, Ip, Key, Map, Match, Protocol, Receiver, Rule, at, guard, rule};
-use crate::{shared::Shared, world::Table};
+use crate::{routing::RETURNS, shared::Shared, world::Table};
 
 /// A container's port on a bridge of this namespace.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,6 +41,17 @@ pub fn ports(of: &[Port], mut chain: impl FnMut(&Port) -> Shared<Chain>) -> Opti
     }
     chains.extend(of.iter().map(&mut chain));
     Some(guard(chains))
+}
+
+/// The same table, which also marks the fragments of IPv6 that leave these subnets, for [`crate::routing::Routing::Narrow`].
+///
+/// br_netfilter reassembles them, and forgets their size. Without the mark, a datagram that fits the uplink would leave whole,
+/// although its sender has learned that the path is narrower.
+pub fn narrowing(of: &Table, gateway: MacAddr, subnets: &BTreeSet<IpNet>) -> Table {
+    let outwards = subnets.iter().filter(|net| net.addr().is_ipv6()).copied().map(Match::NotToNet);
+    let matches = Vec::from_iter([Match::FrameTo(gateway), Match::Fragment(Ip::V6)].into_iter().chain(outwards));
+    let marks = at(Hook::BridgePrerouting, "fragments", vec![rule(matches, Action::Mark(RETURNS))]);
+    guard(of.chains.iter().cloned().chain([marks.into()]).collect())
 }
 
 /// The chain for what arrives at one port.

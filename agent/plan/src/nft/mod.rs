@@ -21,7 +21,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
 };
 
-pub use bridge::{Port, port, ports};
+pub use bridge::{Port, narrowing, port, ports};
 pub use edit::{Edit, edits};
 pub use forward::{Forward, forward};
 pub use host::{Bridge, Host, Vxlan, host};

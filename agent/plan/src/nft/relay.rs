@@ -4,8 +4,8 @@ use shoal_common::{LinkName, MacAddr, Mtu, Vtep};
 
 use super::{Action, Addresses, Chain, End, Hook, Interface, Ip, Match, Rule, at, guard, rule};
 use crate::{
-    names,
-    relay::{self, ARRIVES, RETURNS},
+    names, relay,
+    routing::{ARRIVES, RETURNS},
     world::Table,
 };
 

@@ -7,7 +7,7 @@ use crate::{
     firewall, names,
     nft::{self, Edit, Ip},
     ns::Ns,
-    relay::{ARRIVES, RETURNS, Routing, TABLE},
+    routing::{ARRIVES, NARROW_MTU, RETURNS, Routing, TABLE},
     world::{Firewall, Flow, Peer},
 };
 
@@ -128,6 +128,9 @@ impl fmt::Display for Op {
                 match *routing {
                     Routing::Gateway(via) => {
                         write!(f, "ip -n {ns} route {verb} default via {via} dev {link} table {TABLE}")
+                    }
+                    Routing::Narrow(via) => {
+                        write!(f, "ip -n {ns} route {verb} default via {via} dev {link} table {TABLE} mtu {NARROW_MTU}")
                     }
                     Routing::Arriving(ip) => {
                         write!(f, "{} {} iif {link} {} table main", rule(ip), Routing::ARRIVING, marked(ARRIVES))

@@ -100,8 +100,9 @@ fn a_client_keeps_its_address_through_every_host() -> anyhow::Result<()> {
                     sees_the_client(lab, &to, "tcp", if host == "w1" { 10 << 20 } else { 100_000 })?;
                 }
             }
-            // In fragments.
+            // In fragments. The shorter answer would fit every link but the client's.
             for to in addresses(102) {
+                sees_the_client(lab, &to, "udp", 1300)?;
                 sees_the_client(lab, &to, "udp", 4000)?;
             }
             let sent = in_clear(lab)? - before;

@@ -236,8 +236,7 @@ impl Expressions<'_> {
             }
             Match::Fragment(Ip::V6) => {
                 const NEXTHDR_FRAGMENT: u8 = 44;
-                self.meta(NFT_META_PROTOCOL, REG_1);
-                self.compare(true, &ETHERTYPE_IPV6);
+                self.of_family(Ip::V6.into());
                 self.payload(1, 6, 1, REG_1);
                 self.compare(true, &[NEXTHDR_FRAGMENT]);
             }
