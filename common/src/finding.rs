@@ -169,8 +169,8 @@ codes! {
         "A rule of a service on a network that enforces its policy names a service that does not exist, so it allows nothing.",
         "correct the name, or remove the rule: shoal service update --allow-from-rm";
     AddressUnheld: Error,
-        "No host has a floating address: none is suitable, or another machine answers for it.",
-        "see shoal address ls; a host needs a link in the address's subnet";
+        "No host has a floating address, or the address to which a port of a service is bound.",
+        "choose an address that no other machine has, in a subnet of the hosts, with constraints that one of them meets";
     NoCommonNetwork: Error,
         "The destination exists, and shares no network with the source. Names and addresses are valid only within \
          a network.",

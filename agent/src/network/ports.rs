@@ -12,10 +12,12 @@ use std::{
 };
 use tokio::{sync::watch, time::sleep};
 
-use crate::resolver::Client;
+use crate::resolver::{Client, Closed};
 
 /// How often the resolver is asked for the same ports again. A program that had one of them may have ended.
 const TRY_AGAIN: Duration = Duration::from_secs(10);
+/// The same while the host lacks an address. It may be told to take a floating one, which needs 2 s.
+const EXPECT_AGAIN: Duration = Duration::from_secs(1);
 /// The pause after a failed request.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 
@@ -29,7 +31,7 @@ pub(crate) struct Held {
     /// The resolver listens at them, or cannot for a reason that does not matter here, such as no IPv6.
     open: BTreeSet<Listener>,
     /// Ports that cannot be published, and why: mostly, another program of this host has them.
-    closed: BTreeMap<Listener, String>,
+    closed: BTreeMap<Listener, Closed>,
 }
 
 impl Held {
@@ -99,17 +101,20 @@ impl Ports {
     pub(crate) fn closed(&self) -> BTreeMap<WorkloadId, String> {
         let held = self.held.borrow();
         let closed = held.closed.iter().filter_map(|(listener, why)| match self.holders.get(listener)? {
-            Holder::Container(id) => Some((*id, why.clone())),
+            Holder::Container(id) => Some((*id, why.to_string())),
             Holder::Service(_) => None,
         });
         closed.collect()
     }
 
-    /// One sentence for each port that cannot be published.
+    /// One sentence for each port that cannot be published. A service's port at one address belongs only on the hosts that
+    /// have that address.
     pub(crate) fn taken(&self) -> Vec<(Holder, String)> {
         let held = self.held.borrow();
         let mut once = BTreeSet::new();
-        let closed = held.closed.iter().filter(|(listener, _)| once.insert((listener.transport, listener.at.port())));
+        let is_of_service = |listener| matches!(self.holders.get(listener), Some(Holder::Service(_)));
+        let faults = held.closed.iter().filter(|(listener, why)| !(why.is_elsewhere() && is_of_service(*listener)));
+        let closed = faults.filter(|(listener, _)| once.insert((listener.transport, listener.at.port())));
         let sentence = |listener: &Listener, why| format!("port {} is not published here: {why}", listener.at.port());
         closed.filter_map(|(listener, why)| Some((*self.holders.get(listener)?, sentence(listener, why)))).collect()
     }
@@ -148,9 +153,10 @@ impl Asker {
             let again = match self.resolver.hold(wanted.clone()).await {
                 // If a resolver process has ended meanwhile, its answer is worthless.
                 Ok(closed) if *ended.borrow() == number => {
-                    let is_empty = wanted.is_empty();
+                    let pause = if closed.values().any(Closed::is_elsewhere) { EXPECT_AGAIN } else { TRY_AGAIN };
+                    let again = (!wanted.is_empty()).then_some(pause);
                     self.note(wanted, closed);
-                    (!is_empty).then_some(TRY_AGAIN)
+                    again
                 }
                 Ok(_) => Some(Duration::ZERO),
                 Err(error) => {
@@ -172,11 +178,18 @@ impl Asker {
         }
     }
 
-    fn note(&self, wanted: Wanted, closed: BTreeMap<Listener, String>) {
+    fn note(&self, wanted: Wanted, closed: BTreeMap<Listener, Closed>) {
         let open = wanted.into_keys().filter(|listener| !closed.contains_key(listener)).collect();
         self.held.send_if_modified(|before| {
             for (listener, why) in closed.iter().filter(|(listener, _)| !before.closed.contains_key(listener)) {
-                tracing::warn!(%listener, "a published port does not work on this host: {why}");
+                match why {
+                    Closed::Taken(..) => {
+                        tracing::warn!(%listener, "a published port does not work on this host: {why}")
+                    }
+                    Closed::Elsewhere(_) => {
+                        tracing::info!(%listener, "this host lacks the address of a published port")
+                    }
+                }
             }
             let held = Held { unasked: false, open, closed };
             let news = *before != held;
@@ -196,7 +209,7 @@ mod tests {
         let [open, closed, new] = [80, 81, 82]
             .map(|port| Listener { transport: Protocol::Tcp, at: SocketAddr::new([0, 0, 0, 0].into(), port) });
         let held =
-            Held { unasked: false, open: [open].into(), closed: [(closed, "nginx (pid 7) has it".to_owned())].into() };
+            Held { unasked: false, open: [open].into(), closed: [(closed, Closed::Elsewhere(closed.at.ip()))].into() };
         assert_eq!([open, closed, new].map(|l| held.is_shut(&l)), [false, true, true]);
         assert_eq!([open, closed, new].map(|l| held.is_pending(&l)), [false, false, true]);
         let unasked = Held { unasked: true, ..Held::default() };

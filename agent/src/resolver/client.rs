@@ -22,6 +22,7 @@ use tokio::{
 };
 
 use super::{
+    Closed,
     handover::Handover,
     keeper::{Keeper, SILENT_AFTER, State},
     told,
@@ -244,7 +245,7 @@ impl Client {
     pub(crate) async fn hold(
         &self,
         ports: impl IntoIterator<Item = (Listener, Vec<SocketAddr>)>,
-    ) -> Result<BTreeMap<Listener, String>, Error> {
+    ) -> Result<BTreeMap<Listener, Closed>, Error> {
         match self.ask(&self.0.ports, &Ask::Hold(ports.into_iter().collect()), &[]).await? {
             Answer::Held(closed) => {
                 self.0.keeper.handover.listened();

@@ -26,6 +26,7 @@ use std::{
 };
 
 pub(crate) use client::{Client, Error, Place};
+pub(crate) use ports::Closed;
 
 /// The first word of its command line: `shoal resolve RUN_DIR RESOLV_CONF`.
 pub const VERB: &str = "resolve";

@@ -76,7 +76,7 @@ pub(super) enum Answer {
     /// Send [`Ask::Serve`] again, with its descriptors.
     Unsocketed,
     /// The ports at which the resolver cannot listen, and why.
-    Held(Vec<(Listener, String)>),
+    Held(Vec<(Listener, super::Closed)>),
     Counted(Counts),
     Failed(String),
 }

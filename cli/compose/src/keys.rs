@@ -288,6 +288,7 @@ pub const KEYS: &[Key] = &[
     key("networks.*.ipam.options", Pairs, Ignored("Shoal assigns the addresses")),
     key("networks.*.labels", Pairs, Done),
     key("networks.*.name", Text, Done),
+    key("networks.*.x-shoal-policy", Text, Done),
     key("volumes", Named, Done),
     key("volumes.*", Object, Done),
     key("volumes.*.driver", Text, Done),

@@ -172,6 +172,7 @@ networks:
       driver: custom
       options: {a: b}
     labels: {a: b}
+    x-shoal-policy: enforce
   outside: {external: true, name: shared}
 volumes:
   data:

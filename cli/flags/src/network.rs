@@ -9,6 +9,9 @@ use crate::Usage;
 use crate::{args::network::Create, map, units::KeyValue};
 
 pub fn spec(c: &Create) -> Result<pb::NetworkSpec, Usage> {
+    if c.policy.is_some() && c.driver != "overlay" {
+        return Err(Usage::new("policy: only an overlay has one: add --driver overlay"));
+    }
     let mut subnets: Vec<(IpNet, pb::SubnetSpec)> =
         c.subnet.iter().map(|net| (*net, pb::SubnetSpec { subnet: net.to_string(), ..Default::default() })).collect();
     // Assign each gateway, range and address to the subnet that contains it.

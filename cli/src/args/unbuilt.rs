@@ -132,6 +132,7 @@ const VERBS: &[(&str, &str)] = &[
     ("export", "exporting file systems is not supported yet: use 'shoal cp CONTAINER:/. -'"),
     ("prune", "use 'shoal system prune', or the 'prune' of container, image, network or volume"),
     ("volume update", CSI),
+    ("address update", "remove the address, and create it again"),
     ("swarm ca", "use 'shoal ca rotate' or 'shoal ca status'"),
     ("update", "changing a container's limits is not supported yet: remove the container, and run it again"),
     ("buildx", "building images is not supported yet: build elsewhere, then pull the image or use 'shoal image load'"),
@@ -182,7 +183,9 @@ pub(crate) fn sentence(e: &clap::Error, verb: Option<&str>) -> Option<String> {
     let name = given.split('=').next().unwrap_or(given);
     let find = |name: &str| table.iter().find(|(known, _)| *known == name);
     let of_group = verb.and_then(|group| find(&format!("{group} {name}")));
-    of_group.or_else(|| find(name)).map(|(known, why)| format!("{known}: {why}"))
+    // `update` alone is a command for containers.
+    let is_foreign = name == "update" && verb.is_some_and(|group| !["update", "container"].contains(&group));
+    of_group.or_else(|| find(name).filter(|_| !is_foreign)).map(|(known, why)| format!("{known}: {why}"))
 }
 
 #[cfg(test)]

@@ -36,10 +36,17 @@ pub(super) async fn run(daemon: &Connection, verb: &Network) -> Result<(), Failu
     };
     let client = &daemon.client().await?;
     match verb {
-        Network::Create(_) => {
+        Network::Create(c) => {
             let request = pb::CreateNetworkRequest { spec: created, request_id: request_id() };
             let id = client.hosts().create_host_network(request).await?.into_inner().id;
-            out::line(format!("net-{id}"))
+            let network = format!("net-{id}");
+            out::line(&network)?;
+            if let Some(policy) = c.policy.filter(|policy| !policy.is_open()) {
+                let request =
+                    pb::UpdateNetworkRequest { network, policy: policy.to_string(), request_id: request_id() };
+                client.control().update_network(request).await?;
+            }
+            Ok(())
         }
         #[cfg(feature = "host")]
         Network::Export(e) => super::export::run(daemon, e).await,

@@ -3,7 +3,7 @@
 use shoal_common::{
     Invalid,
     floating::{self, FloatingSpec},
-    node::Liveness,
+    node::{Liveness, NodeDescription},
 };
 use shoal_control::floating::suitable;
 use shoal_proto::{Call, pb};
@@ -61,13 +61,15 @@ pub(super) fn all(state: &State, rights: Rights<'_>) -> Vec<pb::FloatingAddress>
         let silent = holder.filter(|node| node.liveness == Liveness::Down);
         let silent = silent.map(|_| format!("{} is down, and may have lost it", name(holder)));
         let service = floating.spec.service.as_ref().map(ToString::to_string);
+        let is_orphan = service.as_ref().is_some_and(|name| state.find_service(name).is_none());
+        let orphan = is_orphan.then(|| "its service does not exist".to_owned());
         pb::FloatingAddress {
             address: address.to_string(),
             service: service.filter(|name| rights.sees(state.object_of_service(name))).unwrap_or_default(),
             constraints: floating.spec.constraints.iter().map(ToString::to_string).collect(),
             holder: name(holder),
             standby: name(others.next().or(floating.hosts.get(1)).and_then(|id| state.nodes.get(id))),
-            problem: problems.remove(address).or(silent).unwrap_or_default(),
+            problem: problems.remove(address).or(silent).or(orphan).unwrap_or_default(),
         }
     });
     addresses.collect()
@@ -83,6 +85,18 @@ pub(super) async fn remove(
     Ok(pb::RemoveAddressReply {})
 }
 
+/// Whether it is certain that no host has this address, or is meant to take it.
+pub(super) fn is_nowhere(state: &State, ip: IpAddr) -> bool {
+    let lacks_it = |node: &Node| {
+        let own = &node.description.own;
+        (1..NodeDescription::MOST_OWN).contains(&own.len()) && !own.contains(&ip)
+    };
+    !ip.is_loopback()
+        && !state.floating.contains_key(&ip)
+        && !state.networks.values().flat_map(|network| network.subnets()).any(|subnet| subnet.gateway == ip)
+        && state.nodes.values().all(|node| node.left || lacks_it(node))
+}
+
 /// Each address without a holder, and why it has none.
 pub(super) fn unheld(state: &State) -> BTreeMap<IpAddr, String> {
     let all = state.floating.iter().filter(|(address, _)| state.holders(**address).next().is_none());
@@ -96,7 +110,7 @@ fn why_unheld(state: &State, address: IpAddr, floating: &Floating) -> String {
     }
     match floating.hosts.first().and_then(|id| state.nodes.get(id)) {
         Some(node) => format!(
-            "{} has not taken it: another machine answers for it, or the host's link is down or not Ethernet",
+            "{} has not taken it: another machine answers for it (try arping), or the host's link is down or not Ethernet",
             node.description.hostname
         ),
         None if !present().any(|node| node.is_on_link_of(address)) => "no host has a link in its subnet".to_owned(),

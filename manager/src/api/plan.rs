@@ -36,7 +36,13 @@ pub(super) fn plan(state: &State, command: Command, now: Timestamp) -> Result<Ve
             ("network", ..) if change.did != "kept" => {
                 let network = after.find_network(&change.name, None);
                 let subnets = network.into_iter().flat_map(|network| network.subnets());
-                pb::StackChange { details: subnets.map(|subnet| format!("subnet {}", subnet.net)).collect(), ..change }
+                let mode = |state: &State| state.find_network(&change.name, None).map(|it| state.policy_of(it.id));
+                let mode = mode(&after).filter(|new| *new != mode(state).unwrap_or_default());
+                let subnets = subnets.map(|subnet| format!("subnet {}", subnet.net));
+                pb::StackChange {
+                    details: subnets.chain(mode.map(|mode| format!("policy {mode}"))).collect(),
+                    ..change
+                }
             }
             _ => change,
         }

@@ -99,7 +99,8 @@ fn suggestion(
 ) -> Result<pb::SuggestPolicyReply, Invalid> {
     let policy = state.policies.get(&network.id);
     let Some((policy, since)) = policy.and_then(|policy| Some((policy, policy.learned_since?))) else {
-        let expected = format!("one that has learned: shoal network update --policy learn {}", network.name());
+        let expected =
+            format!("it has learned nothing; begin with: shoal network update --policy learn {}", network.name());
         return Err(Invalid::new("network", network.name(), expected));
     };
     let learned = Learned::on(state, rights, network);

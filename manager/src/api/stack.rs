@@ -4,7 +4,6 @@ use shoal_common::{
     Invalid, Name, NetworkId, NodeId,
     docker_socket::DockerSocket,
     file::{Content, FileKind},
-    service::{NetworkAttachment, ServiceSpec},
 };
 use shoal_proto::{
     Call,
@@ -13,7 +12,7 @@ use shoal_proto::{
 };
 use shoal_rt::clock;
 use shoal_state::{
-    Command, FileSpec, Object, Proposal, Rejection, Rights, Stack, StackNetwork, StackService, StackSpec, State,
+    Command, FileSpec, Object, Proposal, Rejection, Stack, StackNetwork, StackService, StackSpec, State,
 };
 use std::cell::RefCell;
 
@@ -42,7 +41,7 @@ pub(super) async fn deploy(
     let own = || spec.services.iter().map(|service| &service.spec);
     limits::check_count(&state, own())?;
     let shared = own().flat_map(|service| shoal_control::sharing(&state, service, own()));
-    let of_policies = policy_warnings(&state, caller.rights(&state), &spec);
+    let of_policies = policy::warnings::of_stack(&state, caller.rights(&state), &spec);
     let warnings = shared.chain(own().filter_map(DockerSocket::note)).chain(of_policies).collect();
     let command = Command::DeployStack { name, spec, prune };
     if dry_run || !expected.is_empty() {
@@ -64,23 +63,6 @@ pub(super) async fn deploy(
     }
     let reply = changes(write(manager, caller, request, command).await?).ok_or_else(|| reused(request))?;
     Ok(pb::StackReply { warnings, ..reply })
-}
-
-/// A network that the deploy creates is open, and has no id yet.
-fn policy_warnings(state: &State, rights: Rights<'_>, stack: &StackSpec) -> Vec<String> {
-    let peers: Vec<&Name> = stack.services.iter().map(|service| &service.spec.name).collect();
-    let attachment = |network: &StackNetwork| {
-        let network = match network {
-            StackNetwork::Own(name) => state.find_network(name.as_str(), None)?.id,
-            StackNetwork::Existing(id) => *id,
-        };
-        Some(NetworkAttachment { network, aliases: Vec::new() })
-    };
-    let of = |service: &StackService| {
-        let networks = service.networks.iter().filter_map(|(network, _)| attachment(network)).collect();
-        policy::warnings::of_service(state, rights, &ServiceSpec { networks, ..service.spec.clone() }, &peers)
-    };
-    stack.services.iter().flat_map(of).collect()
 }
 
 pub(super) async fn roll_back(
@@ -200,5 +182,10 @@ fn spec(state: &State, mut asked: pb::DeployStackRequest, on: NodeId) -> Result<
         let after = after.map(|dependency| Ok((dependency.on.parse()?, dependency.until.parse()?)));
         services.push(StackService { spec, networks, after: after.collect::<Result<_, Invalid>>()? });
     }
-    Ok(StackSpec { networks, files, services })
+    let policy = |(name, mode): (String, String)| {
+        let own = networks.iter().find(|own| own.name.as_str() == name);
+        Ok((own.ok_or_else(|| Invalid::new("policies", name, "a network of the stack"))?.name.clone(), mode.parse()?))
+    };
+    let policies = asked.policies.into_iter().map(policy).collect::<Result<_, Invalid>>()?;
+    Ok(StackSpec { networks, files, services, policies })
 }

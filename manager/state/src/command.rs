@@ -8,6 +8,7 @@ mod user;
 
 use serde::{Deserialize, Serialize};
 use std::{
+    collections::BTreeMap,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     time::Duration,
 };
@@ -357,12 +358,15 @@ impl Command {
 }
 
 /// What there shall be of a stack. Names are complete: `shop_db`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StackSpec {
     pub networks: Vec<NetworkSpec>,
     pub files: Vec<FileSpec>,
     pub services: Vec<StackService>,
+    /// Of some of its networks. The others keep theirs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub policies: BTreeMap<Name, PolicyMode>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

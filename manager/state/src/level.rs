@@ -83,6 +83,7 @@ impl Command {
                     .iter()
                     .map(|service| of_service(&service.spec))
                     .chain(aliases)
+                    .chain(spec.policies.values().map(|_| Level::HAS_POLICIES))
                     .fold(Level::HAS_GUESTS, Level::max)
             }
             Command::Orchestrate { changes } => changes.iter().map(TaskChange::level).max().unwrap_or_default(),

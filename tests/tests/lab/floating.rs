@@ -28,6 +28,15 @@ fn an_address_stays_without_daemons_and_moves_when_its_host_is_lost_or_drained()
         shoal(lab, &format!("service update -d --publish-add {V4}:82:80 door"))?;
         listed(lab, "w2", "w1")?;
         served_by(lab, "w2")?;
+        eventually("a trace passes the holder", SETTLES_WITHIN, || {
+            let hops = shoal(lab, &format!("trace node:w1 {V4}:82"))?;
+            ensure!(hops.lines().any(|hop| hop.contains(" w2 ") && hop.contains("out through shxfff")), "{hops}");
+            Ok(())
+        })?;
+        ensure!(!lab.shoal("m1", ["doctor"])?.stdout.contains("door"), "a host without the address has a finding");
+        shoal(lab, "service update -d --publish-add 172.31.0.251:83:80 door")?;
+        let found = lab.shoal("m1", ["doctor", "--format", "{{.Code}} {{.Object}}"])?;
+        ensure!(found.stdout.contains("AddressUnheld door"), "{found}");
 
         // Neither a daemon nor a manager is needed to keep it, or to move it.
         lab.lab(["kill", "w2", "m1"])?.success()?;
@@ -44,6 +53,12 @@ fn an_address_stays_without_daemons_and_moves_when_its_host_is_lost_or_drained()
         held_by(lab, &["w2"])?;
         lab.lab(["start", "w2"])?.success()?;
         lab.lab(["start", "m1"])?.success()?;
+        // A standby that the new leader does not hear from is not named any more.
+        eventually("the standby has a session again", SETTLES_WITHIN, || {
+            let info = lab.shoal("w1", ["info"])?.success()?;
+            ensure!(info.contains("Managers reached: yes"), "{info}");
+            Ok(())
+        })?;
         listed(lab, "w2", "w1")?;
 
         lab.lab(["power-off", "w2"])?.success()?;
@@ -118,7 +133,8 @@ fn listed(lab: &Lab, holder: &str, standby: &str) -> anyhow::Result<()> {
     eventually(&format!("{holder} is listed as the holder"), SETTLES_WITHIN, || {
         for address in [V4, V6] {
             let row = row(lab, address)?;
-            ensure!(row["Holder"] == holder && row["Standby"] == standby && row["Problem"] == "", "{row}");
+            let is_well = row["Problem"] == "" || row["Problem"] == "its service does not exist";
+            ensure!(row["Holder"] == holder && row["Standby"] == standby && is_well, "{row}");
         }
         Ok(())
     })

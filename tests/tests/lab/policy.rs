@@ -283,10 +283,21 @@ fn a_network_learns_its_rules_and_a_trace_names_the_one_that_is_missing() -> any
         shoal(lab, command)?;
         traces(lab, "shop_db 172.31.0.101:2377", "")?;
 
-        has(&warnings(lab, "service update --allow-from shop_wbe shop_db")?, "name no service: shop_wbe")?;
+        has(&warnings(lab, "service update --allow-from shop_wbe shop_db")?, "name unknown services: shop_wbe")?;
         let found = lab.shoal("m1", ["doctor", "--format", "{{.Code}} {{.Object}}"])?.stdout;
         ensure!(found.contains("RuleUnmatched shop_db") && !found.contains("Path"), "{found}");
-        shoal(lab, "network update --policy open back")?;
+
+        // A file without the rules removes them, and one without a mode leaves that.
+        has(&warnings(lab, &format!("stack deploy -c {} shop", file.display()))?, "--allow-from shop_web:80")?;
+        let modes = || shoal(lab, "network ls --format {{.Name}}={{.Policy}}");
+        has(&modes()?, "back=enforce")?;
+        fs::write(&rules, "networks: {back: {x-shoal-policy: closed}}")?;
+        has(&lab.shoal("m1", format!("stack deploy {both}").split(' '))?.stderr, "open, learn or enforce")?;
+        fs::write(&rules, "networks: {back: {x-shoal-policy: open}}")?;
+        has(&lab.shoal("m1", format!("stack diff {both}").split(' '))?.stdout, "policy open")?;
+        shoal(lab, &format!("stack deploy {both}"))?;
+        shoal(lab, "network create -d overlay --policy enforce shut")?;
+        has(&modes()?, "shut=enforce")?;
         traces(lab, "shop_web db:81", "").map(drop)
     })
 }

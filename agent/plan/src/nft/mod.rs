@@ -300,6 +300,11 @@ pub enum Access {
     Hop(IpNet),
 }
 
+/// To this address, while it is here. The standby of a floating address has its rules too.
+fn to_own(ip: IpAddr) -> Vec<Match> {
+    [Match::To([ip].into())].into_iter().chain((!ip.is_loopback()).then_some(Match::ToHere)).collect()
+}
+
 /// `local` is as in [`publish`].
 fn balance(ports: &[Balanced], local: bool) -> Vec<Rule> {
     let mut rules = Vec::new();
@@ -312,7 +317,8 @@ fn balance(ports: &[Balanced], local: bool) -> Vec<Rule> {
         };
         match &of.access {
             Access::At(ip) => {
-                rules.extend((local || !ip.is_loopback()).then(|| rule([Match::To([*ip].into()), port()], action())));
+                rules
+                    .extend((local || !ip.is_loopback()).then(|| rule([to_own(*ip), vec![port()]].concat(), action())));
                 continue;
             }
             Access::Hop(block) => {
@@ -346,7 +352,7 @@ fn publish(ports: &[Publication], local: bool) -> Vec<Rule> {
         let everywhere = to.remove(&None);
         for (host_ip, to) in to {
             if let Some(ip) = host_ip.filter(|ip| local || !ip.is_loopback()) {
-                rules.push(rule([Match::To([ip].into())], Action::TranslateByPort(to)));
+                rules.push(rule(to_own(ip), Action::TranslateByPort(to)));
             }
         }
         let Some(to) = everywhere else { continue };

@@ -4,12 +4,13 @@
 mod holder;
 mod relay;
 
+use serde::{Deserialize, Serialize};
 use shoal_plan::{Listener, nft::Protocol};
 use socket2::{Domain, Socket, Type};
 use std::{
     collections::BTreeMap,
     io,
-    net::{SocketAddr, TcpListener as StdTcpListener, UdpSocket as StdUdpSocket},
+    net::{IpAddr, SocketAddr, TcpListener as StdTcpListener, UdpSocket as StdUdpSocket},
     path::{Path, PathBuf},
 };
 use tokio::{
@@ -18,10 +19,27 @@ use tokio::{
     task::JoinHandle,
 };
 
+use crate::floating;
+
 /// Connections that the kernel holds until they are accepted.
 const BACKLOG: i32 = 128;
 /// IANA's protocol number of SCTP, for socket(2).
 const SCTP: i32 = 132;
+
+/// Why the resolver does not listen at a port.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub(crate) enum Closed {
+    #[error("{0} is in use by {1}; stop it, or publish another port")]
+    Taken(Listener, String),
+    #[error("this host has no address {0}; use one that it has")]
+    Elsewhere(IpAddr),
+}
+
+impl Closed {
+    pub(crate) fn is_elsewhere(&self) -> bool {
+        matches!(self, Self::Elsewhere(_))
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Ports {
@@ -34,6 +52,8 @@ pub(super) struct Ports {
 struct Open {
     to: watch::Sender<Vec<SocketAddr>>,
     listening: JoinHandle<()>,
+    /// Its address is a floating one, which the host may not have yet.
+    floats: bool,
 }
 
 impl Ports {
@@ -46,9 +66,12 @@ impl Ports {
     }
 
     /// Listens at these ports, and at no others. Returns those at which it cannot, and why. Accepted connections go on.
-    pub(super) async fn hold(&self, wanted: BTreeMap<Listener, Vec<SocketAddr>>) -> BTreeMap<Listener, String> {
+    pub(super) async fn hold(&self, wanted: BTreeMap<Listener, Vec<SocketAddr>>) -> BTreeMap<Listener, Closed> {
         let mut open = self.open.lock().await;
-        let surplus: Vec<Listener> = open.keys().filter(|listener| !wanted.contains_key(listener)).copied().collect();
+        let floats = |at: &Listener| self.run_dir.as_ref().is_some_and(|dir| floating::is_expected(dir, at.at.ip()));
+        let stays =
+            |(listener, open): &(&Listener, &Open)| wanted.contains_key(listener) && (!open.floats || floats(listener));
+        let surplus: Vec<Listener> = open.iter().filter(|it| !stays(it)).map(|(listener, _)| *listener).collect();
         for listener in surplus {
             if let Some(Open { listening, .. }) = open.remove(&listener) {
                 listening.abort();
@@ -64,21 +87,20 @@ impl Ports {
                 open.to.send_replace(to);
                 continue;
             }
-            let floats = self.run_dir.as_ref().is_some_and(|dir| crate::floating::is_expected(dir, listener.at.ip()));
-            match listen(listener, floats, to) {
+            match listen(listener, floats(&listener), to) {
                 Ok(opened) => drop(open.insert(listener, opened)),
                 Err(error) => match Refusal::of(listener, &error) {
                     Refusal::Taken => taken.push(listener),
-                    Refusal::Because(why) => drop(closed.insert(listener, why)),
+                    Refusal::Elsewhere => drop(closed.insert(listener, Closed::Elsewhere(listener.at.ip()))),
                     Refusal::None => tracing::debug!(%listener, %error, "cannot listen at a published port"),
                 },
             }
         }
         if !taken.is_empty() {
             let holders = tokio::task::spawn_blocking(move || holder::of(&taken)).await.unwrap_or_default();
-            closed.extend(holders.into_iter().map(|(listener, holder)| {
-                (listener, format!("{listener} is in use by {holder}; stop it, or publish another port"))
-            }));
+            closed.extend(
+                holders.into_iter().map(|(listener, holder)| (listener, Closed::Taken(listener, holder.to_string()))),
+            );
         }
         closed
     }
@@ -102,7 +124,7 @@ fn listen(listener: Listener, floats: bool, to: Vec<SocketAddr>) -> io::Result<O
             std::future::pending::<()>().await;
         }),
     };
-    Ok(Open { to, listening })
+    Ok(Open { to, listening, floats })
 }
 
 fn socket(Listener { transport, at }: Listener, floats: bool) -> io::Result<Socket> {
@@ -136,7 +158,7 @@ fn socket(Listener { transport, at }: Listener, floats: bool) -> io::Result<Sock
 enum Refusal {
     /// In use. If a server has it, the port is refused. A client's connection from this port will soon be gone.
     Taken,
-    Because(String),
+    Elsewhere,
     /// Not refused. Either nobody else can listen there (no IPv6, no SCTP), or the reason says nothing about the port
     /// (too many open files).
     None,
@@ -146,10 +168,7 @@ impl Refusal {
     fn of(listener: Listener, error: &io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::AddrInUse => Self::Taken,
-            io::ErrorKind::AddrNotAvailable if !listener.at.ip().is_loopback() => {
-                let ip = listener.at.ip();
-                Self::Because(format!("this host has no address {ip}; use one that it has"))
-            }
+            io::ErrorKind::AddrNotAvailable if !listener.at.ip().is_loopback() => Self::Elsewhere,
             _ => Self::None,
         }
     }

@@ -85,7 +85,7 @@ async fn a_port_of_another_program_is_refused_and_the_program_is_named() {
     let at = theirs.local_addr().unwrap();
     let listener = Listener { transport: Protocol::Tcp, at };
     let closed = ports.hold([(listener, vec![at])].into()).await;
-    let why = &closed[&listener];
+    let why = closed[&listener].to_string();
     let pid = std::process::id();
     assert!(why.contains(&format!("port {}/tcp of ::1", at.port())) && why.contains(&format!("(pid {pid})")), "{why}");
     // Once the other program has ended, the port is ours.
@@ -94,11 +94,11 @@ async fn a_port_of_another_program_is_refused_and_the_program_is_named() {
 
     let theirs = StdUdpSocket::bind((localhost(), 0)).unwrap();
     let listener = Listener { transport: Protocol::Udp, at: theirs.local_addr().unwrap() };
-    assert!(ports.hold([(listener, vec![at])].into()).await[&listener].contains("/udp of ::1"));
+    assert!(ports.hold([(listener, vec![at])].into()).await[&listener].to_string().contains("/udp of ::1"));
 
     // TEST-NET-1 (RFC 5737).
     let listener = Listener { transport: Protocol::Tcp, at: "192.0.2.77:80".parse().unwrap() };
-    assert!(ports.hold([(listener, vec![at])].into()).await[&listener].contains("no address 192.0.2.77"));
+    assert!(ports.hold([(listener, vec![at])].into()).await[&listener].to_string().contains("no address 192.0.2.77"));
 }
 
 #[tokio::test]

@@ -21,6 +21,7 @@ keys! {
         pub enable_ipv4: Option<Spanned<bool>>,
         pub enable_ipv6: Option<Spanned<bool>>,
         pub ipam: Ipam,
+        pub policy: Option<Spanned<String>> as "x-shoal-policy",
         pub labels: BTreeMap<String, String>,
     }
 

@@ -69,6 +69,9 @@ pub struct Create {
     /// .host_binding_ipv4; repeatable
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub opt: Vec<KeyValue>,
+    /// Of an overlay: open (the default), learn or enforce, as in 'network update'
+    #[arg(long, value_name = "MODE")]
+    pub policy: Option<shoal_common::policy::PolicyMode>,
     /// The driver determines the scope
     #[arg(long, value_parser = ["swarm", "global", "cluster", "local"], hide = true)]
     pub scope: Option<String>,

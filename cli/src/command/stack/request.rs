@@ -1,6 +1,6 @@
 //! Turns a stack into the request that deploys it.
 
-use shoal_common::{Invalid, NodeId, file::FileKind, limits::CHANGE_MAX_BYTES, service::Milestone};
+use shoal_common::{Invalid, NodeId, file::FileKind, limits::CHANGE_MAX_BYTES, policy::PolicyMode, service::Milestone};
 use shoal_compose::{self as compose, Diagnostic, Loaded, Network, Position, Severity, Spanned};
 use shoal_flags::{network::options, secret, service::checked, units::KeyValue};
 use shoal_proto::{convert, pb};
@@ -23,6 +23,21 @@ pub(super) fn deployment(
         match network_spec(name, network) {
             Ok(spec) => request.networks.push(spec),
             Err(why) => wrong.push(why),
+        }
+    }
+    for (name, network, mode) in project.networks.iter().filter_map(|(name, it)| Some((name, it, it.policy.as_ref()?)))
+    {
+        match mode.parse::<PolicyMode>() {
+            Ok(_) if network.external => {
+                let advice = format!("use 'shoal network update --policy {} {name}'", mode.value);
+                wrong.push(refused(
+                    &mode.at,
+                    format!("{name} is external, so the stack cannot set its policy"),
+                    &advice,
+                ));
+            }
+            Ok(mode) => drop(request.policies.insert(name.clone(), mode.to_string())),
+            Err(why) => wrong.push(refused(&mode.at, format!("{:?} is no policy", why.value), &why.expected)),
         }
     }
     let mut bytes = 0;

@@ -16,7 +16,7 @@ fn deploy<const N: usize>(lab: &mut Lab, services: [(ServiceSpec, &[(&str, Miles
         let after = after.iter().map(|(name, until)| (name.parse().unwrap(), *until)).collect();
         StackService { spec, networks: vec![], after }
     });
-    let spec = Box::new(StackSpec { networks: vec![], files: vec![], services: services.into() });
+    let spec = Box::new(StackSpec { services: services.into(), ..StackSpec::default() });
     lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: false }).unwrap();
     names.map(|name| lab.state.find_service(&name).unwrap().id)
 }

@@ -187,7 +187,7 @@ fn happen(lab: &mut Lab, event: Event, n: usize) {
                 let networks = std::mem::take(&mut spec.networks).into_iter();
                 let networks = networks.map(|n| (StackNetwork::Existing(n.network), n.aliases)).collect();
                 let services = vec![StackService { spec, networks, after }];
-                let spec = Box::new(StackSpec { networks: vec![], files: vec![], services });
+                let spec = Box::new(StackSpec { services, ..StackSpec::default() });
                 let name = "shop".parse().unwrap();
                 // Only a stack orders services, and only its own.
                 let services = ids.iter().copied().collect();

@@ -21,6 +21,7 @@ use std::{
 
 use super::examination::Examination;
 use crate::api::{
+    address,
     policy::warnings::unmatched,
     view::{self, host_name},
 };
@@ -274,13 +275,15 @@ impl Findings<'_> {
 
     fn addresses(&mut self) {
         let Examination { state, now, .. } = self.it;
-        let mut unheld = crate::api::address::unheld(state);
+        let mut unheld = address::unheld(state);
         for (address, floating) in state.floating.iter().filter(|(_, it)| now.since(it.created) >= HELD_WITHIN) {
             if state.holders(*address).any(|node| self.it.is_up(node.id)) {
                 continue;
             }
             let meant = floating.hosts.first().copied();
-            let why = unheld.remove(address).unwrap_or_else(|| "its host is down".to_owned());
+            let why = unheld.remove(address).unwrap_or_else(|| {
+                "its holder is silent, and no other host has taken it; it may still answer".to_owned()
+            });
             self.add(Code::AddressUnheld, meant, &address.to_string(), why);
         }
     }
@@ -289,6 +292,11 @@ impl Findings<'_> {
         let Examination { state, now, .. } = self.it;
         let name = service.spec.name.as_str();
         let others = |slots: usize| if slots > 1 { format!(" (and {} more slots)", slots - 1) } else { String::new() };
+        for port in
+            service.ingress.iter().filter(|port| port.host_ip().is_some_and(|ip| address::is_nowhere(state, ip)))
+        {
+            self.add(Code::AddressUnheld, None, name, format!("no host has the address of its port {port}"));
+        }
         let failing = failed(state, service, *now);
         if let Some((task, is_loop)) = failing.iter().max_by_key(|(task, is_loop)| (*is_loop, task.id)) {
             let times = task.failures.filter(|n| *n > 1).map(|n| format!(" {n} times in a row")).unwrap_or_default();

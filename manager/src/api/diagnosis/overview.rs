@@ -64,6 +64,7 @@ pub(super) fn without_findings(it: &Examination, rights: Rights<'_>) -> pb::Over
         state.networks.values().filter(|it| it.spec.driver.node().is_none() && rights.knows_of(Object::Network(it)));
     let mut networks: BTreeMap<NetworkId, (&Network, Tally)> = shared.map(|it| (it.id, (it, [0, 0]))).collect();
     let (mut hosts, mut paths) = (Vec::new(), [Vec::new(), Vec::new()]);
+    let newest: BTreeMap<&str, NodeId> = state.nodes.values().map(|it| (&*it.description.hostname, it.id)).collect();
     for node in state.nodes.values() {
         let mut own = [0, 0];
         for path in it
@@ -77,7 +78,12 @@ pub(super) fn without_findings(it: &Examination, rights: Rights<'_>) -> pb::Over
             (own[kind], tally[kind]) = (own[kind] + 1, tally[kind] + 1);
             paths[kind].push((*network, node, path));
         }
-        hosts.push(host(it, node, own));
+        let mut row = host(it, node, own);
+        // The page finds a host's tasks by its name, and a host that has joined again has that of its former node.
+        if newest.get(&*row.name) != Some(&node.id) && !it.is_up(node.id) {
+            row.name.clone_from(&row.id);
+        }
+        hosts.push(row);
     }
     let [passed, failed] = paths;
     let passed = if passed.len() <= MOST_ROWS { passed } else { Vec::new() };

@@ -204,3 +204,16 @@ fn an_address_without_a_host_and_a_rule_without_a_service_are_findings() {
     state.floating.insert("192.168.7.200".parse().unwrap(), floating.into());
     assert_eq!(codes(&examined(state, healthy())), ["AddressUnheld w2", "RuleUnmatched "]);
 }
+
+#[test]
+fn the_former_node_of_a_host_has_another_name_in_the_overview() {
+    let mut state = cluster();
+    let mut former = state.nodes[&NodeId(2)].clone();
+    state.nodes.insert(NodeId(99), shoal_state::Node { id: NodeId(99), ..former.clone() });
+    former.liveness = shoal_common::node::Liveness::Down;
+    state.nodes.insert(former.id, former);
+    let it = examined(state, healthy());
+    let hosts = super::overview::without_findings(&it, it.state.rights(Principal::Root)).hosts;
+    let name = |id: &str| hosts.iter().find(|host| host.id == id).unwrap().name.clone();
+    assert_eq!([name("node-2"), name("node-99")], ["node-2", "w2"]);
+}

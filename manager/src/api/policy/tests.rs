@@ -101,6 +101,6 @@ fn a_warning_does_not_tell_whether_another_stack_has_a_service() {
     let user = user_of_shop(&mut state);
     let spec = service("shop_new", &["shop_new", "shop_web", "shop_wbe:80", "bank_api", "bank_vault"]);
     let said = |who| warnings::unmatched(&state, state.rights(who), &spec, &[]).unwrap();
-    assert_eq!(said(Principal::Root), "rules of shop_new name no service: bank_vault, shop_wbe");
-    assert_eq!(said(user), "rules of shop_new name no service: shop_wbe");
+    assert_eq!(said(Principal::Root), "rules of shop_new name unknown services: bank_vault, shop_wbe");
+    assert_eq!(said(user), "rules of shop_new name unknown services: shop_wbe");
 }

@@ -1,7 +1,7 @@
 //! What gets around a policy, and what it cuts off. Pure. A caller hears only of what it may see.
 
-use shoal_common::{Name, policy::PolicyMode, service::ServiceSpec};
-use shoal_state::{Network, Object, Rights, State};
+use shoal_common::{Name, NetworkId, policy::PolicyMode, service::ServiceSpec};
+use shoal_state::{Network, Object, Rights, StackNetwork, StackService, StackSpec, State};
 use std::collections::BTreeSet;
 
 use super::Learned;
@@ -55,17 +55,54 @@ pub(super) fn of_network(state: &State, rights: Rights<'_>, network: &Network, m
     all.into_iter().flatten().chain(unmatched.take(MOST_NAMED)).collect()
 }
 
-/// For a service that is created or changed. `peers`: the services that come with it.
-pub(in crate::api) fn of_service(
-    state: &State,
-    rights: Rights<'_>,
-    spec: &ServiceSpec,
-    peers: &[&Name],
-) -> Vec<String> {
-    let networks = || spec.networks.iter().filter_map(|it| state.networks.get(&it.network));
+/// A network of a service, and the mode that it is going to have.
+type Mode<'a> = (&'a Name, PolicyMode);
+
+fn mode_of<'a>(state: &'a State, rights: Rights<'_>, id: NetworkId) -> Option<Mode<'a>> {
+    let network = state.networks.get(&id).filter(|it| rights.knows_of(Object::Network(it)))?;
+    Some((network.name(), state.policy_of(id)))
+}
+
+/// For a service that is created or changed.
+pub(in crate::api) fn of_service(state: &State, rights: Rights<'_>, spec: &ServiceSpec) -> Vec<String> {
+    let modes: Vec<Mode<'_>> = spec.networks.iter().filter_map(|it| mode_of(state, rights, it.network)).collect();
+    around(spec, &modes).chain(unmatched(state, rights, spec, &[])).collect()
+}
+
+/// For a deploy, which replaces rules that were added by other means.
+pub(in crate::api) fn of_stack(state: &State, rights: Rights<'_>, stack: &StackSpec) -> Vec<String> {
+    let peers: Vec<&Name> = stack.services.iter().map(|service| &service.spec.name).collect();
+    let mut all = Vec::new();
+    for StackService { spec, networks, .. } in &stack.services {
+        let modes = networks.iter().filter_map(|(network, _)| match network {
+            StackNetwork::Existing(id) => mode_of(state, rights, *id),
+            StackNetwork::Own(name) => {
+                let now = || state.find_network(name.as_str(), None).and_then(|it| mode_of(state, rights, it.id));
+                Some(
+                    stack.policies.get(name).map(|mode| (name, *mode)).or_else(now).unwrap_or((name, PolicyMode::Open)),
+                )
+            }
+        });
+        let modes: Vec<Mode<'_>> = modes.collect();
+        let is_enforced = modes.iter().any(|(_, mode)| *mode == PolicyMode::Enforce);
+        let before = state.find_service(spec.name.as_str()).filter(|it| is_enforced && rights.sees(*it));
+        let lost = before.and_then(|it| {
+            let (old, new) = (&it.spec.allowed, &spec.allowed);
+            let from = old.from.difference(&new.from).map(|rule| format!("--allow-from {rule}"));
+            listed(from.chain(old.to.difference(&new.to).map(|rule| format!("--allow-to {rule}"))))
+        });
+        all.extend(
+            lost.map(|rules| format!("the file lacks rules of {}, so their connections end: {rules}", spec.name)),
+        );
+        all.extend(around(spec, &modes).chain(unmatched(state, rights, spec, &peers)));
+    }
+    all
+}
+
+/// The ways around the service's rules.
+fn around(spec: &ServiceSpec, modes: &[Mode<'_>]) -> impl Iterator<Item = String> + use<> {
     let known = |enforces: bool| {
-        let fitting = networks().filter(|it| (state.policy_of(it.id) == PolicyMode::Enforce) == enforces);
-        listed(fitting.filter(|it| rights.knows_of(Object::Network(it))).map(Network::name))
+        listed(modes.iter().filter(|(_, mode)| (*mode == PolicyMode::Enforce) == enforces).map(|(name, _)| name))
     };
     let name = &spec.name;
     let around = match known(true) {
@@ -85,7 +122,7 @@ pub(in crate::api) fn of_service(
             None,
         ],
     };
-    around.into_iter().flatten().chain(unmatched(state, rights, spec, peers)).collect()
+    around.into_iter().flatten()
 }
 
 /// A sentence, if rules name services that do not exist. Of names in other stacks, the caller learns nothing.
@@ -102,7 +139,8 @@ pub(in crate::api) fn unmatched(
             && state.find_service(name.as_str()).is_none()
             && rights.sees(Object::Named(name.as_str()))
     };
-    listed(named.into_iter().filter(is_unknown)).map(|them| format!("rules of {} name no service: {them}", spec.name))
+    listed(named.into_iter().filter(is_unknown))
+        .map(|them| format!("rules of {} name unknown services: {them}", spec.name))
 }
 
 fn listed(all: impl Iterator<Item: ToString>) -> Option<String> {

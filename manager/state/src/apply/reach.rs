@@ -52,23 +52,23 @@ impl State {
     pub(super) fn create_address(&mut self, entry: Entry, address: IpAddr, spec: &FloatingSpec) -> Outcome {
         let refuse = |expected: String| Err(Invalid::new("address", address, expected).into());
         if self.floating.contains_key(&address) {
-            return refuse("another one: this one floats already".to_owned());
+            return refuse("it is a floating address already".to_owned());
         }
         if self.floating.len() >= floating::MOST {
-            return refuse(format!("at most {} floating addresses", floating::MOST));
+            return refuse(format!("a cluster has at most {} floating addresses", floating::MOST));
         }
         let present = || self.nodes.values().filter(|node| !node.left);
         let has_it = |node: &&Node| node.description.vtep == address || node.description.own.contains(&address);
         if let Some(node) = present().find(has_it) {
-            return refuse(format!("a free one: this one belongs to {}", node.description.hostname));
+            return refuse(format!("it belongs to {}", node.description.hostname));
         }
         if !present().any(|node| node.is_on_link_of(address)) {
-            return refuse("one for a machine in a subnet that a host has a link in".to_owned());
+            return refuse("choose an address for a machine in one of the hosts' subnets".to_owned());
         }
         if let Some((network, _)) = self.networks.overlapping(address.into(), None)
             && network.subnets().any(|subnet| subnet.ip_range.unwrap_or(subnet.net).contains(&address))
         {
-            return refuse(format!("one that network {} cannot give to a container", network.name()));
+            return refuse(format!("network {} may give it to a container", network.name()));
         }
         self.floating.insert(address, Floating { spec: spec.clone(), created: entry.at, hosts: Vec::new() }.into());
         Ok(Reply::Done)

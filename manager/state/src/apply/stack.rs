@@ -5,6 +5,7 @@ use shoal_common::{
     Level, Name, NetworkId, ServiceId,
     file::{FileKind, FileName},
     network::NetworkSpec,
+    policy::PolicyMode,
     service::{Mode, NetworkAttachment, ServiceSpec, UpdateState},
 };
 use std::{fmt::Display, sync::Arc};
@@ -39,7 +40,7 @@ impl State {
             new.extend((did == Did::Changed).then(|| (file.kind, file.name.clone())));
         }
         for network in &spec.networks {
-            let (id, did) = self.deploy_network(entry, network)?;
+            let (id, did) = self.deploy_network(entry, network, spec.policies.get(&network.name).copied())?;
             stack.networks.insert(id);
             note("network", network.name.to_string(), did);
         }
@@ -158,8 +159,23 @@ impl State {
         Ok(Did::Changed)
     }
 
+    /// Without a `mode`, the network keeps its own, also if it is created again.
+    fn deploy_network(
+        &mut self,
+        entry: Entry,
+        spec: &NetworkSpec,
+        mode: Option<PolicyMode>,
+    ) -> Result<(NetworkId, Did), Rejection> {
+        let there = self.networks.named(spec.name.as_str(), None).filter(|network| !self.leaving.contains(&network.id));
+        let mode = mode.or(there.map(|network| self.policy_of(network.id)));
+        let (id, did) = self.lay_network(entry, spec)?;
+        let Some(mode) = mode.filter(|mode| *mode != self.policy_of(id)) else { return Ok((id, did)) };
+        self.set_policy(entry, id, mode)?;
+        Ok((id, if did == Did::Kept { Did::Changed } else { did }))
+    }
+
     /// A network that has changed is created again. That needs a network without users.
-    fn deploy_network(&mut self, entry: Entry, spec: &NetworkSpec) -> Result<(NetworkId, Did), Rejection> {
+    fn lay_network(&mut self, entry: Entry, spec: &NetworkSpec) -> Result<(NetworkId, Did), Rejection> {
         let there = self.networks.named(spec.name.as_str(), None);
         let mut did = Did::Created;
         if let Some((id, old)) = there.map(|network| (network.id, network.spec.clone())) {

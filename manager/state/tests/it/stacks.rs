@@ -4,10 +4,13 @@ use shoal_common::{
     Name,
     file::{Content, FileKind, FileMount},
     network::NetworkSpec,
+    policy::PolicyMode,
     service::{ServiceSpec, UpdateState},
     task::TaskState,
 };
-use shoal_state::{Command, FileSpec, Outcome, Rejection, Reply, StackNetwork, StackService, StackSpec, UpdateStatus};
+use shoal_state::{
+    Command, Did, FileSpec, Outcome, Rejection, Reply, StackNetwork, StackService, StackSpec, UpdateStatus,
+};
 
 use crate::world::{World, network, service};
 
@@ -35,7 +38,12 @@ fn shop(content: &str) -> StackSpec {
         mode: 0o444,
         on_change: Default::default(),
     }];
-    StackSpec { networks: vec![network("shop_default", &[])], files: vec![secret], services: vec![on_own(db)] }
+    StackSpec {
+        networks: vec![network("shop_default", &[])],
+        files: vec![secret],
+        services: vec![on_own(db)],
+        policies: [].into(),
+    }
 }
 
 fn on_own(spec: ServiceSpec) -> StackService {
@@ -51,8 +59,8 @@ fn a_stack_takes_over_nothing_that_it_has_not_created() {
     let mut w = World::three_nodes();
     w.state.level = shoal_common::Level::KEEPS_DATA;
     deploy(&mut w, shop("one"), false).unwrap();
-    let StackSpec { networks, files, services } = shop("two");
-    let none = || StackSpec { networks: vec![], files: vec![], services: vec![] };
+    let StackSpec { networks, files, services, .. } = shop("two");
+    let none = StackSpec::default;
     for (what, spec) in [
         ("secret shop_key", StackSpec { files, ..none() }),
         ("network shop_default", StackSpec { networks, ..none() }),
@@ -166,6 +174,30 @@ fn what_is_no_longer_in_the_file_goes_with_prune_only_and_once_the_rest_runs() {
     let idle = StackSpec { files: vec![], ..shop("one") };
     let refused = deploy(&mut w, idle, true).unwrap_err().to_string();
     assert!(refused.contains("shop_db"), "its secret is in use: {refused}");
+}
+
+#[test]
+fn a_network_keeps_its_policy_until_the_stack_names_another() {
+    let mut w = World::three_nodes();
+    let of = |internal, mode: Option<PolicyMode>| StackSpec {
+        networks: vec![NetworkSpec { internal, ..network("shop_default", &[]) }],
+        policies: mode.map(|mode| (name("shop_default"), mode)).into_iter().collect(),
+        ..StackSpec::default()
+    };
+    let spec = Box::new(of(false, Some(PolicyMode::Enforce)));
+    w.state.level = Command::DeployStack { name: name("shop"), spec, prune: false }.level();
+    assert_eq!(w.state.level, shoal_common::Level::HAS_POLICIES);
+    for (spec, did, mode) in [
+        (of(false, Some(PolicyMode::Enforce)), Did::Created, PolicyMode::Enforce),
+        (of(false, None), Did::Kept, PolicyMode::Enforce),
+        (of(true, None), Did::Changed, PolicyMode::Enforce),
+        (of(true, Some(PolicyMode::Learn)), Did::Changed, PolicyMode::Learn),
+        (of(true, Some(PolicyMode::Learn)), Did::Kept, PolicyMode::Learn),
+    ] {
+        let Ok(Reply::Stack(changes)) = deploy(&mut w, spec, false) else { panic!("refused") };
+        let id = w.state.find_network("shop_default", None).unwrap().id;
+        assert_eq!((changes[0].did, w.state.policy_of(id)), (did, mode));
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ use shoal_common::{
     NetworkId, NodeId, ServiceId, Vni,
     finding::Code,
     network::Driver,
+    node::Liveness,
     port::{ExposedPort, Protocol, PublishedPort},
     task::Endpoint,
 };
@@ -16,7 +17,7 @@ use super::{
     policy::{self, Ruling},
     verdict::{Verdict, hop},
 };
-use crate::api::diagnosis::overview::network_names;
+use crate::api::{address, diagnosis::overview::network_names};
 
 /// Of one service. Those on different hosts come first.
 const MOST_BACKENDS: usize = 16;
@@ -160,8 +161,17 @@ impl Route {
             route.within(state, rights, network, addresses)?;
         }
         if matches!(route.way, Way::Outside) {
-            match own.or_else(|| state.nodes.values().find(is_host)) {
+            let holder = state.holders(address).min_by_key(|node| node.liveness != Liveness::Ready);
+            match own.or(holder).or_else(|| state.nodes.values().find(is_host)) {
                 Some(node) => route.at_host(state, rights, node)?,
+                None if state.floating.contains_key(&address) => {
+                    let why = address::unheld(state).remove(&address).unwrap_or_default();
+                    return Err(Verdict::broken(
+                        hop("port", "", format!("a host has {address}")),
+                        Code::AddressUnheld,
+                        why,
+                    ));
+                }
                 None => route.beyond(state, rights)?,
             }
         }
