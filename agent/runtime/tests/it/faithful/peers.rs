@@ -4,9 +4,12 @@ use std::{
     fs,
     path::Path,
     process::{Child, Command, Stdio},
+    time::{Duration, Instant},
 };
 
 use super::listing::Listing;
+
+const STARTS_WITHIN: Duration = Duration::from_secs(60);
 
 const CONTAINERD: &str = r#"
 version = 2
@@ -45,8 +48,11 @@ impl Peers {
         let mut containerd = Command::new("containerd");
         containerd.arg("--config").arg(dir.path().join("containerd.toml")).stdout(Stdio::null()).stderr(Stdio::null());
         let this = Self { containerd: containerd.spawn().unwrap(), dir };
-        // It waits for the socket.
-        this.ctr(&["--connect-timeout", "60s", "version"]).unwrap();
+        // `ctr` waits for a socket that is missing, but not for one that is bound and does not listen yet.
+        let end = Instant::now() + STARTS_WITHIN;
+        while let Err(why) = this.ctr(&["version"]) {
+            assert!(Instant::now() < end, "{why}");
+        }
         this
     }
 
