@@ -16,7 +16,7 @@ use crate::{
     firewall, forwarding, impossible, names,
     ns::Ns,
     op::Op,
-    relay, routing,
+    routing,
     shared::{self, Set, Shared},
     tenant,
     world::{Link, LinkKind, Namespace, Neighbour, Peer, Route, World},
@@ -200,7 +200,7 @@ fn delete(ns: Ns, name: &LinkName, now: &mut World, steps: &mut Steps) {
         && let Some(n) = now.namespaces.get_mut(peer_ns)
     {
         n.links.remove(peer);
-        forget(n, peer);
+        forget(*peer_ns, n, peer);
     }
     if let Some(Link { kind: LinkKind::Vlan { .. }, .. }) = gone.as_deref() {
         let is_on_it = |link: &Shared<Link>| matches!(&link.kind, LinkKind::Macvlan { parent, .. } if parent == name);
@@ -210,16 +210,15 @@ fn delete(ns: Ns, name: &LinkName, now: &mut World, steps: &mut Steps) {
         }
     }
     if let Some(n) = now.namespaces.get_mut(&ns) {
-        forget(n, name);
+        forget(ns, n, name);
     }
     steps.del_links.push(Op::DelLink { ns, link: name.clone() });
 }
 
 /// What goes with a link.
-fn forget(ns: &mut Namespace, link: &LinkName) {
+fn forget(id: Ns, ns: &mut Namespace, link: &LinkName) {
     ns.routes.retain(|route| route.link != *link);
-    // No namespace has both.
-    if *link == relay::link() || *link == names::uplink() {
+    if routing::link(id).as_ref() == Some(link) {
         ns.routing.retain(|part| part.via().is_none());
     }
     ns.sysctls.retain(|path, _| names::sysctl_link(path) != Some(link.as_str()));
