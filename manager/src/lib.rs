@@ -17,7 +17,7 @@ mod schedule;
 
 pub use dispatcher::Heard;
 pub use membership::handle::{Fault, Manager, ManagerHandle, NO_CLUSTER, handle};
-pub use shoal_raft::{OpenError, lock::unlock, space::Level};
+pub use shoal_raft::{Heartbeat, OpenError, lock::unlock, space::Level};
 pub use shoal_state::Encryption;
 
 fn removed(node: shoal_common::NodeId) -> tonic::Status {

@@ -9,6 +9,7 @@ use shoal_common::{
     parse::{ip, subnet},
     service::generic::Offer,
 };
+use shoal_manager::Heartbeat;
 use std::{
     net::{IpAddr, SocketAddr},
     path::PathBuf,
@@ -84,6 +85,9 @@ pub(crate) struct Settings {
     /// path of a device: gpu=/dev/nvidia0,gpu=/dev/nvidia1,licence=3 [default: none]
     #[arg(long, value_name = "KIND=THING,…", value_parser = offer)]
     pub(crate) node_generic_resource: Option<Offer>,
+    /// Time between heartbeats among managers, up to 500ms. It must be longer than a round trip between them [default: 100ms]
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) raft_heartbeat: Option<Heartbeat>,
     /// Command that prints the unlock key of locked managers, so that this one starts without its users [default: none]
     #[arg(long, value_name = "COMMAND")]
     pub(crate) unlock_command: Option<String>,

@@ -8,6 +8,7 @@ use anyhow::{Context, bail};
 use shoal_agent::Marks;
 use shoal_client::DEFAULT_SOCKET;
 use shoal_common::{DEFAULT_CONFIG, node::DefaultBridge, service::generic::Offer, subnet::SubnetSpec};
+use shoal_manager::Heartbeat;
 use shoal_rt::durable;
 use std::{
     collections::BTreeMap,
@@ -34,6 +35,7 @@ pub(crate) struct Config {
     pub(crate) listen_addr: SocketAddr,
     pub(crate) advertise_addr: Option<IpAddr>,
     pub(crate) data_path_port: u16,
+    pub(crate) raft_heartbeat: Heartbeat,
     pub(crate) cgroup_parent: String,
     pub(crate) image_marks: Marks,
     pub(crate) dns_listen: Option<SocketAddr>,
@@ -104,6 +106,7 @@ impl Config {
                 .unwrap_or_else(|| SocketAddr::from((Ipv6Addr::UNSPECIFIED, DEFAULT_PORT))),
             advertise_addr: flags.advertise_addr.or(file.advertise_addr),
             data_path_port: flags.data_path_port.or(file.data_path_port).unwrap_or(DEFAULT_DATA_PATH_PORT),
+            raft_heartbeat: flags.raft_heartbeat.or(file.raft_heartbeat).unwrap_or_default(),
             docker_plugin: flags.docker_plugin.clone().or(file.docker_plugin),
             docker_api: flags.docker_api.clone().or(file.docker_api),
             docker_api_write: flags.docker_api_write.or(file.docker_api_write).unwrap_or(false),
@@ -339,7 +342,9 @@ mod tests {
             ipv6,
             fixed_cidr_v6,
             mtu,
+            raft_heartbeat,
         } = file::parse(&set).unwrap();
+        assert!(raft_heartbeat.is_some());
         assert!(socket.is_some() && data_dir.is_some() && run_dir.is_some() && cgroup_parent.is_some());
         assert!(listen_addr.is_some() && advertise_addr.is_some() && data_path_port.is_some());
         assert!(bridge.is_some() && bip.is_some() && fixed_cidr.is_some() && mtu.is_some());

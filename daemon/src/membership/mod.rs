@@ -210,8 +210,8 @@ impl Cluster {
             availability: init.availability,
         };
         let incarnation = founding.incarnation.clone();
-        let dir = self.config.raft_dir();
-        let founded = async move { bootstrap::found(&dir, founding).await };
+        let (dir, heartbeat) = (self.config.raft_dir(), self.config.raft_heartbeat);
+        let founded = async move { bootstrap::found(&dir, founding, heartbeat).await };
         self.enter_first(&mut active, bootstrap::FIRST, description, place, incarnation, founded).await
     }
 

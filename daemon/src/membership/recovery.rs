@@ -130,8 +130,8 @@ impl Cluster {
         let description = self.describe(control_addr, place).await.map_err(failed)?;
         let restoring = Restoring::new(backup, description.clone(), availability)?;
         let (first, incarnation, dir) = (restoring.node, bootstrap::new_incarnation(), self.config.raft_dir());
-        let named = incarnation.clone();
-        let founded = async move { bootstrap::restore(&dir, restoring, named).await };
+        let (named, heartbeat) = (incarnation.clone(), self.config.raft_heartbeat);
+        let founded = async move { bootstrap::restore(&dir, restoring, named, heartbeat).await };
         self.enter_first(&mut active, first, description, place, incarnation, founded).await
     }
 }

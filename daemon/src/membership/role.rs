@@ -187,7 +187,8 @@ impl Keeper {
             }
         };
         let credentials = self.credentials.clone();
-        let open = async move { bootstrap::open(&dir, credentials, incarnation, seen).await };
+        let heartbeat = self.config.raft_heartbeat;
+        let open = async move { bootstrap::open(&dir, credentials, incarnation, seen, heartbeat).await };
         Ok(apart::on(&self.raft_threads, open).await?)
     }
 

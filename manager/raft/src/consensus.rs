@@ -319,7 +319,7 @@ impl Consensus {
         for (node, addr) in wanted {
             self.0.peers.locate(*node, &addr.to_string());
         }
-        let Some((change, last)) = next_step(&self.0.raft, wanted, self.0.settings.election.1 * 2).await else {
+        let Some((change, last)) = next_step(&self.0.raft, wanted, self.0.settings.election().1 * 2).await else {
             return Ok(self.metrics().membership_config.voter_ids().eq(wanted.keys().map(|id| id.0)));
         };
         tracing::info!(%change, "the managers' membership changes");
@@ -428,7 +428,7 @@ impl Consensus {
 
     /// For this long after its last message, a leader counts as leading.
     pub(crate) fn lease(&self) -> Duration {
-        self.0.settings.election.0
+        self.0.settings.election().0
     }
 
     pub(crate) async fn propose_as_leader(&self, logged: Logged) -> Result<(LogIndex, Outcome), LeaderError> {

@@ -88,7 +88,7 @@ fn leadership(roles: &Roles, metrics: &Metrics, settings: &Settings) -> Leadersh
     let ids = |ids: &mut dyn Iterator<Item = u64>| ids.map(NodeId).collect::<BTreeSet<_>>();
     let membership = roles.membership_config.membership();
     let voters = ids(&mut membership.voter_ids());
-    let patience = QUORUM_PATIENCE.max(settings.election.1 * 2);
+    let patience = QUORUM_PATIENCE.max(settings.election().1 * 2);
     let answered = voters.len() == 1 || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < patience);
     Leadership {
         term: metrics.current_term,

@@ -55,6 +55,6 @@ pub use leadership::Leadership;
 pub use open::{OpenError, create, migrate};
 pub use recover::continue_alone;
 pub use server::{Member, Server, service};
-pub use settings::{Connector, Settings};
+pub use settings::{Connector, Heartbeat, Settings};
 pub use snapshot::{read_state, write_state};
 pub use store::{Code, Owner, Refusal, migration::is_due as needs_migration};

@@ -1,7 +1,7 @@
 //! The settings of a member of the Raft group.
 
-use shoal_common::{LogIndex, NodeId};
-use std::{net::SocketAddr, path::PathBuf, time::Duration};
+use shoal_common::{LogIndex, NodeId, parse};
+use std::{net::SocketAddr, ops::RangeInclusive, path::PathBuf, str::FromStr, time::Duration};
 use tonic::transport::Channel;
 
 use crate::store::Owner;
@@ -16,11 +16,7 @@ pub struct Settings {
     /// The member stands for no election before its log has reached this index. A member that returns to the group
     /// starts with an empty log, and the first membership in it may name this member as the only voter.
     pub stands_from: LogIndex,
-    pub heartbeat: Duration,
-    /// A follower starts an election when it has heard no leader for the longer of these (the leader's lease) plus a
-    /// random time between them: by default 0.8 to 1 s. That is at least eight heartbeats, none of which waits for a
-    /// disk. Pre-vote keeps a follower that was itself slow from disturbing the others.
-    pub election: (Duration, Duration),
+    pub heartbeat: Heartbeat,
     /// A snapshot is written each time the log has grown by this many entries.
     pub snapshot_every: u64,
     /// How long a proposal or a linearizable read may take, leader changes included.
@@ -33,8 +29,7 @@ impl Settings {
             owner,
             dir,
             stands_from: LogIndex(0),
-            heartbeat: Duration::from_millis(100),
-            election: (Duration::from_millis(300), Duration::from_millis(500)),
+            heartbeat: Heartbeat::default(),
             snapshot_every: 5000,
             deadline: Duration::from_secs(5),
         }
@@ -42,6 +37,39 @@ impl Settings {
 
     pub fn node(&self) -> NodeId {
         NodeId(self.owner.node)
+    }
+
+    /// A follower starts an election when it has heard no leader for the longer of these (the leader's lease) plus a
+    /// random time between them: by default 0.8 to 1 s. That is at least eight heartbeats, none of which waits for a
+    /// disk. Pre-vote keeps a follower that was itself slow from disturbing the others.
+    pub(crate) fn election(&self) -> (Duration, Duration) {
+        (self.heartbeat.0 * 3, self.heartbeat.0 * 5)
+    }
+}
+
+/// The time between two heartbeats of a leader. It must exceed the round trip to a majority: openraft discards an answer
+/// that takes longer, and a leader without answers refuses writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Heartbeat(pub(crate) Duration);
+
+impl Heartbeat {
+    /// A follower with the shortest still follows a leader with the longest. So members can change it one at a time.
+    const RANGE: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_millis(500);
+}
+
+impl Default for Heartbeat {
+    fn default() -> Self {
+        Self(*Self::RANGE.start())
+    }
+}
+
+impl FromStr for Heartbeat {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let period = parse::duration(text).ok().filter(|period| Self::RANGE.contains(period));
+        let (least, most) = Self::RANGE.into_inner();
+        period.map(Self).ok_or_else(|| format!("expected a time from {least:?} to {most:?}"))
     }
 }
 

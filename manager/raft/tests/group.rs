@@ -46,6 +46,18 @@ async fn the_first_member_may_leave_and_return_with_an_empty_log() {
     }
 }
 
+/// A read needs answers to heartbeats. With the default, all of them would come too late.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_far_apart_work_with_a_longer_heartbeat() {
+    let mut group = Group::far_apart(Duration::from_millis(120), "500ms".parse().unwrap());
+    group.bootstrap(1).await;
+    group.grow(&[1, 2]).await;
+    group.member(2).propose(network("blue")).await.unwrap().1.unwrap();
+    for id in [1, 2, 1] {
+        assert!(group.member(id).read().await.unwrap().find_network("blue", None).is_some());
+    }
+}
+
 /// Otherwise the server of a host that leaves would wait for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_stream_of_entries_ends_with_its_member() {

@@ -5,7 +5,7 @@ use shoal_common::{
     LogIndex, NodeId,
     node::{Availability, NodeDescription, Role},
 };
-use shoal_raft::{Connector, Consensus, OpenError, Owner, ProposeError, Settings};
+use shoal_raft::{Connector, Consensus, Heartbeat, OpenError, Owner, ProposeError, Settings};
 use shoal_rt::{Credentials, Identity, JoinToken, clock, connect::connect_raft, token::CaDigest};
 use shoal_state::{ClusterSettings, Command, Encryption, Founder, Proposal, Rejection, RequestId, State};
 use std::{
@@ -121,18 +121,19 @@ pub async fn open(
     credentials: Credentials,
     incarnation: String,
     seen: LogIndex,
+    heartbeat: Heartbeat,
 ) -> Result<Manager, Error> {
     let node = credentials.current().node;
     let owner = owner(&credentials, incarnation);
     shoal_raft::migrate(raft_dir, owner.clone()).await?;
-    let settings = Settings { stands_from: seen, ..Settings::new(owner, raft_dir.to_owned()) };
+    let settings = Settings { stands_from: seen, heartbeat, ..Settings::new(owner, raft_dir.to_owned()) };
     let consensus = Consensus::open(settings, Arc::new(ByCertificate(credentials.clone()))).await?;
     Ok(Manager { node, consensus, credentials })
 }
 
 /// Creates the CA, the log and its first entries in a directory without a log. Files that remain after a failure are
 /// useless.
-pub async fn found(raft_dir: &Path, founding: Founding) -> Result<Founded, Error> {
+pub async fn found(raft_dir: &Path, founding: Founding, heartbeat: Heartbeat) -> Result<Founded, Error> {
     let id = data_encoding::HEXLOWER.encode(&rand::random::<[u8; 12]>());
     let material = ca::generate(&id)?;
     let settings = ClusterSettings {
@@ -150,7 +151,7 @@ pub async fn found(raft_dir: &Path, founding: Founding) -> Result<Founded, Error
     let credentials = Credentials::new(own_identity(&settings, FIRST)?);
     let [worker_token, manager_token] = tokens(&credentials, &settings);
     let incarnation = create(raft_dir, &credentials, founding.incarnation).await?;
-    let manager = open(raft_dir, credentials, incarnation, LogIndex(0)).await?;
+    let manager = open(raft_dir, credentials, incarnation, LogIndex(0), heartbeat).await?;
     let control_addr = founding.description.control_addr;
     let entries = first_entries(settings, founding.description, founding.availability);
     match begin(&manager.consensus, control_addr, entries).await {
@@ -231,7 +232,12 @@ impl Restoring {
 }
 
 /// Like [`found`], for a cluster that was lost.
-pub async fn restore(raft_dir: &Path, restoring: Restoring, incarnation: String) -> Result<Founded, Error> {
+pub async fn restore(
+    raft_dir: &Path,
+    restoring: Restoring,
+    incarnation: String,
+    heartbeat: Heartbeat,
+) -> Result<Founded, Error> {
     let settings = restoring.state.cluster.as_ref().ok_or(Rejection::NotInitialised)?.settings.clone();
     restoring.refuse_beside_a_quorum(&settings).await?;
     let Restoring { node, control_addr, state, .. } = restoring;
@@ -241,7 +247,7 @@ pub async fn restore(raft_dir: &Path, restoring: Restoring, incarnation: String)
     let incarnation = create(raft_dir, &credentials, incarnation).await?;
     let owner = owner(&credentials, incarnation.clone());
     shoal_raft::continue_alone(raft_dir, owner, control_addr, move |_| Ok::<_, Rejection>(state)).await??;
-    let manager = open(raft_dir, credentials, incarnation, LogIndex(0)).await?;
+    let manager = open(raft_dir, credentials, incarnation, LogIndex(0), heartbeat).await?;
     Ok(Founded { manager, worker_token, manager_token })
 }
 
@@ -347,7 +353,7 @@ pub(crate) mod tests {
         let node = restoring.node;
         assert_ne!(node, FIRST);
         let dir = tempfile::tempdir().unwrap();
-        let founded = restore(dir.path(), restoring, new_incarnation()).await.unwrap();
+        let founded = restore(dir.path(), restoring, new_incarnation(), Heartbeat::default()).await.unwrap();
         assert_eq!(founded.manager.node, node);
         let settings = &state.cluster.as_ref().unwrap().settings;
         assert_eq!(founded.worker_token.secret, settings.worker_join_secret);
@@ -363,7 +369,7 @@ pub(crate) mod tests {
     async fn a_cluster_is_created_once_even_if_the_first_answers_are_lost() {
         let dir = tempfile::tempdir().unwrap();
         let Founding { description, .. } = founding();
-        let manager = found(dir.path(), founding()).await.unwrap().manager;
+        let manager = found(dir.path(), founding(), Default::default()).await.unwrap().manager;
         let cluster = manager.consensus.state().borrow().cluster.clone().unwrap().settings;
         manager.consensus.bootstrap(description.control_addr).await.unwrap();
         manager.consensus.shutdown().await;

@@ -32,6 +32,7 @@ mkdir -p /var/lib/shoal
 mount /dev/vdb /var/lib/shoal
 # As systemd would, start the daemon again if it ends.
 while :; do
-    shoal daemon || true
+    # An emulated machine that starts a container needs more than 100 ms to answer.
+    shoal daemon --raft-heartbeat 500ms || true
     sleep 1
 done

@@ -10,9 +10,9 @@ pub(super) fn config(settings: &Settings) -> Config {
     let ms = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
     Config {
         cluster_name: "shoal".to_owned(),
-        heartbeat_interval: ms(settings.heartbeat),
-        election_timeout_min: ms(settings.election.0),
-        election_timeout_max: ms(settings.election.1),
+        heartbeat_interval: ms(settings.heartbeat.0),
+        election_timeout_min: ms(settings.election().0),
+        election_timeout_max: ms(settings.election().1),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(settings.snapshot_every),
         max_in_snapshot_log_to_keep: settings.snapshot_every / 5,
         replication_lag_threshold: settings.snapshot_every,

@@ -1,5 +1,7 @@
 //! A group of members, each with its own directory and listener.
 
+mod distance;
+
 use shoal_common::{
     LogIndex, Mtu, NodeId, Timestamp,
     network::{Driver, NetworkSpec},
@@ -7,7 +9,7 @@ use shoal_common::{
     service::Amount,
 };
 use shoal_proto::pb::{self, raft_client::RaftClient};
-use shoal_raft::{Connector, Consensus, Owner, Settings};
+use shoal_raft::{Connector, Consensus, Heartbeat, Owner, Settings};
 use shoal_rt::{Peer, PeerIdentity};
 use shoal_state::{ClusterSettings, Command, Founder, Proposal, Reply, RequestId, State};
 use std::{
@@ -51,11 +53,21 @@ struct Host {
 }
 
 #[derive(Default)]
-pub(crate) struct Group(BTreeMap<u64, Host>);
+pub(crate) struct Group(BTreeMap<u64, Host>, Option<Far>);
+
+#[derive(Clone, Copy)]
+struct Far {
+    round_trip: Duration,
+    heartbeat: Heartbeat,
+}
 
 impl Group {
     pub(crate) fn new() -> Self {
         Self::default()
+    }
+
+    pub(crate) fn far_apart(round_trip: Duration, heartbeat: Heartbeat) -> Self {
+        Self(BTreeMap::new(), Some(Far { round_trip, heartbeat }))
     }
 
     pub(crate) async fn open(&mut self, id: u64) {
@@ -83,7 +95,12 @@ impl Group {
         settings.snapshot_every = SNAPSHOT_EVERY;
         settings.deadline = DEADLINE;
         settings.stands_from = host.stands_from;
-        *host.member.lock().unwrap() = Some(Consensus::open(settings, Arc::new(Plain(id))).await.unwrap());
+        let mut connector: Arc<dyn Connector> = Arc::new(Plain(id));
+        if let Some(Far { round_trip, heartbeat }) = self.1 {
+            settings.heartbeat = heartbeat;
+            connector = Arc::new(distance::Delayed { connector, round_trip });
+        }
+        *host.member.lock().unwrap() = Some(Consensus::open(settings, connector).await.unwrap());
         host.serving = CancellationToken::new();
         let (member, serving, addr) = (Arc::clone(&host.member), host.serving.clone(), host.addr);
         let service = shoal_raft::service(Arc::new(move || {

@@ -51,7 +51,7 @@ impl Stage {
             data_path_port: 4789,
             availability: Availability::Active,
         };
-        let manager = bootstrap::found(dir.path(), founding).await.unwrap().manager;
+        let manager = bootstrap::found(dir.path(), founding, Default::default()).await.unwrap().manager;
         let (seated, handle) = crate::handle();
         seated.send_replace(Some(manager.clone()));
         let shutdown = CancellationToken::new();

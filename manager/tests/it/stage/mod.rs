@@ -49,7 +49,7 @@ impl Stage {
             data_path_port: 4789,
             availability: Availability::Active,
         };
-        let founded = bootstrap::found(dir.path(), founding).await.unwrap();
+        let founded = bootstrap::found(dir.path(), founding, Default::default()).await.unwrap();
         let (handle, handles) = shoal_manager::handle();
         let tasks = Tasks::new(Fatal::default());
         let shutdown = tasks.shutdown();
