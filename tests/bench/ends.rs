@@ -79,6 +79,15 @@ pub(crate) fn plain(lab: &Lab) -> anyhow::Result<Vec<End>> {
 
 /// So many clients on this overlay, then a server.
 pub(crate) fn of_shoal(lab: &Lab, network: &str, clients: usize) -> anyhow::Result<Vec<End>> {
+    services(lab, network, NAMES, "vip", clients)
+}
+
+/// A client and a server without VIPs, as those of Swarm are.
+pub(crate) fn without_vips(lab: &Lab, network: &str) -> anyhow::Result<Vec<End>> {
+    services(lab, network, ["client-rr", "server-rr"], "dnsrr", 1)
+}
+
+fn services(lab: &Lab, network: &str, names: [&str; 2], mode: &str, clients: usize) -> anyhow::Result<Vec<End>> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Task {
@@ -92,10 +101,11 @@ pub(crate) fn of_shoal(lab: &Lab, network: &str, clients: usize) -> anyhow::Resu
         v4: String,
     }
     let mut ends = Vec::new();
-    for ((name, host), count) in NAMES.into_iter().zip(HOSTS).zip([clients, 1]) {
+    for ((name, host), count) in names.into_iter().zip(HOSTS).zip([clients, 1]) {
         let (place, count) = (format!("node.hostname=={host}"), count.to_string());
         let create = ["service", "create", "--name", name, "--network", network, "--constraint", &place];
-        lab.shoal("m1", [&create[..], &["--replicas", &count, "page", "idle"]].concat())?.success()?;
+        lab.shoal("m1", [&create[..], &["--endpoint-mode", mode, "--replicas", &count, "page", "idle"]].concat())?
+            .success()?;
         for task in lab.shoal("m1", ["service", "ps", "--format", "json", name])?.json::<Task>()? {
             let address = task.endpoints.first().with_context(|| format!("{name} is on {network}"))?.v4.clone();
             ends.push(End { host, netns: format!("/run/shoal/netns/{}", task.id), address });

@@ -14,14 +14,17 @@ use crate::{
     table::Table,
 };
 
-const ROUNDS: usize = 15;
+const ROUNDS: usize = 31;
 const SECONDS: &str = "1";
 const LISTENS_WITHIN: Duration = Duration::from_secs(10);
 
 pub(super) fn run(sizes: &[Size], peer: Option<Peer>) -> anyhow::Result<()> {
     let lab = Lab::up(Shape { managers: 1, workers: 2 }, None)?;
     lab.import("page")?;
-    lab.shoal("m1", ["network", "create", "-d", "overlay", "blue"])?.success()?;
+    for network in ["blue", "red"] {
+        lab.shoal("m1", ["network", "create", "-d", "overlay", network])?.success()?;
+    }
+    let untracked = ends::without_vips(&lab, "red")?;
     let own = ends::of_shoal(&lab, "blue", 1)?;
     let vip = own[0].run(&lab, &["dig", "+short", "@127.0.0.11", NAMES[1], "A"])?.trim().to_owned();
     let by_vip = vec![own[0].clone(), End { address: vip, ..own[1].clone() }];
@@ -29,11 +32,11 @@ pub(super) fn run(sizes: &[Size], peer: Option<Peer>) -> anyhow::Result<()> {
     let others = swarm.map(|swarm| swarm.ends("green", 1)).transpose()?;
     let (hosts, plain) = (ends::of_hosts(&lab)?, ends::plain(&lab)?);
     let table = Table::begin(
-        "traffic: Gbit/s of TCP between two hosts, medians of 15 rounds, and of their ratios",
-        &["streams", "hosts", "plain", "Shoal", "by VIP", "Swarm", "Shoal/plain", "VIP/plain", "Shoal/Swarm"],
+        "traffic: Gbit/s of TCP between two hosts, medians of 31 rounds, and of their ratios",
+        &["streams", "hosts", "plain", "no VIPs", "beside", "by VIP", "Swarm", "no VIPs/Swarm", "beside/Swarm"],
     );
     for size in sizes {
-        let paths = [Some(&hosts), Some(&plain), Some(&own), Some(&by_vip), others.as_ref()];
+        let paths = [Some(&hosts), Some(&plain), Some(&untracked), Some(&own), Some(&by_vip), others.as_ref()];
         let mut rates = paths.map(|_| Vec::new());
         for _ in 0..ROUNDS {
             for (path, rates) in paths.iter().zip(&mut rates) {
@@ -42,8 +45,8 @@ pub(super) fn run(sizes: &[Size], peer: Option<Peer>) -> anyhow::Result<()> {
                 }
             }
         }
-        let [_, floor, shoal, vip, swarm] = &rates;
-        let ratios = [(shoal, floor), (vip, floor), (shoal, swarm)]
+        let [_, _, untracked, beside_vips, _, swarm] = &rates;
+        let ratios = [(untracked, swarm), (beside_vips, swarm)]
             .map(|(of, to)| median(&of.iter().zip(to).map(|(of, to)| of / to).collect::<Vec<_>>()));
         table.row(&[&[size.count as f64], &rates.map(|rates| median(&rates))[..], &ratios].concat());
     }
