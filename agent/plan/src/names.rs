@@ -53,12 +53,12 @@ pub const fn sysctls(ns: Ns) -> &'static [&'static str] {
             "net/ipv6/conf/all/disable_ipv6",
             "net/ipv6/conf/default/disable_ipv6",
         ],
-        Ns::Relay => &[],
+        Ns::Relay => &[BRIDGE_FILTERS_V4, BRIDGE_FILTERS_V6],
         Ns::Sandbox(_) => &[
             "net/ipv4/ip_forward",
             "net/ipv6/conf/all/forwarding",
-            "net/bridge/bridge-nf-call-iptables",
-            "net/bridge/bridge-nf-call-ip6tables",
+            BRIDGE_FILTERS_V4,
+            BRIDGE_FILTERS_V6,
             "net/ipv4/conf/all/send_redirects",
             "net/ipv4/conf/default/send_redirects",
             "net/ipv6/conf/all/disable_ipv6",
@@ -98,6 +98,10 @@ pub fn accept_ra(link: &str) -> String {
 
 /// How long half-closed connections are tracked.
 pub const CLOSE_WAIT: &str = "net/netfilter/nf_conntrack_tcp_timeout_close_wait";
+
+/// Whether frames that only cross a bridge pass the hooks of IP (br_netfilter). A new namespace has both on.
+pub(crate) const BRIDGE_FILTERS_V4: &str = "net/bridge/bridge-nf-call-iptables";
+pub(crate) const BRIDGE_FILTERS_V6: &str = "net/bridge/bridge-nf-call-ip6tables";
 
 /// The sysctls that are observed for each of our links in the host's namespace, except for containers' ports
 /// ([`is_host_port`]): the parts of their paths before and after the link's name.

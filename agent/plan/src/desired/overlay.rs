@@ -132,8 +132,8 @@ pub(super) fn namespace(
     ns.sysctls = sysctls([
         ("net/ipv4/ip_forward", "1"),
         ("net/ipv6/conf/all/forwarding", "1"),
-        ("net/bridge/bridge-nf-call-iptables", tracks),
-        ("net/bridge/bridge-nf-call-ip6tables", tracks),
+        (names::BRIDGE_FILTERS_V4, tracks),
+        (names::BRIDGE_FILTERS_V6, tracks),
         ("net/ipv4/conf/all/send_redirects", "0"),
         ("net/ipv4/conf/default/send_redirects", "0"),
         // A new namespace may inherit these settings from a host on which IPv6 is off.

@@ -8,7 +8,7 @@ use shoal_common::{
 };
 use std::collections::BTreeSet;
 
-use super::{Cut, on_host::Host, transit::Transit};
+use super::{Cut, on_host::Host, sysctls, transit::Transit};
 use crate::{
     names,
     nft::{self, Ip},
@@ -80,6 +80,7 @@ impl Inputs {
 
     pub(super) fn namespace(&self, cut: &Cut<'_>) -> Namespace {
         let mut ns = Namespace { loopback_up: true, ..Namespace::default() };
+        ns.sysctls = sysctls([(names::BRIDGE_FILTERS_V4, "0"), (names::BRIDGE_FILTERS_V6, "0")]);
         ns.links.insert(names::bridge(), Link::new(LinkKind::Bridge, self.mtu).into());
         let port = |kind| {
             let port = PortFlags { learning: false, flood: false, mcast_flood: false, ..PortFlags::default() };

@@ -56,8 +56,12 @@ pub fn narrowing(of: &Table, gateway: MacAddr, subnets: &BTreeSet<IpNet>) -> Tab
 
 /// The chain for what arrives at one port.
 pub fn port(of: &Port) -> Chain {
-    let own = [
-        Match::NotOwnMac(of.mac),
+    let answers = answers(of);
+    let mut rules = vec![rule([Match::NotOwnMac(of.mac)], Action::Drop)];
+    // Most frames end here.
+    let usual = of.v4.filter(|_| answers.is_empty()).map(|own| Match::From([own.into()].into()));
+    rules.extend(usual.map(|matched| rule([matched], Action::Accept)));
+    let forged = [
         Match::NotOwnV4(of.v4),
         Match::NotOwnArpMac(of.mac),
         Match::NotOwnArp(of.v4),
@@ -66,7 +70,7 @@ pub fn port(of: &Port) -> Chain {
         Match::RouterAdvertisement,
         Match::Redirect,
     ];
-    let rules = own.map(|matched| rule([matched], Action::Drop)).into_iter().chain(answers(of)).collect();
+    rules.extend(forged.map(|matched| rule([matched], Action::Drop)).into_iter().chain(answers));
     Chain::new(of.link.clone(), Entry::Key(Key::Link(of.link.clone())), rules)
 }
 

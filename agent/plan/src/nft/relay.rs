@@ -67,14 +67,15 @@ impl Relay {
 /// The table of the hop's bridge. `host` is the MAC address of the host's link.
 pub fn relay(host: MacAddr) -> Table {
     let named = |link: LinkName| Interface::Named(link.to_string());
-    let mut rules = Vec::new();
+    let returning = |ip| rule([Match::FrameTo(relay::gateway_mac())], Action::ReturnToEntry(ip));
+    let mut rules = Ip::BOTH.map(returning).to_vec();
+    rules.push(rule([Match::In(named(names::uplink()))], Action::Accept));
     for ip in Ip::BOTH {
-        rules.push(rule([Match::FrameTo(relay::gateway_mac())], Action::ReturnToEntry(ip)));
         let encrypted = relay::block(ip, true);
         let in_clear = |it| rule([Match::In(named(names::relay_vxlan(false))), it], Action::Drop);
         rules.extend([Match::FromNet(encrypted), Match::ToNet(encrypted)].map(in_clear));
     }
     // Nothing crosses from one VXLAN link to the other.
-    rules.push(rule([Match::NotIn(named(names::uplink()))], Action::TakeIn(host)));
+    rules.push(rule([], Action::TakeIn(host)));
     guard(vec![at(Hook::BridgePrerouting, "port", rules).into()])
 }
