@@ -100,6 +100,7 @@ sees_client() { for ip; do for port in 8081 8082; do
     curl -sS --fail --max-time 5 "http://$ip:$port/cgi-bin/client" | grep -Ew '192\.0\.2\.1' || return
 done; done; }
 check "they see the client through each machine" within 90 sees_client "${number[@]/#/192.0.2.}"
+check "and each machine reaches them at its own ports" within 30 each curl -sS --fail --fail-early -m 5 http://127.0.0.1:808{1,2}/
 check "a floating address" ask address create -d 192.0.2.250 --constraint node.hostname!=m2
 check "and through that" within 90 sees_client 192.0.2.250
 check "sealed enforces its policy" ask network update --policy enforce sealed

@@ -96,6 +96,7 @@ pub fn host(of: &Host) -> Table {
     // user who may not configure links could write into every network.
     let mut sent = tags(of, Direction::Out);
     if let Some(vxlan) = &of.vxlan {
+        sent.extend(of.relay.is_some().then(|| rule([Match::Class(relay::CLASS)], Action::Accept)));
         sent.push(rule([vxlan.port(), Match::FromProcess], Action::Drop));
     }
     if !sent.is_empty() {

@@ -152,6 +152,7 @@ pub(crate) fn leading_to(of: &Table, these: &Set<Backend>) -> Table {
             | Action::Goto(_)
             | Action::GotoFor(..)
             | Action::Mark(_)
+            | Action::Classify(_)
             | Action::ClampSegments(_)
             | Action::TranslateSource(_)
             | Action::ReturnToEntry(_)
@@ -245,6 +246,7 @@ pub(crate) fn without(of: &Table, links: &BTreeSet<LinkName>) -> Table {
                 | Match::NotIp
                 | Match::Among(..)
                 | Match::AmongAt(..)
+                | Match::Class(_)
                 | Match::FromProcess => true,
             })
         });

@@ -9,6 +9,10 @@ use crate::{
     world::Table,
 };
 
+/// The class of frames that the host sends into the hop. Those of its processes still have their owner after the encapsulation,
+/// so only this tells them from forged VXLAN. Unlike a mark it crosses namespaces, and a socket needs privileges to set it.
+pub(super) const CLASS: u16 = 0x7368;
+
 /// What the host's table must know about the hop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Relay {
@@ -69,7 +73,7 @@ pub fn relay(host: MacAddr) -> Table {
     let named = |link: LinkName| Interface::Named(link.to_string());
     let returning = |ip| rule([Match::FrameTo(relay::gateway_mac())], Action::ReturnToEntry(ip));
     let mut rules = Ip::BOTH.map(returning).to_vec();
-    rules.push(rule([Match::In(named(names::uplink()))], Action::Accept));
+    rules.extend([Action::Classify(CLASS), Action::Accept].map(|it| rule([Match::In(named(names::uplink()))], it)));
     for ip in Ip::BOTH {
         let encrypted = relay::block(ip, true);
         let in_clear = |it| rule([Match::In(named(names::relay_vxlan(false))), it], Action::Drop);

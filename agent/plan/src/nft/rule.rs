@@ -236,8 +236,10 @@ pub enum Match {
     /// Always matches, and tags the packet ([`TAG`]).
     Tag,
     Tagged,
-    /// Sent by a process. What the kernel encapsulates by itself has no owner in this namespace.
+    /// Sent by a process. So is what the kernel has encapsulated for a process of this namespace.
     FromProcess,
+    /// Its priority is this class of traffic, `MAJOR:0`.
+    Class(u16),
     /// From one of these ports, to one of [`RETURN_PORTS`].
     Answers(BTreeSet<(Protocol, u16)>),
     /// On a bridge: in a frame that is not for this receiver.
@@ -337,6 +339,8 @@ pub enum Action {
     GotoFor(End, BTreeMap<IpAddr, String>),
     /// Sets these bits of the packet's mark. The next rules apply too.
     Mark(u32),
+    /// Sets [`Match::Class`]. The next rules apply too.
+    Classify(u16),
     /// Lowers the largest segment that a TCP packet announces. The next rules apply too.
     ClampSegments(u16),
     TranslateSource(IpAddr),

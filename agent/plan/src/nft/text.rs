@@ -144,6 +144,7 @@ impl fmt::Display for Match {
             Match::Tagged => write!(f, "meta mark & {TAG:#010x} == {TAG:#010x}"),
             // nft cannot ask whether a packet has an owner. But a packet without one matches no comparison, and
             // (uid_t)-1 is no user.
+            Match::Class(major) => write!(f, "meta priority {major:x}:0"),
             Match::FromProcess => f.write_str("meta skuid != 4294967295"),
             Match::Port(transport, port) => write!(f, "{transport} dport {port}"),
             Match::HasPorts => f.write_str("meta l4proto { tcp, udp, sctp }"),
@@ -293,6 +294,7 @@ impl fmt::Display for Action {
                 let key = end.subnet(chains.keys().next().map(|ip| IpNet::from(*ip)).as_ref());
                 write!(f, "{key} vmap {{ {} }}", join(chains.iter(), |(ip, chain)| format!("{ip} : goto {chain}")))
             }
+            Action::Classify(major) => write!(f, "meta priority set {major:x}:0"),
             Action::Mark(bits) => write!(f, "meta mark set meta mark | {bits:#010x}"),
             Action::ClampSegments(bytes) => write!(f, "tcp option maxseg size set {bytes}"),
             Action::TranslateSource(ip) => write!(f, "snat {} to {ip}", family([ip].into_iter())),

@@ -26,6 +26,12 @@ const NFT_META_PKTTYPE: u32 = 19;
 /// `linux/if_packet.h`
 const PACKET_HOST: u8 = 0;
 
+const NFT_META_PRIORITY: u32 = 2;
+
+fn class(major: u16) -> [u8; 4] {
+    (u32::from(major) << 16).to_ne_bytes()
+}
+
 impl Expressions<'_> {
     pub(super) fn matched(&mut self, matched: &Match) {
         const NFT_META_OIFNAME: u32 = 7;
@@ -188,6 +194,10 @@ impl Expressions<'_> {
                 self.meta(NFT_META_MARK, REG_1);
                 self.masked(&TAG.to_ne_bytes());
                 self.compare(true, &TAG.to_ne_bytes());
+            }
+            Match::Class(major) => {
+                self.meta(NFT_META_PRIORITY, REG_1);
+                self.compare(true, &class(*major));
             }
             Match::FromProcess => {
                 const NFT_META_SKUID: u32 = 10;
@@ -379,6 +389,10 @@ impl Expressions<'_> {
             }
             Action::Goto(chain) => self.immediate(VERDICT, |b| verdict(b, NFT_GOTO, Some(chain))),
             Action::GotoFor(end, chains) => self.goto_for(*end, chains),
+            Action::Classify(major) => {
+                self.immediate(REG_1, |b| push(b, 1, &class(*major)));
+                self.set_meta(NFT_META_PRIORITY);
+            }
             Action::Mark(bits) => self.tag(!bits, *bits),
             Action::ClampSegments(bytes) => {
                 const TCPOPT_MSS: u8 = 2;
