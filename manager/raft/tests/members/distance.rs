@@ -11,6 +11,8 @@ use tokio::{
 };
 use tonic::transport::Channel;
 
+const MOST_UNDER_WAY: usize = 1024;
+
 pub(super) struct Delayed {
     pub(super) connector: Arc<dyn Connector>,
     pub(super) round_trip: Duration,
@@ -31,11 +33,11 @@ async fn relay(listener: TcpListener, mut server: TcpStream, delay: Duration) ->
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     let ((mut requests, mut to_client), (mut answers, mut to_server)) = (client.split(), server.split());
-    let (sent, mut under_way) = mpsc::unbounded_channel();
+    let (sent, mut under_way) = mpsc::channel(MOST_UNDER_WAY);
     let read = async {
         let mut bytes = [0; 4096];
         while let length @ 1.. = answers.read(&mut bytes).await? {
-            sent.send((Instant::now() + delay, bytes[..length].to_vec())).unwrap();
+            sent.send((Instant::now() + delay, bytes[..length].to_vec())).await.unwrap();
         }
         Ok(())
     };
