@@ -91,7 +91,7 @@ check "m1 has power again, and votes" within 120 vote
 echo "== one task behind an encrypted network, a floating address and a policy"
 check "an encrypted overlay" ask network create -d overlay --opt encrypted sealed
 # shellcheck disable=SC2016
-tell='printf "#!/bin/sh\necho; echo \$REMOTE_ADDR" >/tmp/client; install -D /tmp/client /www/cgi-bin/client; exec serve'
+tell='mkdir /www/cgi-bin; printf "#!/bin/sh\necho; echo \$REMOTE_ADDR" >/www/cgi-bin/client; chmod +x /www/cgi-bin/client; exec serve'
 for at in 8081:blue 8082:sealed; do
     check "one task on ${at#*:}" ask service create --name "${at#*:}" --network "${at#*:}" -p "${at%:*}:80" \
         --constraint node.hostname==m2 demo:1 sh -c "$tell"
@@ -105,8 +105,8 @@ check "a floating address" ask address create -d 192.0.2.250 --constraint node.h
 check "and through that" within 90 sees_client 192.0.2.250
 check "sealed enforces its policy" ask network update --policy enforce sealed
 check "a client there" ask service create --name asker --network sealed --constraint node.hostname==m1 demo:1 idle
-asks() { on m1 shoal exec asker.1 wget -T 5 -qO- http://sealed/; }
-refused() { asks 2>&1 | grep 'timed out'; }
+asks() { on m1 shoal exec asker.1 sh -c 'timeout 5 wget -qO- http://sealed/ || { echo silent; false; }'; }
+refused() { [[ $(asks) == *silent* ]]; }
 check "it reaches nothing" refused
 check "it gets a rule" ask service update --detach --allow-from asker:80 sealed
 check "and is answered" within 60 asks
