@@ -58,7 +58,8 @@ fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
     // If a host were named again before it has let go, it might miss that it was not named, and keep the address.
     let is_free = |node: &Node| node.is_schedulable() && !node.description.floating.contains(&address);
     let mut all: Vec<&Node> = all.filter(|node| is_free(node) || has_it(node)).collect();
-    let is_better = |node: &&Node| node.is_schedulable() && tasks.get(&node.id) == Some(&true);
+    // If two say that they have it, one may be lost and not count as down yet. Otherwise they settle it themselves.
+    let is_better = |node: &&Node| is_free(node) && tasks.get(&node.id) == Some(&true);
     let has_better = all.iter().any(is_better);
     // A holder gives the address up only when it is not named any more.
     all.retain(|node| !(has_it(node) && is_up(node) && has_better && !has_task(node)));
@@ -134,6 +135,20 @@ mod tests {
         lab.create("web", 1, |spec| spec.placement.constraints = vec!["node.id==node-4".parse().unwrap()]);
         lab.settle();
         assert_eq!(settled(&mut lab.state), [4, 3]);
+    }
+
+    #[test]
+    fn a_standby_that_notices_the_loss_before_the_managers_keeps_the_address() {
+        let mut lab = Lab::new(2);
+        lab.create("web", 1, |spec| spec.placement.constraints = vec!["node.id==node-1".parse().unwrap()]);
+        lab.settle();
+        floating(&mut lab, FloatingSpec { service: "web".parse().ok(), constraints: Vec::new() });
+        assert_eq!(settled(&mut lab.state), [1, 2]);
+        has_it(&mut lab.state, 1, true);
+        has_it(&mut lab.state, 2, true);
+        assert_eq!(settled(&mut lab.state), [1, 2]);
+        change(&mut lab.state, 1, |node| node.liveness = Liveness::Down);
+        assert_eq!(settled(&mut lab.state), [2]);
     }
 
     #[test]
