@@ -213,14 +213,7 @@ pub(crate) fn connections(socket: &mut Socket) -> Result<BTreeSet<Connection>, R
 /// Deletes the connections with these flows and returns how many there were. A connection that ended in the meantime
 /// counts as well.
 pub(crate) fn forget(socket: &mut Socket, among: &BTreeSet<Among>, these: &BTreeSet<Flow>) -> Result<usize, Refusal> {
-    let mut deletions = Vec::new();
-    visit(socket, among, |flow, message| {
-        if let Some(original) = attribute(inner(message), CTA_TUPLE_ORIG).filter(|_| these.contains(&flow)) {
-            let mut body = message.payload[..NFGEN].to_vec();
-            push(&mut body, CTA_TUPLE_ORIG | NESTED, original);
-            deletions.push(request(DELETE, 0, &body));
-        }
-    })?;
+    let deletions = deletions(socket, among, these)?;
     let count = deletions.len();
     for answer in socket.ask(deletions) {
         match answer {
@@ -229,4 +222,22 @@ pub(crate) fn forget(socket: &mut Socket, among: &BTreeSet<Among>, these: &BTree
         }
     }
     Ok(count)
+}
+
+pub(super) fn deletions(
+    socket: &mut Socket,
+    among: &BTreeSet<Among>,
+    these: &BTreeSet<Flow>,
+) -> Result<Vec<Vec<u8>>, Refusal> {
+    let mut deletions = Vec::new();
+    visit(socket, among, |flow, message| {
+        // Until the deletion, the client may use its port again and reach another backend. Only the reply's tuple tells the
+        // two connections apart: CTA_ID is a hash of the original tuple and of a pointer, which the kernel reuses.
+        if let Some(reply) = attribute(inner(message), CTA_TUPLE_REPLY).filter(|_| these.contains(&flow)) {
+            let mut body = message.payload[..NFGEN].to_vec();
+            push(&mut body, CTA_TUPLE_REPLY | NESTED, reply);
+            deletions.push(request(DELETE, 0, &body));
+        }
+    })?;
+    Ok(deletions)
 }

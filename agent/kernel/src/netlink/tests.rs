@@ -196,3 +196,20 @@ fn flows_are_deleted_by_destination() {
     let seen = sh(&ns, "conntrack -L -p udp 2>/dev/null");
     assert!(seen.contains("dst=127.0.0.3") && !seen.contains("dst=127.0.0.2"), "{seen}");
 }
+
+#[test]
+fn a_deletion_spares_the_next_connection_from_the_same_port() {
+    let mut ns = fresh();
+    let connect = |ns: &Ns, backend: &str| {
+        let asked = "-s 192.0.2.9 -d 192.0.2.1 --sport 4000 --dport 80";
+        let answered = format!("-r {backend} -q 192.0.2.9 --reply-port-src 80 --reply-port-dst 4000");
+        sh(ns, &format!("conntrack -F; conntrack -I -p tcp --state ESTABLISHED -t 600 {asked} {answered}"));
+    };
+    let all = [conntrack::Among::All].into();
+    connect(&ns, "10.0.0.2");
+    let stale = conntrack::flows(&mut ns.filter, &all).unwrap();
+    let deletions = conntrack::deletions(&mut ns.filter, &all, &stale).unwrap();
+    connect(&ns, "10.0.0.3");
+    assert_eq!(ns.filter.ask(deletions).len(), 1);
+    assert!(sh(&ns, "conntrack -L").contains("src=10.0.0.3"));
+}
