@@ -85,7 +85,9 @@ for order in stop-first start-first stop-first start-first; do
 done
 for replicas in 1 5 1; do at m1 service scale web=$replicas &>/dev/null; done
 for _ in 1 2; do at m1 service update --quiet --force web >/dev/null; done
-echo "ok  six rolling updates, and three changes of the number of tasks"
+at m1 service update --quiet --constraint-add node.hostname!=w1 --constraint-add node.hostname!=w2 web >/dev/null
+at m1 service update --quiet --constraint-rm node.hostname!=w2 --constraint-add node.hostname!=w3 web >/dev/null
+echo "ok  six rolling updates, two changes of constraints, and three changes of the number of tasks"
 
 for pid in "${holding[@]}"; do kill -0 "$pid" 2>/dev/null || { echo "front: an old connection broke" >&2; exit 1; }; done
 echo "ok  the connections from before the upgrade go on"

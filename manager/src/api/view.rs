@@ -201,8 +201,16 @@ pub(super) fn service(state: &State, service: &Service) -> pb::Service {
         completed: completed(state, service),
         waits_for: waits_for(service, state).or_else(|| pulling(service, state)).unwrap_or_default(),
         next_run_ms: schedule::due(service, shoal_rt::clock::now()).map_or(0, |due| due.0),
-        is_rebalancing: service.rebalances_after.is_some(),
+        is_rebalancing: service.rebalances_after.is_some() || is_misplaced(state, service),
     }
+}
+
+/// Whether a task has yet to leave a node that fails a constraint.
+fn is_misplaced(state: &State, service: &Service) -> bool {
+    let placement = &service.spec.placement;
+    let live = state.tasks_of_service(service.id).filter(|task| task.is_live());
+    let mut nodes = live.filter_map(|task| state.nodes.get(&task.node?));
+    !placement.constraints.is_empty() && nodes.any(|node| !meets_constraints(node, placement))
 }
 
 /// The versions to which a service can go back, newest first.

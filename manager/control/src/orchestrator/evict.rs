@@ -5,9 +5,8 @@ use shoal_state::{Service, State};
 
 use crate::{board::Seen, scheduler::filter};
 
-/// Why a live task must leave its node at once: its data is moved, or the node does not meet a constraint. Reservations
-/// and `max_replicas_per_node` only count when a task is placed. Tasks leave a drained node in turn ([`super::moves`]), except
-/// those of jobs.
+/// Why a live task must leave its node at once: its data is moved, or it is on the wrong node and serves nobody. Tasks
+/// that serve leave in turn ([`super::moves`]).
 pub(super) fn reason(service: &Service, seen: &Seen<'_>, state: &State) -> Option<String> {
     let node = seen.node?;
     if seen.task.has_claimed || !seen.task.copies.is_empty() {
@@ -19,6 +18,12 @@ pub(super) fn reason(service: &Service, seen: &Seen<'_>, state: &State) -> Optio
     if node.availability == Availability::Drain && service.spec.job.is_some() {
         return Some(format!("{} is drained", node.id));
     }
+    unmet(service, seen).filter(|_| service.spec.job.is_some() || !seen.is_running())
+}
+
+/// The constraint that the task's node fails. Reservations and `max_replicas_per_node` only count when a task is placed.
+pub(super) fn unmet(service: &Service, seen: &Seen<'_>) -> Option<String> {
+    let node = seen.node?;
     let constraint = service.spec.placement.constraints.get(filter::unmet(node, &service.spec.placement)?)?;
     Some(format!("{} does not meet {constraint}", node.id))
 }

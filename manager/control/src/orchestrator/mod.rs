@@ -91,7 +91,8 @@ pub(crate) fn decide<'a>(
 /// Whether a decision on the service depends on how far the starts of its tasks have come. An update and a move go on when
 /// new tasks run, and these claim their volumes.
 pub(crate) fn follows_starts(service: &Service, tasks: &[Seen<'_>], state: &State) -> bool {
-    let leaves = |seen: &Seen<'_>| seen.task.spec_version != service.spec_version || moves::is_drained(seen);
+    let leaves =
+        |seen: &Seen<'_>| seen.task.spec_version != service.spec_version || moves::reason(service, seen).is_some();
     service.rebalances_after.is_some()
         || service.update.as_ref().is_some_and(|update| update.state.is_under_way())
         || tasks.iter().any(|seen| seen.is_live() && (leaves(seen) || claim::is_unclaimed(seen.task, state)))

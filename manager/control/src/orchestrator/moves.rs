@@ -1,6 +1,7 @@
-//! Tasks that leave their nodes while their service goes on: from a node that is drained, or to spread them evenly again.
+//! Tasks that leave their nodes while their service goes on: from a node that is drained or fails a constraint, or to spread
+//! them evenly again.
 //!
-//! The next tasks move when the last ones run. A drain takes as many at a time as an update of the service, and in the same
+//! The next tasks move when the last ones run. As many leave at a time as in an update of the service, and in the same
 //! order. Spreading moves one at a time, and always starts the new task first.
 
 use std::{
@@ -11,6 +12,11 @@ use std::{
 use shoal_common::{NodeId, TaskId, Timestamp, node::Availability, service::UpdateOrder};
 use shoal_state::{Service, TaskChange};
 
+use super::{
+    evict,
+    restart::{self, Refill},
+    update::waits,
+};
 use crate::{
     board::{Board, Seen},
     draft::Draft,
@@ -20,6 +26,9 @@ use crate::{
 
 /// A new task that needs longer to start does not hold up the others.
 const STARTS_WITHIN: Duration = Duration::from_secs(60);
+/// How long a new task with published ports runs before an old one ends. If the old host learnt of both changes before the new
+/// host knew of the first, each would pass connections on to the other.
+const OVERLAP: Duration = Duration::from_secs(1);
 
 /// The tasks of one service that move now.
 #[derive(Debug, Default)]
@@ -45,7 +54,8 @@ pub(super) fn next(
     }
     let placed: Vec<(&Place<'_, '_>, Seen<'_>)> =
         places.iter().filter_map(|place| Some((place, place.current().filter(|seen| !seen.is_pending())?))).collect();
-    let (leaving, staying): (Vec<_>, Vec<_>) = placed.into_iter().partition(|(_, seen)| is_drained(seen));
+    let (leaving, staying): (Vec<_>, Vec<_>) =
+        placed.into_iter().partition(|(_, seen)| reason(service, seen).is_some());
     if leaving.is_empty() && service.rebalances_after.is_none() {
         return moves;
     }
@@ -55,6 +65,8 @@ pub(super) fn next(
         if !seen.is_running() && !seen.is_pending() && now < patience {
             draft.wake(patience);
             starting += 1;
+        } else if seen.is_running() && !has_taken_over(service, &seen, now, draft) {
+            starting += 1;
         }
     }
     let mut free = match service.spec.update.parallelism {
@@ -62,19 +74,26 @@ pub(super) fn next(
         n => (n as usize).saturating_sub(starting),
     };
     for (place, seen) in &leaving {
-        let why = || format!("{} is drained", seen.node.map_or(NodeId(0), |node| node.id));
+        let why = || reason(service, seen).unwrap_or_default();
         let next = place.successor().filter(|next| next.task.spec_version == service.spec_version);
         match next {
             // Nobody uses it, or its successor has taken over, or no node has room for one.
             _ if !seen.is_running() => drop(moves.end.insert(seen.task.id, why())),
-            Some(next) if next.is_running() || next.is_pending() => drop(moves.end.insert(seen.task.id, why())),
+            Some(next) if has_taken_over(service, &next, now, draft) || next.is_pending() => {
+                drop(moves.end.insert(seen.task.id, why()))
+            }
             Some(_) => drop(moves.followed.insert(seen.task.id)),
             None if free == 0 => {}
             None => {
                 free -= 1;
                 match service.spec.update.order {
                     UpdateOrder::StopFirst => drop(moves.end.insert(seen.task.id, why())),
-                    UpdateOrder::StartFirst => drop(moves.succeed.insert(seen.task.id, None)),
+                    // An earlier successor may have failed.
+                    UpdateOrder::StartFirst => match restart::refill(service, place, now) {
+                        Refill::Now | Refill::AfterItsEnd => drop(moves.succeed.insert(seen.task.id, None)),
+                        Refill::At(at) => draft.wake(at),
+                        Refill::Never => drop(moves.end.insert(seen.task.id, why())),
+                    },
                 }
             }
         }
@@ -85,8 +104,19 @@ pub(super) fn next(
     moves
 }
 
-pub(super) fn is_drained(seen: &Seen<'_>) -> bool {
-    seen.node.is_some_and(|node| node.availability == Availability::Drain)
+/// Why a task has to leave its node. One of an older version that fails a constraint is left to the update, which pulls first
+/// and stops at failures.
+pub(super) fn reason(service: &Service, seen: &Seen<'_>) -> Option<String> {
+    match seen.node? {
+        node if node.availability == Availability::Drain => Some(format!("{} is drained", node.id)),
+        _ if seen.task.spec_version != service.spec_version => None,
+        _ => evict::unmet(service, seen),
+    }
+}
+
+fn has_taken_over(service: &Service, seen: &Seen<'_>, now: Timestamp, draft: &mut Draft) -> bool {
+    let since = seen.task.started.unwrap_or(seen.task.status.since);
+    seen.is_running() && (service.ingress.is_empty() || !waits(since, OVERLAP, now, draft))
 }
 
 /// `after`: tasks with a higher id were created since the user asked.
@@ -111,7 +141,7 @@ fn spread(
         newest.task.id > after && newest.task.id > seen.task.id && newest.ended_by_itself()
     };
     match followed {
-        Some((seen, next)) if next.is_running() => {
+        Some((seen, next)) if next.is_running() && starting == 0 => {
             moves.end.insert(seen.task.id, "moved to spread the tasks evenly".to_owned());
         }
         // It got no address, so the main loop ends it.

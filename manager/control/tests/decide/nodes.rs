@@ -1,7 +1,8 @@
 use shoal_common::{
     Level, NodeId, ServiceId,
     node::{Availability, Liveness},
-    service::{RestartCondition, ServiceSpec, UpdateOrder, UpdatePolicy},
+    port::Protocol,
+    service::{Publish, PublishMode, RestartCondition, ServiceSpec, UpdateOrder, UpdatePolicy},
     task::TaskState,
 };
 use shoal_control::{decide, uneven};
@@ -24,6 +25,64 @@ fn extremes(lab: &mut Lab, service: ServiceId) -> (usize, usize) {
 
 #[test]
 fn tasks_leave_a_drained_node_as_in_an_update() {
+    leave_node_2_in_turn(|lab, _| lab.availability(2, Availability::Drain));
+}
+
+#[test]
+fn tasks_follow_a_new_constraint_as_in_an_update() {
+    leave_node_2_in_turn(|lab, web| lab.update(web, |spec| avoid(spec, 2)));
+}
+
+fn avoid(spec: &mut ServiceSpec, node: u64) {
+    spec.placement.constraints = vec![format!("node.id!=node-{node}").parse().unwrap()];
+}
+
+/// Two nodes, and a published service whose only task starts first. Also returns the node of that task.
+fn single() -> (Lab, ServiceId, u64) {
+    let mut lab = Lab::new(2);
+    let front = lab.network("front", "10.0.1.0/24");
+    let web = lab.create("web", 1, |spec| {
+        let (protocol, mode) = (Protocol::Tcp, PublishMode::Ingress);
+        spec.publish = vec![Publish { published: Some(80), target: 80, protocol, mode, host_ip: None }];
+        spec.networks = vec![front];
+        spec.update.order = UpdateOrder::StartFirst;
+    });
+    lab.settle();
+    let node = lab.where_live(web)[0].1;
+    (lab, web, node)
+}
+
+#[test]
+fn a_task_with_ports_serves_beside_its_successor_for_a_moment() {
+    let (mut lab, web, node) = single();
+    lab.update(web, |spec| avoid(spec, node));
+    lab.settle();
+    assert_eq!(lab.running(web).len(), 2);
+    lab.settle_in_time();
+    assert_eq!(lab.where_live(web), [("1".to_owned(), 3 - node)]);
+}
+
+#[test]
+fn a_task_stays_on_the_wrong_node_while_its_successor_fails() {
+    for is_update in [false, true] {
+        let (mut lab, web, node) = single();
+        let old = lab.running(web)[0].id;
+        lab.update(web, |spec| {
+            avoid(spec, node);
+            spec.forced += if is_update { 1 } else { 0 };
+        });
+        lab.lead_on();
+        let next = lab.live(web).iter().map(|task| task.id).max().unwrap();
+        lab.report(next, TaskState::Failed);
+        lab.settle();
+        assert_eq!(Vec::from_iter(lab.live(web).iter().map(|task| task.id)), [old], "{is_update}");
+        // An update is paused; a move goes on after the restart delay.
+        lab.settle_in_time();
+        assert_eq!(lab.running(web)[0].id == old, is_update);
+    }
+}
+
+fn leave_node_2_in_turn(cause: impl Fn(&mut Lab, ServiceId)) {
     for (order, parallelism, least) in [
         (UpdateOrder::StopFirst, 1, 5),
         (UpdateOrder::StopFirst, 2, 4),
@@ -35,7 +94,7 @@ fn tasks_leave_a_drained_node_as_in_an_update() {
         let web =
             lab.create("web", 6, |spec| spec.update = UpdatePolicy { order, parallelism, ..UpdatePolicy::default() });
         lab.settle();
-        lab.availability(2, Availability::Drain);
+        cause(&mut lab, web);
         assert_eq!(extremes(&mut lab, web).0, least, "{order:?} {parallelism}");
         let live = lab.where_live(web);
         assert!(live.iter().all(|(_, node)| *node != 2), "{live:?}");

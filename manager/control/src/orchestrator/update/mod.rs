@@ -190,7 +190,7 @@ impl Seen {
 }
 
 /// Whether this time from `since` on has not ended.
-fn waits(since: Timestamp, time: Duration, now: Timestamp, draft: &mut Draft) -> bool {
+pub(super) fn waits(since: Timestamp, time: Duration, now: Timestamp, draft: &mut Draft) -> bool {
     let end = restart::due(since, time, now);
     end.into_iter().for_each(|at| draft.wake(at));
     end.is_some()
