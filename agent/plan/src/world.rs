@@ -301,9 +301,11 @@ impl Table {
             return false;
         }
         let is_led = self.leads.as_ref().is_some_and(|leads| holds(leads, flow.answers));
+        // The answer of another host may be on its way. If its task does not answer, that host finds another one.
+        let may_open = crate::relay::is_hop(flow.answers.ip()) || !is_ours;
         let may_finish = match flow.transport {
             Protocol::Udp => false,
-            Protocol::Tcp | Protocol::Sctp => !flow.opening && holds(&self.flows.alive, flow.answers),
+            Protocol::Tcp | Protocol::Sctp => (may_open || !flow.opening) && holds(&self.flows.alive, flow.answers),
         };
         !is_led && !may_finish
     }

@@ -40,7 +40,7 @@ fn a_connection_outlives_the_way_that_it_took() {
         };
         let host = &after.namespaces[&Ns::Host];
         assert!(!host.tables[&Family::Inet].is_stray(&open));
-        assert!(host.tables[&Family::Inet].is_stray(&Flow { opening: true, ..open }));
+        assert!(!host.tables[&Family::Inet].is_stray(&Flow { opening: true, ..open }));
         let has_neighbour = host.links[&relay::link()].neighbours.iter().any(|it| it.ip == open.answers.ip());
         assert_eq!(has_neighbour, relay::is_hop(open.answers.ip()));
     }
