@@ -151,8 +151,8 @@ codes! {
         "The kernel has killed a process of a container for lack of memory, and the container runs on without it.",
         "raise its memory limit, or restart it when the program needs less";
     PortTaken: Error,
-        "A program of a host holds a port that Shoal should publish there.",
-        "stop that program, or publish another port";
+        "A program of a host holds a port that Shoal should publish there, or the host lacks its address.",
+        "stop that program, or publish another port or address";
     NothingListens: Error,
         "Packets reach their destination, and no program there has the port.",
         "use the port at which the program listens, or see why it does not";

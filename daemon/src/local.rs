@@ -128,8 +128,7 @@ impl LocalNode for Local {
         let wanted = availability(&r.availability)?;
         let cluster = Arc::clone(&self.cluster);
         let joined = whole(async move { cluster.join(&token, &r.remote, &r.advertise_addr, wanted).await });
-        let (node, role) = joined.await?;
-        Ok(Response::new(pb::JoinClusterReply { node: node.0, role: pb::Role::from(role).into() }))
+        Ok(Response::new(joined.await?))
     }
 
     async fn leave(&self, request: Request<pb::LeaveRequest>) -> Result<Response<pb::LeaveReply>, Status> {

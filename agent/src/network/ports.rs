@@ -7,7 +7,7 @@ use shoal_common::{ServiceId, WorkloadId, chain};
 use shoal_plan::{Holder, Listener, Listeners};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     time::Duration,
 };
 use tokio::{sync::watch, time::sleep};
@@ -108,14 +108,22 @@ impl Ports {
     }
 
     /// One sentence for each port that cannot be published. A service's port at one address belongs only on the hosts that
-    /// have that address.
-    pub(crate) fn taken(&self) -> Vec<(Holder, String)> {
+    /// have that address, or advertise it.
+    pub(crate) fn taken(&self, advertised: IpAddr) -> Vec<(Holder, String)> {
         let held = self.held.borrow();
         let mut once = BTreeSet::new();
         let is_of_service = |listener| matches!(self.holders.get(listener), Some(Holder::Service(_)));
-        let faults = held.closed.iter().filter(|(listener, why)| !(why.is_elsewhere() && is_of_service(*listener)));
+        let is_translated = |why: &Closed| *why == Closed::Elsewhere(advertised);
+        let faults = held
+            .closed
+            .iter()
+            .filter(|(listener, why)| is_translated(why) || !(why.is_elsewhere() && is_of_service(*listener)));
         let closed = faults.filter(|(listener, _)| once.insert((listener.transport, listener.at.port())));
-        let sentence = |listener: &Listener, why| format!("port {} is not published here: {why}", listener.at.port());
+        let sentence = |listener: &Listener, why: &Closed| {
+            let hint =
+                if is_translated(why) { "; a router translates it, so bind the port to the private one" } else { "" };
+            format!("port {} is not published here: {why}{hint}", listener.at.port())
+        };
         closed.filter_map(|(listener, why)| Some((*self.holders.get(listener)?, sentence(listener, why)))).collect()
     }
 

@@ -96,6 +96,7 @@ pub(super) async fn join(client: &Client, a: &Join) -> Result<(), Failure> {
     let r = client.local().join_cluster(request).await?.into_inner();
     let role: Role = enumerated::<pb::Role, _>("role", r.role)?;
     out::line(format!("This host joined the cluster as a {role} (node-{}).", r.node))?;
+    r.warnings.iter().for_each(|warning| out::note(format!("warning: {warning}")));
     if role == Role::Manager {
         warn_of_two_managers(client).await;
     }

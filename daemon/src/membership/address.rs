@@ -32,8 +32,10 @@ impl Cluster {
         if let Some(other) = configured.filter(|other| *other != ip && place.is_err()) {
             (ip, place) = (other, self.place_again(other, &before).await);
         }
-        let place =
-            place.context("if the address of this host has changed, set advertise-addr in its configuration")?;
+        let place = place.context(
+            "if the address of this host has changed, set advertise-addr in its configuration (if a router \
+             translates it, also set listen-addr to the private one)",
+        )?;
         let joined = Joined { control_addr: (ip, was.port()).into(), place: Some(place), ..before.clone() };
         let description = self.describe(joined.control_addr, place).await?;
         if ip != was.ip() {

@@ -1,11 +1,9 @@
 //! `shoal join`.
 
-use shoal_common::{
-    NodeId,
-    node::{Availability, Role},
-};
+use shoal_common::node::{Availability, NodeDescription, Role};
 use shoal_proto::pb::{self, certificate_authority_client::CertificateAuthorityClient};
 use shoal_rt::{Credentials, Identity, JoinToken, connect::root_cause, token::CaDigest};
+use std::net::IpAddr;
 use tonic::Status;
 
 use super::{
@@ -25,7 +23,7 @@ impl Cluster {
         remote: &str,
         advertise_addr: &str,
         wanted: Availability,
-    ) -> Result<(NodeId, Role), Status> {
+    ) -> Result<pb::JoinClusterReply, Status> {
         let mut active = self.active.lock().await;
         self.not_yet_in(active.as_ref())?;
         let manager = resolve(remote).await?;
@@ -77,9 +75,11 @@ impl Cluster {
         joined.store(&self.config.joined()).map_err(failed)?;
         identity.store(&self.config.identity()).map_err(failed)?;
         let joined = self.entered(joined).map_err(failed)?;
-        let who = (identity.node, identity.role);
+        let warnings = Vec::from_iter(hidden_by_router(&description, &reply.seen_from));
+        let who = pb::JoinClusterReply { node: identity.node.0, role: pb::Role::from(identity.role).into(), warnings };
+        let is_manager = identity.role == Role::Manager;
         let present = self.activate(Credentials::new(identity), joined, description, listener, None);
-        if who.1 == Role::Manager && !self.is_heard().await {
+        if is_manager && !self.is_heard().await {
             let (credentials, agent) = (present.credentials.clone(), present.agent.clone());
             let seated = self.handle.manager();
             present.end().await;
@@ -115,4 +115,16 @@ impl Cluster {
         };
         tokio::time::timeout(REACHED_LIMIT, heard).await.is_ok()
     }
+}
+
+/// A warning if the manager has seen an address that this host neither has nor advertises. That is no reason to refuse: the
+/// request may have passed a load balancer.
+fn hidden_by_router(description: &NodeDescription, seen_from: &str) -> Option<String> {
+    let NodeDescription { vtep, own, .. } = description;
+    let seen =
+        seen_from.parse().ok().filter(|seen: &IpAddr| seen != vtep && !seen.is_loopback() && !own.contains(seen))?;
+    Some(format!(
+        "this host advertises {vtep}, but the manager sees it as {seen}; hosts accept overlays and published ports only from \
+         advertised addresses. If a router translates this one, run 'shoal leave' and join with --advertise-addr {seen}"
+    ))
 }

@@ -123,7 +123,8 @@ impl CertificateAuthority for Authority {
         }
         let state = manager.consensus.read().await.map_err(refused)?;
         // A host that repeats its join gets the node's present role, whatever the token says.
-        let granted = granted(&manager, &state, node, &r.signing_request_der)?;
+        let mut granted = granted(&manager, &state, node, &r.signing_request_der)?;
+        granted.get_mut().seen_from = from.ip().to_canonical().to_string();
         tracing::info!(%from, %node, hostname, token = %role, "a host has joined");
         Ok(granted)
     }
@@ -221,6 +222,7 @@ fn certificate(
     Ok(Response::new(pb::Certificate {
         node: node.0,
         role: pb::Role::from(role).into(),
+        seen_from: String::new(),
         certificate_der,
         ca_der: ca.certificate_der().to_vec(),
         trust: trust_message(cluster(state)?.trust.clone()),

@@ -43,8 +43,12 @@ fn hosts_behind_a_translating_router_form_a_cluster_and_keep_it_when_an_address_
         let join = |host, flags: &[&str]| lab.shoal(host, [&["join", "--token", token.trim(), M1], flags].concat());
         let refused = join("w1", &["--advertise-addr", "198.51.100.110"])?;
         ensure!(!refused.status.success() && refused.stderr.contains("cannot reach the host back"), "{refused}");
-        join("w1", &["--advertise-addr", W1])?.success()?;
-        join("w2", &[])?.success()?;
+        let said = join("w1", &[])?;
+        ensure!(said.status.success() && said.stderr.contains(&format!("--advertise-addr {W1}")), "{said}");
+        lab.shoal("w1", ["leave"])?.success()?;
+        for said in [join("w1", &["--advertise-addr", W1])?, join("w2", &[])?] {
+            ensure!(said.status.success() && !said.stderr.contains("warning"), "{said}");
+        }
 
         lab.import("page")?;
         shoal(lab, "network create -d overlay plain")?;
@@ -65,6 +69,14 @@ fn hosts_behind_a_translating_router_form_a_cluster_and_keep_it_when_an_address_
             let from = if address == W1 { "m1" } else { "w1" };
             eventually(&url, SETTLES_WITHIN, || {
                 lab.exec(from, ["curl", "-sSf", "--noproxy", "*", "-m", "2", &url])?.success()
+            })?;
+        }
+        shoal(lab, &format!("service update -d --publish-add {W1}:81:80 door"))?;
+        for line in ["doctor", &format!("trace node:w2 {W1}:81")] {
+            eventually(line, SETTLES_WITHIN, || {
+                let said = lab.shoal("m1", line.split(' '))?.to_string();
+                ensure!(said.contains("PortTaken") && said.contains("translates"), "{said}");
+                Ok(())
             })?;
         }
 

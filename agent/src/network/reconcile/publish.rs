@@ -42,7 +42,7 @@ impl Reconciler {
                 seen: assignment.generation,
                 failed_operations: u32::try_from(self.failed_operations).unwrap_or(u32::MAX),
                 closed: self.ports.closed(),
-                taken: self.ports.taken(),
+                taken: self.ports.taken(self.facts.vtep),
                 guests: guests.clone(),
                 unlistened,
                 troubles: self.troubles.clone(),

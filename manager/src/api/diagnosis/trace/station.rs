@@ -195,6 +195,11 @@ impl<'a> Stations<'a> {
             (Code::PathBroken, format!("the packet leaves {here} and does not reach {there} ({}){unseen}", to.vtep));
         self.add(hop("underlay", there, should), to.node, lost, encapsulated(false));
         self.firewall(to, format!("{there} accepts VXLAN from {here}"), &format!("VXLAN from {here}"), unpacked);
+        let is_unfiltered =
+            self.evidence.report(to.node).is_some_and(|it| it.firewall.is_empty() && it.tables.is_empty());
+        if let Some(last) = self.all.last_mut().filter(|_| is_unfiltered && !is_encrypted) {
+            last.lost.1 += &format!("; a router may have changed its source, which has to be {}", from.vtep);
+        }
     }
 
     /// From a container to the links of its host that lead to other machines.
