@@ -168,6 +168,15 @@ pub(crate) fn leading_to(of: &Table, these: &Set<Backend>) -> Table {
     table(chains, leads, of.flows.clone())
 }
 
+/// A host's table with the chains of `other` that translate addresses.
+pub(crate) fn translating_as(of: &Table, other: &Table) -> Table {
+    let translates = |chain: &&Shared<Chain>| {
+        matches!(chain.entry, Entry::Hook(Hook::NatPrerouting | Hook::NatOutput | Hook::NatPostrouting))
+    };
+    let chains = other.chains.iter().filter(translates).chain(of.chains.iter().filter(|chain| !translates(chain)));
+    table(chains.cloned(), other.leads.clone().unwrap_or_default(), of.flows.clone())
+}
+
 /// Gives each chain of [`Action::GotoOneOf`] a share by the number of its backends.
 fn share_out(chains: &mut [Chain]) {
     let backends = |chain: &Chain| chain.rules.iter().map(|rule| rule.action.backends()).sum();

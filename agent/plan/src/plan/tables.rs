@@ -74,10 +74,21 @@ fn replace(ns: Ns, family: Family, table: &Table, before: Option<&Table>, steps:
     // The old targets are unknown, so assume that they are the new ones.
     let old = before.map_or_else(|| Some(Set::new()), |before| before.leads.clone()).unwrap_or_else(|| new.clone());
     let (lost, gained) = shared::differences(&old, &new);
-    let loses = lost.iter().any(|lead| !table.flows.alive.contains(lead) && !holds_all(table, lead));
+    let is_alive = |lead: &Backend| table.flows.alive.contains(lead) || holds_all(table, lead);
+    let loses = !lost.iter().all(is_alive);
     let gains = !gained.is_empty();
     let is_guard = !(matches!(ns, Ns::Sandbox(_)) && family == Family::Inet);
-    let in_between = if gains { Cow::Owned(nft::leading_to(table, &old)) } else { Cow::Borrowed(table) };
+    let has_two_steps = loses || (is_guard && steps.brings_links(ns));
+    let in_between = match before.filter(|before| !before.chains.is_empty()) {
+        _ if !gains || !has_two_steps => Cow::Borrowed(table),
+        // A port or a VIP may be changing from one target to another. The old one serves until the new one can.
+        Some(before) if lost.iter().any(is_alive) => {
+            let answering = old.iter().filter(|lead| new.contains(*lead) || is_alive(lead)).copied().collect();
+            let earlier = nft::leading_to(before, &answering);
+            Cow::Owned(if is_guard { nft::translating_as(table, &earlier) } else { earlier })
+        }
+        Some(_) | None => Cow::Owned(nft::leading_to(table, &old)),
+    };
     let differs = before.is_none_or(|before| before.digest != in_between.digest);
     let is_first = loses || (is_guard && (!gains || steps.brings_links(ns)) && differs);
     if loses {

@@ -176,11 +176,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
     #[test]
-    fn no_rule_leads_to_a_target_before_it_answers_or_after_it_stops([before, after] in clusters()) {
+    fn no_rule_leads_to_a_target_before_it_answers_or_after_it_stops([before, after] in clusters(), remembers: bool) {
         let mut model = Model::default();
+        let known = if remembers { wanted(&before.assignment(1)) } else { World::default() };
         for cluster in [before, after] {
             let world = wanted(&cluster.assignment(1));
-            let ops = model.plan(&world);
+            let ops = model.plan_after(&known, &world);
             for (nth, op) in ops.iter().enumerate() {
                 prop_assert!(model.apply(op).is_ok(), "{op}");
                 let astray = astray(&model.world);
@@ -189,6 +190,35 @@ proptest! {
             }
             prop_assert!(model.plan(&world).is_empty());
         }
+    }
+}
+
+#[test]
+fn a_port_and_a_vip_have_a_target_at_every_step_from_one_to_another() {
+    let published = |cluster: Cluster, is_seated| {
+        let ports = vec![IngressPort { port: 9090, target: 80, protocol: Protocol::Tcp, binding: None }];
+        let host = IngressHost { v4: Some([192, 0, 2, 2].into()), v6: None, tasks: 1, relayed: None };
+        let row = IngressAssignment { ports, hosts: [(NodeId(2), host)].into(), ..Default::default() };
+        wanted(&Cluster { ingress: [(WEB, row)].into(), is_seated, ..cluster }.assignment(1))
+    };
+    let web = |node| Cluster::default().with(11, node, WEB, &[BLUE]);
+    let mut moved = web(1).with(12, 2, WEB, &[BLUE]);
+    moved.members.get_mut(&11).unwrap().serving = false;
+    for (before, after) in [
+        // The hop gets its links.
+        (published(web(2), false), published(web(2), true)),
+        // One task takes over from another, while a third is gone.
+        (published(web(1).with(13, 1, WEB, &[BLUE]), false), published(moved, false)),
+    ] {
+        let mut model = Model::default();
+        model.reach(&before);
+        for op in model.plan_after(&before, &after) {
+            model.apply(&op).unwrap();
+            assert!(!leads(&model.world.namespaces[&Ns::Host]).is_empty(), "no port after {op}");
+            let sandbox = model.world.namespaces.get(&Ns::Sandbox(BLUE));
+            assert!(sandbox.is_none_or(|it| leads(it).iter().any(|(.., port)| port.is_none())), "no VIP after {op}");
+        }
+        assert!(model.plan(&after).is_empty());
     }
 }
 
