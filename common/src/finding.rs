@@ -152,7 +152,7 @@ codes! {
         "raise its memory limit, or restart it when the program needs less";
     PortTaken: Error,
         "A program of a host holds a port that Shoal should publish there, or the host lacks its address.",
-        "stop that program, or publish another port or address";
+        "publish another port or address, or stop a program that holds it";
     NothingListens: Error,
         "Packets reach their destination, and no program there has the port.",
         "use the port at which the program listens, or see why it does not";

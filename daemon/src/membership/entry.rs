@@ -125,6 +125,7 @@ fn hidden_by_router(description: &NodeDescription, seen_from: &str) -> Option<St
         seen_from.parse().ok().filter(|seen: &IpAddr| seen != vtep && !seen.is_loopback() && !own.contains(seen))?;
     Some(format!(
         "this host advertises {vtep}, but the manager sees it as {seen}; hosts accept overlays and published ports only from \
-         advertised addresses. If a router translates this one, run 'shoal leave' and join with --advertise-addr {seen}"
+         advertised addresses. If a router translates this one, run 'shoal leave', remove the node with \
+         'shoal node rm' on a manager, and join with --advertise-addr {seen}"
     ))
 }
