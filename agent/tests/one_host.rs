@@ -94,8 +94,11 @@ async fn a_task_is_wired_and_named_before_it_starts_repaired_while_it_runs_and_g
     record.change(|a| task(a, 2).desired = DesiredState::Shutdown);
     eventually("the network is gone from the host", || !daemon.has(SANDBOX) && !daemon.has(Ns::Task(WorkloadId(2))))
         .await;
-    let links = String::from_utf8(daemon.inside(Ns::Host, "ip -o link; nft list tables").stdout).unwrap();
-    assert!(!links.contains("shx") && !links.contains("shoal"), "{links}");
+    eventually("the host's links and tables are gone", || {
+        let links = String::from_utf8(daemon.inside(Ns::Host, "ip -o link; nft list tables").stdout).unwrap();
+        !links.contains("shx") && !links.contains("shoal")
+    })
+    .await;
     daemon.stop().await;
 }
 
