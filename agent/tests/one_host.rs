@@ -49,7 +49,7 @@ async fn a_task_is_wired_and_named_before_it_starts_repaired_while_it_runs_and_g
     assert_eq!(daemon.names(1, "web.2"), "10.0.1.12\n");
 
     // The task counts as running before its program has written all of this.
-    let deadline = tokio::time::Instant::now() + fixture::PATIENCE;
+    let deadline = tokio::time::Instant::now() + fixture::TIMEOUT;
     loop {
         let lines = daemon.host.runtime().logs("task-1", shoal_runtime::LogOptions::default()).unwrap();
         let said: Vec<String> =

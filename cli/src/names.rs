@@ -9,14 +9,14 @@ use tonic::Status;
 use crate::failure::{Exit, Failure};
 
 /// Nobody waits long for either.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// A login through ssh takes longer than a call.
-const CONNECTS_WITHIN: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Empty if the daemon does not say them.
 pub(crate) async fn of(client: impl Future<Output = Option<Client>>, kind: &str) -> Vec<String> {
-    let Ok(Some(client)) = timeout(CONNECTS_WITHIN, client).await else { return Vec::new() };
-    timeout(PATIENCE, listed(&client, kind)).await.ok().and_then(Result::ok).unwrap_or_default()
+    let Ok(Some(client)) = timeout(CONNECT_TIMEOUT, client).await else { return Vec::new() };
+    timeout(TIMEOUT, listed(&client, kind)).await.ok().and_then(Result::ok).unwrap_or_default()
 }
 
 async fn listed(client: &Client, kind: &str) -> Result<Vec<String>, Status> {

@@ -25,7 +25,7 @@ pub enum Effect {
 
 impl Condition {
     /// The most conditions of one host.
-    pub const MOST: usize = 16;
+    pub const MAX: usize = 16;
     /// The code of a host that gets no assignments, or cannot use them.
     pub const STALLED: &str = "Stalled";
     const CODE_MAX_BYTES: usize = 32;

@@ -160,7 +160,7 @@ pub enum RestartMode {
 impl FromStr for RestartMode {
     type Err = Invalid;
     fn from_str(s: &str) -> Result<Self, Invalid> {
-        let bad = || Invalid::new("restart", s, "no, always, unless-stopped or on-failure[:MOST]");
+        let bad = || Invalid::new("restart", s, "no, always, unless-stopped or on-failure[:MAX]");
         match s.split_once(':') {
             Some(("on-failure", most)) => most.parse().map(|most| Self::OnFailure { most }).map_err(|_| bad()),
             Some(_) => Err(bad()),

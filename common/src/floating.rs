@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use crate::{Invalid, Name, service::Constraint};
 
 /// In one cluster.
-pub const MOST: usize = 256;
+pub const MAX: usize = 256;
 
 /// `shoal address create`, parsed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

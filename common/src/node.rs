@@ -139,7 +139,7 @@ pub struct NodeDescription {
     /// do not let it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub relays: bool,
-    /// The addresses of all its links, up to [`NodeDescription::MOST_OWN`].
+    /// The addresses of all its links, up to [`NodeDescription::MAX_LOCAL`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own: Vec<IpAddr>,
     /// The floating addresses that it has now.
@@ -148,7 +148,7 @@ pub struct NodeDescription {
 }
 
 impl NodeDescription {
-    pub const MOST_OWN: usize = 64;
+    pub const MAX_LOCAL: usize = 64;
 
     /// Without what the managers of a cluster at this level could not read.
     #[must_use]

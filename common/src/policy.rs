@@ -56,7 +56,7 @@ pub struct Allowed {
 
 impl Allowed {
     /// Rules of each kind.
-    pub const MOST: usize = 2048;
+    pub const MAX: usize = 2048;
 
     pub fn is_empty(&self) -> bool {
         self.from.is_empty() && self.to.is_empty()
@@ -141,9 +141,9 @@ pub struct Talk {
 
 impl Talk {
     /// That one network remembers.
-    pub const MOST: usize = 4096;
+    pub const MAX: usize = 4096;
     /// Of these, for the way out of one service. A crawler would fill the rest.
-    pub const MOST_OUTSIDE: usize = 64;
+    pub const MAX_OUTSIDE: usize = 64;
     /// In one report of a host.
     pub const AT_ONCE: usize = 256;
 }

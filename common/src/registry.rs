@@ -63,7 +63,7 @@ pub struct RegistrySettings {
 impl RegistrySettings {
     /// The largest file with certificates or a key. Debian's bundle of all public CAs has 220 kB.
     pub const PEM_MAX_BYTES: usize = 256 << 10;
-    const MOST_MIRRORS: usize = 8;
+    const MAX_MIRRORS: usize = 8;
     const URL_MAX_BYTES: usize = 512;
 
     /// Checks the sizes. Only hosts parse certificates and URLs.
@@ -74,7 +74,7 @@ impl RegistrySettings {
                 return Err(Invalid::new(field, format!("{} bytes", pem.len()), "1 byte to 256 KiB of PEM"));
             }
         }
-        if self.mirrors.len() > Self::MOST_MIRRORS {
+        if self.mirrors.len() > Self::MAX_MIRRORS {
             return Err(Invalid::new("mirror", format!("{} of them", self.mirrors.len()), "at most 8"));
         }
         match self.mirrors.iter().find(|url| url.len() > Self::URL_MAX_BYTES || url.contains(char::is_control)) {

@@ -12,11 +12,11 @@ pub struct Seat(u16);
 impl Seat {
     pub const BITS: u32 = 13;
     /// Without the numbers of a subnet itself, its gateway and its broadcast.
-    pub const MOST: u32 = (1 << Self::BITS) - 3;
+    pub const MAX: u32 = (1 << Self::BITS) - 3;
 
     /// All seats, beginning with one that follows from this number.
     pub fn all_from(number: u64) -> impl Iterator<Item = Self> {
-        let most = u64::from(Self::MOST);
+        let most = u64::from(Self::MAX);
         (0..most).map(move |nth| Self(((number % most + most - 1 + nth) % most + 1) as u16))
     }
 }
@@ -25,8 +25,8 @@ impl TryFrom<u32> for Seat {
     type Error = Invalid;
 
     fn try_from(n: u32) -> Result<Self, Invalid> {
-        let seat = u16::try_from(n).ok().filter(|_| (1..=Self::MOST).contains(&n));
-        seat.map(Self).ok_or_else(|| Invalid::new("seat", n, format!("a number from 1 to {}", Self::MOST)))
+        let seat = u16::try_from(n).ok().filter(|_| (1..=Self::MAX).contains(&n));
+        seat.map(Self).ok_or_else(|| Invalid::new("seat", n, format!("a number from 1 to {}", Self::MAX)))
     }
 }
 
@@ -70,9 +70,9 @@ mod tests {
 
     #[test]
     fn a_search_meets_every_seat_once() {
-        for number in [0, 1, 7, u64::from(Seat::MOST), u64::MAX] {
+        for number in [0, 1, 7, u64::from(Seat::MAX), u64::MAX] {
             let all: BTreeSet<Seat> = Seat::all_from(number).collect();
-            assert_eq!(all.len(), Seat::MOST as usize);
+            assert_eq!(all.len(), Seat::MAX as usize);
             assert!(all.into_iter().all(|seat| Seat::try_from(u32::from(seat)) == Ok(seat)));
         }
         assert_eq!(Seat::all_from(7).next(), Some(Seat(7)));

@@ -202,13 +202,13 @@ impl KeyKind {
     /// How long a token or an invitation may be valid.
     pub fn check_life(life: Duration) -> Result<(), Invalid> {
         match life.as_secs() {
-            1..=LONGEST_LIFE_S => Ok(()),
+            1..=MAX_LIFETIME_S => Ok(()),
             _ => Err(Invalid::new("ttl", humantime::format_duration(life), "1 s to 366 days")),
         }
     }
 }
 
-const LONGEST_LIFE_S: u64 = 366 * 24 * 3600;
+const MAX_LIFETIME_S: u64 = 366 * 24 * 3600;
 
 impl fmt::Display for KeyKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

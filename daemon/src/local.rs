@@ -238,7 +238,7 @@ impl LocalNode for Local {
         let pinned = self.images().pinned(&request.into_inner().reference).await.map_err(refused)?;
         // Without a digest it was loaded, and other hosts may have loaded it for their own platforms.
         let platforms = pinned.platforms.iter().filter(|_| pinned.reference.contains('@'));
-        let platforms = platforms.take(Placement::MOST_PLATFORMS).map(ToString::to_string).collect();
+        let platforms = platforms.take(Placement::MAX_PLATFORMS).map(ToString::to_string).collect();
         Ok(Response::new(pb::PinImageReply { reference: pinned.reference, platforms }))
     }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// How far the clock of the last leader may have been ahead without counting as wrong.
 const CLOCKS_DIFFER: Duration = Duration::from_secs(60);
 /// How long after its time the leader notices that a run is due.
-const NOTICED_WITHIN_MS: u64 = 3_000;
+const DETECTION_TIMEOUT_MS: u64 = 3_000;
 
 /// Refuses a schedule that no cron would understand, or that never comes.
 pub(crate) fn check(spec: &ServiceSpec) -> Result<(), Invalid> {
@@ -40,7 +40,7 @@ fn of(spec: &ServiceSpec) -> Option<&String> {
 
 /// The latest of these times. Those in the future are from a clock that was wrong, and would stop the job until then.
 fn counted_from(times: impl Iterator<Item = Timestamp>, now: Timestamp) -> Timestamp {
-    let just_now = Timestamp(now.0.saturating_sub(NOTICED_WITHIN_MS));
+    let just_now = Timestamp(now.0.saturating_sub(DETECTION_TIMEOUT_MS));
     times.map(|time| if time <= now + CLOCKS_DIFFER { time } else { just_now }).max().unwrap_or(just_now)
 }
 
@@ -65,7 +65,7 @@ mod tests {
         let from = |times: &[Timestamp]| counted_from(times.iter().copied(), now);
         assert_eq!(from(&[Timestamp(5), Timestamp(7)]), Timestamp(7));
         assert_eq!(from(&[now + CLOCKS_DIFFER]), now + CLOCKS_DIFFER, "no run is repeated");
-        assert_eq!(from(&[Timestamp(5), now + day]), Timestamp(now.0 - NOTICED_WITHIN_MS));
+        assert_eq!(from(&[Timestamp(5), now + day]), Timestamp(now.0 - DETECTION_TIMEOUT_MS));
     }
 
     #[test]

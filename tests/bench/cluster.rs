@@ -11,7 +11,7 @@ use tonic::{Response, Status, transport::Channel};
 use crate::hosts::NAME;
 
 /// The manager itself gives up a write after 5 s.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Cluster<'a> {
     control: ControlClient<Channel>,
@@ -24,7 +24,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn answer<T>(&self, call: impl Future<Output = Result<Response<T>, Status>>) -> anyhow::Result<T> {
-        let answered = self.runtime.block_on(async { timeout(ANSWER_WITHIN, call).await });
+        let answered = self.runtime.block_on(async { timeout(ANSWER_TIMEOUT, call).await });
         match answered.context("the manager does not answer")? {
             Ok(response) => Ok(response.into_inner()),
             Err(status) => anyhow::bail!("the manager answers {:?}: {}", status.code(), status.message()),

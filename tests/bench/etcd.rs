@@ -20,7 +20,7 @@ use tonic::{
 use tonic_prost::ProstCodec;
 
 const MEMBERS: [u16; 3] = [1, 2, 3];
-const STARTS_WITHIN: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Etcd {
     members: Vec<Child>,
@@ -49,7 +49,7 @@ impl Etcd {
                 .context("start nsenter")?;
             etcd.members.push(member);
         }
-        etcd.leader = eventually("etcd has a leader", STARTS_WITHIN, || {
+        etcd.leader = eventually("etcd has a leader", START_TIMEOUT, || {
             for member in &mut etcd.members {
                 let ended = member.try_wait()?;
                 ensure!(ended.is_none(), "a member ended; is etcd installed (apt-get install etcd-server)?");

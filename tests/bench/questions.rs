@@ -12,7 +12,7 @@ use anyhow::ensure;
 /// Questions that one client has under way.
 const WINDOW: u16 = 16;
 /// A question without an answer after this time counts as lost.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(200);
+pub(crate) const TIMEOUT: Duration = Duration::from_millis(200);
 /// Between two questions whose answers are timed.
 const PAUSE: Duration = Duration::from_millis(1);
 /// An A record for the name of the question (RFC 1035 §4.1.3), which nobody may cache.
@@ -28,7 +28,7 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) fn new(socket: UdpSocket, server: SocketAddr, name: &str) -> anyhow::Result<Self> {
         socket.connect(server)?;
-        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
         let mut query = vec![0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
         for label in name.split('.') {
             query.push(label.len().try_into()?);
@@ -51,7 +51,7 @@ impl Client {
     pub(crate) fn time(&mut self) -> anyhow::Result<f64> {
         thread::sleep(PAUSE);
         let begun = Instant::now();
-        ensure!(self.ask(1)? == 1, "the answer has no address, or did not come within {PATIENCE:?}");
+        ensure!(self.ask(1)? == 1, "the answer has no address, or did not come within {TIMEOUT:?}");
         Ok(begun.elapsed().as_secs_f64() * 1e3)
     }
 
@@ -72,7 +72,7 @@ pub(crate) struct Server(Arc<UdpSocket>);
 
 impl Server {
     pub(crate) fn start(socket: UdpSocket) -> anyhow::Result<Self> {
-        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
         // All clients may ask at once.
         rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, 4 << 20)?;
         let server = Self(Arc::new(socket));

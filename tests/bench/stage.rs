@@ -24,7 +24,7 @@ const SUBNET: &str = "198.18.0.0/15";
 const GATE: &str = "w1";
 /// The nice value of this process, and so of the simulated hosts.
 pub(crate) const NICE: i32 = -15;
-const LEAVES_WITHIN: Duration = Duration::from_secs(20);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The fields are dropped in this order: the simulated hosts must end before the lab is removed.
 pub(crate) struct Stage {
@@ -80,7 +80,7 @@ impl Stage {
 
     fn open_gate(&self, addr: &str) -> anyhow::Result<()> {
         self.lab.shoal(GATE, ["leave"])?.success()?;
-        eventually("the gate has left the cluster", LEAVES_WITHIN, || {
+        eventually("the gate has left the cluster", LEAVE_TIMEOUT, || {
             self.lab.shoal("m1", ["node", "rm", GATE])?.success()
         })?;
         self.lab.lab(["stop", GATE])?.success()?;
@@ -103,7 +103,7 @@ impl Stage {
 
     /// The leader, according to the first manager that answers.
     pub(crate) fn leader(&self) -> anyhow::Result<&Manager> {
-        eventually("somebody leads", LEAVES_WITHIN, || {
+        eventually("somebody leads", LEAVE_TIMEOUT, || {
             let leader = self.managers.iter().find_map(|manager| self.cluster(manager).leader().ok());
             self.managers.iter().find(|manager| Some(manager.node) == leader).context("no manager knows a leader")
         })

@@ -19,7 +19,7 @@ setsid containerd --config "$0/containerd.toml" --root "$0/containerd" --state /
 until [ -S /run/containerd/containerd.sock ]; do sleep 0.1; done
 setsid dockerd --data-root "$0/docker" --containerd /run/containerd/containerd.sock --cgroup-parent "$1" \
     >"$0/dockerd.log" 2>&1 </dev/null &"#;
-const STARTS_WITHIN: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Shoal has the usual ports.
 const CONTROL_PORT: &str = "2378";
 const DATA_PORT: &str = "4790";
@@ -48,7 +48,7 @@ impl<'a> Swarm<'a> {
             lab.exec(host, ["sh", "-c", START, dir.to_str().context("a path")?, &cgroup])?.success()?;
         }
         for host in lab.hosts() {
-            eventually(&format!("dockerd answers on {host}; is docker.io installed?"), STARTS_WITHIN, || {
+            eventually(&format!("dockerd answers on {host}; is docker.io installed?"), START_TIMEOUT, || {
                 swarm.docker(host, &["version"]).map(drop)
             })?;
             swarm.docker(host, &["import", tar, IMAGE])?;
@@ -95,7 +95,7 @@ impl<'a> Swarm<'a> {
             let place = format!("node.hostname=={host}");
             self.create_service(name, network, &["--constraint", &place, "--replicas", &count.to_string()])?;
         }
-        eventually("all tasks run", STARTS_WITHIN, || {
+        eventually("all tasks run", START_TIMEOUT, || {
             let running = self.running()?;
             ensure!(running == clients + 1, "{running} run");
             Ok(())

@@ -2,7 +2,7 @@
 
 use crate::machine;
 
-const LEAST_WIDTH: usize = 6;
+const MIN_WIDTH: usize = 6;
 /// Spaces between two columns.
 const GAP: usize = 2;
 
@@ -26,7 +26,7 @@ impl Table {
 
     fn line(&self, cells: impl Iterator<Item = String>) {
         let cells = cells.zip(self.columns).map(|(cell, name)| {
-            let width = name.chars().count().max(LEAST_WIDTH) + GAP;
+            let width = name.chars().count().max(MIN_WIDTH) + GAP;
             format!("{cell:>width$}")
         });
         println!("{}", cells.collect::<String>().trim_end());

@@ -21,9 +21,9 @@ use serde::Deserialize;
 use crate::{Nobody, Output, Terminal, image};
 
 /// A program that runs longer is killed, and the test fails. `lab up` with seven managers takes the longest.
-const COMMAND_WITHIN: Duration = Duration::from_secs(120);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long coreutils' `timeout` waits between SIGTERM and SIGKILL.
-const ENDED_WITHIN: Duration = Duration::from_secs(10);
+const TERMINATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many lines of each daemon's log to show when a test fails.
 const TAIL_LINES: usize = 40;
 /// The names of the tests' labs start with this, then follow the test's process id and a number.
@@ -384,8 +384,8 @@ fn run(nobody: Option<&Nobody>, program: &Path, args: impl IntoIterator<Item = O
     let mut shell = nobody.map_or_else(|| Command::new("env"), Nobody::command);
     let ended = shell
         .arg("timeout")
-        .arg(format!("--kill-after={}", ENDED_WITHIN.as_secs()))
-        .arg(COMMAND_WITHIN.as_secs().to_string())
+        .arg(format!("--kill-after={}", TERMINATION_TIMEOUT.as_secs()))
+        .arg(COMMAND_TIMEOUT.as_secs().to_string())
         .arg(program)
         .args(&args)
         .stdin(Stdio::null())

@@ -21,7 +21,7 @@ use rustix::{
 use crate::eventually;
 
 /// How long to wait for an answer, also on a busy machine.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(20);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A program in its own session, on its own terminal.
 #[derive(Debug)]
@@ -89,7 +89,7 @@ impl Terminal {
 
     /// Waits until this text appears, after all text that earlier calls waited for.
     pub fn until(&mut self, text: &str) -> anyhow::Result<()> {
-        let found = eventually(&format!("{text:?} is shown"), ANSWERS_WITHIN, || {
+        let found = eventually(&format!("{text:?} is shown"), ANSWER_TIMEOUT, || {
             let shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
             let new = &shown[self.seen..];
             let at = new.windows(text.len()).position(|part| part == text.as_bytes());
@@ -121,7 +121,7 @@ impl Terminal {
 
     /// Waits until the program has put the terminal into raw mode.
     pub fn until_raw(&self) -> anyhow::Result<()> {
-        eventually("the terminal is raw", ANSWERS_WITHIN, || {
+        eventually("the terminal is raw", ANSWER_TIMEOUT, || {
             let mode = self.mode()?;
             ensure!(mode.is_raw(), "{mode:?}");
             Ok(())
@@ -139,11 +139,11 @@ impl Terminal {
     pub fn end(mut self) -> anyhow::Result<(Option<i32>, String)> {
         let child = &mut self.child;
         let ended: anyhow::Result<ExitStatus> =
-            eventually("it ends", ANSWERS_WITHIN, || child.try_wait()?.context("it runs"));
+            eventually("it ends", ANSWER_TIMEOUT, || child.try_wait()?.context("it runs"));
         let status = ended.with_context(|| format!("shown: {}", self.shown()))?;
         let mode = self.mode()?;
         drop(self.slave.take());
-        eventually("the terminal is closed", ANSWERS_WITHIN, || {
+        eventually("the terminal is closed", ANSWER_TIMEOUT, || {
             ensure!(self.reader.is_finished(), "somebody still has the terminal open");
             Ok(())
         })?;

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Until the next host may be upgraded: an election, or the time that a manager takes to catch up.
-const READY_WITHIN: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const CLIENTS: usize = 2;
 const SERVICES: [&str; 3] = ["web", "client", "front"];
 
@@ -146,7 +146,7 @@ impl Upgrade {
 
     /// Waits until the next host may be upgraded.
     pub fn back(&self) -> anyhow::Result<Check> {
-        eventually("the next host may be upgraded", READY_WITHIN, || {
+        eventually("the next host may be upgraded", READY_TIMEOUT, || {
             let check = self.check()?;
             ensure!(check.ready, "{check:?}");
             Ok(check)
@@ -227,7 +227,7 @@ impl fmt::Display for Report {
 
 /// The first process of each task, by the task's id.
 fn processes(stage: &Stage) -> anyhow::Result<BTreeMap<String, u32>> {
-    eventually("all tasks run", READY_WITHIN, || {
+    eventually("all tasks run", READY_TIMEOUT, || {
         let mut found = BTreeMap::new();
         for service in SERVICES {
             for task in stage.tasks(service)? {

@@ -34,7 +34,7 @@ const HEAD_START: Duration = Duration::from_millis(1500);
 
 /// How long to wait for any reply. It is less than libc's own timeout of 5 s (resolv.conf(5)), so the client does not
 /// retry while we are still trying.
-const PATIENCE: Duration = Duration::from_millis(4500);
+const TIMEOUT: Duration = Duration::from_millis(4500);
 
 /// How many attempts to make, over all servers; with fewer servers, they are tried again. libc also uses three servers.
 const ATTEMPTS: usize = 3;
@@ -92,7 +92,7 @@ pub(crate) async fn forward(
         replied.inspect_err(|error| tracing::debug!(%server, %error, "cannot query an upstream server"))
     };
     let (mut turns, mut attempts) = (servers.iter().cycle().take(ATTEMPTS), FuturesUnordered::new());
-    let (end, mut poor) = (Instant::now() + PATIENCE, None);
+    let (end, mut poor) = (Instant::now() + TIMEOUT, None);
     while Instant::now() < end {
         // If the only server has refused, asking it again would not help.
         if let Some(server) = turns.next().filter(|_| poor.is_none() || servers.len() > 1) {

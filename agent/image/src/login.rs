@@ -8,7 +8,7 @@ use std::{fmt, process::Stdio, sync::Arc, time::Duration};
 use tokio::{io::AsyncWriteExt as _, process::Command, time::timeout};
 
 /// Helpers ask servers of their own.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(20);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Login {
@@ -67,8 +67,8 @@ async fn ask(program: &str, registry: &str) -> Result<Login, String> {
         // A program that does not read it says why below.
         let _ = input.write_all(server.as_bytes()).await;
     }
-    let done = timeout(ANSWERS_WITHIN, asked.wait_with_output()).await;
-    let done = done.map_err(|_| format!("no answer within {ANSWERS_WITHIN:?}"))?.map_err(|error| error.to_string())?;
+    let done = timeout(ANSWER_TIMEOUT, asked.wait_with_output()).await;
+    let done = done.map_err(|_| format!("no answer within {ANSWER_TIMEOUT:?}"))?.map_err(|error| error.to_string())?;
     if !done.status.success() {
         // That is where these programs say it.
         return Err(String::from_utf8_lossy(&done.stdout).trim().to_owned());

@@ -25,7 +25,7 @@ pub use layers::Progress;
 use layers::{Layers, Meter};
 
 /// How long a deploy waits for the platforms of an image whose digest it has. It can go on without them.
-const PLATFORMS_WITHIN: Duration = Duration::from_secs(7);
+const PLATFORM_LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// An image as all hosts will see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -133,7 +133,7 @@ impl Images {
         };
         let catalog = Catalog { remote: &remote, cache: &self.pulls().cache };
         let digest = catalog.digest(&image).await.map_err(failed)?;
-        let platforms = tokio::time::timeout(PLATFORMS_WITHIN, catalog.platforms(&digest)).await;
+        let platforms = tokio::time::timeout(PLATFORM_LOOKUP_TIMEOUT, catalog.platforms(&digest)).await;
         let platforms = platforms.unwrap_or_else(|_| Err(Failure::passing("the registry is too slow")));
         let platforms = platforms.unwrap_or_else(|failure| {
             tracing::warn!(%image, %failure, "the platforms of an image are unknown");

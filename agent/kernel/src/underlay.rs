@@ -27,7 +27,7 @@ pub struct HostFacts {
     pub mtu: Mtu,
     /// `advertise`, and the first global address of the other family on that link, if there is one.
     pub addresses: Vec<IpAddr>,
-    /// `advertise`, and the lasting global addresses of all links but ours. At most [`NodeDescription::MOST_OWN`].
+    /// `advertise`, and the lasting global addresses of all links but ours. At most [`NodeDescription::MAX_LOCAL`].
     pub own: Vec<IpAddr>,
     /// The subnets of the host's links, without loopback and our own links.
     pub subnets: BTreeSet<IpNet>,
@@ -129,7 +129,7 @@ pub(crate) fn facts(
     let mut own: Vec<IpAddr> = lasting.chain([advertise]).collect();
     own.sort_by_key(|ip| (*ip != advertise, *ip != local, *ip));
     own.dedup();
-    own.truncate(NodeDescription::MOST_OWN);
+    own.truncate(NodeDescription::MAX_LOCAL);
     let subnets = addresses
         .iter()
         .filter(|a| a.reaches_out && of(a).is_some_and(|l| !l.header.flags.contains(LinkFlags::Loopback)))

@@ -19,7 +19,7 @@ const ENCRYPTED: u32 = 1 << (2 * Seat::BITS);
 /// The bits of an address that are also the end of its entry's MAC address.
 pub const ENTRY_BITS: u32 = ENCRYPTED | (((1 << Seat::BITS) - 1) << Seat::BITS);
 /// The seat of no host. What is sent there goes to the entry that its source address names.
-const GATEWAY: u32 = Seat::MOST + 1;
+const GATEWAY: u32 = Seat::MAX + 1;
 
 /// The host's link to the hop.
 pub fn link() -> LinkName {
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn an_address_names_the_mac_address_of_its_entry() {
-        let seats = [1, 2, 4096, Seat::MOST].map(|n| Seat::try_from(n).unwrap());
+        let seats = [1, 2, 4096, Seat::MAX].map(|n| Seat::try_from(n).unwrap());
         for (seat, encrypted) in seats.into_iter().flat_map(|seat| [(seat, false), (seat, true)]) {
             let side = Side { seat, encrypted };
             for server in seats {

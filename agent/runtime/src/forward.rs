@@ -29,7 +29,7 @@ const SYSLOG: &str = "/dev/log";
 const WAITING: usize = 8192;
 const WAITING_BYTES: usize = 8 << 20;
 /// For a connection, for one write, and for the last lines after the container has ended.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// Between attempts to connect. Lines are lost meanwhile.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -101,7 +101,7 @@ impl Drop for Forwarder {
     fn drop(&mut self) {
         if let Some((queue, ended)) = self.running.take() {
             drop(queue);
-            let _ = ended.recv_timeout(PATIENCE);
+            let _ = ended.recv_timeout(TIMEOUT);
         }
     }
 }
@@ -143,13 +143,13 @@ impl Connection {
         let Sink::Syslog(Syslog { server: Some(Server { protocol, at }), .. }) = to else {
             let socket = UnixDatagram::unbound()?;
             socket.connect(if *to == Sink::Journald { JOURNAL } else { SYSLOG })?;
-            socket.set_write_timeout(Some(PATIENCE))?;
+            socket.set_write_timeout(Some(TIMEOUT))?;
             return Ok(Self::Local(socket));
         };
         let connect = |at: SocketAddr| -> io::Result<Self> {
             if *protocol == Protocol::Tcp {
-                let stream = TcpStream::connect_timeout(&at, PATIENCE)?;
-                stream.set_write_timeout(Some(PATIENCE))?;
+                let stream = TcpStream::connect_timeout(&at, TIMEOUT)?;
+                stream.set_write_timeout(Some(TIMEOUT))?;
                 return Ok(Self::Tcp(stream));
             }
             let any = if at.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };

@@ -36,7 +36,7 @@ const INPUT_MAX_BYTES: usize = 64 << 10;
 const CLIENTS_MAX: usize = 64;
 
 /// How long a slow client may block output before it is disconnected.
-pub(crate) const CLIENT_PATIENCE: Duration = Duration::from_secs(1);
+pub(crate) const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long clients may take to read the last output.
 const FAREWELL: Duration = Duration::from_secs(5);
@@ -194,7 +194,7 @@ impl Pump {
             fds.push(PollFd::new(&client.socket, client.interest(hear)));
         }
         let patience = match (slow, self.on_slow) {
-            (Some(since), Slow::Drop) => Some(CLIENT_PATIENCE.saturating_sub(since.elapsed())),
+            (Some(since), Slow::Drop) => Some(CLIENT_TIMEOUT.saturating_sub(since.elapsed())),
             (Some(_), Slow::Wait) | (None, _) => None,
         };
         let life = self.stop.as_ref().and_then(Stop::due).map(|at| at.saturating_duration_since(Instant::now()));
@@ -309,7 +309,7 @@ impl Pump {
     /// Removes clients that are gone or too slow.
     fn dismiss(&mut self) {
         let before = self.clients.len();
-        let too_slow = |c: &Client| c.slow_since.is_some_and(|since| since.elapsed() >= CLIENT_PATIENCE);
+        let too_slow = |c: &Client| c.slow_since.is_some_and(|since| since.elapsed() >= CLIENT_TIMEOUT);
         self.clients.retain(|c| !(c.gone || self.on_slow == Slow::Drop && too_slow(c)));
         if self.on_slow == Slow::Wait && self.clients.len() < before {
             // Nobody can write any more, and a terminal without a client hangs up.

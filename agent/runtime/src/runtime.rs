@@ -47,10 +47,10 @@ pub use volumes::Export;
 const SIGKILL: i32 = nix::libc::SIGKILL;
 
 /// How long to wait for a killed process. It ends in milliseconds. If it hangs in the kernel, the caller gets an error.
-const KILL_PATIENCE: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long to wait for a start. It takes milliseconds. If the disk or the kernel hangs, the caller gets an error.
-const START_PATIENCE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The pause between two attempts to kill a container that is to be removed.
 const KILL_AGAIN: Duration = Duration::from_millis(200);
@@ -260,7 +260,7 @@ impl Runtime {
             return exit;
         }
         self.kill(id, SIGKILL).await?;
-        tokio::time::timeout(KILL_PATIENCE, self.wait(id)).await.map_err(|_| Error::WontDie(id.to_owned()))?
+        tokio::time::timeout(KILL_TIMEOUT, self.wait(id)).await.map_err(|_| Error::WontDie(id.to_owned()))?
     }
 
     /// Sends a signal to the first process. Does nothing if the container has ended.
@@ -297,7 +297,7 @@ impl Runtime {
                     }
                 }
             };
-            tokio::time::timeout(KILL_PATIENCE, killing).await.map_err(|_| Error::WontDie(id.to_owned()))??;
+            tokio::time::timeout(KILL_TIMEOUT, killing).await.map_err(|_| Error::WontDie(id.to_owned()))??;
         }
         let this = self.clone();
         blocking("remove a container", move || {

@@ -27,7 +27,7 @@ use std::{
 use crate::{MountSource, ends, record::Record};
 
 /// How long a daemon waits for the supervisor.
-const LENT_WITHIN: Duration = Duration::from_secs(5);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failed `accept`, such as for lack of descriptors.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -87,7 +87,7 @@ impl Held {
 pub(crate) fn borrow(record: &Record) -> io::Result<UnixListener> {
     let [_, lend] = paths(record);
     let supervisor = ends::connect(&lend)?;
-    supervisor.set_read_timeout(Some(LENT_WITHIN))?;
+    supervisor.set_read_timeout(Some(HANDOVER_TIMEOUT))?;
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     recvmsg(&supervisor, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC)?;

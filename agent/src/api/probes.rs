@@ -28,12 +28,12 @@ use crate::{
 };
 
 /// Longer than the resolver waits for upstream servers.
-const RESOLVE_PATIENCE: Duration = Duration::from_secs(5);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 const WITNESS_LIFE: Duration = Duration::from_secs(10);
 /// Traces that a host watches at a time. Each makes the kernel run a filter on every packet.
 const WITNESSES: usize = 16;
 /// Targets of a probe, and namespaces of a witness.
-const MOST: usize = 32;
+const MAX: usize = 32;
 
 pub fn probes_service(host: Host) -> node_probes_server::NodeProbesServer<Probes> {
     node_probes_server::NodeProbesServer::new(Probes { host, witnesses: Arc::new(Semaphore::new(WITNESSES)) })
@@ -97,9 +97,9 @@ impl node_probes_server::NodeProbes for Probes {
     async fn resolve(&self, request: Request<pb::ResolveRequest>) -> Result<Response<pb::ResolveReply>, Status> {
         let pb::ResolveRequest { workload, name } = request.into_inner();
         let found = match workload {
-            0 => timeout(RESOLVE_PATIENCE, ask_libc(&name)).await.unwrap_or(Err("upstream")),
+            0 => timeout(RESOLVE_TIMEOUT, ask_libc(&name)).await.unwrap_or(Err("upstream")),
             _ => {
-                timeout(RESOLVE_PATIENCE, ask_resolver(self.namespace(workload)?, &name)).await.unwrap_or(Err("silent"))
+                timeout(RESOLVE_TIMEOUT, ask_resolver(self.namespace(workload)?, &name)).await.unwrap_or(Err("silent"))
             }
         };
         Ok(Response::new(pb::ResolveReply {
@@ -114,8 +114,8 @@ impl node_probes_server::NodeProbes for Probes {
         request: Request<Streaming<pb::WitnessRequest>>,
     ) -> Result<Response<Self::WitnessStream>, Status> {
         let mut requests = request.into_inner();
-        let asked = requests.message().await?.filter(|asked| asked.networks.len() + asked.workloads.len() <= MOST);
-        let asked = asked.ok_or_else(|| Status::invalid_argument(format!("expected at most {MOST} namespaces")))?;
+        let asked = requests.message().await?.filter(|asked| asked.networks.len() + asked.workloads.len() <= MAX);
+        let asked = asked.ok_or_else(|| Status::invalid_argument(format!("expected at most {MAX} namespaces")))?;
         let permit = Arc::clone(&self.witnesses).try_acquire_owned();
         let permit =
             permit.map_err(|_| Status::resource_exhausted(format!("it watches {WITNESSES} traces already")))?;
@@ -136,9 +136,9 @@ impl node_probes_server::NodeProbes for Probes {
             let source_port = target.source_port.try_into().ok()?;
             Some(Probe { to, is_udp: target.is_udp, source_port, tries_sizes: target.tries_sizes })
         };
-        let probes = targets.iter().map(probe).collect::<Option<Vec<_>>>().filter(|probes| probes.len() <= MOST);
+        let probes = targets.iter().map(probe).collect::<Option<Vec<_>>>().filter(|probes| probes.len() <= MAX);
         let probes =
-            probes.ok_or_else(|| Status::invalid_argument(format!("expected at most {MOST} addresses with ports")))?;
+            probes.ok_or_else(|| Status::invalid_argument(format!("expected at most {MAX} addresses with ports")))?;
         let ns = self.namespace(workload)?;
         let results = join_all(probes.into_iter().map(|probe| probe.send(&ns))).await;
         Ok(Response::new(pb::ProbeReply { results }))

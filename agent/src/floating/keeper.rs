@@ -22,7 +22,7 @@ use super::{
 };
 
 /// The machines that are remembered for one address in one round.
-const MOST_HEARD: usize = 8;
+const MAX_RESPONDERS: usize = 8;
 
 /// Runs until the host has no duty. If a keeper of another build is wanted, it leaves the addresses to that one.
 pub(super) fn run(run_dir: &Path) -> io::Result<()> {
@@ -145,7 +145,7 @@ impl Keeper {
                     && let Some(kept) = self.kept.get_mut(&ip)
                     && kept.link.index == index
                     && kept.link.mac != mac
-                    && kept.heard.len() < MOST_HEARD
+                    && kept.heard.len() < MAX_RESPONDERS
                 {
                     kept.heard.insert(mac);
                 }

@@ -13,7 +13,7 @@ const OWN_SETTLE: Duration = Duration::from_millis(200);
 const LOOKING_PART: u32 = 100;
 /// The longest pause. Another program may have changed something too, and on a busy host a single observation may take
 /// long by chance.
-const LONGEST: Duration = Duration::from_secs(1);
+const MAX_DELAY: Duration = Duration::from_secs(1);
 
 /// Our last change of the kernel, and the cost of an observation.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ impl Settle {
 
     /// When to observe what the kernel reports now.
     pub(crate) fn until(&self, now: Instant) -> Instant {
-        let pause = OWN_SETTLE.max(self.looked_for * LOOKING_PART).min(LONGEST);
+        let pause = OWN_SETTLE.max(self.looked_for * LOOKING_PART).min(MAX_DELAY);
         let soon = now + SETTLE;
         self.acted.map_or(soon, |acted| soon.max(acted + pause))
     }
@@ -51,7 +51,8 @@ mod tests {
         settle.acted(now);
         assert_eq!(settle.until(now), now + OWN_SETTLE);
         assert_eq!(settle.until(now + ms(500)), now + ms(500) + SETTLE);
-        for (looked_for, pause) in [(ms(1), OWN_SETTLE), (ms(5), ms(500)), (ms(90), LONGEST), (ms(9_000), LONGEST)] {
+        for (looked_for, pause) in [(ms(1), OWN_SETTLE), (ms(5), ms(500)), (ms(90), MAX_DELAY), (ms(9_000), MAX_DELAY)]
+        {
             settle.looked_for(looked_for);
             assert_eq!(settle.until(now), now + pause);
         }

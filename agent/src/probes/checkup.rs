@@ -28,10 +28,10 @@ const CONTAINERS_EVERY: u32 = 3;
 const START: Duration = Duration::from_secs(10);
 /// A port at which nothing listens, so that the kernel answers and no program notices.
 pub(crate) const CLOSED_PORT: u16 = 1;
-const UPSTREAM_PATIENCE: Duration = Duration::from_secs(3);
+const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(3);
 /// Rounds in a row without an answer.
 const UPSTREAM_FAILURES: u32 = 3;
-const MOST_SYMPTOMS: usize = 64;
+const MAX_SYMPTOMS: usize = 64;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Checkup {
@@ -76,7 +76,7 @@ pub(crate) async fn run(host: Host, converged: watch::Receiver<Converged>) {
         }
         let mut symptoms = of_network(&converged.borrow());
         symptoms.extend(of_containers.iter().cloned());
-        symptoms.truncate(MOST_SYMPTOMS);
+        symptoms.truncate(MAX_SYMPTOMS);
         let silent_upstream = silent.filter(|_| upstream_failures >= UPSTREAM_FAILURES);
         host.checkup().send_replace(Checkup { paths: paths.clone(), silent_upstream, symptoms });
         sleep_until(next).await;
@@ -95,7 +95,7 @@ async fn silent_upstream(host: &Host, assignment: &Assignment) -> Option<Vec<Soc
     let servers = Some(upstream(host).await).filter(|servers| counts.forwarded > 0 && !servers.is_empty())?;
     // Any answer will do: a server for internal names may refuse the root.
     let asked = select_ok(servers.iter().map(|server| Box::pin(lookup(&OwnWay, *server, ".", false))));
-    let is_answered = timeout(UPSTREAM_PATIENCE, asked).await.is_ok_and(|answer| answer.is_ok());
+    let is_answered = timeout(UPSTREAM_TIMEOUT, asked).await.is_ok_and(|answer| answer.is_ok());
     (!is_answered).then_some(servers)
 }
 

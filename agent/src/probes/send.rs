@@ -17,14 +17,14 @@ use tokio::{
 use super::packet;
 
 /// TCP repeats its first packet after a second.
-const TCP_PATIENCE: Duration = Duration::from_millis(1500);
+const TCP_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Most servers do not answer an empty datagram, so a healthy trace waits this long.
-const UDP_PATIENCE: Duration = Duration::from_millis(400);
+const UDP_TIMEOUT: Duration = Duration::from_millis(400);
 /// For the first pings, and for the second attempt with more sizes.
-const PING_PATIENCE: [Duration; 2] = [Duration::from_millis(400), Duration::from_millis(1000)];
+const PING_TIMEOUT: [Duration; 2] = [Duration::from_millis(400), Duration::from_millis(1000)];
 const SMALL_BYTES: u16 = 84;
 /// The MTU of loopback is more than a packet can have.
-const LARGEST_BYTES: u16 = 65_000;
+const MAX_BYTES: u16 = 65_000;
 /// Messages that are read at a time. The socket also gets a container's own ICMP from that address.
 const READS: usize = 256;
 
@@ -71,12 +71,12 @@ impl Probe {
         socket.bind(&SocketAddr::new(any, self.source_port).into())?;
         *begun = Instant::now();
         if !self.is_udp {
-            return timeout(TCP_PATIENCE, TcpSocket::from_std_stream(socket.into()).connect(self.to)).await?.map(drop);
+            return timeout(TCP_TIMEOUT, TcpSocket::from_std_stream(socket.into()).connect(self.to)).await?.map(drop);
         }
         let socket = UdpSocket::from_std(socket.into())?;
         socket.connect(self.to).await?;
         socket.send(&[]).await?;
-        timeout(UDP_PATIENCE, socket.recv(&mut [0])).await?.map(drop)
+        timeout(UDP_TIMEOUT, socket.recv(&mut [0])).await?.map(drop)
     }
 }
 
@@ -88,11 +88,11 @@ async fn sizes(from: &NetNs, to: IpAddr) -> io::Result<(u16, u16)> {
     let socket: Socket = from.socket(Domain::for_address(at), Type::RAW, Some(icmp)).await?;
     socket.connect(&at.into())?;
     let mtu = if is_v4 { rustix::net::sockopt::ip_mtu(&socket) } else { rustix::net::sockopt::ipv6_mtu(&socket) }?;
-    let mtu = u16::try_from(mtu).unwrap_or(u16::MAX).min(LARGEST_BYTES);
+    let mtu = u16::try_from(mtu).unwrap_or(u16::MAX).min(MAX_BYTES);
     let below = (0..=20).map(|step| mtu.saturating_sub(step * 10)).chain([1450, 1400, 1350, 1300, 1200, 1000, 576]);
     let ladder = below.filter(|bytes| (SMALL_BYTES..=mtu).contains(bytes)).chain([SMALL_BYTES]).collect();
     let (mut largest, mut buffer) = (0, [0; packet::CAPTURED_BYTES]);
-    for (sizes, patience) in [vec![mtu], ladder].into_iter().zip(PING_PATIENCE) {
+    for (sizes, patience) in [vec![mtu], ladder].into_iter().zip(PING_TIMEOUT) {
         for bytes in sizes {
             // A packet that cannot be sent gets no answer.
             let _ = socket.send(&packet::echo(is_v4, id, bytes));

@@ -20,9 +20,9 @@ const OUTGOING: u8 = 4;
 /// PACKET_OTHERHOST: a frame for another MAC address. Outside of a sandbox, the kernel discards it.
 const FOR_ANOTHER: u8 = 3;
 /// Packets that are read in one namespace, and sockets that are listed for one workload.
-const MOST: usize = 1024;
+const MAX: usize = 1024;
 /// For the reconciler, which may be in a long pass.
-const COMPARE_PATIENCE: Duration = Duration::from_secs(2);
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Capture {
     place: Place,
@@ -95,14 +95,14 @@ impl Witness {
                 };
                 reply
                     .sockets
-                    .extend(listening(&ns, is_udp).await.unwrap_or_default().into_iter().take(MOST).map(socket));
+                    .extend(listening(&ns, is_udp).await.unwrap_or_default().into_iter().take(MAX).map(socket));
             }
         }
         let network = NetworkId(self.asked.networks.first().copied().unwrap_or(0));
         reply.vteps = self.vteps(network).await.unwrap_or_default();
         let tables = self.host.kernel().foreign_rules().await.unwrap_or_default();
         reply.tables = tables.into_iter().map(|table| table.name).collect();
-        if let Ok(Some(Ok(checked))) = timeout(COMPARE_PATIENCE, self.host.checks().ask_with_firewall(network)).await {
+        if let Ok(Some(Ok(checked))) = timeout(COMPARE_TIMEOUT, self.host.checks().ask_with_firewall(network)).await {
             (reply.is_compared, reply.generation) = (true, checked.generation.0);
             (reply.differences, reply.firewall) = (checked.differences, checked.firewall.unwrap_or_default());
         }
@@ -132,7 +132,7 @@ impl Capture {
     /// Empties the socket. Equal sightings count once.
     fn sightings(&self, first_port: u16, vxlan_port: u16) -> Vec<pb::Sighting> {
         let (mut found, mut buffer) = (Vec::new(), [0; packet::CAPTURED_BYTES]);
-        for _ in 0..MOST {
+        for _ in 0..MAX {
             let Ok((length, Some(at))) = recvfrom::<LinkAddr>(self.socket.as_raw_fd(), &mut buffer) else { break };
             let Some(traced) = packet::traced(&buffer[..length.min(buffer.len())], first_port, vxlan_port) else {
                 continue;

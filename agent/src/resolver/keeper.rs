@@ -34,7 +34,7 @@ const PING_EVERY: Duration = Duration::from_secs(1);
 pub(super) const SILENT_AFTER: Duration = Duration::from_secs(1);
 /// A process that has not answered for this long is killed and replaced. This must be longer than the delays of a busy
 /// host, because killing the process breaks the connections that it relays.
-const PATIENCE: Duration = Duration::from_secs(5);
+const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a process of another build may take to end by itself.
 const QUIT_LIMIT: Duration = Duration::from_secs(1);
 /// How long to keep the sockets of a replaced process for containers that still need one.
@@ -125,7 +125,10 @@ impl Keeper {
             End::Gone => self.down("the resolver has ended; starting another one".to_owned()),
             End::Silent => {
                 let who = who(process.as_ref());
-                self.down(format!("the resolver ({who}) has not answered for {} s; replacing it", PATIENCE.as_secs()));
+                self.down(format!(
+                    "the resolver ({who}) has not answered for {} s; replacing it",
+                    PING_TIMEOUT.as_secs()
+                ));
                 if let Some(process) = process
                     && let Err(error) = kill(process).await
                 {
@@ -151,7 +154,7 @@ impl Keeper {
                         format!("the resolver of this host ({who}) does not answer; it will be replaced in a moment");
                     tracing::warn!("{why}");
                     self.state.send_replace(State::Down(why));
-                    match timeout(PATIENCE - SILENT_AFTER, answer).await {
+                    match timeout(PING_TIMEOUT - SILENT_AFTER, answer).await {
                         Ok(answered) => answered,
                         Err(_) => return End::Silent,
                     }
@@ -220,7 +223,7 @@ impl Keeper {
 }
 
 async fn is_of_this_build(line: &Line) -> bool {
-    match timeout(PATIENCE, exchange(line, &Ask::Hello)).await {
+    match timeout(PING_TIMEOUT, exchange(line, &Ask::Hello)).await {
         Ok(Ok(Answer::Hello { version, .. })) if version == BUILD => true,
         Ok(Ok(Answer::Hello { version, .. })) => {
             tracing::info!(its = version, ours = BUILD, "the resolver of this host has another build; replacing it");

@@ -43,7 +43,7 @@ use crate::{
 };
 
 /// How long a manager may take to say that no host sends to a task any more.
-const DEPARTURE_PATIENCE: Duration = Duration::from_secs(10);
+const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this many failures in a row, send the reports to another manager.
 const REPORT_ATTEMPTS: usize = 4;
 /// How long to collect reports before they are sent together.
@@ -420,7 +420,7 @@ impl Session {
         loop {
             let generation = self.departures.question().await;
             let request = pb::AwaitDepartureRequest { index: generation.0 };
-            match deadline(DEPARTURE_PATIENCE, client.await_departure(request)).await {
+            match deadline(DEPARTURE_TIMEOUT, client.await_departure(request)).await {
                 Ok(_) => self.departures.confirm(generation),
                 Err(status) => {
                     tracing::debug!(error = status.message(), "a manager does not say whether a task may end");

@@ -23,7 +23,7 @@ use learner::Learner;
 const ROUND: Duration = Duration::from_secs(3);
 /// A network may have begun to learn again between two assignments. Managers write nothing for what they know.
 const REPEAT: Duration = Duration::from_secs(60);
-const MANAGER_PATIENCE: Duration = Duration::from_secs(3);
+const MANAGER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Never ends.
 pub(super) async fn run(
@@ -70,7 +70,7 @@ async fn report(client: Manager, learners: &mut BTreeMap<NetworkId, Learner>) {
         for talks in learner.unreported().chunks(Talk::AT_ONCE) {
             let request =
                 pb::ReportTalksRequest { network: network.0, talks: talks.iter().cloned().map(Into::into).collect() };
-            if let Err(status) = deadline(MANAGER_PATIENCE, client.report_talks(request)).await {
+            if let Err(status) = deadline(MANAGER_TIMEOUT, client.report_talks(request)).await {
                 tracing::debug!(%network, error = status.message(), "a manager did not accept learned connections");
                 break;
             }

@@ -23,7 +23,7 @@ use super::{Error, specs::Specs};
 /// The size of sled's page cache. The rows are read only once, at the start.
 const CACHE_BYTES: u64 = 4 << 20;
 /// How long to wait for sled's lock. An earlier daemon releases it when its last thread has ended.
-const LOCK_PATIENCE: Duration = Duration::from_secs(2);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const LOCK_PAUSE: Duration = Duration::from_millis(10);
 
 /// The key of the [`Head`]. The keys of other rows are longer.
@@ -57,7 +57,7 @@ impl Rows {
         let db = loop {
             let config = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None);
             match guarded(dir, || config.open()) {
-                Err(error) if is_locked(&error) && begin.elapsed() < LOCK_PATIENCE => thread::sleep(LOCK_PAUSE),
+                Err(error) if is_locked(&error) && begin.elapsed() < LOCK_TIMEOUT => thread::sleep(LOCK_PAUSE),
                 opened => break opened?,
             }
         };

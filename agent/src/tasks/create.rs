@@ -13,7 +13,7 @@ use super::config::{self, HostFiles, Identity};
 use crate::{Host, containers};
 
 /// A client may know of a new container before its host does.
-const ASSIGNED_WITHIN: Duration = Duration::from_secs(5);
+const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Host {
     /// Runs `work` among the files of a task or a standalone container.
@@ -32,7 +32,7 @@ impl Host {
             return Ok(());
         }
         let knows = |all: &Arc<Assignment>| all.containers.contains_key(&id) || all.tasks.contains_key(&id);
-        let _ = tokio::time::timeout(ASSIGNED_WITHIN, self.assignments().wait_for(knows)).await;
+        let _ = tokio::time::timeout(ASSIGNMENT_TIMEOUT, self.assignments().wait_for(knows)).await;
         let assignment = self.assignment();
         let container = assignment.containers.get(&id);
         let Some(container) = container.filter(|c| c.spec.kind == Kind::Container && c.wanted != Wanted::Removed)

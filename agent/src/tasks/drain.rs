@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// For clients that have just resolved a name, and connect to the address a moment later.
 const SETTLE: Duration = Duration::from_millis(100);
 /// The longest wait. Without managers, or with a kernel that cannot be changed, a task ends all the same.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Drain {
@@ -32,7 +32,7 @@ impl Drain {
 
     /// Whether the task may be stopped. `has_left`: no host sends it new connections.
     pub(super) fn is_over(&mut self, has_left: bool, now: Instant) -> bool {
-        if has_left || now >= self.asked + PATIENCE {
+        if has_left || now >= self.asked + TIMEOUT {
             self.since.get_or_insert(now);
         }
         self.since.is_some_and(|since| now >= since + SETTLE)
@@ -40,7 +40,7 @@ impl Drain {
 
     /// When to check again, if nothing happens before.
     pub(super) fn due(&self) -> Instant {
-        self.since.map_or(self.asked + PATIENCE, |since| since + SETTLE)
+        self.since.map_or(self.asked + TIMEOUT, |since| since + SETTLE)
     }
 }
 
@@ -66,7 +66,7 @@ mod tests {
     async fn a_kernel_that_cannot_be_changed_does_not_keep_a_task_from_ending() {
         let begun = Instant::now();
         let mut drain = Drain::begin(Generation(7), begun);
-        assert!(!drain.is_over(false, begun + PATIENCE));
-        assert!(drain.is_over(false, begun + PATIENCE + SETTLE));
+        assert!(!drain.is_over(false, begun + TIMEOUT));
+        assert!(drain.is_over(false, begun + TIMEOUT + SETTLE));
     }
 }

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 /// How much of a probe's output is kept, as in Docker.
 const OUTPUT_BYTES: usize = 4096;
 /// How long after its timeout a probe may take to be killed. Then it counts as failed.
-const KILL_PATIENCE: Duration = Duration::from_secs(5);
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The checks of one container from one start to its end.
 #[derive(Debug, Clone)]
@@ -110,7 +110,7 @@ pub(crate) async fn probe(runtime: Runtime, container: String, probe: Probe) -> 
         let code = session.exit.await.map_err(|e| chain(&e))?;
         Ok::<_, String>((code, String::from_utf8_lossy(&output).trim().to_owned()))
     };
-    match tokio::time::timeout(probe.timeout + KILL_PATIENCE, run).await {
+    match tokio::time::timeout(probe.timeout + KILL_TIMEOUT, run).await {
         Ok(Ok((0, _))) => Ok(()),
         Ok(Ok(_)) if begun.elapsed() >= probe.timeout => Err(too_long()),
         Ok(Ok((code, said))) if said.is_empty() => Err(format!("exit code {code}")),

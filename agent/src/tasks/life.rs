@@ -19,7 +19,7 @@ use super::{
 use crate::network::progress::Failure;
 
 /// How long wiring a task's network may fail before the task fails. Another host may do better.
-const WIRE_PATIENCE: Duration = Duration::from_secs(20);
+const WIRE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The first and the longest pause before a failed step is tried again.
 const RETRY: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
 /// The same between a container's end and its restart by its restart policy, as in Docker.
@@ -335,11 +335,11 @@ impl Life {
     }
 
     pub(super) fn out_of_patience_at(&self) -> Option<Instant> {
-        self.unwired_since.map(|since| since + WIRE_PATIENCE)
+        self.unwired_since.map(|since| since + WIRE_TIMEOUT)
     }
 
     /// Fails a task whose network cannot be wired: at once if the cause is permanent, otherwise after
-    /// [`WIRE_PATIENCE`].
+    /// [`WIRE_TIMEOUT`].
     pub(super) fn patience(&mut self, wired: bool, failure: Option<Failure>, now: Instant) {
         match failure {
             Some(Failure { why, stays }) if !wired && self.image == Image::Here && self.failure.is_none() => {

@@ -177,7 +177,7 @@ impl Tasks {
         let due = self.lives.values().filter(|life| !life.busy).filter_map(Life::due);
         // Then it may resume, and later its files are deleted.
         let ended = self.lives.values().filter_map(|life| life.ended_at);
-        let after_end = ended.flat_map(|at| [at + resume::PATIENCE, at + KEPT_FOR]).filter(|at| *at > self.looked_at);
+        let after_end = ended.flat_map(|at| [at + resume::TIMEOUT, at + KEPT_FOR]).filter(|at| *at > self.looked_at);
         due.chain(explains).chain(after_end).min()
     }
 

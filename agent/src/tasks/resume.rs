@@ -21,7 +21,7 @@ use super::{Tasks, shared::Sharing, template};
 use crate::containers::Containers;
 
 /// How long a manager has to take the report of a task's end. The managers of a cluster that was off need a moment too.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The tasks that wait for a manager, each with the reason.
 pub(crate) type Waiting = BTreeMap<WorkloadId, String>;
@@ -38,7 +38,7 @@ impl Tasks {
             if !is_down && std::mem::take(&mut life.resumes) {
                 life.ended_at = None;
             }
-            if !is_down || !is_alone || life.resumes || life.ended_at.is_none_or(|at| now < at + PATIENCE) {
+            if !is_down || !is_alone || life.resumes || life.ended_at.is_none_or(|at| now < at + TIMEOUT) {
                 continue;
             }
             let sidecars = sharing.get(id).into_iter().flatten().filter_map(|id| assignment.containers.get(id));

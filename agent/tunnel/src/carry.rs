@@ -27,7 +27,7 @@ use crate::{
 /// Handshakes per second. Above that, a sender must first prove that it can receive.
 const HANDSHAKES: u64 = 1_000;
 /// The longest IP packet, with its padding.
-const LONGEST_PACKET: usize = 1 << 16;
+const MAX_PACKET_BYTES: usize = 1 << 16;
 /// Where the protocol hides the length of a packet: it is padded to a multiple of this.
 const PADDING: usize = 16;
 /// The first byte of a message that only says where to send the next handshake. It proves nothing about its sender.
@@ -53,7 +53,7 @@ impl Tunnel {
         let secret = StaticSecret::from(drawn);
         let key = x25519::PublicKey::from(&secret);
         let limiter = RateLimiter::new(&key, HANDSHAKES);
-        let mtu = usize::try_from(mtu.get()).unwrap_or(LONGEST_PACKET);
+        let mtu = usize::try_from(mtu.get()).unwrap_or(MAX_PACKET_BYTES);
         Ok(Self { secret, key, limiter, link, udp, port, mtu, peers: RwLock::default() })
     }
 
@@ -94,10 +94,10 @@ impl Tunnel {
 
     /// Encrypts what the host sends into the link. Returns when the link was deleted.
     pub(crate) fn send(&self) -> io::Error {
-        let mut packet = vec![0; LONGEST_PACKET + PADDING];
+        let mut packet = vec![0; MAX_PACKET_BYTES + PADDING];
         let mut batch = Batch::new(&self.udp);
         loop {
-            match (&self.link).read(&mut packet[..LONGEST_PACKET]) {
+            match (&self.link).read(&mut packet[..MAX_PACKET_BYTES]) {
                 Ok(length) => self.encrypt(&mut packet, length, &mut batch),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     batch.send();
@@ -129,7 +129,7 @@ impl Tunnel {
 
     /// Decrypts what arrives from the underlay. Returns only if the socket fails.
     pub(crate) fn receive(&self) -> io::Error {
-        let (mut datagrams, mut packet) = (vec![0; LONGEST_PACKET], vec![0; LONGEST_PACKET]);
+        let (mut datagrams, mut packet) = (vec![0; MAX_PACKET_BYTES], vec![0; MAX_PACKET_BYTES]);
         loop {
             match self.udp.receive(&mut datagrams) {
                 Ok((length, each, from)) => {

@@ -14,13 +14,13 @@ use tokio::process::Command;
 pub(crate) const READY: &str = "ready";
 
 /// How long the process may take to start. It waits for its UDP port for some of that time.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts `program tunnel …`, which listens at `socket`. Returns when it has created the link, in the network namespace
 /// of the calling thread. Blocks. Needs the context of a tokio runtime, which reaps the process if it ends first.
 pub fn start(program: &Path, socket: &Path, link: &LinkName, port: u16, mtu: Mtu) -> io::Result<()> {
     let (mut answer, theirs) = UnixStream::pair()?;
-    answer.set_read_timeout(Some(PATIENCE))?;
+    answer.set_read_timeout(Some(TIMEOUT))?;
     let mut process = Command::new(program)
         .arg0("shoal")
         .arg(super::VERB)

@@ -18,13 +18,13 @@ use std::{
 };
 
 /// The longest payload of one call.
-pub(crate) const LONGEST: usize = 65_000;
+pub(crate) const MAX_PAYLOAD_BYTES: usize = 65_000;
 /// How many datagrams one call can send (UDP_MAX_SEGMENTS of kernels before 6.9).
-pub(crate) const MOST: usize = 64;
+pub(crate) const MAX_SEGMENTS: usize = 64;
 /// Room for what arrives while this process has no processor.
 const BUFFER_BYTES: usize = 8 << 20;
 /// How long the port of a link that was just deleted may stay taken.
-const PORT_PATIENCE: Duration = Duration::from_secs(5);
+const PORT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(20);
 
 pub(crate) struct Udp {
@@ -56,7 +56,7 @@ impl Udp {
         let begun = Instant::now();
         loop {
             match socket.bind(&SocketAddr::new(any, port).into()) {
-                Err(error) if error.kind() == io::ErrorKind::AddrInUse && begun.elapsed() < PORT_PATIENCE => {
+                Err(error) if error.kind() == io::ErrorKind::AddrInUse && begun.elapsed() < PORT_TIMEOUT => {
                     thread::sleep(RETRY);
                 }
                 bound => return bound.map(|()| Self { socket, is_v6 }),
@@ -138,8 +138,8 @@ impl<'a> Batch<'a> {
         let fits = self.to == Some(to)
             && length <= self.segment
             && !is_after_a_shorter_one
-            && self.count < MOST
-            && self.used + length <= LONGEST;
+            && self.count < MAX_SEGMENTS
+            && self.used + length <= MAX_PAYLOAD_BYTES;
         if !fits {
             let at = self.used;
             self.send();

@@ -14,7 +14,7 @@ use std::{
 };
 
 /// How long the process may take to answer, and the daemon to ask.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// New peers in one request. Each costs the process about 0.2 ms, and no packet passes in the meantime.
 const AT_ONCE: usize = 200;
 
@@ -53,8 +53,8 @@ fn exchange<T: DeserializeOwned>(socket: &Path, ask: &Ask) -> io::Result<T> {
 }
 
 pub(crate) fn limit(stream: &UnixStream) -> io::Result<()> {
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))
 }
 
 pub(crate) fn say<T: Serialize>(stream: &mut UnixStream, what: &T) -> io::Result<()> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::{Usage, set, units::duration};
 
 /// Docker's minimum; each check starts a process.
-const LEAST: Duration = Duration::from_millis(1);
+const MIN_DURATION: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct Health {
@@ -51,7 +51,7 @@ impl Health {
             ("health-start-interval", self.health_start_interval, &mut check.start_interval),
         ] {
             let Some(time) = given else { continue };
-            if !time.is_zero() && time < LEAST {
+            if !time.is_zero() && time < MIN_DURATION {
                 let time = humantime::format_duration(time);
                 return Err(Usage::new(format!("{flag}: \"{time}\" is not accepted: at least 1ms")));
             }

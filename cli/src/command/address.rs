@@ -11,7 +11,7 @@ use super::{each, show};
 use crate::{failure::Failure, out};
 
 /// How long `create` waits for a holder. That takes about two seconds.
-const HELD_WITHIN: Duration = Duration::from_secs(10);
+const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
 /// A row of `address ls`.
@@ -68,7 +68,7 @@ async fn create(client: &Client, a: &Create) -> Result<(), Failure> {
     if a.detach {
         return Ok(());
     }
-    let end = Instant::now() + HELD_WITHIN;
+    let end = Instant::now() + HOLDER_TIMEOUT;
     while let Some(row) = list(client).await?.into_iter().find(|row| row.address == address && row.holder.is_empty()) {
         if Instant::now() >= end {
             out::note(format!("warning: no host has {address} yet: {}", row.problem));

@@ -16,7 +16,7 @@ use crate::{
 
 const LOOK: Duration = Duration::from_millis(250);
 /// The command gives up if the managers do not answer, or the rotation makes no progress, for this long.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Hosts that a message names.
 const NAMED: usize = 10;
 
@@ -66,12 +66,12 @@ async fn rotate(client: &Client, a: &Rotate) -> Result<(), Failure> {
                 }
                 (seen, since) = (now, Instant::now());
             }
-            Ok(_) if since.elapsed() > PATIENCE => {
+            Ok(_) if since.elapsed() > TIMEOUT => {
                 return Err(stalled(format!("waiting for {}", named(&seen.waiting))));
             }
             Ok(_) => {}
             // A leader has been lost.
-            Err(status) if status.code() == Code::Unavailable && since.elapsed() < PATIENCE => {}
+            Err(status) if status.code() == Code::Unavailable && since.elapsed() < TIMEOUT => {}
             Err(status) => return Err(status.into()),
         }
         match seen {

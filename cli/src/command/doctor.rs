@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Hosts that a note names.
-const MOST_NAMED: usize = 5;
+const MAX_NAMED: usize = 5;
 
 pub(super) async fn run(client: &Client, a: &Doctor) -> Result<ExitCode, Failure> {
     let pb::ListFindingsReply { mut findings, mut unexamined } = examine(client).await?;
@@ -26,7 +26,7 @@ pub(super) async fn run(client: &Client, a: &Doctor) -> Result<ExitCode, Failure
         unexamined.retain(|host| host == node);
     }
     if !unexamined.is_empty() {
-        let named = unexamined.iter().take(MOST_NAMED).map(String::as_str).collect::<Vec<_>>().join(", ");
+        let named = unexamined.iter().take(MAX_NAMED).map(String::as_str).collect::<Vec<_>>().join(", ");
         out::note(format!(
             "note: {} hosts have sent no checkup, so only their conditions are known: {named}",
             unexamined.len()

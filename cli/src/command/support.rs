@@ -15,7 +15,7 @@ use tonic::Status;
 use crate::{failure::Failure, out};
 
 const EVENTS_SINCE: Duration = Duration::from_secs(3600);
-const MOST_EVENTS: usize = 5000;
+const MAX_EVENTS: usize = 5000;
 
 pub(super) async fn run(client: &Client, a: &Support) -> Result<(), Failure> {
     let findings = super::doctor::examine(client).await?;
@@ -80,5 +80,5 @@ async fn events(client: &Client) -> Result<Value, Status> {
     let events: Vec<pb::Event> = replies.into_iter().flat_map(|reply| reply.events).collect();
     // Attributes contain labels.
     let shown = |it: &pb::Event| json!({ "TimeMs": it.time_ms, "Kind": it.kind, "Name": it.name, "Action": it.action });
-    Ok(events[events.len().saturating_sub(MOST_EVENTS)..].iter().map(shown).collect())
+    Ok(events[events.len().saturating_sub(MAX_EVENTS)..].iter().map(shown).collect())
 }

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// How long to wait for one host if all are asked.
-const HOST_PATIENCE: Duration = Duration::from_secs(3);
+const HOST_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) async fn run(client: &Client, verb: &Volume) -> Result<(), Failure> {
     match verb {
@@ -91,7 +91,7 @@ async fn list_all(client: &Client, ls: &Ls) -> Result<(), Failure> {
     let mut found: Vec<(pb::HostVolume, String)> = Vec::new();
     if ls.all_nodes {
         let nodes = client.control().list_nodes(pb::ListNodesRequest::default()).await?.into_inner().nodes;
-        let asked = nodes.iter().map(|node| timeout(HOST_PATIENCE, list(client, Some(node.id), Vec::new())));
+        let asked = nodes.iter().map(|node| timeout(HOST_TIMEOUT, list(client, Some(node.id), Vec::new())));
         for (node, said) in nodes.iter().zip(join_all(asked).await) {
             let name = node.description.as_ref().map_or_else(String::new, |d| d.hostname.clone());
             match said {

@@ -16,9 +16,9 @@ use super::{layout::Layout, name::HostName, state::State};
 use crate::failure::{Exit, Failure};
 
 /// How long one command may take.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long it may take after the last join until every host is ready and every manager votes.
-const CONVERGES_WITHIN: Duration = Duration::from_secs(60);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 const ENDED_EVERY: Duration = Duration::from_millis(5);
 
@@ -39,7 +39,7 @@ pub(super) fn form(layout: &Layout, state: &State) -> Result<(), Failure> {
         let address = state.address(host).to_string();
         shoal(layout, host, &["join", "--token", token, "--advertise-addr", &address, &remote]).map(drop)
     })?;
-    let deadline = Instant::now() + CONVERGES_WITHIN;
+    let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
     loop {
         let seen = shoal(layout, first, &["node", "ls", "--format", "json"]).and_then(|text| nodes(&text));
         let missing = match seen {
@@ -50,7 +50,7 @@ pub(super) fn form(layout: &Layout, state: &State) -> Result<(), Failure> {
             return Ok(());
         }
         if Instant::now() > deadline {
-            let message = format!("the cluster is not complete after {} s: {missing}", CONVERGES_WITHIN.as_secs());
+            let message = format!("the cluster is not complete after {} s: {missing}", CONVERGENCE_TIMEOUT.as_secs());
             return Err(Failure::new(Exit::NotConverged, message));
         }
         thread::sleep(LOOK_EVERY);
@@ -94,7 +94,7 @@ fn shoal(layout: &Layout, host: HostName, args: &[&str]) -> Result<String, Failu
         .stderr(Stdio::piped())
         .spawn()?;
     let (stdout, stderr) = (gather(child.stdout.take()), gather(child.stderr.take()));
-    let deadline = Instant::now() + ANSWER_WITHIN;
+    let deadline = Instant::now() + ANSWER_TIMEOUT;
     let status = loop {
         if let Some(status) = child.try_wait()? {
             break Some(status);
@@ -113,7 +113,7 @@ fn shoal(layout: &Layout, host: HostName, args: &[&str]) -> Result<String, Failu
     match status {
         Some(status) if status.success() => Ok(stdout),
         Some(_) => Err(failed(stderr.trim().trim_start_matches("error: ").to_owned())),
-        None => Err(failed(format!("no answer within {} s", ANSWER_WITHIN.as_secs()))),
+        None => Err(failed(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()))),
     }
 }
 

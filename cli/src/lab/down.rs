@@ -18,7 +18,7 @@ use super::{
 };
 use crate::failure::Failure;
 
-const KILLED_WITHIN: Duration = Duration::from_secs(20);
+const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) fn down(layout: &Layout) -> Result<(), Failure> {
     // Check before taking the lock, which would create a file.
@@ -42,8 +42,8 @@ pub(super) fn remove(layout: &Layout, lock: Lock) -> Result<(), Failure> {
     let dirs = names.iter().map(|name| hosts.join(name)).chain([layout.switch()]);
     let held: Result<Vec<_>, Failure> = dirs.filter(|dir| dir.exists()).map(|dir| Ok(init::hold(&dir)?)).collect();
     let _held = held?;
-    let ended = super::each(names, |name| end(&init_pid(&hosts.join(&name)), Signal::KILL, KILLED_WITHIN, &name));
-    let switch = end(&init_pid(&layout.switch()), Signal::KILL, KILLED_WITHIN, "the switch");
+    let ended = super::each(names, |name| end(&init_pid(&hosts.join(&name)), Signal::KILL, KILL_TIMEOUT, &name));
+    let switch = end(&init_pid(&layout.switch()), Signal::KILL, KILL_TIMEOUT, "the switch");
     ended.and(switch)?;
     let cgroups = layout.lab_cgroup().map_or(Ok(()), |cgroup| cgroup::remove(&cgroup));
     let mounts = unmount_below(&layout.dir());

@@ -23,11 +23,11 @@ use super::{
 use crate::failure::{Exit, Failure};
 
 /// How long a daemon may take to answer after its start.
-const DAEMON_STARTS_WITHIN: Duration = Duration::from_secs(20);
+const DAEMON_START_TIMEOUT: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// SIGKILL takes effect at once, but the kernel may take time to clean up.
-const KILLED_WITHIN: Duration = Duration::from_secs(20);
-const STOPPED_WITHIN: Duration = Duration::from_secs(30);
+const KILL_TIMEOUT: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many lines of the log to show if a daemon does not start.
 const TAIL_LINES: usize = 15;
 
@@ -96,7 +96,7 @@ impl Host<'_> {
         }
         let dir = self.layout.host(self.name);
         let _held = init::hold(&dir)?;
-        end(&init_pid(&dir), Signal::KILL, KILLED_WITHIN, self.name)?;
+        end(&init_pid(&dir), Signal::KILL, KILL_TIMEOUT, self.name)?;
         self.layout.cgroup(self.name).map_or(Ok(()), |cgroup| cgroup::remove(&cgroup))
     }
 
@@ -125,13 +125,13 @@ impl Host<'_> {
         let daemon = daemon.map_err(|e| failed(e.to_string()))?.ok_or_else(ended)?;
         let pid_file = layout.daemon_pid(name);
         daemon.write(&pid_file).map_err(|e| cannot("write", &pid_file, &e))?;
-        let deadline = Instant::now() + DAEMON_STARTS_WITHIN;
+        let deadline = Instant::now() + DAEMON_START_TIMEOUT;
         while UnixStream::connect(&socket).is_err() {
             if !daemon.alive()? {
                 return Err(ended());
             }
             if Instant::now() > deadline {
-                let within = DAEMON_STARTS_WITHIN.as_secs();
+                let within = DAEMON_START_TIMEOUT.as_secs();
                 let words = tail(&log, begins_at);
                 return Err(failed(format!(
                     "{} does not answer after {within} s; its log:\n{words}",
@@ -144,11 +144,11 @@ impl Host<'_> {
     }
 
     pub(super) fn kill_daemon(&self) -> Result<(), Failure> {
-        end(&self.layout.daemon_pid(self.name), Signal::KILL, KILLED_WITHIN, self.name)
+        end(&self.layout.daemon_pid(self.name), Signal::KILL, KILL_TIMEOUT, self.name)
     }
 
     pub(super) fn stop_daemon(&self) -> Result<(), Failure> {
-        end(&self.layout.daemon_pid(self.name), Signal::TERM, STOPPED_WITHIN, self.name)
+        end(&self.layout.daemon_pid(self.name), Signal::TERM, STOP_TIMEOUT, self.name)
     }
 }
 

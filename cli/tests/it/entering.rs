@@ -16,7 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 /// Time between two checks.
 const PAUSE: Duration = Duration::from_millis(2);
 /// Longer than writing a file takes.
@@ -25,7 +25,7 @@ const STUCK: Duration = Duration::from_millis(50);
 fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !holds() {
-        assert!(begun.elapsed() < PATIENCE, "timed out waiting for: {what}");
+        assert!(begun.elapsed() < TIMEOUT, "timed out waiting for: {what}");
         thread::sleep(PAUSE);
     }
 }

@@ -13,7 +13,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 const PERIODS: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(60));
 /// How long to wait for a connection, at first and at most. It is short at first, because hosts of one cluster are near
 /// each other, and the node timeout runs meanwhile.
-const PATIENCE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
+const TIMEOUT_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
 /// The first and the longest pause after a round in which no manager could be used.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
 /// A shorter session does not reset the pauses.
@@ -29,7 +29,7 @@ pub struct Tempo {
 
 impl Default for Tempo {
     fn default() -> Self {
-        Self { period: PERIOD, patience: PATIENCE.0, pauses: Backoff::new(PAUSES.0, PAUSES.1) }
+        Self { period: PERIOD, patience: TIMEOUT_RANGE.0, pauses: Backoff::new(PAUSES.0, PAUSES.1) }
     }
 }
 
@@ -52,7 +52,7 @@ impl Tempo {
     /// A manager has served a session for so long. Returns whether a new round begins at once. An attempt that only took
     /// long is no session.
     pub fn served(&mut self, lasted: Duration) -> bool {
-        self.patience = PATIENCE.0;
+        self.patience = TIMEOUT_RANGE.0;
         let is_settled = lasted > self.scaled(SETTLED);
         if is_settled {
             self.pauses.reset();
@@ -62,7 +62,7 @@ impl Tempo {
 
     /// All managers were tried. Returns the pause before the next round.
     pub fn round_failed(&mut self) -> Duration {
-        self.patience = (self.patience * 2).min(PATIENCE.1);
+        self.patience = (self.patience * 2).min(TIMEOUT_RANGE.1);
         let pause = self.pauses.delay();
         self.scaled(pause)
     }
@@ -81,10 +81,10 @@ mod tests {
         for factor in [1, 5] {
             let mut tempo = Tempo::default();
             tempo.follow(PERIOD * factor);
-            assert_eq!(tempo.patience(), PATIENCE.0 * factor);
+            assert_eq!(tempo.patience(), TIMEOUT_RANGE.0 * factor);
             let pause = (0..8).map(|_| tempo.round_failed()).max().unwrap();
             assert!(pause >= PAUSES.1 * factor / 2, "{pause:?}");
-            assert_eq!(tempo.patience(), PATIENCE.1 * factor);
+            assert_eq!(tempo.patience(), TIMEOUT_RANGE.1 * factor);
             assert!(!tempo.served(SETTLED * factor));
             assert!(tempo.round_failed() >= PAUSES.1 * factor / 2);
             assert!(tempo.served(SETTLED * factor * 2));

@@ -28,9 +28,9 @@ pub struct LogPolicy {
 
 impl LogPolicy {
     /// The most files. Each reader looks for them.
-    pub const MOST_FILES: u32 = 100;
+    pub const MAX_FILES: u32 = 100;
     /// A file has room for at least one line.
-    const LEAST_BYTES: u64 = 64 << 10;
+    const MIN_BYTES: u64 = 64 << 10;
 
     /// From Docker's names of drivers and options. `local` and `json-file` are the same here.
     pub fn of_options(driver: &str, options: &BTreeMap<String, String>) -> Result<Self, Invalid> {
@@ -48,11 +48,11 @@ impl LogPolicy {
             match key.as_str() {
                 _ if none => return Err(wrong("no options for the driver none")),
                 "max-size" => {
-                    let bytes = crate::parse::bytes(value).ok().filter(|bytes| *bytes >= Self::LEAST_BYTES);
+                    let bytes = crate::parse::bytes(value).ok().filter(|bytes| *bytes >= Self::MIN_BYTES);
                     policy.file_bytes = bytes.ok_or_else(|| wrong("a size of at least 64k, such as 10m"))?;
                 }
                 "max-file" => {
-                    let files = value.parse().ok().filter(|files| (1..=Self::MOST_FILES).contains(files));
+                    let files = value.parse().ok().filter(|files| (1..=Self::MAX_FILES).contains(files));
                     policy.files = files.ok_or_else(|| wrong("a number of files from 1 to 100"))?;
                 }
                 _ => match &mut policy.forward {

@@ -24,7 +24,7 @@ pub struct Placement {
 
 impl Placement {
     /// Public images with the most have about a dozen.
-    pub const MOST_PLATFORMS: usize = 64;
+    pub const MAX_PLATFORMS: usize = 64;
 }
 
 /// `spread=node.labels.zone`: each value of the key gets an equal share of the tasks. Nodes without the label only get

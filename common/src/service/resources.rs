@@ -28,12 +28,12 @@ impl Resources {
     pub const PIDS_UNLIMITED: u64 = u64::MAX;
 
     /// With less memory, no process starts. Docker has the same minimum.
-    pub const LEAST_MEMORY_BYTES: u64 = 6 << 20;
+    pub const MIN_MEMORY_BYTES: u64 = 6 << 20;
 
     /// Refuses a memory limit in which nothing can run. `field` is the name of the memory limit in the error.
     pub fn check(&self, field: &str) -> Result<(), Invalid> {
         match self.limits.memory_bytes {
-            0 | Self::LEAST_MEMORY_BYTES.. => Ok(()),
+            0 | Self::MIN_MEMORY_BYTES.. => Ok(()),
             few => Err(Invalid::new(field, few, "at least 6m (6291456 bytes), or 0 for no limit")),
         }
     }

@@ -19,12 +19,12 @@ pub struct RestartPolicy {
 impl RestartPolicy {
     /// The highest `max_attempts`. Restarts are counted from the ended tasks on record, and each of them uses memory on
     /// every manager.
-    pub const MOST_ATTEMPTS: u32 = 100;
+    pub const MAX_ATTEMPTS: u32 = 100;
 
     /// Refuses a limit that could never be reached. A service that keeps failing would be restarted for ever.
     pub fn holds(&self) -> Result<(), Invalid> {
-        if self.max_attempts > Self::MOST_ATTEMPTS {
-            let expected = format!("1 to {}, or 0 for no limit", Self::MOST_ATTEMPTS);
+        if self.max_attempts > Self::MAX_ATTEMPTS {
+            let expected = format!("1 to {}, or 0 for no limit", Self::MAX_ATTEMPTS);
             return Err(Invalid::new("max_attempts", self.max_attempts, expected));
         }
         // A slot's tasks end at least one delay apart, so the window must be longer than `max_attempts` delays.

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::Client;
 
 /// How long to wait for one host's details. Its containers are then listed without them.
-const HOST_PATIENCE: Duration = Duration::from_secs(2);
+const HOST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Asks all reachable hosts at once, and corrects the tasks among the containers.
 pub async fn descriptions(client: &Client, of: &mut [pb::Container]) -> BTreeMap<u64, pb::Description> {
@@ -28,7 +28,7 @@ pub async fn descriptions(client: &Client, of: &mut [pb::Container]) -> BTreeMap
     }
     let asked = by_node.into_iter().map(|(node, containers)| async move {
         let request = pb::DescribeContainersRequest { containers };
-        timeout(HOST_PATIENCE, client.containers(Some(node)).describe_containers(request)).await
+        timeout(HOST_TIMEOUT, client.containers(Some(node)).describe_containers(request)).await
     });
     // For a host that does not answer, the list shows what the managers know.
     let answers = join_all(asked).await.into_iter().flatten().flatten();

@@ -20,7 +20,7 @@ pub use key::Key;
 /// More managers than a cluster should have. Each one that is off costs a command some seconds.
 pub const ENDPOINTS_MAX: usize = 16;
 /// How long a manager may take to name its cluster. It outlasts an election.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(15);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Context {
@@ -116,7 +116,7 @@ async fn manager(
             }
         }
     };
-    let answer = timeout(ANSWERS_WITHIN, asked).await.unwrap_or_else(|_| Err(Status::deadline_exceeded("timed out")));
+    let answer = timeout(ANSWER_TIMEOUT, asked).await.unwrap_or_else(|_| Err(Status::deadline_exceeded("timed out")));
     let found = answer.map_err(|status| Error::answered(endpoint, &status))?;
     match wanted.filter(|wanted| *wanted != found) {
         Some(wanted) => Err(Error::OtherCluster { endpoint: endpoint.clone(), found, wanted: wanted.to_owned() }),

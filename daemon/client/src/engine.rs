@@ -12,9 +12,9 @@ use tokio::{
 
 /// The largest answer. A task takes about 2 KiB.
 const ANSWER_BYTES: usize = 512 << 20;
-const ANSWERS_WITHIN: Duration = Duration::from_secs(120);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Swarm may have to pull the image.
-const STARTS_WITHIN: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 const LOOK: Duration = Duration::from_millis(250);
 /// The task that has the secrets ends by itself after this, also if nobody removes its service.
 const READER_LIFE_S: &str = "600";
@@ -77,7 +77,7 @@ impl Engine {
             let status = self.get(&path).await?[0]["Status"].clone();
             match text(&status["State"]) {
                 "running" => return Ok(text(&status["ContainerStatus"]["ContainerID"]).to_owned()),
-                state if matches!(state, "failed" | "rejected" | "complete") || begun.elapsed() > STARTS_WITHIN => {
+                state if matches!(state, "failed" | "rejected" | "complete") || begun.elapsed() > START_TIMEOUT => {
                     return Err(
                         self.failed("the task that reads the secrets", format!("{state}: {}", text(&status["Err"])))
                     );
@@ -97,7 +97,7 @@ impl Engine {
         // The output may end before Docker has the exit code.
         let code = loop {
             match self.get(&format!("{path}/json")).await?["ExitCode"].as_i64() {
-                None if begun.elapsed() < ANSWERS_WITHIN => sleep(LOOK).await,
+                None if begun.elapsed() < ANSWER_TIMEOUT => sleep(LOOK).await,
                 code => break code,
             }
         };
@@ -131,7 +131,7 @@ impl Engine {
             // The connection ends with the sender. If it breaks, the answer has the error.
             futures::future::join(answer, connection).await.0
         };
-        let answer = timeout(ANSWERS_WITHIN, exchange).await.map_err(|why| self.failed(&line, why))?;
+        let answer = timeout(ANSWER_TIMEOUT, exchange).await.map_err(|why| self.failed(&line, why))?;
         let (status, body) = answer.map_err(|why| self.failed(&line, why))?;
         let body = body.to_bytes();
         if status.is_success() {

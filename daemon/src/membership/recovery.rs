@@ -20,7 +20,7 @@ use tonic::Status;
 use super::{Active, Cluster, Initialised, failed, joined::Joined};
 
 /// How long managers that have a quorum may take for a read.
-const READ_WITHIN: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const NOTHING_TO_RECOVER: &str = "so there is nothing to recover: to remove a manager that is gone, run 'shoal node \
                                   demote NODE' and 'shoal node rm NODE'";
 
@@ -106,7 +106,7 @@ impl Cluster {
     /// Asks Raft. A host whose demotion is not complete still votes, although it is no manager in the state.
     async fn has_quorum(&self) -> bool {
         let Ok(manager) = self.handle.manager() else { return false };
-        timeout(READ_WITHIN, manager.consensus.read()).await.is_ok_and(|read| read.is_ok())
+        timeout(READ_TIMEOUT, manager.consensus.read()).await.is_ok_and(|read| read.is_ok())
     }
 
     /// Starts the parts of the membership again.

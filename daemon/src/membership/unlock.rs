@@ -15,9 +15,9 @@ use tonic::Status;
 use super::{Cluster, role::Keeper};
 
 /// How long another manager may take to answer.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the program may take.
-const PRINTS_WITHIN: Duration = Duration::from_secs(30);
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Cluster {
     /// Waits until this host is a manager, or cannot be one for another reason.
@@ -67,7 +67,7 @@ impl Keeper {
                 let asked = pb::OfferedUnlockKeyRequest {};
                 DispatcherClient::new(channel).offered_unlock_key(asked).await.ok()?.into_inner().key.parse().ok()
             };
-            if let Ok(Some(key)) = timeout(ANSWERS_WITHIN, asked).await {
+            if let Ok(Some(key)) = timeout(ANSWER_TIMEOUT, asked).await {
                 return Some(key);
             }
         }
@@ -77,7 +77,7 @@ impl Keeper {
     async fn printed(&self) -> anyhow::Result<Option<UnlockKey>> {
         let Some(command) = &self.config.unlock_command else { return Ok(None) };
         let output = Command::new("sh").arg("-c").arg(command).kill_on_drop(true).output();
-        let output = timeout(PRINTS_WITHIN, output).await.context("it takes too long")??;
+        let output = timeout(OUTPUT_TIMEOUT, output).await.context("it takes too long")??;
         anyhow::ensure!(output.status.success(), "it ended with {}", output.status);
         Ok(Some(String::from_utf8_lossy(&output.stdout).parse()?))
     }

@@ -30,7 +30,7 @@ use crate::http;
 pub const VERB: &str = "docker-plugin";
 
 /// How long a request may wait for a daemon that starts again.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the managers may take to release the address of a container that was never connected.
 const RELEASE_LIMIT: Duration = Duration::from_secs(2);
 /// Between the request for an address and the endpoint that has it, Docker prepares the container.
@@ -81,7 +81,7 @@ pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
         return super::fail(format!("{VERB} is an internal command: only the daemon runs it"));
     };
     shoal_rt::telemetry::init();
-    let plugin = Plugin { daemon: Daemon::at(Some(daemon)).patiently(PATIENCE), networks: data_dir.join("docker") };
+    let plugin = Plugin { daemon: Daemon::at(Some(daemon)).patiently(TIMEOUT), networks: data_dir.join("docker") };
     super::finish(async move {
         let answer = async move |uri: Uri, body: Bytes| {
             let (status, json) = plugin.answer(uri.path(), &body).await;

@@ -24,7 +24,7 @@ pub(crate) fn clear<'s, 'a: 's>(
     let max_attempts = service.spec.restart.max_attempts;
     // One more than the restarts, because the first attempt is no restart.
     let attempts =
-        if max_attempts == 0 || max_attempts > RestartPolicy::MOST_ATTEMPTS { 0 } else { max_attempts as usize + 1 };
+        if max_attempts == 0 || max_attempts > RestartPolicy::MAX_ATTEMPTS { 0 } else { max_attempts as usize + 1 };
     let usual = if service.spec.job.is_some() { RUNS_PER_SLOT } else { HISTORY_PER_SLOT };
     // The last task says whether its slot starts another one.
     let history = limit.map_or(usual, |limit| limit.max(1) as usize);

@@ -28,7 +28,7 @@ use crate::{
     error::{LeaderError, ProposeError, fits, reason, stopped},
     failure::Failure,
     files::Files,
-    leadership::{Leadership, QUORUM_PATIENCE, follow, stand},
+    leadership::{Leadership, QUORUM_TIMEOUT, follow, stand},
     lines::{Connections, Kind, Lines},
     log_store::{self, LogStore},
     machine::{Machine, Raft, Shown},
@@ -60,7 +60,7 @@ const NO_SPACE: &str = "No space left on device";
 
 /// How long a proposal waits for the feature level that it needs. A member that has just started may not have applied
 /// `RaiseLevel` yet.
-const LEVEL_PATIENCE: Duration = Duration::from_secs(1);
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One member of the group. Clones are the same member.
 #[derive(Clone)]
@@ -220,7 +220,7 @@ impl Consensus {
         if mutant!(LevelIgnored) {
             return Ok(());
         }
-        if let Ok(true) = rt::timeout(LEVEL_PATIENCE, reached).await {
+        if let Ok(true) = rt::timeout(LEVEL_TIMEOUT, reached).await {
             return Ok(());
         }
         let level = self.state().borrow().level;
@@ -423,7 +423,7 @@ impl Consensus {
 
     /// Whether this member leads with a majority, or has heard another leader lately.
     pub fn is_led(&self) -> bool {
-        self.led_since(self.0.settings.node()).is_some_and(|since| since < QUORUM_PATIENCE)
+        self.led_since(self.0.settings.node()).is_some_and(|since| since < QUORUM_TIMEOUT)
     }
 
     /// For this long after its last message, a leader counts as leading.

@@ -20,7 +20,7 @@ const QUORUM_CHECK: Duration = Duration::from_millis(200);
 
 /// A leader that no majority has answered for this long does not count as one. This is longer than an election, so that
 /// writes are not refused only because the disks of a majority are slow for a moment.
-pub(crate) const QUORUM_PATIENCE: Duration = Duration::from_millis(2500);
+pub(crate) const QUORUM_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// Who leads, as far as this member knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -88,7 +88,7 @@ fn leadership(roles: &Roles, metrics: &Metrics, settings: &Settings) -> Leadersh
     let ids = |ids: &mut dyn Iterator<Item = u64>| ids.map(NodeId).collect::<BTreeSet<_>>();
     let membership = roles.membership_config.membership();
     let voters = ids(&mut membership.voter_ids());
-    let patience = QUORUM_PATIENCE.max(settings.election().1 * 2);
+    let patience = QUORUM_TIMEOUT.max(settings.election().1 * 2);
     let answered = voters.len() == 1 || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < patience);
     Leadership {
         term: metrics.current_term,

@@ -36,10 +36,10 @@ use crate::{
 
 /// How long a snapshot transfer may make no progress. There is no limit for the whole transfer, because a large
 /// snapshot over a slow link would never arrive.
-const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(15);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Heartbeats have their own, much shorter deadline. Entries and votes may wait for a busy disk.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// All other members.
 #[derive(Clone)]
@@ -136,7 +136,7 @@ impl Peer {
         option: &RPCOption,
     ) -> Result<A, RPCError<TypeConfig>> {
         let payload = codec::encode(question).map_err(|e| RPCError::Unreachable(Unreachable::new(&e)))?;
-        let answer = self.ask(option.soft_ttl().max(PATIENCE), kind, payload).await;
+        let answer = self.ask(option.soft_ttl().max(TIMEOUT), kind, payload).await;
         if let (Err(error), Kind::AppendEntries) = (&answer, kind) {
             self.health.fails(self.node, error.told());
         }
@@ -219,7 +219,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         match rt::select3(cancel, sending, stuck(&taken)).await {
             Select3::First(closed) => Err(closed.into()),
             Select3::Second(answer) => answer.and_then(|payload| self.decode(&payload)).map_err(|e| unreachable(&e)),
-            Select3::Third(()) => Err(unreachable(&SendError::Timeout { node: self.node, limit: SNAPSHOT_PATIENCE })),
+            Select3::Third(()) => Err(unreachable(&SendError::Timeout { node: self.node, limit: SNAPSHOT_TIMEOUT })),
         }
     }
 
@@ -258,7 +258,7 @@ async fn stuck(taken: &AtomicU64) {
         if before.replace(now) == Some(now) {
             return;
         }
-        rt::sleep(SNAPSHOT_PATIENCE).await;
+        rt::sleep(SNAPSHOT_TIMEOUT).await;
     }
 }
 
@@ -278,7 +278,7 @@ mod tests {
         async fn ask(&self, to: NodeId, _: &str, _: Kind, _: Vec<u8>) -> Result<Vec<u8>, SendError> {
             match self.0.lock().unwrap().pop() {
                 Some(answer) => Ok(codec::encode(&answer).unwrap()),
-                None => Err(SendError::Timeout { node: to, limit: PATIENCE }),
+                None => Err(SendError::Timeout { node: to, limit: TIMEOUT }),
             }
         }
 
@@ -314,7 +314,7 @@ mod tests {
         let answers = Mutex::new(vec![Success, Conflict, Success, Conflict]);
         let peers = Peers::new(Arc::new(Told(answers)), disk);
         let mut peer = peers.peer(NodeId(2), "");
-        let option = || RPCOption::new(PATIENCE);
+        let option = || RPCOption::new(TIMEOUT);
         // The leader is still searching for the member's last entry, so this is no fault.
         peer.append_entries(request(9, 9), option()).await.unwrap();
         peer.append_entries(request(4, 9), option()).await.unwrap();

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// How long to wait for the next piece of a snapshot. Meanwhile, no other manager can send one.
-const PIECE_PATIENCE: Duration = Duration::from_secs(20);
+const PIECE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The member that runs on this host now, or the reason why there is none.
 pub type Member = Arc<dyn Fn() -> Result<Consensus, String> + Send + Sync>;
@@ -156,8 +156,8 @@ where
     };
     let Some(after) = after else { return encode(&snapshots.held_of(sha256)) };
     let mut receiving = disk.blocking(move || snapshots.receive(sha256, after)).await.map_err(failed)?;
-    let late = |_| Status::deadline_exceeded(format!("no piece of the snapshot came within {PIECE_PATIENCE:?}"));
-    while let Some(piece) = rt::timeout(PIECE_PATIENCE, pieces.next()).await.map_err(late)? {
+    let late = |_| Status::deadline_exceeded(format!("no piece of the snapshot came within {PIECE_TIMEOUT:?}"));
+    while let Some(piece) = rt::timeout(PIECE_TIMEOUT, pieces.next()).await.map_err(late)? {
         let piece = piece?;
         receiving = disk
             .blocking(move || {

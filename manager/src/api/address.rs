@@ -89,7 +89,7 @@ pub(super) async fn remove(
 pub(super) fn is_nowhere(state: &State, ip: IpAddr) -> bool {
     let lacks_it = |node: &Node| {
         let own = &node.description.own;
-        (1..NodeDescription::MOST_OWN).contains(&own.len()) && !own.contains(&ip)
+        (1..NodeDescription::MAX_LOCAL).contains(&own.len()) && !own.contains(&ip)
     };
     !ip.is_loopback()
         && !state.floating.contains_key(&ip)

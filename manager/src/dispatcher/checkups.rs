@@ -13,7 +13,7 @@ use tokio::time::Instant;
 /// Hosts repeat theirs after 10 s, with a heartbeat. Those come more slowly in a large cluster.
 const LIFE: Duration = Duration::from_secs(40);
 /// Paths, and symptoms, of one host.
-const MOST: usize = 64;
+const MAX: usize = 64;
 const TEXT_MAX_BYTES: usize = 512;
 
 /// Clones share the data.
@@ -22,8 +22,8 @@ pub(crate) struct Checkups(Arc<Mutex<BTreeMap<NodeId, (Instant, pb::HeardCheckup
 
 impl Checkups {
     pub(crate) fn tell(&self, node: NodeId, mut checkup: pb::Checkup) {
-        checkup.paths.truncate(MOST);
-        checkup.symptoms.truncate(MOST);
+        checkup.paths.truncate(MAX);
+        checkup.symptoms.truncate(MAX);
         let texts = checkup.symptoms.iter_mut().flat_map(|symptom| [&mut symptom.code, &mut symptom.message]);
         for text in texts.chain(checkup.paths.iter_mut().map(|path| &mut path.code)) {
             *text = text::cut(std::mem::take(text), TEXT_MAX_BYTES);

@@ -65,7 +65,7 @@ use streams::Streams;
 pub use heard::Heard;
 
 /// How long a pull waits for the newest state.
-const READ_PATIENCE: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Thousands of streams may wait for the next level, so no entry of the log wakes them.
 const LEVEL_CHECK: Duration = Duration::from_secs(5);
 
@@ -261,7 +261,7 @@ impl Dispatcher for Dispatch {
     async fn get_login(&self, request: Request<pb::GetLoginRequest>) -> Result<Response<pb::GetLoginReply>, Status> {
         let manager = self.handle.manager()?;
         // A pull may follow a login at once, and this member may be behind. But pulls also go on without a quorum.
-        let newest = timeout(READ_PATIENCE, manager.consensus.read()).await.ok().and_then(Result::ok);
+        let newest = timeout(READ_TIMEOUT, manager.consensus.read()).await.ok().and_then(Result::ok);
         let state = newest.unwrap_or_else(|| manager.consensus.state().borrow().clone());
         Ok(Response::new(files::access(&state, &request.into_inner().registry)))
     }

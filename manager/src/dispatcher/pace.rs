@@ -11,9 +11,9 @@ const SHARE: u32 = 4;
 const MESSAGE: Duration = Duration::from_micros(100);
 const BYTE_NANOS: u64 = 2;
 /// The shortest pause between two states. So the streams of one network send the same changes, and share their encoding.
-const LEAST: Duration = Duration::from_millis(10);
+const MIN_PAUSE: Duration = Duration::from_millis(10);
 /// The longest. A task that is about to end waits until all hosts know, but no longer than 3 s.
-const MOST: Duration = Duration::from_millis(500);
+const MAX_PAUSE: Duration = Duration::from_millis(500);
 /// The largest factor by which pauses grow while the streams do not keep up.
 const SLOWEST: u32 = 8;
 /// A message that takes less is sent at once.
@@ -34,14 +34,14 @@ impl Pace {
     /// Whether a pause follows a state that came after this quiet time. A user's command mostly leads to no message, and
     /// the decision that follows it should not wait.
     pub(super) fn pauses(messages: usize, quiet: Duration) -> bool {
-        messages > 0 || quiet < LEAST
+        messages > 0 || quiet < MIN_PAUSE
     }
 
     /// The pause after a state that led to so many messages. `factor`: see [`Self::factor`].
     pub(super) fn pause(&self, messages: usize, factor: u32) -> Duration {
         let messages = u32::try_from(messages).unwrap_or(u32::MAX);
         let pause = MESSAGE.saturating_mul(messages).saturating_mul(SHARE) / self.cores;
-        pause.max(LEAST).saturating_mul(factor).min(MOST)
+        pause.max(MIN_PAUSE).saturating_mul(factor).min(MAX_PAUSE)
     }
 
     /// The factor for the next pause. `lagging`: the streams that have not sent their message yet. Then other programs

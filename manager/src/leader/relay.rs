@@ -12,7 +12,7 @@ use crate::{Heard, Manager, others::Others};
 /// Heartbeats that arrive within this time are sent together. It is far below the node timeout.
 const WINDOW: Duration = Duration::from_millis(200);
 /// In a small cluster. It grows with the node timeout.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(manager: Manager, heard: Heard) {
     let (urgent, usual) = (Others::urgent(), Others::default());
@@ -40,6 +40,6 @@ async fn relay(manager: &Manager, others: &Others, nodes: &BTreeSet<NodeId>) -> 
             answer => answer.map(|_| Response::new(true)),
         }
     };
-    let patience = PATIENCE * slowness(manager.consensus.state().borrow().nodes.len());
+    let patience = TIMEOUT * slowness(manager.consensus.state().borrow().nodes.len());
     others.call(manager, leader, patience, call).await
 }

@@ -18,7 +18,7 @@ use crate::{Manager, others::Others};
 /// How often a manager asks. A new leader calls no host down before 5 s, so a manager that was replaced ends before it
 /// changes anything.
 const CHECK: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// For managers that may be gone. Longer, because the answer decides whether a manager is removed.
 const LAST_CHANCE: Duration = Duration::from_secs(2);
 
@@ -32,7 +32,7 @@ pub async fn replaced(manager: Manager) -> String {
         let (manager, others) = (&manager, &others);
         let asked = managers.into_iter().map(|(node, name)| async move {
             let call = |mut to: DispatcherClient<_>| async move { to.get_epoch(GetEpochRequest {}).await };
-            (node, name, others.call(manager, node, PATIENCE, call).await)
+            (node, name, others.call(manager, node, TIMEOUT, call).await)
         });
         for (node, name, reply) in join_all(asked).await {
             let Some(reply) = reply.ok().filter(|reply| Epoch(reply.epoch) > state.applied.epoch()) else { continue };

@@ -17,7 +17,7 @@ use tonic::Status;
 use crate::dispatcher::checkups::Checkups;
 
 /// How long opening the log may take after a host gets a manager's certificate. 0.4 s were measured.
-const SEAT_PATIENCE: Duration = Duration::from_secs(3);
+const OPEN_LOG_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// After a power cut, all managers are locked. Their users unlock one, and the others get the key from it.
 const OFFERED_FOR: Duration = Duration::from_secs(60);
@@ -158,7 +158,7 @@ impl ManagerHandle {
     /// Waits a moment for this host to open its log, because it may just have become a manager.
     pub async fn manager_soon(&self) -> Option<Manager> {
         let mut seat = self.manager.clone();
-        let seated = tokio::time::timeout(SEAT_PATIENCE, seat.wait_for(Option::is_some)).await;
+        let seated = tokio::time::timeout(OPEN_LOG_TIMEOUT, seat.wait_for(Option::is_some)).await;
         seated.ok()?.ok().and_then(|seat| seat.clone())
     }
 

@@ -218,7 +218,7 @@ pub struct Rotation {
 
 impl Cluster {
     /// Each ended task takes memory on every manager, and keeps its container on its host.
-    pub const MOST_HISTORY: u32 = 100;
+    pub const MAX_HISTORY: u32 = 100;
 }
 
 /// The turn of the keys of all tunnels, and when it began.

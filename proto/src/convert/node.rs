@@ -38,9 +38,9 @@ impl TryFrom<pb::NodeDescription> for NodeDescription {
             ("underlay", d.underlay.len(), LINKS),
             ("routes", d.routes.len(), LINKS),
             ("addresses", d.addresses.len(), ADDRESSES),
-            ("conditions", d.conditions.len(), Condition::MOST),
-            ("own", d.own.len(), Self::MOST_OWN),
-            ("floating", d.floating.len(), shoal_common::floating::MOST),
+            ("conditions", d.conditions.len(), Condition::MAX),
+            ("own", d.own.len(), Self::MAX_LOCAL),
+            ("floating", d.floating.len(), shoal_common::floating::MAX),
         ] {
             if count > most {
                 return Err(Invalid::new(field, format!("{count} of them"), format!("at most {most}")));

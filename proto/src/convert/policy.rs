@@ -39,8 +39,8 @@ impl TryFrom<pb::Placement> for Placement {
     type Error = Invalid;
 
     fn try_from(p: pb::Placement) -> Result<Self, Invalid> {
-        if p.platforms.len() > Self::MOST_PLATFORMS {
-            let expected = format!("at most {}", Self::MOST_PLATFORMS);
+        if p.platforms.len() > Self::MAX_PLATFORMS {
+            let expected = format!("at most {}", Self::MAX_PLATFORMS);
             return Err(Invalid::new("platforms", format!("{} of them", p.platforms.len()), expected));
         }
         Ok(Self {

@@ -24,8 +24,8 @@ pub(super) fn addresses<C: FromIterator<IpAddr>>(field: &str, all: &[String]) ->
 
 pub(super) fn allowed(from: &[String], to: &[String]) -> Result<Allowed, Invalid> {
     for (field, count) in [("allow-from", from.len()), ("allow-to", to.len())] {
-        if count > Allowed::MOST {
-            return Err(Invalid::new(field, format!("{count} rules"), format!("at most {}", Allowed::MOST)));
+        if count > Allowed::MAX {
+            return Err(Invalid::new(field, format!("{count} rules"), format!("at most {}", Allowed::MAX)));
         }
     }
     Ok(Allowed {

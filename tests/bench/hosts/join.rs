@@ -13,7 +13,7 @@ use super::{Common, NAME, session::Host, wire};
 use crate::stage::FIRST_ADDRESS;
 
 /// The same limit as in `shoal join`.
-const ANSWER_WITHIN: Duration = Duration::from_secs(15);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Managers refuse joins while they are overloaded; a user would try again too.
 const TRIES: usize = 10;
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
@@ -25,7 +25,7 @@ pub(super) async fn join(number: usize, common: Arc<Common>) -> anyhow::Result<A
     let mut backoff = Backoff::new(RETRY.0, RETRY.1);
     let mut failure = None;
     for attempt in 0..TRIES {
-        match timeout(ANSWER_WITHIN, ask(number, attempt, address, &key, &common)).await {
+        match timeout(ANSWER_TIMEOUT, ask(number, attempt, address, &key, &common)).await {
             Ok(Ok(identity)) => return Ok(Host::start(identity, address, description(number, address), common)),
             Ok(Err(error)) => failure = Some(error),
             Err(elapsed) => failure = Some(elapsed.into()),

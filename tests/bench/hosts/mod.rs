@@ -32,16 +32,16 @@ pub(crate) use tally::Counts;
 pub(crate) const NAME: &str = "simulated-";
 /// How many hosts join at the same time.
 const JOINING: usize = 16;
-const JOIN_WITHIN: Duration = Duration::from_secs(300);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(300);
 /// The row gives up if nothing changes for this time.
-const WITHIN: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 /// The pause after a look is at least this multiple of its time. A look at a million tasks takes the managers' cores.
 const LOOKS_APART: u32 = 50;
 const PROGRESS_EVERY: Duration = Duration::from_secs(30);
 /// How many hosts compare their assignment with a full one.
 const AUDITED: usize = 10;
-const AUDIT_WITHIN: Duration = Duration::from_secs(10);
+const AUDIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What all simulated hosts share.
 struct Common {
@@ -98,15 +98,15 @@ impl<'a> Hosts<'a> {
         for joined in self.stage.runtime.block_on(joining)? {
             self.hosts.push(joined??);
         }
-        self.wait(JOIN_WITHIN, |hosts| hosts.iter().all(|host| host.is_connected()))
-            .with_context(|| format!("{count} hosts are not connected within {JOIN_WITHIN:?}"))?;
+        self.wait(JOIN_TIMEOUT, |hosts| hosts.iter().all(|host| host.is_connected()))
+            .with_context(|| format!("{count} hosts are not connected within {JOIN_TIMEOUT:?}"))?;
         Ok(begun.elapsed())
     }
 
     /// Waits until all hosts are ready, and returns them.
     pub(crate) fn ready(&self) -> anyhow::Result<Ready> {
         let cluster = self.stage.cluster(self.stage.leader()?);
-        shoal_tests::eventually("every simulated host is ready", JOIN_WITHIN, || {
+        shoal_tests::eventually("every simulated host is ready", JOIN_TIMEOUT, || {
             let ready = cluster.ready()?;
             ensure!(ready.len() == self.len(), "{} of {} are", ready.len(), self.len());
             Ok(ready)
@@ -124,9 +124,9 @@ impl<'a> Hosts<'a> {
                 return Ok(last_change().duration_since(begun));
             }
             thread::sleep(LOOK_EVERY.max(looked.elapsed() * LOOKS_APART));
-            if last_change().elapsed() >= WITHIN {
+            if last_change().elapsed() >= TIMEOUT {
                 let progress = self.progress(whole);
-                bail!("nothing has changed for {WITHIN:?}: {progress}; {} sessions were lost", self.counts().lost());
+                bail!("nothing has changed for {TIMEOUT:?}: {progress}; {} sessions were lost", self.counts().lost());
             }
             if begun.elapsed() >= next_progress {
                 eprintln!("after {} s: {}", begun.elapsed().as_secs(), self.progress(whole));
@@ -153,8 +153,8 @@ impl<'a> Hosts<'a> {
 
     /// Waits until all hosts have a session.
     pub(crate) fn connected(&self) -> anyhow::Result<()> {
-        self.wait(WITHIN, |hosts| hosts.iter().all(|host| host.is_connected()))
-            .with_context(|| format!("some hosts have no session after {WITHIN:?}"))
+        self.wait(TIMEOUT, |hosts| hosts.iter().all(|host| host.is_connected()))
+            .with_context(|| format!("some hosts have no session after {TIMEOUT:?}"))
     }
 
     fn wait(&self, within: Duration, mut is_so: impl FnMut(&[Arc<Host>]) -> bool) -> Option<()> {
@@ -178,8 +178,8 @@ impl<'a> Hosts<'a> {
     pub(crate) fn audit(&self) -> anyhow::Result<()> {
         let some = self.hosts.iter().step_by((self.len() / AUDITED).max(1));
         let audited: Vec<&Arc<Host>> = some.inspect(|host| host.begin_audit()).collect();
-        self.wait(AUDIT_WITHIN, |_| audited.iter().all(|host| host.is_audited()))
-            .with_context(|| format!("no new session within {AUDIT_WITHIN:?}"))
+        self.wait(AUDIT_TIMEOUT, |_| audited.iter().all(|host| host.is_audited()))
+            .with_context(|| format!("no new session within {AUDIT_TIMEOUT:?}"))
     }
 }
 

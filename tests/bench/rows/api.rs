@@ -23,7 +23,7 @@ const SWARM: &str = "/run/docker.sock";
 const ROUNDS: u32 = 7;
 /// Each round runs a command this often in one shell, so that entering the host counts little.
 const REPEATS: u32 = 5;
-const CREATED_WITHIN: Duration = Duration::from_secs(600);
+const CREATE_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(super) fn run(sizes: &[Size], peer: Option<Peer>) -> anyhow::Result<()> {
     let title = "api: ms for Docker's command to list all services, to list the tasks of one, and to inspect one service and \
@@ -38,7 +38,7 @@ pub(super) fn run(sizes: &[Size], peer: Option<Peer>) -> anyhow::Result<()> {
         )?;
         lab.lab(["stop", "m1"])?.success()?;
         lab.lab(["start", "m1"])?.success()?;
-        eventually("the API answers", CREATED_WITHIN, || {
+        eventually("the API answers", CREATE_TIMEOUT, || {
             lab.exec("m1", ["docker", "--host", &format!("unix://{SHOAL}"), "node", "ls"])?.success()
         })?;
         let own = measure(&lab, SHOAL, *size)?;
@@ -83,7 +83,7 @@ fn create(lab: &Lab, socket: &str, size: Size) -> anyhow::Result<()> {
     let requests = lab.dir("m1")?.join("requests");
     fs::write(&requests, (0..services).map(request).collect::<Vec<_>>().join("next\n"))?;
     lab.exec("m1", ["curl", "-sS", "--fail-early", "--config", requests.to_str().context("a path")?])?.success()?;
-    eventually("all tasks are pending", CREATED_WITHIN, || {
+    eventually("all tasks are pending", CREATE_TIMEOUT, || {
         let all = lab.exec("m1", ["curl", "-sS", "--unix-socket", socket, "http://docker/v1.41/tasks"])?.success()?;
         let pending = all.matches(r#""State":"pending""#).count();
         ensure!(pending == tasks, "{pending} of {tasks}");

@@ -18,7 +18,7 @@ use crate::{
 };
 
 const ROUNDS: usize = 3;
-const WITHIN: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// The directory with the network namespaces of a host's tasks.
 const NETNS: &str = "/run/shoal/netns";
@@ -104,7 +104,7 @@ fn measure(
     let (begun, busy) = (Instant::now(), machine::busy()?);
     (load.create)()?;
     while running()? < load.tasks {
-        ensure!(begun.elapsed() < WITHIN, "{} of {} tasks run after {WITHIN:?}", running()?, load.tasks);
+        ensure!(begun.elapsed() < TIMEOUT, "{} of {} tasks run after {TIMEOUT:?}", running()?, load.tasks);
         thread::sleep(LOOK_EVERY);
     }
     let took = begun.elapsed().as_secs_f64();
@@ -112,7 +112,7 @@ fn measure(
 
     let begun = Instant::now();
     (load.remove)()?;
-    eventually("no network namespace is left", WITHIN, || {
+    eventually("no network namespace is left", TIMEOUT, || {
         let left = namespaces(lab, netns)?;
         ensure!(left <= before, "{left}, not {before}");
         Ok(())

@@ -19,7 +19,7 @@ use crate::{
 };
 
 const ROUNDS: usize = 5;
-const STARTS_WITHIN: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 const PICTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/bench/picture.py");
 
 pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
@@ -28,7 +28,7 @@ pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
     fs::write(lab.dir("m1")?.join("daemon.toml"), "metrics-listen = \"127.0.0.1:9323\"\n")?;
     lab.lab(["stop", "m1"])?.success()?;
     lab.lab(["start", "m1"])?.success()?;
-    eventually("m1 is back", STARTS_WITHIN, || lab.shoal("m1", ["node", "ls"])?.success())?;
+    eventually("m1 is back", START_TIMEOUT, || lab.shoal("m1", ["node", "ls"])?.success())?;
     let mut hosts = Hosts::new(&stage)?;
     let title = "diagnosis: seconds on one manager, medians; the picture is Chromium's, from the link to the drawn map";
     let table = Table::begin(title, &["hosts", "tasks", "node ls", "doctor", "scrape", "picture"]);

@@ -16,9 +16,9 @@ use crate::{
 };
 
 /// The row gives up after this long without an acknowledged write.
-const WRITE_WITHIN: Duration = Duration::from_secs(60);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A new leader waits for the node timeout of 5 s before it marks any host as down.
-const VERDICTS_WITHIN: Duration = Duration::from_secs(8);
+const VERDICTS_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
     let stage = Stage::new()?;
@@ -41,12 +41,12 @@ pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
         let pid = Pid::from_raw(stage.lab.daemon(&leader.name)?.cast_signed()).context("a daemon has a number")?;
         kill_process(pid, Signal::KILL)?;
         // A manager gives up a write after 5 s, so try again.
-        while other.scale("many", size.load()).is_err() && begun.elapsed() < WRITE_WITHIN {}
+        while other.scale("many", size.load()).is_err() && begun.elapsed() < WRITE_TIMEOUT {}
         let write = begun.elapsed();
         // Hosts of the killed manager notice its end before the write is done.
         hosts.connected()?;
         let sessions = begun.elapsed();
-        thread::sleep(VERDICTS_WITHIN);
+        thread::sleep(VERDICTS_TIMEOUT);
         let counts = hosts.counts();
         let with_leader = counts.lost.get(&leader.node).copied().unwrap_or_default();
         table.row(&[

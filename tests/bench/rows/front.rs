@@ -20,7 +20,7 @@ use crate::{
 const ROUNDS: usize = 15;
 const IPERF: usize = 5201;
 const CONNECTS_FOR: Duration = Duration::from_secs(1);
-const APPLIES_WITHIN: Duration = Duration::from_secs(10);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The floor of the hop: the first host translates one more address of its own into a plain VXLAN. `$0` is that address, `$1` the
 /// server.
@@ -72,7 +72,7 @@ pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
 
 fn applies(lab: &Lab, ends: &[End], is_enforced: bool) -> anyhow::Result<()> {
     let tables = "for sandbox in /run/shoal/netns/net-*; do nsenter --net=$sandbox nft list tables; done";
-    eventually("the hosts have the policy", APPLIES_WITHIN, || {
+    eventually("the hosts have the policy", APPLY_TIMEOUT, || {
         for end in ends {
             ensure!(lab.exec(end.host, ["sh", "-c", tables])?.success()?.contains("shoal_policy") == is_enforced);
         }
@@ -84,7 +84,7 @@ fn applies(lab: &Lab, ends: &[End], is_enforced: bool) -> anyhow::Result<()> {
 fn connects(lab: &Lab, ends: &[End]) -> anyhow::Result<f64> {
     let address = format!("{}:{IPERF}", ends[1].address);
     let listener =
-        eventually("iperf3 has ended", APPLIES_WITHIN, || ends[1].within(lab, || TcpListener::bind(&address)))?;
+        eventually("iperf3 has ended", APPLY_TIMEOUT, || ends[1].within(lab, || TcpListener::bind(&address)))?;
     ends[0].within(lab, || {
         let (begun, mut count) = (Instant::now(), 0u32);
         // One thread is both ends, so no figure depends on how fast another one wakes.

@@ -8,7 +8,7 @@ use shoal_tests::{Lab, Shape, eventually};
 use crate::{
     args::{Peer, Size},
     ends::{self, End, HOSTS, NAMES},
-    questions::{Client, PATIENCE, Server},
+    questions::{Client, Server, TIMEOUT},
     stats::{median, percentile},
     swarm::Swarm,
     table::Table,
@@ -18,7 +18,7 @@ const ROUNDS: usize = 3;
 const ROUND: Duration = Duration::from_secs(1);
 /// Single questions in each round.
 const TIMED: usize = 500;
-const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn run(sizes: &[Size], peer: Option<Peer>) -> anyhow::Result<()> {
     let lab = Lab::up(Shape { managers: 1, workers: 2 }, None)?;
@@ -73,10 +73,10 @@ struct Figures {
 impl Figures {
     fn round(&mut self, mut clients: Vec<Client>) -> anyhow::Result<()> {
         let Some(first) = clients.first_mut() else { return Ok(()) };
-        eventually("the name has an address", ANSWERS_WITHIN, || first.time())?;
+        eventually("the name has an address", ANSWER_TIMEOUT, || first.time())?;
         for _ in 0..TIMED {
             // A lost answer counts with the time that the client has waited.
-            self.times.push(first.time().unwrap_or(PATIENCE.as_secs_f64() * 1e3));
+            self.times.push(first.time().unwrap_or(TIMEOUT.as_secs_f64() * 1e3));
         }
         let rate: anyhow::Result<f64> = thread::scope(|scope| {
             let asking: Vec<_> = clients.iter_mut().map(|client| scope.spawn(|| client.rate(ROUND))).collect();

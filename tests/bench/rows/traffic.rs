@@ -16,7 +16,7 @@ use crate::{
 
 const ROUNDS: usize = 31;
 const SECONDS: &str = "1";
-const LISTENS_WITHIN: Duration = Duration::from_secs(10);
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn run(sizes: &[Size], peer: Option<Peer>) -> anyhow::Result<()> {
     let lab = Lab::up(Shape { managers: 1, workers: 2 }, None)?;
@@ -59,7 +59,7 @@ pub(super) fn rate(lab: &Lab, ends: &[End], streams: usize) -> anyhow::Result<f6
     server.run(lab, &["iperf3", "--server", "--one-off", "--daemon"])?;
     let streams = streams.to_string();
     let send = ["iperf3", "--client", &server.address, "--time", SECONDS, "--parallel", &streams, "--json"];
-    let report = eventually("iperf3 listens", LISTENS_WITHIN, || client.run(lab, &send))?;
+    let report = eventually("iperf3 listens", LISTEN_TIMEOUT, || client.run(lab, &send))?;
     let report: Value = serde_json::from_str(&report)?;
     let bits = report.pointer("/end/sum_received/bits_per_second").and_then(Value::as_f64);
     Ok(bits.context("iperf3 reports a rate")? / 1e9)

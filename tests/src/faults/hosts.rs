@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use rand::seq::IndexedRandom as _;
 
 use super::{
-    rows::{LASTS, WHOLE_WITHIN},
+    rows::{LASTS, RECOVERY_TIMEOUT},
     stage::Stage,
     tampering::{Tampering, signal},
 };
@@ -51,13 +51,13 @@ for ns in /run/shoal/netns/*; do look $ns \"nsenter --net=$ns\"; done";
 fn sabotage_and(stage: &Stage, meanwhile: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
     let picture = || stage.lab.exec("w1", ["sh", "-c", PICTURE])?.success();
     // Two equal pictures in a row show that no change is in progress.
-    let before = eventually("the worker's kernel stops changing", WHOLE_WITHIN, || {
+    let before = eventually("the worker's kernel stops changing", RECOVERY_TIMEOUT, || {
         let (one, other) = (picture()?, picture()?);
         same(&one, &other)?;
         Ok(one)
     })?;
     meanwhile()?;
-    eventually("the worker's kernel is restored", WHOLE_WITHIN, || same(&before, &picture()?))
+    eventually("the worker's kernel is restored", RECOVERY_TIMEOUT, || same(&before, &picture()?))
 }
 
 fn same(before: &str, now: &str) -> anyhow::Result<()> {
@@ -125,7 +125,7 @@ pub(super) fn reboot(stage: &Stage) -> anyhow::Result<()> {
     let leader = stage.leader()?;
     stage.lab.lab(["power-off", &leader])?.success()?;
     stage.start(&[&leader])?;
-    eventually("all ten run", WHOLE_WITHIN, || {
+    eventually("all ten run", RECOVERY_TIMEOUT, || {
         let services = stage.shoal("w1", &["service", "ls"]).or_else(|_| stage.shoal("m1", &["service", "ls"]))?;
         let line = services.lines().find(|l| l.contains("deployed")).context("it is not listed")?;
         ensure!(line.contains("10/10"), "{line}");
@@ -146,7 +146,7 @@ pub(super) fn exhaustion(stage: &Stage) -> anyhow::Result<()> {
         let running = tasks.iter().filter(|t| t["State"] == "running");
         anyhow::Ok(running.filter_map(address).collect::<Vec<_>>())
     };
-    let addresses = eventually("the network is full", WHOLE_WITHIN, || {
+    let addresses = eventually("the network is full", RECOVERY_TIMEOUT, || {
         let addresses = running()?;
         ensure!(addresses.len() >= 10, "{} run", addresses.len());
         Ok(addresses)
@@ -156,5 +156,6 @@ pub(super) fn exhaustion(stage: &Stage) -> anyhow::Result<()> {
     distinct.dedup();
     ensure!(distinct.len() == addresses.len(), "an address was given twice: {addresses:?}");
     stage.shoal("m1", &["service", "rm", "full"])?;
-    eventually("the network can be removed", WHOLE_WITHIN, || stage.shoal("m1", &["network", "rm", "small"])).map(drop)
+    eventually("the network can be removed", RECOVERY_TIMEOUT, || stage.shoal("m1", &["network", "rm", "small"]))
+        .map(drop)
 }

@@ -21,7 +21,7 @@ use crate::control;
 /// Timeout for one attempt at one manager. The manager itself gives up a write after 5 s.
 const ONE_TRY: Duration = Duration::from_secs(6);
 /// How long a client repeats a request whose outcome is unknown.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Time between two requests of a client, so that the test measures the cluster and not this machine's two cores.
 const PAUSE: Duration = Duration::from_millis(10);
 /// Time between two attempts of one request.
@@ -174,7 +174,7 @@ impl Client {
                 Ok(Err(status)) if is_final(&status) => return Outcome::Refused,
                 Ok(Err(_)) | Err(_) => {}
             }
-            if begin.elapsed() > PATIENCE || self.stopping.load(Ordering::Relaxed) {
+            if begin.elapsed() > TIMEOUT || self.stopping.load(Ordering::Relaxed) {
                 return Outcome::Unknown;
             }
             repeated = true;

@@ -25,7 +25,7 @@ use crate::eventually;
 
 /// Writes to wait for before and after a fault: enough to have something to lose, and to show that writing works again.
 const WRITES_AROUND: usize = 100;
-const WRITES_WITHIN: Duration = Duration::from_secs(60);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of one attempt.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub struct Try {
 pub fn attempt(stage: &Stage, row: &Row, run: usize) -> anyhow::Result<Try> {
     let load = stage.load(run, row.clients)?;
     let wait_for_writes = |count: usize| {
-        eventually("writes are acknowledged", WRITES_WITHIN, || {
+        eventually("writes are acknowledged", WRITE_TIMEOUT, || {
             ensure!(load.acknowledged() >= count, "{} were", load.acknowledged());
             Ok(())
         })

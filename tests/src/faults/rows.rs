@@ -22,9 +22,9 @@ use crate::eventually;
 /// How long a temporary fault lasts.
 pub(super) const LASTS: Duration = Duration::from_secs(4);
 /// How long a manager may take to recover once its disk has free space.
-pub(super) const WHOLE_WITHIN: Duration = Duration::from_secs(30);
+pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A new snapshot is written every 5,000 entries.
-const SNAPSHOT_WITHIN: Duration = Duration::from_secs(120);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// One kind of fault.
 #[derive(Debug, Clone, Copy)]
@@ -182,7 +182,7 @@ fn leader_killed(stage: &Stage) -> anyhow::Result<()> {
     let leader = stage.leader()?;
     stage.lab.lab(["kill", &leader])?.success()?;
     // Wait for a new leader first. The time without writes shows how long the election took.
-    eventually("another one leads", WHOLE_WITHIN, || {
+    eventually("another one leads", RECOVERY_TIMEOUT, || {
         let now = stage.leader()?;
         ensure!(now != leader, "it is still {now}");
         Ok(())
@@ -215,7 +215,7 @@ fn power_cuts_in_a_row(stage: &Stage) -> anyhow::Result<()> {
 fn power_cut_after_a_snapshot(stage: &Stage) -> anyhow::Result<()> {
     let dir = stage.lab.data("m1")?.join("raft");
     let before = snapshots(&dir)?;
-    eventually("a snapshot is made", SNAPSHOT_WITHIN, || {
+    eventually("a snapshot is made", SNAPSHOT_TIMEOUT, || {
         ensure!(snapshots(&dir)? != before, "there is none yet");
         Ok(())
     })?;
@@ -260,7 +260,7 @@ fn damage(stage: &Stage) -> anyhow::Result<()> {
     spoil(file)?;
     stage.start(&[victim])?;
     // Both results are correct: it votes again, or it says why it does not.
-    let is_whole = eventually("it votes", WHOLE_WITHIN, || stage.is_whole()).is_ok();
+    let is_whole = eventually("it votes", RECOVERY_TIMEOUT, || stage.is_whole()).is_ok();
     if !is_whole {
         let info = stage.shoal(victim, &["info"])?;
         ensure!(info.contains("E-"), "after damage to {} it neither votes nor says why:\n{info}", file.display());
@@ -324,7 +324,7 @@ fn full(stage: &Stage, host: &str) -> anyhow::Result<()> {
     }
     fs::remove_file(filler)?;
     let freed = Instant::now();
-    eventually("the cluster is complete again", WHOLE_WITHIN, || {
+    eventually("the cluster is complete again", RECOVERY_TIMEOUT, || {
         stage.start(&[host])?;
         stage.is_whole()
     })
@@ -371,7 +371,7 @@ fn membership(stage: &Stage) -> anyhow::Result<()> {
     stage.shoal(&leader, &["node", "demote", other])?;
     stage.lab.lab(["kill", &leader])?.success()?;
     stage.start(&[&leader])?;
-    eventually("it is promoted", WHOLE_WITHIN, || {
+    eventually("it is promoted", RECOVERY_TIMEOUT, || {
         let asked = stage.leader()?;
         stage.shoal(&asked, &["node", "promote", other])
     })

@@ -23,7 +23,7 @@ use crate::{Lab, Shape, eventually};
 
 pub(super) const MANAGERS: [&str; 3] = ["m1", "m2", "m3"];
 /// Long, because a machine with only two cores runs all of this.
-const SETTLES_WITHIN: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The fields are dropped in this order: the disks must be unmounted before the lab is removed.
 #[derive(Debug)]
@@ -108,7 +108,7 @@ impl Stage {
 
     /// The leader, according to the first manager that answers.
     pub fn leader(&self) -> anyhow::Result<String> {
-        eventually("somebody leads", SETTLES_WITHIN, || {
+        eventually("somebody leads", SETTLE_TIMEOUT, || {
             let answered = MANAGERS.iter().find_map(|m| self.nodes(m).ok()).context("no manager answers")?;
             answered.into_iter().find(|n| n.raft == "leader").map(|n| n.hostname).context("nobody leads")
         })
@@ -128,7 +128,7 @@ impl Stage {
     /// Waits until the cluster is complete and all managers list the same networks, and returns these. No client may
     /// write meanwhile.
     pub fn settled(&self) -> anyhow::Result<Vec<Listed>> {
-        eventually("the cluster is complete", SETTLES_WITHIN, || {
+        eventually("the cluster is complete", SETTLE_TIMEOUT, || {
             self.is_whole()?;
             let lists: Vec<_> = MANAGERS.iter().map(|m| load::list(&self.socket(m)?)).collect::<anyhow::Result<_>>()?;
             ensure!(lists.windows(2).all(|two| two[0] == two[1]), "the managers list different networks");
@@ -154,7 +154,7 @@ impl Stage {
 
     /// From now on, connects repeatedly from a container to a service on another host by its VIP.
     pub fn watch_traffic(&mut self) -> anyhow::Result<()> {
-        let client = eventually("the client runs", SETTLES_WITHIN, || {
+        let client = eventually("the client runs", SETTLE_TIMEOUT, || {
             self.tasks("client")?.into_iter().next().context("it does not run")
         })?;
         self.traffic = Some(Traffic::start(self.process(&client)?, self.vip("web")?.trim())?);

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 
-use super::{rows::WHOLE_WITHIN, stage::Stage};
+use super::{rows::RECOVERY_TIMEOUT, stage::Stage};
 use crate::eventually;
 
 /// An strace process that changes the results of a daemon's system calls.
@@ -28,7 +28,7 @@ impl Tampering {
         let tracer = strace.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().context("run strace")?;
         let mut tampering = Self { tracer, begun: Instant::now() };
         let status = format!("/proc/{pid}/status");
-        eventually("the daemon is traced", WHOLE_WITHIN, || {
+        eventually("the daemon is traced", RECOVERY_TIMEOUT, || {
             // If the daemon has already ended, the fault has worked.
             let Ok(status) = fs::read_to_string(&status) else { return Ok(()) };
             if let Some(ended) = tampering.tracer.try_wait()? {

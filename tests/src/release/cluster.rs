@@ -9,7 +9,7 @@ use shoal_proto::pb;
 use crate::{Lab, Output, Shape, control, eventually};
 
 pub const RECORDED: Shape = Shape { managers: 1, workers: 1 };
-const SETTLES_WITHIN: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// More entries than lie between two snapshots.
 const FILLER_ENTRIES: usize = 5_200;
 
@@ -120,19 +120,19 @@ impl User<'_> {
 
     /// Waits until the cluster has all that a release has shown, and checks that it works.
     pub fn finds(self, before: &Outputs) -> anyhow::Result<()> {
-        eventually("the cluster is at this build's level", SETTLES_WITHIN, || {
+        eventually("the cluster is at this build's level", SETTLE_TIMEOUT, || {
             let check = self.run("m1", "cluster upgrade --check --format json")?.json::<Value>()?.remove(0);
             ensure!(check["Level"] == check["Nodes"][0]["Level"], "{check}");
             Ok(())
         })?;
         for (line, same) in SHOWN {
             let Some(before) = before.get(*line) else { continue };
-            eventually(line, SETTLES_WITHIN, || compare(line, before, &self.json(line)?, same))?;
+            eventually(line, SETTLE_TIMEOUT, || compare(line, before, &self.json(line)?, same))?;
         }
         for line in ["exec box /busybox cat /data/in-volume", "exec box /busybox cat /in-container", "logs ended"] {
             ensure!(self.run("m1", line)?.success()? == "hello\n", "{line}");
         }
-        eventually("the name, the VIP and the port of web answer", SETTLES_WITHIN, || {
+        eventually("the name, the VIP and the port of web answer", SETTLE_TIMEOUT, || {
             self.run("m1", "exec box /busybox wget -O- http://web/hello")?.success()?;
             self.lab.exec("w1", ["curl", "-sSf", "-m", "2", "http://127.0.0.1:8080/hello"])?.success()
         })?;

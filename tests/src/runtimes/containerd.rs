@@ -5,7 +5,7 @@ use std::{ffi::OsStr, fs, path::PathBuf, time::Duration};
 use super::{Cri, Podman, cgroup};
 use crate::{Lab, Output, eventually};
 
-const STARTS_WITHIN: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// containerd on one host.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ impl<'l> Containerd<'l> {
         fs::write(&settings, SETTINGS.replace("DIR", &dir))?;
         let start = r#"setsid containerd --config "$0" >"$1" 2>&1 </dev/null &"#;
         lab.exec(host, ["sh", "-c", start, &settings, &log])?.success()?;
-        eventually("containerd answers", STARTS_WITHIN, || this.ctr(["version"])?.success())?;
+        eventually("containerd answers", START_TIMEOUT, || this.ctr(["version"])?.success())?;
         podman.save(&image)?;
         for namespace in ["default", "k8s.io"] {
             this.ctr(["--namespace", namespace, "images", "import", "--snapshotter", "native", &image])?.success()?;

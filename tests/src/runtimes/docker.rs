@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use super::cgroup;
 use crate::{Lab, Output, eventually, image};
 
-const STARTS_WITHIN: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Where Docker looks for the plugin `shoal`. Each host has its own `/run`.
 const PLUGIN: &str = "docker-plugin = \"/run/docker/plugins/shoal.sock\"\n";
 
@@ -43,7 +43,7 @@ impl<'l> Docker<'l> {
         let parent = cgroup(self.lab, self.host);
         let words = ["sh".as_ref(), "-c".as_ref(), start.as_ref(), self.dir.as_os_str(), parent.as_ref()];
         self.lab.exec(self.host, words)?.success()?;
-        eventually("Docker answers", STARTS_WITHIN, || self.run(["version"])?.success()).map(drop)
+        eventually("Docker answers", START_TIMEOUT, || self.run(["version"])?.success()).map(drop)
     }
 
     /// Kills it, and not its containers.

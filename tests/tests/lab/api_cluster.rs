@@ -17,7 +17,7 @@ use shoal_tests::{Lab, Output, built, eventually};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/clients");
 const SOCKET: &str = "/run/shoal/api/docker.sock";
-const SETTLES_WITHIN: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Has m1 serve Docker's API, with writes.
 fn serve(lab: &Lab) -> anyhow::Result<()> {
@@ -25,7 +25,7 @@ fn serve(lab: &Lab) -> anyhow::Result<()> {
     fs::write(lab.dir("m1")?.join("daemon.toml"), settings)?;
     lab.lab(["stop", "m1"])?.success()?;
     lab.lab(["start", "m1"])?.success()?;
-    eventually("the API answers", SETTLES_WITHIN, || {
+    eventually("the API answers", SETTLE_TIMEOUT, || {
         let (status, body) = call(lab, "GET", "/nodes", &Value::Null)?;
         ensure!(status == 200, "{body}");
         Ok(())

@@ -10,7 +10,7 @@ use anyhow::ensure;
 use shoal_tests::{Lab, Output, Shape, eventually, runtimes::newer, story};
 
 const SOCKET: &str = "/run/shoal/api/docker.sock";
-const SETTLES_WITHIN: Duration = Duration::from_secs(30);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Docker's command on a host. m1 serves an API that writes, and w1 one that does not.
 #[derive(Clone, Copy)]
@@ -43,7 +43,7 @@ impl Docker<'_> {
     }
 
     fn soon_prints(&self, script: &str, expected: &str) -> anyhow::Result<()> {
-        eventually(script, SETTLES_WITHIN, || self.prints(script, expected))
+        eventually(script, SETTLE_TIMEOUT, || self.prints(script, expected))
     }
 
     fn fails(&self, script: &str, status: i32, words: &str) -> anyhow::Result<()> {

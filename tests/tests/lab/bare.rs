@@ -5,7 +5,7 @@ use anyhow::ensure;
 use shoal_tests::{Shape, eventually, story};
 use std::time::Duration;
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(20);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
 fn busybox_finds_a_neighbour_by_its_bare_name() -> anyhow::Result<()> {
@@ -21,7 +21,7 @@ fn busybox_finds_a_neighbour_by_its_bare_name() -> anyhow::Result<()> {
 
         let asks = ["sh", "-c", "nslookup db; exec idle"];
         said(&[&["service", "create", "--name", "web", "--network", "blue", "page"], &asks[..]].concat())?;
-        eventually("a task has its answer", SETTLES_WITHIN, || {
+        eventually("a task has its answer", SETTLE_TIMEOUT, || {
             let heard = said(&["service", "logs", "web"])?;
             ensure!(heard.contains(vip), "{heard}");
             Ok(())

@@ -15,7 +15,7 @@ use serde_json::Value;
 use shoal_tests::{Lab, Output, Shape, eventually, image, story};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/compose/testdata/stacks");
-const RUNS_WITHIN: Duration = Duration::from_secs(20);
+const RUN_TIMEOUT: Duration = Duration::from_secs(20);
 /// The variables that the files expect of their user.
 pub(super) const VARIABLES: &[&str] =
     &["DOMAIN=example.com", "KEY=secret", "USERNAME=admin", "HASHED_PASSWORD=$apr1$x"];
@@ -125,7 +125,7 @@ pub(super) fn deploy(lab: &Lab, dir: &Path, name: &str) -> anyhow::Result<Output
 /// Waits until every slot has a task that runs, is complete, or lacks what the lab lacks. `ps` is the command that
 /// lists the tasks.
 pub(super) fn runs(lab: &Lab, ps: &[&str]) -> anyhow::Result<()> {
-    eventually(&format!("the tasks of {} run", ps.join(" ")), RUNS_WITHIN, || {
+    eventually(&format!("the tasks of {} run", ps.join(" ")), RUN_TIMEOUT, || {
         let tasks = lab.shoal("m1", [ps, &["--format", "json"]].concat())?.json::<Value>()?;
         let mut slots: BTreeMap<String, Option<String>> = BTreeMap::new();
         for task in tasks {

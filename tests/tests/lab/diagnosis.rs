@@ -9,7 +9,7 @@ use serde_json::Value;
 use shoal_tests::{Lab, eventually};
 use std::time::Duration;
 
-const NOTICED_WITHIN: Duration = Duration::from_secs(90);
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(90);
 /// The exit status of `trace` and `doctor` if something does not work.
 const BROKEN: i32 = 10;
 
@@ -28,7 +28,7 @@ fn serve(lab: &Lab, name: &str, host: &str, rest: &str) -> anyhow::Result<String
 
 /// `expected`: nothing if the packet arrives, else the code, the hop and its host, as in `PathBroken underlay w2`.
 fn traces(lab: &Lab, ends: &str, expected: &str) -> anyhow::Result<Value> {
-    eventually(&format!("trace {ends} says {expected:?}"), NOTICED_WITHIN / 3, || {
+    eventually(&format!("trace {ends} says {expected:?}"), DETECTION_TIMEOUT / 3, || {
         let output = lab.shoal("m1", format!("trace --format json {ends}").split(' '))?;
         let trace: Value = serde_json::from_str(&output.stdout).with_context(|| output.to_string())?;
         let hops = trace["Hops"].as_array().context("hops")?;
@@ -47,7 +47,7 @@ fn says(of: &Value, words: &str) -> anyhow::Result<()> {
 
 /// Waits until these are all findings, each as `CODE HOST OBJECT`, in the order of `doctor`.
 fn finds(lab: &Lab, expected: &[&str]) -> anyhow::Result<Vec<Value>> {
-    eventually(&format!("doctor finds {expected:?}"), NOTICED_WITHIN, || {
+    eventually(&format!("doctor finds {expected:?}"), DETECTION_TIMEOUT, || {
         let output = lab.shoal("m1", ["doctor", "--format", "json"])?;
         let mut found = output.stdout.lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
         let status = match found.first() {

@@ -6,7 +6,7 @@ use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, faults::Disk, image, story};
 use std::{env, fs, path::Path, time::Duration};
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(30);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 const HOSTS: [&str; 2] = ["m1", "w1"];
 const APP: &str = "127.0.0.1:5000/app";
 
@@ -31,7 +31,7 @@ impl<'a> Registry<'a> {
     }
 
     fn becomes(&self, up: bool) -> anyhow::Result<()> {
-        eventually("the registry starts or ends", SETTLES_WITHIN, || {
+        eventually("the registry starts or ends", SETTLE_TIMEOUT, || {
             for host in HOSTS {
                 let asked = self.lab.exec(host, ["curl", "-sS", "--noproxy", "*", "http://127.0.0.1:5000/v2/"])?;
                 ensure!(asked.status.success() == up, "{asked}");
@@ -124,7 +124,7 @@ fn more_images_are_deployed_than_the_disk_holds_and_a_rollback_needs_no_registry
         lab.shoal("w1", ["image", "pull", &format!("{APP}:unused")])?.success()?;
         registry.stop()?;
 
-        eventually("the old task is gone", SETTLES_WITHIN, || {
+        eventually("the old task is gone", SETTLE_TIMEOUT, || {
             ensure!(kept(lab)?.ends_with(&["loaded", "needed", "used"].map(String::from)), "{:?}", kept(lab));
             Ok(())
         })?;
@@ -151,7 +151,7 @@ fn system_prune_keeps_what_runs_and_volumes(lab: &Lab) -> anyhow::Result<()> {
     on_w1("run --name ended --network none -v named:/named -v /anonymous loaded:1 cp /bin/serve /copy")?;
     let summary =
         || lab.shoal("m1", ["system", "df", "--node", "w1", "--format", "{{.Type}} {{.TotalCount}} {{.Active}}"]);
-    eventually("only these containers are left", SETTLES_WITHIN, || {
+    eventually("only these containers are left", SETTLE_TIMEOUT, || {
         let summary = summary()?.success()?;
         ensure!(summary == "Images 3 2\nContainers 3 2\nLocal Volumes 2 2\nLogs 3 2\n", "{summary}");
         Ok(())

@@ -16,7 +16,7 @@ use serde_json::Value;
 use shoal_tests::{Lab, eventually};
 use std::time::Duration;
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(15);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Runs `shoal run -d` on a host, with the tests' image.
 fn run(lab: &Lab, host: &str, name: &str, args: &[&str], command: &[&str]) -> anyhow::Result<()> {
@@ -92,7 +92,7 @@ fn unreachable(lab: &Lab, host: &str, from: &str, url: &str) -> anyhow::Result<(
 
 /// Waits until a server answers.
 fn serves(lab: &Lab, host: &str, url: &str) -> anyhow::Result<String> {
-    eventually(&format!("{url} answers {host}"), SETTLES_WITHIN, || host_get(lab, host, url))
+    eventually(&format!("{url} answers {host}"), SETTLE_TIMEOUT, || host_get(lab, host, url))
 }
 
 /// The output of `ip -j` on a host, or in the container that `netns` names.

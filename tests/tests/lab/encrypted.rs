@@ -7,9 +7,9 @@ use std::{thread, time::Duration};
 
 const HOSTS: [&str; 3] = ["m1", "m2", "m3"];
 const M1: &str = "172.31.0.11";
-const SETTLES_WITHIN: Duration = Duration::from_secs(20);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Each turn takes 30 s.
-const TURNS_WITHIN: Duration = Duration::from_secs(50);
+const KEY_ROTATION_TIMEOUT: Duration = Duration::from_secs(50);
 /// The first two turns begin, and end, in these 70 s. A count instead of a deadline, because `ping` does not wait for the
 /// answer to what it sends right before a deadline, and calls it lost.
 const PING: [&str; 8] = ["ping", "-q", "-i", "0.02", "-c", "3500", "-W", "2"];
@@ -41,7 +41,7 @@ fn what_hosts_send_one_another_is_encrypted_and_outlives_their_keys() -> anyhow:
         for _ in 0..9 {
             lab.inside("m1", &task, ["curl", "-sS", "--fail", "--max-time", "3", &url])?.success()?;
         }
-        eventually("every host answers through its tunnel", SETTLES_WITHIN, || {
+        eventually("every host answers through its tunnel", SETTLE_TIMEOUT, || {
             let network = lab.shoal("m1", ["network", "inspect", "green"])?.json::<Value>()?;
             let hosts = network[0]["Hosts"].as_object().context("its hosts")?.clone();
             ensure!(hosts.len() == 3 && hosts.values().all(|host| host["KernelAgrees"] == true), "{hosts:?}");
@@ -86,7 +86,7 @@ fn keeps_packets_while_keys_turn(lab: &Lab) -> anyhow::Result<()> {
     let first = turned(lab)?;
     thread::scope(|scope| {
         let ping = scope.spawn(|| lab.inside("m1", &from, PING.into_iter().chain([&*to]))?.success());
-        let second = eventually("the keys turn", TURNS_WITHIN, || {
+        let second = eventually("the keys turn", KEY_ROTATION_TIMEOUT, || {
             let now = turned(lab)?;
             ensure!(now != first, "still those of {first}");
             Ok(now)
@@ -114,6 +114,6 @@ fn outlives_the_daemon_and_its_rules(lab: &Lab) -> anyhow::Result<()> {
         deleted += usize::from(lab.exec("m2", ["nsenter", tunnel, "ip", "link", "del", link])?.status.success());
     }
     ensure!(deleted > 0, "{links}");
-    eventually("the tunnels are there again", SETTLES_WITHIN, reaches)?;
+    eventually("the tunnels are there again", SETTLE_TIMEOUT, reaches)?;
     Ok(())
 }

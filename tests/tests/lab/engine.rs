@@ -8,7 +8,7 @@ use shoal_tests::{Lab, Output, Shape, eventually, runtimes::newer, story};
 
 /// Alone in its directory, which containers can mount.
 const SOCKET: &str = "/run/shoal/api/docker.sock";
-const SETTLES_WITHIN: Duration = Duration::from_secs(20);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Has every host serve Docker's API, and starts the service `web` on the network `blue`, and the container `solo` on m1.
 fn prepare(lab: &Lab) -> anyhow::Result<()> {
@@ -60,7 +60,7 @@ fn a_task_that_waits_for_its_health_check_is_a_running_container(lab: &Lab) -> a
     let program = ["test -e /tmp/ok", "page", "sh", "-c", "printf '%40000s\\n' x; exec idle"];
     lab.shoal("m1", create.split(' ').chain(program))?.success()?;
     let shown = "{{.State.Status}},{{.State.Health.Status}},{{.Config.Labels.on}}";
-    let task = eventually("its container runs", SETTLES_WITHIN, || {
+    let task = eventually("its container runs", SETTLE_TIMEOUT, || {
         let task = shoal("ps -q --node w1 --filter label=on=w1 --filter health=starting")?.trim().to_owned();
         ensure!(!task.is_empty() && shoal(&format!("logs {task}"))?.len() == 40_001);
         Ok(task)
@@ -69,14 +69,14 @@ fn a_task_that_waits_for_its_health_check_is_a_running_container(lab: &Lab) -> a
     ensure!(docker(lab, "w1", &format!("inspect --format {shown} {task}"))?.success()? == "running,starting,w1\n");
     ensure!(docker(lab, "w1", "ps --filter label=on=w1")?.success()?.contains("(health: starting)"));
     ensure!(docker(lab, "w1", &format!("logs {task}"))?.success()?.len() == 40_001);
-    eventually("the managers know that it starts", SETTLES_WITHIN, || {
+    eventually("the managers know that it starts", SETTLE_TIMEOUT, || {
         ensure!(shoal("service logs --raw sick")?.len() == 40_001);
         Ok(())
     })?;
     ensure!(shoal(&format!("stats --no-stream --format {{{{.PIDs}}}} {task}"))? != "0\n");
     shoal(&format!("kill --signal CONT {task}"))?;
     shoal("exec sick touch /tmp/ok")?;
-    eventually("it is healthy", SETTLES_WITHIN, || {
+    eventually("it is healthy", SETTLE_TIMEOUT, || {
         ensure!(shoal(&format!("inspect --format {shown} {task}"))? == "running,healthy,w1\n");
         Ok(())
     })?;
@@ -109,7 +109,7 @@ fn dockers_command_and_python_sdk_read_the_cluster_and_change_nothing() -> anyho
             ("events --since 10m --until 0s", &["node create", "service create", "network create", "config create"]),
         ] {
             // `--until 0s` is the beginning of the present second.
-            eventually("docker shows everything", SETTLES_WITHIN, || {
+            eventually("docker shows everything", SETTLE_TIMEOUT, || {
                 let said = docker(lab, "m1", line)?.success()?;
                 let missing: Vec<_> = words.iter().filter(|word| !said.contains(**word)).collect();
                 ensure!(missing.is_empty(), "docker {line} lacks {missing:?}: {said}");
@@ -232,7 +232,7 @@ fn traefik_finds_services_by_their_labels() -> anyhow::Result<()> {
         lab.shoal("m1", [&run[..], &socket, &swarm].concat())?.success()?;
         let curl = ["curl", "-sS", "--fail", "--max-time", "3", "-H", "Host: web.example", "http://172.31.0.11:7000/"];
         let leads_to = |count: usize| {
-            eventually(&format!("Traefik leads to {count} tasks"), SETTLES_WITHIN, || {
+            eventually(&format!("Traefik leads to {count} tasks"), SETTLE_TIMEOUT, || {
                 let pages = (0..2 * count).map(|_| lab.exec("w1", curl)?.success());
                 let seen = pages.collect::<anyhow::Result<BTreeSet<String>>>()?;
                 ensure!(seen.len() == count, "{seen:?}");
@@ -272,13 +272,13 @@ fn events_continue_at_any_manager_without_a_gap() -> anyhow::Result<()> {
         let line = ["sh".as_ref(), "-c".as_ref(), follow.as_ref(), program.as_os_str(), heard.as_ref()];
         lab.exec("m2", line)?.success()?;
         let hears = |what: &str| {
-            eventually(&format!("m2 hears {what:?}"), SETTLES_WITHIN, || {
+            eventually(&format!("m2 hears {what:?}"), SETTLE_TIMEOUT, || {
                 let all = fs::read_to_string(&heard)?;
                 ensure!(all == what, "{all:?}");
                 Ok(())
             })
         };
-        eventually("m2 follows", SETTLES_WITHIN, || {
+        eventually("m2 follows", SETTLE_TIMEOUT, || {
             lab.shoal("m2", ["network", "create", "-d", "overlay", "blue"])?;
             let all = fs::read_to_string(&heard)?;
             lab.shoal("m2", ["network", "rm", "blue"])?.success()?;
@@ -287,7 +287,7 @@ fn events_continue_at_any_manager_without_a_gap() -> anyhow::Result<()> {
         })?;
         // The last of these, so everything before it has arrived too.
         lab.shoal("m2", ["network", "create", "-d", "overlay", "mark"])?.success()?;
-        let so_far = eventually("m2 has heard all", SETTLES_WITHIN, || {
+        let so_far = eventually("m2 has heard all", SETTLE_TIMEOUT, || {
             let all = fs::read_to_string(&heard)?;
             ensure!(all.ends_with("create mark\n"), "{all:?}");
             Ok(all)
@@ -298,7 +298,7 @@ fn events_continue_at_any_manager_without_a_gap() -> anyhow::Result<()> {
         lab.lab(["start", "m2"])?.success()?;
         hears(&format!("{so_far}create green\n"))?;
         lab.lab(["kill", "m1"])?.success()?;
-        eventually("there is a new leader", SETTLES_WITHIN, || {
+        eventually("there is a new leader", SETTLE_TIMEOUT, || {
             lab.shoal("m3", ["network", "create", "-d", "overlay", "red"])?.success()
         })?;
         hears(&format!("{so_far}create green\ncreate red\n"))?;

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use shoal_tests::{Lab, Shape, eventually, story, story_without_root};
 
 /// How long a change may take to reach all hosts.
-const SETTLES_WITHIN: Duration = Duration::from_secs(10);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const SHAPE: Shape = Shape { managers: 1, workers: 2 };
 
@@ -69,7 +69,7 @@ pub(crate) fn tell(lab: &Lab) -> anyhow::Result<()> {
     ensure!(names.len() == 3, "each replica has a name of its own: {names:?}");
     // ... and all of them at the VIP, with the client's address preserved.
     let mut seen = BTreeSet::new();
-    eventually("every replica answers at the VIP", SETTLES_WITHIN, || {
+    eventually("every replica answers at the VIP", SETTLE_TIMEOUT, || {
         seen.insert(get(lab, &client, &vip, "/")?);
         ensure!(seen == names, "so far {seen:?} of {names:?}");
         Ok(())
@@ -80,7 +80,7 @@ pub(crate) fn tell(lab: &Lab) -> anyhow::Result<()> {
     lab.shoal("m1", ["service", "scale", "--timeout", "60s", "web=1"])?.success()?;
     let left = running(lab, "web")?;
     ensure!(left.len() == 1, "{left:?}");
-    eventually("tasks.web resolves only to the remaining task", SETTLES_WITHIN, || {
+    eventually("tasks.web resolves only to the remaining task", SETTLE_TIMEOUT, || {
         let resolved = resolve(lab, &client, "tasks.web")?;
         ensure!(resolved == BTreeSet::from([address(&left[0])?]), "{resolved:?}");
         Ok(())
@@ -92,7 +92,7 @@ pub(crate) fn tell(lab: &Lab) -> anyhow::Result<()> {
         "the error must name who uses the network: {refused}"
     );
     lab.shoal("m1", ["service", "rm", "web", "client"])?.success()?;
-    eventually("the network can be removed after its last task has ended", SETTLES_WITHIN, || {
+    eventually("the network can be removed after its last task has ended", SETTLE_TIMEOUT, || {
         lab.shoal("m1", ["network", "rm", "blue"])?.success()
     })?;
     for host in lab.hosts() {

@@ -5,7 +5,7 @@ use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, story};
 use std::{collections::BTreeSet, time::Duration};
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 const V4: &str = "172.31.0.250";
 const V6: &str = "fd5a:10ab::250";
 /// The router has these.
@@ -28,7 +28,7 @@ fn an_address_stays_without_daemons_and_moves_when_its_host_is_lost_or_drained()
         shoal(lab, &format!("service update -d --publish-add {V4}:82:80 door"))?;
         listed(lab, "w2", "w1")?;
         served_by(lab, "w2")?;
-        eventually("a trace passes the holder", SETTLES_WITHIN, || {
+        eventually("a trace passes the holder", SETTLE_TIMEOUT, || {
             let hops = shoal(lab, &format!("trace node:w1 {V4}:82"))?;
             ensure!(hops.lines().any(|hop| hop.contains(" w2 ") && hop.contains("out through shxfff")), "{hops}");
             Ok(())
@@ -41,7 +41,7 @@ fn an_address_stays_without_daemons_and_moves_when_its_host_is_lost_or_drained()
         // Neither a daemon nor a manager is needed to keep it, or to move it.
         lab.lab(["kill", "w2", "m1"])?.success()?;
         let renewals = || lab.exec("w2", ["timeout", "3", "ip", "-4", "monitor", "address"]);
-        eventually("the keeper renews it", SETTLES_WITHIN, || {
+        eventually("the keeper renews it", SETTLE_TIMEOUT, || {
             ensure!(renewals()?.stdout.contains(V4));
             Ok(())
         })?;
@@ -54,7 +54,7 @@ fn an_address_stays_without_daemons_and_moves_when_its_host_is_lost_or_drained()
         lab.lab(["start", "w2"])?.success()?;
         lab.lab(["start", "m1"])?.success()?;
         // A standby that the new leader does not hear from is not named any more.
-        eventually("the standby has a session again", SETTLES_WITHIN, || {
+        eventually("the standby has a session again", SETTLE_TIMEOUT, || {
             let info = lab.shoal("w1", ["info"])?.success()?;
             ensure!(info.contains("Managers reached: yes"), "{info}");
             Ok(())
@@ -63,7 +63,7 @@ fn an_address_stays_without_daemons_and_moves_when_its_host_is_lost_or_drained()
 
         lab.lab(["power-off", "w2"])?.success()?;
         served_by(lab, "w1")?;
-        eventually("a port that is bound to the address has moved too", SETTLES_WITHIN, || {
+        eventually("a port that is bound to the address has moved too", SETTLE_TIMEOUT, || {
             lab.at_switch(["curl", "-sSf", "--noproxy", "*", "--max-time", "1", &format!("http://{V4}:82/")])?.success()
         })?;
         shoal(lab, "service rm web")?;
@@ -95,7 +95,7 @@ fn an_address_stays_without_daemons_and_moves_when_its_host_is_lost_or_drained()
         shoal(lab, &format!("address rm {V4} {V6} {}", TAKEN.join(" ")))?;
         held_by(lab, &[])?;
         ensure!(shoal(lab, "address ls -q")?.is_empty());
-        eventually("the keepers end", SETTLES_WITHIN, || {
+        eventually("the keepers end", SETTLE_TIMEOUT, || {
             lab.hosts().try_for_each(|host| {
                 ensure!(keepers(lab, host)?.is_empty(), "on {host}");
                 Ok(())
@@ -130,7 +130,7 @@ fn row(lab: &Lab, address: &str) -> anyhow::Result<Value> {
 }
 
 fn listed(lab: &Lab, holder: &str, standby: &str) -> anyhow::Result<()> {
-    eventually(&format!("{holder} is listed as the holder"), SETTLES_WITHIN, || {
+    eventually(&format!("{holder} is listed as the holder"), SETTLE_TIMEOUT, || {
         for address in [V4, V6] {
             let row = row(lab, address)?;
             let is_well = row["Problem"] == "" || row["Problem"] == "its service does not exist";
@@ -153,7 +153,7 @@ fn holders(lab: &Lab) -> anyhow::Result<Vec<&'static str>> {
 }
 
 fn held_by(lab: &Lab, hosts: &[&str]) -> anyhow::Result<()> {
-    eventually(&format!("{hosts:?} have the addresses"), SETTLES_WITHIN, || {
+    eventually(&format!("{hosts:?} have the addresses"), SETTLE_TIMEOUT, || {
         let holders = holders(lab)?;
         ensure!(holders == hosts, "{holders:?}");
         Ok(())
@@ -169,7 +169,7 @@ fn answering(lab: &Lab) -> anyhow::Result<BTreeSet<String>> {
 /// Waits until the router reaches a published port at both addresses, and does so at this host.
 fn served_by(lab: &Lab, host: &str) -> anyhow::Result<()> {
     let mac = lab.exec(host, ["cat", "/sys/class/net/eth0/address"])?.success()?;
-    eventually(&format!("{host} serves the addresses"), SETTLES_WITHIN, || {
+    eventually(&format!("{host} serves the addresses"), SETTLE_TIMEOUT, || {
         for (address, url) in [(V4, format!("http://{V4}:81/")), (V6, format!("http://[{V6}]:81/"))] {
             lab.at_switch(["curl", "-sSf", "--noproxy", "*", "--max-time", "1", &url])?.success()?;
             let neighbour = lab.at_switch(["ip", "neighbour", "show", address])?.success()?;

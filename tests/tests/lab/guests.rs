@@ -17,7 +17,7 @@ use serde_json::Value;
 use shoal_tests::{Lab, eventually};
 use std::{collections::BTreeMap, time::Duration};
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(15);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The guests and containers of a network: their names, with their IPv4 addresses.
 fn members(lab: &Lab, network: &str) -> anyhow::Result<BTreeMap<String, String>> {
@@ -53,7 +53,7 @@ fn places(lab: &Lab, network: &str, service: &str) -> anyhow::Result<Vec<String>
 
 /// Waits until a network has exactly these members.
 fn only(lab: &Lab, network: &str, wanted: &[&str]) -> anyhow::Result<()> {
-    eventually(&format!("{network} has only {wanted:?}"), SETTLES_WITHIN, || {
+    eventually(&format!("{network} has only {wanted:?}"), SETTLE_TIMEOUT, || {
         let found = names(lab, network)?;
         ensure!(found == wanted, "{found:?}");
         Ok(())
@@ -62,7 +62,7 @@ fn only(lab: &Lab, network: &str, wanted: &[&str]) -> anyhow::Result<()> {
 
 /// Waits until a host has no link and no namespace of a guest or a network.
 fn nothing_is_left(lab: &Lab, host: &str) -> anyhow::Result<()> {
-    eventually(&format!("nothing is left on {host}"), SETTLES_WITHIN, || {
+    eventually(&format!("nothing is left on {host}"), SETTLE_TIMEOUT, || {
         let look = "ls /run/shoal/netns /run/netns | grep -v :; ip -o link show type veth | grep -v eth0";
         let left = lab.exec(host, ["sh", "-c", look])?;
         ensure!(left.stdout.trim().is_empty(), "{left}");

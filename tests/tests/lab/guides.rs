@@ -16,7 +16,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::json;
 use shoal_tests::{Lab, Output, Shape, eventually, image, runtimes::newer, story};
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(120);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 const SHAPE: Shape = Shape { managers: 1, workers: 1 };
 const M1: &str = "172.31.0.11";
 
@@ -122,7 +122,7 @@ fn traefik_gets_a_certificate_by_acme_and_an_update_loses_no_request() -> anyhow
         );
         guide.sh("m1", &authority)?.success()?;
         let root = "curl -sSf --cacert root/pebble.pem -o issuer.pem https://127.0.0.1:15000/roots/0";
-        eventually("the CA answers", SETTLES_WITHIN, || guide.sh("m1", root)?.success())?;
+        eventually("the CA answers", SETTLE_TIMEOUT, || guide.sh("m1", root)?.success())?;
         let changes = r#"-c 'ENTRYPOINT ["/bin/traefik"]' -c 'ENV LEGO_CA_CERTIFICATES=/pebble.pem'"#;
         guide.import("traefik:v3", &newer("traefik")?.display().to_string(), changes)?;
         lab.import_with("page", &[r#"CMD ["serve"]"#, "ENV LINGER=1"])?;
@@ -135,7 +135,7 @@ fn traefik_gets_a_certificate_by_acme_and_an_update_loses_no_request() -> anyhow
             guide.dir.display()
         );
         let fetch = || lab.exec("w1", ["sh", "-c", &curl])?.success();
-        eventually("the shop has a certificate of the CA", SETTLES_WITHIN, fetch)?;
+        eventually("the shop has a certificate of the CA", SETTLE_TIMEOUT, fetch)?;
         let ends = AtomicBool::new(false);
         thread::scope(|scope| {
             let client = scope.spawn(|| {

@@ -5,7 +5,7 @@ use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, story};
 use std::time::Duration;
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(30);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
 fn a_container_keeps_its_routes_and_a_host_its_firewall() -> anyhow::Result<()> {
@@ -23,7 +23,7 @@ fn a_container_keeps_its_routes_and_a_host_its_firewall() -> anyhow::Result<()> 
         // A new daemon begins with a pass over everything.
         lab.lab(["kill", "m1"])?.success()?;
         lab.lab(["start", "m1"])?.success()?;
-        eventually("the rule is named", SETTLES_WITHIN, || {
+        eventually("the rule is named", SETTLE_TIMEOUT, || {
             let node = lab.shoal("m1", ["node", "inspect", "m1"])?.success()?;
             ensure!(node.contains("the policy of chain forward in table inet mine refuses"), "{node}");
             Ok(())
@@ -33,7 +33,7 @@ fn a_container_keeps_its_routes_and_a_host_its_firewall() -> anyhow::Result<()> 
 
         lab.shoal("m1", ["network", "create", "more"])?.success()?;
         lab.shoal("m1", ["network", "connect", "--gw-priority", "5", "more", "vpn"])?.success()?;
-        let routes = eventually("the second network", SETTLES_WITHIN, || {
+        let routes = eventually("the second network", SETTLE_TIMEOUT, || {
             inside(lab, "vpn", "ip route | grep eth1 && ip route")
         })?;
         ensure!(routes.contains("default dev tun0"), "{routes}");
@@ -43,7 +43,7 @@ fn a_container_keeps_its_routes_and_a_host_its_firewall() -> anyhow::Result<()> 
 
         // The command may end with its container.
         lab.shoal("m1", ["exec", "vpn", "kill", "1"])?;
-        eventually("the next start finds the routes of the first", SETTLES_WITHIN, || {
+        eventually("the next start finds the routes of the first", SETTLE_TIMEOUT, || {
             let routes = inside(lab, "vpn", "ip route")?;
             ensure!(routes == fresh, "{routes}");
             Ok(())

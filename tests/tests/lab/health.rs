@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(20);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn health(lab: &Lab, container: &str) -> anyhow::Result<Value> {
     let shown = lab.shoal("m1", ["inspect", container])?.json::<Value>()?;
@@ -18,7 +18,7 @@ fn health(lab: &Lab, container: &str) -> anyhow::Result<Value> {
 }
 
 fn becomes(lab: &Lab, container: &str, status: &str) -> anyhow::Result<Value> {
-    eventually(&format!("{container} is {status}"), SETTLES_WITHIN, || {
+    eventually(&format!("{container} is {status}"), SETTLE_TIMEOUT, || {
         let health = health(lab, container)?;
         ensure!(health["Status"] == status, "{health}");
         Ok(health)
@@ -92,7 +92,7 @@ fn a_task_gets_traffic_while_it_is_healthy_and_is_replaced_otherwise() -> anyhow
         // A task gets no traffic until a check has passed.
         let never = ["--detach", "--health-cmd", "false", "--health-retries", "100000", "page", "serve"];
         create("never", &never)?;
-        eventually("its process runs", SETTLES_WITHIN, || {
+        eventually("its process runs", SETTLE_TIMEOUT, || {
             let seen = tasks(lab, "never")?;
             let node = seen[0]["Node"].as_str().context("a node")?.to_owned();
             let addr = seen[0]["Endpoints"][0]["IPv4"].as_str().context("an address")?.to_owned();
@@ -133,7 +133,7 @@ fn a_task_gets_traffic_while_it_is_healthy_and_is_replaced_otherwise() -> anyhow
             let replaced = || {
                 let sicken = format!("http://{addr}/cgi-bin/sicken");
                 lab.inside("m1", client.trim(), ["curl", "-sS", "--max-time", "2", &sicken])?.success()?;
-                eventually("web.1 is replaced", SETTLES_WITHIN, || {
+                eventually("web.1 is replaced", SETTLE_TIMEOUT, || {
                     let now = tasks(lab, "web")?;
                     let old = now.iter().find(|t| t["ID"] == sick["ID"]).context("the old one")?;
                     let message = old["Message"].as_str().unwrap_or_default();

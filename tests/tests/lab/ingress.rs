@@ -7,7 +7,7 @@ use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, story};
 use std::{collections::BTreeSet, time::Duration};
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(15);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// With this many requests, both of two tasks answer; the chance to miss one is 1 in 2^39.
 const TRIES: usize = 40;
 const HOSTS: [(&str, &str, &str); 3] = [
@@ -23,7 +23,7 @@ fn ask(lab: &Lab, from: &str, url: &str) -> anyhow::Result<String> {
 
 fn answers(lab: &Lab, from: &str, url: &str) -> anyhow::Result<String> {
     let mut answer = String::new();
-    eventually(&format!("{url} answers {from}"), SETTLES_WITHIN, || {
+    eventually(&format!("{url} answers {from}"), SETTLE_TIMEOUT, || {
         answer = ask(lab, from, url)?;
         Ok(())
     })?;
@@ -31,7 +31,7 @@ fn answers(lab: &Lab, from: &str, url: &str) -> anyhow::Result<String> {
 }
 
 fn closed(lab: &Lab, from: &str, url: &str) -> anyhow::Result<()> {
-    eventually(&format!("{url} is closed"), SETTLES_WITHIN, || {
+    eventually(&format!("{url} is closed"), SETTLE_TIMEOUT, || {
         let asked = lab.exec(from, ["curl", "-gsS", "--max-time", "1", url])?;
         ensure!(!asked.status.success(), "{asked}");
         Ok(())
@@ -108,7 +108,7 @@ fn a_services_port_answers_on_every_host_and_local_tasks_see_the_client() -> any
         ensure!(before.iter().map(|t| &t["ID"]).eq(after.iter().map(|t| &t["ID"])), "{before:?}, then {after:?}");
         lab.shoal("m1", ["service", "scale", "web=1"])?.success()?;
         for (_, ip, _) in HOSTS {
-            eventually("web.1 alone answers", SETTLES_WITHIN, || {
+            eventually("web.1 alone answers", SETTLE_TIMEOUT, || {
                 let met = everybody(lab, "m1", &format!("http://{ip}:8081/"))?;
                 ensure!(met == set(["web-1"]), "{met:?}");
                 Ok(())
@@ -170,7 +170,7 @@ fn udp_clients_of_a_removed_task_move_to_another_one() -> anyhow::Result<()> {
             lab.inside(of("Node")?, of("ID")?, ["sh", "-c", &line])?.success()?;
         }
         for (_, ip, _) in HOSTS {
-            eventually("it answers", SETTLES_WITHIN, || query(lab, "m1", ip, 19_999))?;
+            eventually("it answers", SETTLE_TIMEOUT, || query(lab, "m1", ip, 19_999))?;
         }
         // On a host with its own task, which sees the client's address.
         ensure!(query(lab, "w2", "172.31.0.101", 20_000)?.1 == "172.31.0.102", "w1's task sees w2");
@@ -184,7 +184,7 @@ fn udp_clients_of_a_removed_task_move_to_another_one() -> anyhow::Result<()> {
         let again = flows.iter().find(|(_, task)| task == "names.2").map(|(port, _)| *port).context("a flow")?;
         ensure!(query(lab, "w1", "172.31.0.11", again)?.0 == "names.2", "a flow stays where it is");
         lab.shoal("m1", ["service", "scale", "names=1"])?.success()?;
-        eventually("the flow moves to the remaining task", SETTLES_WITHIN, || {
+        eventually("the flow moves to the remaining task", SETTLE_TIMEOUT, || {
             let met = query(lab, "w1", "172.31.0.11", again)?.0;
             ensure!(met == "names.1", "{met}");
             Ok(())

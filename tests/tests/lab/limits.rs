@@ -5,7 +5,7 @@ use std::{fs, time::Duration};
 use anyhow::ensure;
 use shoal_tests::{Lab, Output, Shape, eventually, story};
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn run(lab: &Lab, line: &str) -> anyhow::Result<Output> {
     lab.shoal("m1", line.split_whitespace())
@@ -19,7 +19,7 @@ fn environment(lab: &Lab, count: usize, bytes: usize) -> anyhow::Result<String> 
 }
 
 fn has_status(lab: &Lab, host: &str, status: &str) -> anyhow::Result<()> {
-    eventually(&format!("{host} is {status}"), SETTLES_WITHIN, || {
+    eventually(&format!("{host} is {status}"), SETTLE_TIMEOUT, || {
         let nodes = run(lab, "node ls --format {{.Hostname}}={{.Status}}")?.success()?;
         ensure!(nodes.contains(&format!("{host}={status}")), "{nodes}");
         Ok(())
@@ -64,7 +64,7 @@ fn a_host_that_cannot_use_its_assignments_is_not_ready_and_its_tasks_say_why() -
         lab.lab(["start", "w1"])?.success()?;
         run(lab, "service create -d --name web --constraint node.hostname==w1 page idle")?.success()?;
         has_status(lab, "w1", "Stalled")?;
-        eventually("the task says why it does not start", SETTLES_WITHIN, || {
+        eventually("the task says why it does not start", SETTLE_TIMEOUT, || {
             let tasks = run(lab, "service ps --no-trunc web")?.success()?;
             ensure!(tasks.contains("cannot store its assignment"), "{tasks}");
             Ok(())

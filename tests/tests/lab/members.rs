@@ -4,7 +4,7 @@ use anyhow::ensure;
 use shoal_tests::{Lab, Shape, eventually, story};
 use std::time::Duration;
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn shoal(lab: &Lab, line: &str) -> anyhow::Result<String> {
     lab.shoal("m1", line.split(' '))?.success()
@@ -26,7 +26,7 @@ fn members_find_each_other_before_they_are_healthy_and_their_vip_waits() -> anyh
         }
         let get = |name: &str| shoal(lab, &format!("exec client timeout 3 wget -qO- {name}"));
         for name in ["early-1", "early.2", "tasks.early"] {
-            eventually(&format!("{name} answers"), SETTLES_WITHIN, || get(name))?;
+            eventually(&format!("{name} answers"), SETTLE_TIMEOUT, || get(name))?;
         }
         for name in ["early", "late-1", "tasks.late"] {
             ensure!(get(name).is_err(), "{name} leads to a task that is not healthy");
@@ -35,6 +35,6 @@ fn members_find_each_other_before_they_are_healthy_and_their_vip_waits() -> anyh
         for task in ["early.1", "early.2"] {
             shoal(lab, &format!("exec {task} touch /tmp/go"))?;
         }
-        eventually("the VIP leads to a member", SETTLES_WITHIN, || get("early")).map(drop)
+        eventually("the VIP leads to a member", SETTLE_TIMEOUT, || get("early")).map(drop)
     })
 }

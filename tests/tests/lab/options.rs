@@ -4,7 +4,7 @@ use anyhow::ensure;
 use shoal_tests::{Shape, eventually, story};
 use std::time::Duration;
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(20);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 const OPTIONS: &[&str] = &[
     "--init",
     "--ulimit=nofile=100:200",
@@ -33,7 +33,7 @@ fn services_have_the_options_of_run() -> anyhow::Result<()> {
         ensure!(seen == SEEN, "{seen}");
         let update = ["--ulimit-add=nofile=50", "--group-rm=99", "--group-add=98", "--log-driver=none", "--init=false"];
         lab.shoal("m1", [&["service", "update"], &update[..], &["web"]].concat())?.success()?;
-        eventually("the new task", SETTLES_WITHIN, || {
+        eventually("the new task", SETTLE_TIMEOUT, || {
             let seen =
                 lab.shoal("m1", ["exec", "web.1", "sh", "-c", "ulimit -n; id -G; cat /proc/1/comm"])?.success()?;
             ensure!(seen == "50\n0 98\nidle\n", "{seen}");

@@ -6,7 +6,7 @@ use shoal_tests::{Lab, Shape, eventually, story};
 use std::time::Duration;
 
 const SHAPE: Shape = Shape { managers: 1, workers: 1 };
-const SETTLES_WITHIN: Duration = Duration::from_secs(15);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 fn inspected(lab: &Lab, host: &str, line: &[&str]) -> anyhow::Result<Value> {
     lab.shoal(host, line)?.json()?.into_iter().next().context("nothing was found")
@@ -54,12 +54,12 @@ fn the_containers_of_a_pod_share_an_address_that_outlives_them() -> anyhow::Resu
         let pid =
             |name: &str| Ok::<_, anyhow::Error>(inspected(lab, "w1", &["inspect", name])?["State"]["Pid"].to_string());
         lab.exec("w1", ["kill", "-9", &pid("web")?])?.success()?;
-        eventually("the pod works after a crash", SETTLES_WITHIN, works)?;
+        eventually("the pod works after a crash", SETTLE_TIMEOUT, works)?;
         let side = pid("side")?;
         lab.lab(["stop", "w1"])?.success()?;
         lab.exec("w1", ["kill", "-9", &side])?.success()?;
         lab.lab(["start", "w1"])?.success()?;
-        eventually("the pod works after a restart of the daemon", SETTLES_WITHIN, works)?;
+        eventually("the pod works after a restart of the daemon", SETTLE_TIMEOUT, works)?;
 
         let refused = lab.shoal("w1", ["pod", "rm", "shop"])?.failure(4)?;
         ensure!(refused.contains("runs, and uses the network of shop"), "{refused}");
@@ -67,13 +67,13 @@ fn the_containers_of_a_pod_share_an_address_that_outlives_them() -> anyhow::Resu
         let listed = lab.shoal("w1", ["ps", "-q"])?.success()?;
         ensure!(listed.is_empty(), "{listed}");
         lab.shoal("w1", ["pod", "start", "shop"])?.success()?;
-        eventually("the pod works after a stop", SETTLES_WITHIN, works)?;
+        eventually("the pod works after a stop", SETTLE_TIMEOUT, works)?;
         ensure!(address()? == before, "the address has changed");
 
         lab.shoal("w1", ["pod", "rm", "-f", "shop"])?.success()?;
         let left = lab.shoal("w1", ["ps", "-a", "-q"])?.success()?;
         ensure!(left.is_empty(), "{left}");
-        eventually("the namespace is gone", SETTLES_WITHIN, || {
+        eventually("the namespace is gone", SETTLE_TIMEOUT, || {
             let left = lab.exec("w1", ["ip", "netns", "list"])?.success()?;
             ensure!(!left.contains("task"), "{left}");
             Ok(())
@@ -93,10 +93,10 @@ fn a_container_may_share_the_network_of_another_one() -> anyhow::Result<()> {
             ensure!(answer.trim() == "vpn", "{answer}");
             Ok(())
         };
-        eventually("the port leads to the other container", SETTLES_WITHIN, answers)?;
+        eventually("the port leads to the other container", SETTLE_TIMEOUT, answers)?;
         // In Docker, the other container has no network from here on.
         lab.shoal(at, ["restart", "-t", "1", "vpn"])?.success()?;
-        eventually("it still does after a restart", SETTLES_WITHIN, answers)?;
+        eventually("it still does after a restart", SETTLE_TIMEOUT, answers)?;
         lab.shoal(at, ["stop", "-t", "1", "vpn"])?.success()?;
         ensure!(page(lab, at, &["app"], "http://localhost/")? == "vpn", "the network stays");
         for (flags, part) in [
@@ -110,7 +110,7 @@ fn a_container_may_share_the_network_of_another_one() -> anyhow::Result<()> {
         }
         lab.shoal(at, ["rm", "vpn"])?.failure(4)?;
         lab.shoal(at, ["rm", "-f", "vpn"])?.success()?;
-        eventually("the other container has ended", SETTLES_WITHIN, || {
+        eventually("the other container has ended", SETTLE_TIMEOUT, || {
             let state = inspected(lab, at, &["inspect", "app"])?["State"].clone();
             ensure!(state["Status"] == "exited", "{state}");
             Ok(())
@@ -149,7 +149,7 @@ fn each_task_of_a_service_has_its_sidecars() -> anyhow::Result<()> {
         // A sidecar that ends, or is not healthy, starts again, and the task goes on.
         for end in ["kill $(pidof httpd)", "rm /tmp/well"] {
             lab.shoal("m1", ["exec", "-c", "side", "web.1", "sh", "-c", end])?;
-            eventually("the sidecar has started again", SETTLES_WITHIN, || {
+            eventually("the sidecar has started again", SETTLE_TIMEOUT, || {
                 lab.shoal("m1", ["exec", "-c", "side", "web.1", "test", "-e", "/tmp/well"])?.success()?;
                 works()
             })?;
@@ -186,7 +186,7 @@ fn each_task_of_a_service_has_its_sidecars() -> anyhow::Result<()> {
         lab.shoal("m1", ends.concat())?.success()?;
         let fails = ["service", "create", "--name", "fails", "--sidecar", "--name log page false", "page", "serve"];
         lab.shoal("m1", fails)?.success()?;
-        eventually("both can be seen", SETTLES_WITHIN, || {
+        eventually("both can be seen", SETTLE_TIMEOUT, || {
             let listed = lab.shoal("m1", ["service", "ps", "ends", "fails"])?.success()?;
             let is_seen = listed.contains("Failed") && listed.contains("its sidecar log ends again and again");
             ensure!(is_seen, "{listed}");
@@ -195,7 +195,7 @@ fn each_task_of_a_service_has_its_sidecars() -> anyhow::Result<()> {
             Ok(())
         })?;
         lab.shoal("m1", ["service", "rm", "web", "typo", "ends", "fails"])?.success()?;
-        eventually("nothing is left of the tasks", SETTLES_WITHIN, || {
+        eventually("nothing is left of the tasks", SETTLE_TIMEOUT, || {
             let left = lab.exec("w1", ["ip", "netns", "list"])?.success()?;
             ensure!(!left.contains("task"), "{left}");
             Ok(())

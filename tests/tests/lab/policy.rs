@@ -5,7 +5,7 @@ use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, story};
 use std::{collections::BTreeSet, fs, time::Duration};
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A program of m1, outside of all networks.
 const OUTSIDE: &str = "172.31.0.11:2377";
 
@@ -44,7 +44,7 @@ struct Task {
 
 impl Task {
     fn of(lab: &Lab, service: &str) -> anyhow::Result<Self> {
-        eventually(&format!("{service} runs"), SETTLES_WITHIN, || {
+        eventually(&format!("{service} runs"), SETTLE_TIMEOUT, || {
             let listed = shoal(
                 lab,
                 &format!(
@@ -114,7 +114,7 @@ fn matrix_is(lab: &Lab, services: &[&str], allowed: &[&str]) -> anyhow::Result<(
                 }
             }
         }
-        eventually(&format!("{client} reaches what the rules say"), SETTLES_WITHIN, || {
+        eventually(&format!("{client} reaches what the rules say"), SETTLE_TIMEOUT, || {
             let reached = task.reaches(lab, &attempts)?;
             let (more, less) = (&reached - &expected, &expected - &reached);
             ensure!(reached == expected, "passed: {more:?}; did not pass: {less:?}; of {tasks:?}");
@@ -129,7 +129,7 @@ fn matrix_is(lab: &Lab, services: &[&str], allowed: &[&str]) -> anyhow::Result<(
 
 /// Waits for a trace with this code, and returns its message.
 fn traces(lab: &Lab, ends: &str, code: &str) -> anyhow::Result<String> {
-    eventually(&format!("trace {ends} says {code:?}"), SETTLES_WITHIN, || {
+    eventually(&format!("trace {ends} says {code:?}"), SETTLE_TIMEOUT, || {
         let output = lab.shoal("m1", format!("trace --format json {ends}").split(' '))?;
         let trace: Value = output.stdout.parse().with_context(|| output.to_string())?;
         ensure!(trace["Code"] == code, "{trace:#}");
@@ -152,7 +152,7 @@ fn connections_equal_the_rules_also_after_updates_and_for_a_reused_address() -> 
             ["web db tcp/80", "job db udp/81", "job web tcp/80", "job web tcp/81", "job web udp/80", "job web udp/81"];
         matrix_is(lab, &all, &allowed)?;
         for host in ["172.31.0.11", "172.31.0.101"] {
-            eventually("a published port passes", SETTLES_WITHIN, || {
+            eventually("a published port passes", SETTLE_TIMEOUT, || {
                 lab.exec("m1", ["timeout", "3", "bash", "-c", &format!("exec 3<>/dev/tcp/{host}/8080")])?.success()
             })?;
         }
@@ -163,7 +163,7 @@ fn connections_equal_the_rules_also_after_updates_and_for_a_reused_address() -> 
         let args = format!("sh -c \"{client} {SERVER}\"");
         lab.shoal("m1", ["service", "update", "--args", &args, "web"])?.success()?;
         let asks = || has(&shoal(lab, "service logs --raw web")?, "here");
-        eventually("web asks db", SETTLES_WITHIN, asks)?;
+        eventually("web asks db", SETTLE_TIMEOUT, asks)?;
         let old = Task::of(lab, "web")?.addresses(lab)?[0].clone();
         for service in ["db", "web", "db"] {
             shoal(lab, &format!("service update --force {service}"))?;
@@ -172,7 +172,7 @@ fn connections_equal_the_rules_also_after_updates_and_for_a_reused_address() -> 
         ensure!(log.lines().all(|line| line == "here"), "{log}");
         matrix_is(lab, &all, &allowed)?;
 
-        let heir = eventually("a task of job has an old address of web", SETTLES_WITHIN * 2, || {
+        let heir = eventually("a task of job has an old address of web", SETTLE_TIMEOUT * 2, || {
             let task = Task::of(lab, "job")?;
             if task.addresses(lab)?[0] != old {
                 shoal(lab, "service update --force --quiet job")?;
@@ -184,7 +184,7 @@ fn connections_equal_the_rules_also_after_updates_and_for_a_reused_address() -> 
         let [tcp, udp] = [("tcp", 80), ("udp", 81)]
             .map(|(protocol, port)| Ok::<_, anyhow::Error>(format!("{protocol}/{}/{port}", db.addresses(lab)?[0])));
         let attempts = [tcp?, udp?];
-        eventually("it has its own rights", SETTLES_WITHIN, || {
+        eventually("it has its own rights", SETTLE_TIMEOUT, || {
             let reached = heir.reaches(lab, &attempts)?;
             assert!(!reached.contains(&attempts[0]), "it has the rights of web");
             ensure!(reached.contains(&attempts[1]));
@@ -198,9 +198,9 @@ fn connections_equal_the_rules_also_after_updates_and_for_a_reused_address() -> 
             lab,
             "(while echo tick; do sleep 0.1; done | until nc db 7000; do :; done) </dev/null >/dev/null 2>&1 &",
         )?;
-        eventually("the connection carries data", SETTLES_WITHIN, || has(&db.sh(lab, "cat /tmp/heard")?, "tick"))?;
+        eventually("the connection carries data", SETTLE_TIMEOUT, || has(&db.sh(lab, "cat /tmp/heard")?, "tick"))?;
         shoal(lab, "service update --allow-from-rm job:7000 db")?;
-        eventually("the sender repeats its packets", SETTLES_WITHIN, || {
+        eventually("the sender repeats its packets", SETTLE_TIMEOUT, || {
             has(
                 &lab.inside(&heir.host, &heir.id, ["ss", "-Htin", "state", "established", "dport", "7000"])?
                     .success()?,
@@ -245,7 +245,7 @@ fn a_network_learns_its_rules_and_a_trace_names_the_one_that_is_missing() -> any
         has(&shoal(lab, "network ls --format {{.Name}}={{.Policy}}")?, "back=learn")?;
 
         let used = format!("wget -qO- db:80 && nc {} -e true", OUTSIDE.replace(':', " "));
-        let suggested = eventually("both connections are learned", SETTLES_WITHIN, || {
+        let suggested = eventually("both connections are learned", SETTLE_TIMEOUT, || {
             web.sh(lab, &format!("ping -c 1 tasks.db && {used}"))?;
             let suggested = shoal(lab, "policy suggest back")?;
             has(&suggested, "\nshoal service update --allow-from shop_web:80 shop_db\n")?;

@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, env, time::Duration};
 const OPERATIONS: u64 = 250;
 /// Operations between two checks of everything.
 const LOOK_EVERY: u64 = 50;
-const SETTLES_WITHIN: Duration = Duration::from_secs(20);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 const HOSTS: &[&str] = &["m1", "w1"];
 const CONTAINERS: &[&str] = &["a", "b", "c", "d", "e"];
@@ -52,7 +52,7 @@ fn nothing_differs_and_nothing_is_left(seed: u64) -> anyhow::Result<()> {
         let bare = || HOSTS.iter().map(|host| remains(lab, host)).collect::<anyhow::Result<Vec<_>>>();
         // The default bridge appears a moment after the start.
         let mut before = Vec::new();
-        eventually("the hosts have their default bridges", SETTLES_WITHIN, || {
+        eventually("the hosts have their default bridges", SETTLE_TIMEOUT, || {
             before = bare()?;
             ensure!(before.iter().all(|host| host.contains("shoal0")), "{before:?}");
             Ok(())
@@ -87,7 +87,7 @@ fn nothing_differs_and_nothing_is_left(seed: u64) -> anyhow::Result<()> {
                 }
             }
         }
-        eventually("nothing is left", SETTLES_WITHIN, || {
+        eventually("nothing is left", SETTLE_TIMEOUT, || {
             let now = bare()?;
             ensure!(now == before, "seed {seed}: there was {before:#?}, and now there is {now:#?}");
             Ok(())
@@ -125,7 +125,7 @@ fn operate(lab: &Lab, rng: &mut StdRng, done: &mut Vec<String>) -> anyhow::Resul
             done.push(format!("{host}: kill -9 of the daemon"));
             lab.lab(["kill", host])?.success()?;
             lab.lab(["start", host])?.success()?;
-            return eventually("it answers", SETTLES_WITHIN, || lab.shoal(host, ["ps"])?.success().map(drop));
+            return eventually("it answers", SETTLE_TIMEOUT, || lab.shoal(host, ["ps"])?.success().map(drop));
         }
     };
     // Containers can only join an overlay that is attachable.
@@ -142,7 +142,7 @@ fn operate(lab: &Lab, rng: &mut StdRng, done: &mut Vec<String>) -> anyhow::Resul
 /// Checks that each running container has exactly the addresses that the managers report, and that no address is used
 /// twice.
 fn agree(lab: &Lab) -> anyhow::Result<()> {
-    eventually("the kernel matches what the managers report", SETTLES_WITHIN, || {
+    eventually("the kernel matches what the managers report", SETTLE_TIMEOUT, || {
         let mut given = BTreeSet::new();
         for host in HOSTS {
             let mut namespaces = BTreeSet::new();
@@ -209,7 +209,7 @@ fn is_made_again(lab: &Lab, host: &str) -> anyhow::Result<()> {
     let before = shape()?;
     ensure!(before.contains("shoal0"), "{before}");
     lab.exec(host, ["sh", "-c", WIPE])?.success()?;
-    eventually("everything is restored", SETTLES_WITHIN, || {
+    eventually("everything is restored", SETTLE_TIMEOUT, || {
         let now = shape()?;
         let missing: Vec<_> = before.lines().filter(|line| !now.contains(line)).collect();
         let new: Vec<_> = now.lines().filter(|line| !before.contains(line)).collect();

@@ -5,7 +5,7 @@ use std::{fs, time::Duration};
 use anyhow::ensure;
 use shoal_tests::{Shape, eventually, story};
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn safe_tasks_resume_without_a_manager_and_the_others_say_why_they_wait() -> anyhow::Result<()> {
@@ -29,10 +29,10 @@ fn safe_tasks_resume_without_a_manager_and_the_others_say_why_they_wait() -> any
 
         lab.lab(["power-off", "m1", "w1"])?.success()?;
         lab.lab(["start", "w1"])?.success()?;
-        eventually("web runs again", SETTLES_WITHIN, || {
+        eventually("web runs again", SETTLE_TIMEOUT, || {
             lab.exec("w1", ["curl", "-sSf", "-m", "2", "127.0.0.1:8080"])?.success()
         })?;
-        eventually("its name and its VIP answer", SETTLES_WITHIN, || run("w1", "exec client.1 wget -O- http://web/"))?;
+        eventually("its name and its VIP answer", SETTLE_TIMEOUT, || run("w1", "exec client.1 wget -O- http://web/"))?;
         run("w1", "exec web.1 ls /data/kept")?;
         let info = run("w1", "info")?;
         let waiting: Vec<&str> = info.lines().filter_map(|line| line.strip_prefix("Waits for a manager: ")).collect();
@@ -43,7 +43,7 @@ fn safe_tasks_resume_without_a_manager_and_the_others_say_why_they_wait() -> any
         ensure!(waiting == expected, "{info}");
 
         lab.lab(["start", "m1"])?.success()?;
-        eventually("the manager replaces the task that has waited", SETTLES_WITHIN, || {
+        eventually("the manager replaces the task that has waited", SETTLE_TIMEOUT, || {
             run("m1", "exec vault.1 cat /run/secrets/key")
         })?;
         ensure!(run("m1", "service ps -q web client")? == tasks, "{}", run("m1", "service ps web client")?);

@@ -14,7 +14,7 @@ use std::{
 
 use proxy::{Faults, PORT, Proxy};
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(30);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Stage<'a> {
     lab: &'a Lab,
@@ -60,7 +60,7 @@ impl<'a> Stage<'a> {
         // It ends with its host.
         lab.exec("m1", ["sh", "-c", &format!("docker-registry serve {} >/dev/null 2>&1 &", config.display())])?
             .success()?;
-        eventually("the registry listens", SETTLES_WITHIN, || Ok(fs::metadata(&socket).map(drop)?))?;
+        eventually("the registry listens", SETTLE_TIMEOUT, || Ok(fs::metadata(&socket).map(drop)?))?;
         let stage = Self { lab, dir, proxy: Proxy::start(lab, "m1", &socket)?, registry: String::new() };
         Ok(Self { registry: format!("{}:{PORT}", stage.address("m1")?), ..stage })
     }
@@ -152,7 +152,7 @@ impl<'a> Stage<'a> {
 
     fn an_image_for_other_processors_is_not_placed(&self) -> anyhow::Result<()> {
         self.shoal(&format!("service create -d --name mainframe {} idle", self.push("s390x", "s390x")?))?;
-        eventually("the task says why it waits", SETTLES_WITHIN, || {
+        eventually("the task says why it waits", SETTLE_TIMEOUT, || {
             let tasks = self.shoal("service ps mainframe --no-trunc")?;
             ensure!(tasks.contains("2 nodes cannot run an image for linux/s390x"), "{tasks}");
             Ok(())
@@ -168,7 +168,7 @@ impl<'a> Stage<'a> {
     }
 
     fn networks_avoid_routes_and_hostnames_resolve(&self) -> anyhow::Result<()> {
-        eventually("the managers know the route", SETTLES_WITHIN, || {
+        eventually("the managers know the route", SETTLE_TIMEOUT, || {
             ensure!(self.shoal("node inspect w1 --format {{.Routes}}")?.contains("10.0.0.0/16"));
             Ok(())
         })?;
@@ -186,7 +186,7 @@ impl<'a> Stage<'a> {
 
     fn a_host_with_a_full_disk_is_passed_over(&self, disk: &Disk) -> anyhow::Result<()> {
         let conditions_become = |wanted: &str| {
-            eventually("the managers know the conditions", SETTLES_WITHIN, || {
+            eventually("the managers know the conditions", SETTLE_TIMEOUT, || {
                 let shown = self.shoal("node ls --format {{.Hostname}}:{{.Conditions}}")?;
                 ensure!(shown == wanted, "{shown}");
                 Ok(())

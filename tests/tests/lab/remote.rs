@@ -9,7 +9,7 @@ use shoal_tests::{Lab, Output, Shape, eventually, story};
 
 use laptop::{GROUP, LAPTOP, Laptop};
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 const DOCKER_API: &str = "/run/shoal/api/docker.sock";
 
 const STACK: &str = r#"
@@ -36,7 +36,7 @@ fn a_user_works_from_another_machine() -> anyhow::Result<()> {
             fs::write(lab.dir(host)?.join("daemon.toml"), settings)?;
             lab.lab(["stop", host])?.success()?;
             lab.lab(["start", host])?.success()?;
-            eventually("it is a manager again", SETTLES_WITHIN, || lab.shoal(host, ["node", "ls"])?.success())?;
+            eventually("it is a manager again", SETTLE_TIMEOUT, || lab.shoal(host, ["node", "ls"])?.success())?;
         }
         let laptop = &Laptop::with_sshd_on(lab, &["m1", "m2", LAPTOP])?;
         a_context_is_chosen_by_flag_variable_or_use(lab, laptop).context("contexts")?;
@@ -112,7 +112,7 @@ fn a_stack_is_deployed_with_the_users_files(laptop: &Laptop<'_>) -> anyhow::Resu
 
     // Completion gives up after a short time, which a busy machine may need.
     let complete = "SHOAL_CONTEXT=default SHOAL_COMPLETE=fish shoal -- shoal --context prod service ps sh";
-    eventually("a name is completed", SETTLES_WITHIN, || has(laptop.sh(complete)?.success()?, "shop_web"))
+    eventually("a name is completed", SETTLE_TIMEOUT, || has(laptop.sh(complete)?.success()?, "shop_web"))
 }
 
 fn terminals_and_signals_reach_a_container(laptop: &Laptop<'_>) -> anyhow::Result<()> {
@@ -186,7 +186,7 @@ fn a_host_of_another_cluster_is_refused(lab: &Lab, laptop: &Laptop<'_>) -> anyho
 
 fn the_next_manager_answers_if_the_first_is_off(lab: &Lab, laptop: &Laptop<'_>) -> anyhow::Result<()> {
     lab.lab(["power-off", "m2"])?.success()?;
-    eventually("the others have a leader", SETTLES_WITHIN, || lab.shoal("m1", ["node", "ls"])?.success())?;
+    eventually("the others have a leader", SETTLE_TIMEOUT, || lab.shoal("m1", ["node", "ls"])?.success())?;
     let info = laptop.sh("shoal info")?;
     has(info.stderr.clone(), "warning: cannot connect to ssh://ops@m2")?;
     has(info.success()?, "Host: m1")

@@ -15,7 +15,7 @@ const CONFLICT: i32 = 4;
 const NOT_CONVERGED: i32 = 5;
 const NOT_ALLOWED: i32 = 8;
 /// A node is down after 5 s without a heartbeat; the rest is for a slow machine.
-const NOTICED_WITHIN: Duration = Duration::from_secs(20);
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
 fn options_that_need_root_are_refused_with_the_reason() -> anyhow::Result<()> {
@@ -56,7 +56,7 @@ fn hosts_without_root_can_be_killed_cut_off_and_restarted() -> anyhow::Result<()
             Ok(node["Status"].as_str().unwrap_or_default().to_owned())
         };
         let becomes = |host: &str, wanted: &str| {
-            eventually(&format!("{host} is {wanted}"), NOTICED_WITHIN, || {
+            eventually(&format!("{host} is {wanted}"), DETECTION_TIMEOUT, || {
                 let is = status(host)?;
                 ensure!(is == wanted, "it is {is}");
                 Ok(())
@@ -95,7 +95,7 @@ fn hosts_without_root_can_be_killed_cut_off_and_restarted() -> anyhow::Result<()
         for dir in [lab.dir("m1")?, lab.dir("w1")?, lab.dir("m1")?.join("../../switch")] {
             kill(&dir.join("init.pid"))?;
         }
-        eventually("all hosts are off", NOTICED_WITHIN, || {
+        eventually("all hosts are off", DETECTION_TIMEOUT, || {
             let states = (lab.state_of("m1")?, lab.state_of("w1")?);
             ensure!(states == ("off".to_owned(), "off".to_owned()), "{states:?}");
             Ok(())
@@ -134,7 +134,7 @@ fn a_kernel_that_forbids_user_namespaces_is_reported_with_the_sysctl() -> anyhow
 /// Runs `lab up` in this process's user namespace, after setting its limit to 0.
 fn forbid_and_try(nobody: &Nobody, holder: u32) -> anyhow::Result<Output> {
     let own = fs::read_link("/proc/self/ns/user")?;
-    eventually("it has a user namespace", NOTICED_WITHIN, || {
+    eventually("it has a user namespace", DETECTION_TIMEOUT, || {
         ensure!(fs::read_link(format!("/proc/{holder}/ns/user"))? != own, "not yet");
         Ok(())
     })?;

@@ -5,7 +5,7 @@ use shoal_tests::{Lab, Shape, built, eventually, story};
 use std::{fs, time::Duration};
 
 const ONE: Shape = Shape { managers: 1, workers: 0 };
-const SETTLES_WITHIN: Duration = Duration::from_secs(20);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs a script on m1, in a directory of its own, and compares what it prints.
 fn prints(lab: &Lab, script: &str, expected: &str) -> anyhow::Result<()> {
@@ -61,7 +61,7 @@ fn a_container_starts_with_what_was_copied_into_it() -> anyhow::Result<()> {
         prints(lab, script, "")?;
         lab.lab(["stop", "m1"])?.success()?;
         lab.lab(["start", "m1"])?.success()?;
-        eventually("the daemon answers", SETTLES_WITHIN, || {
+        eventually("the daemon answers", SETTLE_TIMEOUT, || {
             prints(
                 lab,
                 "shoal cp job:/data/a - | tar -xO; shoal inspect -f '{{.State.Status}}' job",
@@ -219,7 +219,7 @@ fn names_are_completed_and_suggested_and_histories_are_limited() -> anyhow::Resu
             "4\n",
         )?;
         lab.shoal("m1", ["swarm", "update", "--task-history-limit", "1"])?.success()?;
-        eventually("one ended task is left", SETTLES_WITHIN, || prints(lab, tasks, "2\n"))
+        eventually("one ended task is left", SETTLE_TIMEOUT, || prints(lab, tasks, "2\n"))
     })
 }
 
@@ -249,7 +249,7 @@ fn a_stack_has_the_network_of_its_host_and_aliases_with_dots() -> anyhow::Result
         lab.import("page")?;
         fs::write(lab.dir("m1")?.join("stack.yml"), STACK)?;
         prints(lab, "shoal stack deploy -q -c ../stack.yml s >/dev/null; shoal stack diff -c ../stack.yml s", "")?;
-        eventually("all answer", SETTLES_WITHIN, || {
+        eventually("all answer", SETTLE_TIMEOUT, || {
             prints(lab, "curl -s localhost:9100; shoal exec s_chat wget -qO- host.docker.internal:9100", "m1\nm1\n")?;
             let names =
                 "for name in chat.shop.internal tasks.chat.shop.internal shopchat; do wget -qO- $name; done | wc -l";

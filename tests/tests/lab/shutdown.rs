@@ -4,7 +4,7 @@ use anyhow::ensure;
 use shoal_tests::{Lab, Shape, eventually, story};
 use std::{fs, time::Duration};
 
-const COMES_BACK_WITHIN: Duration = Duration::from_secs(30);
+const RETURN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Needs a second, a name and the network to end well, and begins only on SIGINT.
 const DATABASE: &str = "trap 'sleep 1; wget -qO- http://store; echo closed; exit 0' INT; echo open; sleep 999 & wait";
@@ -16,7 +16,7 @@ fn said(lab: &Lab, line: &str) -> anyhow::Result<String> {
 }
 
 fn says(lab: &Lab, line: &str, expected: &str) -> anyhow::Result<()> {
-    eventually(line, COMES_BACK_WITHIN, || {
+    eventually(line, RETURN_TIMEOUT, || {
         let said = said(lab, line)?;
         ensure!(said == expected, "{said}");
         Ok(())
@@ -58,7 +58,7 @@ fn a_shutdown_stops_containers_in_order_and_they_come_back_after_the_boot() -> a
         // The same without a daemon.
         lab.lab(["kill", "m1"])?.success()?;
         reboot()?;
-        eventually("db has ended well again", COMES_BACK_WITHIN, || {
+        eventually("db has ended well again", RETURN_TIMEOUT, || {
             let log = said(lab, "logs db")?;
             ensure!(log == "open\nstored\nclosed\nopen\nclosed\nopen\n", "{log}");
             Ok(())

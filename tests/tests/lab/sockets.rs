@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, runtimes::newer, story};
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 const CANARY: &str = "canary-90ac";
 const SHAPE: Shape = Shape { managers: 1, workers: 1 };
 
@@ -70,7 +70,7 @@ fn a_task_reads_the_cluster_on_any_host_and_writes_only_if_its_file_says_so() ->
         reads(far).context("on a worker")?;
         lab.lab(["kill", "w1"])?.success()?;
         lab.lab(["start", "w1"])?.success()?;
-        eventually("the new daemon answers at the same socket", SETTLES_WITHIN, || reads(far))?;
+        eventually("the new daemon answers at the same socket", SETTLE_TIMEOUT, || reads(far))?;
 
         ensure!(call(lab, admin, "GET /services/s_near")?.1.contains(CANARY));
         ensure!(call(lab, admin, "DELETE /services/s_near")?.0 == "200");
@@ -130,7 +130,7 @@ networks:
 "
             );
             deploy(lab, name, &site)?;
-            eventually("Traefik leads to the site", SETTLES_WITHIN, || {
+            eventually("Traefik leads to the site", SETTLE_TIMEOUT, || {
                 let host = format!("Host: {name}.example");
                 let page =
                     lab.exec("m1", ["curl", "-sSf", "-m", "3", "-H", &host, "http://172.31.0.11:7000/"])?.success()?;

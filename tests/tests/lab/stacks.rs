@@ -31,7 +31,7 @@ volumes:
 secrets:
   key: { file: ./key.txt }
 "#;
-const ENDS_WITHIN: Duration = Duration::from_secs(30);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn stack(lab: &Lab, args: &[&str]) -> anyhow::Result<Output> {
     let file = lab.dir("m1")?.join("stack.yml");
@@ -48,7 +48,7 @@ fn rounds() -> usize {
 /// What each host has when the stack is gone: links, namespaces, mounts, lines of its nftables rules, cgroups, and
 /// descriptors of the daemon in tens.
 fn left(lab: &Lab) -> anyhow::Result<BTreeMap<String, Vec<usize>>> {
-    eventually("the stack is gone", ENDS_WITHIN, || {
+    eventually("the stack is gone", EXIT_TIMEOUT, || {
         for list in [["network", "ls"], ["secret", "ls"], ["service", "ls"]] {
             let left = lab.shoal("m1", list)?.success()?;
             ensure!(!left.contains("shop"), "{left}");
@@ -137,7 +137,7 @@ fn a_deploy_that_cannot_work_leaves_the_old_stack() -> anyhow::Result<()> {
         ensure!(refused.stderr.contains("update-order") && list()? == before, "{refused}");
         let other = "data: { driver_opts: { type: tmpfs, device: tmpfs } }";
         fs::write(dir.join("stack.yml"), FILE.replace("data: {}", other))?;
-        eventually("the volume that the host has is known", ENDS_WITHIN, || {
+        eventually("the volume that the host has is known", EXIT_TIMEOUT, || {
             let refused = stack(lab, &["--dry-run", "shop"])?;
             ensure!(refused.stderr.contains("volume rm --node m1 shop_data"), "{refused}");
             Ok(())
@@ -228,7 +228,7 @@ fn a_killed_client_or_leader_leaves_the_old_stack_or_the_new_one() -> anyhow::Re
             if victim == "leader" {
                 lab.lab(["start", &leader])?.success()?;
             }
-            eventually("the stack is one of the two", ENDS_WITHIN, || {
+            eventually("the stack is one of the two", EXIT_TIMEOUT, || {
                 // It prints what would change.
                 let differs = |file: &OsString| -> anyhow::Result<bool> {
                     let planned = lab.shoal(at, deploy(file, "--dry-run"))?;
@@ -320,7 +320,7 @@ fn a_start_that_would_fail_stops_no_task_and_a_broken_stack_is_rolled_back() -> 
         for key in ["bad", "worse"] {
             deploy("'false'", "1m", key)?.failure(5)?;
         }
-        eventually("the failures are counted", ENDS_WITHIN, || {
+        eventually("the failures are counted", EXIT_TIMEOUT, || {
             let shown = run("service ps --no-trunc shop_web")?.success()?;
             ensure!(shown.contains("(2 failures in a row)"), "{shown}");
             Ok(())

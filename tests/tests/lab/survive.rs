@@ -18,8 +18,8 @@ use std::{
 };
 
 /// The node timeout is 5 s; the rest is for a busy machine.
-const REPLACED_WITHIN: Duration = Duration::from_secs(25);
-const SETTLES_WITHIN: Duration = Duration::from_secs(15);
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(25);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -129,7 +129,7 @@ fn services_keep_running_when_every_daemon_is_killed() -> anyhow::Result<()> {
         })?;
         ensure!(answered.iter().all(|n| *n > 20), "{answered:?}");
 
-        eventually("the managers answer again", SETTLES_WITHIN, || {
+        eventually("the managers answer again", SETTLE_TIMEOUT, || {
             let nodes = nodes(lab, "m2")?;
             ensure!(nodes.values().all(|n| n.status == "Ready"), "{nodes:?}");
             Ok(())
@@ -149,7 +149,7 @@ fn tasks_of_a_host_without_a_daemon_are_replaced_and_stopped_when_it_is_back() -
         let lost = before.iter().find(|t| t.node == "w1").context("one replica is on w1")?.clone();
         let client = running(lab, "m1", "client")?.into_iter().find(|t| t.node == "w1").context("a client on w1")?;
         lab.lab(["kill", "w1"])?.success()?;
-        let after = eventually("three replicas run elsewhere", REPLACED_WITHIN, || {
+        let after = eventually("three replicas run elsewhere", REPLACEMENT_TIMEOUT, || {
             let now = running(lab, "m1", "web")?;
             ensure!(now.len() == 3 && now.iter().all(|t| t.node != "w1"), "{now:?}");
             Ok(now)
@@ -165,12 +165,12 @@ fn tasks_of_a_host_without_a_daemon_are_replaced_and_stopped_when_it_is_back() -
         ensure!(!named.contains(&lost.endpoints[0].v4), "the lost address is still named: {named}");
 
         lab.lab(["start", "w1"])?.success()?;
-        eventually("the replaced tasks are stopped", SETTLES_WITHIN, || {
+        eventually("the replaced tasks are stopped", SETTLE_TIMEOUT, || {
             ensure!(pid(lab, &lost).is_none() && pid(lab, &client).is_none(), "still there");
             Ok(())
         })?;
         ensure!(running(lab, "m1", "web")? == after, "its return moved a task");
-        eventually("w1 has a new client task", SETTLES_WITHIN, || {
+        eventually("w1 has a new client task", SETTLE_TIMEOUT, || {
             let clients = running(lab, "m1", "client")?;
             ensure!(clients.iter().any(|t| t.node == "w1" && t.id != client.id), "{clients:?}");
             Ok(())
@@ -199,7 +199,7 @@ fn no_acknowledged_write_is_lost_and_without_a_quorum_writes_fail() -> anyhow::R
             create(at, &format!("without-{round}"))?;
             eprintln!("round {round}: {lost} lost, a write at {at} was acknowledged after {:?}", begin.elapsed());
             lab.lab(["start", &lost])?.success()?;
-            eventually("all are there again", SETTLES_WITHIN, || {
+            eventually("all are there again", SETTLE_TIMEOUT, || {
                 let nodes = nodes(lab, &lost)?;
                 ensure!(nodes.values().all(|n| n.status == "Ready"), "{nodes:?}");
                 Ok(())
@@ -219,7 +219,7 @@ fn no_acknowledged_write_is_lost_and_without_a_quorum_writes_fail() -> anyhow::R
         lab.lab(["heal"])?.success()?;
 
         for at in ["m1", "m2", "m3"] {
-            eventually(&format!("{at} lists exactly the acknowledged networks"), SETTLES_WITHIN, || {
+            eventually(&format!("{at} lists exactly the acknowledged networks"), SETTLE_TIMEOUT, || {
                 let listed = lab
                     .shoal(at, ["network", "ls", "--filter", "driver=overlay", "--format", "json"])?
                     .json::<serde_json::Value>()?;
@@ -243,7 +243,7 @@ fn nodes_are_promoted_demoted_drained_removed_and_leave() -> anyhow::Result<()> 
         };
         let become_voters = |at: &str, wanted: &[&str]| {
             let wanted: BTreeSet<String> = wanted.iter().map(|h| (*h).to_owned()).collect();
-            eventually(&format!("{wanted:?} vote"), SETTLES_WITHIN, || {
+            eventually(&format!("{wanted:?} vote"), SETTLE_TIMEOUT, || {
                 let now = voters(at)?;
                 ensure!(now == wanted, "{now:?}");
                 Ok(())
@@ -252,16 +252,16 @@ fn nodes_are_promoted_demoted_drained_removed_and_leave() -> anyhow::Result<()> 
         lab.shoal("m1", ["node", "promote", "w1", "w2"])?.success()?;
         become_voters("m1", &["m1", "w1", "w2"])?;
         // A promoted node accepts commands of the API. A demoted one, here the leader, no longer does.
-        eventually("w1 is a manager", SETTLES_WITHIN, || lab.shoal("w1", ["service", "ls"])?.success())?;
+        eventually("w1 is a manager", SETTLE_TIMEOUT, || lab.shoal("w1", ["service", "ls"])?.success())?;
         lab.shoal("w1", ["node", "demote", "m1"])?.success()?;
         become_voters("w1", &["w1", "w2"])?;
-        eventually("m1 is a worker", SETTLES_WITHIN, || lab.shoal("m1", ["service", "ls"])?.failure(4))?;
+        eventually("m1 is a worker", SETTLE_TIMEOUT, || lab.shoal("m1", ["service", "ls"])?.failure(4))?;
         ensure!(running(lab, "w1", "web")?.len() == 3, "a demotion moved tasks");
         lab.shoal("w1", ["node", "promote", "m1"])?.success()?;
         become_voters("w1", &["m1", "w1", "w2"])?;
 
         lab.shoal("w1", ["node", "update", "--availability", "drain", "w3"])?.success()?;
-        eventually("w3 is empty", SETTLES_WITHIN, || {
+        eventually("w3 is empty", SETTLE_TIMEOUT, || {
             let on_w3 = nodes(lab, "w1")?.remove("w3").context("w3 is there")?;
             ensure!(on_w3.tasks == 0 && on_w3.status == "Ready", "{on_w3:?}");
             let left = lab.exec("w3", ["ls", "/run/shoal/netns"])?.success()?;
@@ -283,7 +283,7 @@ fn nodes_are_promoted_demoted_drained_removed_and_leave() -> anyhow::Result<()> 
         // The host may join again, as a new node.
         let token = lab.shoal("w1", ["join-token", "-q", "worker"])?.success()?;
         lab.shoal("w3", ["join", "--token", token.trim(), "172.31.0.101:2377"])?.success()?;
-        eventually("w3 is back, and used", SETTLES_WITHIN, || {
+        eventually("w3 is back, and used", SETTLE_TIMEOUT, || {
             let node = nodes(lab, "w1")?.remove("w3").context("w3 is there")?;
             ensure!(node.status == "Ready" && node.id != nodes_now["w3"].id, "{node:?}");
             let clients = running(lab, "w1", "client")?;
@@ -345,7 +345,7 @@ fn a_removed_host_stops_its_tasks_and_can_leave() -> anyhow::Result<()> {
     story(Shape { managers: 3, workers: 1 }, |lab| {
         stage(lab)?;
         lab.shoal("m1", ["node", "rm", "--force", "w1"])?.success()?;
-        eventually("w1 runs nothing", SETTLES_WITHIN, || {
+        eventually("w1 runs nothing", SETTLE_TIMEOUT, || {
             let left = lab.exec("w1", ["ls", "/run/shoal/netns"])?.success()?;
             ensure!(left.is_empty(), "{left}");
             Ok(())
@@ -353,7 +353,7 @@ fn a_removed_host_stops_its_tasks_and_can_leave() -> anyhow::Result<()> {
         // The same after a restart, although the host still has its old assignment.
         lab.lab(["stop", "w1"])?.success()?;
         lab.lab(["start", "w1"])?.success()?;
-        eventually("the restarted host knows that it was removed", SETTLES_WITHIN, || {
+        eventually("the restarted host knows that it was removed", SETTLE_TIMEOUT, || {
             let info = lab.shoal("w1", ["info"])?.success()?;
             ensure!(info.contains("removed from its cluster: run shoal leave"), "{info}");
             Ok(())
@@ -365,11 +365,11 @@ fn a_removed_host_stops_its_tasks_and_can_leave() -> anyhow::Result<()> {
         // A manager that was off when it was removed reports the same, and can leave without --force.
         lab.lab(["power-off", "m3"])?.success()?;
         lab.shoal("m1", ["node", "demote", "m3"])?.success()?;
-        eventually("m3 is down and can be removed", REPLACED_WITHIN, || {
+        eventually("m3 is down and can be removed", REPLACEMENT_TIMEOUT, || {
             lab.shoal("m1", ["node", "rm", "m3"])?.success().map(drop)
         })?;
         lab.lab(["start", "m3"])?.success()?;
-        eventually("m3 knows that it was removed", SETTLES_WITHIN, || {
+        eventually("m3 knows that it was removed", SETTLE_TIMEOUT, || {
             let info = lab.shoal("m3", ["info"])?.success()?;
             ensure!(info.contains("removed from its cluster: run shoal leave"), "{info}");
             Ok(())
@@ -394,8 +394,8 @@ fn an_interrupted_leave_or_demotion_is_completed_at_the_next_start() -> anyhow::
         let on_w2: Vec<Task> = running(lab, "m1", "client")?.into_iter().filter(|t| t.node == "w2").collect();
         lab.lab(["start", "w1", "w2"])?.success()?;
 
-        eventually("nothing of the cluster is left on w1", SETTLES_WITHIN, || nothing_is_left(lab, "w1"))?;
-        eventually("w2 is no manager", SETTLES_WITHIN, || {
+        eventually("nothing of the cluster is left on w1", SETTLE_TIMEOUT, || nothing_is_left(lab, "w1"))?;
+        eventually("w2 is no manager", SETTLE_TIMEOUT, || {
             ensure!(!log.exists(), "{} is still there", log.display());
             Ok(())
         })?;
@@ -413,7 +413,7 @@ fn a_host_that_lost_its_power_is_replaced_and_comes_back_empty() -> anyhow::Resu
         let asker = running(lab, "m1", "client")?.into_iter().find(|t| t.node == "m1").context("on m1")?;
         let answered = || answered_to(lab, &asker);
         lab.lab(["power-off", "w1"])?.success()?;
-        let web = eventually("web runs elsewhere", REPLACED_WITHIN, || {
+        let web = eventually("web runs elsewhere", REPLACEMENT_TIMEOUT, || {
             let web = running(lab, "m1", "web")?;
             ensure!(web.len() == 3 && web.iter().all(|t| t.node != "w1"), "{web:?}");
             Ok(web)
@@ -421,12 +421,12 @@ fn a_host_that_lost_its_power_is_replaced_and_comes_back_empty() -> anyhow::Resu
         ensure!(answered()? == addresses(&web), "{:?} is answered, {web:?} runs", answered()?);
 
         lab.lab(["start", "w1"])?.success()?;
-        let client = eventually("w1 works again", SETTLES_WITHIN, || {
+        let client = eventually("w1 works again", SETTLE_TIMEOUT, || {
             let clients = running(lab, "m1", "client")?;
             clients.into_iter().find(|t| t.node == "w1").context("a client on w1")
         })?;
         // The namespace of its new task and that of the network, but none of its earlier tasks.
-        eventually("w1 has only its new task's namespaces", SETTLES_WITHIN, || {
+        eventually("w1 has only its new task's namespaces", SETTLE_TIMEOUT, || {
             let there = lab.exec("w1", ["ls", "/run/shoal/netns"])?.success()?;
             ensure!(there.lines().count() == 2 && there.contains(&client.id), "{there}");
             Ok(())

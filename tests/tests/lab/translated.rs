@@ -5,7 +5,7 @@ use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, story_without_cluster};
 use std::{fs, time::Duration};
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 const M1: &str = "198.51.100.11";
 const W1: &str = "198.51.100.101";
 const W1_LATER: &str = "198.51.100.201";
@@ -58,7 +58,7 @@ fn hosts_behind_a_translating_router_form_a_cluster_and_keep_it_when_an_address_
         }
         all_talk(lab)?;
         shoal(lab, "service create --name greeter --mode global page sh -c hostname;idle")?;
-        eventually("the logs of all hosts arrive", SETTLES_WITHIN, || {
+        eventually("the logs of all hosts arrive", SETTLE_TIMEOUT, || {
             let logs = shoal(lab, "service logs greeter")?;
             ensure!(logs.lines().count() == 3, "{logs}");
             Ok(())
@@ -67,13 +67,13 @@ fn hosts_behind_a_translating_router_form_a_cluster_and_keep_it_when_an_address_
         for address in [M1, W1, "203.0.113.2"] {
             let url = format!("http://{address}/");
             let from = if address == W1 { "m1" } else { "w1" };
-            eventually(&url, SETTLES_WITHIN, || {
+            eventually(&url, SETTLE_TIMEOUT, || {
                 lab.exec(from, ["curl", "-sSf", "--noproxy", "*", "-m", "2", &url])?.success()
             })?;
         }
         shoal(lab, &format!("service update -d --publish-add {W1}:81:80 door"))?;
         for line in ["doctor", &format!("trace node:w2 {W1}:81")] {
-            eventually(line, SETTLES_WITHIN, || {
+            eventually(line, SETTLE_TIMEOUT, || {
                 let said = lab.shoal("m1", line.split(' '))?.to_string();
                 ensure!(said.contains("PortTaken") && said.contains("translates"), "{said}");
                 Ok(())
@@ -104,7 +104,7 @@ fn shoal(lab: &Lab, line: &str) -> anyhow::Result<String> {
 /// On each network, each task reaches its service by the VIP, and each other task by its name with the largest packet.
 fn all_talk(lab: &Lab) -> anyhow::Result<()> {
     for service in ["plain", "secret"] {
-        eventually(&format!("the tasks of {service} talk"), SETTLES_WITHIN, || {
+        eventually(&format!("the tasks of {service} talk"), SETTLE_TIMEOUT, || {
             let mut tasks = lab.shoal("m1", ["service", "ps", "--format", "json", service])?.json::<Value>()?;
             tasks.retain(|task| task["State"] == "running" && task["DesiredState"] == "Running");
             ensure!(tasks.len() == 3, "{tasks:?}");

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(20);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Runs for a moment before it fails.
 const BROKEN: [&str; 2] = ["--args", "sh -c 'sleep 2; exit 3'"];
 
@@ -111,7 +111,7 @@ fn start_first_serves_without_a_gap_even_with_one_replica() -> anyhow::Result<()
             ensure!(counts == [1, 2].into(), "{counts:?}");
             Ok(())
         })?;
-        eventually("the old task has ended", SETTLES_WITHIN, || {
+        eventually("the old task has ended", SETTLE_TIMEOUT, || {
             let after = running(lab)?;
             ensure!(after.len() == 1 && after.is_disjoint(&before), "{before:?} {after:?}");
             Ok(())
@@ -152,7 +152,7 @@ fn a_job_with_a_schedule_runs_when_it_is_due() -> anyhow::Result<()> {
         ensure!(refused.status.code() == Some(2) && refused.stderr.contains("never comes"), "{refused}");
         // It does not wait for the first run.
         lab.shoal("m1", [&create[..], &["*/2 * * * * *", "page", "true"]].concat())?.success()?;
-        eventually("it has run twice", SETTLES_WITHIN, || {
+        eventually("it has run twice", SETTLE_TIMEOUT, || {
             let listed = lab.shoal("m1", ["service", "ps", "web"])?;
             ensure!(listed.stdout.matches("Complete").count() >= 2, "{listed}");
             ensure!(listed.stderr.contains("web runs next at 20"), "{listed}");

@@ -11,7 +11,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use shoal_tests::{Lab, Output, Shape, eventually, story};
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(90);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
 const MANAGERS: &str = "tls://172.31.0.11 tls://172.31.0.12 tls://172.31.0.13";
 const CANARY: &str = "canary-5e1b";
 
@@ -155,7 +155,7 @@ fn the_ca_is_replaced_beneath_users_and_hosts(lab: &Lab, ci: &str) -> anyhow::Re
             lab.lab(["kill", leader])?.success()?;
             lab.lab(["start", "w2"])?.success()?;
             lab.lab(["start", leader])?.success()?;
-            eventually("the rotation has ended", SETTLES_WITHIN, || {
+            eventually("the rotation has ended", SETTLE_TIMEOUT, || {
                 let status = root(lab, other, "ca status --format {{.Rotation}}{{.Waiting}}{{.Down}}")?;
                 ensure!(status == "[][]", "{status}");
                 Ok(())
@@ -175,12 +175,12 @@ fn the_ca_is_replaced_beneath_users_and_hosts(lab: &Lab, ci: &str) -> anyhow::Re
     // Its store still knows its cluster.
     lab.lab(["stop", other])?.success()?;
     lab.lab(["start", other])?.success()?;
-    eventually("it is a manager again", SETTLES_WITHIN, || root(lab, other, "node ls"))?;
+    eventually("it is a manager again", SETTLE_TIMEOUT, || root(lab, other, "node ls"))?;
 
     lab.lab(["stop", "w2"])?.success()?;
     fs::write(lab.data("w2")?.join("identity"), old_identity)?;
     lab.lab(["start", "w2"])?.success()?;
-    eventually("the old certificate is refused", SETTLES_WITHIN, || {
+    eventually("the old certificate is refused", SETTLE_TIMEOUT, || {
         has(root(lab, leader, "node inspect --format {{.Status.State}} w2")?, "down")
     })?;
     root(lab, "w2", "leave --force")?;
@@ -195,14 +195,14 @@ fn streams_end_with_their_key(lab: &Lab) -> anyhow::Result<()> {
     thread::scope(|scope| {
         scope.spawn(|| remote(lab, &format!("timeout 120 sh -c '{follow}'")));
         let followed =
-            |what| eventually(what, SETTLES_WITHIN, || has(fs::read_to_string(lab.dir("w1")?.join("followed"))?, what));
+            |what| eventually(what, SETTLE_TIMEOUT, || has(fs::read_to_string(lab.dir("w1")?.join("followed"))?, what));
         followed("up")?;
         root(lab, "m1", "user rm ana")?;
         followed("ended")
     })?;
     has(remote(lab, "shoal service ls")?.failure(8)?, "do not know this key")?;
     let brief = root(lab, "m1", "token create --user ci --ttl 1s")?;
-    eventually("the token has expired", SETTLES_WITHIN, || {
+    eventually("the token has expired", SETTLE_TIMEOUT, || {
         has(remote(lab, &format!("SHOAL_TOKEN={brief} shoal -H tls://172.31.0.11 node ls"))?.failure(8)?, "expired")
     })
 }

@@ -6,7 +6,7 @@ use shoal_tests::{Lab, Shape, eventually, story};
 use std::time::Duration;
 
 const SHAPE: Shape = Shape { managers: 1, workers: 2 };
-const SETTLES_WITHIN: Duration = Duration::from_secs(30);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn tasks(lab: &Lab, service: &str) -> anyhow::Result<Vec<Value>> {
     lab.shoal("m1", ["service", "ps", "--format", "json", service])?.json()
@@ -23,7 +23,7 @@ fn running(lab: &Lab, service: &str) -> anyhow::Result<(String, String)> {
 
 /// Waits for another task than `before`, on the same host, and returns its id.
 fn returns(lab: &Lab, service: &str, host: &str, before: &str) -> anyhow::Result<String> {
-    eventually("the next task", SETTLES_WITHIN, || {
+    eventually("the next task", SETTLE_TIMEOUT, || {
         let (node, id) = running(lab, service)?;
         ensure!(id != before, "{id} is the old one");
         ensure!(node == host, "{id} is on {node}, and the data on {host}");
@@ -36,7 +36,7 @@ fn exec(lab: &Lab, task: &str, line: &str) -> anyhow::Result<String> {
 }
 
 fn says(lab: &Lab, service: &str, part: &str) -> anyhow::Result<()> {
-    eventually(part, SETTLES_WITHIN, || {
+    eventually(part, SETTLE_TIMEOUT, || {
         let tasks = tasks(lab, service)?;
         ensure!(tasks.iter().any(|task| task["Message"].as_str().is_some_and(|m| m.contains(part))), "{tasks:?}");
         Ok(())
@@ -105,7 +105,7 @@ fn data_survives_a_prune_moves_a_host_that_leaves_and_a_restore() -> anyhow::Res
         .success()?;
         exec(lab, &running(lab, "db")?.1, "echo precious >/d/file")?;
         let has_data = |host: &str| {
-            eventually("db runs with its data", SETTLES_WITHIN, || {
+            eventually("db runs with its data", SETTLE_TIMEOUT, || {
                 let (node, task) = running(lab, "db")?;
                 ensure!(node == host && exec(lab, &task, "cat /d/file")? == "precious", "{task} is on {node}");
                 Ok(())
@@ -163,7 +163,7 @@ fn after_the_restore_of_a_backup_from_before_a_move_the_task_waits_and_names_the
             "service create --name db --update-monitor 0s --stop-grace-period 0s --mount src=data,dst=/d page idle";
         on("m1", create)?.success()?;
         exec(lab, "db.1", "echo precious >/d/file")?;
-        eventually("db.1 claims it", SETTLES_WITHIN, || {
+        eventually("db.1 claims it", SETTLE_TIMEOUT, || {
             ensure!(on("m1", "volume claims -q")?.success()? == "db.1\n");
             Ok(())
         })?;
@@ -181,7 +181,7 @@ fn after_the_restore_of_a_backup_from_before_a_move_the_task_waits_and_names_the
         ensure!(pruned.stderr.contains("data is kept"), "{pruned}");
         on("m1", "volume abandon db.1")?.success()?;
         ensure!(
-            eventually("db runs", SETTLES_WITHIN, || exec(lab, &running(lab, "db")?.1, "cat /d/file"))? == "precious"
+            eventually("db runs", SETTLE_TIMEOUT, || exec(lab, &running(lab, "db")?.1, "cat /d/file"))? == "precious"
         );
         let mistyped = on("m1", "service update --detach --mount-add src=dta,dst=/d db")?;
         ensure!(mistyped.stderr.contains("db no longer keeps its data in volume data"), "{mistyped}");
@@ -210,7 +210,7 @@ fn volumes_are_created_listed_and_removed_on_each_host() -> anyhow::Result<()> {
         let refused = lab.shoal("m1", ["service", "update", "--mount-add", other, "db"])?;
         ensure!(!refused.status.success() && refused.stderr.contains("the volume has on host w1"), "{refused}");
         lab.shoal("m1", ["service", "rm", "db"])?.success()?;
-        eventually("the volume is free", SETTLES_WITHIN, || volume(&["rm", "--node", "w1", "data"])?.success())?;
+        eventually("the volume is free", SETTLE_TIMEOUT, || volume(&["rm", "--node", "w1", "data"])?.success())?;
 
         // A container that was never started uses its volumes too.
         lab.shoal("m1", ["create", "--name", "c", "-v", "kept:/a", "-v", "/b", "page", "idle"])?.success()?;

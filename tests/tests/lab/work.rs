@@ -5,7 +5,7 @@ use serde::Deserialize;
 use shoal_tests::{Lab, Shape, eventually, story};
 use std::{collections::BTreeSet, thread, time::Duration};
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(15);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -159,7 +159,7 @@ fn no_request_fails_during_a_rolling_update() -> anyhow::Result<()> {
         ensure!(running(lab, "web")?.len() == 1, "one");
         lab.shoal("m1", ["service", "rm", "web", "client"])?.success()?;
         for host in lab.hosts() {
-            eventually(&format!("nothing is left on {host}"), SETTLES_WITHIN, || {
+            eventually(&format!("nothing is left on {host}"), SETTLE_TIMEOUT, || {
                 let left =
                     lab.exec(host, ["sh", "-c", "ls /run/shoal/netns; ip -o link show type veth | grep -v eth0"])?;
                 ensure!(left.stdout.trim().is_empty(), "{left}");
@@ -226,7 +226,7 @@ fn limits_exit_codes_and_logs_of_containers_are_reported() -> anyhow::Result<()>
     story(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let ended = |service: &str| {
-            eventually(&format!("{service} has ended"), SETTLES_WITHIN, || {
+            eventually(&format!("{service} has ended"), SETTLE_TIMEOUT, || {
                 let task = tasks(lab, service)?.into_iter().next().context("a task")?;
                 ensure!(["failed", "complete", "rejected"].contains(&task.state.as_str()), "{task:?}");
                 Ok(task)

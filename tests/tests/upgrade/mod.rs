@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use shoal_tests::{Upgrade, built, eventually};
 
-const SEEN_WITHIN: Duration = Duration::from_secs(20);
+const OBSERVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
 fn a_cluster_is_upgraded_under_load_and_back_until_its_level_rises() -> anyhow::Result<()> {
@@ -26,7 +26,7 @@ fn a_cluster_is_upgraded_under_load_and_back_until_its_level_rises() -> anyhow::
         let is_manager = host.starts_with('m');
         if went_back.insert(is_manager) {
             upgrade.downgrade(host)?;
-            eventually("the host runs the old version again", SEEN_WITHIN, || {
+            eventually("the host runs the old version again", OBSERVE_TIMEOUT, || {
                 let check = upgrade.check()?;
                 let is_old = check.nodes.iter().any(|node| node.hostname == host && node.level == check.level);
                 ensure!(check.ready && is_old, "{check:?}");
@@ -45,7 +45,7 @@ fn a_cluster_is_upgraded_under_load_and_back_until_its_level_rises() -> anyhow::
         Ok(())
     })?;
 
-    eventually("the level rises, and the new command and field work", SEEN_WITHIN, || {
+    eventually("the level rises, and the new command and field work", OBSERVE_TIMEOUT, || {
         upgrade.shoal("m1", &label)?.success()?;
         let info = lab.shoal("w1", ["info"])?.success()?;
         ensure!(info.contains("news"), "{info}");
@@ -56,7 +56,7 @@ fn a_cluster_is_upgraded_under_load_and_back_until_its_level_rises() -> anyhow::
     let follower = &check.nodes.first().context("a manager comes first")?.hostname;
     for (host, reason) in [("w2", "install a newer version on w2 first"), (follower, "E-LEVEL")] {
         upgrade.downgrade(host)?;
-        eventually("the old version refuses, and says why", SEEN_WITHIN, || {
+        eventually("the old version refuses, and says why", OBSERVE_TIMEOUT, || {
             let info = lab.shoal(host, ["info"])?.success()?;
             ensure!(info.contains(reason), "{info}");
             let log = std::fs::read_to_string(lab.dir(host)?.join("daemon.log"))?;
@@ -72,7 +72,7 @@ fn a_cluster_is_upgraded_under_load_and_back_until_its_level_rises() -> anyhow::
             Ok(())
         })?;
         upgrade.upgrade(host)?;
-        eventually("the new version goes on", SEEN_WITHIN, || {
+        eventually("the new version goes on", OBSERVE_TIMEOUT, || {
             let check = upgrade.check()?;
             ensure!(check.ready && check.nodes.iter().all(|node| node.newest), "{check:?}");
             Ok(())

@@ -26,7 +26,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest pause between two pieces of an answer.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a server on loopback may be silent before it may be one that waits for the end of an HTTP request.
-const HELLO_PATIENCE: Duration = Duration::from_millis(100);
+const HELLO_TIMEOUT: Duration = Duration::from_millis(100);
 /// The most that is read of an error's body. The reason is a sentence.
 const REASON_MAX_BYTES: u64 = 16 << 10;
 const REDIRECTS_MAX: usize = 10;
@@ -102,7 +102,7 @@ impl Transport {
         let first_byte = async {
             let mut stream = TcpStream::connect((host, url.port().unwrap_or(443))).await?;
             stream.write_all(&hello).await?;
-            if let Ok(read) = timeout(HELLO_PATIENCE, stream.read_u8()).await {
+            if let Ok(read) = timeout(HELLO_TIMEOUT, stream.read_u8()).await {
                 return io::Result::Ok(read.ok());
             }
             // An HTTP server gives up at the end of the stream. A slow TLS server still answers.

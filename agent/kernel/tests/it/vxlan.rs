@@ -20,7 +20,7 @@ const B: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 2);
 /// The port at which a task listens for forged packets.
 const PORT: u16 = 7777;
 /// How long to wait for a datagram.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 const NOBODY: Uid = Uid::from_raw(65534);
 
 /// 11 (blue) and 14 (red) on host a, 21 (blue) on host b, and a container on a's default bridge.
@@ -62,7 +62,7 @@ fn forged(network: NetworkId, to: u16) -> Vec<u8> {
 
 fn listening(host: &Host, last: u16) -> UdpSocket {
     let socket = host.inside(task(last), || UdpSocket::bind(("0.0.0.0", PORT)).unwrap()).join().unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     socket
 }
 

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{Busy, Entry, Inner, Runtime, SIGKILL, START_PATIENCE, blocking, shutdown};
+use super::{Busy, Entry, Inner, Runtime, SIGKILL, START_TIMEOUT, blocking, shutdown};
 use crate::{
     ContainerState, Error, cgroup,
     config::Exit,
@@ -21,12 +21,12 @@ const LOOK_AT_ALL: Duration = Duration::from_secs(5);
 const AFTER_AN_ERROR: Duration = Duration::from_secs(1);
 
 /// How long a supervisor's lock may stay locked after the kernel has reported its end. Usually it is free at once.
-const RELEASE_PATIENCE: Duration = Duration::from_secs(2);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Runtime {
     /// Waits for a start that an earlier daemon began. Nothing reports it to us, because inotify only reports ends.
     pub(super) async fn see_it_run(self, id: String) {
-        let deadline = tokio::time::Instant::now() + START_PATIENCE;
+        let deadline = tokio::time::Instant::now() + START_TIMEOUT;
         while tokio::time::Instant::now() < deadline {
             if let Err(e) = self.refresh(id.clone()).await {
                 tracing::warn!(container = id, error = %e, "cannot check whether a container runs");
@@ -41,7 +41,7 @@ impl Runtime {
     /// Waits until a supervisor that has ended releases its lock. The kernel reports that a file was closed before it
     /// releases the file's lock (`__fput` in fs/file_table.c of Linux), so the supervisor may still seem to be alive.
     async fn see_it_end(self, id: String) {
-        let deadline = tokio::time::Instant::now() + RELEASE_PATIENCE;
+        let deadline = tokio::time::Instant::now() + RELEASE_TIMEOUT;
         let mut pause = Duration::from_millis(1);
         while tokio::time::Instant::now() < deadline && !self.has_ended(&id) {
             tokio::time::sleep(pause).await;

@@ -5,7 +5,7 @@ use shoal_rt::json;
 use std::{fs, io, os::fd::OwnedFd, process::Stdio};
 use tokio::{net::UnixStream, process::Command};
 
-use super::{Runtime, START_PATIENCE, blocking};
+use super::{Runtime, START_TIMEOUT, blocking};
 use crate::{
     ContainerConfig, ContainerStatus, Error, ExecConfig, Fault, Session, Stats, ends, exec, frame::Frame, session,
     stats,
@@ -100,13 +100,13 @@ impl Runtime {
             .spawn()
             .map_err(Error::file("run", supervisor))?;
         let mut read = BytesMut::new();
-        match tokio::time::timeout(START_PATIENCE, session::next(&mut socket, &mut read)).await {
+        match tokio::time::timeout(START_TIMEOUT, session::next(&mut socket, &mut read)).await {
             Ok(Some(Frame::Running)) => Ok((socket, read)),
             Ok(Some(Frame::Failed(fault, reason))) => Err(refused(fault, reason)),
             Ok(_) => Err(failed(format!("its supervisor {} ended without a report", supervisor.display()))),
             Err(_) => {
                 child.kill().await.map_err(Error::file("kill", supervisor))?;
-                Err(failed(format!("it did not start within {} s", START_PATIENCE.as_secs())))
+                Err(failed(format!("it did not start within {} s", START_TIMEOUT.as_secs())))
             }
         }
     }

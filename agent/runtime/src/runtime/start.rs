@@ -9,7 +9,7 @@ use tokio::{
     sync::watch,
 };
 
-use super::{Busy, Entry, KILL_PATIENCE, Runtime, START_PATIENCE, blocking, files::make_files};
+use super::{Busy, Entry, KILL_TIMEOUT, Runtime, START_TIMEOUT, blocking, files::make_files};
 use crate::{
     ContainerConfig, ContainerState, ContainerStatus, Error, Fault, Image, apparmor, capabilities, cgroup,
     cgroup::Cgroups,
@@ -123,7 +123,7 @@ impl Runtime {
             Some((record, _, Busy::No, true)) => Ok(Some(record)),
             // Its supervisor is about to end, or an earlier daemon is just starting it.
             Some((record, ContainerState::Exited(_), Busy::No, false)) => {
-                let end = tokio::time::timeout(KILL_PATIENCE, self.wait(id)).await;
+                let end = tokio::time::timeout(KILL_TIMEOUT, self.wait(id)).await;
                 end.map_err(|_| Error::Exists(id.to_owned()))??;
                 Ok(Some(record))
             }
@@ -235,11 +235,11 @@ impl Runtime {
         let mut line = String::new();
         if let Some(output) = child.stdout.take() {
             let mut output = BufReader::new(output);
-            match tokio::time::timeout(START_PATIENCE, output.read_line(&mut line)).await {
+            match tokio::time::timeout(START_TIMEOUT, output.read_line(&mut line)).await {
                 Ok(read) => drop(read.map_err(|_| silent())?),
                 Err(_) => {
                     child.kill().await.map_err(Error::file("kill", supervisor))?;
-                    let mut reason = format!("it did not start within {} s", START_PATIENCE.as_secs());
+                    let mut reason = format!("it did not start within {} s", START_TIMEOUT.as_secs());
                     let record = self.record(id)?;
                     if let Some(volume) = mounts::remote(&record).first() {
                         reason += &format!(": perhaps the server of volume {volume} does not answer");

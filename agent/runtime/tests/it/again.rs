@@ -196,7 +196,7 @@ async fn a_custom_stop_signal_is_sent() {
         }
     })
     .await;
-    assert_eq!(within(runtime.stop("t1", crate::common::PATIENCE)).await.unwrap().code, 9);
+    assert_eq!(within(runtime.stop("t1", crate::common::TIMEOUT)).await.unwrap().code, 9);
     let options = Options { stop_signal: Some("NOPE".into()), ..Options::default() };
     assert!(matches!(runtime.start(with(host.container("t2", "true"), options)).await, Err(Error::StopSignal(_))));
 }

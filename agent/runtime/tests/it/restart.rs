@@ -100,7 +100,7 @@ async fn containers_outlive_their_daemon_and_their_exit_codes_are_kept() {
     let pid = rustix::process::Pid::from_raw(supervisor_pid(&orphan)).unwrap();
     let supervisor = rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::empty()).unwrap();
     rustix::process::pidfd_send_signal(&supervisor, rustix::process::Signal::KILL).unwrap();
-    let deadline = Instant::now() + crate::common::PATIENCE;
+    let deadline = Instant::now() + crate::common::TIMEOUT;
     while !host.config().data_dir.join("containers/short/exit.json").exists() {
         assert!(Instant::now() < deadline, "no exit status was written");
         std::thread::sleep(Duration::from_millis(20));

@@ -109,12 +109,12 @@ impl Learner {
 
     /// Keeps one more than the managers do, so that they notice the excess.
     fn add(&mut self, talk: Talk) {
-        if self.talks.contains_key(&talk) || self.talks.len() > Talk::MOST {
+        if self.talks.contains_key(&talk) || self.talks.len() > Talk::MAX {
             return;
         }
         if let Rule::To(_) = talk.rule {
             let count = self.outside.entry(talk.service.clone()).or_default();
-            if *count > Talk::MOST_OUTSIDE {
+            if *count > Talk::MAX_OUTSIDE {
                 return;
             }
             *count += 1;
@@ -228,7 +228,7 @@ mod tests {
         let learner = &mut Learner::default();
         follow(learner, &[(1, 1, "web.1"), (2, 2, "db.1")]);
         let all: Vec<String> = (2..9000).map(|port| format!("10.0.1.11 40000 192.0.2.9 {port}/tcp")).collect();
-        assert_eq!(learned(learner, &Vec::from_iter(all.iter().map(String::as_str))).len(), Talk::MOST_OUTSIDE + 1);
+        assert_eq!(learned(learner, &Vec::from_iter(all.iter().map(String::as_str))).len(), Talk::MAX_OUTSIDE + 1);
         assert_eq!(learned(learner, &["10.0.1.11 40000 10.0.1.12 80/tcp"]), ["--allow-from web:80 db"]);
     }
 }

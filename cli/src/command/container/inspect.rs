@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// A manager without a quorum still shows its own containers.
-const TASK_PATIENCE: Duration = Duration::from_secs(2);
+const TASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(in crate::command) async fn run(daemon: &Connection, a: &Inspect) -> Result<(), Failure> {
     let client = daemon.client().await?;
@@ -53,7 +53,7 @@ async fn as_task(client: &Client, a: &Inspect, found: &pb::Container) -> Option<
         return None;
     }
     let request = pb::ListTasksRequest { node: format!("node-{}", found.node), ..Default::default() };
-    let tasks = timeout(TASK_PATIENCE, client.control().list_tasks(request)).await.ok()?.ok()?.into_inner().tasks;
+    let tasks = timeout(TASK_TIMEOUT, client.control().list_tasks(request)).await.ok()?.ok()?.into_inner().tasks;
     tasks.iter().find(|task| task.id == found.id).map(|found| value(&shoal_docker::task::inspected(found)))
 }
 

@@ -29,7 +29,7 @@ use crate::{
 pub(super) use inspect::run as inspect_any;
 
 /// How long to wait for a `--rm` container to disappear, so that its name and ports are free when the command returns.
-const SETTLED_WITHIN_MS: u64 = 10_000;
+const SETTLE_TIMEOUT_MS: u64 = 10_000;
 /// For [`of_type`].
 const CONTAINER: &str = "container";
 /// Time between two measurements of `stats`.
@@ -162,7 +162,7 @@ fn ending(container: &pb::Container) -> &'static str {
 /// Waits for a while until the managers know that the container is `running`, has `ended` or is `gone`. The next command then finds it
 /// so. An error is ignored: the result of this command does not depend on it.
 async fn settled(client: &Client, id: u64, start: u64, until: &str) {
-    let request = pb::AwaitContainerRequest { id, start, until: until.to_owned(), limit_ms: SETTLED_WITHIN_MS };
+    let request = pb::AwaitContainerRequest { id, start, until: until.to_owned(), limit_ms: SETTLE_TIMEOUT_MS };
     let _ = client.hosts().await_container(request).await;
 }
 

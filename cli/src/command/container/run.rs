@@ -31,7 +31,7 @@ use crate::{
 /// How many generated names to try if each is taken.
 const NAMES: usize = 8;
 /// How long `create` waits for the container's host, which may be down.
-const FILES_WITHIN: Duration = Duration::from_secs(5);
+const FILES_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn create(daemon: &Connection, a: &Create) -> Result<(), Failure> {
     // Check the arguments first, so that a mistake is reported even if no daemon answers.
@@ -41,7 +41,7 @@ pub(super) async fn create(daemon: &Connection, a: &Create) -> Result<(), Failur
     // If this fails, the container still exists. What it lacks may come before its start, which reports it otherwise.
     let request = pb::CreateContainerFilesRequest { container: created.id };
     if let Ok(found) = one(&client, &format!("task-{}", created.id), &a.node).await {
-        let _ = timeout(FILES_WITHIN, client.disk(Some(found.node)).create_container_files(request)).await;
+        let _ = timeout(FILES_TIMEOUT, client.disk(Some(found.node)).create_container_files(request)).await;
     }
     out::line(format!("task-{}", created.id))
 }

@@ -29,7 +29,7 @@ const UNSENT: usize = 16;
 /// Maximum size of one read from stdin.
 const PIECE_BYTES: usize = 32 << 10;
 /// How long to wait until the daemon has registered that we detach.
-const LEAVES_WITHIN: Duration = Duration::from_secs(2);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How the process's input is connected.
 #[derive(Debug, Clone, Default)]
@@ -128,7 +128,7 @@ impl Session {
                 Some(()) = leaves.recv() => {
                     // The daemon closes the stream once it has registered that we detach.
                     let heard = async { while let Ok(Some(_)) = output.message().await {} };
-                    let _ = timeout(LEAVES_WITHIN, heard).await;
+                    let _ = timeout(LEAVE_TIMEOUT, heard).await;
                     break left_alone(ExitCode::SUCCESS);
                 }
                 // As a shell reports a program that a signal ended.
@@ -196,7 +196,7 @@ impl Session {
 }
 
 /// After this many interrupts, the user wants to leave even if the container does not end. As Docker's client.
-const PATIENCE: u32 = 3;
+const MAX_INTERRUPTS: u32 = 3;
 
 /// Waits until the session ends, and forwards these signals to the container.
 pub(super) async fn pass_signals(
@@ -214,7 +214,7 @@ pub(super) async fn pass_signals(
             number = next(signals.as_mut()) => number,
         };
         refused += u32::from(matches!(number, nix::libc::SIGINT | nix::libc::SIGTERM));
-        if refused == PATIENCE {
+        if refused == MAX_INTERRUPTS {
             following.abort();
             let named = &of.spec.clone().unwrap_or_default().name;
             out::note(format!("container {named} ignores the signals and keeps running: shoal stop {named} ends it"));

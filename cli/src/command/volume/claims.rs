@@ -22,7 +22,7 @@ pub(super) async fn list(client: &Client, node: String) -> Result<Vec<pb::Claim>
 
 /// The claims whose data no host reports. None on a worker, or if no manager answers.
 pub(super) async fn missed(client: &Client) -> Vec<pb::Claim> {
-    let answer = tokio::time::timeout(super::HOST_PATIENCE, list(client, String::new())).await;
+    let answer = tokio::time::timeout(super::HOST_TIMEOUT, list(client, String::new())).await;
     let mut claims = answer.ok().and_then(Result::ok).unwrap_or_default();
     claims.retain(|claim| claim.used && claim.state == "missing");
     claims

@@ -25,9 +25,9 @@ use crate::{
 const RENEW_EVERY: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How long the old host may take to learn that its copy is no longer claimed.
-const RELEASED_WITHIN: Duration = Duration::from_secs(10);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the tasks may take to run on the new host, which may have to pull their images.
-const RESTARTED_WITHIN: Duration = Duration::from_secs(600);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(600);
 const REFUSALS_SHOWN: usize = 5;
 
 #[derive(Debug, Clone)]
@@ -212,7 +212,7 @@ impl Moving<'_> {
     /// Waits until the services of the stopped tasks run again. A job runs when it is due.
     async fn restarted(&self) -> Result<(), Failure> {
         let all = self.client.control().list_services(pb::ListServicesRequest::default()).await?.into_inner().services;
-        let wait = Wait { detach: false, quiet: true, timeout: Some(RESTARTED_WITHIN) };
+        let wait = Wait { detach: false, quiet: true, timeout: Some(RESTART_TIMEOUT) };
         for service in &all {
             let Some(spec) = service.spec.as_ref().filter(|spec| spec.job.is_none()) else { continue };
             if self.slots.iter().any(|slot| slot.rsplit_once('.').is_some_and(|(name, _)| name == spec.name)) {
@@ -261,7 +261,7 @@ impl Moving<'_> {
     async fn remove_old(&self, name: &str) -> Result<(), Failure> {
         let (begun, request) = (Instant::now(), pb::RemoveVolumeRequest { name: name.to_owned(), is_moved: true });
         while let Err(status) = self.client.containers(Some(self.from.id)).remove_volume(request.clone()).await {
-            if status.code() == Code::Aborted || begun.elapsed() >= RELEASED_WITHIN {
+            if status.code() == Code::Aborted || begun.elapsed() >= RELEASE_TIMEOUT {
                 let why = Failure::from(status);
                 let message = format!("the old copy of {name} is left on {}: {why}", self.from.name);
                 return Err(Failure { message, ..why });

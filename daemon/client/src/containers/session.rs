@@ -9,7 +9,7 @@ use tonic::{Status, Streaming};
 use crate::Client;
 
 /// How long a host may take to confirm a new size.
-const RESIZED_WITHIN: Duration = Duration::from_secs(5);
+const RESIZE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub type Output = Streaming<pb::ProcessOutput>;
 
@@ -62,7 +62,7 @@ pub async fn resize(client: &Client, of: &pb::Container, size: pb::WindowSize) -
     let only = pb::AttachInput { resize: Some(size), leave: true, ..Default::default() };
     let mut output = attach(client, of, None, stream::iter([only])).await?;
     // The host ends the session when it has read the message. It never does if the container has ended meanwhile.
-    let _ = timeout(RESIZED_WITHIN, async { while let Ok(Some(_)) = output.message().await {} }).await;
+    let _ = timeout(RESIZE_TIMEOUT, async { while let Ok(Some(_)) = output.message().await {} }).await;
     Ok(())
 }
 

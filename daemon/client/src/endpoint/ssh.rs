@@ -28,7 +28,7 @@ const NOISE_MAX_BYTES: u64 = 64 << 10;
 /// A longer line of ssh is shown in parts.
 const LINE_MAX_BYTES: u64 = 4096;
 /// How long to read ssh's stderr after its end. A process that it has left, such as a proxy, may keep the pipe open.
-const LAST_LINES_WITHIN: Duration = Duration::from_secs(1);
+const LAST_LINES_TIMEOUT: Duration = Duration::from_secs(1);
 
 const OPTIONS: [&str; 4] = [
     // A host that is off must not keep the user from the next one, or keep `logs -f` waiting for ever.
@@ -171,7 +171,7 @@ async fn attend(mut ssh: Child, stderr: ChildStderr, attendance: Attendance) -> 
     tokio::select! {
         () = &mut lines => ssh.wait().await,
         status = ssh.wait() => {
-            let _ = timeout(LAST_LINES_WITHIN, lines).await;
+            let _ = timeout(LAST_LINES_TIMEOUT, lines).await;
             status
         }
     }

@@ -8,7 +8,7 @@ use crate::Client;
 
 const PORT: u16 = 2377;
 /// A host that is off does not refuse.
-const CONNECTS_WITHIN: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `HOST[:PORT]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl Address {
             let (to, key) = (to.clone(), key.clone());
             async move {
                 let shaken = async { key.connect(TcpStream::connect((to.host.as_str(), to.port)).await?).await };
-                timeout(CONNECTS_WITHIN, shaken).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+                timeout(CONNECT_TIMEOUT, shaken).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
             }
         };
         Client::over(dial).await.map_err(|error| match root_cause(&error) {

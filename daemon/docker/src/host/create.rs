@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use super::{fields::Fields, mounts, network, sent::Sent, tuning};
 
 /// Docker's -1 means "wait forever" before SIGKILL. This is a year.
-const LONGEST_GRACE_MS: u64 = 365 * 24 * 3_600_000;
+const MAX_GRACE_MS: u64 = 365 * 24 * 3_600_000;
 
 /// A request that has been read. What it lacks for a spec is on the host: its image, and other containers.
 #[derive(Debug)]
@@ -116,7 +116,7 @@ impl Creation {
 
 /// The milliseconds of Docker's time between the stop signal and SIGKILL.
 pub fn grace_ms(seconds: i64) -> u64 {
-    u64::try_from(seconds).map_or(LONGEST_GRACE_MS, |seconds| seconds.saturating_mul(1000).min(LONGEST_GRACE_MS))
+    u64::try_from(seconds).map_or(MAX_GRACE_MS, |seconds| seconds.saturating_mul(1000).min(MAX_GRACE_MS))
 }
 
 fn process(config: &mut Fields, sent: &mut Sent) -> Result<pb::ContainerSpec, Invalid> {

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// A new task that needs longer to start does not hold up the others.
-const STARTS_WITHIN: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a new task with published ports runs before an old one ends. If the old host learnt of both changes before the new
 /// host knew of the first, each would pass connections on to the other.
 const OVERLAP: Duration = Duration::from_secs(1);
@@ -61,7 +61,7 @@ pub(super) fn next(
     }
     let mut starting = 0;
     for seen in staying.iter().map(|(_, seen)| *seen).chain(places.iter().filter_map(Place::successor)) {
-        let patience = seen.task.created + STARTS_WITHIN;
+        let patience = seen.task.created + START_TIMEOUT;
         if !seen.is_running() && !seen.is_pending() && now < patience {
             draft.wake(patience);
             starting += 1;

@@ -13,12 +13,12 @@ use crate::place::Place;
 
 /// The longest pause between two attempts of a task whose image cannot be fetched, unless the service's own delay is
 /// longer. A registry may be back at any time.
-const LONGEST_WITHOUT_IMAGE: Duration = Duration::from_secs(60);
+const MAX_BACKOFF_WITHOUT_IMAGE: Duration = Duration::from_secs(60);
 /// The same for a task whose container cannot be started: for example, its host lacks a path that it mounts. Somebody has to
 /// change that.
-const LONGEST: Duration = Duration::from_secs(300);
+const MAX_BACKOFF: Duration = Duration::from_secs(300);
 /// The same for a program that fails soon after its start. What it needs, such as its database, may come at any time.
-const LONGEST_AFTER_CRASH: Duration = Duration::from_secs(60);
+const MAX_BACKOFF_AFTER_CRASH: Duration = Duration::from_secs(60);
 /// So many tasks in a row may fail before the pause grows. Services often start before those that they use.
 const CRASHES_FREE: u32 = 3;
 /// The pause that doubles for a service without a delay.
@@ -66,12 +66,12 @@ pub(super) fn refill(service: &Service, place: &Place<'_, '_>, now: Timestamp) -
     }
     let unstarted = place.unstarted(service).count();
     let pause = match (newest.task.status.state, newest.task.failures) {
-        (TaskState::Rejected, _) => pause(policy.delay, unstarted, LONGEST_WITHOUT_IMAGE),
+        (TaskState::Rejected, _) => pause(policy.delay, unstarted, MAX_BACKOFF_WITHOUT_IMAGE),
         // With a limit of attempts, longer pauses could keep them out of its window for ever.
         (_, Some(failures)) if unstarted == 0 && policy.max_attempts == 0 => {
-            pause(policy.delay, failures.saturating_sub(CRASHES_FREE - 1) as usize, LONGEST_AFTER_CRASH)
+            pause(policy.delay, failures.saturating_sub(CRASHES_FREE - 1) as usize, MAX_BACKOFF_AFTER_CRASH)
         }
-        _ => pause(policy.delay, unstarted, LONGEST),
+        _ => pause(policy.delay, unstarted, MAX_BACKOFF),
     };
     match due(newest.task.status.since, pause, now) {
         Some(at) => Refill::At(at),
@@ -93,7 +93,7 @@ fn pause(delay: Duration, failures: usize, longest: Duration) -> Duration {
 /// a restart. The window ends at the last end and not at `now`, so that a task that was given up stays so until the
 /// service is updated.
 fn exhausted(service: &Service, policy: &RestartPolicy, place: &Place<'_, '_>) -> bool {
-    if policy.max_attempts == 0 || policy.max_attempts > RestartPolicy::MOST_ATTEMPTS {
+    if policy.max_attempts == 0 || policy.max_attempts > RestartPolicy::MAX_ATTEMPTS {
         return false;
     }
     let last = place.newest().task;
@@ -133,10 +133,10 @@ mod tests {
     #[test]
     fn a_slot_whose_tasks_cannot_start_rests_longer_each_time() {
         let seconds = |delay, unstarted, longest| pause(Duration::from_secs(delay), unstarted, longest).as_secs();
-        let pauses = [0, 1, 2, 3, 4, 5, 6, 7, 99].map(|n| seconds(5, n, LONGEST));
+        let pauses = [0, 1, 2, 3, 4, 5, 6, 7, 99].map(|n| seconds(5, n, MAX_BACKOFF));
         assert_eq!(pauses, [5, 5, 10, 20, 40, 80, 160, 300, 300]);
-        assert_eq!([4, 5, 99].map(|n| seconds(5, n, LONGEST_WITHOUT_IMAGE)), [40, 60, 60]);
-        assert_eq!([0, 1, 2, 3].map(|n| seconds(0, n, LONGEST)), [0, 0, 2, 4]);
-        assert_eq!([1, 2, 9].map(|n| seconds(600, n, LONGEST)), [600, 600, 600]);
+        assert_eq!([4, 5, 99].map(|n| seconds(5, n, MAX_BACKOFF_WITHOUT_IMAGE)), [40, 60, 60]);
+        assert_eq!([0, 1, 2, 3].map(|n| seconds(0, n, MAX_BACKOFF)), [0, 0, 2, 4]);
+        assert_eq!([1, 2, 9].map(|n| seconds(600, n, MAX_BACKOFF)), [600, 600, 600]);
     }
 }

@@ -33,11 +33,11 @@ use crate::{Consensus, ProposeError, rt};
 /// The time between two checks of the cluster.
 const TICK: Duration = Duration::from_millis(50);
 /// Ten election timeouts, plus the time for a member to learn of the leader.
-const HEALED_WITHIN: Duration = Duration::from_millis(12_500);
+const HEAL_TIMEOUT: Duration = Duration::from_millis(12_500);
 /// By then, members that lag have received their snapshots and entries.
-const AGREED_WITHIN: Duration = Duration::from_secs(20);
+const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The time to add the first members, or one that returns.
-const SEATED_WITHIN: Duration = Duration::from_secs(60);
+const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
@@ -215,7 +215,7 @@ impl Story {
         }
         let ready = self.cluster.hosts.keys().map(|n| (*n, shoal_common::node::Liveness::Ready)).collect();
         let _ = propose(Command::SetLiveness { nodes: ready }).await;
-        self.until(SEATED_WITHIN, "all managers vote", |story| story.is_settled()).await
+        self.until(MEMBERSHIP_TIMEOUT, "all managers vote", |story| story.is_settled()).await
     }
 
     /// All wanted managers vote, and no others do; and the last change of the members is committed.
@@ -352,17 +352,17 @@ impl Story {
         let led = |story: &Self| {
             story.cluster.net.members().iter().filter(|(_, m)| m.leadership().borrow().is_self).count() == 1
         };
-        if !self.until(HEALED_WITHIN, "one member leads", led).await || !self.write_everywhere().await {
+        if !self.until(HEAL_TIMEOUT, "one member leads", led).await || !self.write_everywhere().await {
             return;
         }
         let settled = |story: &Self| story.changing.is_empty() && story.is_settled() && !story.is_any_refused();
-        if !self.until(SEATED_WITHIN, "the members are as they are wanted", settled).await {
+        if !self.until(MEMBERSHIP_TIMEOUT, "the members are as they are wanted", settled).await {
             return;
         }
         self.ending.store(true, Ordering::Relaxed);
         self.pass(Duration::from_secs(4)).await;
         if self.write_everywhere().await {
-            self.until(AGREED_WITHIN, "all members have applied the same", Self::agree).await;
+            self.until(AGREEMENT_TIMEOUT, "all members have applied the same", Self::agree).await;
         }
         if let Err(what) = self.cluster.majority_holds() {
             oracle::wrong(what);
@@ -384,7 +384,7 @@ impl Story {
 
     /// Writes and reads through every manager that is not being changed. The read has to show all acknowledged changes.
     async fn write_everywhere(&mut self) -> bool {
-        let end = now() + HEALED_WITHIN;
+        let end = now() + HEAL_TIMEOUT;
         let is_changing = |node: &NodeId| self.changing.iter().any(|c| c.node == *node);
         let managers: Vec<NodeId> = self.cluster.managers().into_iter().filter(|node| !is_changing(node)).collect();
         for node in managers {

@@ -11,7 +11,7 @@ use tokio::{
 };
 use tonic::transport::Channel;
 
-const MOST_UNDER_WAY: usize = 1024;
+const MAX_IN_FLIGHT: usize = 1024;
 
 pub(super) struct Delayed {
     pub(super) connector: Arc<dyn Connector>,
@@ -33,7 +33,7 @@ async fn relay(listener: TcpListener, mut server: TcpStream, delay: Duration) ->
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     let ((mut requests, mut to_client), (mut answers, mut to_server)) = (client.split(), server.split());
-    let (sent, mut under_way) = mpsc::channel(MOST_UNDER_WAY);
+    let (sent, mut under_way) = mpsc::channel(MAX_IN_FLIGHT);
     let read = async {
         let mut bytes = [0; 4096];
         while let length @ 1.. = answers.read(&mut bytes).await? {

@@ -15,8 +15,8 @@ use tonic::{Code, Response};
 use crate::{Manager, dispatcher::checkups::Checkups, others::Others};
 
 /// Longer than an election.
-const READ_PATIENCE: Duration = Duration::from_secs(3);
-const MANAGER_PATIENCE: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+const MANAGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct Examination {
@@ -34,7 +34,7 @@ pub(super) struct Examination {
 
 /// The newest state, and whether a quorum has confirmed it.
 pub(super) async fn newest(manager: &Manager) -> (Arc<State>, bool) {
-    match timeout(READ_PATIENCE, manager.consensus.read()).await {
+    match timeout(READ_TIMEOUT, manager.consensus.read()).await {
         Ok(Ok(state)) => (state, true),
         Ok(Err(_)) | Err(_) => (manager.consensus.state().borrow().clone(), false),
     }
@@ -57,7 +57,7 @@ impl Examination {
             }
         };
         let asked =
-            asked.map(|other| async move { (other.id, others.call(manager, other.id, MANAGER_PATIENCE, call).await) });
+            asked.map(|other| async move { (other.id, others.call(manager, other.id, MANAGER_TIMEOUT, call).await) });
         let mut heard = checkups.recent();
         for (node, answer) in join_all(asked.collect::<Vec<_>>()).await {
             match answer {

@@ -39,10 +39,10 @@ const LOOP: u32 = 3;
 const RECENT: Duration = Duration::from_secs(300);
 /// A replacement that has run for so long has ended a loop.
 const STEADY: Duration = Duration::from_secs(60);
-const PLACED_WITHIN: Duration = Duration::from_secs(10);
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A host first asks whether another machine has the address.
-const HELD_WITHIN: Duration = Duration::from_secs(10);
-const RUNS_WITHIN: Duration = Duration::from_secs(300);
+const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
+const RUN_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Errors first. Everybody sees what concerns hosts, as in the list of nodes.
 pub(super) fn findings(it: &Examination, rights: Rights<'_>) -> Vec<pb::Finding> {
@@ -65,7 +65,7 @@ pub(super) fn unexamined(it: &Examination) -> Vec<String> {
 
 /// Warnings for a deploy: hosts of the service's tasks whose overlays do not work.
 pub(crate) fn cut_off(state: &State, service: ServiceId) -> Vec<String> {
-    const MOST: usize = 8;
+    const MAX_NAMED: usize = 8;
     let nodes: BTreeSet<NodeId> =
         state.tasks_of_service(service).filter(|task| task.is_live()).filter_map(|task| task.node).collect();
     let conditions = nodes.iter().filter_map(|node| state.nodes.get(node)).flat_map(|node| {
@@ -74,7 +74,7 @@ pub(crate) fn cut_off(state: &State, service: ServiceId) -> Vec<String> {
             format!("{}: {}; see 'shoal doctor'", node.description.hostname, with_hostnames(state, it.message()))
         })
     });
-    conditions.take(MOST).collect()
+    conditions.take(MAX_NAMED).collect()
 }
 
 /// A host knows the others only by their ids.
@@ -276,7 +276,7 @@ impl Findings<'_> {
     fn addresses(&mut self) {
         let Examination { state, now, .. } = self.it;
         let mut unheld = address::unheld(state);
-        for (address, floating) in state.floating.iter().filter(|(_, it)| now.since(it.created) >= HELD_WITHIN) {
+        for (address, floating) in state.floating.iter().filter(|(_, it)| now.since(it.created) >= HOLDER_TIMEOUT) {
             if state.holders(*address).any(|node| self.it.is_up(node.id)) {
                 continue;
             }
@@ -311,7 +311,7 @@ impl Findings<'_> {
             self.add(Code::Unhealthy, task.node, name, format!("{}: {}", task.name(), task.status.message));
         }
         let is_stuck = |task: &&Task| {
-            let within = if task.status.state == TaskState::Pending { PLACED_WITHIN } else { RUNS_WITHIN };
+            let within = if task.status.state == TaskState::Pending { PLACEMENT_TIMEOUT } else { RUN_TIMEOUT };
             task.is_live() && task.status.state < TaskState::Running && now.since(task.created) >= within
         };
         let stuck: Vec<&Task> = state.tasks_of_service(service.id).filter(is_stuck).collect();

@@ -20,11 +20,11 @@ use crate::api::{
 };
 
 /// Tasks, and paths that have passed. Nobody reads a map with more.
-const MOST_ROWS: usize = 2000;
+const MAX_ROWS: usize = 2000;
 /// Findings, and paths that have failed.
-const MOST_FAULTS: usize = 1000;
+const MAX_FAULTS: usize = 1000;
 /// JavaScript counts no further.
-const MOST_ADDRESSES: u64 = 1 << 53;
+const MAX_ADDRESSES: u64 = 1 << 53;
 
 pub(super) fn overview(
     it: &Examination,
@@ -36,7 +36,7 @@ pub(super) fn overview(
         ("", "") => {
             let mut findings = findings(it, rights);
             let all_findings = count(findings.len());
-            findings.truncate(MOST_FAULTS);
+            findings.truncate(MAX_FAULTS);
             return Ok(pb::Overview { findings, all_findings, ..without_findings(it, rights) });
         }
         ("", node) => {
@@ -48,7 +48,7 @@ pub(super) fn overview(
     tasks.sort_by_key(|task| (!task.is_live(), &task.service_name, task.slot, std::cmp::Reverse(task.id)));
     let containers = node.into_iter().flat_map(|node| state.containers_of_node(node)).filter(|it| sees(rights, it));
     let rows = containers.map(|it| container(state, it)).chain(tasks.into_iter().map(|it| task(state, it)));
-    Ok(pb::Overview { tasks: rows.take(MOST_ROWS).collect(), ..Default::default() })
+    Ok(pb::Overview { tasks: rows.take(MAX_ROWS).collect(), ..Default::default() })
 }
 
 fn sees(rights: Rights<'_>, container: &Container) -> bool {
@@ -86,8 +86,8 @@ pub(super) fn without_findings(it: &Examination, rights: Rights<'_>) -> pb::Over
         hosts.push(row);
     }
     let [passed, failed] = paths;
-    let passed = if passed.len() <= MOST_ROWS { passed } else { Vec::new() };
-    let paths = failed.into_iter().take(MOST_FAULTS).chain(passed).map(|(network, node, path)| pb::PathSummary {
+    let passed = if passed.len() <= MAX_ROWS { passed } else { Vec::new() };
+    let paths = failed.into_iter().take(MAX_FAULTS).chain(passed).map(|(network, node, path)| pb::PathSummary {
         network: network.name().to_string(),
         from: node.description.hostname.clone(),
         to: host_name(state, Some(NodeId(path.peer))),
@@ -112,7 +112,7 @@ pub(super) fn without_findings(it: &Examination, rights: Rights<'_>) -> pb::Over
         paths: paths.collect(),
         networks: networks.into_values().map(|(it, tally)| network(state, rights, it, tally)).collect(),
         addresses: address::all(state, rights),
-        tasks: if all_tasks <= MOST_ROWS { rows.collect() } else { Vec::new() },
+        tasks: if all_tasks <= MAX_ROWS { rows.collect() } else { Vec::new() },
         all_tasks: count(all_tasks),
         services: services.iter().map(|it| service(state, it, stacks.get(&it.id).unwrap_or(&""))).collect(),
         ..Default::default()
@@ -160,9 +160,9 @@ fn network(
         encrypted: network.spec.is_encrypted(),
         internal: network.spec.internal,
         used_addresses: network.pools.first().map_or(0, |pool| pool.used()),
-        free_addresses: free.min(MOST_ADDRESSES),
+        free_addresses: free.min(MAX_ADDRESSES),
         policy: view::policy(state, network),
-        missing: Learned::on(state, rights, network).missing().take(MOST_FAULTS).map(missing_rule).collect(),
+        missing: Learned::on(state, rights, network).missing().take(MAX_FAULTS).map(missing_rule).collect(),
         paths_passed,
         paths_failed,
     }

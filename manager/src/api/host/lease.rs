@@ -18,8 +18,8 @@ use crate::{
 
 const DEFAULT_LIFE: Duration = Duration::from_secs(60 * 60);
 /// The clocks of managers may differ by a few seconds.
-const SHORTEST_LIFE: Duration = Duration::from_secs(10);
-const LONGEST_LIFE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const MIN_LIFETIME: Duration = Duration::from_secs(10);
+const MAX_LIFETIME: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 const KEY_BYTES: usize = 200;
 /// How many leases a network may have. Every manager keeps each of them in memory.
 const LEASES: usize = 20_000;
@@ -86,7 +86,7 @@ fn spec(asked: &pb::ReserveAddressRequest) -> Result<LeaseSpec, Invalid> {
         return Err(Invalid::new("key", &asked.key, "1 to 200 printable ASCII characters without blanks"));
     }
     let life = if asked.life_ms == 0 { DEFAULT_LIFE } else { Duration::from_millis(asked.life_ms) };
-    if !(SHORTEST_LIFE..=LONGEST_LIFE).contains(&life) {
+    if !(MIN_LIFETIME..=MAX_LIFETIME).contains(&life) {
         return Err(Invalid::new("life", format!("{} s", life.as_secs()), "10 s to 365 days"));
     }
     let ip = |field, text: &str| match text {

@@ -20,10 +20,10 @@ use super::Answer;
 pub type LocalContainers = Arc<dyn Fn() -> BoxFuture<'static, Option<pb::ListContainersReply>> + Send + Sync>;
 
 /// How long managers may take to answer before the host lists its containers itself: about as long as an election.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The same after they did not answer in time, until they do again. It is several times what an answer takes.
-const LESS_PATIENCE: Duration = Duration::from_millis(500);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The managers' answer, or the host's own if they do not answer in time. Waits for the managers if the host cannot
 /// answer itself. `silent`: they did not answer the last request in time.
@@ -35,7 +35,7 @@ pub(super) async fn unless_answered(
 ) -> Answer<pb::ListContainersReply> {
     let mut answer = pin!(answer);
     let known = async || own().await.and_then(|all| chosen(all, asked)).map(Response::new);
-    let patience = if silent.load(Ordering::Relaxed) { LESS_PATIENCE } else { PATIENCE };
+    let patience = if silent.load(Ordering::Relaxed) { SHORT_TIMEOUT } else { TIMEOUT };
     let in_time = timeout(patience, answer.as_mut()).await;
     silent.store(in_time.is_err(), Ordering::Relaxed);
     let answered = match in_time {
@@ -146,7 +146,7 @@ mod tests {
         let secs = Duration::from_secs;
         assert_eq!(told(after(1, Ok(())), &web, true).await, (by_managers.clone(), secs(1)));
         assert_eq!(told(after(0, lost()), &web, true).await, (by_itself.clone(), secs(0)));
-        assert_eq!(told(pending(), &web, true).await, (by_itself, PATIENCE));
+        assert_eq!(told(pending(), &web, true).await, (by_itself, TIMEOUT));
         // If the host cannot answer itself, it waits for the managers, however long they take.
         assert_eq!(told(after(4, Ok(())), &others, true).await, (by_managers.clone(), secs(4)));
         assert_eq!(told(after(4, Ok(())), &web, false).await, (by_managers, secs(4)));
@@ -163,6 +163,6 @@ mod tests {
             let answer = async { if answers { after(0, Ok(())).await } else { pending().await } };
             waited.push(told_again(answer, &web, true, &silent).await.1);
         }
-        assert_eq!(waited, [PATIENCE, LESS_PATIENCE, Duration::ZERO, PATIENCE]);
+        assert_eq!(waited, [TIMEOUT, SHORT_TIMEOUT, Duration::ZERO, TIMEOUT]);
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use super::Learned;
 
 /// Names in one sentence.
-const MOST_NAMED: usize = 5;
+const MAX_NAMED: usize = 5;
 
 /// For a change to `mode`. `state` is that before it.
 pub(super) fn of_network(state: &State, rights: Rights<'_>, network: &Network, mode: PolicyMode) -> Vec<String> {
@@ -52,7 +52,7 @@ pub(super) fn of_network(state: &State, rights: Rights<'_>, network: &Network, m
         ]);
     }
     let unmatched = specs.iter().flat_map(|spec| unmatched(state, rights, spec, &[]));
-    all.into_iter().flatten().chain(unmatched.take(MOST_NAMED)).collect()
+    all.into_iter().flatten().chain(unmatched.take(MAX_NAMED)).collect()
 }
 
 /// A network of a service, and the mode that it is going to have.
@@ -145,6 +145,6 @@ pub(in crate::api) fn unmatched(
 
 fn listed(all: impl Iterator<Item: ToString>) -> Option<String> {
     let all: Vec<String> = all.map(|one| one.to_string()).collect();
-    let more = all.len().checked_sub(MOST_NAMED).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
-    (!all.is_empty()).then(|| all[..all.len().min(MOST_NAMED)].join(", ") + &more.unwrap_or_default())
+    let more = all.len().checked_sub(MAX_NAMED).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
+    (!all.is_empty()).then(|| all[..all.len().min(MAX_NAMED)].join(", ") + &more.unwrap_or_default())
 }

@@ -56,8 +56,8 @@ impl State {
     }
 
     pub(super) fn limit_history(&mut self, tasks: u32) -> Outcome {
-        if tasks > Cluster::MOST_HISTORY {
-            return Err(Invalid::new("task-history-limit", tasks, format!("at most {}", Cluster::MOST_HISTORY)).into());
+        if tasks > Cluster::MAX_HISTORY {
+            return Err(Invalid::new("task-history-limit", tasks, format!("at most {}", Cluster::MAX_HISTORY)).into());
         }
         self.cluster.as_mut().ok_or(Rejection::NotInitialised)?.history_limit = Some(tasks);
         Ok(Reply::Done)

@@ -54,8 +54,8 @@ impl State {
         if self.floating.contains_key(&address) {
             return refuse("it is a floating address already".to_owned());
         }
-        if self.floating.len() >= floating::MOST {
-            return refuse(format!("a cluster has at most {} floating addresses", floating::MOST));
+        if self.floating.len() >= floating::MAX {
+            return refuse(format!("a cluster has at most {} floating addresses", floating::MAX));
         }
         let present = || self.nodes.values().filter(|node| !node.left);
         let has_it = |node: &&Node| node.description.vtep == address || node.description.own.contains(&address);

@@ -13,14 +13,14 @@ use crate::{
 };
 
 /// Every manager keeps all of them in memory, with their certificates.
-const MOST_REGISTRIES: usize = 256;
+const MAX_REGISTRIES: usize = 256;
 
 impl State {
     pub(super) fn set_registry(&mut self, name: &RegistryName, settings: &RegistrySettings) -> Outcome {
         settings.check()?;
         self.registries.insert(name.clone(), Arc::new(settings.clone()));
-        if self.registries.len() > MOST_REGISTRIES {
-            let expected = format!("settings for at most {MOST_REGISTRIES} registries; remove one with 'registry rm'");
+        if self.registries.len() > MAX_REGISTRIES {
+            let expected = format!("settings for at most {MAX_REGISTRIES} registries; remove one with 'registry rm'");
             return Err(Invalid::new("registry", name, expected).into());
         }
         Ok(Reply::Done)

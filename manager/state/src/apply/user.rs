@@ -55,8 +55,8 @@ impl State {
             let holder = holder.id.to_string();
             return Err(Rejection::NameTaken { kind: "user".to_owned(), name: name.clone(), holder });
         }
-        check_count("users", self.users.len() + 1, User::MOST)?;
-        check_count("grants", grants.len(), User::MOST_GRANTS)?;
+        check_count("users", self.users.len() + 1, User::MAX)?;
+        check_count("grants", grants.len(), User::MAX_GRANTS)?;
         let id = UserId(self.next_id());
         let user = User { id, name: name.clone(), grants: grants.clone(), created: entry.at, narrowed: LogIndex(0) };
         self.users.insert(id, Arc::new(user));
@@ -79,7 +79,7 @@ impl State {
             user.narrowed = entry.index;
         }
         user.grants.extend(add.iter().cloned());
-        check_count("grants", user.grants.len(), User::MOST_GRANTS)?;
+        check_count("grants", user.grants.len(), User::MAX_GRANTS)?;
         self.users.insert(user.id, Arc::new(user));
         Ok(())
     }
@@ -93,7 +93,7 @@ impl State {
         life: Option<Duration>,
     ) -> Result<(), Rejection> {
         self.remove_keys(user, |key| key.has_expired(entry.at));
-        check_count("tokens, invitations and certificates of a user", self.keys_of(user).count() + 1, User::MOST_KEYS)?;
+        check_count("tokens, invitations and certificates of a user", self.keys_of(user).count() + 1, User::MAX_KEYS)?;
         let key = Key { user, kind, created: entry.at, expires: life.map(|life| entry.at + life) };
         match self.keys.insert(digest, key) {
             Some(_) => Err(Invalid::new("key", digest, "a key that is not in use").into()),

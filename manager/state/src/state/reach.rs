@@ -43,7 +43,7 @@ impl Policy {
     pub(crate) fn has_room_for(&self, talk: &Talk) -> bool {
         let is_outside = |talk: &Talk| matches!(talk.rule, Rule::To(_));
         let outside = || self.talks.iter().filter(|other| other.service == talk.service && is_outside(other)).count();
-        self.talks.len() < Talk::MOST && !(is_outside(talk) && outside() >= Talk::MOST_OUTSIDE)
+        self.talks.len() < Talk::MAX && !(is_outside(talk) && outside() >= Talk::MAX_OUTSIDE)
     }
 }
 

@@ -22,10 +22,10 @@ pub struct User {
 
 impl User {
     /// Users of a cluster.
-    pub const MOST: usize = 1000;
-    pub const MOST_GRANTS: usize = 100;
+    pub const MAX: usize = 1000;
+    pub const MAX_GRANTS: usize = 100;
     /// Keys that have not expired.
-    pub const MOST_KEYS: usize = 100;
+    pub const MAX_KEYS: usize = 100;
 }
 
 /// An invitation, a certificate or a token.

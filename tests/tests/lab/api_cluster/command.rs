@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use shoal_tests::{Lab, Shape, eventually, image, runtimes::newer, story};
 
-use super::{SETTLES_WITHIN, call, debians_docker, is_empty, serve, sh};
+use super::{SETTLE_TIMEOUT, call, debians_docker, is_empty, serve, sh};
 
 /// Docker's command watches new tasks for this long.
 const BRIEFLY: &str = "--update-monitor 1ms --rollback-monitor 1ms";
@@ -35,7 +35,7 @@ fn changes_the_cluster(program: &str) -> anyhow::Result<()> {
         docker.run("service rm web")?;
         docker.run("secret rm key")?;
         docker.run("config rm motd")?;
-        eventually("the last tasks have left their networks", SETTLES_WITHIN, || {
+        eventually("the last tasks have left their networks", SETTLE_TIMEOUT, || {
             docker.run("network prune --force")?;
             is_empty(lab)
         })
@@ -90,7 +90,7 @@ fn a_service_is_created_updated_scaled_and_rolled_back(docker: Docker) -> anyhow
     docker.says("service update --env-add AGE=new web", "out of 2 tasks")?;
     ensure!(ages()? == "new\nnew\n");
     docker.says("service inspect --format {{.PreviousSpec.TaskTemplate.ContainerSpec.Env}} web", "AGE=old")?;
-    eventually("the update is complete", SETTLES_WITHIN, || {
+    eventually("the update is complete", SETTLE_TIMEOUT, || {
         docker.says("service inspect --format {{.UpdateStatus.State}} web", "completed")
     })?;
     docker.says("service scale web=3", "overall progress: 3 out of 3 tasks")?;
@@ -109,7 +109,7 @@ fn a_service_is_created_updated_scaled_and_rolled_back(docker: Docker) -> anyhow
     let job = "service create --name once --mode replicated-job --replicas 2 page true";
     docker.says(job, "job complete")?;
     docker.run("service create -d --name broken --restart-condition none page false")?;
-    eventually("the error is shown", SETTLES_WITHIN, || docker.says("service ps --no-trunc broken", "exit code 1"))?;
+    eventually("the error is shown", SETTLE_TIMEOUT, || docker.says("service ps --no-trunc broken", "exit code 1"))?;
     docker.run("service rm once broken")?;
 
     sh(docker.lab, "shoal run -d --name solo page idle")?.success()?;
@@ -183,7 +183,7 @@ fn a_second_deploy_replaces_no_task(docker: Docker) -> anyhow::Result<()> {
         || ["shop_front", "shop_back"].map(|name| docker.service(name).ok().map(|it| it["SpecVersion"].clone()));
     docker.run("stack deploy -c stack.yaml shop")?;
     let first = versions();
-    eventually("all tasks run", SETTLES_WITHIN, || {
+    eventually("all tasks run", SETTLE_TIMEOUT, || {
         let running = docker.run("stack ps --format {{.CurrentState}} shop")?;
         ensure!(running.matches("Running").count() == 3, "{running}");
         Ok(())
@@ -227,7 +227,7 @@ fn an_image_gets_its_digest_and_a_requests_login_never_replaces_the_clusters() -
         sh(lab, start)?.success()?;
         let push = "skopeo copy --dest-tls-verify=false --dest-creds team:right --digestfile digest \
                     tarball:image.tar docker://127.0.0.1:5000/app:1";
-        eventually("the registry takes the image", SETTLES_WITHIN, || sh(lab, push)?.success())?;
+        eventually("the registry takes the image", SETTLE_TIMEOUT, || sh(lab, push)?.success())?;
         // pipeline:expired
         fs::create_dir(dir.join(".docker"))?;
         let login = json!({ "auths": { "127.0.0.1:5000": { "auth": "cGlwZWxpbmU6ZXhwaXJlZA==" } } });

@@ -10,7 +10,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use shoal_tests::{Lab, Output, Shape, eventually, runtimes::newer, story};
 
-use super::{FILES, SETTLES_WITHIN, debians_docker, serve, sh};
+use super::{FILES, SETTLE_TIMEOUT, debians_docker, serve, sh};
 use crate::lab::{
     corpus::{DEPLOYED, VARIABLES, copy, deploy, files, import, label_nodes, runs},
     remote::laptop::Laptop,
@@ -123,7 +123,7 @@ fn outcome(lab: &Lab, docker: Docker<'_>, dir: &Path, name: &str, own: &Value) -
 }
 
 fn gone(lab: &Lab, name: &str) -> anyhow::Result<()> {
-    eventually("nothing of the stack is left", SETTLES_WITHIN, || {
+    eventually("nothing of the stack is left", SETTLE_TIMEOUT, || {
         let each = format!("shoal $kind ls -q -f label=com.docker.stack.namespace={name}");
         let left =
             sh(lab, &format!("set -e; for kind in service network secret config; do {each}; done"))?.success()?;

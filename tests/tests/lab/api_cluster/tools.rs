@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, runtimes::newer, story};
 
-use super::{FILES, SETTLES_WITHIN, is_empty, serve, sh};
+use super::{FILES, SETTLE_TIMEOUT, is_empty, serve, sh};
 
 fn prepare(lab: &Lab) -> anyhow::Result<()> {
     lab.import("page")?;
@@ -16,7 +16,7 @@ fn prepare(lab: &Lab) -> anyhow::Result<()> {
 
 /// Waits until the service `web` has the secret and this greeting, and returns its version.
 fn greets(lab: &Lab, greeting: &str) -> anyhow::Result<String> {
-    eventually("the service runs", SETTLES_WITHIN, || {
+    eventually("the service runs", SETTLE_TIMEOUT, || {
         let said = sh(lab, "shoal exec web.1 sh -c 'cat /run/secrets/key; echo \" $GREETING\"'")?.success()?;
         ensure!(said == format!("canary {greeting}\n"), "{said}");
         Ok(())
@@ -83,7 +83,7 @@ fn prometheus_finds_nodes_services_and_tasks() -> anyhow::Result<()> {
         let start = "setsid prometheus --config.file prometheus.yaml --storage.tsdb.path tsdb \
                      --web.listen-address 127.0.0.1:9090 >prometheus.log 2>&1 </dev/null &";
         sh(lab, start)?.success()?;
-        eventually("Prometheus has all targets", SETTLES_WITHIN, || {
+        eventually("Prometheus has all targets", SETTLE_TIMEOUT, || {
             let all: Value = serde_json::from_str(&sh(lab, "curl -sS 127.0.0.1:9090/api/v1/targets")?.success()?)?;
             let all = all["data"]["activeTargets"].as_array().context("targets")?;
             let found = |job: &str, name: &str| -> BTreeSet<&str> {

@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use shoal_tests::{Lab, Shape, built, eventually, story};
 use std::{collections::BTreeSet, fs, process::Command};
 
-use super::{NOTICED_WITHIN, finds, says, serve, sh, shoal};
+use super::{DETECTION_TIMEOUT, finds, says, serve, sh, shoal};
 
 const TOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const SCRAPE: &str = "curl -fsS http://127.0.0.1:9323/metrics";
@@ -29,7 +29,7 @@ fn series(lab: &Lab, host: &str) -> anyhow::Result<BTreeSet<String>> {
 }
 
 fn fires(lab: &Lab, alert: &str, expected: bool) -> anyhow::Result<()> {
-    eventually(&format!("{alert} fires: {expected}"), NOTICED_WITHIN, || {
+    eventually(&format!("{alert} fires: {expected}"), DETECTION_TIMEOUT, || {
         let alerts = sh(lab, "m1", "curl -fsS http://127.0.0.1:9090/api/v1/alerts")?.parse::<serde_json::Value>()?;
         let mut all = alerts["data"]["alerts"].as_array().context("alerts")?.iter();
         ensure!(all.any(|it| it["labels"]["alertname"] == alert && it["state"] == "firing") == expected, "{alerts}");
@@ -76,7 +76,7 @@ fn prometheus_scrapes_a_lab_and_doctor_names_missing_managers() -> anyhow::Resul
         for _ in 0..std::env::var("SHOAL_UPDATES").map_or(Ok(2), |n| n.parse())? {
             shoal(lab, "service update --force web")?;
         }
-        eventually("the series are the same", NOTICED_WITHIN, || {
+        eventually("the series are the same", DETECTION_TIMEOUT, || {
             let after = both()?;
             ensure!(after == before, "{after:?}");
             Ok(())
@@ -108,7 +108,7 @@ fn prometheus_scrapes_a_lab_and_doctor_names_missing_managers() -> anyhow::Resul
         }
 
         lab.lab(["power-off", "m2"])?.success()?;
-        eventually("doctor names the missing managers", NOTICED_WITHIN, || {
+        eventually("doctor names the missing managers", DETECTION_TIMEOUT, || {
             let shown = lab.shoal("m1", ["doctor"])?;
             ensure!(shown.stdout.contains("NoQuorum") && shown.stdout.contains("missing: m2, m3"), "{shown}");
             Ok(())
@@ -116,10 +116,10 @@ fn prometheus_scrapes_a_lab_and_doctor_names_missing_managers() -> anyhow::Resul
         for host in ["m2", "m3"] {
             lab.lab(["start", host])?.success()?;
         }
-        eventually("there is a quorum", NOTICED_WITHIN, || shoal(lab, "service rm web"))?;
+        eventually("there is a quorum", DETECTION_TIMEOUT, || shoal(lab, "service rm web"))?;
         finds(lab, &[])?;
         fires(lab, "ShoalHostDown", false)?;
-        eventually("a removed service leaves no series", NOTICED_WITHIN, || {
+        eventually("a removed service leaves no series", DETECTION_TIMEOUT, || {
             let left = both()?;
             ensure!(left.iter().flatten().all(|series| !series.contains("web")), "{left:?}");
             Ok(())

@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, story};
 
-use super::{BROKEN, NOTICED_WITHIN, finds, says, serve, sh, shoal, traces};
+use super::{BROKEN, DETECTION_TIMEOUT, finds, says, serve, sh, shoal, traces};
 
 /// Runs `check` while a table of another program has this rule.
 fn with_rule<T>(
@@ -130,7 +130,7 @@ fn hosts_notice_a_broken_path_by_themselves_and_replace_no_task() -> anyhow::Res
         begin(lab)?;
         // Its silence is its own business.
         serve(lab, "vpn", "m1", "--network app --sysctl net.ipv4.icmp_echo_ignore_all=1 page idle")?;
-        let probed = eventually("both hosts have probed", NOTICED_WITHIN, || {
+        let probed = eventually("both hosts have probed", DETECTION_TIMEOUT, || {
             let overview = overview(lab)?;
             ensure!(overview["Networks"][0]["PathsPassed"] == 2, "{overview}");
             Ok(overview)

@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use shoal_tests::{Shape, eventually, story};
 
-use super::{NOTICED_WITHIN, finds, says, serve, sh, shoal, traces};
+use super::{DETECTION_TIMEOUT, finds, says, serve, sh, shoal, traces};
 
 const CANARY: &str = "canary-7c1f";
 
@@ -119,13 +119,13 @@ fn output_reaches_syslog_and_journald_and_stays_in_the_log() -> anyhow::Result<(
         );
         let start = "mkdir -p /run/systemd/journal; setsid python3 -c \"$0\" </dev/null >/dev/null 2>&1 &";
         lab.exec("m1", ["sh", "-c", start, &receiver])?.success()?;
-        eventually("the receiver listens", NOTICED_WITHIN, || Ok(std::fs::read(&got)?))?;
+        eventually("the receiver listens", DETECTION_TIMEOUT, || Ok(std::fs::read(&got)?))?;
         shoal(lab, "run --name one --log-driver journald page echo first")?;
         shoal(
             lab,
             "run --name two --log-driver syslog --log-opt syslog-address=udp://127.0.0.1:5514 --log-opt tag=shop/{{.Name}} page echo second",
         )?;
-        eventually("both lines arrive", NOTICED_WITHIN, || {
+        eventually("both lines arrive", DETECTION_TIMEOUT, || {
             let got = std::fs::read_to_string(&got)?;
             ensure!(
                 ["MESSAGE=first\n", "CONTAINER_NAME=one\n", " m1 shop/two: second\n"].iter().all(|it| got.contains(it)),

@@ -36,7 +36,7 @@ fn a_container_is_run_stopped_started_and_inspected() -> anyhow::Result<()> {
         ensure!(lab.shoal(at, ["wait", "box"])?.success()?.trim() == "137", "killed");
 
         run(lab, at, "talker", &[], &["sh", "-c", "for n in 1 2 3; do echo line $n; done; exec idle"])?;
-        eventually("the log is complete", SETTLES_WITHIN, || {
+        eventually("the log is complete", SETTLE_TIMEOUT, || {
             let log = lab.shoal(at, ["logs", "--tail", "2", "talker"])?.success()?;
             ensure!(log == "line 2\nline 3\n", "{log}");
             Ok(())
@@ -91,7 +91,7 @@ fn a_container_can_be_restarted_right_after_it_ended() -> anyhow::Result<()> {
                 "after {starts} starts: {}",
                 inspect(lab, "m1", "again")?
             );
-            eventually("the program begins", SETTLES_WITHIN, || {
+            eventually("the program begins", SETTLE_TIMEOUT, || {
                 let said = lab.shoal("m1", ["logs", "again"])?.success()?;
                 ensure!(said == "started\n".repeat(starts), "{starts} starts: {said}");
                 Ok(())
@@ -155,7 +155,7 @@ fn the_exit_status_is_the_programs_or_says_why_it_did_not_start() -> anyhow::Res
         known()?;
         lab.lab(["kill", "m1"])?.success()?;
         lab.lab(["start", "m1"])?.success()?;
-        eventually("the restarted daemon knows the error", SETTLES_WITHIN, known)?;
+        eventually("the restarted daemon knows the error", SETTLE_TIMEOUT, known)?;
         run(lab, "m1", "later", &[], &["idle"])?;
         known()?;
         // The next command finds a container as the last one left it.
@@ -193,7 +193,7 @@ fn a_manager_forwards_commands_to_another_hosts_container() -> anyhow::Result<()
         ensure!(on_w1(&["logs"], &["wrote"])?.contains("written"));
         // A signal reaches the container on its host.
         on_w1(&["kill"], &["far"])?;
-        eventually("it is killed", SETTLES_WITHIN, || {
+        eventually("it is killed", SETTLE_TIMEOUT, || {
             let status = status(lab, "w1", "far")?;
             ensure!(status == "exited", "{status}");
             Ok(())
@@ -207,7 +207,7 @@ fn a_manager_forwards_commands_to_another_hosts_container() -> anyhow::Result<()
         // A host that is down accepts no commands for later.
         on_w1(&["run", "-d"], &["--name", "lost", "page", "idle"])?;
         lab.lab(["power-off", "w1"])?.success()?;
-        eventually("w1 is down", SETTLES_WITHIN, || {
+        eventually("w1 is down", SETTLE_TIMEOUT, || {
             let nodes = lab.shoal("m1", ["node", "ls"])?.success()?;
             ensure!(nodes.contains("Down"), "{nodes}");
             Ok(())
@@ -232,13 +232,13 @@ fn what_comes_late_is_waited_for(lab: &Lab) -> anyhow::Result<()> {
     let away = path.with_extension("away");
     std::fs::rename(&path, &away)?;
     std::fs::write(away.join("end"), "")?;
-    eventually("it waits for the path", SETTLES_WITHIN, || {
+    eventually("it waits for the path", SETTLE_TIMEOUT, || {
         let state = &inspect(lab, "w1", "late")?["State"];
         ensure!(state["Status"] == "restarting" && state["ExitCode"] == 125, "{state}");
         Ok(())
     })?;
     std::fs::create_dir(&path)?;
-    eventually("it runs again", SETTLES_WITHIN, || {
+    eventually("it runs again", SETTLE_TIMEOUT, || {
         ensure!(status(lab, "w1", "late")? == "running");
         Ok(())
     })?;
@@ -255,7 +255,7 @@ fn a_host_restarts_its_containers_without_a_manager() -> anyhow::Result<()> {
         lab.import("page")?;
         run(lab, "w1", "phoenix", &["--restart", "always"], &["idle"])?;
         run(lab, "w1", "mortal", &["--restart", "on-failure:2"], &["sh", "-c", "exit 5"])?;
-        eventually("the policy gives up", SETTLES_WITHIN, || {
+        eventually("the policy gives up", SETTLE_TIMEOUT, || {
             let seen = inspect(lab, "w1", "mortal")?;
             ensure!(seen["RestartCount"] == 2 && seen["State"]["ExitCode"] == 5, "{seen}");
             ensure!(seen["State"]["Status"] == "exited", "{seen}");
@@ -272,7 +272,7 @@ fn a_host_restarts_its_containers_without_a_manager() -> anyhow::Result<()> {
         let before = first_process()?;
         lab.lab(["kill", "m1"])?.success()?;
         lab.exec("w1", ["kill", "-9", &before])?.success()?;
-        eventually("it runs again", SETTLES_WITHIN, || {
+        eventually("it runs again", SETTLE_TIMEOUT, || {
             let now = first_process()?;
             ensure!(now != before, "still {now}");
             Ok(now)
@@ -280,7 +280,7 @@ fn a_host_restarts_its_containers_without_a_manager() -> anyhow::Result<()> {
         // After its restart, the daemon finds the container unchanged.
         lab.lab(["kill", "w1"])?.success()?;
         lab.lab(["start", "m1", "w1"])?.success()?;
-        eventually("the managers report that it runs", SETTLES_WITHIN, || {
+        eventually("the managers report that it runs", SETTLE_TIMEOUT, || {
             ensure!(status(lab, "w1", "phoenix")? == "running", "{}", status(lab, "w1", "phoenix")?);
             Ok(())
         })

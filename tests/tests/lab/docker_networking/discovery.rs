@@ -36,7 +36,7 @@ fn each_container_is_known_by_name_and_by_hostname_where_it_is_on_a_network() ->
         let pinged = lab.shoal("m1", ["exec", "b", "ping", "-c", "1", "-W", "2", "ada"])?.success()?;
         ensure!(pinged.contains(&address), "{pinged}");
         lab.shoal("m1", ["rename", "ada", "zoe"])?.success()?;
-        eventually("the new name resolves", SETTLES_WITHIN, || {
+        eventually("the new name resolves", SETTLE_TIMEOUT, || {
             ensure!(dig(lab, "m1", "b", &["zoe"])? == address, "not yet");
             unknown(lab, "m1", "b", "ada", &address)
         })
@@ -87,7 +87,7 @@ fn a_container_asks_the_dns_server_that_it_was_given() -> anyhow::Result<()> {
         std::thread::scope(|s| {
             let serving =
                 s.spawn(|| lab.inside("m1", &server, ["timeout", "30", "perl", "-MIO::Socket::INET", "-e", SERVER]));
-            let told = eventually("the server answers", SETTLES_WITHIN, || {
+            let told = eventually("the server answers", SETTLE_TIMEOUT, || {
                 let told = dig(lab, "m1", "test-container", &["www.example.org"])?;
                 ensure!(told == "192.0.2.80", "{told}");
                 Ok(())

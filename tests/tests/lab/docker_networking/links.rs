@@ -29,7 +29,7 @@ fn a_legacy_link_sets_a_name_and_variables_and_gives_a_warning() -> anyhow::Resu
         lab.shoal("m1", ["network", "connect", "bridge", "mydb"])?.success()?;
         let now = v4(lab, "m1", "mydb", "bridge")?;
         ensure!(now != address, "an address rests a while");
-        eventually("the link has the new address", SETTLES_WITHIN, || {
+        eventually("the link has the new address", SETTLE_TIMEOUT, || {
             let hosts = lab.shoal("m1", ["exec", "myweb", "cat", "/etc/hosts"])?.success()?;
             let led: Vec<&str> = hosts.lines().filter(|l| l.contains("\tdb")).collect();
             ensure!(led.len() == 1 && led[0].starts_with(&format!("{now}\tdb")), "{hosts}");
@@ -93,7 +93,7 @@ fn a_link_on_a_network_is_an_alias_for_one_container_only() -> anyhow::Result<()
         run(lab, "m1", "mydb", &["--network", "net1"], &["serve"])?;
         let address = v4(lab, "m1", "mydb", "net1")?;
         for name in ["db", "db.net1", "mydb"] {
-            eventually(&format!("{name} is mydb"), SETTLES_WITHIN, || {
+            eventually(&format!("{name} is mydb"), SETTLE_TIMEOUT, || {
                 let told = dig(lab, "m1", "web", &[name])?;
                 ensure!(told == address, "{told:?}");
                 Ok(())

@@ -29,7 +29,7 @@ fn a_container_is_on_two_networks_at_once_and_joins_and_leaves_while_it_runs() -
         ensure!(names(lab)? == ["lo", "eth0", "eth1"], "{:?}", names(lab)?);
 
         let hosts = |what: &str, wanted: &[String]| {
-            eventually(what, SETTLES_WITHIN, || {
+            eventually(what, SETTLE_TIMEOUT, || {
                 let text = lab.shoal("m1", ["exec", "cont1", "cat", "/etc/hosts"])?.success()?;
                 let seen: Vec<&str> = text.lines().filter(|line| !line.contains("localhost")).collect();
                 ensure!(seen == wanted, "{text}");
@@ -44,14 +44,14 @@ fn a_container_is_on_two_networks_at_once_and_joins_and_leaves_while_it_runs() -
         // Networks change while the container runs, and the resolver follows at once.
         lab.shoal("m1", ["network", "disconnect", "net1", "cont1"])?.success()?;
         hosts("one address, and what it wrote itself", &[line("net2")?, mine.clone()])?;
-        eventually("eth0 has gone", SETTLES_WITHIN, || {
+        eventually("eth0 has gone", SETTLE_TIMEOUT, || {
             ensure!(names(lab)? == ["lo", "eth1"], "{:?}", names(lab)?);
             ensure!(dig(lab, "m1", "cont1", &["one"])?.is_empty(), "one is still named");
             Ok(())
         })?;
         let address = ["network", "connect", "--ip", "172.18.0.99", "--alias", "uno", "net1", "cont1"];
         lab.shoal("m1", address)?.success()?;
-        eventually("eth0 is back", SETTLES_WITHIN, || {
+        eventually("eth0 is back", SETTLE_TIMEOUT, || {
             ensure!(names(lab)?.contains(&"eth0".to_owned()), "{:?}", names(lab)?);
             ensure!(get(lab, "m1", "cont1", &format!("http://{}/", v4(lab, "m1", "one", "net1")?))? == "one", "one");
             ensure!(dig(lab, "m1", "one", &["uno"])? == "172.18.0.99", "the alias");
@@ -81,7 +81,7 @@ fn a_network_joined_while_the_daemon_was_down_is_in_the_hosts_file() -> anyhow::
         lab.lab(["kill", "w1"])?.success()?;
         lab.shoal("m1", ["network", "connect", "--node", "w1", "net2", "box"])?.success()?;
         lab.lab(["start", "w1"])?.success()?;
-        eventually("the hosts file contains both networks", SETTLES_WITHIN, || {
+        eventually("the hosts file contains both networks", SETTLE_TIMEOUT, || {
             let text = lab.shoal("w1", ["exec", "box", "cat", "/etc/hosts"])?.success()?;
             for network in ["net1", "net2"] {
                 let line = format!("{}\tbox", v4(lab, "w1", "box", network)?);
@@ -105,7 +105,7 @@ fn containers_of_two_hosts_meet_on_an_attachable_overlay() -> anyhow::Result<()>
         let address = v4(lab, "w1", "b", "my-overlay-net")?;
         ensure!(address.starts_with("192.168.10."), "{address}");
         ensure!(dig(lab, "m1", "a", &["b"])? == address, "by name, from another host");
-        eventually("b answers a", SETTLES_WITHIN, || {
+        eventually("b answers a", SETTLE_TIMEOUT, || {
             ensure!(get(lab, "m1", "a", &format!("http://{address}/"))? == "b", "b");
             Ok(())
         })?;
@@ -118,7 +118,7 @@ fn containers_of_two_hosts_meet_on_an_attachable_overlay() -> anyhow::Result<()>
         run(lab, "w1", "b2", &["--network", "double"], &["serve"])?;
         ensure!(v4(lab, "w1", "b2", "double")? == address, "b2 has the address of b");
         for (from, met) in [("a", "b"), ("a2", "b2")] {
-            eventually("the container on the same network answers", SETTLES_WITHIN, || {
+            eventually("the container on the same network answers", SETTLE_TIMEOUT, || {
                 let who = get(lab, "m1", from, &format!("http://{address}/"))?;
                 ensure!(who == met, "{from} meets {who}");
                 Ok(())
@@ -163,7 +163,7 @@ fn macvlan_containers_are_neighbours_of_hosts_and_never_share_an_address() -> an
         let eth0 = seen.iter().find(|l| l["ifname"] == "eth0").context("eth0")?;
         ensure!(eth0["linkinfo"]["info_kind"] == "macvlan", "{eth0}");
         // Over the hosts' own network, without a tunnel.
-        eventually("b answers a", SETTLES_WITHIN, || {
+        eventually("b answers a", SETTLE_TIMEOUT, || {
             ensure!(get(lab, "m1", "a", &format!("http://{b}/"))? == "b", "b");
             Ok(())
         })?;
@@ -195,7 +195,7 @@ fn macvlan_containers_are_neighbours_of_hosts_and_never_share_an_address() -> an
         lab.exec("m1", ["ping", "-c", "1", "-W", "2", "172.31.0.101"])?.success()?;
         // With `--restart always` the container starts once its network is possible; the other one stays failed.
         lab.exec("m1", ["ip", "link", "add", "eth7", "type", "veth", "peer", "eth8"])?.success()?;
-        eventually("the container that waited runs", SETTLES_WITHIN, || {
+        eventually("the container that waited runs", SETTLE_TIMEOUT, || {
             let up = lab.shoal("m1", ["ps", "--format", "{{.Names}}"])?.success()?;
             ensure!(up.contains("waits") && !up.contains("lost"), "{up}");
             Ok(())

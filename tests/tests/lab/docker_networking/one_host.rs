@@ -75,7 +75,7 @@ fn bridges_are_isolated_and_an_internal_one_has_no_way_out() -> anyhow::Result<(
         // The bridge link is removed with its network.
         lab.shoal("w1", ["rm", "-f", "m"])?.success()?;
         lab.shoal("w1", ["network", "rm", "mine"])?.success()?;
-        eventually("the bridge is gone", SETTLES_WITHIN, || {
+        eventually("the bridge is gone", SETTLE_TIMEOUT, || {
             ensure!(!links(lab, "w1", None)?.iter().any(|l| l["ifname"] == "br-mine"), "it is there");
             Ok(())
         })

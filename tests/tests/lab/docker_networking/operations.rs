@@ -51,7 +51,7 @@ fn networks_are_listed_inspected_created_and_removed_as_in_docker() -> anyhow::R
         ensure!(said["KernelAgrees"] == false && said["Differences"][0].to_string().contains("taken0"), "{said}");
         let lost = lab.shoal("m1", ["run", "--rm", "--network", "astray", "page", "true"])?;
         ensure!(lost.stderr.contains("this host has a link taken0 that is not shoal's"), "{lost}");
-        eventually("the network is unused", SETTLES_WITHIN, || {
+        eventually("the network is unused", SETTLE_TIMEOUT, || {
             lab.shoal("m1", ["network", "rm", "astray"])?.success().map(drop)
         })?;
 

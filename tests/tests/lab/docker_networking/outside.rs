@@ -86,7 +86,7 @@ fn a_port_in_use_by_a_program_of_the_host_is_refused() -> anyhow::Result<()> {
         lab.exec("m1", ["pkill", "-9", "-f", "resolve /run/shoal"])?.success()?;
         ensure!(serves(lab, "m1", "http://[::1]:8000/")? == "web", "held again");
         lab.shoal("m1", ["rm", "-f", "web", "astray"])?.success()?;
-        eventually("the port is free", SETTLES_WITHIN, || lab.exec("m1", ["sh", "-c", theirs])?.success().map(drop))
+        eventually("the port is free", SETTLE_TIMEOUT, || lab.exec("m1", ["sh", "-c", theirs])?.success().map(drop))
     })
 }
 
@@ -152,7 +152,7 @@ fn a_daemon_with_ipv6_gives_global_addresses_on_the_default_bridge() -> anyhow::
             lab.lab(["start", host])?.success()?;
         }
         for host in ["m1", "w1"] {
-            eventually("the default bridge has both families", SETTLES_WITHIN, || {
+            eventually("the default bridge has both families", SETTLE_TIMEOUT, || {
                 let seen = lab.exec(host, ["ip", "-6", "-br", "addr", "show", "dev", "shoal0"])?.success()?;
                 ensure!(seen.contains("fe80::1/64"), "{host}: {seen}");
                 Ok(())
@@ -170,7 +170,7 @@ fn a_daemon_with_ipv6_gives_global_addresses_on_the_default_bridge() -> anyhow::
         ensure!(seen.contains(&format!("{global}/64")), "{seen}");
         // By name. Neighbour discovery works as ARP does for IPv4.
         ensure!(dig(lab, "m1", "near", &["web", "AAAA"])? == global, "a name has both");
-        eventually("its neighbour answers", SETTLES_WITHIN, || get(lab, "m1", "near", &format!("http://[{global}]/")))?;
+        eventually("its neighbour answers", SETTLE_TIMEOUT, || get(lab, "m1", "near", &format!("http://[{global}]/")))?;
         inside(lab, "m1", "near", &["ping", "-6", "-c", "1", "-W", "2", &global])?.success()?;
         let found = inside(lab, "m1", "near", &["ip", "-6", "neigh", "show", &global])?.success()?;
         ensure!(found.contains("lladdr"), "{found}");

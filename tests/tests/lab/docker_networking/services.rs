@@ -41,7 +41,7 @@ fn tasks_of_services_are_containers_of_their_host() -> anyhow::Result<()> {
         // After `stop` the task has ended, and the service starts another one.
         lab.shoal("w1", ["stop", "web.1"])?.success()?;
         ensure!(status(lab, "w1", &id)? == "exited", "it has ended when stop returns");
-        eventually("another one runs", SETTLES_WITHIN, || {
+        eventually("another one runs", SETTLE_TIMEOUT, || {
             let seen = names(lab, "w1", &[])?;
             ensure!(seen.len() == 1 && !seen[0].contains(&format!("{id} ")), "{seen:?}");
             Ok(())
@@ -51,7 +51,7 @@ fn tasks_of_services_are_containers_of_their_host() -> anyhow::Result<()> {
         let second = inspect(lab, "w1", "web.1")?["Id"].as_str().context("an id")?.to_owned();
         lab.shoal("w1", ["rm", "-f", "web.1"])?.success()?;
         ensure!(!names(lab, "w1", &["-a"])?.iter().any(|n| n.contains(&format!("{second} "))), "{second} is gone");
-        eventually("a third one runs", SETTLES_WITHIN, || {
+        eventually("a third one runs", SETTLE_TIMEOUT, || {
             ensure!(names(lab, "w1", &[])?.len() == 1, "none");
             Ok(())
         })
@@ -91,7 +91,7 @@ fn inspect_merges_the_settings_of_image_and_user() -> anyhow::Result<()> {
         ensure!(of("plain")? == plain, "another image bears the name");
         // A container that exceeded its memory limit says so.
         run(lab, "m1", "hungry", &["-m", "16m"], &["sh", "-c", "x=x; while :; do x=$x$x; done"])?;
-        eventually("it has ended", SETTLES_WITHIN, || {
+        eventually("it has ended", SETTLE_TIMEOUT, || {
             ensure!(status(lab, "m1", "hungry")? == "exited", "it runs");
             Ok(())
         })?;

@@ -24,7 +24,7 @@ fn ended(terminal: Terminal, code: i32) -> anyhow::Result<String> {
 /// Waits until the shell in the container reports this size.
 fn has_size(terminal: &mut Terminal, size: &str) -> anyhow::Result<()> {
     let mut n = 0;
-    eventually(&format!("its size is {size}"), SETTLES_WITHIN, || {
+    eventually(&format!("its size is {size}"), SETTLE_TIMEOUT, || {
         n += 1;
         terminal.type_in(&format!("echo [$(stty size)]{n}\n"))?;
         // Wait for the output, not for the echo of the typed line.
@@ -75,7 +75,7 @@ fn a_shell_in_a_terminal_can_be_detached_and_attached_again() -> anyhow::Result<
         terminal.until_raw()?;
         terminal.type_in(CTRL_D)?;
         ended(terminal, 0)?;
-        eventually("its input has ended", SETTLES_WITHIN, || {
+        eventually("its input has ended", SETTLE_TIMEOUT, || {
             ensure!(status(lab, HOST, "test-container")? == "exited", "it runs");
             Ok(())
         })
@@ -103,7 +103,7 @@ fn exec_in_a_terminal_keeps_running_after_a_detach() -> anyhow::Result<()> {
             let look = ["exec", "box", "sh", "-c", "ps | grep '[s]leep 4242'"];
             Ok(lab.shoal(HOST, look)?.status.success())
         };
-        eventually("it sleeps", SETTLES_WITHIN, || {
+        eventually("it sleeps", SETTLE_TIMEOUT, || {
             ensure!(asleep()?, "not yet");
             Ok(())
         })?;
@@ -174,7 +174,7 @@ fn a_terminal_is_restored_when_the_daemon_or_the_client_is_killed() -> anyhow::R
 
         lab.lab(["start", HOST])?.success()?;
         // The host knows the container at once, or once the managers have a leader again.
-        let mut terminal = eventually("it is there", SETTLES_WITHIN, || {
+        let mut terminal = eventually("it is there", SETTLE_TIMEOUT, || {
             ensure!(status(lab, HOST, "kept")? == "running", "not yet");
             at_terminal(lab, &["attach", "kept"])
         })?;

@@ -7,7 +7,7 @@ use shoal_tests::{
     story,
 };
 
-use super::{SETTLES_WITHIN, members, names, nothing_is_left, only, places};
+use super::{SETTLE_TIMEOUT, members, names, nothing_is_left, only, places};
 
 #[test]
 fn pods_of_containerd_and_containers_of_shoal_reach_each_other() -> anyhow::Result<()> {
@@ -25,7 +25,7 @@ fn pods_of_containerd_and_containers_of_shoal_reach_each_other() -> anyhow::Resu
         ensure!(members(lab, "blue")?.get("web") == Some(&ip), "the pod has {ip}");
         for place in ["web", &ip] {
             let url = format!("http://{place}/cgi-bin/client");
-            eventually(&format!("{place} answers"), SETTLES_WITHIN, || {
+            eventually(&format!("{place} answers"), SETTLE_TIMEOUT, || {
                 let client = lab.shoal("m1", ["exec", "near", "timeout", "3", "wget", "-qO-", &url])?.success()?;
                 ensure!(client.trim() == near, "the pod sees {client} instead of {near}");
                 Ok(())
@@ -80,7 +80,7 @@ fn pods_of_containerd_on_two_hosts_reach_each_other_and_services() -> anyhow::Re
             // containerd's client gives its containers no resolv.conf.
             let get =
                 r#"echo nameserver 127.0.0.11 >/etc/resolv.conf; exec timeout 3 wget -qO- "http://$0/cgi-bin/client""#;
-            eventually(&format!("{place} answers"), SETTLES_WITHIN, || {
+            eventually(&format!("{place} answers"), SETTLE_TIMEOUT, || {
                 containerd.run("asks", &["sh", "-c", get, place])?.success()
             })?;
         }

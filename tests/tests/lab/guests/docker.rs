@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use shoal_tests::{Shape, eventually, runtimes::Docker, story};
 
-use super::{SETTLES_WITHIN, members, nothing_is_left, only, places};
+use super::{SETTLE_TIMEOUT, members, nothing_is_left, only, places};
 
 /// Docker repeats a call for 15 s if its plugin does not answer.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const FIXED: &str = "10.80.0.77";
 
 #[test]
@@ -47,24 +47,24 @@ fn containers_of_docker_reach_shoals_and_leave_nothing() -> anyhow::Result<()> {
             ensure!(page.trim() == "left", "the published port gives {page}");
             Ok(())
         };
-        eventually("they reach each other", SETTLES_WITHIN, reach)?;
+        eventually("they reach each other", SETTLE_TIMEOUT, reach)?;
 
         // Docker ends its containers when it starts again, and releases what they had.
         docker.kill()?;
         docker.start()?;
         only(lab, "blue", &["far"])?;
         docker.run(["start", "left"])?.success()?;
-        eventually("they reach each other again", SETTLES_WITHIN, reach)?;
+        eventually("they reach each other again", SETTLE_TIMEOUT, reach)?;
 
         // Docker needs no daemon to stop a container, and waits for one that starts again to start it.
         lab.lab(["kill", "w1"])?.success()?;
         let begun = Instant::now();
         docker.run(["stop", "--time", "0", "left"])?.success()?;
         let took = begun.elapsed();
-        ensure!(took < ANSWERS_WITHIN, "docker stop took {took:?} without a daemon");
+        ensure!(took < ANSWER_TIMEOUT, "docker stop took {took:?} without a daemon");
         lab.lab(["start", "w1"])?.success()?;
         docker.run(["start", "left"])?.success()?;
-        eventually("they reach each other after the daemon is back", SETTLES_WITHIN, reach)?;
+        eventually("they reach each other after the daemon is back", SETTLE_TIMEOUT, reach)?;
         docker.run(["stop", "--time", "0", "left"])?.success()?;
         only(lab, "blue", &["far"])?;
 
@@ -108,6 +108,6 @@ fn containers_of_docker_on_two_hosts_reach_each_other_and_services() -> anyhow::
             }
             Ok(())
         };
-        eventually("they reach each other and the service", SETTLES_WITHIN, reach)
+        eventually("they reach each other and the service", SETTLE_TIMEOUT, reach)
     })
 }

@@ -5,7 +5,7 @@ use serde_json::json;
 use shoal_tests::{Lab, Shape, eventually, runtimes::Plugin, story};
 use std::thread;
 
-use super::{SETTLES_WITHIN, members, names, nothing_is_left, only};
+use super::{SETTLE_TIMEOUT, members, names, nothing_is_left, only};
 
 const SHAPE: Shape = Shape { managers: 1, workers: 1 };
 const FIXED: &str = "10.80.0.77";
@@ -113,7 +113,7 @@ fn a_container_that_restarts_while_no_manager_answers_stays_connected() -> anyho
         }
         thread::scope(|scope| {
             // Runtimes try again too.
-            let added = scope.spawn(|| eventually("b is connected again", SETTLES_WITHIN, || w1.add("b", &blue)));
+            let added = scope.spawn(|| eventually("b is connected again", SETTLE_TIMEOUT, || w1.add("b", &blue)));
             lab.lab(["heal"])?.success()?;
             added.join().expect("it does not panic")
         })?;

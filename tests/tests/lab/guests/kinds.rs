@@ -8,7 +8,7 @@ use shoal_tests::{
     story,
 };
 
-use super::{SETTLES_WITHIN, members, nothing_is_left, only};
+use super::{SETTLE_TIMEOUT, members, nothing_is_left, only};
 
 #[test]
 fn containers_of_podman_have_ipv6() -> anyhow::Result<()> {
@@ -31,7 +31,7 @@ fn containers_of_podman_have_ipv6() -> anyhow::Result<()> {
         w1.start("right", &["--network", "blue"], "serve")?.success()?;
         for url in ["http://[fd00:80::77]/", "http://10.80.0.77/"] {
             let get = ["timeout", "3", "wget", "-qO-", url];
-            eventually(&format!("{url} answers"), SETTLES_WITHIN, || w1.exec("right", &get)?.success())?;
+            eventually(&format!("{url} answers"), SETTLE_TIMEOUT, || w1.exec("right", &get)?.success())?;
         }
         let found = w1.exec("right", &["nslookup", "-type=aaaa", "left"])?.success()?;
         ensure!(found.contains("fd00:80::77"), "{found}");
@@ -55,7 +55,7 @@ fn containers_of_podman_are_on_a_bridge_of_their_host() -> anyhow::Result<()> {
         podman.start("left", &["--network", "home", "-p", "8080:80"], "serve")?.success()?;
         let get = |name: &str| podman.exec("left", &["timeout", "3", "wget", "-qO-", &format!("http://{name}/")]);
         for name in ["near", "left"] {
-            let page = eventually(&format!("{name} answers"), SETTLES_WITHIN, || get(name)?.success())?;
+            let page = eventually(&format!("{name} answers"), SETTLE_TIMEOUT, || get(name)?.success())?;
             ensure!(page.trim() == name, "{page}");
         }
         // The bridge leads out of the host, and its port into the container.
@@ -90,7 +90,7 @@ fn another_plugin_connects_containers_with_addresses_of_shoal() -> anyhow::Resul
         // At its start, the daemon compares everything with the kernel. The links are not Shoal's.
         lab.lab(["stop", "m1"])?.success()?;
         lab.lab(["start", "m1"])?.success()?;
-        eventually("the kernel has what the network needs", SETTLES_WITHIN, || {
+        eventually("the kernel has what the network needs", SETTLE_TIMEOUT, || {
             let agrees = "{{range .Hosts}}{{.KernelAgrees}}{{end}}";
             let agrees = lab.shoal("m1", ["network", "inspect", "--format", agrees, "blue"])?.success()?;
             ensure!(agrees.trim() == "true", "{agrees}");

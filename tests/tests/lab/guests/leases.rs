@@ -5,7 +5,7 @@ use shoal_tests::{Shape, eventually, story};
 use std::time::Duration;
 
 /// The shortest lease takes 10 s.
-const ENDS_WITHIN: Duration = Duration::from_secs(25);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(25);
 
 #[test]
 fn an_address_has_one_holder_until_its_lease_ends() -> anyhow::Result<()> {
@@ -25,7 +25,7 @@ fn an_address_has_one_holder_until_its_lease_ends() -> anyhow::Result<()> {
         let run = ["run", "-d", "--network", "blue", "--ip", "10.80.0.77", "page", "idle"];
         let refused = lab.shoal("m1", run)?;
         ensure!(!refused.status.success() && refused.stderr.contains("short"), "it names the holder: {refused}");
-        eventually("a container gets the address after the lease", ENDS_WITHIN, || lab.shoal("m1", run)?.success())?;
+        eventually("a container gets the address after the lease", EXIT_TIMEOUT, || lab.shoal("m1", run)?.success())?;
 
         ensure!(lab.shoal("m1", ["ipam", "ls", "-q", "blue"])?.success()?.trim() == "db", "one is left");
         lab.shoal("w1", ["ipam", "renew", "--lease", "2h", "blue", "db"])?.success()?;

@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use shoal_tests::{Shape, eventually, runtimes::Plugin, story};
 
-use super::{SETTLES_WITHIN, members, nothing_is_left, only};
+use super::{SETTLE_TIMEOUT, members, nothing_is_left, only};
 
 #[test]
 fn containers_as_mesos_connects_them_reach_shoals() -> anyhow::Result<()> {
@@ -30,7 +30,7 @@ fn containers_as_mesos_connects_them_reach_shoals() -> anyhow::Result<()> {
         ensure!(given == members.get("chronos-1").map(String::as_str), "{result} and {members:?}");
 
         let url = format!("http://{}/cgi-bin/client", members["near"]);
-        eventually("the container reaches one of Shoal", SETTLES_WITHIN, || {
+        eventually("the container reaches one of Shoal", SETTLE_TIMEOUT, || {
             let client = w1.exec("task", &["curl", "-sS", "--fail", "--max-time", "3", &url])?.success()?;
             ensure!(Some(client.trim()) == given, "{client}");
             Ok(())

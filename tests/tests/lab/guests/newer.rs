@@ -8,7 +8,7 @@ use shoal_tests::{
 };
 use std::{ffi::OsStr, fs};
 
-use super::{SETTLES_WITHIN, members, nothing_is_left, only};
+use super::{SETTLE_TIMEOUT, members, nothing_is_left, only};
 
 const SHAPE: Shape = Shape { managers: 1, workers: 1 };
 
@@ -46,9 +46,9 @@ fn containers_of_podman_5_and_of_shoal_reach_each_other() -> anyhow::Result<()> 
             ensure!(page.trim() == "left", "the published port gives {page}");
             Ok(())
         };
-        eventually("they reach each other", SETTLES_WITHIN, works)?;
+        eventually("they reach each other", SETTLE_TIMEOUT, works)?;
         podman.run(["restart", "-t", "1", "left"])?.success()?;
-        eventually("they reach each other after a restart", SETTLES_WITHIN, works)?;
+        eventually("they reach each other after a restart", SETTLE_TIMEOUT, works)?;
         podman.run(["rm", "--force", "-t", "1", "left"])?.success()?;
         podman.run(["network", "rm", "blue"])?.success()?;
         only(lab, "blue", &["far"])?;
@@ -67,7 +67,7 @@ fn pods_of_a_kubelet_and_containers_of_shoal_reach_each_other() -> anyhow::Resul
         // The kubelet adds the name of its host to that of a pod.
         let pod = || members(lab, "blue")?.remove("web-w1").context("the pod is on the network");
         let mut ip = String::new();
-        eventually("the pod answers", 4 * SETTLES_WITHIN, || {
+        eventually("the pod answers", 4 * SETTLE_TIMEOUT, || {
             ip = pod()?;
             for place in ["web-w1:81", &format!("{ip}:81")] {
                 ensure!(seen_by_far(lab, place)? == "web", "{place} answers");
@@ -96,7 +96,7 @@ fn coredns_finds_shoals_names() -> anyhow::Result<()> {
         let program = newer("coredns")?;
         let line = ["sh".as_ref(), "-c".as_ref(), start.as_ref(), program.as_os_str(), settings.as_os_str()];
         lab.exec("w1", line)?.success()?;
-        eventually("it answers", SETTLES_WITHIN, || {
+        eventually("it answers", SETTLE_TIMEOUT, || {
             let found = lab.exec("w1", ["dig", "+short", "+time=2", "-p5353", "@127.0.0.1", "far.blue"])?.success()?;
             ensure!(found.trim() == far, "{found:?} instead of {far}");
             Ok(())
@@ -125,7 +125,7 @@ fn cnis_own_tool_adds_checks_and_deletes() -> anyhow::Result<()> {
         lab.exec("w1", ["ip", "netns", "exec", "tool", "ping", "-c1", "-W3", &far])?.success()?;
         run("check")?.success()?;
         lab.exec("w1", ["ip", "-n", "tool", "addr", "flush", "dev", "eth0"])?.success()?;
-        eventually("it has its address again", SETTLES_WITHIN, || run("check")?.success())?;
+        eventually("it has its address again", SETTLE_TIMEOUT, || run("check")?.success())?;
         run("del")?.success()?;
         only(lab, "blue", &["far"])?;
         lab.exec("w1", ["ip", "netns", "del", "tool"])?.success()?;

@@ -4,7 +4,7 @@ use anyhow::ensure;
 use serde_json::json;
 use shoal_tests::{Lab, Shape, eventually, runtimes::Podman, story};
 
-use super::{SETTLES_WITHIN, members, names, nothing_is_left, only};
+use super::{SETTLE_TIMEOUT, members, names, nothing_is_left, only};
 
 const SHAPE: Shape = Shape { managers: 1, workers: 2 };
 const LEFT: &str = "10.80.0.77";
@@ -47,7 +47,7 @@ fn containers_of_podman_and_of_shoal_reach_each_other() -> anyhow::Result<()> {
             let url = format!("http://{place}/");
             let get = ["timeout", "3", "wget", "-qO-", &url];
             for from in ["left", "right", "near"] {
-                eventually(&format!("{place} answers {from}"), SETTLES_WITHIN, || {
+                eventually(&format!("{place} answers {from}"), SETTLE_TIMEOUT, || {
                     let answer = match from {
                         "left" => w1.exec(from, &get),
                         "right" => w2.exec(from, &get),
@@ -78,7 +78,7 @@ fn podman_moves_containers_between_networks_and_leaves_nothing() -> anyhow::Resu
 
         ensure!(!asks()?.status.success(), "they share no network yet");
         w1.run(["network", "connect", "red", "left"])?.success()?;
-        eventually("left answers on red", SETTLES_WITHIN, || asks()?.success())?;
+        eventually("left answers on red", SETTLE_TIMEOUT, || asks()?.success())?;
         only(lab, "red", &["left", "right"])?;
         w1.run(["network", "disconnect", "red", "left"])?.success()?;
         ensure!(names(lab, "red")? == ["right"], "it left");
@@ -90,7 +90,7 @@ fn podman_moves_containers_between_networks_and_leaves_nothing() -> anyhow::Resu
         w1.run(["start", "left"])?.success()?;
         ensure!(members(lab, "blue")?.get("left").is_some_and(|ip| ip == LEFT), "it has its address again");
         let url = "http://172.31.0.101:8080/";
-        eventually("its port answers", SETTLES_WITHIN, || lab.exec("w2", ["curl", "-sS", "-m1", url])?.success())?;
+        eventually("its port answers", SETTLE_TIMEOUT, || lab.exec("w2", ["curl", "-sS", "-m1", url])?.success())?;
 
         w1.run(["rm", "--force", "left"])?.success()?;
         w2.run(["rm", "--force", "right"])?.success()?;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use shoal_tests::{Shape, eventually, story};
 use std::fs;
 
-use super::SETTLES_WITHIN;
+use super::SETTLE_TIMEOUT;
 
 const SETTINGS: &str = "dns-listen = \"172.31.0.101:53\"\nmesos-listen = \"172.31.0.101:8123\"\n";
 
@@ -28,7 +28,7 @@ fn names_are_answered_in_other_schemas_once_they_are_on() -> anyhow::Result<()> 
             anyhow::Ok(found.trim().to_owned())
         };
         let mut web = String::new();
-        eventually("a machine outside finds the service", SETTLES_WITHIN, || {
+        eventually("a machine outside finds the service", SETTLE_TIMEOUT, || {
             web = dig("web.blue")?;
             ensure!(web.starts_with("10.80.0."), "{web:?}");
             Ok(())
@@ -39,7 +39,7 @@ fn names_are_answered_in_other_schemas_once_they_are_on() -> anyhow::Result<()> 
         }
         lab.shoal("m1", ["cluster", "update", "--names", "kubernetes,mesos"])?.success()?;
         for (name, ip) in others.into_iter().zip([&*web, &*web, "10.80.0.77"]) {
-            eventually(&format!("{name} is answered"), SETTLES_WITHIN, || {
+            eventually(&format!("{name} is answered"), SETTLE_TIMEOUT, || {
                 let found = dig(name)?;
                 ensure!(found == ip, "{found:?} instead of {ip}");
                 let inside = lab.shoal("w1", ["exec", "here", "nslookup", name])?.success()?;
@@ -55,7 +55,7 @@ fn names_are_answered_in_other_schemas_once_they_are_on() -> anyhow::Result<()> 
         fs::write(lab.dir("w1")?.join("daemon.toml"), "")?;
         lab.lab(["stop", "w1"])?.success()?;
         lab.lab(["start", "w1"])?.success()?;
-        eventually("the host does not listen any more", SETTLES_WITHIN, || {
+        eventually("the host does not listen any more", SETTLE_TIMEOUT, || {
             let listens = lab.exec("w1", ["ss", "-Hlntu", "src", "172.31.0.101"])?.success()?;
             ensure!(listens.trim().is_empty(), "{listens}");
             Ok(())

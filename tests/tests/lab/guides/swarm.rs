@@ -5,7 +5,7 @@ use std::{env, fs};
 use anyhow::{Context as _, ensure};
 use shoal_tests::{Shape, eventually, runtimes::Docker, story};
 
-use super::{Guide, M1, SETTLES_WITHIN};
+use super::{Guide, M1, SETTLE_TIMEOUT};
 
 /// Here Shoal has the usual ports.
 const INIT: &str = "docker swarm init --listen-addr 0.0.0.0:2378 --data-path-port 4790";
@@ -62,7 +62,7 @@ fn a_stack_moves_from_swarm_with_its_secret_its_data_and_its_port() -> anyhow::R
         // So no two networks become one when their names get lower case.
         ensure!(docker.run(["network", "create", "-d", "overlay", "proxy"])?.failure(1)?.contains("name"));
         let serves = |guide: &Guide<'_>, what: &str, name: &str| {
-            eventually(what, SETTLES_WITHIN, || {
+            eventually(what, SETTLE_TIMEOUT, || {
                 let page =
                     guide.sh("m1", &format!("curl -sSf -m 3 http://{M1}:8080/price http://{M1}:8080/"))?.success()?;
                 ensure!(page.starts_with("5$\n") && page.contains("shop_web-1") == (name == "shoal"), "{page}");
@@ -71,7 +71,7 @@ fn a_stack_moves_from_swarm_with_its_secret_its_data_and_its_port() -> anyhow::R
         };
         serves(&guide, "Swarm serves", "docker")?;
         let write = format!("{IN_SWARM} sh -c 'echo rows > /data/rows; chown 70:71 /data/rows'");
-        eventually("the data is written", SETTLES_WITHIN, || guide.sh("m1", &write)?.success())?;
+        eventually("the data is written", SETTLE_TIMEOUT, || guide.sh("m1", &write)?.success())?;
 
         let report = guide.next("m1", "")?;
         ensure!(report.contains("shop_data on m1"), "{report}");
@@ -128,7 +128,7 @@ fn postgres_moves_from_a_worker_of_swarm_with_its_rows_and_owners() -> anyhow::R
 
         let sql = |guide: &Guide<'_>, host: &str, exec: &str, query: &str| {
             let psql = format!("{exec} sh -c '/usr/lib/postgresql/*/bin/psql -h 127.0.0.1 -Atc \"$0\"' '{query}'");
-            eventually("PostgreSQL answers", SETTLES_WITHIN, || guide.sh(host, &psql)?.success())
+            eventually("PostgreSQL answers", SETTLE_TIMEOUT, || guide.sh(host, &psql)?.success())
         };
         sql(&guide, "w2", IN_SWARM, FILL)?;
         let rows = sql(&guide, "w2", IN_SWARM, SUM)?;
@@ -161,7 +161,7 @@ fn postgres_moves_from_a_worker_of_swarm_with_its_rows_and_owners() -> anyhow::R
         for host in lab.hosts() {
             let address = lab.shoal("m1", ["node", "inspect", "--format", "{{.Status.Addr}}", host])?.success()?;
             let fetch = format!("curl -sSf -m 3 http://{}:8080/ | grep shop_web-1", address.trim());
-            eventually("Shoal serves", SETTLES_WITHIN, || guide.sh("w1", &fetch)?.success())?;
+            eventually("Shoal serves", SETTLE_TIMEOUT, || guide.sh("w1", &fetch)?.success())?;
         }
 
         sql(&guide, "m1", IN_SHOAL, "delete from rows")?;

@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use shoal_tests::{eventually, story_without_cluster};
 
-use super::{Guide, M1, SETTLES_WITHIN, SHAPE};
+use super::{Guide, M1, SETTLE_TIMEOUT, SHAPE};
 
 /// Hosts share the machine's /etc. They admit only the VPN, and only the worker can begin.
 const PREPARE: &str = r#"mount -t tmpfs -o mode=700 tmpfs /etc/wireguard
@@ -28,7 +28,7 @@ fn hosts_that_are_joined_by_a_vpn_form_a_cluster() -> anyhow::Result<()> {
         guide.next("m1", "IMAGE=page")?;
         // 1500 bytes less those of the VPN and of VXLAN; then less those of IP and ICMP.
         let script = r#"[ "$(cat /sys/class/net/eth0/mtu)" = 1370 ]; ping -q -c 1 -W 2 -s 1342 "$0"; timeout 2 wget -qO- http://web/"#;
-        eventually("the tasks talk", SETTLES_WITHIN, || {
+        eventually("the tasks talk", SETTLE_TIMEOUT, || {
             let mut tasks = lab.shoal("m1", ["service", "ps", "--format", "json", "web"])?.json::<Value>()?;
             tasks.retain(|task| task["State"] == "running");
             ensure!(tasks.len() == 2, "{tasks:?}");

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, ensure};
 use shoal_tests::{Lab, Shape, eventually, story};
 
-use super::{SETTLES_WITHIN, tasks};
+use super::{SETTLE_TIMEOUT, tasks};
 
 /// The hosts of the cluster, with the ends of their addresses. The task is on the last one.
 const HOSTS: [(&str, u8); 5] = [("m1", 11), ("w1", 101), ("w2", 102), ("w3", 103), ("w4", 104)];
@@ -58,7 +58,7 @@ fn addresses(last: u8) -> [String; 2] {
 fn sees_the_client(lab: &Lab, to: &str, protocol: &str, bytes: usize) -> anyhow::Result<()> {
     // One port for all hosts, so that the task's host has to tell the entries apart.
     let (bytes, port) = (bytes.to_string(), if protocol == "udp" { "4000" } else { "0" });
-    eventually(&format!("{bytes} bytes of {protocol} pass {to}"), SETTLES_WITHIN, || {
+    eventually(&format!("{bytes} bytes of {protocol} pass {to}"), SETTLE_TIMEOUT, || {
         let seen = lab.exec("w5", ["ip", "netns", "exec", "client", "perl", "-e", ASK, to, protocol, &bytes, port])?;
         let seen = seen.success()?;
         ensure!(seen == CLIENT[usize::from(to.contains(':'))], "the task sees {seen}");
@@ -117,7 +117,7 @@ fn a_client_keeps_its_address_through_every_host() -> anyhow::Result<()> {
             lab.exec("w4", ["sh", "-ec", undo])?.success()?;
             shoal("service rm echo")?;
         }
-        eventually("nothing of the hop is left", SETTLES_WITHIN, || {
+        eventually("nothing of the hop is left", SETTLE_TIMEOUT, || {
             let left = lab.exec("w4", ["sh", "-c", "ip rule; ip -6 rule; ip link"])?.success()?;
             ensure!(!left.contains("fwmark") && !left.contains("shxfff"), "{left}");
             Ok(())

@@ -6,7 +6,7 @@ use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf};
 use anyhow::ensure;
 use shoal_tests::{Lab, Output, Terminal, built, eventually};
 
-use super::SETTLES_WITHIN;
+use super::SETTLE_TIMEOUT;
 
 pub(super) const LAPTOP: &str = "w1";
 /// The group of the user `ops`.
@@ -87,7 +87,7 @@ impl<'l> Laptop<'l> {
         }
         let start = ["unshare", "--mount", "sh", "-c", START_SSHD].map(PathBuf::from);
         self.lab.exec(host, start.into_iter().chain([self.lab.dir(host)?, built()?]))?.success()?;
-        eventually("sshd listens", SETTLES_WITHIN, || {
+        eventually("sshd listens", SETTLE_TIMEOUT, || {
             let log = fs::read_to_string(dir.join("sshd.log"))?;
             ensure!(log.contains("Server listening"), "{log}");
             Ok(())

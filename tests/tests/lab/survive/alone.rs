@@ -6,7 +6,7 @@ use serde_json::Value;
 use shoal_tests::Output;
 
 /// The host waits two seconds for the managers; the rest is for a busy machine.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(6);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Prints a line for each SIGHUP, and ends once the file exists.
 const MORTAL: &str = "trap 'echo caught' HUP; echo hello; while [ ! -e /tmp/end ]; do sleep 0.1; done; exit 3";
@@ -30,7 +30,7 @@ fn alone(lab: &Lab, at: &str, args: &[&str]) -> anyhow::Result<Output> {
     let begin = Instant::now();
     let said = lab.shoal(at, args)?;
     eprintln!("{at}: {args:?} took {:?} without managers", begin.elapsed());
-    ensure!(begin.elapsed() < ANSWERS_WITHIN, "it took {:?}: {said}", begin.elapsed());
+    ensure!(begin.elapsed() < ANSWER_TIMEOUT, "it took {:?}: {said}", begin.elapsed());
     let note = format!("no manager answers: this is what host {at} knows itself\n");
     ensure!(said.status.success() && said.stderr == note, "{said}");
     Ok(said)
@@ -64,7 +64,7 @@ fn asked_everything(lab: &Lab, at: &str, before: &Value) -> anyhow::Result<()> {
     let attached = thread::scope(|s| {
         let attached = s.spawn(|| lab.shoal(at, ["attach", "--no-stdin", "mortal"]));
         alone(lab, at, &["kill", "-s", "HUP", "mortal"])?;
-        eventually("the container gets the signal", SETTLES_WITHIN, || {
+        eventually("the container gets the signal", SETTLE_TIMEOUT, || {
             let log = alone(lab, at, &["logs", "mortal"])?.stdout;
             ensure!(log == "hello\ncaught\n", "{log}");
             Ok(())
@@ -73,7 +73,7 @@ fn asked_everything(lab: &Lab, at: &str, before: &Value) -> anyhow::Result<()> {
         attached.join().expect("it does not panic")
     })?;
     ensure!(attached.status.code() == Some(3) && attached.stderr.contains("no manager answers"), "{attached}");
-    eventually("the host reports the container's end", SETTLES_WITHIN, || {
+    eventually("the host reports the container's end", SETTLE_TIMEOUT, || {
         ended(alone(lab, at, &["inspect", "mortal"])?)
     })?;
 
@@ -114,7 +114,7 @@ fn ps_inspect_and_exec_work_while_no_manager_answers() -> anyhow::Result<()> {
         lab.lab(["kill", "w1", "m1"])?.success()?;
         lab.lab(["start", "w1", "m1"])?.success()?;
         for (at, before) in hosts.into_iter().zip(&before) {
-            eventually("the restarted daemon knows the container's end", SETTLES_WITHIN, || {
+            eventually("the restarted daemon knows the container's end", SETTLE_TIMEOUT, || {
                 ended(alone(lab, at, &["inspect", "mortal"])?)
             })?;
             let now = inspected(alone(lab, at, &["inspect", "box"])?)?;
@@ -126,7 +126,7 @@ fn ps_inspect_and_exec_work_while_no_manager_answers() -> anyhow::Result<()> {
         lab.lab(["heal"])?.success()?;
         lab.lab(["start", "m2", "m3"])?.success()?;
         for (at, before) in hosts.into_iter().zip(&before) {
-            eventually("the managers report the container's end", SETTLES_WITHIN, || {
+            eventually("the managers report the container's end", SETTLE_TIMEOUT, || {
                 ended(confirmed(lab.shoal(at, ["inspect", "mortal"])?)?)
             })?;
             let now = inspected(confirmed(lab.shoal(at, ["inspect", "box"])?)?)?;
@@ -136,6 +136,6 @@ fn ps_inspect_and_exec_work_while_no_manager_answers() -> anyhow::Result<()> {
 
         // A manager that does not answer does not prevent the use of the others.
         lab.lab(["power-off", "m1"])?.success()?;
-        eventually("two of three answer", SETTLES_WITHIN, || confirmed(lab.shoal("w1", ["ps"])?).map(drop))
+        eventually("two of three answer", SETTLE_TIMEOUT, || confirmed(lab.shoal("w1", ["ps"])?).map(drop))
     })
 }

@@ -52,7 +52,7 @@ fn one_connection_outlives_killed_daemons_a_short_partition_and_the_quorum() -> 
                 lab.lab(["start", "w1"])?.success()?;
                 lab.lab(["kill", "m1", "m2", "m3", "w1"])?.success()?;
                 lab.lab(["start", "m1", "m2", "m3", "w1"])?.success()?;
-                eventually("all are ready", SETTLES_WITHIN, || all_ready(lab, "m1"))?;
+                eventually("all are ready", SETTLE_TIMEOUT, || all_ready(lab, "m1"))?;
                 // A partition shorter than the timeout: no node is marked as down.
                 lab.lab(["partition", "w1"])?.success()?;
                 let begin = Instant::now();
@@ -70,7 +70,7 @@ fn one_connection_outlives_killed_daemons_a_short_partition_and_the_quorum() -> 
                 // This is the pid on this machine; the host has its own PID namespace.
                 ensure!(Command::new("kill").args(["-9", &first]).status()?.success(), "{first} is a process");
                 lab.lab(["start", "w1"])?.success()?;
-                eventually("the container's exit code is reported", SETTLES_WITHIN, || {
+                eventually("the container's exit code is reported", SETTLE_TIMEOUT, || {
                     let told = lab.shoal("m1", ["service", "ps", "--format", "json", "mortal"])?.json::<Ended>()?;
                     ensure!(told.iter().any(|t| t.state == "failed" && t.exit_code == Some(137)), "{told:?}");
                     Ok(())
@@ -87,7 +87,7 @@ fn one_connection_outlives_killed_daemons_a_short_partition_and_the_quorum() -> 
                     ensure!(begin.elapsed() < Duration::from_secs(20), "it took {:?}", begin.elapsed());
                 }
                 lab.lab(["start", "m2"])?.success()?;
-                eventually("two of three are enough", SETTLES_WITHIN, || {
+                eventually("two of three are enough", SETTLE_TIMEOUT, || {
                     lab.shoal("m1", ["network", "create", "-d", "overlay", "again"])?.success()
                 })?;
                 ensure!(only("m1", "echo")? == before[0], "the loss of a quorum moved a task");

@@ -8,7 +8,7 @@ use shoal_tests::faults::Load;
 use std::path::Path;
 
 /// Long enough for a thousand log entries and the comparison of the managers' digests.
-const COMPARED_WITHIN: Duration = Duration::from_secs(90);
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The sizes from `manager/raft/src/store/record.rs`, which describes the format.
 const SEGMENT_HEAD_BYTES: usize = 64;
@@ -67,7 +67,7 @@ fn a_manager_whose_state_diverged_stops_but_its_containers_keep_running() -> any
         let changed = logs.iter().filter(is_log).map(|log| change(log, &key, "bit-a", "bit-b"));
         ensure!(changed.collect::<anyhow::Result<Vec<_>>>()?.contains(&true), "its name is in the log");
         lab.lab(["start", odd])?.success()?;
-        eventually("the changed manager serves", SETTLES_WITHIN, || {
+        eventually("the changed manager serves", SETTLE_TIMEOUT, || {
             let status = swarm(lab, odd)?;
             ensure!(status["ControlAvailable"] == true, "{status}");
             Ok(())
@@ -76,12 +76,12 @@ fn a_manager_whose_state_diverged_stops_but_its_containers_keep_running() -> any
         let others = ["m1", "m2", "m3"].into_iter().filter(|host| *host != odd);
         let sockets = others.map(|host| Ok(lab.dir(host)?.join("shoal.sock"))).collect::<anyhow::Result<Vec<_>>>()?;
         let load = Load::start(0, 32, &sockets)?;
-        eventually("its daemon ends", COMPARED_WITHIN, || {
+        eventually("its daemon ends", COMPARISON_TIMEOUT, || {
             ensure!(lab.state_of(odd)? != "up", "{} writes", load.acknowledged());
             Ok(())
         })?;
         let written = load.acknowledged();
-        eventually("the others go on", SETTLES_WITHIN, || {
+        eventually("the others go on", SETTLE_TIMEOUT, || {
             ensure!(load.acknowledged() > written + 100, "{written}");
             Ok(())
         })?;
@@ -90,20 +90,20 @@ fn a_manager_whose_state_diverged_stops_but_its_containers_keep_running() -> any
 
         // After its restart, the daemon runs only an agent, and says why.
         lab.lab(["start", odd])?.success()?;
-        eventually("the restarted daemon reports the reason", SETTLES_WITHIN, || {
+        eventually("the restarted daemon reports the reason", SETTLE_TIMEOUT, || {
             let status = swarm(lab, odd)?;
             let said = status["Error"].as_str().unwrap_or_default();
             ensure!(said.contains("E-STATE-DIVERGED") && said.contains("node demote"), "{status}");
             Ok(())
         })?;
         lab.shoal("m1", ["node", "demote", odd])?.success()?;
-        eventually("it is a worker", SETTLES_WITHIN, || {
+        eventually("it is a worker", SETTLE_TIMEOUT, || {
             let status = swarm(lab, odd)?;
             ensure!(status["Role"] == "worker" && status["Error"] == "", "{status}");
             Ok(())
         })?;
         lab.shoal("m1", ["node", "promote", odd])?.success()?;
-        eventually("the promoted manager has the others' state", SETTLES_WITHIN, || {
+        eventually("the promoted manager has the others' state", SETTLE_TIMEOUT, || {
             let listed = lab.shoal(odd, ["network", "inspect", "bit-a"])?;
             ensure!(listed.status.success() && swarm(lab, odd)?["ControlAvailable"] == true, "{listed}");
             Ok(())

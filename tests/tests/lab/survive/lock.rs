@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use shoal_tests::{Lab, Output, Shape, eventually, story};
 
-const UNLOCKED_WITHIN: Duration = Duration::from_secs(30);
+const UNLOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn unlock(lab: &Lab, host: &str, key: &str) -> anyhow::Result<Output> {
     let shoal = shoal_tests::built()?;
@@ -31,9 +31,9 @@ fn a_locked_manager_needs_the_key_after_a_start_and_gives_it_to_the_others() -> 
             Ok(file)
         };
         let files = || ["m1", "m2", "m3"].into_iter().map(is_locked).collect::<anyhow::Result<Vec<_>>>();
-        let before = eventually("all keys are locked", UNLOCKED_WITHIN, files)?;
+        let before = eventually("all keys are locked", UNLOCK_TIMEOUT, files)?;
         let key = lab.shoal("m2", ["unlock-key", "-q", "--rotate"])?.success()?.trim().to_owned();
-        eventually("all are locked with the new key", UNLOCKED_WITHIN, || {
+        eventually("all are locked with the new key", UNLOCK_TIMEOUT, || {
             ensure!(files()?.iter().zip(&before).all(|(now, before)| now != before));
             Ok(())
         })?;
@@ -50,11 +50,11 @@ fn a_locked_manager_needs_the_key_after_a_start_and_gives_it_to_the_others() -> 
         let page = lab.exec("m1", ["curl", "-sS", "-m3", "http://127.0.0.1:8080/"])?;
         ensure!(page.status.success(), "containers run on: {page}");
         unlock(lab, "m1", &key)?.success()?;
-        eventually("one key has unlocked all", UNLOCKED_WITHIN, || {
+        eventually("one key has unlocked all", UNLOCK_TIMEOUT, || {
             ["m1", "m2", "m3"].into_iter().try_for_each(|host| lab.shoal(host, ["node", "ls"])?.success().map(drop))
         })?;
         lab.shoal("m2", ["cluster", "update", "--autolock=false"])?.success()?;
-        eventually("the keys are in the clear again", UNLOCKED_WITHIN, || {
+        eventually("the keys are in the clear again", UNLOCK_TIMEOUT, || {
             ensure!(is_locked("m3").is_err());
             Ok(())
         })?;

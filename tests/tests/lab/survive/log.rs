@@ -4,7 +4,7 @@ use super::*;
 use serde_json::Value;
 
 /// How long it takes until a manager has started and the leader knows its fault.
-const SEEN_WITHIN: Duration = Duration::from_secs(20);
+const OBSERVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn status(lab: &Lab, at: &str, host: &str) -> anyhow::Result<Value> {
     let found = lab.shoal(at, ["node", "inspect", host])?.json::<Value>()?.into_iter().next().context("it is there")?;
@@ -37,7 +37,7 @@ fn a_manager_that_lost_its_log_does_not_vote_until_it_is_demoted_and_promoted() 
         lab.lab(["kill", "m1"])?.success()?;
         lab.lab(["start", "m3"])?.success()?;
         lab.lab(["start", "m2"])?.success()?;
-        eventually("m2 says what is wrong", SEEN_WITHIN, || {
+        eventually("m2 says what is wrong", OBSERVE_TIMEOUT, || {
             let told = error(lab, "m2")?;
             ensure!(told.starts_with("E-LOG-MISSING") || told.contains(": E-LOG-MISSING"), "{told:?}");
             ensure!(told.contains("node demote"), "{told}");
@@ -47,11 +47,11 @@ fn a_manager_that_lost_its_log_does_not_vote_until_it_is_demoted_and_promoted() 
         ensure!(refused.contains("leader") || refused.contains("confirmed"), "{refused}");
 
         lab.lab(["start", "m1"])?.success()?;
-        eventually("m1 and m3 go on with what was acknowledged", SEEN_WITHIN, || {
+        eventually("m1 and m3 go on with what was acknowledged", OBSERVE_TIMEOUT, || {
             ensure!(networks(lab, "m3")? == before, "{before:?}");
             Ok(())
         })?;
-        eventually("the others report m2's error", SEEN_WITHIN, || {
+        eventually("the others report m2's error", OBSERVE_TIMEOUT, || {
             for at in ["m1", "m3"] {
                 let status = status(lab, at, "m2")?;
                 ensure!(status["Reachability"] == "unreachable", "{status}");
@@ -61,7 +61,7 @@ fn a_manager_that_lost_its_log_does_not_vote_until_it_is_demoted_and_promoted() 
         })?;
 
         lab.shoal("m1", ["node", "demote", "m2"])?.success()?;
-        eventually("m2 is a worker", SEEN_WITHIN, || {
+        eventually("m2 is a worker", OBSERVE_TIMEOUT, || {
             let told = error(lab, "m2")?;
             ensure!(told.is_empty(), "{told}");
             let info = lab.shoal("m2", ["info", "--format", "json"])?.json::<Value>()?;
@@ -69,7 +69,7 @@ fn a_manager_that_lost_its_log_does_not_vote_until_it_is_demoted_and_promoted() 
             Ok(())
         })?;
         lab.shoal("m1", ["node", "promote", "m2"])?.success()?;
-        eventually("m2 is a manager again", SEEN_WITHIN, || {
+        eventually("m2 is a manager again", OBSERVE_TIMEOUT, || {
             let status = status(lab, "m3", "m2")?;
             ensure!(status["Reachability"] == "reachable" && status["Error"] == "", "{status}");
             ensure!(!nodes(lab, "m2")?["m2"].raft.is_empty(), "it is in the group");
@@ -101,7 +101,7 @@ fn a_manager_whose_log_is_damaged_says_so_and_keeps_it() -> anyhow::Result<()> {
         *bytes.get_mut(IN_FIRST_PAYLOAD).context("it has an entry")? ^= 1;
         fs::write(&log, &bytes)?;
         lab.lab(["start", lost])?.success()?;
-        eventually("it says what is wrong", SEEN_WITHIN, || {
+        eventually("it says what is wrong", OBSERVE_TIMEOUT, || {
             let told = error(lab, lost)?;
             ensure!(told.contains("E-LOG-DAMAGED"), "{told:?}");
             Ok(())
@@ -125,7 +125,7 @@ fn a_host_that_lost_its_identity_changes_nothing_and_works_again_once_it_is_rest
         let aside = lab.data("m1")?.join("identity.away");
         fs::rename(&identity, &aside)?;
         lab.lab(["start", "m1"])?;
-        eventually("it says what is missing", SEEN_WITHIN, || {
+        eventually("it says what is missing", OBSERVE_TIMEOUT, || {
             let told = error(lab, "m1")?;
             ensure!(told.contains("E-IDENTITY-MISSING"), "{told:?}");
             Ok(())
@@ -135,7 +135,7 @@ fn a_host_that_lost_its_identity_changes_nothing_and_works_again_once_it_is_rest
         lab.lab(["kill", "m1"])?.success()?;
         fs::rename(&aside, &identity)?;
         lab.lab(["start", "m1"])?.success()?;
-        eventually("the host has its earlier state", SEEN_WITHIN, || {
+        eventually("the host has its earlier state", OBSERVE_TIMEOUT, || {
             ensure!(networks(lab, "m1")? == before, "{before:?}");
             let listed = lab.shoal("m1", ["ps", "--format", "json"])?.json::<Value>()?;
             ensure!(listed.iter().any(|c| c["Names"] == "box" && c["State"] == "running"), "{listed:?}");
@@ -159,7 +159,7 @@ fn a_manager_whose_disk_is_full_is_unreachable_until_there_is_space() -> anyhow:
         );
         lab.exec(full, ["sh", "-c", &fill])?.success()?;
         lab.lab(["start", full])?.success()?;
-        eventually("the others report the full disk", SEEN_WITHIN, || {
+        eventually("the others report the full disk", OBSERVE_TIMEOUT, || {
             let status = status(lab, "m1", full)?;
             ensure!(status["Reachability"] == "unreachable", "{status}");
             ensure!(status["Error"].as_str().is_some_and(|e| e.contains("the disk is full")), "{status}");
@@ -175,7 +175,7 @@ fn a_manager_whose_disk_is_full_is_unreachable_until_there_is_space() -> anyhow:
             Ok(())
         })?;
         eprintln!("it was back {:?} after there was space", begin.elapsed());
-        eventually("it knows everything", SEEN_WITHIN, || {
+        eventually("it knows everything", OBSERVE_TIMEOUT, || {
             ensure!(networks(lab, full)?.len() == before.len() + 1, "both");
             Ok(())
         })

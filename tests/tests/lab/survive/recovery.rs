@@ -8,9 +8,9 @@ use shoal_rt::{Credentials, Expect, Identity, Removed};
 use std::{fs::File, os::fd::AsFd as _};
 
 /// From the command until a write is acknowledged.
-const WRITES_WITHIN: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Hosts look for the lost managers first, each for up to 3 s.
-const FOLLOWED_WITHIN: Duration = Duration::from_secs(30);
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(30);
 const ADDRESSES: [(&str, &str); 3] = [("m3", "172.31.0.13"), ("w1", "172.31.0.101"), ("w2", "172.31.0.102")];
 
 fn error(lab: &Lab, host: &str) -> anyhow::Result<String> {
@@ -22,7 +22,7 @@ fn joined_again(lab: &Lab, host: &str, manager: &str, addr: &str) -> anyhow::Res
     lab.shoal(host, ["leave", "--force"])?.success()?;
     let token = lab.shoal(manager, ["join-token", "-q", "worker"])?.success()?;
     lab.shoal(host, ["join", "--token", token.trim(), addr])?.success()?;
-    eventually(&format!("{host} is a worker"), SETTLES_WITHIN, || {
+    eventually(&format!("{host} is a worker"), SETTLE_TIMEOUT, || {
         let nodes = nodes(lab, manager)?;
         ensure!(nodes.get(host).is_some_and(|n| n.status == "Ready"), "{nodes:?}");
         Ok(())
@@ -81,9 +81,9 @@ fn the_last_manager_continues_the_cluster_and_the_lost_ones_cannot_disturb_it() 
             let said = lab.shoal("m3", ["init", "--force-new-cluster"])?.success()?;
             lab.shoal("m3", ["network", "create", "-d", "overlay", "after"])?.success()?;
             eprintln!("a write was acknowledged {:?} after the command", begin.elapsed());
-            ensure!(begin.elapsed() < WRITES_WITHIN, "writes took {:?}", begin.elapsed());
+            ensure!(begin.elapsed() < WRITE_TIMEOUT, "writes took {:?}", begin.elapsed());
             ensure!(said.contains("Removed: node-1 (172.31.0.11:2377)"), "{said}");
-            eventually("the other hosts follow", FOLLOWED_WITHIN, || {
+            eventually("the other hosts follow", FOLLOW_TIMEOUT, || {
                 let nodes = nodes(lab, "m3")?;
                 ensure!(nodes.len() == 3 && nodes.values().all(|n| n.status == "Ready"), "{nodes:?}");
                 Ok(())
@@ -109,7 +109,7 @@ fn the_last_manager_continues_the_cluster_and_the_lost_ones_cannot_disturb_it() 
         // Together, the lost managers are a majority of the old group.
         lab.lab(["start", "m1", "m2"])?.success()?;
         for lost in ["m1", "m2"] {
-            eventually(&format!("{lost} says that it was replaced"), SETTLES_WITHIN, || {
+            eventually(&format!("{lost} says that it was replaced"), SETTLE_TIMEOUT, || {
                 let told = error(lab, lost)?;
                 ensure!(told.contains("E-CLUSTER-REPLACED") && told.contains("shoal leave --force"), "{told:?}");
                 Ok(())
@@ -158,7 +158,7 @@ fn a_lost_cluster_is_restored_from_a_backup_on_another_host() -> anyhow::Result<
         lab.lab(["partition", "m1"])?.success()?;
         lab.shoal("w1", ["restore", &file])?.success()?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "stray"])?.success()?;
-        eventually("the services run on the only host", REPLACED_WITHIN, || {
+        eventually("the services run on the only host", REPLACEMENT_TIMEOUT, || {
             let (web, client) = (running(lab, "w1", "web")?, running(lab, "w1", "client")?);
             ensure!(web.len() == 3 && client.len() == 1, "{web:?} {client:?}");
             Ok(())
@@ -170,7 +170,7 @@ fn a_lost_cluster_is_restored_from_a_backup_on_another_host() -> anyhow::Result<
         lab.lab(["heal"])?.success()?;
         for (sender, is_old) in [(&old[0], true), (&old[1], true), (&credentials(lab, "w1")?, false)] {
             // The manager may close the connection before it has answered.
-            let refused = eventually("the manager answers", SETTLES_WITHIN, || is_refused(lab, sender))?;
+            let refused = eventually("the manager answers", SETTLE_TIMEOUT, || is_refused(lab, sender))?;
             ensure!(refused == is_old, "{sender:?}");
         }
         lab.shoal("w1", ["network", "inspect", "stray"])?.failure(3)?;
@@ -192,7 +192,7 @@ fn a_change_that_would_lose_the_quorum_is_refused_with_the_way_out() -> anyhow::
             lab.shoal("m1", ["node", "demote", other])?.failure(4)?;
             upgrade.join().map_err(|_| anyhow::anyhow!("the check panicked"))?
         })?;
-        eventually("the leader knows that it is lost", SETTLES_WITHIN, || {
+        eventually("the leader knows that it is lost", SETTLE_TIMEOUT, || {
             let status = lab.shoal("m1", ["node", "inspect", lost])?.json::<Value>()?.remove(0)["ManagerStatus"].take();
             ensure!(status["Reachability"] == "unreachable", "{status}");
             Ok(())
@@ -204,7 +204,7 @@ fn a_change_that_would_lose_the_quorum_is_refused_with_the_way_out() -> anyhow::
         let demoted = lab.shoal("m1", ["node", "demote", lost])?;
         ensure!(demoted.stderr.contains("with two managers"), "{}", demoted.stderr);
         demoted.success()?;
-        eventually("two managers are left", SETTLES_WITHIN, || {
+        eventually("two managers are left", SETTLE_TIMEOUT, || {
             let said = lab.shoal("m1", ["info"])?.success()?;
             ensure!(said.contains("with two managers"), "{said}");
             let voters = nodes(lab, "m1")?.into_values().filter(|n| !n.raft.is_empty()).count();
@@ -225,7 +225,7 @@ fn a_manager_with_a_new_address_is_reached_again() -> anyhow::Result<()> {
         lab.exec(moved, ["sh", "-c", ip])?.success()?;
         std::fs::write(lab.dir(moved)?.join("daemon.toml"), "advertise-addr = '172.31.0.23'")?;
         lab.lab(["start", moved])?.success()?;
-        eventually("a linearizable read works there", SETTLES_WITHIN, || {
+        eventually("a linearizable read works there", SETTLE_TIMEOUT, || {
             lab.shoal(moved, ["node", "ls"])?.success()?;
             let node = lab.shoal("m1", ["node", "inspect", moved])?.json::<Value>()?.remove(0)["ManagerStatus"].take();
             ensure!(node["Addr"] == "172.31.0.23:2377" && node["Reachability"] == "reachable", "{node}");

@@ -22,7 +22,7 @@ fn a_container_with_an_unreadable_record_says_where_its_files_are_and_does_not_s
         let text = fs::read_to_string(&record)?;
         fs::write(&record, "")?;
         lab.lab(["start", "m1"])?.success()?;
-        eventually("it says where its files are", SETTLES_WITHIN, || {
+        eventually("it says where its files are", SETTLE_TIMEOUT, || {
             let state = inspected("State")?;
             let said = state.to_string();
             ensure!(said.contains("set-aside") && said.contains(&id) && state["Status"] == "exited", "{said}");
@@ -41,7 +41,7 @@ fn a_container_with_an_unreadable_record_says_where_its_files_are_and_does_not_s
         fs::write(files.join("container.json"), text)?;
         fs::rename(&files, record.parent().context("of the container")?)?;
         lab.lab(["start", "m1"])?.success()?;
-        eventually("it starts again with its files", SETTLES_WITHIN, || {
+        eventually("it starts again with its files", SETTLE_TIMEOUT, || {
             lab.shoal("m1", ["start", "db"])?.success()?;
             let said = lab.shoal("m1", ["logs", "db"])?.success()?;
             ensure!(said.lines().filter(|line| *line == "precious").count() >= 3, "{said}");

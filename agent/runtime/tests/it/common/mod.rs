@@ -12,7 +12,7 @@ use std::{
 };
 
 /// Longer than any step takes, so that a hang fails the test.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) struct Host {
     pub(crate) dir: tempfile::TempDir,
@@ -178,5 +178,5 @@ pub(crate) async fn says(runtime: &Runtime, config: ContainerConfig) -> Vec<Stri
 }
 
 pub(crate) async fn within<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future).await.expect("it takes too long")
+    tokio::time::timeout(TIMEOUT, future).await.expect("it takes too long")
 }

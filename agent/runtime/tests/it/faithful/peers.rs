@@ -9,7 +9,7 @@ use std::{
 
 use super::listing::Listing;
 
-const STARTS_WITHIN: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 const CONTAINERD: &str = r#"
 version = 2
@@ -49,7 +49,7 @@ impl Peers {
         containerd.arg("--config").arg(dir.path().join("containerd.toml")).stdout(Stdio::null()).stderr(Stdio::null());
         let this = Self { containerd: containerd.spawn().unwrap(), dir };
         // `ctr` waits for a socket that is missing, but not for one that is bound and does not listen yet.
-        let end = Instant::now() + STARTS_WITHIN;
+        let end = Instant::now() + START_TIMEOUT;
         while let Err(why) = this.ctr(&["version"]) {
             assert!(Instant::now() < end, "{why}");
         }

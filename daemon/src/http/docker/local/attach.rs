@@ -19,7 +19,7 @@ use super::stream::{self, Caller, Input, Reader, Streams, Writer};
 use crate::http::docker::{Answer, Engine, query::Query};
 
 /// How long the last input of a client that leaves may take to reach its host.
-const LEAVES_WITHIN: Duration = Duration::from_secs(2);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One client of a container.
 struct Attached {
@@ -92,7 +92,7 @@ impl Attached {
                 return pending().await;
             }
             from.pass(&input, self.keys.clone(), self.is_only).await;
-            let _ = timeout(LEAVES_WITHIN, async {
+            let _ = timeout(LEAVE_TIMEOUT, async {
                 let _ = input.send(pb::AttachInput { leave: true, ..Default::default() }).await;
                 // The host ends the output when it has read that.
                 pending::<()>().await;

@@ -21,7 +21,7 @@ use crate::http::docker::{Answer, Engine, query::Query, refusal::Refusal};
 /// How many generated names to try if each is taken.
 const NAMES: usize = 8;
 /// How long to wait for the container's files. Its start creates them otherwise.
-const FILES_WITHIN: Duration = Duration::from_secs(5);
+const FILES_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Engine {
     pub(super) async fn create_container(&self, query: &Query, body: &[u8]) -> Answer<Created> {
@@ -73,7 +73,7 @@ impl Engine {
         };
         // This ties the container to its image. If it fails, the container exists all the same, and its start says why.
         let files = pb::CreateContainerFilesRequest { container };
-        let _ = timeout(FILES_WITHIN, self.client.disk(None).create_container_files(files)).await;
+        let _ = timeout(FILES_TIMEOUT, self.client.disk(None).create_container_files(files)).await;
         Ok(Created { id: long_id(container), warnings })
     }
 }

@@ -40,7 +40,7 @@ const REMEMBERED: usize = 4096;
 /// The longest request for one, since it stays in memory.
 const REQUEST_MAX_BYTES: usize = 128 << 10;
 /// How long a host may take to read a new size, or that its client leaves.
-const HEARD_WITHIN: Duration = Duration::from_secs(2);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// What Docker reports if it could not start a process and knows no better code.
 const NOT_STARTED: i32 = 126;
 
@@ -139,7 +139,7 @@ impl Execs {
         })??;
         if let Some(input) = input {
             // A process that reads no input misses the size.
-            let _ = input.send_timeout(pb::AttachInput { resize, ..Default::default() }, HEARD_WITHIN).await;
+            let _ = input.send_timeout(pb::AttachInput { resize, ..Default::default() }, DELIVERY_TIMEOUT).await;
         }
         Ok(StatusCode::OK)
     }
@@ -189,8 +189,8 @@ impl Process {
         drop((from, to));
         // As in Docker, the process runs on. A shell on a terminal may do so forever, so nobody waits for it.
         let last = pb::AttachInput { stdin_closed: !tty, leave: tty, ..Default::default() };
-        let _ = self.input.send_timeout(last, HEARD_WITHIN).await;
-        let _ = timeout(if tty { HEARD_WITHIN } else { Duration::MAX }, self.outlive(output)).await;
+        let _ = self.input.send_timeout(last, DELIVERY_TIMEOUT).await;
+        let _ = timeout(if tty { DELIVERY_TIMEOUT } else { Duration::MAX }, self.outlive(output)).await;
     }
 
     /// Drops the output of a process without a client, to learn its exit code.

@@ -20,7 +20,7 @@ use crate::http::docker::{Answer, Engine, query::Query, route::Version};
 /// From this version on, a prune keeps volumes that have a name, unless its filter says `all`.
 const KEEPS_NAMED_VOLUMES: Version = Version(1, 42);
 /// How long managers may take to say which volumes tasks wait for.
-const CLAIMS_WITHIN: Duration = Duration::from_secs(3);
+const CLAIMS_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Engine {
     pub(super) async fn prune_containers(&self, query: &Query) -> Answer<Pruned> {
@@ -81,7 +81,7 @@ impl Engine {
 
     /// The volumes whose data a task misses: one of this name may be all that is left of it. Only a manager knows them.
     async fn awaited_volumes(&self) -> Vec<String> {
-        let reply = timeout(CLAIMS_WITHIN, self.client.control().list_claims(pb::ListClaimsRequest::default())).await;
+        let reply = timeout(CLAIMS_TIMEOUT, self.client.control().list_claims(pb::ListClaimsRequest::default())).await;
         let claims = reply.into_iter().flatten().flat_map(|reply| reply.into_inner().claims);
         claims.filter(|claim| claim.used && claim.state == "missing").map(|claim| claim.volume).collect()
     }

@@ -30,9 +30,9 @@ use route::{Route, Way};
 use verdict::{Evidence, Verdict};
 
 /// For a connection and its first answer, and for a report.
-const HOST_PATIENCE: Duration = Duration::from_secs(3);
+const HOST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Longer than a host waits for a name or a packet.
-const SOURCE_PATIENCE: Duration = Duration::from_secs(7);
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(7);
 /// Blocks of 32 source ports, above the ephemeral ones and that of the resolver.
 const PORT_BLOCKS: std::ops::Range<u32> = 61_088 / 32..65_536 / 32;
 
@@ -48,7 +48,7 @@ pub(super) async fn trace(
     let to: Destination = asked.to.parse()?;
     let from = End::find(state, rights, &asked.from, caller.node)?;
     let mut shown = pb::TraceReply { from: from.to_string(), to: asked.to, ..Default::default() };
-    let mut source = match within(HOST_PATIENCE, connect(manager, state, from.node)).await {
+    let mut source = match within(HOST_TIMEOUT, connect(manager, state, from.node)).await {
         Ok(source) => source,
         Err(why) => return Ok(Verdict::silent_source(&from, &why).reply(shown)),
     };
@@ -68,7 +68,7 @@ pub(super) async fn trace(
                     may_send_anywhere(rights, &from)?;
                 }
                 let request = pb::ResolveRequest { workload: from.workload(), name: name.clone() };
-                let judged = match within(SOURCE_PATIENCE, answer(source.resolve(request))).await {
+                let judged = match within(SOURCE_TIMEOUT, answer(source.resolve(request))).await {
                     Ok(reply) => name::judge(&from, name, &expected, &reply, policy::closed_name_servers(state, &from)),
                     Err(why) => Err(Verdict::silent_source(&from, &why)),
                 };
@@ -110,16 +110,16 @@ async fn gather(manager: &Manager, state: &State, route: &Route, mut source: Pro
             let host = if node == route.from.node { known.clone() } else { connect(manager, state, node).await? };
             Witness::open(host, route.witness_request(node, first_port)).await
         };
-        (node, within(HOST_PATIENCE, opened).await)
+        (node, within(HOST_TIMEOUT, opened).await)
     });
     let witnesses = join_all(opening.collect::<Vec<_>>()).await;
     let request = pb::ProbeRequest { workload: route.from.workload(), targets: route.targets(first_port) };
     let (results, relayed) =
-        tokio::join!(within(SOURCE_PATIENCE, answer(source.probe(request))), relayed(manager, state, route));
+        tokio::join!(within(SOURCE_TIMEOUT, answer(source.probe(request))), relayed(manager, state, route));
     let results = results.map(|reply| reply.results);
     let reports = witnesses
         .into_iter()
-        .map(|(node, witness)| async move { (node, within(HOST_PATIENCE, async { witness?.report().await }).await) });
+        .map(|(node, witness)| async move { (node, within(HOST_TIMEOUT, async { witness?.report().await }).await) });
     let reports: BTreeMap<_, _> = join_all(reports.collect::<Vec<_>>()).await.into_iter().collect();
     Evidence { first_port, results, relayed, reports }
 }
@@ -136,7 +136,7 @@ async fn relayed(manager: &Manager, state: &State, route: &Route) -> Vec<pb::Pro
     };
     let request = pb::ProbeRequest { workload: 0, targets: others.iter().map(target).collect() };
     let asked = async { answer(connect(manager, state, entry.node).await?.probe(request)).await };
-    within(HOST_PATIENCE, asked).await.map(|reply| reply.results).unwrap_or_default()
+    within(HOST_TIMEOUT, asked).await.map(|reply| reply.results).unwrap_or_default()
 }
 
 /// A host that watches. It stops when this is dropped.

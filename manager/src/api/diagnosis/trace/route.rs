@@ -20,7 +20,7 @@ use super::{
 use crate::api::{address, diagnosis::overview::network_names};
 
 /// Of one service. Those on different hosts come first.
-const MOST_BACKENDS: usize = 16;
+const MAX_BACKENDS: usize = 16;
 /// Without a port, a trace goes to one at which nothing listens: the refusal shows that the packet has arrived.
 const CLOSED_PORT: u16 = 1;
 /// Other machines mostly drop what comes to such a port.
@@ -180,8 +180,8 @@ impl Route {
         route.backends.sort_by_key(|it| it.end.node == route.from.node);
         let (mut first, rest): (Vec<_>, Vec<_>) = route.backends.drain(..).partition(|it| hosts.insert(it.end.node));
         first.extend(rest);
-        route.untried = first.len().saturating_sub(MOST_BACKENDS);
-        first.truncate(MOST_BACKENDS);
+        route.untried = first.len().saturating_sub(MAX_BACKENDS);
+        first.truncate(MAX_BACKENDS);
         route.backends = first;
         route.consult_policies(state);
         Ok(route)

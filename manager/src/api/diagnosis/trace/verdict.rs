@@ -18,7 +18,7 @@ const BROKEN: &str = "broken";
 const UNKNOWN: &str = "unknown";
 const UNREACHED: &str = "unreached";
 /// Sockets that a sentence names.
-const MOST_SOCKETS: usize = 4;
+const MAX_SOCKETS: usize = 4;
 
 /// What the hosts have said, or why one has not.
 #[derive(Debug)]
@@ -338,7 +338,7 @@ impl<'a> Probe<'a> {
         let listed = if at_port.is_empty() { sockets.iter().collect() } else { at_port.clone() };
         let address =
             |(ip, port): &&(IpAddr, u32)| if ip.is_ipv6() { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") };
-        let listed = listed.iter().take(MOST_SOCKETS).map(address).collect::<Vec<_>>().join(", ");
+        let listed = listed.iter().take(MAX_SOCKETS).map(address).collect::<Vec<_>>().join(", ");
         let is = if listed.is_empty() { "it listens at no port".to_owned() } else { format!("it listens at {listed}") };
         let is_hidden =
             !at_port.is_empty() && if route.has_port { !fits } else { at_port.iter().all(|(ip, _)| ip.is_loopback()) };
