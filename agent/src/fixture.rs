@@ -116,7 +116,7 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
             data_path_port: 4789,
             managers: [(ELSEWHERE, "192.0.2.2:2377".parse().unwrap())].into(),
             floating: Default::default(),
-            relaying: None,
+            mesh: None,
         }),
         networks: [(
             NETWORK,
@@ -137,7 +137,7 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
         guests: [].into(),
         containers: [].into(),
         ingress: [].into(),
-        entries: Default::default(),
+        ingress_nodes: Default::default(),
     }
 }
 

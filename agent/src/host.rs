@@ -325,7 +325,7 @@ impl Host {
             generic: Default::default(),
             routes: facts.routes.into_iter().collect(),
             conditions: Vec::new(),
-            relays: self.0.kernel.rewrites().await.is_ok(),
+            supports_mesh: self.0.kernel.rewrites().await.is_ok(),
             own: facts.own,
             floating: self.0.kernel.floating().await.unwrap_or_default(),
             hostname,

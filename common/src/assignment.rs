@@ -21,12 +21,12 @@ use crate::{
     data::{Claimed, Copies},
     floating::Duty,
     guest::GuestSpec,
+    mesh::{MeshBackend, MeshConfig, MeshPeer},
     name::Labels,
     network::{BridgeOptions, MacvlanMode},
     node::Role,
     policy::{Allowed, PolicyMode},
     port::{ExposedPort, IngressPort, NamedPort, PublishedPort},
-    relay::{Relayed, Relaying, Seated},
     service::{ContainerSpec, EndpointMode, Resources},
     task::{DesiredState, Endpoint, Slot, TaskState},
     trust::Trust,
@@ -44,7 +44,7 @@ pub type Endpoints = OrdMap<WorkloadId, Arc<EndpointAssignment>>;
 pub type Tunnels = OrdMap<NodeId, Arc<TunnelAssignment>>;
 
 /// The hosts that may pass connections on to this one. Shared like [`Endpoints`].
-pub type Entries = OrdMap<NodeId, Seated>;
+pub type IngressNodes = OrdMap<NodeId, MeshPeer>;
 
 type ByNetwork<K, V> = BTreeMap<NetworkId, OrdMap<K, V>>;
 
@@ -68,8 +68,9 @@ tables::assignment! {
     b'w' tunnels: OrdMap<NodeId, Arc<TunnelAssignment>>,
     /// Images that this node has to get before an update may go on.
     b'p' pulls: BTreeMap<WorkloadId, PullAssignment>,
-    /// All hosts with a seat. Empty if no task of this node has a port on every host.
-    b'r' entries: OrdMap<NodeId, Seated>,
+    /// All hosts of the routing mesh. Empty if no task of this node has a port on every host.
+    #[serde(rename = "entries")]
+    b'r' ingress_nodes: OrdMap<NodeId, MeshPeer>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,9 +103,9 @@ pub struct NodeAssignment {
     pub claimed: Claimed,
     #[serde(default, skip_serializing_if = "Trust::is_empty")]
     pub trust: Trust,
-    /// `None`: it has no seat, or no service has ports on every host.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub relaying: Option<Relaying>,
+    /// `None`: it has no node index, or no service has ports on every host.
+    #[serde(rename = "relaying", default, skip_serializing_if = "Option::is_none")]
+    pub mesh: Option<MeshConfig>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub floating: BTreeMap<IpAddr, Duty>,
 }
@@ -243,10 +244,10 @@ pub struct IngressAssignment {
     pub ports: Vec<IngressPort>,
     /// The hosts with tasks that serve, or that are finishing existing connections.
     pub hosts: BTreeMap<NodeId, IngressHost>,
-    /// All addresses of those hosts that have a seat. A host cannot answer its own address through another one.
+    /// All addresses of those hosts that are in the routing mesh. A host cannot answer its own address through another one.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub own: BTreeSet<IpAddr>,
-    /// Whether the hop between hosts has to be encrypted.
+    /// Whether the routing mesh has to encrypt its connections.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub encrypted: bool,
 }
@@ -258,9 +259,9 @@ pub struct IngressHost {
     pub v6: Option<Ipv6Addr>,
     /// How many tasks serve there.
     pub tasks: u32,
-    /// `None`: it has no seat, so it is reached at the published port itself.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub relayed: Option<Relayed>,
+    /// `None`: it has no node index, so it is reached at the published port itself.
+    #[serde(rename = "relayed", default, skip_serializing_if = "Option::is_none")]
+    pub mesh: Option<MeshBackend>,
 }
 
 /// A standalone container: everything that its host needs to run and to describe it without a manager.
@@ -438,7 +439,7 @@ mod tests {
             hostname: String::new(),
             labels: Labels::new(),
             floating: Default::default(),
-            relaying: None,
+            mesh: None,
         }
     }
 

@@ -18,8 +18,8 @@ impl Vni {
     /// The lowest VNI that is allocated. Docker Swarm starts here too, and lower ones could be confused with VLAN ids.
     pub const FIRST: Vni = Vni(4096);
     pub const LAST: Vni = Vni(0x00ff_ffff);
-    /// That of the hop of published ports ([`crate::relay`]).
-    pub const RELAY: Vni = Vni(4095);
+    /// The VNI of the routing mesh ([`crate::mesh`]).
+    pub const MESH: Vni = Vni(4095);
 
     pub fn get(self) -> u32 {
         self.0

@@ -135,10 +135,10 @@ pub struct NodeDescription {
     pub routes: Vec<IpNet>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,
-    /// Whether it can pass connections on with their client's address ([`crate::relay`]). In a user namespace, some kernels
-    /// do not let it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub relays: bool,
+    /// Whether it can join the routing mesh ([`crate::mesh`]), which keeps the addresses of clients. Some kernels do not
+    /// allow that in a user namespace.
+    #[serde(rename = "relays", default, skip_serializing_if = "std::ops::Not::not")]
+    pub supports_mesh: bool,
     /// The addresses of all its links, up to [`NodeDescription::MAX_LOCAL`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own: Vec<IpAddr>,
@@ -159,8 +159,8 @@ impl NodeDescription {
         if level < Level::PULLS_FIRST {
             (self.routes, self.conditions) = Default::default();
         }
-        if level < Level::RELAYS_PORTS {
-            (self.relays, self.own, self.floating) = Default::default();
+        if level < Level::ROUTING_MESH {
+            (self.supports_mesh, self.own, self.floating) = Default::default();
         }
         self
     }

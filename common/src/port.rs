@@ -115,8 +115,9 @@ pub struct IngressPort {
 pub struct Binding {
     pub host_ip: IpAddr,
     /// A host without a task cannot reach that address of another host. It passes connections on to this port, which
-    /// exists only inside of the hop ([`crate::relay`]).
-    pub relay_port: u16,
+    /// exists only inside the routing mesh ([`crate::mesh`]).
+    #[serde(rename = "relay_port")]
+    pub mesh_port: u16,
 }
 
 impl IngressPort {
@@ -128,7 +129,7 @@ impl IngressPort {
     pub fn on_a_host(self) -> impl Iterator<Item = PublishedPort> {
         let Self { port, target, protocol, binding } = self;
         let at = |host_ip, host_port| PublishedPort { host_ip, host_port, container_port: target, protocol };
-        std::iter::once(at(self.host_ip(), port)).chain(binding.map(|binding| at(None, binding.relay_port)))
+        std::iter::once(at(self.host_ip(), port)).chain(binding.map(|binding| at(None, binding.mesh_port)))
     }
 }
 

@@ -72,8 +72,8 @@ impl Level {
     /// show how far the start of a task has come. 5: settings of registries, platforms of images, routes and conditions of
     /// hosts, pulls before an update stops a task, claims on data, owners of objects, failures of versions and slots, the
     /// ends of runs, ports on one address, tasks that resume after a reboot, assignments of any size, aliases with dots,
-    /// namespaces and cores of the host, the length of histories, users, the audit, rotation of the CA, seats, floating
-    /// addresses, policies, and names for tasks that start.
+    /// namespaces and cores of the host, the length of histories, users, the audit, rotation of the CA, node indexes,
+    /// floating addresses, policies, and names for tasks that start.
     pub const KNOWN: Self = Self(5 + cfg!(feature = "next-level") as u32);
     /// That of the release 65deef2, which named none.
     pub const FIRST: Self = Self(0);
@@ -95,7 +95,7 @@ impl Level {
     pub const ROTATES_CA: Self = Self(5);
     pub const PROBES_PATHS: Self = Self(5);
     pub const FORWARDS_LOGS: Self = Self(5);
-    pub const RELAYS_PORTS: Self = Self(5);
+    pub const ROUTING_MESH: Self = Self(5);
     pub const FLOATS_ADDRESSES: Self = Self(5);
     pub const HAS_POLICIES: Self = Self(5);
     pub const NAMES_EARLY: Self = Self(5);

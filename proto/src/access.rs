@@ -6,7 +6,7 @@
 
 include!(concat!(env!("OUT_DIR"), "/calls.rs"));
 
-/// Metadata key for [`Who::Relay`]: the number of the task.
+/// Metadata key for [`Who::Forwarder`]: the number of the task.
 pub const FOR_TASK: &str = "shoal-for-task";
 
 /// Who may make a call from another host. For users, see [`crate::Needs`].
@@ -23,7 +23,7 @@ pub enum Who {
     /// A node of the cluster. A worker only has access to what belongs to it.
     Node,
     /// A node of the cluster, for one of its tasks that reads Docker's API. The header [`FOR_TASK`] names the task.
-    Relay,
+    Forwarder,
     /// A node that is a manager now, by its certificate and by what this host knows.
     Manager,
     /// A node with a manager's certificate that was not removed. A member of the Raft group that is behind may not know
@@ -116,16 +116,16 @@ impl Call {
             Call::NodeDiskCopyToContainer => Who::Manager,
             Call::NodeDiskCreateContainerFiles => Who::Manager,
 
-            Call::ControlGetCluster => Who::Relay,
+            Call::ControlGetCluster => Who::Forwarder,
             Call::ControlUpdateCluster => Who::Local,
             Call::ControlGetJoinToken => Who::Local,
             Call::ControlBackup => Who::Local,
             Call::ControlRotateCa => Who::Local,
-            Call::ControlListNodes => Who::Relay,
+            Call::ControlListNodes => Who::Forwarder,
             Call::ControlUpdateNode => Who::Local,
             Call::ControlRemoveNode => Who::Local,
             Call::ControlCreateNetwork => Who::Local,
-            Call::ControlListNetworks => Who::Relay,
+            Call::ControlListNetworks => Who::Forwarder,
             Call::ControlRemoveNetwork => Who::Local,
             Call::ControlUpdateNetwork => Who::Local,
             Call::ControlSuggestPolicy => Who::Local,
@@ -136,14 +136,14 @@ impl Call {
             Call::ControlUpdateService => Who::Local,
             Call::ControlRebalanceServices => Who::Local,
             Call::ControlGetUnlockKey => Who::Local,
-            Call::ControlListServices => Who::Relay,
+            Call::ControlListServices => Who::Forwarder,
             Call::ControlRemoveService => Who::Local,
-            Call::ControlWatchService => Who::Relay,
-            Call::ControlListTasks => Who::Relay,
-            Call::ControlServiceLogs => Who::Relay,
+            Call::ControlWatchService => Who::Forwarder,
+            Call::ControlListTasks => Who::Forwarder,
+            Call::ControlServiceLogs => Who::Forwarder,
             Call::ControlCreateFile => Who::Local,
             Call::ControlUpdateFile => Who::Local,
-            Call::ControlListFiles => Who::Relay,
+            Call::ControlListFiles => Who::Forwarder,
             Call::ControlRemoveFiles => Who::Local,
             Call::ControlSetRegistry => Who::Local,
             Call::ControlListRegistries => Who::Local,
@@ -154,7 +154,7 @@ impl Call {
             Call::ControlDeployStack => Who::Local,
             Call::ControlRollBackStack => Who::Local,
             Call::ControlRemoveStack => Who::Local,
-            Call::ControlListStacks => Who::Relay,
+            Call::ControlListStacks => Who::Forwarder,
 
             Call::UsersCreateUser => Who::Local,
             Call::UsersUpdateUser => Who::Local,
@@ -203,7 +203,7 @@ impl Call {
         Some(match self.who() {
             Who::Local => 0,
             // A signing request, a secret and a description are about 2 KiB. The caller has no certificate yet.
-            Who::Stranger | Who::Former | Who::Holder | Who::Relay => 64 << 10,
+            Who::Stranger | Who::Former | Who::Holder | Who::Forwarder => 64 << 10,
             // A worker's request becomes one entry of the log, which has 1 MiB at most.
             Who::Node | Who::Manager => 1 << 20,
             // A batch of entries.

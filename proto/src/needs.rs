@@ -226,10 +226,10 @@ mod tests {
     }
 
     #[test]
-    fn every_call_has_a_caller_and_hosts_relay_only_reads() {
+    fn every_call_has_a_caller_and_hosts_forward_only_reads() {
         for call in Call::ALL {
             assert!(call.who() != Who::Local || call.needs() != Needs::Host, "{call:?}");
-            assert!(call.who() != Who::Relay || is_for_viewers(*call), "{call:?}");
+            assert!(call.who() != Who::Forwarder || is_for_viewers(*call), "{call:?}");
         }
     }
 }

@@ -26,7 +26,7 @@ http: { addr: "127.0.0.1:5000" }
 END
 docker-registry serve registry.yml >registry.log 2>&1 &
 servers=$!
-# Not every kernel has netem. This relay delays each new connection and each request by one round trip.
+# Not every kernel has netem. This proxy delays each new connection and each request by one round trip.
 perl -MIO::Socket::INET -e '
     $SIG{CHLD} = "IGNORE";
     my $listener = IO::Socket::INET->new(LocalAddr => "127.0.0.1:5001", Listen => 128, ReuseAddr => 1) or die $!;

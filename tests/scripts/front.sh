@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Asks a published port 200 times a second, from outside and through all four hosts of a lab, each time on a new connection.
-# Meanwhile the hosts are upgraded, the cluster changes to the hop inside VXLAN, and the service is updated in both orders.
+# Meanwhile the hosts are upgraded, the cluster changes to the routing mesh inside VXLAN, and the service is updated in both orders.
 # Fails if a request does, or if a connection that was opened before the upgrade breaks.
 #
 #   tests/scripts/front.sh [OLD [PROGRAM]]      OLD is a program or a commit; by default the last release

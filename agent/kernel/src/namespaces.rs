@@ -78,7 +78,7 @@ impl Namespaces {
         match ns {
             Ns::Host => self.host_path.clone(),
             Ns::Guest(guest) => self.adopted().get(&guest).map(|adopted| adopted.path.clone()).unwrap_or_default(),
-            Ns::Tunnel | Ns::Relay | Ns::Sandbox(_) | Ns::Task(_) => netns_dir(&self.run_dir).join(ns.to_string()),
+            Ns::Tunnel | Ns::Mesh | Ns::Sandbox(_) | Ns::Task(_) => netns_dir(&self.run_dir).join(ns.to_string()),
         }
     }
 
@@ -149,7 +149,7 @@ impl Namespaces {
         self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(&ns);
         match ns {
             Ns::Guest(guest) => drop(self.adopted().remove(&guest)),
-            Ns::Host | Ns::Tunnel | Ns::Relay | Ns::Sandbox(_) | Ns::Task(_) => netns::delete(&self.path(ns))?,
+            Ns::Host | Ns::Tunnel | Ns::Mesh | Ns::Sandbox(_) | Ns::Task(_) => netns::delete(&self.path(ns))?,
         }
         match std::fs::remove_file(memory(&self.run_dir, ns)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

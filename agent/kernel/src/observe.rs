@@ -163,7 +163,7 @@ impl Reading {
             }
             let mine = match self.namespace.ns {
                 Ns::Host => is_ours(message),
-                Ns::Tunnel | Ns::Relay | Ns::Sandbox(_) | Ns::Task(_) | Ns::Guest(_) => {
+                Ns::Tunnel | Ns::Mesh | Ns::Sandbox(_) | Ns::Task(_) | Ns::Guest(_) => {
                     !FALLBACK_TUNNELS.contains(&name)
                 }
             };
@@ -281,7 +281,7 @@ impl Reading {
     fn flows(&mut self) -> Result<(), Refusal> {
         let Some(table) = self.seen.tables.get(&Family::Inet) else { return Ok(()) };
         let own: BTreeSet<IpAddr> = match self.namespace.ns {
-            Ns::Tunnel | Ns::Relay | Ns::Task(_) | Ns::Guest(_) => return Ok(()),
+            Ns::Tunnel | Ns::Mesh | Ns::Task(_) | Ns::Guest(_) => return Ok(()),
             Ns::Sandbox(_) => BTreeSet::new(),
             Ns::Host => {
                 let ours = self.seen.links.values().map(|link| &link.addresses);

@@ -108,11 +108,11 @@ pub(crate) fn wanted(of: &Namespace) -> BTreeSet<String> {
     // Whoever may connect to a container does so through a published port.
     let there = "-m conntrack --ctstate RELATED,ESTABLISHED,DNAT";
     let of_links = links.iter().flat_map(|link| [format!("-i {link}"), format!("-o {link} {there}")]);
-    let relayed = of
-        .relayed
+    let mesh_ports = of
+        .mesh_ports
         .iter()
         .map(|(transport, port)| format!("-p {transport} -m conntrack --ctstate DNAT --ctorigdstport {port}"));
-    of_links.chain(relayed).collect()
+    of_links.chain(mesh_ports).collect()
 }
 
 fn patterns(of: &Namespace) -> BTreeSet<String> {
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn a_rule_is_found_by_its_comment() {
         let mut of = host(&[("shoal0", LinkKind::Bridge)]);
-        of.relayed.insert((Protocol::Udp, 53));
+        of.mesh_ports.insert((Protocol::Udp, 53));
         for expected in wanted(&of) {
             let rule = script(&[], std::slice::from_ref(&expected), None);
             assert_eq!(matches(rule.as_bytes()), Some(expected.clone()));

@@ -38,7 +38,7 @@ type Settings = Vec<(String, String)>;
 /// What the table knows of Shoal's own traffic.
 pub(crate) fn own(of: &Namespace) -> (Forwards, BTreeSet<String>, bool) {
     let named = of.links.iter().filter(|(name, link)| link.kind == LinkKind::Bridge && !names::is_ours(name));
-    (of.forwards, named.map(|(name, _)| name.to_string()).collect(), !of.relayed.is_empty())
+    (of.forwards, named.map(|(name, _)| name.to_string()).collect(), !of.mesh_ports.is_empty())
 }
 
 /// The operations for the host's namespace. No switch is on while the table lacks its rule. None if `have` was not
@@ -47,12 +47,12 @@ pub(crate) fn changes(ns: Ns, want: &Namespace, have: &Namespace) -> Vec<Op> {
     if ns != Ns::Host || !have.sysctls.contains_key(names::IP_FORWARD) {
         return Vec::new();
     }
-    let (forwards, bridges, relays) = own(want);
+    let (forwards, bridges, has_mesh_ports) = own(want);
     let (links, v4) = ipv4(forwards.v4, have);
     let (has_v6, v6) = ipv6(forwards.v6, have);
     let is_affected = |bridge: &String| has_v6 || links.contains(bridge);
     let foreign_bridges = have.foreign_bridges.iter().map(LinkName::to_string).filter(is_affected).collect();
-    let table = nft::forward(&nft::Forward { bridges, relays, foreign_bridges, links, has_v6 });
+    let table = nft::forward(&nft::Forward { bridges, has_mesh_ports, foreign_bridges, links, has_v6 });
     let family = Family::Forward;
     let table = match (table, have.tables.get(&family)) {
         (None, None) => None,

@@ -53,7 +53,7 @@ pub const fn sysctls(ns: Ns) -> &'static [&'static str] {
             "net/ipv6/conf/all/disable_ipv6",
             "net/ipv6/conf/default/disable_ipv6",
         ],
-        Ns::Relay => &[BRIDGE_FILTERS_V4, BRIDGE_FILTERS_V6],
+        Ns::Mesh => &[BRIDGE_FILTERS_V4, BRIDGE_FILTERS_V6],
         Ns::Sandbox(_) => &[
             "net/ipv4/ip_forward",
             "net/ipv6/conf/all/forwarding",
@@ -158,8 +158,8 @@ pub fn vxlan() -> LinkName {
     link("vx0".to_owned())
 }
 
-/// The VXLAN link of the hops in clear, or of the encrypted ones, in [`Ns::Relay`].
-pub fn relay_vxlan(encrypted: bool) -> LinkName {
+/// The routing mesh's unencrypted VXLAN link, or its encrypted one, in [`Ns::Mesh`].
+pub fn mesh_vxlan(encrypted: bool) -> LinkName {
     link(format!("vx{}", u8::from(encrypted)))
 }
 

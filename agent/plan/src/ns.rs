@@ -15,8 +15,9 @@ pub enum Ns {
     /// Where the host's encrypted tunnels end. Nothing else leads out of it, so what an encrypted network sends from
     /// here cannot leave in clear.
     Tunnel,
-    /// Between the host and the VXLAN links over which published ports lead to other hosts ([`crate::relay`]).
-    Relay,
+    /// Between the host and the VXLAN links over which published ports lead to other hosts ([`crate::mesh`]).
+    #[serde(rename = "Relay")]
+    Mesh,
     /// One per network that a task of this host is on: its bridge, its VXLAN link, its VIPs.
     Sandbox(NetworkId),
     /// One per task or standalone container.
@@ -31,7 +32,8 @@ impl fmt::Display for Ns {
         match self {
             Ns::Host => f.pad("host"),
             Ns::Tunnel => f.pad("tunnel"),
-            Ns::Relay => f.pad("relay"),
+            // The file of the namespace outlives an upgrade, so it keeps this name.
+            Ns::Mesh => f.pad("relay"),
             Ns::Sandbox(network) => network.fmt(f),
             Ns::Task(task) => task.fmt(f),
             Ns::Guest(guest) => f.pad(&format!("{GUEST}{}", guest.0)),
@@ -45,7 +47,7 @@ impl FromStr for Ns {
         match s {
             "host" => Ok(Ns::Host),
             "tunnel" => Ok(Ns::Tunnel),
-            "relay" => Ok(Ns::Relay),
+            "relay" => Ok(Ns::Mesh),
             _ => s
                 .parse()
                 .map(Ns::Sandbox)

@@ -155,7 +155,7 @@ fn is_ours(ns: Ns, link: &LinkName) -> bool {
     match ns {
         // Only our own links are observed there.
         Ns::Host => true,
-        Ns::Tunnel | Ns::Relay | Ns::Sandbox(_) => true,
+        Ns::Tunnel | Ns::Mesh | Ns::Sandbox(_) => true,
         // A container may create links of its own.
         Ns::Task(_) => link.as_str().starts_with("eth"),
         // The runtime and its plugins may create links there too. Ours go with their other end.
@@ -317,7 +317,7 @@ fn missing_links(
 
 /// Whether a veth pair is created from this end: that of the bridge, or the sandbox's end of the uplink.
 fn makes_pairs(ns: Ns, peer: Ns) -> bool {
-    matches!((ns, peer), (Ns::Relay | Ns::Sandbox(_), _) | (Ns::Host, Ns::Task(_) | Ns::Guest(_)))
+    matches!((ns, peer), (Ns::Mesh | Ns::Sandbox(_), _) | (Ns::Host, Ns::Task(_) | Ns::Guest(_)))
 }
 
 /// Records a link as the kernel creates it: down, without addresses.

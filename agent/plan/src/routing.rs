@@ -1,10 +1,10 @@
-//! Routing by marks: for the answers of a serving host ([`crate::relay`]), and for fragments that leave a sandbox.
+//! Routing by marks: for the answers of a serving host ([`crate::mesh`]), and for fragments that leave a sandbox.
 
 use serde::{Deserialize, Serialize};
 use shoal_common::LinkName;
 use std::net::IpAddr;
 
-use crate::{names, nft::Ip, ns::Ns, relay};
+use crate::{mesh, names, nft::Ip, ns::Ns};
 
 /// The bit of a packet's mark that routes it by [`TABLE`].
 pub const RETURNS: u32 = 0x1000_0000;
@@ -46,8 +46,8 @@ impl Routing {
 /// The link over which marked packets leave a namespace. `None`: we route nothing by marks there.
 pub fn link(ns: Ns) -> Option<LinkName> {
     match ns {
-        Ns::Host => Some(relay::link()),
+        Ns::Host => Some(mesh::link()),
         Ns::Sandbox(_) => Some(names::uplink()),
-        Ns::Tunnel | Ns::Relay | Ns::Guest(_) | Ns::Task(_) => None,
+        Ns::Tunnel | Ns::Mesh | Ns::Guest(_) | Ns::Task(_) => None,
     }
 }

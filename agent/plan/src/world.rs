@@ -72,7 +72,7 @@ pub struct Namespace {
     /// Observed in the host's namespace and in sandboxes: where tracked connections go. Equal ones are listed once.
     pub flows: BTreeSet<Flow>,
     /// Desired in the host's namespace: published ports whose connections may lead to other hosts.
-    pub relayed: BTreeSet<(Protocol, u16)>,
+    pub mesh_ports: BTreeSet<(Protocol, u16)>,
     /// Desired in the namespace of containers that may configure it themselves.
     pub tenant: Option<Tenant>,
     /// Desired in the host's namespace.
@@ -302,7 +302,7 @@ impl Table {
         }
         let is_led = self.leads.as_ref().is_some_and(|leads| holds(leads, flow.answers));
         // The answer of another host may be on its way. If its task does not answer, that host finds another one.
-        let may_open = crate::relay::is_hop(flow.answers.ip()) || !is_ours;
+        let may_open = crate::mesh::contains(flow.answers.ip()) || !is_ours;
         let may_finish = match flow.transport {
             Protocol::Udp => false,
             Protocol::Tcp | Protocol::Sctp => (may_open || !flow.opening) && holds(&self.flows.alive, flow.answers),

@@ -33,7 +33,7 @@ const PING_EVERY: Duration = Duration::from_secs(1);
 /// A process that has not answered for this long is reported as silent, also by those that wait for it.
 pub(super) const SILENT_AFTER: Duration = Duration::from_secs(1);
 /// A process that has not answered for this long is killed and replaced. This must be longer than the delays of a busy
-/// host, because killing the process breaks the connections that it relays.
+/// host, because killing the process breaks the connections that it proxies.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a process of another build may take to end by itself.
 const QUIT_LIMIT: Duration = Duration::from_secs(1);

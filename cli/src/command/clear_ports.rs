@@ -1,5 +1,5 @@
-//! Warns of published ports of services on encrypted networks, while a host has no seat ([`shoal_common::relay`]). Such a host
-//! passes connections on outside of any overlay.
+//! Warns of published ports of services on encrypted networks, while a host is outside the routing mesh
+//! ([`shoal_common::mesh`]). Such a host passes connections on outside of any overlay.
 
 use shoal_client::Client;
 use shoal_proto::pb;
@@ -42,6 +42,6 @@ async fn warnings(client: &Client, services: Vec<String>) -> Result<Vec<String>,
         return Ok(warnings);
     }
     let nodes = client.control().list_nodes(pb::ListNodesRequest::default()).await?.into_inner().nodes;
-    let has_seat = |node: &pb::Node| node.description.as_ref().is_some_and(|it| it.relays);
-    Ok(if nodes.iter().all(has_seat) { Vec::new() } else { warnings })
+    let supports_mesh = |node: &pb::Node| node.description.as_ref().is_some_and(|it| it.relays);
+    Ok(if nodes.iter().all(supports_mesh) { Vec::new() } else { warnings })
 }

@@ -49,7 +49,7 @@ impl<A: Ids, B: Ids> Ids for (A, B) {
 
 /// Defines `Assignment` and `AssignmentDelta` from one list of tables.
 macro_rules! assignment {
-    ($($(#[$doc:meta])* $letter:literal $table:ident: $map:ident<$key:ty, $row:ty>,)*) => {
+    ($($(#[$attribute:meta])* $letter:literal $table:ident: $map:ident<$key:ty, $row:ty>,)*) => {
         /// The desired state of one node. Rows that can be numerous are shared, so that creating and comparing
         /// assignments only costs work for rows that differ.
         #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,7 +58,7 @@ macro_rules! assignment {
             pub generation: Generation,
             /// The node itself; `None` only in the empty assignment of a host that has not received one yet.
             pub node: Option<NodeAssignment>,
-            $($(#[$doc])* #[serde(default)] pub $table: $map<$key, $row>,)*
+            $($(#[$attribute])* #[serde(default)] pub $table: $map<$key, $row>,)*
         }
 
         /// The difference between the assignments at `from` and at `to`.
@@ -68,7 +68,7 @@ macro_rules! assignment {
             pub from: Generation,
             pub to: Generation,
             pub node: Option<NodeAssignment>,
-            $(#[serde(default)] pub $table: <$map<$key, $row> as Table>::Delta,)*
+            $($(#[$attribute])* #[serde(default)] pub $table: <$map<$key, $row> as Table>::Delta,)*
         }
 
         $(impl Row for $row {})*

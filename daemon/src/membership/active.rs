@@ -78,7 +78,7 @@ impl Cluster {
         let server = incoming::server()
             .layer(access::Guard::new(known.clone()))
             .add_service(self.handle.raft_service())
-            // For the heartbeats that other managers relay.
+            // For the heartbeats that other managers forward.
             .add_service(dispatcher.clone())
             .serve_with_incoming_shutdown(raft, tasks.shutdown().cancelled_owned());
         serve(&tasks, "server for Raft", apart::on(&self.threads.raft, server));

@@ -86,7 +86,7 @@ where
     fn call(&mut self, request: Request) -> Self::Future {
         let (here, relay) = (self.here.clone(), self.relay.clone());
         Box::pin(async move {
-            let is_of_cluster = Call::of_path(request.uri().path()).is_some_and(|call| call.who() == Who::Relay);
+            let is_of_cluster = Call::of_path(request.uri().path()).is_some_and(|call| call.who() == Who::Forwarder);
             if !is_of_cluster || relay.cluster.handle().manager_once_known().await.is_ok() {
                 return here.oneshot(request).await;
             }

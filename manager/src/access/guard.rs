@@ -50,7 +50,7 @@ impl Guard {
         }
         let identity = match call.who() {
             Who::Holder => peer.identity.or(peer.expired),
-            Who::Local | Who::Stranger | Who::Former | Who::Node | Who::Relay | Who::Manager | Who::Member => {
+            Who::Local | Who::Stranger | Who::Former | Who::Node | Who::Forwarder | Who::Manager | Who::Member => {
                 peer.identity
             }
         };
@@ -100,9 +100,9 @@ where
                 Ok(admitted) => admitted,
                 Err(status) => return Ok(status.into_http()),
             };
-            if let Some(host) = peer.and_then(|peer| peer.identity).filter(|_| call.who() == Who::Relay) {
+            if let Some(host) = peer.and_then(|peer| peer.identity).filter(|_| call.who() == Who::Forwarder) {
                 let task = request.headers().get(FOR_TASK).and_then(|id| id.to_str().ok()?.parse().ok());
-                match guard.known.relayed(host.node, task.map(WorkloadId)) {
+                match guard.known.forwarded(host.node, task.map(WorkloadId)) {
                     Ok(calling) => drop(request.extensions_mut().insert(calling)),
                     Err(status) => return Ok(status.into_http()),
                 }

@@ -106,7 +106,7 @@ impl Known {
 
     /// A host reads the cluster only for a task that runs there and mounts Docker's socket. A standalone container does not
     /// count, because the host could create one itself.
-    fn relayed(&self, node: NodeId, task: Option<WorkloadId>) -> Result<Calling, Status> {
+    fn forwarded(&self, node: NodeId, task: Option<WorkloadId>) -> Result<Calling, Status> {
         let state = self.handle.manager()?.consensus.state().borrow().clone();
         let reads = |id: &WorkloadId| {
             let task = state.task_with(*id).filter(|task| task.node == Some(node) && !task.status.state.is_terminal());
@@ -154,11 +154,11 @@ fn verdict(who: Who, identity: Option<PeerIdentity>, standing: impl Fn(NodeId) -
             return Verdict::Refused(Status::permission_denied("this call is only possible on the host's own socket"));
         }
         (Who::Stranger, _) => return Verdict::Admitted,
-        (Who::Former | Who::Holder | Who::Node | Who::Relay | Who::Manager | Who::Member, None) => {
+        (Who::Former | Who::Holder | Who::Node | Who::Forwarder | Who::Manager | Who::Member, None) => {
             return Verdict::Refused(no_certificate());
         }
         (Who::Former, Some(_)) => return Verdict::Admitted,
-        (Who::Holder | Who::Node | Who::Relay | Who::Manager | Who::Member, Some(identity)) => identity,
+        (Who::Holder | Who::Node | Who::Forwarder | Who::Manager | Who::Member, Some(identity)) => identity,
     };
     let node = identity.node;
     let worker = identity.role == Role::Worker;
@@ -166,11 +166,11 @@ fn verdict(who: Who, identity: Option<PeerIdentity>, standing: impl Fn(NodeId) -
         (_, Standing::Removed) => Verdict::Refused(removed(node)),
         (Who::Manager | Who::Member, _) if worker => Verdict::Refused(no_manager(node)),
         (Who::Local | Who::Stranger | Who::Former | Who::Member, _) => Verdict::Admitted,
-        (Who::Holder | Who::Node | Who::Relay | Who::Manager, Standing::Manager) => Verdict::Admitted,
-        (Who::Holder | Who::Node | Who::Relay, Standing::Worker) => Verdict::Admitted,
+        (Who::Holder | Who::Node | Who::Forwarder | Who::Manager, Standing::Manager) => Verdict::Admitted,
+        (Who::Holder | Who::Node | Who::Forwarder, Standing::Worker) => Verdict::Admitted,
         // The node may have been promoted since.
         (Who::Manager, Standing::Worker) => Verdict::Ask,
-        (Who::Holder | Who::Node | Who::Relay | Who::Manager, Standing::Unknown) => Verdict::Ask,
+        (Who::Holder | Who::Node | Who::Forwarder | Who::Manager, Standing::Unknown) => Verdict::Ask,
     }
 }
 

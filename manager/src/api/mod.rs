@@ -41,7 +41,7 @@ use caller::Caller;
 
 pub use host::{HostControl, LocalContainers, ManagerDialer, for_hosts, local};
 
-/// Served to the users of every host, and to hosts that relay for a task. A host that is not a manager refuses all calls.
+/// Served to the users of every host, and to hosts that forward the calls of a task. A host that is not a manager refuses all calls.
 pub fn service(handle: ManagerHandle) -> control_server::ControlServer<Control> {
     control_server::ControlServer::new(Control { handle })
         .max_decoding_message_size(MAX_MESSAGE_BYTES)

@@ -189,7 +189,7 @@ mod tests {
             default_bridge: None,
             floating: Default::default(),
             own: Default::default(),
-            relays: false,
+            supports_mesh: false,
         })
     }
 

@@ -231,13 +231,13 @@ impl Dispatcher for Dispatch {
         request: Request<pb::RelayHeartbeatsRequest>,
     ) -> Result<Response<pb::RelayHeartbeatsReply>, Status> {
         let manager = self.handle.manager()?;
-        let relaying = peer::manager(&request)?.node;
+        let sender = peer::manager(&request)?.node;
         if !manager.consensus.leadership().borrow().is_self {
             return Err(Status::failed_precondition("this manager does not lead"));
         }
         // The certificate may be out of date.
-        if !manager.consensus.state().borrow().is_manager(relaying) {
-            return Err(Status::permission_denied(format!("{relaying} is not a manager any more")));
+        if !manager.consensus.state().borrow().is_manager(sender) {
+            return Err(Status::permission_denied(format!("{sender} is not a manager any more")));
         }
         for node in request.into_inner().nodes {
             self.heard.tell(NodeId(node));

@@ -124,7 +124,7 @@ mod tests {
             default_bridge: None,
             floating: Default::default(),
             own: Default::default(),
-            relays: false,
+            supports_mesh: false,
         };
         let mut state = State::default();
         let command = Command::InitCluster { cluster: Box::new(settings), node };

@@ -4,12 +4,12 @@
 //! from zero on the next leader.
 
 mod floating;
+mod forward;
 mod jobs;
 mod keys;
 mod liveness;
 mod membership;
 mod orchestrate;
-mod relay;
 mod rotation;
 
 use shoal_rt::{Backoff, Tasks, clock};
@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// How long duties may take to end when the leadership changes. They end at their next await.
 const DUTIES_END: Duration = Duration::from_secs(1);
 
-/// Runs the leader's duties while this member leads. Otherwise it relays heartbeats to the leader.
+/// Runs the leader's duties while this member leads. Otherwise it forwards heartbeats to the leader.
 ///
 /// Each loop has its own task, so that a long decision or a proposal on a slow disk delays no heartbeat.
 pub async fn run(manager: Manager, heard: Heard, tasks: Tasks) {
@@ -47,7 +47,7 @@ pub async fn run(manager: Manager, heard: Heard, tasks: Tasks) {
             begin(&duties, "leader: rotation of the CA", rotation::run(manager.clone()));
             begin(&duties, "leader: membership", membership::run(manager.clone()));
         } else {
-            begin(&duties, "relay of heartbeats", relay::run(manager.clone(), heard.clone()));
+            begin(&duties, "forwarding of heartbeats", forward::run(manager.clone(), heard.clone()));
         }
         let turned = async {
             while leadership.changed().await.is_ok() {

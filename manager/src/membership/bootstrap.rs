@@ -308,7 +308,7 @@ pub(crate) mod tests {
             default_bridge: None,
             floating: Default::default(),
             own: Default::default(),
-            relays: false,
+            supports_mesh: false,
         };
         Founding {
             encryption: Default::default(),

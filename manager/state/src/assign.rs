@@ -7,11 +7,11 @@ use shoal_common::{
         NetworkAssignment, NetworkKind, ServiceAssignment, TaskAssignment, TunnelAssignment,
     },
     container::{ContainerLink, ExposedPort, Kind, Networking, Phase, RestartMode, RunSpec, RunStatus, Wanted},
+    mesh::{MeshBackend, MeshPeer},
     name::Labels,
     network::Driver,
     node::NodeDescription,
     policy::{Allowed, PolicyMode},
-    relay::{Relayed, Seated},
     service::{ContainerSpec, Device, EndpointMode, Sidecar},
     task::{Endpoint, TaskState},
 };
@@ -258,7 +258,7 @@ pub(crate) fn on_network(state: &State, service: &Service, network: NetworkId) -
 
 pub(crate) fn ingress(state: &State, service: &Service) -> IngressAssignment {
     let mut row = IngressAssignment { ports: service.ingress.clone(), ..IngressAssignment::default() };
-    row.encrypted = encrypts_hop(state, service.spec.networks.iter().map(|attachment| attachment.network));
+    row.encrypted = encrypts_mesh(state, service.spec.networks.iter().map(|attachment| attachment.network));
     for task in state.tasks_of_service(service.id) {
         let Some((node, serves)) = task.ingress_place() else { continue };
         let Some(node) = state.nodes.get(&node) else { continue };
@@ -268,31 +268,31 @@ pub(crate) fn ingress(state: &State, service: &Service) -> IngressAssignment {
         });
         host.tasks += u32::from(serves);
         // It may be of a version with other networks.
-        row.encrypted |= encrypts_hop(state, task.endpoints.iter().map(|endpoint| endpoint.network));
-        if let Some(relayed) = host.relayed.as_mut().filter(|_| serves) {
+        row.encrypted |= encrypts_mesh(state, task.endpoints.iter().map(|endpoint| endpoint.network));
+        if let Some(backend) = host.mesh.as_mut().filter(|_| serves) {
             let leads_out =
                 |e: &&Endpoint| state.networks.get(&e.network).is_some_and(|network| !network.spec.internal);
             for endpoint in task.endpoints.iter().filter(leads_out) {
-                relayed.has_v4 |= endpoint.v4.is_some();
-                relayed.has_v6 |= endpoint.v6.is_some();
+                backend.has_v4 |= endpoint.v4.is_some();
+                backend.has_v6 |= endpoint.v6.is_some();
             }
         }
     }
     row
 }
 
-fn encrypts_hop(state: &State, networks: impl Iterator<Item = NetworkId>) -> bool {
+fn encrypts_mesh(state: &State, networks: impl Iterator<Item = NetworkId>) -> bool {
     let mut networks = networks.filter_map(|id| state.networks.get(&id));
-    state.level >= Level::RELAYS_PORTS && networks.any(|network| network.spec.is_encrypted())
+    state.level >= Level::ROUTING_MESH && networks.any(|network| network.spec.is_encrypted())
 }
 
-/// The addresses that the kernel of a host with a seat takes for its own.
+/// The addresses that the kernel of a host in the routing mesh takes for its own.
 pub(crate) fn own_addresses(node: &Node) -> &[IpAddr] {
-    if node.seat.is_some() { &node.description.own } else { &[] }
+    if node.index.is_some() { &node.description.own } else { &[] }
 }
 
-pub(crate) fn seated(node: &Node) -> Option<Seated> {
-    node.seat.filter(|_| !node.left).map(|seat| Seated { seat, vtep: node.description.vtep })
+pub(crate) fn mesh_peer(node: &Node) -> Option<MeshPeer> {
+    node.index.filter(|_| !node.left).map(|index| MeshPeer { index, vtep: node.description.vtep })
 }
 
 /// The addresses at which other hosts reach this node.
@@ -302,7 +302,7 @@ pub(crate) fn ingress_host(node: &Node) -> IngressHost {
         v4: addresses.iter().find_map(|ip| if let IpAddr::V4(ip) = ip { Some(*ip) } else { None }),
         v6: addresses.iter().find_map(|ip| if let IpAddr::V6(ip) = ip { Some(*ip) } else { None }),
         tasks: 0,
-        relayed: seated(node).map(|to| Relayed { to, has_v4: false, has_v6: false }),
+        mesh: mesh_peer(node).map(|to| MeshBackend { to, has_v4: false, has_v6: false }),
     }
 }
 

@@ -56,7 +56,7 @@ struct Stale {
     ingress: BTreeSet<ServiceId>,
     tunnels: BTreeSet<NodeId>,
     managers: bool,
-    seats: BTreeSet<NodeId>,
+    mesh_peers: BTreeSet<NodeId>,
 }
 
 impl State {
@@ -150,10 +150,10 @@ impl State {
         }
         for row in before.nodes.diff(&self.nodes) {
             let [old, new] = sides(&row);
-            let seat = |node: &Node| Some((assign::seated(node)?, node.description.underlay_mtu));
-            if old.and_then(seat) != new.and_then(seat) {
-                visible.look_at_seat(old, new);
-                stale.seats.insert(key(&row));
+            let peer = |node: &Node| Some((assign::mesh_peer(node)?, node.description.underlay_mtu));
+            if old.and_then(peer) != new.and_then(peer) {
+                visible.update_mesh_peer(old, new);
+                stale.mesh_peers.insert(key(&row));
             }
             self.node(before, [old, new], &mut touched, &mut stale);
         }
@@ -194,7 +194,7 @@ impl State {
                 touched.all |= visible.encrypts_ingress();
             }
         }
-        touched.nodes.extend(self.with_other_hops(before.visible(), visible, &stale.seats));
+        touched.nodes.extend(self.with_other_mesh(before.visible(), visible, &stale.mesh_peers));
         touched.all |= before.visible().key_turn(before) != visible.key_turn(self);
         let views = |state: &State| state.cluster.as_ref().map(|cluster| cluster.views.clone());
         touched.all |= views(before) != views(self);
@@ -210,16 +210,16 @@ impl State {
         touched
     }
 
-    /// The nodes whose part in the hop of published ports has changed with these seats.
-    fn with_other_hops(&self, before: &Visible, now: &Visible, seats: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    /// The nodes whose part in the routing mesh has changed with these peers.
+    fn with_other_mesh(&self, before: &Visible, now: &Visible, mesh_peers: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let mut nodes: BTreeSet<NodeId> =
-            seats.iter().copied().filter(|node| before.relaying(*node) != now.relaying(*node)).collect();
-        if before.relay_underlay() != now.relay_underlay() {
-            nodes.extend(now.entries().keys());
-        } else if seats.iter().any(|node| before.entries().get(node) != now.entries().get(node)) {
+            mesh_peers.iter().copied().filter(|node| before.mesh_config(*node) != now.mesh_config(*node)).collect();
+        if before.mesh_underlay() != now.mesh_underlay() {
+            nodes.extend(now.ingress_nodes().keys());
+        } else if mesh_peers.iter().any(|node| before.ingress_nodes().get(node) != now.ingress_nodes().get(node)) {
             let tasks = self.publishing.iter().flat_map(|service| self.tasks_of_service(*service));
             let serving = tasks.filter(|task| !task.status.state.is_terminal()).filter_map(|task| task.node);
-            nodes.extend(serving.filter(|node| now.relaying(*node).is_some()));
+            nodes.extend(serving.filter(|node| now.mesh_config(*node).is_some()));
         }
         nodes
     }

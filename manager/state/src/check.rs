@@ -28,9 +28,9 @@ pub fn violations(state: &State) -> Vec<String> {
     ports(state, &mut found);
     files(state, &mut found);
     indexes(state, &mut found);
-    let seats: Vec<_> = state.nodes.values().filter_map(|node| node.seat).collect();
-    if BTreeSet::from_iter(&seats).len() != seats.len() {
-        found.push("two nodes have one seat".to_owned());
+    let indexes: Vec<_> = state.nodes.values().filter_map(|node| node.index).collect();
+    if BTreeSet::from_iter(&indexes).len() != indexes.len() {
+        found.push("two nodes have the same index".to_owned());
     }
     for network in state.policies.keys().filter(|network| !state.networks.contains_key(network)) {
         found.push(format!("{network} has a policy, and does not exist"));

@@ -41,9 +41,9 @@ impl Command {
                 Level::FLOATS_ADDRESSES
             }
             Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }
-                if description.relays || !description.own.is_empty() || !description.floating.is_empty() =>
+                if description.supports_mesh || !description.own.is_empty() || !description.floating.is_empty() =>
             {
-                Level::RELAYS_PORTS
+                Level::ROUTING_MESH
             }
             Command::RegisterNode { description, .. } | Command::DescribeNode { description, .. }
                 if !description.routes.is_empty() || !description.conditions.is_empty() =>

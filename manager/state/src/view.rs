@@ -4,7 +4,7 @@
 use shoal_common::{
     Generation, Level, LogIndex, NetworkId, NodeId, WorkloadId,
     assignment::{
-        Assignment, AssignmentDelta, ContainerAssignment, Endpoints, Entries, GuestAssignment, NodeAssignment,
+        Assignment, AssignmentDelta, ContainerAssignment, Endpoints, GuestAssignment, IngressNodes, NodeAssignment,
         TaskAssignment, Tunnels,
     },
     service::Sidecar,
@@ -159,7 +159,7 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
     let endpoints = networks().map(|n| (n.id, visible.endpoints(n.id))).collect();
     let (hostname, labels) = for_templates(state, of).unzip();
     let serves_ports = tasks.values().any(|task| state.publishing.contains(&task.service));
-    let relaying = visible.relaying(node);
+    let mesh = visible.mesh_config(node);
     let rest = Assignment {
         generation: Generation::default(),
         node: Some(NodeAssignment {
@@ -175,7 +175,7 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
             hostname: hostname.cloned().unwrap_or_default(),
             labels: labels.cloned().unwrap_or_default(),
             claimed: state.claimed_on(node),
-            relaying,
+            mesh,
             floating: state.duties_of(node),
         }),
         networks: networks().filter_map(|n| Some((n.id, network_assignment(state, n, node)?))).collect(),
@@ -186,7 +186,11 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
         guests,
         ingress: visible.ingress().map(|(id, row)| (*id, Arc::clone(row))).collect(),
         tunnels: tunnels(state, networks()),
-        entries: if serves_ports && relaying.is_some() { visible.entries().clone() } else { Entries::default() },
+        ingress_nodes: if serves_ports && mesh.is_some() {
+            visible.ingress_nodes().clone()
+        } else {
+            IngressNodes::default()
+        },
         pulls: state.pulls_of_node(node).map(|pull| (pull.id, pull.assigned.clone())).collect(),
     };
     Some(View { generation: state.applied.into(), rest: rest.into(), endpoints, sources: sources.into() })

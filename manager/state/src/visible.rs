@@ -5,8 +5,8 @@
 
 use shoal_common::{
     Mtu, NetworkId, NodeId, ServiceId, WorkloadId,
-    assignment::{Endpoints, Entries, IngressAssignment, Tunnels},
-    relay::Relaying,
+    assignment::{Endpoints, IngressAssignment, IngressNodes, Tunnels},
+    mesh::MeshConfig,
     tunnel::Turn,
 };
 use std::{
@@ -45,10 +45,10 @@ pub(crate) struct Visible {
     tunnels: Tunnels,
     /// Networks that hosts encrypt.
     encrypted: Index<NetworkId>,
-    /// The hosts that have a seat.
-    entries: Entries,
+    /// The hosts of the routing mesh.
+    ingress_nodes: IngressNodes,
     /// Their underlay MTUs, in order.
-    relay_underlays: Index<(Mtu, NodeId)>,
+    mesh_underlays: Index<(Mtu, NodeId)>,
 }
 
 /// Empty in a state that was read from a snapshot, until the first use. All clones share it.
@@ -93,7 +93,7 @@ impl Visible {
         }
         for node in state.nodes.values() {
             visible.look_at_tunnel(state, node.id);
-            visible.look_at_seat(None, Some(node));
+            visible.update_mesh_peer(None, Some(node));
         }
         for network in state.networks.values() {
             visible.look_at_network(state, network.id);
@@ -182,33 +182,33 @@ impl Visible {
         true
     }
 
-    /// Whether the hop of any published port is encrypted. Then every host needs tunnels.
+    /// Whether the routing mesh encrypts any published port. Then every host needs tunnels.
     pub(crate) fn encrypts_ingress(&self) -> bool {
         self.ingress.values().any(|row| row.encrypted)
     }
 
-    pub(crate) fn entries(&self) -> &Entries {
-        &self.entries
+    pub(crate) fn ingress_nodes(&self) -> &IngressNodes {
+        &self.ingress_nodes
     }
 
     /// `None` if no connection can be passed on.
-    pub(crate) fn relay_underlay(&self) -> Option<Mtu> {
-        self.relay_underlays.get_min().map(|(mtu, _)| *mtu).filter(|_| !self.ingress.is_empty())
+    pub(crate) fn mesh_underlay(&self) -> Option<Mtu> {
+        self.mesh_underlays.get_min().map(|(mtu, _)| *mtu).filter(|_| !self.ingress.is_empty())
     }
 
-    pub(crate) fn relaying(&self, node: NodeId) -> Option<Relaying> {
-        Some(Relaying { seat: self.entries.get(&node)?.seat, underlay: self.relay_underlay()? })
+    pub(crate) fn mesh_config(&self, node: NodeId) -> Option<MeshConfig> {
+        Some(MeshConfig { index: self.ingress_nodes.get(&node)?.index, underlay: self.mesh_underlay()? })
     }
 
-    /// Updates the seat of a host.
-    pub(crate) fn look_at_seat(&mut self, old: Option<&Node>, new: Option<&Node>) {
+    /// Updates the place of a host in the routing mesh.
+    pub(crate) fn update_mesh_peer(&mut self, old: Option<&Node>, new: Option<&Node>) {
         if let Some(old) = old {
-            self.entries.remove(&old.id);
-            self.relay_underlays.remove(&(old.description.underlay_mtu, old.id));
+            self.ingress_nodes.remove(&old.id);
+            self.mesh_underlays.remove(&(old.description.underlay_mtu, old.id));
         }
-        if let Some((new, seated)) = new.and_then(|new| Some((new, assign::seated(new)?))) {
-            self.entries.insert(new.id, seated);
-            self.relay_underlays.insert((new.description.underlay_mtu, new.id));
+        if let Some((new, peer)) = new.and_then(|new| Some((new, assign::mesh_peer(new)?))) {
+            self.ingress_nodes.insert(new.id, peer);
+            self.mesh_underlays.insert((new.description.underlay_mtu, new.id));
         }
     }
 

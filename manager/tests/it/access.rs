@@ -147,7 +147,7 @@ async fn every_call_with_every_certificate() {
             Who::Holder => [stranger, yes, yes, yes, no, no, yes],
             Who::Node => [stranger, yes, yes, yes, no, no, stranger],
             // Without a task.
-            Who::Relay => [stranger, no, no, no, no, no, stranger],
+            Who::Forwarder => [stranger, no, no, no, no, no, stranger],
             Who::Manager => [stranger, no, yes, no, no, no, stranger],
             // The leader knows that m3 is not a manager any more.
             Who::Member => [stranger, no, yes, no, no, no, stranger],

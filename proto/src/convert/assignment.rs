@@ -10,8 +10,8 @@ use shoal_common::{
         NetworkAssignment, NetworkKind, NodeAssignment, ServiceAssignment,
     },
     floating::Duty,
+    mesh::MeshBackend,
     policy::PolicyMode,
-    relay::Relayed,
     tunnel::Turn,
 };
 use std::{
@@ -32,7 +32,7 @@ use super::{
     guest::{guest, guest_entry},
     network::{bridge_options, mtu},
     pull::{pull, pull_entry},
-    reach::{addresses, allowed, duties, relaying, seated, seated_entry, texts, with_duty},
+    reach::{addresses, allowed, duties, mesh_config, mesh_peer, mesh_peer_entry, texts, with_duty},
     run::{exposed, published, recorded},
     tasks::{task_entries, tasks},
     tunnel::{tunnel, tunnel_entry},
@@ -44,7 +44,7 @@ impl TryFrom<pb::NodeAssignment> for NodeAssignment {
 
     fn try_from(n: pb::NodeAssignment) -> Result<Self, Invalid> {
         Ok(Self {
-            relaying: relaying(&n)?,
+            mesh: mesh_config(&n)?,
             floating: duties(&n)?,
             id: id("id", n.id, NodeId)?,
             role: enumerated::<pb::Role, _>("role", n.role)?,
@@ -88,8 +88,8 @@ impl From<NodeAssignment> for pb::NodeAssignment {
             labels: n.labels,
             claimed: claimed_entries(n.claimed),
             trust: super::trust_message(n.trust),
-            seat: n.relaying.map_or(0, |own| own.seat.into()),
-            relay_underlay: n.relaying.map_or(0, |own| own.underlay.get()),
+            seat: n.mesh.map_or(0, |own| own.index.into()),
+            relay_underlay: n.mesh.map_or(0, |own| own.underlay.get()),
             holds: with_duty(&n.floating, Duty::Hold),
             stands_by: with_duty(&n.floating, Duty::StandBy),
         }
@@ -211,7 +211,7 @@ fn ingress(a: pb::IngressAssignment) -> Result<(ServiceId, Arc<IngressAssignment
                 v4: read_unless_empty("v4", &h.v4, AN_IPV4_ADDRESS)?,
                 v6: read_unless_empty("v6", &h.v6, AN_IPV6_ADDRESS)?,
                 tasks: h.tasks,
-                relayed: h.seated.map(seated).transpose()?.map(|(_, to)| Relayed {
+                mesh: h.seated.map(mesh_peer).transpose()?.map(|(_, to)| MeshBackend {
                     to,
                     has_v4: h.has_v4,
                     has_v6: h.has_v6,
@@ -232,9 +232,9 @@ fn ingress_entry((key, a): (ServiceId, Arc<IngressAssignment>)) -> pb::IngressAs
         v4: text(h.v4),
         v6: text(h.v6),
         tasks: h.tasks,
-        seated: h.relayed.map(|relayed| seated_entry((node, relayed.to))),
-        has_v4: h.relayed.is_some_and(|relayed| relayed.has_v4),
-        has_v6: h.relayed.is_some_and(|relayed| relayed.has_v6),
+        seated: h.mesh.map(|backend| mesh_peer_entry((node, backend.to))),
+        has_v4: h.mesh.is_some_and(|backend| backend.has_v4),
+        has_v6: h.mesh.is_some_and(|backend| backend.has_v6),
     };
     pb::IngressAssignment {
         service: key.0,
@@ -343,7 +343,7 @@ impl TryFrom<pb::Assignment> for Assignment {
             pulls: map("pulls", a.pulls, pull)?,
             ingress: map("ingress", a.ingress, ingress)?,
             tunnels: map("tunnels", a.tunnels, tunnel)?.into_iter().collect(),
-            entries: map("entries", a.entries, seated)?.into_iter().collect(),
+            ingress_nodes: map("entries", a.entries, mesh_peer)?.into_iter().collect(),
         })
     }
 }
@@ -369,7 +369,7 @@ impl From<Assignment> for pb::Assignment {
             pulls: a.pulls.into_iter().map(pull_entry).collect(),
             ingress: a.ingress.into_iter().map(ingress_entry).collect(),
             tunnels: a.tunnels.into_iter().map(tunnel_entry).collect(),
-            entries: a.entries.into_iter().map(seated_entry).collect(),
+            entries: a.ingress_nodes.into_iter().map(mesh_peer_entry).collect(),
         }
     }
 }
@@ -411,8 +411,8 @@ impl TryFrom<pb::AssignmentDelta> for AssignmentDelta {
                 upsert: map("ingress", d.ingress, ingress)?,
                 remove: gone("ingress_gone", d.ingress_gone, |s| id("id", s, ServiceId))?,
             },
-            entries: MapDelta {
-                upsert: map("entries", d.entries, seated)?,
+            ingress_nodes: MapDelta {
+                upsert: map("entries", d.entries, mesh_peer)?,
                 remove: gone("entries_gone", d.entries_gone, |n| id("id", n, NodeId))?,
             },
             tunnels: MapDelta {
@@ -451,8 +451,8 @@ impl From<AssignmentDelta> for pb::AssignmentDelta {
             ingress_gone: d.ingress.remove.into_iter().map(|s| s.0).collect(),
             tunnels: d.tunnels.upsert.into_iter().map(tunnel_entry).collect(),
             tunnels_gone: d.tunnels.remove.into_iter().map(|n| n.0).collect(),
-            entries: d.entries.upsert.into_iter().map(seated_entry).collect(),
-            entries_gone: d.entries.remove.into_iter().map(|n| n.0).collect(),
+            entries: d.ingress_nodes.upsert.into_iter().map(mesh_peer_entry).collect(),
+            entries_gone: d.ingress_nodes.remove.into_iter().map(|n| n.0).collect(),
         }
     }
 }

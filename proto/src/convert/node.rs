@@ -75,7 +75,7 @@ impl TryFrom<pb::NodeDescription> for NodeDescription {
             generic: d.generic.parse()?,
             routes: each("routes", d.routes, |field, route| subnet(field, &route))?,
             conditions: each("conditions", d.conditions, |field, condition| condition.try_into().inside(field))?,
-            relays: d.relays,
+            supports_mesh: d.relays,
             own: addresses("own", &d.own)?,
             floating: addresses("floating", &d.floating)?,
         })
@@ -136,7 +136,7 @@ impl From<NodeDescription> for pb::NodeDescription {
             generic: d.generic.to_string(),
             routes: d.routes.iter().map(ToString::to_string).collect(),
             conditions: d.conditions.into_iter().map(Into::into).collect(),
-            relays: d.relays,
+            relays: d.supports_mesh,
             own: texts(d.own),
             floating: texts(d.floating),
         }

@@ -1,11 +1,11 @@
-//! Policies, floating addresses, and the hop of published ports.
+//! Policies, floating addresses, and the routing mesh.
 
 use crate::pb::{self, talk};
 use shoal_common::{
     Invalid, Mtu, NodeId,
     floating::Duty,
+    mesh::{MeshConfig, MeshPeer},
     policy::{Allowed, Rule, Talk},
-    relay::{Relaying, Seated},
 };
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -65,15 +65,15 @@ pub(super) fn with_duty(all: &BTreeMap<IpAddr, Duty>, duty: Duty) -> Vec<String>
     texts(all.iter().filter(|(_, own)| **own == duty).map(|(ip, _)| ip))
 }
 
-pub(super) fn relaying(n: &pb::NodeAssignment) -> Result<Option<Relaying>, Invalid> {
-    let own = || Ok(Relaying { seat: n.seat.try_into()?, underlay: Mtu::try_from(n.relay_underlay)? });
+pub(super) fn mesh_config(n: &pb::NodeAssignment) -> Result<Option<MeshConfig>, Invalid> {
+    let own = || Ok(MeshConfig { index: n.seat.try_into()?, underlay: Mtu::try_from(n.relay_underlay)? });
     (n.seat != 0).then(own).transpose()
 }
 
-pub(super) fn seated(s: pb::Seated) -> Result<(NodeId, Seated), Invalid> {
-    Ok((id("node", s.node, NodeId)?, Seated { seat: s.seat.try_into()?, vtep: vtep(&s.vtep)? }))
+pub(super) fn mesh_peer(s: pb::Seated) -> Result<(NodeId, MeshPeer), Invalid> {
+    Ok((id("node", s.node, NodeId)?, MeshPeer { index: s.seat.try_into()?, vtep: vtep(&s.vtep)? }))
 }
 
-pub(super) fn seated_entry((node, s): (NodeId, Seated)) -> pb::Seated {
-    pb::Seated { node: node.0, seat: s.seat.into(), vtep: vtep_bytes(s.vtep) }
+pub(super) fn mesh_peer_entry((node, s): (NodeId, MeshPeer)) -> pb::Seated {
+    pb::Seated { node: node.0, seat: s.index.into(), vtep: vtep_bytes(s.vtep) }
 }

@@ -173,7 +173,7 @@ impl TryFrom<pb::Publish> for IngressPort {
             target: port("target", p.target)?,
             protocol: parsed("protocol", &p.protocol)?,
             binding: match host_ip(&p)? {
-                Some(host_ip) => Some(Binding { host_ip, relay_port: port("relay_port", p.relay_port)? }),
+                Some(host_ip) => Some(Binding { host_ip, mesh_port: port("relay_port", p.relay_port)? }),
                 None => None,
             },
         })
@@ -185,7 +185,7 @@ impl From<IngressPort> for pb::Publish {
         let IngressPort { port, target, protocol, binding } = p;
         let publish =
             Publish { published: Some(port), target, protocol, mode: PublishMode::Ingress, host_ip: p.host_ip() };
-        Self { relay_port: binding.map_or(0, |binding| binding.relay_port.into()), ..publish.into() }
+        Self { relay_port: binding.map_or(0, |binding| binding.mesh_port.into()), ..publish.into() }
     }
 }
 

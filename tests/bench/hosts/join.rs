@@ -78,6 +78,6 @@ fn description(number: usize, address: Ipv4Addr) -> NodeDescription {
         default_bridge: None,
         floating: Default::default(),
         own: Default::default(),
-        relays: false,
+        supports_mesh: false,
     }
 }

@@ -331,7 +331,7 @@ const MAY_SPAWN: &[(&str, &str)] = &[
     ("agent/runtime/src/runtime/start.rs", "one start, awaited at once"),
     ("agent/runtime/src/session.rs", "one attached client: the session ends with it"),
     ("agent/src/resolver/ports/mod.rs", "the resolver's process: one published port"),
-    ("agent/src/resolver/ports/relay.rs", "the resolver's process: one connection"),
+    ("agent/src/resolver/ports/proxy.rs", "the resolver's process: one connection"),
     ("agent/src/resolver/server.rs", "the resolver's process: one client"),
     ("agent/src/api/containers/process.rs", "one session of one client"),
     ("common/rt/src/incoming.rs", "the stream of connections ends with it, and so does the server, which has an owner"),

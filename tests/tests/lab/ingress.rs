@@ -333,7 +333,7 @@ fn a_port_at_one_address_answers_there_on_every_host_and_nowhere_else() -> anyho
         }
         closed(lab, "m1", "http://172.31.0.101:8081/")?;
 
-        // The port inside of the hop is open neither on the hosts, nor to their containers.
+        // The port inside the routing mesh is open neither on the hosts, nor to their containers.
         let port = "{{(index .Endpoint.Ports 0).RelayPort}}";
         let port = lab.shoal("m1", ["service", "inspect", "-f", port, "web"])?.success()?;
         closed(lab, "w2", &format!("http://172.31.0.101:{}/", port.trim()))?;

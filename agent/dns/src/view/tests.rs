@@ -44,7 +44,7 @@ pub(super) fn host() -> Assignment {
         hostname: String::new(),
         labels: Default::default(),
         floating: Default::default(),
-        relaying: None,
+        mesh: None,
     });
     host
 }

@@ -3,8 +3,8 @@
 use nix::errno::Errno;
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use shoal_plan::{
+    mesh,
     nft::Ip,
-    relay,
     routing::{ARRIVES, NARROW_MTU, RETURNS, Routing, TABLE},
 };
 use std::{collections::BTreeSet, net::IpAddr};
@@ -47,7 +47,7 @@ fn header(ip: Ip, protocol: u8, kind: u8) -> Vec<u8> {
 /// The attributes by which a rule is ours.
 fn rule(routing: Routing) -> Vec<(u16, Vec<u8>)> {
     let (priority, bit, table, link) = match routing {
-        Routing::Arriving(_) => (Routing::ARRIVING, ARRIVES, RT_TABLE_MAIN, Some(relay::link())),
+        Routing::Arriving(_) => (Routing::ARRIVING, ARRIVES, RT_TABLE_MAIN, Some(mesh::link())),
         Routing::Returning(_) | Routing::Gateway(_) | Routing::Narrow(_) => (Routing::RETURNING, RETURNS, TABLE, None),
     };
     let numbers = [(FRA_PRIORITY, priority), (FRA_FWMARK, bit), (FRA_FWMASK, bit), (RTA_TABLE, table)];
@@ -105,7 +105,7 @@ pub(crate) fn observe(socket: &mut Socket, is_host: bool) -> Result<BTreeSet<Rou
                 <[u8; 4]>::try_from(via).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(via).map(IpAddr::from));
             let mtu = attribute(attributes, RTA_METRICS).and_then(|metrics| attribute(metrics, RTAX_MTU));
             let route = if mtu == Some(&NARROW_MTU.to_ne_bytes()) { Routing::Narrow } else { Routing::Gateway };
-            found.extend(via.ok().filter(|via| !is_host || relay::is_hop(*via)).map(route));
+            found.extend(via.ok().filter(|via| !is_host || mesh::contains(*via)).map(route));
         })?;
     }
     Ok(found)

@@ -3,9 +3,9 @@
 use crate::fixture::Host;
 use shoal_common::{MacAddr, Mtu, Vni};
 use shoal_plan::{
-    Backend, Namespace, Ns, Op, Set, Table, World,
+    Backend, Namespace, Ns, Op, Set, Table, World, mesh,
     nft::{self, Family, Protocol, Vip},
-    plan, relay,
+    plan,
 };
 use std::{
     collections::BTreeSet,
@@ -143,15 +143,15 @@ async fn nft_lists_our_tables_like_its_own() {
         balanced(Protocol::Tcp, 82, &["192.0.2.2:82", "192.0.2.2:82", "192.0.2.3:82"], true),
         balanced(Protocol::Tcp, 82, &["[2001:db8::2]:82"], true),
     ];
-    let hop = |to, ip| nft::Balanced {
-        access: nft::Access::Hop(relay::block(ip, true)),
+    let meshed = |to, ip| nft::Balanced {
+        access: nft::Access::Mesh(mesh::block(ip, true)),
         ..balanced(Protocol::Tcp, 83, to, false)
     };
     let theirs = ["192.0.2.2", "192.0.2.3", "2001:db8::2"].map(|ip| ip.parse().unwrap()).into();
     let tables = [
         nft::host(&nft::Host {
-            ingress: vec![hop(&["10.0.9.11:80"], nft::Ip::V4), hop(&["[fd00:9::b]:80"], nft::Ip::V6)],
-            relay: Some(nft::Relay { vtep: [192, 0, 2, 1].into(), mtu: Mtu::ETHERNET, theirs, serves: true }),
+            ingress: vec![meshed(&["10.0.9.11:80"], nft::Ip::V4), meshed(&["[fd00:9::b]:80"], nft::Ip::V6)],
+            mesh: Some(nft::Mesh { vtep: [192, 0, 2, 1].into(), mtu: Mtu::ETHERNET, theirs, serves: true }),
             vxlan: Some(nft::Vxlan { untracked: Some([192, 0, 2, 1].into()), ..vxlan(&["192.0.2.2"], 4789) }),
             ..bridges(&[("shoal0", open.clone())])
         }),
@@ -238,7 +238,7 @@ async fn nft_lists_our_tables_like_its_own() {
     let (clients, servers) = (permitted("clients", nft::End::Client), permitted("servers", nft::End::Server));
     let policy = nft::policy(&nft::Permits { clients, servers, ..Default::default() });
     let mac = MacAddr([2, 0x53, 0, 0, 32, 0]);
-    let narrowing = nft::narrowing(&nft::relay(mac), mac, &["fd00:9::/64".parse().unwrap()].into());
+    let narrowing = nft::narrowing(&nft::mesh(mac), mac, &["fd00:9::/64".parse().unwrap()].into());
     let others = [(Family::Policy, policy), (Family::Bridge, nft::only_ip(&narrowing))];
     for (family, table) in tables.chain(of_bridges).chain(others) {
         // Only one table at a time, of whichever family.

@@ -43,8 +43,8 @@ pub(super) fn namespace(
             host.namespace.forwards.v6 |= is_used && has_v6(network);
         }
     }
-    if let Some(relay) = &cut.relay {
-        relay.on_host(cut, &mut host);
+    if let Some(mesh) = &cut.mesh {
+        mesh.on_host(cut, &mut host);
     }
     for to in ports.ingress.iter().filter(|port| port.elsewhere).flat_map(|port| &port.to) {
         host.namespace.forwards.v4 |= to.is_ipv4();
@@ -54,11 +54,10 @@ pub(super) fn namespace(
     let elsewhere = cut.assignment.ingress.values().filter(|ingress| ingress.hosts.keys().any(|on| *on != cut.node.id));
     let forwarded =
         elsewhere.flat_map(|ingress| &ingress.ports).filter(|p| !p.host_ip().is_some_and(|ip| ip.is_loopback()));
-    host.namespace.relayed = forwarded.map(|port| (port.protocol, port.port)).collect();
-    if !host.namespace.relayed.is_empty() {
+    host.namespace.mesh_ports = forwarded.map(|port| (port.protocol, port.port)).collect();
+    if !host.namespace.mesh_ports.is_empty() {
         let others = cut.assignment.ingress.values().flat_map(|row| &row.hosts).filter(|(on, _)| **on != cut.node.id);
-        host.namespace.forwards.v6 |=
-            cut.relay.is_some() && others.filter_map(|(_, it)| it.relayed).any(|it| it.has_v6);
+        host.namespace.forwards.v6 |= cut.mesh.is_some() && others.filter_map(|(_, it)| it.mesh).any(|it| it.has_v6);
         host.namespace.forwards.v4 |= cut.host.vtep.is_ipv4();
         host.namespace.forwards.v6 |= cut.host.vtep.is_ipv6();
     }

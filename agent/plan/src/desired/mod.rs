@@ -6,11 +6,11 @@ mod host;
 mod kept;
 mod macvlan;
 mod members;
+mod mesh;
 mod on_host;
 mod overlay;
 mod policy;
 mod ports;
-mod relay;
 mod same;
 mod settings;
 mod transit;
@@ -86,7 +86,7 @@ struct Parts {
     members: BTreeMap<NetworkId, Members>,
     sandboxes: Kept<NetworkId, overlay::Inputs, Shared<Namespace>>,
     tunnel: Kept<(), tunnel::Inputs, Shared<Namespace>>,
-    relay: Kept<(), relay::Inputs, Shared<Namespace>>,
+    mesh: Kept<(), mesh::Inputs, Shared<Namespace>>,
     guards: Guards,
     host: Kept<(), nft::Host, Shared<Table>>,
 }
@@ -157,9 +157,9 @@ fn world(cut: &Cut<'_>, parts: &mut Parts) -> World {
         }
     }
     parts.members.retain(|id, _| world.namespaces.contains_key(&Ns::Sandbox(*id)));
-    parts.relay.turn();
-    if let Some(inputs) = cut.relay.clone() {
-        world.namespaces.insert(Ns::Relay, parts.relay.get((), inputs, |inputs| inputs.namespace(cut).into()));
+    parts.mesh.turn();
+    if let Some(inputs) = cut.mesh.clone() {
+        world.namespaces.insert(Ns::Mesh, parts.mesh.get((), inputs, |inputs| inputs.namespace(cut).into()));
     }
     parts.tunnel.turn();
     if let Some(inputs) = tunnel::Inputs::of(cut, &parts.members) {
@@ -208,15 +208,15 @@ struct Cut<'a> {
     node: &'a NodeAssignment,
     host: &'a HostFacts,
     local: BTreeMap<WorkloadId, &'a [Endpoint]>,
-    relay: Option<relay::Inputs>,
+    mesh: Option<mesh::Inputs>,
 }
 
 impl<'a> Cut<'a> {
     /// `None` if this host has no assignment.
     fn of(assignment: &'a Assignment, host: &'a HostFacts, tasks: &BTreeSet<WorkloadId>) -> Option<Self> {
         let node = assignment.node.as_ref()?;
-        let cut = Self { assignment, node, host, local: local(assignment, tasks), relay: None };
-        Some(Self { relay: relay::Inputs::of(&cut), ..cut })
+        let cut = Self { assignment, node, host, local: local(assignment, tasks), mesh: None };
+        Some(Self { mesh: mesh::Inputs::of(&cut), ..cut })
     }
 
     /// The address from which this host sends VXLAN in clear.

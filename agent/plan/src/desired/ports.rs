@@ -68,7 +68,7 @@ pub(super) fn of(cut: &Cut<'_>) -> Ports {
 
 /// Odd, so that 65,536 tasks in a row get different ports. Far from 1, so that tasks with neighbouring numbers and
 /// neighbouring ports do too.
-const HOP_STRIDE: u16 = 40_503;
+const PORT_STRIDE: u16 = 40_503;
 
 /// A port of the host.
 #[derive(Clone, Copy)]
@@ -156,7 +156,7 @@ impl Ports {
         }
         // The port depends only on the container and its port. So connections keep their way when another container is
         // removed. Two containers collide about once in 65,000 times; then the second takes the next port.
-        let first = to.port().wrapping_add((id.0 as u16).wrapping_mul(HOP_STRIDE)).max(1);
+        let first = to.port().wrapping_add((id.0 as u16).wrapping_mul(PORT_STRIDE)).max(1);
         let mut candidates = (first..=u16::MAX).chain(1..first);
         let port = candidates.find(|port| !inside.iter().filter(here).any(|p| p.port == *port))?;
         inside.push(Publication { host_ip: Some(transit), transport, port, to });

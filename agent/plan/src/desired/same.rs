@@ -17,7 +17,7 @@ pub fn is_same_network(before: &Assignment, after: &Assignment) -> bool {
         && before.services == after.services
         && before.endpoints == after.endpoints
         && before.tunnels == after.tunnels
-        && before.entries == after.entries
+        && before.ingress_nodes == after.ingress_nodes
         && are_same(&before.guests, &after.guests, |a, b| a == b)
         && are_same(&before.ingress, &after.ingress, |a, b| a == b)
         && are_same(&before.tasks, &after.tasks, |a, b| of_task(a) == of_task(b))
@@ -31,7 +31,7 @@ fn are_same<K: Ord, V>(a: &BTreeMap<K, Arc<V>>, b: &BTreeMap<K, Arc<V>>, same: i
 }
 
 fn of_node(node: &NodeAssignment) -> impl PartialEq {
-    (node.id, node.data_path_port, node.key_turn, node.relaying)
+    (node.id, node.data_path_port, node.key_turn, node.mesh)
 }
 
 fn of_task(task: &TaskAssignment) -> impl PartialEq + '_ {

@@ -25,7 +25,7 @@ pub(super) struct Inputs {
     mtu: Mtu,
     data_path_port: u16,
     turn: Turn,
-    /// The other hosts of each encrypted network on this host, and of the encrypted hops.
+    /// The other hosts of each encrypted network on this host, and of the encrypted half of the routing mesh.
     hosts: BTreeSet<(Vtep, Vni)>,
     tunnels: Tunnels,
     answering: BTreeSet<PublicKey>,
@@ -42,7 +42,7 @@ impl Inputs {
                 hosts.extend(members.hosts().map(|vtep| (vtep, *vni)));
             }
         }
-        hosts.extend(cut.relay.iter().flat_map(|relay| relay.hosts(true)));
+        hosts.extend(cut.mesh.iter().flat_map(|mesh| mesh.hosts(true)));
         Some(Self {
             own: cut.host.vtep,
             mtu: cut.host.underlay_mtu.inside_wireguard(cut.host.vtep),

@@ -12,7 +12,7 @@ pub struct Forward {
     /// Our bridges whose names have none of our prefixes.
     pub bridges: BTreeSet<String>,
     /// Whether published ports lead to other hosts.
-    pub relays: bool,
+    pub has_mesh_ports: bool,
     /// With br_netfilter, frames that only cross these bridges get here too. They need no forwarding.
     pub foreign_bridges: BTreeSet<String>,
     /// The links that forward IPv4 only because of Shoal.
@@ -31,7 +31,7 @@ pub fn forward(of: &Forward) -> Option<Table> {
     let own = prefixed.into_iter().chain(some(&of.bridges).map(Interface::OneOf));
     let passing = own
         .flat_map(|links| [Match::In(links.clone()), Match::Out(links)])
-        .chain(of.relays.then_some(Match::Translated))
+        .chain(of.has_mesh_ports.then_some(Match::Translated))
         .chain(some(&of.foreign_bridges).map(Match::Within));
     let mut rules: Vec<_> = passing.map(|matched| rule([matched], Action::Accept)).collect();
     rules.extend(

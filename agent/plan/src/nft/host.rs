@@ -9,12 +9,11 @@ use std::{
 };
 
 use super::{
-    Access, Action, Addresses, Balanced, Hook, Interface, Match, Protocol, Publication, Relay, Rule, at, backend,
-    balance, publish, relay, rule, table,
+    Access, Action, Addresses, Balanced, Hook, Interface, Match, Mesh, Protocol, Publication, Rule, at, backend,
+    balance, mesh, publish, rule, table,
 };
 use crate::{
     names,
-    relay::is_hop,
     shared::Set,
     world::{Backend, Flows, Table},
 };
@@ -31,8 +30,8 @@ pub struct Host {
     pub detours: BTreeSet<(IpNet, Protocol, SocketAddr)>,
     /// Published ports of services.
     pub ingress: Vec<Balanced>,
-    /// `None` if this host is no end of a hop.
-    pub relay: Option<Relay>,
+    /// `None` if this host sends nothing through the routing mesh, and receives nothing.
+    pub mesh: Option<Mesh>,
     /// Links over which connections from the host to 127.0.0.1 reach a container.
     pub loopback: BTreeSet<String>,
     /// The address blocks of the sandboxes' uplinks.
@@ -86,7 +85,7 @@ pub fn host(of: &Host) -> Table {
         at(Hook::NatPostrouting, "post", post(of)),
         at(Hook::FilterInput, "in", input(of)),
     ]);
-    chains.extend(of.relay.iter().flat_map(Relay::marks));
+    chains.extend(of.mesh.iter().flat_map(Mesh::marks));
     if let Some((vxlan, own)) = of.vxlan.as_ref().and_then(|vxlan| Some((vxlan, vxlan.untracked?))) {
         let untrack = |own| vec![rule([vxlan.port(), own], Action::Untrack)];
         chains.push(at(Hook::RawPrerouting, "outer_in", untrack(Match::To([own].into()))));
@@ -96,7 +95,7 @@ pub fn host(of: &Host) -> Table {
     // user who may not configure links could write into every network.
     let mut sent = tags(of, Direction::Out);
     if let Some(vxlan) = &of.vxlan {
-        sent.extend(of.relay.is_some().then(|| rule([Match::Class(relay::CLASS)], Action::Accept)));
+        sent.extend(of.mesh.is_some().then(|| rule([Match::Class(mesh::CLASS)], Action::Accept)));
         sent.push(rule([vxlan.port(), Match::FromProcess], Action::Drop));
     }
     if !sent.is_empty() {
@@ -104,7 +103,7 @@ pub fn host(of: &Host) -> Table {
     }
     let pools = of.bridges.values().flat_map(|bridge| &bridge.subnets).chain(&of.transits).copied().collect();
     let backends = of.ports.iter().map(|p| p.to).chain(of.ingress.iter().flat_map(|p| p.to.iter().copied()));
-    let asked_here = of.ingress.iter().filter(|p| !matches!(p.access, Access::Hop(_)));
+    let asked_here = of.ingress.iter().filter(|p| !matches!(p.access, Access::Mesh(_)));
     let open = of.ports.iter().map(|p| (p.transport, p.port)).chain(asked_here.map(|p| (p.transport, p.port)));
     table(chains, backends.map(backend).collect(), Flows { alive: of.alive.clone(), pools, open: open.collect() })
 }
@@ -125,7 +124,7 @@ impl Host {
     }
 
     fn publishes(&self) -> bool {
-        !self.ports.is_empty() || !self.ingress.is_empty() || self.relay.is_some()
+        !self.ports.is_empty() || !self.ingress.is_empty() || self.mesh.is_some()
     }
 
     /// The targets of published ports that are on this host.
@@ -172,7 +171,7 @@ fn forward(of: &Host) -> Vec<Rule> {
     let bridges = || of.which(|_| true);
     let into = |these| rule([Match::Out(Interface::OneOf(these))], Action::Drop);
     let is_stateful = !of.bridges.is_empty() || of.publishes();
-    let mut rules: Vec<Rule> = of.relay.iter().flat_map(Relay::clamps).collect();
+    let mut rules: Vec<Rule> = of.mesh.iter().flat_map(Mesh::clamps).collect();
     // Most packets end here. No later rule would tag or drop them.
     rules.extend(is_stateful.then(|| rule([Match::UnderWay, Match::Tcp], Action::Accept)));
     rules.extend([tags(of, Direction::In), tags(of, Direction::Out)].concat());
@@ -199,8 +198,8 @@ fn forward(of: &Host) -> Vec<Rule> {
         rules.extend(about(bridges(), out));
         rules.push(rule([Match::In(uplinks()), Match::Out(uplinks())], Action::Drop));
     }
-    if of.relay.is_some() {
-        rules.extend([Match::In(relay::link()), Match::Out(relay::link())].map(|it| rule([it], Action::Drop)));
+    if of.mesh.is_some() {
+        rules.extend([Match::In(mesh::link()), Match::Out(mesh::link())].map(|it| rule([it], Action::Drop)));
     }
     rules
 }
@@ -209,12 +208,13 @@ fn post(of: &Host) -> Vec<Rule> {
     let mut rules = Vec::new();
     // The answer of a host that is reached at its published port must return through this host.
     let elsewhere = of.ingress.iter().filter(|port| port.elsewhere).flat_map(|port| &port.to).map(SocketAddr::ip);
-    let (v4, v6): (Addresses, Addresses) = elsewhere.filter(|ip| !is_hop(*ip)).partition(IpAddr::is_ipv4);
+    let (v4, v6): (Addresses, Addresses) =
+        elsewhere.filter(|ip| !crate::mesh::contains(*ip)).partition(IpAddr::is_ipv4);
     let hosts = [v4, v6].into_iter().filter(|hosts| !hosts.is_empty());
     rules.extend(hosts.map(|hosts| rule([Match::Translated, Match::To(hosts)], Action::Masquerade)));
-    if let Some(relay) = &of.relay {
+    if let Some(mesh) = &of.mesh {
         let bridges = Some(of.which(|_| true)).filter(|these| !these.is_empty()).map(Interface::OneOf);
-        rules.extend(relay.sources(bridges.into_iter().chain([uplinks()])));
+        rules.extend(mesh.sources(bridges.into_iter().chain([uplinks()])));
     }
     rules.extend(of.detours.iter().map(|(asker, transport, to)| {
         let to = [Match::To([to.ip()].into()), Match::Port(*transport, to.port())];
@@ -275,7 +275,7 @@ fn input(of: &Host) -> Vec<Rule> {
     let to_loopback =
         |these| rule([Match::In(Interface::OneOf(these)), Match::ToNet(loopback()), Match::Fresh], Action::Drop);
     rules.extend(about(of.loopback.clone(), to_loopback));
-    rules.extend(of.relay.is_some().then(|| rule([Match::In(relay::link()), Match::Fresh], Action::Drop)));
+    rules.extend(of.mesh.is_some().then(|| rule([Match::In(mesh::link()), Match::Fresh], Action::Drop)));
     // VXLAN of a network is accepted only from the other hosts of that network. This host's own address is not among
     // them, because it sends nothing to itself.
     if let Some(vxlan) = of.vxlan.as_ref().filter(|vxlan| vxlan.overlays) {

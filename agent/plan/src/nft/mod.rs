@@ -4,8 +4,8 @@ mod bridge;
 mod edit;
 mod forward;
 mod host;
+mod mesh;
 mod policy;
-mod relay;
 pub(crate) mod rule;
 mod sandbox;
 mod task;
@@ -25,8 +25,8 @@ pub use bridge::{Port, narrowing, port, ports};
 pub use edit::{Edit, edits};
 pub use forward::{Forward, forward};
 pub use host::{Bridge, Host, Vxlan, host};
+pub use mesh::{Mesh, mesh};
 pub use policy::{Peers, Permits, only_ip, permitted, policy};
-pub use relay::{Relay, relay};
 pub use rule::{
     Action, Addresses, Chain, End, Entry, Family, HALF_CLOSED, Hook, IDLE, IDLE_POLICY, Interface, Ip, Key, Map, Match,
     Protocol, RETURN_PORTS, Receiver, Rule, TAG,
@@ -155,7 +155,7 @@ pub(crate) fn leading_to(of: &Table, these: &Set<Backend>) -> Table {
             | Action::Classify(_)
             | Action::ClampSegments(_)
             | Action::TranslateSource(_)
-            | Action::ReturnToEntry(_)
+            | Action::ReturnToIngress(_)
             | Action::Untrack
             | Action::ReplacePort { .. }
             | Action::GotoOneOf(_) => true,
@@ -307,8 +307,8 @@ pub enum Access {
     Open,
     /// Those to this one.
     At(IpAddr),
-    /// Those that another host passes on to an address of this block ([`crate::relay`]).
-    Hop(IpNet),
+    /// Those that another host passes on to an address of this block ([`crate::mesh`]).
+    Mesh(IpNet),
 }
 
 /// To this address, while it is here. The standby of a floating address has its rules too.
@@ -332,9 +332,8 @@ fn balance(ports: &[Balanced], local: bool) -> Vec<Rule> {
                     .extend((local || !ip.is_loopback()).then(|| rule([to_own(*ip), vec![port()]].concat(), action())));
                 continue;
             }
-            Access::Hop(block) => {
-                rules
-                    .extend((!local).then(|| rule([Match::In(relay::link()), Match::ToNet(*block), port()], action())));
+            Access::Mesh(block) => {
+                rules.extend((!local).then(|| rule([Match::In(mesh::link()), Match::ToNet(*block), port()], action())));
                 continue;
             }
             Access::Open => {}

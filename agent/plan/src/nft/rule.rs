@@ -344,8 +344,8 @@ pub enum Action {
     /// Lowers the largest segment that a TCP packet announces. The next rules apply too.
     ClampSegments(u16),
     TranslateSource(IpAddr),
-    /// On a bridge: sends the frame to the entry that its source address names ([`crate::relay::ENTRY_BITS`]).
-    ReturnToEntry(Ip),
+    /// On a bridge: sends the frame to the ingress node that its source address names ([`crate::mesh::INGRESS_BITS`]).
+    ReturnToIngress(Ip),
     Untrack,
     /// Replaces the server's port in one packet, without connection tracking. For TCP and UDP.
     ReplacePort {

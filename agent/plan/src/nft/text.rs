@@ -12,7 +12,7 @@ use super::rule::{
     Action, Addresses, Chain, End, Entry, Family, Hook, IDLE_POLICY, Interface, Ip, Key, Map, Match, Protocol,
     RETURN_PORTS, Receiver, Rule, TAG,
 };
-use crate::{relay::ENTRY_BITS, shared::Shared};
+use crate::{mesh::INGRESS_BITS, shared::Shared};
 
 impl fmt::Display for Chain {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -298,9 +298,9 @@ impl fmt::Display for Action {
             Action::Mark(bits) => write!(f, "meta mark set meta mark | {bits:#010x}"),
             Action::ClampSegments(bytes) => write!(f, "tcp option maxseg size set {bytes}"),
             Action::TranslateSource(ip) => write!(f, "snat {} to {ip}", family([ip].into_iter())),
-            Action::ReturnToEntry(ip) => {
+            Action::ReturnToIngress(ip) => {
                 let (kind, source) = if *ip == Ip::V4 { ("ip", 96) } else { ("ip6", 160) };
-                write!(f, "meta protocol {kind} @ll,16,32 set @nh,{source},32 & {ENTRY_BITS:#x}")
+                write!(f, "meta protocol {kind} @ll,16,32 set @nh,{source},32 & {INGRESS_BITS:#x}")
             }
             Action::Untrack => f.write_str("notrack"),
             Action::ReplacePort { sender, transport, old, new } => {

@@ -52,7 +52,7 @@ fn run() -> impl Strategy<Value = Run> {
 
 fn ingress() -> impl Strategy<Value = BTreeMap<ServiceId, IngressAssignment>> {
     let host = |(node, tasks)| {
-        (NodeId(node), IngressHost { v4: Some([192, 0, 2, node as u8].into()), v6: None, tasks, relayed: None })
+        (NodeId(node), IngressHost { v4: Some([192, 0, 2, node as u8].into()), v6: None, tasks, mesh: None })
     };
     let hosts = collection::vec((1u64..4, 1u32..3).prop_map(host), 0..3);
     let ports = vec![IngressPort { port: 9090, target: 80, protocol: Protocol::Tcp, binding: None }];
@@ -71,12 +71,12 @@ fn cluster() -> impl Strategy<Value = Cluster> {
     let bridges = collection::btree_set(sample::select(vec![BRIDGE, LAN, QUIET]), 0..3);
     let policy = proptest::option::weighted(0.3, crate::policy::rules());
     (members, runs, bridges, ingress(), any::<bool>(), policy).prop_map(
-        |(members, runs, bridges, ingress, is_seated, policy)| Cluster {
+        |(members, runs, bridges, ingress, is_in_mesh, policy)| Cluster {
             members,
             runs,
             bridges,
             ingress,
-            is_seated,
+            is_in_mesh,
             policy,
         },
     )

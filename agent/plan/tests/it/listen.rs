@@ -64,7 +64,7 @@ fn every_published_port_has_a_listener_that_may_lead_to_the_other_address_family
 fn a_port_of_a_service_has_a_listener_on_every_host() {
     let ports = vec![IngressPort { port: 8080, target: 80, protocol: Protocol::Tcp, binding: None }];
     let host = |last: u8| {
-        (NodeId(last.into()), IngressHost { v4: Some([192, 0, 2, last].into()), v6: None, tasks: 1, relayed: None })
+        (NodeId(last.into()), IngressHost { v4: Some([192, 0, 2, last].into()), v6: None, tasks: 1, mesh: None })
     };
     let of_both = |(node, host): (NodeId, IngressHost)| (node, IngressHost { v6: "2001:db8::7".parse().ok(), ..host });
     let mut far = Cluster::default();
@@ -117,10 +117,10 @@ fn a_port_of_a_service_has_a_listener_on_every_host() {
 fn a_host_forwards_to_other_hosts_for_as_long_as_connections_may_lead_there() {
     let ports = vec![IngressPort { port: 8080, target: 80, protocol: Protocol::Tcp, binding: None }];
     let host = |last: u8, tasks| {
-        (NodeId(last.into()), IngressHost { v4: Some([192, 0, 2, last].into()), v6: None, tasks, relayed: None })
+        (NodeId(last.into()), IngressHost { v4: Some([192, 0, 2, last].into()), v6: None, tasks, mesh: None })
     };
     let with_task = Cluster::default().with(11, 1, WEB, &[BRIDGE]);
-    for (mut cluster, hosts, relays) in [
+    for (mut cluster, hosts, has_mesh_ports) in [
         (with_task.clone(), vec![host(1, 1), host(2, 1)], true),
         (Cluster::default(), vec![host(2, 0)], true),
         (with_task, vec![host(1, 1)], false),
@@ -137,7 +137,7 @@ fn a_host_forwards_to_other_hosts_for_as_long_as_connections_may_lead_there() {
         let assignment = cluster.assignment(1);
         let world = desired(&assignment, &facts(1), &local(&assignment));
         let own = &world.namespaces[&Ns::Host];
-        assert_eq!((own.forwards.v4, !own.relayed.is_empty()), (true, relays));
+        assert_eq!((own.forwards.v4, !own.mesh_ports.is_empty()), (true, has_mesh_ports));
     }
 }
 

@@ -7,6 +7,6 @@ mod golden;
 mod guests;
 mod laws;
 mod listen;
+mod mesh;
 mod order;
 mod policy;
-mod relay;

@@ -101,7 +101,7 @@ fn astray(world: &World) -> Vec<String> {
                 Ns::Host => answers_from_host(world, SocketAddr::new(ip, port.unwrap_or(0))),
                 Ns::Sandbox(_) => answers_in_sandbox(world, *ns, ip),
                 // It leads to the resolver's socket, which the model does not have.
-                Ns::Tunnel | Ns::Relay | Ns::Task(_) | Ns::Guest(_) => true,
+                Ns::Tunnel | Ns::Mesh | Ns::Task(_) | Ns::Guest(_) => true,
             };
             if !answers {
                 found.push(format!("{ns} leads to {ip} {port:?}"));
@@ -136,7 +136,7 @@ type Runs = BTreeMap<u16, (Run, [Option<Wanted>; 2])>;
 /// The cluster before and after. A container that stays keeps its addresses.
 fn clusters() -> impl Strategy<Value = [Cluster; 2]> {
     let host = |(node, tasks)| {
-        (NodeId(node), IngressHost { v4: Some([192, 0, 2, node as u8].into()), v6: None, tasks, relayed: None })
+        (NodeId(node), IngressHost { v4: Some([192, 0, 2, node as u8].into()), v6: None, tasks, mesh: None })
     };
     let hosts = || collection::btree_map(2u64..4, 0u32..3, 0..3);
     let ingress = move |hosts: BTreeMap<u64, u32>| {
@@ -166,7 +166,7 @@ fn clusters() -> impl Strategy<Value = [Cluster; 2]> {
                 .collect(),
             bridges: BTreeSet::new(),
             ingress: ingress(hosts),
-            is_seated: Default::default(),
+            is_in_mesh: Default::default(),
             policy: Default::default(),
         })
     })
@@ -195,17 +195,17 @@ proptest! {
 
 #[test]
 fn a_port_and_a_vip_have_a_target_at_every_step_from_one_to_another() {
-    let published = |cluster: Cluster, is_seated| {
+    let published = |cluster: Cluster, is_in_mesh| {
         let ports = vec![IngressPort { port: 9090, target: 80, protocol: Protocol::Tcp, binding: None }];
-        let host = IngressHost { v4: Some([192, 0, 2, 2].into()), v6: None, tasks: 1, relayed: None };
+        let host = IngressHost { v4: Some([192, 0, 2, 2].into()), v6: None, tasks: 1, mesh: None };
         let row = IngressAssignment { ports, hosts: [(NodeId(2), host)].into(), ..Default::default() };
-        wanted(&Cluster { ingress: [(WEB, row)].into(), is_seated, ..cluster }.assignment(1))
+        wanted(&Cluster { ingress: [(WEB, row)].into(), is_in_mesh, ..cluster }.assignment(1))
     };
     let web = |node| Cluster::default().with(11, node, WEB, &[BLUE]);
     let mut moved = web(1).with(12, 2, WEB, &[BLUE]);
     moved.members.get_mut(&11).unwrap().serving = false;
     for (before, after) in [
-        // The hop gets its links.
+        // The routing mesh gets its links.
         (published(web(2), false), published(web(2), true)),
         // One task takes over from another, while a third is gone.
         (published(web(1).with(13, 1, WEB, &[BLUE]), false), published(moved, false)),

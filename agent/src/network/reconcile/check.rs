@@ -48,7 +48,7 @@ impl Reconciler {
             // The host's tables concern every network.
             (Ns::Host, None) => true,
             (Ns::Host, Some(of)) => of == link.as_str() || !op.concerns(&self.desired).is_disjoint(&own),
-            (Ns::Tunnel | Ns::Relay | Ns::Sandbox(_) | Ns::Task(_) | Ns::Guest(_), _) => true,
+            (Ns::Tunnel | Ns::Mesh | Ns::Sandbox(_) | Ns::Task(_) | Ns::Guest(_), _) => true,
         };
         let differences = plan(&self.desired, &actual, &scope);
         let differences = differences.iter().filter(|op| concerns(op)).map(Op::to_string);

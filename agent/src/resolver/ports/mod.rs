@@ -2,7 +2,7 @@
 //! the kernel cannot translate ([`shoal_plan::listen`]).
 
 mod holder;
-mod relay;
+mod proxy;
 
 use serde::{Deserialize, Serialize};
 use shoal_plan::{Listener, nft::Protocol};
@@ -112,13 +112,13 @@ fn listen(listener: Listener, floats: bool, to: Vec<SocketAddr>) -> io::Result<O
     let listening = match listener.transport {
         Protocol::Tcp => {
             let socket = TcpListener::from_std(StdTcpListener::from(socket))?;
-            tokio::spawn(relay::tcp(socket, leads))
+            tokio::spawn(proxy::tcp(socket, leads))
         }
         Protocol::Udp => {
             let socket = UdpSocket::from_std(StdUdpSocket::from(socket))?;
-            tokio::spawn(relay::udp(socket, leads))
+            tokio::spawn(proxy::udp(socket, leads))
         }
-        // SCTP ports are only reserved, not relayed.
+        // SCTP ports are only reserved, not proxied.
         Protocol::Sctp => tokio::spawn(async move {
             let _held = socket;
             std::future::pending::<()>().await;

@@ -124,7 +124,7 @@ async fn answering(name: &'static str) -> SocketAddr {
 }
 
 #[tokio::test]
-async fn datagrams_are_relayed_to_the_current_server() {
+async fn datagrams_are_proxied_to_the_current_server() {
     let (one, other) = (answering("one ").await, answering("other ").await);
     let ports = Ports::default();
     let listener = free(Protocol::Udp, localhost());

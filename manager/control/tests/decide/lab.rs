@@ -394,7 +394,7 @@ pub fn description(n: u64) -> NodeDescription {
         default_bridge: None,
         floating: Default::default(),
         own: Default::default(),
-        relays: false,
+        supports_mesh: false,
     }
 }
 

@@ -61,7 +61,7 @@ fn description(nth: u64, level: Level) -> NodeDescription {
     NodeDescription {
         keys: Default::default(),
         generic: Default::default(),
-        relays: false,
+        supports_mesh: false,
         own: Vec::new(),
         floating: Vec::new(),
         routes: Vec::new(),

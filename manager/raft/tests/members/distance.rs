@@ -23,12 +23,12 @@ impl Connector for Delayed {
     async fn connect(&self, node: NodeId, to: SocketAddr) -> Result<Channel, Box<dyn std::error::Error + Send + Sync>> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let through = listener.local_addr()?;
-        tokio::spawn(relay(listener, TcpStream::connect(to).await?, self.round_trip));
+        tokio::spawn(proxy(listener, TcpStream::connect(to).await?, self.round_trip));
         self.connector.connect(node, through).await
     }
 }
 
-async fn relay(listener: TcpListener, mut server: TcpStream, delay: Duration) -> io::Result<()> {
+async fn proxy(listener: TcpListener, mut server: TcpStream, delay: Duration) -> io::Result<()> {
     let (mut client, _) = listener.accept().await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;

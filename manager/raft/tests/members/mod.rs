@@ -300,7 +300,7 @@ fn description(hostname: &str) -> NodeDescription {
         default_bridge: None,
         floating: Default::default(),
         own: Default::default(),
-        relays: false,
+        supports_mesh: false,
     }
 }
 

@@ -205,7 +205,7 @@ fn description(hostname: &str, addr: SocketAddr) -> NodeDescription {
         default_bridge: None,
         floating: Default::default(),
         own: Default::default(),
-        relays: false,
+        supports_mesh: false,
     }
 }
 

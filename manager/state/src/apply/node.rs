@@ -2,9 +2,9 @@
 
 use shoal_common::{
     Invalid, NodeId, WorkloadId,
+    mesh::NodeIndex,
     name::Labels,
     node::{Availability, Liveness, NodeDescription, Role},
-    relay::Seat,
     task::TaskState,
 };
 
@@ -57,19 +57,19 @@ impl State {
             labels: Labels::new(),
             left: false,
             joined: entry.at,
-            seat: self.seat_for(id, description),
+            index: self.index_for(id, description),
         };
         self.nodes.insert(id, node);
         self.settle_default_bridge(entry, id);
     }
 
-    /// The one that it has, or else a free one.
-    fn seat_for(&self, id: NodeId, description: &NodeDescription) -> Option<Seat> {
-        if !description.relays {
+    /// The index that the node already has, or else a free one.
+    fn index_for(&self, id: NodeId, description: &NodeDescription) -> Option<NodeIndex> {
+        if !description.supports_mesh {
             return None;
         }
-        let is_free = |seat: &Seat| self.nodes.with(NodeKey::Seat(*seat)).next().is_none();
-        self.nodes.get(&id).and_then(|node| node.seat).or_else(|| Seat::all_from(id.0).find(is_free))
+        let is_free = |index: &NodeIndex| self.nodes.with(NodeKey::Index(*index)).next().is_none();
+        self.nodes.get(&id).and_then(|node| node.index).or_else(|| NodeIndex::all_from(id.0).find(is_free))
     }
 
     /// Ignores errors: a host without a default bridge is better than no host. A container that needs the bridge is
@@ -85,7 +85,7 @@ impl State {
         let node = self.nodes.get(&id).ok_or_else(|| not_found("node", id))?;
         self.nodes.insert(
             id,
-            Node { description: description.clone(), seat: self.seat_for(id, description), ..node.clone() },
+            Node { description: description.clone(), index: self.index_for(id, description), ..node.clone() },
         );
         self.settle_default_bridge(entry, id);
         Ok(Reply::Done)

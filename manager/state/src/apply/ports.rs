@@ -113,16 +113,16 @@ impl State {
             taken.add(at(port), who.clone());
             chosen.push((publish, port));
         }
-        // After all others, so that no relay port takes one that the user has named.
+        // After all others, so that no mesh port takes one that the user has named.
         let mut ports = Vec::new();
         for (publish, port) in chosen {
             let mut binding = None;
             if let Some(host_ip) = publish.host_ip {
                 let at = |port| publish_at(publish, None, port);
                 let kept = before(service, publish).filter(|old| old.port == port).filter_map(|old| old.binding);
-                let relay_port = taken.free(kept.map(|old| old.relay_port), at)?;
-                taken.add(at(relay_port), who.clone());
-                binding = Some(Binding { host_ip, relay_port });
+                let mesh_port = taken.free(kept.map(|old| old.mesh_port), at)?;
+                taken.add(at(mesh_port), who.clone());
+                binding = Some(Binding { host_ip, mesh_port });
             }
             ports.push(IngressPort { port, target: publish.target, protocol: publish.protocol, binding });
         }

@@ -4,9 +4,9 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use shoal_common::{
     NodeId, Timestamp,
+    mesh::NodeIndex,
     name::Labels,
     node::{Availability, Liveness, NodeDescription, Role},
-    relay::Seat,
 };
 use std::{cmp::Reverse, net::IpAddr, sync::Arc};
 
@@ -27,8 +27,9 @@ pub struct Node {
     pub public_key_sha256: String,
     pub labels: Labels,
     pub joined: Timestamp,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub seat: Option<Seat>,
+    /// `None`: it is not in the routing mesh.
+    #[serde(rename = "seat", default, skip_serializing_if = "Option::is_none")]
+    pub index: Option<NodeIndex>,
 }
 
 impl Node {
@@ -51,7 +52,7 @@ pub enum NodeKey {
     Hostname(Arc<str>),
     /// The subnet of one of its links, with its prefix length: the smallest come first.
     Link(Reverse<u8>, IpNet),
-    Seat(Seat),
+    Index(NodeIndex),
 }
 
 impl Row for Node {
@@ -63,6 +64,6 @@ impl Row for Node {
         let key = NodeKey::PublicKey(self.public_key_sha256.as_str().into());
         let name = NodeKey::Hostname(self.description.hostname.as_str().into());
         let links = self.description.underlay.iter().map(|net| NodeKey::Link(Reverse(net.prefix_len()), net.trunc()));
-        manager.into_iter().chain([key, name]).chain(links).chain(self.seat.map(NodeKey::Seat)).collect()
+        manager.into_iter().chain([key, name]).chain(links).chain(self.index.map(NodeKey::Index)).collect()
     }
 }

@@ -286,7 +286,7 @@ fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
             let (own, underlay) = (vec![[192, 0, 2, n as u8].into()], vec!["198.51.100.0/24".parse().unwrap()]);
             let underlay_mtu = (1400 + n).try_into().unwrap();
             let description =
-                NodeDescription { relays: n > 0, own, underlay, underlay_mtu, level: Level::KNOWN, ..known };
+                NodeDescription { supports_mesh: n > 0, own, underlay, underlay_mtu, level: Level::KNOWN, ..known };
             Command::DescribeNode { node: node(a), description }
         }
         54 => Command::SetPolicy {

@@ -154,15 +154,15 @@ fn published_ports_need_a_network_that_is_not_internal() {
 }
 
 #[test]
-fn a_port_at_one_address_has_a_relay_port_that_all_hosts_may_use() {
+fn a_port_at_one_address_has_a_mesh_port_that_all_hosts_may_use() {
     let mut w = World::three_nodes();
     let bound = |ip: &str| Publish { host_ip: ip.parse().ok(), ..at(Some(8080), Ingress) };
     let web = create(&mut w, publishing("web", &[bound("127.0.0.1"), at(Some(30_000), Ingress)])).unwrap();
     assert_eq!(shown(&w, web), ["127.0.0.1:8080->80/tcp", "*:30000->80/tcp"]);
-    let relay_port = |w: &World| w.state.services[&web].ingress[0].binding.unwrap().relay_port;
-    assert_eq!(relay_port(&w), 30_001);
+    let mesh_port = |w: &World| w.state.services[&web].ingress[0].binding.unwrap().mesh_port;
+    assert_eq!(mesh_port(&w), 30_001);
     update(&mut w, web, &[bound("127.0.0.1")]).unwrap();
-    assert_eq!(relay_port(&w), 30_001, "it survives an update");
+    assert_eq!(mesh_port(&w), 30_001, "it survives an update");
 
     create(&mut w, publishing("beside", &[bound("127.0.0.2")])).unwrap();
     for taken in [bound("127.0.0.1"), at(Some(8080), Ingress), at(Some(30_001), Ingress)] {

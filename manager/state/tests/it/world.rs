@@ -147,7 +147,7 @@ pub(crate) fn description(hostname: &str) -> NodeDescription {
         default_bridge: hostname.starts_with('h').then(Default::default),
         floating: Default::default(),
         own: Default::default(),
-        relays: false,
+        supports_mesh: false,
     }
 }
 

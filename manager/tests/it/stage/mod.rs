@@ -179,7 +179,7 @@ pub(crate) fn description(name: &str, control_addr: SocketAddr) -> NodeDescripti
         default_bridge: None,
         floating: Default::default(),
         own: Default::default(),
-        relays: false,
+        supports_mesh: false,
     }
 }
 

@@ -63,7 +63,7 @@ fn a_trace_names_the_hop_and_the_host_at_which_a_packet_is_lost() -> anyhow::Res
                 shown.status.code() == Some(BROKEN) && shown.stdout.lines().all(|line| line.len() <= 80),
                 "{shown}"
             );
-            // The hop of a published port is in VXLAN too.
+            // The routing mesh uses VXLAN too.
             says(&traces(lab, "node:m1 node:w1:8080", "FirewallBlocks firewall w2")?, "w2 drops VXLAN from w1")?;
             says(&traces(lab, "api web", "FirewallBlocks answer w2")?, "on the way back")
         })?;

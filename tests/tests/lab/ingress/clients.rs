@@ -56,7 +56,7 @@ fn addresses(last: u8) -> [String; 2] {
 }
 
 fn sees_the_client(lab: &Lab, to: &str, protocol: &str, bytes: usize) -> anyhow::Result<()> {
-    // One port for all hosts, so that the task's host has to tell the entries apart.
+    // One port for all hosts, so that the task's host has to tell the ingress nodes apart.
     let (bytes, port) = (bytes.to_string(), if protocol == "udp" { "4000" } else { "0" });
     eventually(&format!("{bytes} bytes of {protocol} pass {to}"), SETTLE_TIMEOUT, || {
         let seen = lab.exec("w5", ["ip", "netns", "exec", "client", "perl", "-e", ASK, to, protocol, &bytes, port])?;
@@ -117,7 +117,7 @@ fn a_client_keeps_its_address_through_every_host() -> anyhow::Result<()> {
             lab.exec("w4", ["sh", "-ec", undo])?.success()?;
             shoal("service rm echo")?;
         }
-        eventually("nothing of the hop is left", SETTLE_TIMEOUT, || {
+        eventually("nothing of the routing mesh is left", SETTLE_TIMEOUT, || {
             let left = lab.exec("w4", ["sh", "-c", "ip rule; ip -6 rule; ip link"])?.success()?;
             ensure!(!left.contains("fwmark") && !left.contains("shxfff"), "{left}");
             Ok(())

@@ -414,11 +414,11 @@ impl Expressions<'_> {
                     number(b, 3, REG_1);
                 });
             }
-            Action::ReturnToEntry(ip) => {
+            Action::ReturnToIngress(ip) => {
                 let family = Family::from(*ip);
                 self.of_family(family);
                 self.payload(1, family.source + family.bytes - 4, 4, REG_1);
-                self.masked(&shoal_plan::relay::ENTRY_BITS.to_be_bytes());
+                self.masked(&shoal_plan::mesh::INGRESS_BITS.to_be_bytes());
                 self.rewrite(LINK_HEADER, 2, 4, None);
             }
             Action::Untrack => self.push("notrack", |_| {}),

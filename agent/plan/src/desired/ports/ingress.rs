@@ -11,8 +11,8 @@ use std::net::{IpAddr, SocketAddr};
 use super::{Cut, Inwards, Ports, serves, unspecified};
 use crate::{
     listen::{Behind, Holder, Listener},
+    mesh::{self, Side},
     nft::{Access, Balanced, Ip, backend},
-    relay::{self, Side},
 };
 
 impl Ports {
@@ -34,12 +34,13 @@ impl Ports {
             let is_v4 = ip == Ip::V4;
             let balanced = |port, access| Balanced { transport, port, to: own.clone(), elsewhere, access };
             // A host of an IPv4 cluster begins to forward IPv6 only if the client keeps its address by that.
-            let is_masqueraded = elsewhere && own.iter().any(|to| !relay::is_hop(to.ip()));
-            let is_relayed = is_masqueraded && !is_v4 && cut.host.vtep.is_ipv4() && transport != Protocol::Sctp;
-            let is_translated = !own.is_empty() && !is_relayed;
-            // An entry may not know yet that the last task here has stopped serving. Then the connection takes a second hop.
-            if is_translated && cut.relay.as_ref().is_some_and(|relay| relay.serves()) {
-                self.ingress.push(balanced(hop_port(port), Access::Hop(relay::block(ip, ingress.encrypted))));
+            let is_masqueraded = elsewhere && own.iter().any(|to| !mesh::contains(to.ip()));
+            let is_proxied = is_masqueraded && !is_v4 && cut.host.vtep.is_ipv4() && transport != Protocol::Sctp;
+            let is_translated = !own.is_empty() && !is_proxied;
+            // An ingress node may not know yet that the last task here has stopped serving. The connection then crosses
+            // the mesh a second time.
+            if is_translated && cut.mesh.as_ref().is_some_and(|mesh| mesh.serves()) {
+                self.ingress.push(balanced(mesh_port(port), Access::Mesh(mesh::block(ip, ingress.encrypted))));
             }
 
             let at = port.host_ip().unwrap_or(unspecified(is_v4));
@@ -47,7 +48,7 @@ impl Ports {
             if Ip::of(at) != ip || behind.is_empty() {
                 continue;
             }
-            // The listener relays what the kernel cannot translate. On a host that lacks the address, it is closed.
+            // The listener proxies what the kernel cannot translate. On a host that lacks the address, it is closed.
             let listener = Listener { transport, at: SocketAddr::new(at, port.port) };
             self.listeners.insert(listener, Behind { holder: Holder::Service(service), to: behind.clone() });
             let needs_listener = at.is_loopback() && (elsewhere || !is_v4);
@@ -74,12 +75,13 @@ impl Ports {
             let published = published_at(host, port, ip);
             // Earlier connections go on the way that they have taken.
             self.alive.extend(published.map(backend));
-            let to = match cut.node.relaying.zip(host.relayed) {
+            let to = match cut.node.mesh.zip(host.mesh) {
                 Some((own, other)) => {
-                    let side = |encrypted| Side { seat: own.seat, encrypted };
-                    let hop = |encrypted| SocketAddr::new(side(encrypted).to(ip, other.to.seat), hop_port(port));
-                    self.alive.extend([false, true].map(|encrypted| backend(hop(encrypted))));
-                    (if ip == Ip::V4 { other.has_v4 } else { other.has_v6 }).then(|| hop(ingress.encrypted))
+                    let side = |encrypted| Side { index: own.index, encrypted };
+                    let through_mesh =
+                        |encrypted| SocketAddr::new(side(encrypted).to(ip, other.to.index), mesh_port(port));
+                    self.alive.extend([false, true].map(|encrypted| backend(through_mesh(encrypted))));
+                    (if ip == Ip::V4 { other.has_v4 } else { other.has_v6 }).then(|| through_mesh(ingress.encrypted))
                 }
                 None => published,
             };
@@ -89,12 +91,12 @@ impl Ports {
     }
 }
 
-/// The port inside of the hop. Several services may have one port, each at another address.
-fn hop_port(port: &IngressPort) -> u16 {
-    port.binding.map_or(port.port, |binding| binding.relay_port)
+/// The port that is used inside the routing mesh. Several services may have one port, each at another address.
+fn mesh_port(port: &IngressPort) -> u16 {
+    port.binding.map_or(port.port, |binding| binding.mesh_port)
 }
 
-/// Where a host is reached if it has no seat, or this one has none.
+/// Where a host is reached if either of the two hosts has no node index.
 fn published_at(host: &IngressHost, port: &IngressPort, ip: Ip) -> Option<SocketAddr> {
     let address = if ip == Ip::V4 { host.v4.map(IpAddr::V4) } else { host.v6.map(IpAddr::V6) };
     address.filter(|_| port.binding.is_none()).map(|address| SocketAddr::new(address, port.port))

@@ -287,7 +287,7 @@ impl Route {
             if ends.iter().any(|end| end.node == node.id) {
                 ends.retain(|end| end.node == node.id);
             }
-            let has_seat = |id: &NodeId| node.seat.and(state.nodes.get(id)).is_some_and(|other| other.seat.is_some());
+            let has_seat = |id: &NodeId| node.index.and(state.nodes.get(id)).is_some_and(|other| other.index.is_some());
             let networks = ends.iter().flat_map(|end| &end.endpoints).map(|it| it.network);
             let networks = networks.chain(service.spec.networks.iter().map(|it| it.network));
             self.relay = Relay {

@@ -262,9 +262,9 @@ impl<'a> Stations<'a> {
             return self.inside_shoal("backend", to, format!("its network passes it to {}", to.name), arrives);
         }
         if is_seated {
-            let link = format!("{}{:x}", LinkName::OWN_UPLINK, Vni::RELAY.get());
+            let link = format!("{}{:x}", LinkName::OWN_UPLINK, Vni::MESH.get());
             let unpacked = move |it: &pb::Sighting| it.place() == Place::Host && !it.is_outgoing && it.link == link;
-            self.vxlan(Vni::RELAY, route.relay.is_encrypted, entry, to, unpacked);
+            self.vxlan(Vni::MESH, route.relay.is_encrypted, entry, to, unpacked);
         } else {
             self.reach_hosts(entry, &route.backends.iter().map(|it| &it.end).collect::<Vec<_>>());
         }

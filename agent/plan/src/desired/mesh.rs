@@ -1,19 +1,19 @@
-//! The links of the hop of published ports ([`crate::relay`]). A bridge in a namespace of its own joins the host's link with two
+//! The links of the routing mesh ([`crate::mesh`]). A bridge in a namespace of its own joins the host's link with two
 //! VXLAN links, one in clear and one through the tunnels.
 
 use shoal_common::{
     Mtu, NodeId, Vni, Vtep,
-    assignment::Entries,
-    relay::{Seat, Seated},
+    assignment::IngressNodes,
+    mesh::{MeshPeer, NodeIndex},
 };
 use std::collections::BTreeSet;
 
 use super::{Cut, on_host::Host, sysctls, transit::Transit};
 use crate::{
+    mesh::{self, Side},
     names,
     nft::{self, Ip},
     ns::Ns,
-    relay::{self, Side},
     routing::Routing,
     world::{Fdb, Link, LinkKind, Namespace, Neighbour, PortFlags},
 };
@@ -22,26 +22,26 @@ use crate::{
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Inputs {
     node: NodeId,
-    seat: Seat,
+    index: NodeIndex,
     mtu: Mtu,
-    /// The other hosts with tasks, each with whether the hop to it is encrypted. Beside an encrypted one there is also the hop
-    /// in clear: a service may have had connections before it got an encrypted network.
-    servers: BTreeSet<(Seated, bool)>,
+    /// The other hosts with tasks, each with whether the path to it is encrypted. An encrypted path always has an
+    /// unencrypted one beside it: a service may have had connections before it got an encrypted network.
+    servers: BTreeSet<(MeshPeer, bool)>,
     /// All hosts, if this one has tasks.
-    entries: Entries,
-    /// Whether it has tasks of a service whose hop is encrypted.
+    ingress_nodes: IngressNodes,
+    /// Whether it has tasks of a service whose connections the mesh encrypts.
     serves_encrypted: bool,
 }
 
 impl Inputs {
     /// `None` if no connection passes between this host and another one.
     pub(super) fn of(cut: &Cut<'_>) -> Option<Self> {
-        let (own, node) = (cut.node.relaying?, cut.node.id);
+        let (own, node) = (cut.node.mesh?, cut.node.id);
         let rows = || cut.assignment.ingress.values();
         let has_tunnels = cut.node.key_turn.is_some();
         let mut servers = BTreeSet::new();
         for row in rows() {
-            for other in row.hosts.iter().filter(|(id, _)| **id != node).filter_map(|(_, host)| host.relayed) {
+            for other in row.hosts.iter().filter(|(id, _)| **id != node).filter_map(|(_, host)| host.mesh) {
                 servers.extend([(other.to, false), (other.to, row.encrypted && has_tunnels)]);
             }
         }
@@ -49,33 +49,33 @@ impl Inputs {
         let underlay = own.underlay.min(cut.host.underlay_mtu);
         let inputs = Self {
             node,
-            seat: own.seat,
+            index: own.index,
             mtu: underlay.inside_overlay(cut.host.vtep, rows().any(|row| row.encrypted)),
             servers,
-            entries: cut.assignment.entries.clone(),
+            ingress_nodes: cut.assignment.ingress_nodes.clone(),
             serves_encrypted: has_tunnels && cut.assignment.tasks.values().any(|task| is_encrypted(&task.service)),
         };
         Some(inputs).filter(|it| it.serves() || !it.servers.is_empty())
     }
 
     pub(super) fn serves(&self) -> bool {
-        self.entries.keys().any(|id| *id != self.node)
+        self.ingress_nodes.keys().any(|id| *id != self.node)
     }
 
     fn side(&self, encrypted: bool) -> Side {
-        Side { seat: self.seat, encrypted }
+        Side { index: self.index, encrypted }
     }
 
-    fn others(&self, encrypted: bool) -> impl Iterator<Item = Seated> {
-        let entries =
-            self.entries.iter().filter(move |(id, _)| **id != self.node && (self.serves_encrypted || !encrypted));
+    fn others(&self, encrypted: bool) -> impl Iterator<Item = MeshPeer> {
+        let ingress_nodes =
+            self.ingress_nodes.iter().filter(move |(id, _)| **id != self.node && (self.serves_encrypted || !encrypted));
         let servers = self.servers.iter().filter(move |(_, is)| *is == encrypted);
-        entries.map(|(_, entry)| *entry).chain(servers.map(|(server, _)| *server))
+        ingress_nodes.map(|(_, peer)| *peer).chain(servers.map(|(server, _)| *server))
     }
 
-    /// The hosts that send VXLAN of the hop to this one, in clear or through the tunnels.
+    /// The hosts that send VXLAN packets of the mesh to this one, in clear or through the tunnels.
     pub(super) fn hosts(&self, encrypted: bool) -> impl Iterator<Item = (Vtep, Vni)> {
-        self.others(encrypted).map(|other| (other.vtep, Vni::RELAY))
+        self.others(encrypted).map(|other| (other.vtep, Vni::MESH))
     }
 
     pub(super) fn namespace(&self, cut: &Cut<'_>) -> Namespace {
@@ -87,37 +87,37 @@ impl Inputs {
             Link { master: Some(names::bridge()), port, ..Link::new(kind, self.mtu) }
         };
         let host = self.side(false).mac();
-        let uplink = port(LinkKind::Veth { peer: Some((Ns::Host, relay::link())) });
+        let uplink = port(LinkKind::Veth { peer: Some((Ns::Host, mesh::link())) });
         ns.links.insert(names::uplink(), Link { bridge_fdb: [host].into_iter().collect(), ..uplink }.into());
         for (encrypted, through, local) in [(false, Ns::Host, cut.local_address()), (true, Ns::Tunnel, cut.host.vtep)] {
-            let mut vxlan = port(LinkKind::Vxlan { vni: Vni::RELAY, local, port: cut.node.data_path_port, through });
-            for Seated { seat, vtep } in self.others(encrypted) {
-                let mac = Side { seat, encrypted }.mac();
+            let mut vxlan = port(LinkKind::Vxlan { vni: Vni::MESH, local, port: cut.node.data_path_port, through });
+            for MeshPeer { index, vtep } in self.others(encrypted) {
+                let mac = Side { index, encrypted }.mac();
                 vxlan.fdb.insert(Fdb { mac, dst: vtep });
                 vxlan.bridge_fdb.insert(mac);
             }
             if !vxlan.fdb.is_empty() {
-                ns.links.insert(names::relay_vxlan(encrypted), vxlan.into());
+                ns.links.insert(names::mesh_vxlan(encrypted), vxlan.into());
             }
         }
-        ns.tables.insert(nft::Family::Bridge, nft::relay(host).into());
+        ns.tables.insert(nft::Family::Bridge, nft::mesh(host).into());
         ns
     }
 
     /// Adds the host's link, its routing, and its part of the host's table.
     pub(super) fn on_host(&self, cut: &Cut<'_>, host: &mut Host<'_>) {
-        let name = relay::link();
-        let mut link = Link::new(LinkKind::Veth { peer: Some((Ns::Relay, names::uplink())) }, self.mtu);
+        let name = mesh::link();
+        let mut link = Link::new(LinkKind::Veth { peer: Some((Ns::Mesh, names::uplink())) }, self.mtu);
         link.mac = Some(self.side(false).mac());
         for ip in Ip::BOTH {
             link.addresses.extend([false, true].map(|encrypted| self.side(encrypted).own(ip)));
-            link.neighbours.extend(self.servers.iter().map(|&(Seated { seat, .. }, encrypted)| Neighbour {
-                ip: self.side(encrypted).to(ip, seat),
-                mac: Side { seat, encrypted }.mac(),
+            link.neighbours.extend(self.servers.iter().map(|&(MeshPeer { index, .. }, encrypted)| Neighbour {
+                ip: self.side(encrypted).to(ip, index),
+                mac: Side { index, encrypted }.mac(),
             }));
             if self.serves() {
                 let gateway = self.side(false).gateway(ip);
-                link.neighbours.insert(Neighbour { ip: gateway, mac: relay::gateway_mac() });
+                link.neighbours.insert(Neighbour { ip: gateway, mac: mesh::gateway_mac() });
                 host.namespace.routing.extend([
                     Routing::Gateway(gateway),
                     Routing::Arriving(ip),
@@ -136,6 +136,6 @@ impl Inputs {
         host.peers.extend(self.hosts(false));
         host.table.transits.extend(Transit::pools());
         let theirs = cut.assignment.ingress.values().flat_map(|row| &row.own).copied().collect();
-        host.table.relay = Some(nft::Relay { vtep: cut.host.vtep, mtu: self.mtu, theirs, serves: self.serves() });
+        host.table.mesh = Some(nft::Mesh { vtep: cut.host.vtep, mtu: self.mtu, theirs, serves: self.serves() });
     }
 }

@@ -1,4 +1,4 @@
-//! A follower relays the heartbeats that it has received to the leader.
+//! A follower forwards the heartbeats that it has received to the leader.
 
 use shoal_common::NodeId;
 use shoal_control::liveness::slowness;
@@ -18,11 +18,11 @@ pub(super) async fn run(manager: Manager, heard: Heard) {
     let (urgent, usual) = (Others::urgent(), Others::default());
     loop {
         let nodes = heard.next().await;
-        let relayed = match relay(&manager, &urgent, &nodes).await {
-            Ok(false) => relay(&manager, &usual, &nodes).await,
-            relayed => relayed,
+        let forwarded = match forward(&manager, &urgent, &nodes).await {
+            Ok(false) => forward(&manager, &usual, &nodes).await,
+            forwarded => forwarded,
         };
-        match relayed {
+        match forwarded {
             Ok(_) => heard.delivered(&nodes),
             Err(why) => tracing::debug!(why, "heartbeats do not reach the leader"),
         }
@@ -31,7 +31,7 @@ pub(super) async fn run(manager: Manager, heard: Heard) {
 }
 
 /// Returns false if the leader is of an older version, which takes no urgent calls.
-async fn relay(manager: &Manager, others: &Others, nodes: &BTreeSet<NodeId>) -> Result<bool, String> {
+async fn forward(manager: &Manager, others: &Others, nodes: &BTreeSet<NodeId>) -> Result<bool, String> {
     let leader = manager.consensus.leadership().borrow().leader.ok_or("there is no leader")?;
     let request = RelayHeartbeatsRequest { nodes: nodes.iter().map(|n| n.0).collect() };
     let call = |mut leader: DispatcherClient<_>| async move {

@@ -1,4 +1,4 @@
-//! Relays what reaches a published port's socket, because the kernel cannot translate it ([`shoal_plan::listen`]).
+//! Proxies what reaches a published port's socket, because the kernel cannot translate it ([`shoal_plan::listen`]).
 
 use socket2::SockRef;
 use std::{
@@ -15,7 +15,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// The most connections of one port that are relayed at a time. Further ones wait.
+/// The most connections of one port that are proxied at a time. Further ones wait.
 const CONNECTIONS: usize = 4096;
 /// The most clients of one UDP port at a time. Datagrams from others are dropped.
 const CLIENTS: usize = 4096;
@@ -140,7 +140,7 @@ async fn connected(to: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-/// Relays what the server answers, until it has been silent for a while. Does not keep the socket open, because the
+/// Proxies what the server answers, until it has been silent for a while. Does not keep the socket open, because the
 /// next listener may need the port.
 async fn answers(socket: Weak<UdpSocket>, server: Arc<UdpSocket>, client: SocketAddr, clients: Clients) {
     let mut datagram = vec![0; DATAGRAM];

@@ -1,4 +1,4 @@
-//! The hop of published ports.
+//! The routing mesh.
 
 use crate::fixture::cluster::{BLUE, Cluster, WEB, wanted};
 use shoal_common::{
@@ -6,16 +6,16 @@ use shoal_common::{
     assignment::{IngressAssignment, IngressHost},
     port::{IngressPort, Protocol},
 };
-use shoal_plan::{Flow, Ns, World, nft::Family, relay};
+use shoal_plan::{Flow, Ns, World, mesh, nft::Family};
 use std::net::SocketAddr;
 
 /// Node 1 has no task, and node 2 has so many.
-fn entry(tasks: u32, is_seated: bool, encrypted: bool) -> World {
-    let server = IngressHost { v4: Some([192, 0, 2, 2].into()), v6: None, tasks, relayed: None };
+fn ingress_node(tasks: u32, is_in_mesh: bool, encrypted: bool) -> World {
+    let server = IngressHost { v4: Some([192, 0, 2, 2].into()), v6: None, tasks, mesh: None };
     let ports = vec![IngressPort { port: 8080, target: 80, protocol: Protocol::Tcp, binding: None }];
     let row = IngressAssignment { ports, hosts: [(NodeId(2), server)].into(), encrypted, ..Default::default() };
     wanted(
-        &Cluster { ingress: [(WEB, row)].into(), is_seated, ..Cluster::default() }
+        &Cluster { ingress: [(WEB, row)].into(), is_in_mesh, ..Cluster::default() }
             .with(11, 2, WEB, &[BLUE])
             .assignment(1),
     )
@@ -29,7 +29,7 @@ fn target(world: &World) -> SocketAddr {
 
 #[test]
 fn a_connection_outlives_the_way_that_it_took() {
-    let ways = [entry(1, false, false), entry(1, true, false), entry(1, true, true)];
+    let ways = [ingress_node(1, false, false), ingress_node(1, true, false), ingress_node(1, true, true)];
     assert_eq!(ways.each_ref().map(|way| target(way).ip().to_string()), ["192.0.2.2", "248.0.32.2", "252.0.32.2"]);
     for (before, after) in ways.iter().zip(&ways[1..]) {
         let open = Flow {
@@ -41,15 +41,15 @@ fn a_connection_outlives_the_way_that_it_took() {
         let host = &after.namespaces[&Ns::Host];
         assert!(!host.tables[&Family::Inet].is_stray(&open));
         assert!(!host.tables[&Family::Inet].is_stray(&Flow { opening: true, ..open }));
-        let has_neighbour = host.links[&relay::link()].neighbours.iter().any(|it| it.ip == open.answers.ip());
-        assert_eq!(has_neighbour, relay::is_hop(open.answers.ip()));
+        let has_neighbour = host.links[&mesh::link()].neighbours.iter().any(|it| it.ip == open.answers.ip());
+        assert_eq!(has_neighbour, mesh::contains(open.answers.ip()));
     }
 }
 
 #[test]
-fn the_links_of_an_entry_do_not_grow_with_the_tasks() {
-    let [few, many] = [1, 500].map(|tasks| entry(tasks, true, true));
-    for ns in [Ns::Host, Ns::Relay, Ns::Tunnel] {
+fn the_links_of_an_ingress_node_do_not_grow_with_the_tasks() {
+    let [few, many] = [1, 500].map(|tasks| ingress_node(tasks, true, true));
+    for ns in [Ns::Host, Ns::Mesh, Ns::Tunnel] {
         assert_eq!(few.namespaces[&ns].links, many.namespaces[&ns].links);
     }
     assert_eq!(target(&few), target(&many));

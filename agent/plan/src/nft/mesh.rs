@@ -1,21 +1,21 @@
-//! The rules for the hop of published ports ([`crate::relay`]): in the host's table, and on the bridge of the hop.
+//! The rules for the routing mesh ([`crate::mesh`]): in the host's table, and on the mesh's bridge.
 
 use shoal_common::{LinkName, MacAddr, Mtu, Vtep};
 
 use super::{Action, Addresses, Chain, End, Hook, Interface, Ip, Match, Rule, at, guard, rule};
 use crate::{
-    names, relay,
+    mesh, names,
     routing::{ARRIVES, RETURNS},
     world::Table,
 };
 
-/// The class of frames that the host sends into the hop. Those of its processes still have their owner after the encapsulation,
+/// The class of frames that the host sends into the mesh. Those of its processes still have their owner after the encapsulation,
 /// so only this tells them from forged VXLAN. Unlike a mark it crosses namespaces, and a socket needs privileges to set it.
 pub(super) const CLASS: u16 = 0x7368;
 
-/// What the host's table must know about the hop.
+/// What the host's table must know about the mesh.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Relay {
+pub struct Mesh {
     pub vtep: Vtep,
     pub mtu: Mtu,
     /// The addresses of the serving hosts. Such a host would keep an answer to its own address.
@@ -25,15 +25,15 @@ pub struct Relay {
 }
 
 pub(super) fn link() -> Interface {
-    Interface::Named(relay::link().to_string())
+    Interface::Named(mesh::link().to_string())
 }
 
-impl Relay {
+impl Mesh {
     /// The chains that mark the packets of connections from other hosts, for their routing. ICMP errors of this host count
     /// as answers.
     pub(super) fn marks(&self) -> Vec<Chain> {
         let both = |end, bits| {
-            let of = |ip| [Match::AskedAt(relay::block(ip, false)), Match::SentBy(end), Match::Translated];
+            let of = |ip| [Match::AskedAt(mesh::block(ip, false)), Match::SentBy(end), Match::Translated];
             Ip::BOTH.map(|ip| rule(of(ip), Action::Mark(bits))).to_vec()
         };
         let answers = || both(End::Server, RETURNS);
@@ -42,7 +42,7 @@ impl Relay {
         chains.into_iter().filter(|_| self.serves).collect()
     }
 
-    /// So TCP needs no path MTU discovery for the hop: many clients never get ICMP errors.
+    /// So TCP needs no path MTU discovery for the mesh: many clients never get ICMP errors.
     pub(super) fn clamps(&self) -> [Rule; 2] {
         [(Ip::V4, 40), (Ip::V6, 60)].map(|(ip, headers)| {
             let bytes = u16::try_from(self.mtu.get() - headers).unwrap_or(u16::MAX);
@@ -68,15 +68,15 @@ impl Relay {
     }
 }
 
-/// The table of the hop's bridge. `host` is the MAC address of the host's link.
-pub fn relay(host: MacAddr) -> Table {
+/// The table of the mesh's bridge. `host` is the MAC address of the host's link.
+pub fn mesh(host: MacAddr) -> Table {
     let named = |link: LinkName| Interface::Named(link.to_string());
-    let returning = |ip| rule([Match::FrameTo(relay::gateway_mac())], Action::ReturnToEntry(ip));
+    let returning = |ip| rule([Match::FrameTo(mesh::gateway_mac())], Action::ReturnToIngress(ip));
     let mut rules = Ip::BOTH.map(returning).to_vec();
     rules.extend([Action::Classify(CLASS), Action::Accept].map(|it| rule([Match::In(named(names::uplink()))], it)));
     for ip in Ip::BOTH {
-        let encrypted = relay::block(ip, true);
-        let in_clear = |it| rule([Match::In(named(names::relay_vxlan(false))), it], Action::Drop);
+        let encrypted = mesh::block(ip, true);
+        let in_clear = |it| rule([Match::In(named(names::mesh_vxlan(false))), it], Action::Drop);
         rules.extend([Match::FromNet(encrypted), Match::ToNet(encrypted)].map(in_clear));
     }
     // Nothing crosses from one VXLAN link to the other.
