@@ -24,7 +24,7 @@ use crate::{
     floating,
     guests::GuestNames,
     network::{progress::Converged, reconcile::Reconciler},
-    probes::checkup::{self, Checkup},
+    probes::health_report::{self, HealthReport},
     pulls, registries,
     session::{Found, Line, Session, departures::Departures, report::Reports},
     surroundings::{self, Surroundings},
@@ -128,9 +128,12 @@ impl Agent {
         let removed_copies = host.runtime().removed_copies();
         let images = host.runtime().images().clone();
         owner.forever("agent: pulls", pulls::run(images, assignment_rx.clone(), reports.clone(), owner.shutdown()));
-        host.checkup().send_replace(Checkup::default());
-        let (shutdown, examining) = (owner.shutdown(), checkup::run(host.clone(), converged_rx.clone()));
-        owner.forever("agent: checkup", async move { shutdown.run_until_cancelled(examining).await.unwrap_or(()) });
+        host.health_report().send_replace(HealthReport::default());
+        let (shutdown, examining) = (owner.shutdown(), health_report::run(host.clone(), converged_rx.clone()));
+        owner.forever(
+            "agent: health report",
+            async move { shutdown.run_until_cancelled(examining).await.unwrap_or(()) },
+        );
         let (known, surroundings) = watch::channel(Surroundings::first(&host, &membership.description));
         let vtep = membership.description.vtep;
         let (shutdown, directing) = (owner.shutdown(), floating::run(host.clone(), known.clone()));

@@ -30,7 +30,7 @@ use crate::{
     api::containers::Waiting,
     files, floating,
     network::check::Checks,
-    probes::checkup::Checkup,
+    probes::health_report::HealthReport,
     resolver::{self, Client},
     shutdown,
     store::{self, Memory},
@@ -120,7 +120,7 @@ struct Inner {
     memory: Memory,
     waiting: Waiting,
     checks: Checks,
-    checkup: watch::Sender<Checkup>,
+    health_report: watch::Sender<HealthReport>,
     repairs: AtomicU64,
     shuts_down: AtomicBool,
     /// Guests that their runtimes have released, and that are still assigned.
@@ -169,7 +169,7 @@ impl Host {
             memory,
             waiting: Waiting::default(),
             checks: Checks::default(),
-            checkup: watch::Sender::default(),
+            health_report: watch::Sender::default(),
             repairs: AtomicU64::new(0),
             shuts_down: AtomicBool::new(false),
             released: watch::Sender::default(),
@@ -280,8 +280,8 @@ impl Host {
         &self.0.checks
     }
 
-    pub(crate) fn checkup(&self) -> &watch::Sender<Checkup> {
-        &self.0.checkup
+    pub(crate) fn health_report(&self) -> &watch::Sender<HealthReport> {
+        &self.0.health_report
     }
 
     pub(crate) fn repairs(&self) -> &AtomicU64 {

@@ -69,7 +69,7 @@ pub(crate) async fn follow(
         }
         let (space, troubles) = (host.runtime().images().space().ok(), converged.borrow().troubles.clone());
         now.conditions = conditions(space, host.shuts_down(), &troubles, &now.conditions);
-        let faults = host.checkup().borrow().faults();
+        let faults = host.health_report().borrow().faults();
         let condition = |(code, message): (Code, String)| Condition::new(code.as_str(), &message, Effect::Warning).ok();
         now.conditions.extend(faults.into_iter().filter_map(condition));
         known.send_if_modified(|known| {

@@ -53,7 +53,7 @@ impl Host {
             all.insert(name, ContainerUsage { service, slot, stats, oom_kills, started_ms, restarts });
         }
         let counts = if all.is_empty() { Counts::default() } else { self.name_counts().await };
-        let paths = self.checkup().borrow().paths.probed();
+        let paths = self.health_report().borrow().paths.probed();
         let paths_passed = paths.iter().filter(|path| path.code.is_empty()).count();
         HostUsage {
             containers: all,

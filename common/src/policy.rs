@@ -11,7 +11,7 @@ use crate::{Invalid, Name, port::ExposedPort};
 pub enum PolicyMode {
     #[default]
     Open,
-    /// Open too, and hosts report who talks to whom.
+    /// Open too, and hosts report the flows that they observe.
     Learn,
     /// What no rule allows is dropped.
     Enforce,
@@ -131,21 +131,21 @@ impl fmt::Display for AllowTo {
     }
 }
 
-/// The rule that a connection needs, and the service that has to have it.
+/// A connection that a host has observed, given as the rule that would allow it and the service that needs that rule.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Talk {
+pub struct ObservedFlow {
     pub service: Name,
     pub rule: Rule,
 }
 
-impl Talk {
-    /// That one network remembers.
+impl ObservedFlow {
+    /// How many flows one network remembers.
     pub const MAX: usize = 4096;
-    /// Of these, for the way out of one service. A crawler would fill the rest.
+    /// How many outbound flows of one service are remembered. Without this limit, a crawler would fill the whole list.
     pub const MAX_OUTSIDE: usize = 64;
-    /// In one report of a host.
-    pub const AT_ONCE: usize = 256;
+    /// How many flows a host sends in one report.
+    pub const MAX_PER_REPORT: usize = 256;
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -165,7 +165,7 @@ impl Rule {
 }
 
 /// As flags of `service update`.
-impl fmt::Display for Talk {
+impl fmt::Display for ObservedFlow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.rule {
             Rule::From(rule) => write!(f, "--allow-from {rule} {}", self.service),

@@ -214,7 +214,7 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
         .serve_with_incoming_shutdown(ReceiverStream::new(users), tasks.shutdown().cancelled_owned());
     tasks.forever("server for users", server);
     cluster.settle(role).await;
-    let (shutdown, plugin) = (tasks.shutdown(), plugin::keeper::keep(config.clone()));
+    let (shutdown, plugin) = (tasks.shutdown(), plugin::server::supervise(config.clone()));
     tasks.forever("plugin for Docker", async move { shutdown.run_until_cancelled(plugin).await.unwrap_or(()) });
     if let Some(at) = config.mesos_listen {
         let (shutdown, cluster) = (tasks.shutdown(), Arc::clone(&cluster));

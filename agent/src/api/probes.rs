@@ -24,25 +24,25 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     Host,
-    probes::{checkup::upstream, namespace, send::Probe, witness::Witness},
+    probes::{capture::PacketCapture, health_report::upstream, namespace, send::Probe},
 };
 
 /// Longer than the resolver waits for upstream servers.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
-const WITNESS_LIFE: Duration = Duration::from_secs(10);
+const CAPTURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Traces that a host watches at a time. Each makes the kernel run a filter on every packet.
-const WITNESSES: usize = 16;
-/// Targets of a probe, and namespaces of a witness.
+const MAX_CAPTURES: usize = 16;
+/// Targets of a probe, and namespaces of a capture.
 const MAX: usize = 32;
 
 pub fn probes_service(host: Host) -> node_probes_server::NodeProbesServer<Probes> {
-    node_probes_server::NodeProbesServer::new(Probes { host, witnesses: Arc::new(Semaphore::new(WITNESSES)) })
+    node_probes_server::NodeProbesServer::new(Probes { host, captures: Arc::new(Semaphore::new(MAX_CAPTURES)) })
 }
 
 #[derive(Debug)]
 pub struct Probes {
     host: Host,
-    witnesses: Arc<Semaphore>,
+    captures: Arc<Semaphore>,
 }
 
 #[derive(Debug)]
@@ -116,15 +116,15 @@ impl node_probes_server::NodeProbes for Probes {
         let mut requests = request.into_inner();
         let asked = requests.message().await?.filter(|asked| asked.networks.len() + asked.workloads.len() <= MAX);
         let asked = asked.ok_or_else(|| Status::invalid_argument(format!("expected at most {MAX} namespaces")))?;
-        let permit = Arc::clone(&self.witnesses).try_acquire_owned();
+        let permit = Arc::clone(&self.captures).try_acquire_owned();
         let permit =
-            permit.map_err(|_| Status::resource_exhausted(format!("it watches {WITNESSES} traces already")))?;
-        let witness = Witness::open(self.host.clone(), asked).await;
-        let witness =
-            witness.map_err(|error| Status::failed_precondition(format!("it cannot watch packets: {error}")))?;
+            permit.map_err(|_| Status::resource_exhausted(format!("it watches {MAX_CAPTURES} traces already")))?;
+        let capture = PacketCapture::open(self.host.clone(), asked).await;
+        let capture =
+            capture.map_err(|error| Status::failed_precondition(format!("it cannot watch packets: {error}")))?;
         let report = async move {
             let _permit = permit;
-            Ok(witness.report(timeout(WITNESS_LIFE, requests.message()).map(drop)).await)
+            Ok(capture.report(timeout(CAPTURE_TIMEOUT, requests.message()).map(drop)).await)
         };
         Ok(Response::new(stream::iter([Ok(pb::WitnessReply::default())]).chain(stream::once(report)).boxed()))
     }

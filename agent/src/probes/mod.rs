@@ -4,11 +4,11 @@
 //! real traffic, and need no program in an image and no daemon on the other host. They use nothing but sockets, which end with
 //! this process.
 
-pub(crate) mod checkup;
+pub(crate) mod capture;
+pub(crate) mod health_report;
 mod packet;
 mod paths;
 pub(crate) mod send;
-pub(crate) mod witness;
 
 use shoal_common::WorkloadId;
 use shoal_kernel::NetNs;

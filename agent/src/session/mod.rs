@@ -1,12 +1,12 @@
 //! The agent's session with the managers: with one of them at a time, and with the next one when that fails.
 
-mod checkup;
 pub(crate) mod departures;
+mod flows;
+mod health_report;
 mod merge;
 mod removal;
 pub(crate) mod report;
 pub(crate) mod stall;
-mod talks;
 
 use rand::seq::SliceRandom;
 use shoal_common::{
@@ -35,7 +35,8 @@ use crate::{
     files::Manager,
     network::progress::Converged,
     session::{
-        checkup::CheckupSent, departures::Departures, merge::merged, removal::Removal, report::Reports, stall::Stall,
+        departures::Departures, health_report::LastHealthReport, merge::merged, removal::Removal, report::Reports,
+        stall::Stall,
     },
     store::Memory,
     surroundings::Surroundings,
@@ -133,7 +134,7 @@ impl Session {
     pub(crate) async fn run(self, shutdown: CancellationToken) {
         tokio::select! {
             () = self.rounds(shutdown) => {}
-            () = talks::run(&self.host, self.assignment.subscribe(), self.manager.subscribe()) => {}
+            () = flows::run(&self.host, self.assignment.subscribe(), self.manager.subscribe()) => {}
         }
     }
 
@@ -383,16 +384,16 @@ impl Session {
         mut owes: watch::Receiver<Generation>,
         tempo: &mut Tempo,
     ) -> End {
-        let mut sent = CheckupSent::default();
+        let mut sent = LastHealthReport::default();
         loop {
             let begun = Instant::now();
-            let checkup = sent.next(&self.host, self.credentials.current().expires);
+            let health_report = sent.next(&self.host, self.credentials.current().expires);
             let request = {
                 let converged = self.converged.borrow();
                 pb::HeartbeatRequest {
                     applied_generation: converged.seen.0,
                     failed_operations: converged.failed_operations,
-                    checkup,
+                    checkup: health_report,
                 }
             };
             let acknowledged = Generation(request.applied_generation);

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use shoal_client::Client;
-use shoal_common::policy::{Rule, Talk};
+use shoal_common::policy::{ObservedFlow, Rule};
 use shoal_flags::args::policy::Policy;
 use shoal_proto::pb;
 use std::{collections::BTreeMap, time::Duration};
@@ -47,8 +47,8 @@ pub(super) async fn run(client: &Client, verb: &Policy) -> Result<(), Failure> {
 }
 
 fn rules(wire: pb::SuggestedRules) -> Result<Rules, Failure> {
-    let flag = |talk: pb::Talk| {
-        Ok(match Talk::try_from(talk)?.rule {
+    let flag = |flow: pb::Talk| {
+        Ok(match ObservedFlow::try_from(flow)?.rule {
             Rule::From(rule) => format!("--allow-from {rule}"),
             Rule::To(rule) => format!("--allow-to {rule}"),
         })

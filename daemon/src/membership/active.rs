@@ -8,7 +8,7 @@ use shoal_rt::{Credentials, Incoming, Tasks, apart, incoming, tasks::Outcome};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::net::TcpListener;
 
-use super::{Cluster, joined::Joined, role::Keeper};
+use super::{Cluster, joined::Joined, role::RoleController};
 use crate::{STREAMS_END, disk};
 
 /// How long the parts of a membership may take to end.
@@ -99,7 +99,7 @@ impl Cluster {
             .add_service(disk::service(self.disk.clone()))
             .serve_with_incoming_shutdown(calls, tasks.shutdown().cancelled_owned());
         serve(&tasks, "server for other hosts", apart::on(&self.threads.hosts, server));
-        let keeper = Keeper {
+        let controller = RoleController {
             config: self.config.clone(),
             credentials: credentials.clone(),
             agent: agent.clone(),
@@ -109,7 +109,7 @@ impl Cluster {
             raft_threads: self.threads.raft.clone(),
             tasks: tasks.clone(),
         };
-        tasks.forever("keeper of the role", keeper.run(opened));
+        tasks.forever("role controller", controller.run(opened));
         Active { credentials, control_addr: joined.control_addr, agent, tasks }
     }
 }

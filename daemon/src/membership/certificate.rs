@@ -11,14 +11,14 @@ use shoal_rt::{Expect, Identity, clock};
 use std::time::Duration;
 use tonic::transport::Channel;
 
-use super::role::Keeper;
+use super::role::RoleController;
 
 /// How long one manager may take to answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
 type Authority = CertificateAuthorityClient<Channel>;
 
-impl Keeper {
+impl RoleController {
     pub(super) async fn renew(&self) -> anyhow::Result<()> {
         let present = self.credentials.current();
         if present.expires <= clock::now()

@@ -69,7 +69,7 @@ impl Cluster {
         if !earlier.chain([&identity.ca[..]]).any(|ca| CaDigest::of(ca) == token.ca) {
             return Err(Status::unavailable(format!("{remote} answers with the certificate of another CA")));
         }
-        let joined = Joined { control_addr, managers, seated: None, stage: Stage::Entering, place: Some(place) };
+        let joined = Joined { control_addr, managers, incarnation: None, stage: Stage::Entering, place: Some(place) };
         self.host.forget_memory().map_err(failed)?;
         remove_dir(&self.config.raft_dir()).map_err(failed)?;
         joined.store(&self.config.joined()).map_err(failed)?;
@@ -81,10 +81,10 @@ impl Cluster {
         let present = self.activate(Credentials::new(identity), joined, description, listener, None);
         if is_manager && !self.is_heard().await {
             let (credentials, agent) = (present.credentials.clone(), present.agent.clone());
-            let seated = self.handle.manager();
+            let manager = self.handle.manager();
             present.end().await;
             // Now nobody can reach it any more. If the leader just has, this host may be a voter that the others need.
-            if seated.is_ok_and(|manager| manager.consensus.leadership().borrow().has_members()) {
+            if manager.is_ok_and(|manager| manager.consensus.leadership().borrow().has_members()) {
                 *active = Some(self.again(credentials).await.map_err(failed)?);
                 return Ok(who);
             }
@@ -105,8 +105,8 @@ impl Cluster {
     async fn is_heard(&self) -> bool {
         let heard = async {
             let mut slot = self.slot.subscribe();
-            let seated = slot.wait_for(Option::is_some).await.ok().and_then(|slot| slot.clone());
-            let Some(manager) = seated else { return };
+            let opened = slot.wait_for(Option::is_some).await.ok().and_then(|slot| slot.clone());
+            let Some(manager) = opened else { return };
             let mut leadership = manager.consensus.leadership();
             // An error means that the Raft member has ended: the leader cannot reach it any more.
             if leadership.wait_for(|known| known.has_members()).await.is_err() {

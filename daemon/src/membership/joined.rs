@@ -19,8 +19,8 @@ pub(crate) struct Joined {
     pub(crate) managers: BTreeMap<NodeId, SocketAddr>,
     /// The id of the log store that this host votes with. Set before its first vote, cleared when it is demoted. If
     /// this store is gone, the host must not vote, because it no longer knows its earlier votes.
-    #[serde(default)]
-    pub(crate) seated: Option<String>,
+    #[serde(default, rename = "seated")]
+    pub(crate) incarnation: Option<String>,
     #[serde(default)]
     pub(crate) stage: Stage,
     /// `None` in the files of earlier releases.

@@ -232,7 +232,7 @@ impl Cluster {
         let joined = Joined {
             control_addr,
             managers: BTreeMap::from([(first, control_addr)]),
-            seated: Some(incarnation),
+            incarnation: Some(incarnation),
             stage: Stage::Entering,
             place: Some(place),
         };
@@ -316,7 +316,7 @@ impl Cluster {
     async fn clear(&self) -> Result<(), String> {
         let text = |e: &dyn std::fmt::Display| format!("{e:#}");
         if let Some(joined) = Joined::find(&self.config.joined()).map_err(|e| text(&e))? {
-            let leaving = Joined { stage: Stage::Leaving, seated: None, ..joined };
+            let leaving = Joined { stage: Stage::Leaving, incarnation: None, ..joined };
             leaving.store(&self.config.joined()).map_err(|e| text(&e))?;
         }
         self.handle.set_member(false);

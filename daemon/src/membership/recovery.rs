@@ -68,7 +68,7 @@ impl Cluster {
         let path = self.config.joined();
         let before = Joined::load(&path).map_err(failed)?;
         let joined = Joined { control_addr, place: place.or(before.place), ..before };
-        let Some(incarnation) = joined.seated.clone() else {
+        let Some(incarnation) = joined.incarnation.clone() else {
             return refused(format!("{node} has no log of the managers yet, so it cannot continue the cluster"));
         };
         if let Some(present) = active.take() {

@@ -30,9 +30,9 @@ const END_LIMIT: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     /// Become a manager: open the Raft log.
-    Seat,
+    BecomeManager,
     /// Stop being a manager, and remove the log.
-    Unseat,
+    BecomeWorker,
     Renew,
     /// Store the CAs that the assignment names.
     Trust,
@@ -43,14 +43,14 @@ enum Step {
 
 /// Decides the next step. Only managers issue certificates, and they issue a worker's only to a node that has left
 /// Raft. `faulty`: this host cannot open its log; a demotion resolves that.
-fn next(wanted: Option<Role>, certified: Role, seated: bool, faulty: bool, old: bool, removed: bool) -> Step {
-    match (certified, seated) {
+fn next(wanted: Option<Role>, certified: Role, has_log: bool, faulty: bool, old: bool, removed: bool) -> Step {
+    match (certified, has_log) {
         // The cluster has removed this host: nobody renews its certificate, and its log is useless.
-        (_, true) if removed => Step::Unseat,
+        (_, true) if removed => Step::BecomeWorker,
         _ if removed => Step::Rest,
         (Role::Manager, false) if faulty && wanted == Some(Role::Worker) => Step::Renew,
-        (Role::Manager, false) => Step::Seat,
-        (Role::Worker, true) => Step::Unseat,
+        (Role::Manager, false) => Step::BecomeManager,
+        (Role::Worker, true) => Step::BecomeWorker,
         _ if old || wanted.is_some_and(|w| w != certified) => Step::Renew,
         _ => Step::Rest,
     }
@@ -68,7 +68,7 @@ fn is_old(identity: &Identity, now: Timestamp) -> bool {
 #[error("{0}")]
 struct Retired(String);
 
-pub(crate) struct Keeper {
+pub(crate) struct RoleController {
     pub(crate) config: Config,
     pub(crate) credentials: Credentials,
     pub(crate) agent: Agent,
@@ -79,12 +79,12 @@ pub(crate) struct Keeper {
     pub(crate) tasks: Tasks,
 }
 
-impl Keeper {
+impl RoleController {
     /// `opened`: the manager that `init` has just created.
     pub(crate) async fn run(self, opened: Option<Manager>) {
         let shutdown = self.tasks.shutdown();
         let (lost, mut losses) = mpsc::channel(1);
-        let mut leading: Option<Tasks> = opened.map(|manager| self.sit(manager, &lost));
+        let mut leading: Option<Tasks> = opened.map(|manager| self.start_manager(manager, &lost));
         let mut assigned = self.agent.node();
         let mut unlocks = self.handle.unlocks();
         let mut backoff = Backoff::new(RETRY.0, RETRY.1);
@@ -97,29 +97,29 @@ impl Keeper {
             // A worker with a log: its demotion was interrupted.
             let faulty = self.handle.fault().is_some();
             let left = identity.role == Role::Worker && (faulty || self.config.raft_dir().exists());
-            let seated = leading.is_some() || left;
+            let has_log = leading.is_some() || left;
             let removed = self.agent.status().removed;
-            let step = match next(wanted, identity.role, seated, faulty, is_old(&identity, clock::now()), removed) {
+            let step = match next(wanted, identity.role, has_log, faulty, is_old(&identity, clock::now()), removed) {
                 _ if trust.step > identity.trust.step => Step::Trust,
                 Step::Rest if !removed && identity.trust.step > confirmed => Step::Confirm,
                 step => step,
             };
-            self.handle.set_opening(matches!(step, Step::Seat));
+            self.handle.set_opening(matches!(step, Step::BecomeManager));
             let done = match step {
                 Step::Rest => Ok(()),
-                Step::Seat => match self.open_unlocked().await {
+                Step::BecomeManager => match self.open_unlocked().await {
                     Ok(manager) => {
                         self.handle.set_fault(None);
-                        leading = Some(self.sit(manager, &lost));
+                        leading = Some(self.start_manager(manager, &lost));
                         Ok(())
                     }
                     Err(error) => self.fault(error, identity.node),
                 },
-                Step::Unseat => {
+                Step::BecomeWorker => {
                     if let Some(leading) = leading.take() {
                         leading.end(END_LIMIT).await;
                     }
-                    self.stand_up().await
+                    self.become_worker().await
                 }
                 Step::Renew => self.renew().await,
                 Step::Trust => self.keep(identity.trusting(&trust)),
@@ -132,7 +132,7 @@ impl Keeper {
                     continue;
                 }
                 // `fault` has logged the error.
-                (Step::Seat, Err(_)) => backoff.delay(),
+                (Step::BecomeManager, Err(_)) => backoff.delay(),
                 (_, Err(error)) => {
                     tracing::warn!(error = format!("{error:#}"), ?step, "cannot change this host's role yet");
                     backoff.delay()
@@ -147,7 +147,7 @@ impl Keeper {
                     if let Some(leading) = leading.take() {
                         leading.end(END_LIMIT).await;
                     }
-                    self.seat_lost(fault).await;
+                    self.manager_stopped(fault).await;
                 }
                 () = tokio::time::sleep(pause) => {}
             }
@@ -176,11 +176,11 @@ impl Keeper {
         let seen = LogIndex(self.agent.status().generation.0);
         let (dir, path) = (self.config.raft_dir(), self.config.joined());
         let mut joined = Joined::load(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        let incarnation = match &joined.seated {
+        let incarnation = match &joined.incarnation {
             Some(incarnation) => incarnation.clone(),
             None => {
                 let created = bootstrap::create(&dir, &self.credentials, bootstrap::new_incarnation()).await?;
-                joined.seated = Some(created.clone());
+                joined.incarnation = Some(created.clone());
                 // This must be on disk before the first vote.
                 joined.store(&path).with_context(|| format!("cannot write {}", path.display()))?;
                 created
@@ -231,7 +231,7 @@ impl Keeper {
 
     /// Starts the manager's tasks, and returns them. Sends to `lost` if the manager ends because its disk is full or it
     /// was replaced; any other failure ends the daemon.
-    fn sit(&self, manager: Manager, lost: &mpsc::Sender<Fault>) -> Tasks {
+    fn start_manager(&self, manager: Manager, lost: &mpsc::Sender<Fault>) -> Tasks {
         let leading = self.tasks.part();
         leading.forever("leader", leader::run(manager.clone(), self.heard.clone(), leading.clone()));
         let (member, fatal) = (manager.consensus.clone(), leading.fatal().clone());
@@ -246,7 +246,7 @@ impl Keeper {
             if let Some(why) = ended.run_until_cancelled(member.fatal()).await {
                 if member.ended_for_space(&why) {
                     let why = format!("E-DISK-FULL: {why}; retrying every {} s", RETRY.1.as_secs());
-                    // The channel holds one message. The keeper reads it, unless it is ending.
+                    // The channel holds one message. The controller reads it, unless it is ending.
                     let _ = full.send(Fault { why, lasting: false }).await;
                 } else {
                     fatal.report(format!("this manager had to stop: {why}"));
@@ -276,7 +276,7 @@ impl Keeper {
     }
 
     /// The manager has stopped. The agent continues, and the host becomes a manager again once that is possible.
-    async fn seat_lost(&self, fault: Fault) {
+    async fn manager_stopped(&self, fault: Fault) {
         tracing::error!(why = fault.why, "this host cannot be a manager any more");
         self.handle.set_fault(Some(fault));
         if let Some(manager) = self.slot.send_replace(None) {
@@ -284,12 +284,12 @@ impl Keeper {
         }
     }
 
-    async fn stand_up(&self) -> anyhow::Result<()> {
+    async fn become_worker(&self) -> anyhow::Result<()> {
         let manager = self.slot.send_replace(None);
         // Forget the store first: if a crash follows, a later promotion starts with a new log.
         let path = self.config.joined();
-        if let Some(joined) = Joined::find(&path)?.filter(|joined| joined.seated.is_some()) {
-            Joined { seated: None, ..joined }.store(&path).context("cannot forget the log")?;
+        if let Some(joined) = Joined::find(&path)?.filter(|joined| joined.incarnation.is_some()) {
+            Joined { incarnation: None, ..joined }.store(&path).context("cannot forget the log")?;
         }
         let dir = self.config.raft_dir();
         match manager {
@@ -330,41 +330,41 @@ mod tests {
 
     #[test]
     fn the_certificate_follows_the_assigned_role_and_the_manager_follows_the_certificate() {
-        for (certified, seated, step) in [
-            (Manager, true, Step::Unseat),
+        for (certified, has_log, step) in [
+            (Manager, true, Step::BecomeWorker),
             (Manager, false, Step::Rest),
-            (Worker, true, Step::Unseat),
+            (Worker, true, Step::BecomeWorker),
             (Worker, false, Step::Rest),
         ] {
             assert_eq!(
-                next(Some(Manager), certified, seated, false, true, true),
+                next(Some(Manager), certified, has_log, false, true, true),
                 step,
-                "{certified:?} {seated}, removed"
+                "{certified:?} {has_log}, removed"
             );
         }
-        for (wanted, certified, seated, old, step) in [
+        for (wanted, certified, has_log, old, step) in [
             (None, Worker, false, false, Step::Rest),
             (Some(Worker), Worker, false, false, Step::Rest),
             (Some(Manager), Manager, true, false, Step::Rest),
             // Promoted: first the certificate, then the log.
             (Some(Manager), Worker, false, false, Step::Renew),
-            (Some(Manager), Manager, false, false, Step::Seat),
+            (Some(Manager), Manager, false, false, Step::BecomeManager),
             // Demoted: it stays a manager until it has a worker's certificate.
             (Some(Worker), Manager, true, false, Step::Renew),
-            (Some(Worker), Worker, true, false, Step::Unseat),
+            (Some(Worker), Worker, true, false, Step::BecomeWorker),
             // A restarted manager that has heard nothing yet.
-            (None, Manager, false, false, Step::Seat),
+            (None, Manager, false, false, Step::BecomeManager),
             (None, Worker, false, true, Step::Renew),
             (Some(Manager), Manager, true, true, Step::Renew),
         ] {
             assert_eq!(
-                next(wanted, certified, seated, false, old, false),
+                next(wanted, certified, has_log, false, old, false),
                 step,
-                "{wanted:?} {certified:?} {seated} {old}"
+                "{wanted:?} {certified:?} {has_log} {old}"
             );
         }
         // It cannot open its log. It retries until it is demoted, and then gets a worker's certificate.
-        assert_eq!(next(Some(Manager), Manager, false, true, true, false), Step::Seat);
+        assert_eq!(next(Some(Manager), Manager, false, true, true, false), Step::BecomeManager);
         assert_eq!(next(Some(Worker), Manager, false, true, false, false), Step::Renew);
     }
 }

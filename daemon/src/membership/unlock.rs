@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::{process::Command, time::timeout};
 use tonic::Status;
 
-use super::{Cluster, role::Keeper};
+use super::{Cluster, role::RoleController};
 
 /// How long another manager may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,7 +45,7 @@ impl Cluster {
     }
 }
 
-impl Keeper {
+impl RoleController {
     /// Whether the log could be unlocked without a user of this host.
     pub(super) async fn is_unlocked(&self) -> bool {
         let key = match self.offered().await {

@@ -20,38 +20,38 @@ const RETRY: Duration = Duration::from_millis(50);
 
 /// Why a request failed, for the user of the runtime.
 #[derive(Debug)]
-pub(super) struct Trouble {
+pub(super) struct CallError {
     pub(super) why: String,
     /// Whether the same request may succeed later.
-    pub(super) passes: bool,
+    pub(super) is_transient: bool,
 }
 
-impl From<shoal_client::Error> for Trouble {
+impl From<shoal_client::Error> for CallError {
     fn from(failure: shoal_client::Error) -> Self {
-        Self { why: failure.to_string(), passes: true }
+        Self { why: failure.to_string(), is_transient: true }
     }
 }
 
-impl From<Status> for Trouble {
+impl From<Status> for CallError {
     fn from(status: Status) -> Self {
         // A connection that breaks has various codes.
         let is_refusal = matches!(
             status.code(),
             Code::InvalidArgument | Code::NotFound | Code::AlreadyExists | Code::FailedPrecondition | Code::OutOfRange
         );
-        Self { why: status.message().to_owned(), passes: !is_refusal }
+        Self { why: status.message().to_owned(), is_transient: !is_refusal }
     }
 }
 
-impl From<Invalid> for Trouble {
+impl From<Invalid> for CallError {
     fn from(invalid: Invalid) -> Self {
-        Self { why: format!("the answer of Shoal's daemon cannot be read: {invalid}"), passes: false }
+        Self { why: format!("the answer of Shoal's daemon cannot be read: {invalid}"), is_transient: false }
     }
 }
 
-impl From<io::Error> for Trouble {
+impl From<io::Error> for CallError {
     fn from(error: io::Error) -> Self {
-        Self { why: error.to_string(), passes: true }
+        Self { why: error.to_string(), is_transient: true }
     }
 }
 
@@ -72,21 +72,21 @@ impl Daemon {
         Self { patience, ..self }
     }
 
-    pub(super) async fn attach(&self, spec: pb::GuestSpec) -> Result<Attached, Trouble> {
+    pub(super) async fn attach(&self, spec: pb::GuestSpec) -> Result<Attached, CallError> {
         let request = pb::AttachGuestRequest { spec: Some(spec) };
         attached(self.client().await?.guests().attach(request).await?.into_inner())
     }
 
     /// Succeeds even if nobody can be told now.
-    pub(super) async fn detach(&self, container: &str, link: &LinkName) -> Result<(), Trouble> {
+    pub(super) async fn detach(&self, container: &str, link: &LinkName) -> Result<(), CallError> {
         let request = pb::DetachGuestRequest { container: container.to_owned(), link: link.to_string() };
         let telling = async {
             let client = Client::connect(&self.socket).await?;
-            Ok::<_, Trouble>(client.guests().detach(request).await?)
+            Ok::<_, CallError>(client.guests().detach(request).await?)
         };
         match timeout(DETACH_LIMIT, telling).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(trouble)) if !trouble.passes => Err(trouble),
+            Ok(Err(error)) if !error.is_transient => Err(error),
             Ok(Err(_)) | Err(_) => {
                 let Ok(container) = container.parse() else { return Ok(()) };
                 Ok(Journal::beside(&self.socket).add(&GuestKey { container, link: link.clone() })?)
@@ -99,14 +99,14 @@ impl Daemon {
         &self,
         container: &str,
         link: &LinkName,
-    ) -> Result<Option<(Attached, Vec<String>)>, Trouble> {
+    ) -> Result<Option<(Attached, Vec<String>)>, CallError> {
         let request = pb::CheckGuestRequest { container: container.to_owned(), link: link.to_string() };
         let answer = self.client().await?.guests().check(request).await?.into_inner();
         answer.guest.map(|guest| Ok((attached(guest)?, answer.differences))).transpose()
     }
 
     /// The subnets of a network, if containers can be connected to it now.
-    pub(super) async fn subnets(&self, network: &str) -> Result<Vec<Subnet>, Trouble> {
+    pub(super) async fn subnets(&self, network: &str) -> Result<Vec<Subnet>, CallError> {
         let request = pb::GetReadinessRequest { network: network.to_owned() };
         let answer = self.client().await?.guests().get_readiness(request).await?.into_inner();
         let subnet = |s: pb::GuestAddress| {
@@ -117,7 +117,7 @@ impl Daemon {
     }
 
     /// The managers, as this host's users reach them.
-    pub(super) async fn managers(&self) -> Result<HostControlClient<Channel>, Trouble> {
+    pub(super) async fn managers(&self) -> Result<HostControlClient<Channel>, CallError> {
         Ok(self.client().await?.hosts())
     }
 
@@ -161,7 +161,7 @@ fn ip(field: &str, text: &str) -> Result<IpAddr, Invalid> {
     text.parse().map_err(|_| Invalid::new(field, text, "an address"))
 }
 
-fn attached(reply: pb::AttachGuestReply) -> Result<Attached, Trouble> {
+fn attached(reply: pb::AttachGuestReply) -> Result<Attached, CallError> {
     let address = |a: pb::GuestAddress| {
         let net = a.net.parse().map_err(|_| Invalid::new("net", &a.net, "an address with a prefix length"))?;
         let gateway = if a.gateway.is_empty() { None } else { Some(ip("gateway", &a.gateway)?) };

@@ -7,11 +7,11 @@ use std::{
     process::ExitCode,
 };
 
-use super::call::{Daemon, Trouble, spec};
+use super::call::{CallError, Daemon, spec};
 
-impl From<Trouble> for Failure {
-    fn from(trouble: Trouble) -> Self {
-        Failure::new(if trouble.passes { Code::TryAgainLater } else { Code::Configuration }, trouble.why)
+impl From<CallError> for Failure {
+    fn from(error: CallError) -> Self {
+        Failure::new(if error.is_transient { Code::TryAgainLater } else { Code::Configuration }, error.why)
     }
 }
 
@@ -69,7 +69,7 @@ async fn answer(request: Request, daemon: &Daemon, version: cni::Version) -> Res
         Request::Collect { .. } | Request::Nothing => nothing,
         Request::Status { network } => match daemon.subnets(&network).await {
             Ok(_) => nothing,
-            Err(trouble) => Err(Failure::new(Code::NotAvailable, trouble.why)),
+            Err(error) => Err(Failure::new(Code::NotAvailable, error.why)),
         },
         Request::Version => Ok(cni::versions(version)),
         Request::About => {

@@ -24,7 +24,7 @@ use std::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::call::{Daemon, Trouble};
+use super::call::{CallError, Daemon};
 use crate::http;
 
 pub const VERB: &str = "docker-plugin";
@@ -119,11 +119,11 @@ impl Plugin {
         };
         match self.carry_out(call).await {
             Ok(answer) => (StatusCode::OK, answer.json()),
-            Err(trouble) => (StatusCode::INTERNAL_SERVER_ERROR, docker::failure(&trouble.why)),
+            Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, docker::failure(&error.why)),
         }
     }
 
-    async fn carry_out(&self, call: Call) -> Result<Answer, Trouble> {
+    async fn carry_out(&self, call: Call) -> Result<Answer, CallError> {
         match call {
             Call::Fixed(answer) => return Ok(answer),
             Call::RequestPool { pool, subnet } => {
@@ -138,7 +138,7 @@ impl Plugin {
             }
             Call::ReleaseAddress { network, address } => {
                 match timeout(RELEASE_LIMIT, self.release(network, address)).await {
-                    Ok(Err(trouble)) if !trouble.passes => return Err(trouble),
+                    Ok(Err(error)) if !error.is_transient => return Err(error),
                     // A lease ends by itself. An endpoint had its own address.
                     Ok(_) | Err(_) => {}
                 }
@@ -171,7 +171,7 @@ impl Plugin {
     }
 
     /// Fails at once if the daemon does not run.
-    async fn release(&self, network: String, address: IpAddr) -> Result<(), Trouble> {
+    async fn release(&self, network: String, address: IpAddr) -> Result<(), CallError> {
         let now = Self { daemon: self.daemon.clone().patiently(Duration::ZERO), networks: self.networks.clone() };
         if let Some(key) = now.lease(&network, address).await? {
             now.daemon.managers().await?.release_address(pb::ReleaseAddressRequest { network, key }).await?;
@@ -179,7 +179,7 @@ impl Plugin {
         Ok(())
     }
 
-    async fn create(&self, endpoint: Endpoint) -> Result<Answer, Trouble> {
+    async fn create(&self, endpoint: Endpoint) -> Result<Answer, CallError> {
         let file = self.networks.join(&endpoint.network);
         let network = fs::read_to_string(&file)
             .map_err(|error| refused(format!("this network of Docker is unknown ({}: {error})", file.display())))?;
@@ -210,7 +210,7 @@ impl Plugin {
 
     /// Each lease has an address of each family, and Docker gets one of them. The other is free again when the endpoint
     /// takes over the lease.
-    async fn address(&self, pool: Pool, wish: Option<IpAddr>, is_gateway: bool) -> Result<Answer, Trouble> {
+    async fn address(&self, pool: Pool, wish: Option<IpAddr>, is_gateway: bool) -> Result<Answer, CallError> {
         let (subnet, gateway) = self.subnet(&pool).await?;
         let (network, prefix_len) = (pool.network.clone(), subnet.prefix_len());
         if is_gateway {
@@ -237,7 +237,7 @@ impl Plugin {
     }
 
     /// The key of the lease that this plugin has for an address.
-    async fn lease(&self, network: &str, address: IpAddr) -> Result<Option<String>, Trouble> {
+    async fn lease(&self, network: &str, address: IpAddr) -> Result<Option<String>, CallError> {
         let request = pb::ListLeasesRequest { network: network.to_owned() };
         let leases = self.daemon.managers().await?.list_leases(request).await?.into_inner().leases;
         let has_it = |lease: &pb::Lease| [&lease.v4, &lease.v6].into_iter().any(|ip| bare(ip) == Some(address));
@@ -246,7 +246,7 @@ impl Plugin {
     }
 
     /// The subnet of a pool, and its gateway.
-    async fn subnet(&self, pool: &Pool) -> Result<(IpNet, IpAddr), Trouble> {
+    async fn subnet(&self, pool: &Pool) -> Result<(IpNet, IpAddr), CallError> {
         let found = self.daemon.subnets(&pool.network).await?;
         let found = found.into_iter().find(|subnet| subnet.net.addr().is_ipv6() == pool.is_v6);
         let family = if pool.is_v6 { "IPv6" } else { "IPv4" };
@@ -255,8 +255,8 @@ impl Plugin {
     }
 }
 
-fn refused(why: String) -> Trouble {
-    Trouble { why, passes: false }
+fn refused(why: String) -> CallError {
+    CallError { why, is_transient: false }
 }
 
 /// An address without the length of its prefix.

@@ -7,8 +7,8 @@ mod call;
 mod cni;
 pub mod docker;
 pub(crate) mod journal;
-pub(crate) mod keeper;
 mod netavark;
+pub(crate) mod server;
 
 use std::{
     env,

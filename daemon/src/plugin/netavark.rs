@@ -3,7 +3,7 @@
 use shoal_guest::netavark::{self, Call, Request};
 use std::{env, process::ExitCode};
 
-use super::call::{Daemon, Trouble, spec};
+use super::call::{CallError, Daemon, spec};
 
 pub(super) async fn main() -> ExitCode {
     let arguments: Vec<String> = env::args().skip(1).collect();
@@ -21,7 +21,7 @@ async fn answer(arguments: &[String]) -> Result<String, String> {
     }
     let Call { socket, request } = Call::read(arguments, &input).map_err(|invalid| invalid.to_string())?;
     let daemon = Daemon::at(socket);
-    let why = |trouble: Trouble| trouble.why;
+    let why = |error: CallError| error.why;
     Ok(match request {
         Request::Info => netavark::info(),
         Request::Create(creation) => creation.answer(&daemon.subnets(&creation.network).await.map_err(why)?),

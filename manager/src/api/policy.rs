@@ -6,7 +6,7 @@ pub(super) mod warnings;
 
 use shoal_common::{
     Invalid, Name, Timestamp,
-    policy::{AllowFrom, Allowed, PolicyMode, Rule, Talk},
+    policy::{AllowFrom, Allowed, ObservedFlow, PolicyMode, Rule},
 };
 use shoal_proto::{Call, pb};
 use shoal_rt::clock;
@@ -53,7 +53,7 @@ fn known<'a>(state: &'a State, caller: Caller, name: &str) -> Result<&'a Network
 /// What a network has learned about the services that it has now, as far as a caller may see it.
 #[derive(Debug, Default)]
 pub(super) struct Learned<'a> {
-    services: BTreeMap<&'a Name, (&'a Service, Vec<&'a Talk>)>,
+    services: BTreeMap<&'a Name, (&'a Service, Vec<&'a ObservedFlow>)>,
     /// A service that the caller sees has clients that it does not.
     has_hidden: bool,
 }
@@ -61,19 +61,19 @@ pub(super) struct Learned<'a> {
 impl<'a> Learned<'a> {
     pub(super) fn on(state: &'a State, rights: Rights<'_>, network: &Network) -> Self {
         let mut learned = Self::default();
-        let Some(policy) = state.policies.get(&network.id).filter(|it| !it.talks.is_empty()) else { return learned };
+        let Some(policy) = state.policies.get(&network.id).filter(|it| !it.flows.is_empty()) else { return learned };
         let members: BTreeMap<&Name, (&Service, bool)> =
             state.services_of_network(network.id).map(|it| (&it.spec.name, (it, rights.sees(it)))).collect();
         // `network inspect` lists all members to such a caller.
         let knows_all = rights.sees(Object::Network(network));
-        for talk in &policy.talks {
-            let Some(&(service, true)) = members.get(&talk.service) else { continue };
-            let is_seen = match &talk.rule {
+        for flow in &policy.flows {
+            let Some(&(service, true)) = members.get(&flow.service) else { continue };
+            let is_seen = match &flow.rule {
                 Rule::From(rule) => members.get(&rule.service).map(|(_, is_seen)| *is_seen || knows_all),
                 Rule::To(_) => Some(true),
             };
             match is_seen {
-                Some(true) => learned.services.entry(&talk.service).or_insert((service, Vec::new())).1.push(talk),
+                Some(true) => learned.services.entry(&flow.service).or_insert((service, Vec::new())).1.push(flow),
                 Some(false) => learned.has_hidden = true,
                 None => {}
             }
@@ -82,13 +82,13 @@ impl<'a> Learned<'a> {
     }
 
     /// The connections that no rule allows.
-    pub(super) fn missing(&self) -> impl Iterator<Item = &'a Talk> {
-        self.services.values().flat_map(|(service, talks)| missing(service, talks))
+    pub(super) fn missing(&self) -> impl Iterator<Item = &'a ObservedFlow> {
+        self.services.values().flat_map(|(service, flows)| missing(service, flows))
     }
 }
 
-fn missing<'a>(service: &Service, talks: &[&'a Talk]) -> impl Iterator<Item = &'a Talk> {
-    talks.iter().copied().filter(|talk| !talk.rule.is_covered_by(&service.spec.allowed))
+fn missing<'a>(service: &Service, flows: &[&'a ObservedFlow]) -> impl Iterator<Item = &'a ObservedFlow> {
+    flows.iter().copied().filter(|flow| !flow.rule.is_covered_by(&service.spec.allowed))
 }
 
 fn suggestion(
@@ -108,16 +108,16 @@ fn suggestion(
     Ok(pb::SuggestPolicyReply {
         policy: policy.mode.to_string(),
         watched_ms: u64::try_from(watched.as_millis()).unwrap_or(u64::MAX),
-        services: learned.services.values().map(|(service, talks)| rules(state, service, talks)).collect(),
+        services: learned.services.values().map(|(service, flows)| rules(state, service, flows)).collect(),
         is_incomplete: policy.is_incomplete || learned.has_hidden,
     })
 }
 
-fn rules(state: &State, service: &Service, talks: &[&Talk]) -> pb::SuggestedRules {
+fn rules(state: &State, service: &Service, flows: &[&ObservedFlow]) -> pb::SuggestedRules {
     let stack = state.stacks.iter().find(|(_, stack)| stack.services.contains(&service.id));
     let Allowed { mut from, mut to } = service.spec.allowed.clone();
-    for talk in missing(service, talks) {
-        match &talk.rule {
+    for flow in missing(service, flows) {
+        match &flow.rule {
             Rule::From(rule) => from.insert(rule.clone()),
             Rule::To(rule) => to.insert(*rule),
         };
@@ -132,6 +132,6 @@ fn rules(state: &State, service: &Service, talks: &[&Talk]) -> pb::SuggestedRule
         stack: stack.map(|(name, _)| name.to_string()).unwrap_or_default(),
         allow_from: from.iter().map(in_file).collect(),
         allow_to: to.iter().map(ToString::to_string).collect(),
-        missing: missing(service, talks).cloned().map(Into::into).collect(),
+        missing: missing(service, flows).cloned().map(Into::into).collect(),
     }
 }

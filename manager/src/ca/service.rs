@@ -37,14 +37,14 @@ const REACH_LIMIT: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub struct Authority {
-    seat: ManagerHandle,
+    handle: ManagerHandle,
     wrong: Mutex<Buckets<IpAddr>>,
     asked: Mutex<Buckets<()>>,
 }
 
-pub fn service(seat: ManagerHandle) -> CertificateAuthorityServer<Authority> {
+pub fn service(handle: ManagerHandle) -> CertificateAuthorityServer<Authority> {
     let (wrong, asked) = (Mutex::new(Buckets::new(WRONG)), Mutex::new(Buckets::new(ASKED)));
-    CertificateAuthorityServer::new(Authority { seat, wrong, asked })
+    CertificateAuthorityServer::new(Authority { handle, wrong, asked })
 }
 
 impl Authority {
@@ -84,7 +84,7 @@ fn lock<T>(buckets: &Mutex<T>) -> MutexGuard<'_, T> {
 #[tonic::async_trait]
 impl CertificateAuthority for Authority {
     async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::Certificate>, Status> {
-        let manager = self.seat.manager_soon().await.ok_or_else(|| {
+        let manager = self.handle.manager_soon().await.ok_or_else(|| {
             Status::failed_precondition("it is not a manager; 'shoal node ls' on a manager shows which hosts are")
         })?;
         let from = peer::address(&request)?;
@@ -130,7 +130,7 @@ impl CertificateAuthority for Authority {
     }
 
     async fn renew(&self, request: Request<pb::RenewRequest>) -> Result<Response<pb::Certificate>, Status> {
-        let manager = self.seat.manager()?;
+        let manager = self.handle.manager()?;
         let expired = request.extensions().get::<Peer>().and_then(|peer| peer.expired);
         let node = expired.map_or_else(|| peer::node(&request), Ok)?.node;
         let state = manager.consensus.read().await.map_err(refused)?;
@@ -148,7 +148,7 @@ impl CertificateAuthority for Authority {
         request: Request<pb::ConfirmTrustRequest>,
     ) -> Result<Response<pb::ConfirmTrustReply>, Status> {
         let (manager, node, step) =
-            (self.seat.manager()?, peer::node(&request)?.node, LogIndex(request.get_ref().step));
+            (self.handle.manager()?, peer::node(&request)?.node, LogIndex(request.get_ref().step));
         if manager.consensus.read().await.map_err(refused)?.awaits_confirmation(node, step) {
             propose_once(&manager, Command::RotateCa { step: CaStep::Confirm { node, step } }).await?;
         }

@@ -3,11 +3,12 @@
 
 mod assignments;
 mod balance;
-pub(crate) mod checkups;
 mod departure;
 mod encoded;
 mod feed;
 mod files;
+pub(crate) mod flows;
+pub(crate) mod health_reports;
 mod heard;
 mod images;
 mod intake;
@@ -15,7 +16,6 @@ mod pace;
 mod reports;
 mod stale;
 mod streams;
-pub(crate) mod talks;
 
 use futures::{
     StreamExt as _,
@@ -166,8 +166,8 @@ impl Dispatcher for Dispatch {
         }
         let request = request.into_inner();
         self.streams.applied(node, LogIndex(request.applied_generation));
-        if let Some(checkup) = request.checkup {
-            self.handle.checkups().tell(node, checkup);
+        if let Some(report) = request.checkup {
+            self.handle.health_reports().record(node, report);
         }
         self.alive(&manager, node)?;
         let period = liveness::PERIOD * liveness::slowness(nodes);
@@ -179,7 +179,7 @@ impl Dispatcher for Dispatch {
         _: Request<pb::ListCheckupsRequest>,
     ) -> Result<Response<pb::ListCheckupsReply>, Status> {
         self.handle.manager()?;
-        Ok(Response::new(pb::ListCheckupsReply { checkups: self.handle.checkups().recent() }))
+        Ok(Response::new(pb::ListCheckupsReply { checkups: self.handle.health_reports().recent() }))
     }
 
     async fn report_status(
@@ -283,7 +283,7 @@ impl Dispatcher for Dispatch {
         let node = peer::node(&request)?.node;
         // The caller's assignment has come from this member, so its state is new enough.
         let state = manager.consensus.state().borrow().clone();
-        if let Some(command) = talks::news(&state, node, request.into_inner())? {
+        if let Some(command) = flows::news(&state, node, request.into_inner())? {
             propose(&manager, command).await?;
         }
         Ok(Response::new(pb::ReportTalksReply {}))

@@ -14,7 +14,7 @@ use std::{
 use tokio::sync::watch;
 use tonic::Status;
 
-use crate::dispatcher::checkups::Checkups;
+use crate::dispatcher::health_reports::HealthReports;
 
 /// How long opening the log may take after a host gets a manager's certificate. 0.4 s were measured.
 const OPEN_LOG_TIMEOUT: Duration = Duration::from_secs(3);
@@ -46,7 +46,7 @@ pub struct ManagerHandle {
     is_opening: Arc<AtomicBool>,
     /// The key with which a user has unlocked this host, and when.
     unlocked: Arc<watch::Sender<Option<(UnlockKey, Instant)>>>,
-    checkups: Checkups,
+    health_reports: HealthReports,
 }
 
 /// Why a host that should be a manager is not one.
@@ -58,28 +58,28 @@ pub struct Fault {
     pub lasting: bool,
 }
 
-/// An empty seat, and the sender that fills it. Whether it stays empty is unknown until [`ManagerHandle::set_known`].
+/// A handle without a manager, and the sender that supplies one. Whether one will come is unknown until [`ManagerHandle::set_known`].
 pub fn handle() -> (watch::Sender<Option<Manager>>, ManagerHandle) {
     let (tx, rx) = watch::channel(None);
-    let seat = ManagerHandle {
+    let handle = ManagerHandle {
         manager: rx,
         fault: Arc::new(watch::Sender::new(None)),
         known: Arc::new(watch::Sender::new(false)),
         is_member: Arc::default(),
         is_opening: Arc::default(),
         unlocked: Arc::new(watch::Sender::new(None)),
-        checkups: Checkups::default(),
+        health_reports: HealthReports::default(),
     };
-    (tx, seat)
+    (tx, handle)
 }
 
 impl ManagerHandle {
     /// The Raft service for other managers. On a host that is not a manager, it answers `UNAVAILABLE`.
     pub fn raft_service(&self) -> RaftServer<shoal_raft::Server> {
-        let seat = self.clone();
-        shoal_raft::service(Arc::new(move || match seat.manager.borrow().as_ref() {
+        let handle = self.clone();
+        shoal_raft::service(Arc::new(move || match handle.manager.borrow().as_ref() {
             Some(manager) => Ok(manager.consensus.clone()),
-            None => Err(seat.fault().map_or_else(|| "this host is not a manager".to_owned(), |fault| fault.why)),
+            None => Err(handle.fault().map_or_else(|| "this host is not a manager".to_owned(), |fault| fault.why)),
         }))
     }
 
@@ -88,8 +88,8 @@ impl ManagerHandle {
         self.fault.send_replace(fault);
     }
 
-    pub(crate) fn checkups(&self) -> &Checkups {
-        &self.checkups
+    pub(crate) fn health_reports(&self) -> &HealthReports {
+        &self.health_reports
     }
 
     pub fn fault(&self) -> Option<Fault> {
@@ -150,16 +150,16 @@ impl ManagerHandle {
 
     /// Resolves when the present manager has ended.
     pub async fn vacated(&self) {
-        let mut seat = self.manager.clone();
+        let mut slot = self.manager.clone();
         // An error means that the daemon is ending, and the manager with it.
-        let _ = seat.wait_for(Option::is_none).await;
+        let _ = slot.wait_for(Option::is_none).await;
     }
 
     /// Waits a moment for this host to open its log, because it may just have become a manager.
     pub async fn manager_soon(&self) -> Option<Manager> {
-        let mut seat = self.manager.clone();
-        let seated = tokio::time::timeout(OPEN_LOG_TIMEOUT, seat.wait_for(Option::is_some)).await;
-        seated.ok()?.ok().and_then(|seat| seat.clone())
+        let mut slot = self.manager.clone();
+        let opened = tokio::time::timeout(OPEN_LOG_TIMEOUT, slot.wait_for(Option::is_some)).await;
+        opened.ok()?.ok().and_then(|manager| manager.clone())
     }
 
     pub fn manager(&self) -> Result<Manager, Status> {
@@ -183,11 +183,11 @@ mod tests {
 
     #[test]
     fn a_manager_that_reads_its_log_does_not_ask_to_be_promoted() {
-        let (_empty, seat) = handle();
-        seat.set_member(true);
+        let (_slot, handle) = handle();
+        handle.set_member(true);
         for (is_opening, advice) in [(true, "try again"), (false, "shoal node promote")] {
-            seat.set_opening(is_opening);
-            assert!(seat.manager().is_err_and(|refusal| refusal.message().contains(advice)), "{advice}");
+            handle.set_opening(is_opening);
+            assert!(handle.manager().is_err_and(|refusal| refusal.message().contains(advice)), "{advice}");
         }
     }
 }

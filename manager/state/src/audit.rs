@@ -159,7 +159,7 @@ impl State {
             | Command::SetLiveness { .. }
             | Command::LeaveCluster { .. }
             | Command::TurnKeys { .. }
-            | Command::LearnTalks { .. }
+            | Command::LearnFlows { .. }
             | Command::PlaceAddress { .. }
             | Command::RunJob { .. }
             | Command::RaiseLevel { .. }

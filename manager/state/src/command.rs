@@ -23,7 +23,7 @@ use shoal_common::{
     name::Labels,
     network::NetworkSpec,
     node::{Availability, Liveness, NodeDescription, Role},
-    policy::{PolicyMode, Talk},
+    policy::{ObservedFlow, PolicyMode},
     registry::{RegistryName, RegistrySettings},
     service::{Milestone, ServiceSpec},
     tunnel::Turn,
@@ -161,9 +161,11 @@ pub enum Command {
         mode: PolicyMode,
     },
     /// A host has seen connections that need these rules. Skipped unless the network learns.
-    LearnTalks {
+    #[serde(rename = "LearnTalks")]
+    LearnFlows {
         network: NetworkId,
-        talks: Vec<Talk>,
+        #[serde(rename = "talks")]
+        flows: Vec<ObservedFlow>,
     },
     CreateAddress {
         address: IpAddr,

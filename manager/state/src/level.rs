@@ -36,7 +36,7 @@ impl Command {
             Command::SetRegistry { .. } | Command::RemoveRegistry { .. } | Command::ReportPulls { .. } => {
                 Level::PULLS_FIRST
             }
-            Command::SetPolicy { .. } | Command::LearnTalks { .. } => Level::HAS_POLICIES,
+            Command::SetPolicy { .. } | Command::LearnFlows { .. } => Level::HAS_POLICIES,
             Command::CreateAddress { .. } | Command::PlaceAddress { .. } | Command::RemoveAddress { .. } => {
                 Level::FLOATS_ADDRESSES
             }
@@ -146,7 +146,7 @@ impl Command {
             Command::CreateNetwork { .. } => "CreateNetwork",
             Command::RemoveNetwork { .. } => "RemoveNetwork",
             Command::SetPolicy { .. } => "SetPolicy",
-            Command::LearnTalks { .. } => "LearnTalks",
+            Command::LearnFlows { .. } => "LearnTalks",
             Command::CreateAddress { .. } => "CreateAddress",
             Command::PlaceAddress { .. } => "PlaceAddress",
             Command::RemoveAddress { .. } => "RemoveAddress",

@@ -5,7 +5,7 @@ use shoal_common::{
     Invalid, Mtu, NodeId,
     floating::Duty,
     mesh::{MeshConfig, MeshPeer},
-    policy::{Allowed, Rule, Talk},
+    policy::{Allowed, ObservedFlow, Rule},
 };
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -34,7 +34,7 @@ pub(super) fn allowed(from: &[String], to: &[String]) -> Result<Allowed, Invalid
     })
 }
 
-impl TryFrom<pb::Talk> for Talk {
+impl TryFrom<pb::Talk> for ObservedFlow {
     type Error = Invalid;
 
     fn try_from(t: pb::Talk) -> Result<Self, Invalid> {
@@ -46,8 +46,8 @@ impl TryFrom<pb::Talk> for Talk {
     }
 }
 
-impl From<Talk> for pb::Talk {
-    fn from(t: Talk) -> Self {
+impl From<ObservedFlow> for pb::Talk {
+    fn from(t: ObservedFlow) -> Self {
         let rule = match t.rule {
             Rule::From(rule) => talk::Rule::AllowFrom(rule.to_string()),
             Rule::To(rule) => talk::Rule::AllowTo(rule.to_string()),

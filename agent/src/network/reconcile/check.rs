@@ -62,7 +62,7 @@ impl Reconciler {
                 "# host {host} does not answer through its tunnel: is it up, and do firewalls let its UDP ports pass?"
             )
         });
-        let paths = self.host.checkup().borrow().paths.faults(Some(network));
+        let paths = self.host.health_report().borrow().paths.faults(Some(network));
         let paths = paths.into_iter().map(|(code, message)| format!("# {code}: {message}"));
         Ok(Checked { differences: differences.chain(too_large).chain(silent).chain(paths).collect(), ..nothing })
     }

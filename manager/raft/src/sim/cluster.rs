@@ -131,7 +131,7 @@ impl Cluster {
     }
 
     /// Makes the host a manager again, with an empty store. Meanwhile it has left the group.
-    pub(super) async fn seat(&mut self, node: NodeId) {
+    pub(super) async fn promote_again(&mut self, node: NodeId) {
         let state = oracle::state();
         let Some(host) = self.hosts.get_mut(&node) else { return };
         host.disk.wipe();

@@ -1,7 +1,7 @@
 //! One run. The seed decides how many managers there are, what users do, and which faults occur when. Then all faults
 //! end, and the managers must have a leader, serve writes, and agree.
 
-mod trouble;
+mod faults;
 mod users;
 
 use futures::channel::oneshot;
@@ -172,14 +172,14 @@ impl Story {
             return Vec::new();
         }
         let clients = (0..dice.between(2, 4)).map(|nth| self.client(nth, dice.fork(10 + nth))).collect();
-        let troubles = dice.between(6, 16);
-        for _ in 0..troubles {
+        let faults = dice.between(6, 16);
+        for _ in 0..faults {
             let pause = self.dice.between(50, 1200);
             self.pass(Duration::from_millis(pause)).await;
             if is_wrong() {
                 return clients;
             }
-            self.trouble().await;
+            self.inject_fault().await;
         }
         let pause = self.dice.between(0, 1000);
         self.pass(Duration::from_millis(pause)).await;
@@ -318,7 +318,7 @@ impl Story {
                 Step::Promoting
             }
             Step::Promoting if oracle::state().is_manager(node) => {
-                self.cluster.seat(node).await;
+                self.cluster.promote_again(node).await;
                 return None;
             }
             Step::Promoting => {

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::timeout;
 use tonic::{Code, Response};
 
-use crate::{Manager, dispatcher::checkups::Checkups, others::Others};
+use crate::{Manager, dispatcher::health_reports::HealthReports, others::Others};
 
 /// Longer than an election.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
@@ -28,7 +28,7 @@ pub(super) struct Examination {
     pub(super) has_quorum: bool,
     /// The managers that take no part, each with the reason.
     pub(super) missing: BTreeMap<NodeId, String>,
-    pub(super) checkups: BTreeMap<NodeId, pb::HeardCheckup>,
+    pub(super) health_reports: BTreeMap<NodeId, pb::HeardCheckup>,
     pub(super) log_space: Level,
 }
 
@@ -41,7 +41,7 @@ pub(super) async fn newest(manager: &Manager) -> (Arc<State>, bool) {
 }
 
 impl Examination {
-    pub(super) async fn take(manager: &Manager, checkups: &Checkups, others: &Others) -> Self {
+    pub(super) async fn take(manager: &Manager, health_reports: &HealthReports, others: &Others) -> Self {
         let (state, is_confirmed) = newest(manager).await;
         // What the leader has said is out of date without it.
         let mut missing = if is_confirmed { manager.consensus.faults() } else { BTreeMap::new() };
@@ -58,7 +58,7 @@ impl Examination {
         };
         let asked =
             asked.map(|other| async move { (other.id, others.call(manager, other.id, MANAGER_TIMEOUT, call).await) });
-        let mut heard = checkups.recent();
+        let mut heard = health_reports.recent();
         for (node, answer) in join_all(asked.collect::<Vec<_>>()).await {
             match answer {
                 Ok(reply) => heard.extend(reply.checkups),
@@ -75,7 +75,7 @@ impl Examination {
             leadership: manager.consensus.leadership().borrow().clone(),
             has_quorum: is_confirmed || (has_majority && manager.consensus.is_led()),
             missing,
-            checkups: heard.into_iter().map(|heard| (NodeId(heard.node), heard)).collect(),
+            health_reports: heard.into_iter().map(|heard| (NodeId(heard.node), heard)).collect(),
             log_space: manager.consensus.space(),
             state,
         }
@@ -86,7 +86,7 @@ impl Examination {
     }
 
     /// That of a host that is down says nothing about now.
-    pub(super) fn checkup(&self, node: NodeId) -> Option<&pb::Checkup> {
-        self.checkups.get(&node).filter(|_| self.is_up(node))?.checkup.as_ref()
+    pub(super) fn health_report(&self, node: NodeId) -> Option<&pb::Checkup> {
+        self.health_reports.get(&node).filter(|_| self.is_up(node))?.checkup.as_ref()
     }
 }

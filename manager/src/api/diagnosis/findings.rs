@@ -59,7 +59,7 @@ pub(super) fn findings(it: &Examination, rights: Rights<'_>) -> Vec<pb::Finding>
 }
 
 pub(super) fn unexamined(it: &Examination) -> Vec<String> {
-    let nodes = it.state.nodes.values().filter(|node| it.is_up(node.id) && it.checkup(node.id).is_none());
+    let nodes = it.state.nodes.values().filter(|node| it.is_up(node.id) && it.health_report(node.id).is_none());
     nodes.map(|node| node.description.hostname.clone()).collect()
 }
 
@@ -183,9 +183,9 @@ impl Findings<'_> {
             self.add(Code::HostOutdated, here, "", why.to_string());
         }
         node.description.conditions.iter().for_each(|condition| self.condition(node, condition));
-        if let Some(checkup) = self.it.checkup(node.id) {
-            self.figures(node, checkup);
-            checkup.symptoms.iter().for_each(|symptom| self.symptom(node.id, symptom));
+        if let Some(report) = self.it.health_report(node.id) {
+            self.figures(node, report);
+            report.symptoms.iter().for_each(|symptom| self.symptom(node.id, symptom));
         }
     }
 
@@ -208,18 +208,18 @@ impl Findings<'_> {
         }
     }
 
-    fn figures(&mut self, node: &Node, checkup: &pb::Checkup) {
-        let pb::Checkup { disk_total_bytes: total, disk_free_bytes: free, .. } = *checkup;
+    fn figures(&mut self, node: &Node, report: &pb::Checkup) {
+        let pb::Checkup { disk_total_bytes: total, disk_free_bytes: free, .. } = *report;
         let percent = total.saturating_sub(free).saturating_mul(100).checked_div(total).unwrap_or(0);
         let is_low = node.description.conditions.iter().any(|it| it.code() == Code::DiskLow.as_str());
         if percent >= DISK_PERCENT && free < DISK_ROOM_BYTES && !is_low {
             let message = format!("the disk of its data directory is {percent} % full; {} MiB are free", free >> 20);
             self.add(Code::DiskFilling, Some(node.id), "", message);
         }
-        let heard_ms = self.it.checkups.get(&node.id).map_or(checkup.time_ms, |heard| heard.heard_ms);
-        let skew = Duration::from_millis(heard_ms.abs_diff(checkup.time_ms));
+        let heard_ms = self.it.health_reports.get(&node.id).map_or(report.time_ms, |heard| heard.heard_ms);
+        let skew = Duration::from_millis(heard_ms.abs_diff(report.time_ms));
         if skew > SKEW {
-            let way = if checkup.time_ms > heard_ms { "ahead of" } else { "behind" };
+            let way = if report.time_ms > heard_ms { "ahead of" } else { "behind" };
             self.add(
                 Code::ClockSkew,
                 Some(node.id),
@@ -227,7 +227,7 @@ impl Findings<'_> {
                 format!("its clock is {} s {way} that of its manager", skew.as_secs()),
             );
         }
-        let left = Timestamp(checkup.certificate_expires_ms).since(self.it.now);
+        let left = Timestamp(report.certificate_expires_ms).since(self.it.now);
         if left < CERTIFICATE_NOTICE {
             let message = format!("its certificate ends in {} hours", left.as_secs() / 3600);
             self.add(Code::CertificateExpiring, Some(node.id), "", message);

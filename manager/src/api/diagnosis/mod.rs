@@ -52,7 +52,7 @@ impl Diagnosis {
 
     /// `None`: this host is not a manager.
     pub async fn figures(&self) -> Option<Figures> {
-        let it = Examination::take(&self.handle.manager().ok()?, self.handle.checkups(), &self.others).await;
+        let it = Examination::take(&self.handle.manager().ok()?, self.handle.health_reports(), &self.others).await;
         let rights = it.state.rights(Principal::Root);
         let failed = it.state.services.values().flat_map(|service| findings::failed(&it.state, service, it.now));
         Some(Figures {
@@ -71,7 +71,7 @@ impl Diagnosis {
     async fn examine<T>(&self, request: &Request<T>) -> Result<(Examination, Caller), Status> {
         let manager = self.handle.manager_once_known().await?;
         let caller = Caller::user(&manager, request);
-        Ok((Examination::take(&manager, self.handle.checkups(), &self.others).await, caller))
+        Ok((Examination::take(&manager, self.handle.health_reports(), &self.others).await, caller))
     }
 }
 

@@ -3,7 +3,7 @@
 use shoal_common::{
     NetworkId, NodeId, ServiceId,
     container::Wanted,
-    policy::{Rule, Talk},
+    policy::{ObservedFlow, Rule},
     service::Mode,
     task::Endpoint,
 };
@@ -68,7 +68,7 @@ pub(super) fn without_findings(it: &Examination, rights: Rights<'_>) -> pb::Over
     for node in state.nodes.values() {
         let mut own = [0, 0];
         for path in it
-            .checkup(node.id)
+            .health_report(node.id)
             .into_iter()
             .flat_map(|checkup| &checkup.paths)
             .filter(|path| it.is_up(NodeId(path.peer)))
@@ -138,12 +138,12 @@ fn host(it: &Examination, node: &Node, [paths_passed, paths_failed]: Tally) -> p
     }
 }
 
-fn missing_rule(talk: &Talk) -> pb::MissingRule {
-    let (allow_from, allow_to) = match &talk.rule {
+fn missing_rule(flow: &ObservedFlow) -> pb::MissingRule {
+    let (allow_from, allow_to) = match &flow.rule {
         Rule::From(rule) => (rule.to_string(), String::new()),
         Rule::To(rule) => (String::new(), rule.to_string()),
     };
-    pb::MissingRule { service: talk.service.to_string(), allow_from, allow_to }
+    pb::MissingRule { service: flow.service.to_string(), allow_from, allow_to }
 }
 
 fn network(

@@ -32,7 +32,7 @@ fn examined(state: State, checkup: pb::Checkup) -> Examination {
         leadership: Leadership { voters: [NodeId(1)].into(), ..Default::default() },
         has_quorum: true,
         missing: Default::default(),
-        checkups: [(NodeId(2), heard)].into(),
+        health_reports: [(NodeId(2), heard)].into(),
         log_space: Level::Enough,
     }
 }

@@ -80,11 +80,11 @@ enum Place {
 
 impl HostControl {
     async fn place<T>(&self, request: &Request<T>) -> Result<Place, Status> {
-        let seated = match &self.local {
+        let manager = match &self.local {
             Some(_) => self.handle.manager_once_known().await,
             None => self.handle.manager(),
         };
-        match (seated, &self.local) {
+        match (manager, &self.local) {
             (Ok(manager), Some(_)) => {
                 let caller = Caller::user(&manager, request);
                 Ok(Place::Here(manager, caller))

@@ -9,7 +9,7 @@ use shoal_state::command::UserChange;
 use super::*;
 use crate::{
     api::view::tests::{apply, cluster_at, create, spec, start},
-    dispatcher::talks::news,
+    dispatcher::flows::news,
 };
 
 const BLUE: NetworkId = NetworkId(3);
@@ -33,19 +33,19 @@ fn learning() -> State {
 }
 
 /// Each as `SERVICE RULE`.
-fn report(talks: &[&str]) -> pb::ReportTalksRequest {
-    let talk = |text: &&str| {
+fn report(flows: &[&str]) -> pb::ReportTalksRequest {
+    let flow = |text: &&str| {
         let (service, rule) = text.split_once(' ').unwrap();
         let rule = rule.parse().map_or_else(|_| Rule::From(rule.parse().unwrap()), Rule::To);
-        Talk { service: service.parse().unwrap(), rule }.into()
+        ObservedFlow { service: service.parse().unwrap(), rule }.into()
     };
-    pb::ReportTalksRequest { network: BLUE.0, talks: talks.iter().map(talk).collect() }
+    pb::ReportTalksRequest { network: BLUE.0, talks: flows.iter().map(flow).collect() }
 }
 
 fn learned() -> State {
     let mut state = learning();
-    let talks = ["shop_db shop_web:5432", "shop_db shop_web:9187", "shop_db bank_api:5432", "bank_api 192.0.2.9:443"];
-    let command = news(&state, NodeId(2), report(&talks)).unwrap().unwrap();
+    let flows = ["shop_db shop_web:5432", "shop_db shop_web:9187", "shop_db bank_api:5432", "bank_api 192.0.2.9:443"];
+    let command = news(&state, NodeId(2), report(&flows)).unwrap().unwrap();
     apply(&mut state, command);
     state
 }
@@ -59,15 +59,19 @@ fn user_of_shop(state: &mut State) -> Principal {
 #[test]
 fn a_report_is_written_only_if_it_is_news_about_the_hosts_own_tasks() {
     let state = learned();
-    let is_written = |node, talks: &[&str]| {
-        news(&state, NodeId(node), report(talks)).map(|command| command.is_some()).map_err(|status| status.code())
+    let is_written = |node, flows: &[&str]| {
+        news(&state, NodeId(node), report(flows)).map(|command| command.is_some()).map_err(|status| status.code())
     };
     assert_eq!(is_written(2, &["shop_web shop_db:80"]), Ok(true));
     for nothing_new in ["shop_db shop_web:5432", "shop_db gone:80", "shop_web 192.0.2.9:443"] {
         assert_eq!(is_written(2, &[nothing_new]), Ok(false), "{nothing_new}");
     }
     assert_eq!(is_written(1, &["shop_web shop_db:80"]), Err(tonic::Code::FailedPrecondition));
-    for wrong in [&["shop_db shop_web"][..], &["shop_db 0.0.0.0/0:80"], &["shop_db shop_web:80"; Talk::AT_ONCE + 1]] {
+    for wrong in [
+        &["shop_db shop_web"][..],
+        &["shop_db 0.0.0.0/0:80"],
+        &["shop_db shop_web:80"; ObservedFlow::MAX_PER_REPORT + 1],
+    ] {
         assert_eq!(is_written(2, wrong), Err(tonic::Code::InvalidArgument));
     }
 }
@@ -79,7 +83,7 @@ fn a_suggestion_has_what_is_missing_and_nothing_of_other_stacks() {
     let suggested = |who| {
         let reply = suggestion(&state, state.rights(who), &state.networks[&BLUE], Timestamp(1 << 40)).unwrap();
         let missing = reply.services.into_iter().flat_map(|rules| rules.missing);
-        (Vec::from_iter(missing.map(|talk| Talk::try_from(talk).unwrap().to_string())), reply.is_incomplete)
+        (Vec::from_iter(missing.map(|flow| ObservedFlow::try_from(flow).unwrap().to_string())), reply.is_incomplete)
     };
     let all = [
         "--allow-to 192.0.2.9/32:443 bank_api",

@@ -33,7 +33,7 @@ pub(super) struct Stage {
     listener: std::sync::Mutex<Option<TcpListener>>,
     shutdown: CancellationToken,
     _stops: DropGuard,
-    _seated: watch::Sender<Option<Manager>>,
+    _slot: watch::Sender<Option<Manager>>,
     _dir: tempfile::TempDir,
 }
 
@@ -52,8 +52,8 @@ impl Stage {
             availability: Availability::Active,
         };
         let manager = bootstrap::found(dir.path(), founding, Default::default()).await.unwrap().manager;
-        let (seated, handle) = crate::handle();
-        seated.send_replace(Some(manager.clone()));
+        let (slot, handle) = crate::handle();
+        slot.send_replace(Some(manager.clone()));
         let shutdown = CancellationToken::new();
         let stage = Stage {
             control: Control { handle },
@@ -62,7 +62,7 @@ impl Stage {
             listener: std::sync::Mutex::new(Some(listener)),
             _stops: shutdown.clone().drop_guard(),
             shutdown,
-            _seated: seated,
+            _slot: slot,
             _dir: dir,
         };
         stage.ready(NodeId(1)).await;

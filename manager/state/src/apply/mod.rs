@@ -107,7 +107,7 @@ impl State {
             Command::CreateNetwork { spec } => self.create_network(entry, spec),
             Command::RemoveNetwork { network } => self.remove_network(*network),
             Command::SetPolicy { network, mode } => self.set_policy(entry, *network, *mode),
-            Command::LearnTalks { network, talks } => self.learn_talks(*network, talks),
+            Command::LearnFlows { network, flows } => self.learn_flows(*network, flows),
             Command::CreateAddress { address, spec } => self.create_address(entry, *address, spec),
             Command::PlaceAddress { address, hosts } => self.place_address(*address, hosts),
             Command::RemoveAddress { address } => self.remove_address(*address),

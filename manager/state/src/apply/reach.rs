@@ -4,7 +4,7 @@ use shoal_common::{
     Invalid, NetworkId, NodeId,
     floating::{self, FloatingSpec},
     network::Driver,
-    policy::{PolicyMode, Talk},
+    policy::{ObservedFlow, PolicyMode},
 };
 use std::{net::IpAddr, sync::Arc};
 
@@ -36,11 +36,11 @@ impl State {
         Ok(Reply::Done)
     }
 
-    pub(super) fn learn_talks(&mut self, id: NetworkId, talks: &[Talk]) -> Outcome {
+    pub(super) fn learn_flows(&mut self, id: NetworkId, flows: &[ObservedFlow]) -> Outcome {
         if let Some(policy) = self.policies.get_mut(&id).map(Arc::make_mut) {
-            for talk in talks {
-                match (policy.lacks(talk), policy.has_room_for(talk)) {
-                    (true, true) => drop(policy.talks.insert(talk.clone())),
+            for flow in flows {
+                match (policy.lacks(flow), policy.has_room_for(flow)) {
+                    (true, true) => drop(policy.flows.insert(flow.clone())),
                     (true, false) => policy.is_incomplete = true,
                     (false, _) => {}
                 }

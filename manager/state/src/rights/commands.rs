@@ -93,7 +93,7 @@ impl Rights<'_> {
             | Command::TurnKeys { .. }
             | Command::ShowNames { .. }
             | Command::LimitHistory { .. }
-            | Command::LearnTalks { .. }
+            | Command::LearnFlows { .. }
             | Command::CreateAddress { .. }
             | Command::PlaceAddress { .. }
             | Command::RemoveAddress { .. }

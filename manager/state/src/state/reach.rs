@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use shoal_common::{
     NetworkId, NodeId, Timestamp,
     floating::{Duty, FloatingSpec},
-    policy::{PolicyMode, Rule, Talk},
+    policy::{ObservedFlow, PolicyMode, Rule},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,21 +29,22 @@ pub struct Policy {
     /// When it last began to learn, and when it stopped.
     pub learned_since: Option<Timestamp>,
     pub learned_until: Option<Timestamp>,
-    pub talks: BTreeSet<Talk>,
-    /// A limit of [`Talk`] was reached.
+    #[serde(rename = "talks")]
+    pub flows: BTreeSet<ObservedFlow>,
+    /// A limit of [`ObservedFlow`] was reached.
     pub is_incomplete: bool,
 }
 
 impl Policy {
     /// Whether a report of this would change anything.
-    pub fn lacks(&self, talk: &Talk) -> bool {
-        self.mode == PolicyMode::Learn && !self.talks.contains(talk) && (self.has_room_for(talk) || !self.is_incomplete)
+    pub fn lacks(&self, flow: &ObservedFlow) -> bool {
+        self.mode == PolicyMode::Learn && !self.flows.contains(flow) && (self.has_room_for(flow) || !self.is_incomplete)
     }
 
-    pub(crate) fn has_room_for(&self, talk: &Talk) -> bool {
-        let is_outside = |talk: &Talk| matches!(talk.rule, Rule::To(_));
-        let outside = || self.talks.iter().filter(|other| other.service == talk.service && is_outside(other)).count();
-        self.talks.len() < Talk::MAX && !(is_outside(talk) && outside() >= Talk::MAX_OUTSIDE)
+    pub(crate) fn has_room_for(&self, flow: &ObservedFlow) -> bool {
+        let is_outside = |flow: &ObservedFlow| matches!(flow.rule, Rule::To(_));
+        let outside = || self.flows.iter().filter(|other| other.service == flow.service && is_outside(other)).count();
+        self.flows.len() < ObservedFlow::MAX && !(is_outside(flow) && outside() >= ObservedFlow::MAX_OUTSIDE)
     }
 }
 

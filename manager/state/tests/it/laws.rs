@@ -8,7 +8,7 @@ use shoal_common::{
     guest::GuestSpec,
     network::{BridgeOptions, Driver, MacvlanOptions, NetworkSpec},
     node::{Availability, Liveness, NodeDescription, Role},
-    policy::{PolicyMode, Rule, Talk},
+    policy::{ObservedFlow, PolicyMode, Rule},
     pull::PullStatus,
     service::{EndpointMode, Mode, Publish, PublishMode, UpdateState},
     task::{Slot, TaskState},
@@ -294,8 +294,9 @@ fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
             mode: [PolicyMode::Open, PolicyMode::Learn, PolicyMode::Enforce][n as usize % 3],
         },
         55 => {
-            let talk = Talk { service: "s1".parse().unwrap(), rule: Rule::From(format!("s{b}:80").parse().unwrap()) };
-            Command::LearnTalks { network: net(a), talks: vec![talk] }
+            let flow =
+                ObservedFlow { service: "s1".parse().unwrap(), rule: Rule::From(format!("s{b}:80").parse().unwrap()) };
+            Command::LearnFlows { network: net(a), flows: vec![flow] }
         }
         56 => Command::CreateAddress { address: floating, spec: Default::default() },
         57 => Command::PlaceAddress { address: floating, hosts: vec![node(a), node(b)] },

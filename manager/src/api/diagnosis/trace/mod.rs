@@ -108,18 +108,18 @@ async fn gather(manager: &Manager, state: &State, route: &Route, mut source: Pro
     let opening = route.nodes().into_iter().map(|node| async move {
         let opened = async {
             let host = if node == route.from.node { known.clone() } else { connect(manager, state, node).await? };
-            Witness::open(host, route.witness_request(node, first_port)).await
+            PacketCapture::open(host, route.capture_request(node, first_port)).await
         };
         (node, within(HOST_TIMEOUT, opened).await)
     });
-    let witnesses = join_all(opening.collect::<Vec<_>>()).await;
+    let captures = join_all(opening.collect::<Vec<_>>()).await;
     let request = pb::ProbeRequest { workload: route.from.workload(), targets: route.targets(first_port) };
     let (results, relayed) =
         tokio::join!(within(SOURCE_TIMEOUT, answer(source.probe(request))), relayed(manager, state, route));
     let results = results.map(|reply| reply.results);
-    let reports = witnesses
+    let reports = captures
         .into_iter()
-        .map(|(node, witness)| async move { (node, within(HOST_TIMEOUT, async { witness?.report().await }).await) });
+        .map(|(node, capture)| async move { (node, within(HOST_TIMEOUT, async { capture?.report().await }).await) });
     let reports: BTreeMap<_, _> = join_all(reports.collect::<Vec<_>>()).await.into_iter().collect();
     Evidence { first_port, results, relayed, reports }
 }
@@ -140,12 +140,12 @@ async fn relayed(manager: &Manager, state: &State, route: &Route) -> Vec<pb::Pro
 }
 
 /// A host that watches. It stops when this is dropped.
-struct Witness {
+struct PacketCapture {
     end: oneshot::Sender<()>,
     replies: Streaming<pb::WitnessReply>,
 }
 
-impl Witness {
+impl PacketCapture {
     async fn open(mut host: Probes, request: pb::WitnessRequest) -> Result<Self, String> {
         let (end, ended) = oneshot::channel();
         let requests = stream::iter([request]).chain(stream::pending()).take_until(ended);

@@ -2,7 +2,7 @@
 
 use shoal_common::{
     NetworkId,
-    policy::{AllowFrom, AllowTo, Allowed, PolicyMode, Rule, Talk},
+    policy::{AllowFrom, AllowTo, Allowed, ObservedFlow, PolicyMode, Rule},
     port::{ExposedPort, Protocol},
 };
 use shoal_state::{Network, State};
@@ -41,8 +41,10 @@ impl Ruling {
         let (Some(client), Some(service)) = (from.service.clone(), to.service.clone()) else {
             return Some(Self::without_service(network, if from.service.is_none() { from } else { to }));
         };
-        let needed =
-            |port| Talk { service: service.clone(), rule: Rule::From(AllowFrom { service: client.clone(), port }) };
+        let needed = |port| ObservedFlow {
+            service: service.clone(),
+            rule: Rule::From(AllowFrom { service: client.clone(), port }),
+        };
         Some(Self::of(network, rules(state, to), needed(port), &needed(None)))
     }
 
@@ -56,12 +58,12 @@ impl Ruling {
             |it: &&Network| !it.spec.internal && it.subnets().any(|own| own.gateway.is_ipv4() == to.is_ipv4());
         let network = enforcing(state, networks().find(leads_out)?.id)?;
         let Some(service) = &from.service else { return Some(Self::without_service(network, from)) };
-        let needed = |port| Talk { service: service.clone(), rule: Rule::To(AllowTo { net: to.into(), port }) };
+        let needed = |port| ObservedFlow { service: service.clone(), rule: Rule::To(AllowTo { net: to.into(), port }) };
         Some(Self::of(network, rules(state, from), needed(Some(port)), &needed(None)))
     }
 
-    fn of(network: &Network, allowed: Option<&Allowed>, needed: Talk, for_pings: &Talk) -> Self {
-        let covers = |talk: &Talk| allowed.is_some_and(|allowed| talk.rule.is_covered_by(allowed));
+    fn of(network: &Network, allowed: Option<&Allowed>, needed: ObservedFlow, for_pings: &ObservedFlow) -> Self {
+        let covers = |flow: &ObservedFlow| allowed.is_some_and(|allowed| flow.rule.is_covered_by(allowed));
         let rule = match covers(&needed) {
             true => Ok(format!("the rules of {} allow it", needed.service)),
             false => Err(format!("{} lacks a rule for it: shoal service update {needed}", needed.service)),

@@ -393,7 +393,7 @@ impl Route {
         self.backends.iter().map(|it| &it.end).chain([&self.from])
     }
 
-    pub(super) fn witness_request(&self, node: NodeId, first_port: u32) -> pb::WitnessRequest {
+    pub(super) fn capture_request(&self, node: NodeId, first_port: u32) -> pb::WitnessRequest {
         let workloads: BTreeSet<u64> = self.ends().filter(|end| end.node == node).map(End::workload).collect();
         let is_overlay = self.common().is_some_and(|it| it.vni.is_some());
         let remote = self.backends.iter().filter(|it| is_overlay && node == self.from.node && it.end.node != node);

@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use shoal_common::{
     Name, NetworkId,
     assignment::{Assignment, EndpointAssignment, Endpoints, MapDelta},
-    policy::{AllowFrom, AllowTo, Rule, Talk},
+    policy::{AllowFrom, AllowTo, ObservedFlow, Rule},
     port::{ExposedPort, Protocol},
 };
 use shoal_kernel::Connection;
@@ -17,13 +17,13 @@ use std::{
     net::IpAddr,
 };
 
-use crate::probes::checkup::CLOSED_PORT;
+use crate::probes::health_report::CLOSED_PORT;
 
 /// Linux gives clients their ports from here on.
 const FIRST_CLIENT_PORT: u16 = 32_768;
 
 /// The client and its port, the server and its port.
-type Flow = (IpAddr, u16, IpAddr, ExposedPort);
+type Tuple = (IpAddr, u16, IpAddr, ExposedPort);
 
 #[derive(Debug, Default)]
 pub(super) struct Learner {
@@ -35,9 +35,9 @@ pub(super) struct Learner {
     /// Addresses that were given up since the last read.
     departed: BTreeSet<IpAddr>,
     /// Those of the last read.
-    flows: BTreeSet<Flow>,
+    tuples: BTreeSet<Tuple>,
     /// With whether a manager has it.
-    talks: BTreeMap<Talk, bool>,
+    flows: BTreeMap<ObservedFlow, bool>,
     /// How many of these lead out of the network, by service.
     outside: BTreeMap<Name, usize>,
 }
@@ -65,9 +65,10 @@ impl Learner {
 
     /// Takes all connections that the kernel has now.
     pub(super) fn note(&mut self, connections: &[Connection]) {
-        let before = mem::replace(&mut self.flows, connections.iter().filter_map(flow).collect());
-        let new: BTreeSet<Talk> = self.flows.difference(&before).filter_map(|flow| self.talk(*flow)).collect();
-        new.into_iter().for_each(|talk| self.add(talk));
+        let before = mem::replace(&mut self.tuples, connections.iter().filter_map(tuple).collect());
+        let new: BTreeSet<ObservedFlow> =
+            self.tuples.difference(&before).filter_map(|tuple| self.flow_of(*tuple)).collect();
+        new.into_iter().for_each(|flow| self.add(flow));
         let departed = mem::take(&mut self.departed);
         if !departed.is_empty() {
             self.owners.retain(|address, _| !departed.contains(address));
@@ -78,23 +79,23 @@ impl Learner {
         }
     }
 
-    pub(super) fn unreported(&self) -> Vec<Talk> {
-        self.talks.iter().filter(|(_, is_reported)| !**is_reported).map(|(talk, _)| talk.clone()).collect()
+    pub(super) fn unreported(&self) -> Vec<ObservedFlow> {
+        self.flows.iter().filter(|(_, is_reported)| !**is_reported).map(|(flow, _)| flow.clone()).collect()
     }
 
-    pub(super) fn acknowledged(&mut self, talks: &[Talk]) {
-        self.talks.extend(talks.iter().map(|talk| (talk.clone(), true)));
+    pub(super) fn acknowledged(&mut self, flows: &[ObservedFlow]) {
+        self.flows.extend(flows.iter().map(|flow| (flow.clone(), true)));
     }
 
-    /// Makes all talks unreported.
+    /// Makes all flows unreported.
     pub(super) fn repeat(&mut self) {
-        self.talks.values_mut().for_each(|is_reported| *is_reported = false);
+        self.flows.values_mut().for_each(|is_reported| *is_reported = false);
     }
 
-    fn talk(&self, (client, _, server, port): Flow) -> Option<Talk> {
+    fn flow_of(&self, (client, _, server, port): Tuple) -> Option<ObservedFlow> {
         let (owner, port) = (|address| self.owners.get(&address)?.clone(), Some(port));
         if self.subnets.iter().any(|subnet| subnet.contains(&server)) {
-            return Some(Talk {
+            return Some(ObservedFlow {
                 service: owner(server)?,
                 rule: Rule::From(AllowFrom { service: owner(client)?, port }),
             });
@@ -104,22 +105,22 @@ impl Learner {
             IpAddr::V6(ip) => ip.is_unicast_link_local(),
         };
         let service = owner(client).filter(|_| !stays_on_link && !server.is_multicast())?;
-        Some(Talk { service, rule: Rule::To(AllowTo { net: server.into(), port }) })
+        Some(ObservedFlow { service, rule: Rule::To(AllowTo { net: server.into(), port }) })
     }
 
     /// Keeps one more than the managers do, so that they notice the excess.
-    fn add(&mut self, talk: Talk) {
-        if self.talks.contains_key(&talk) || self.talks.len() > Talk::MAX {
+    fn add(&mut self, flow: ObservedFlow) {
+        if self.flows.contains_key(&flow) || self.flows.len() > ObservedFlow::MAX {
             return;
         }
-        if let Rule::To(_) = talk.rule {
-            let count = self.outside.entry(talk.service.clone()).or_default();
-            if *count > Talk::MAX_OUTSIDE {
+        if let Rule::To(_) = flow.rule {
+            let count = self.outside.entry(flow.service.clone()).or_default();
+            if *count > ObservedFlow::MAX_OUTSIDE {
                 return;
             }
             *count += 1;
         }
-        self.talks.insert(talk, false);
+        self.flows.insert(flow, false);
     }
 }
 
@@ -129,7 +130,7 @@ fn service_of(row: &EndpointAssignment) -> Option<Name> {
 }
 
 /// `None` if it needs no rule. A ping has none either: only a rule for all ports would allow it.
-fn flow(connection: &Connection) -> Option<Flow> {
+fn tuple(connection: &Connection) -> Option<Tuple> {
     let Connection { client, client_port, server, port, is_answered } = *connection;
     let port = port?;
     // Datagrams may go one way only.
@@ -177,9 +178,9 @@ mod tests {
 
     fn learned(learner: &mut Learner, connections: &[&str]) -> Vec<String> {
         learner.note(&Vec::from_iter(connections.iter().map(|text| connection(text))));
-        let talks = learner.unreported();
-        learner.acknowledged(&talks);
-        talks.iter().map(ToString::to_string).collect()
+        let flows = learner.unreported();
+        learner.acknowledged(&flows);
+        flows.iter().map(ToString::to_string).collect()
     }
 
     #[test]
@@ -228,7 +229,10 @@ mod tests {
         let learner = &mut Learner::default();
         follow(learner, &[(1, 1, "web.1"), (2, 2, "db.1")]);
         let all: Vec<String> = (2..9000).map(|port| format!("10.0.1.11 40000 192.0.2.9 {port}/tcp")).collect();
-        assert_eq!(learned(learner, &Vec::from_iter(all.iter().map(String::as_str))).len(), Talk::MAX_OUTSIDE + 1);
+        assert_eq!(
+            learned(learner, &Vec::from_iter(all.iter().map(String::as_str))).len(),
+            ObservedFlow::MAX_OUTSIDE + 1
+        );
         assert_eq!(learned(learner, &["10.0.1.11 40000 10.0.1.12 80/tcp"]), ["--allow-from web:80 db"]);
     }
 }

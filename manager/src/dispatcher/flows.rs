@@ -2,7 +2,7 @@
 
 use shoal_common::{
     Name, NetworkId, NodeId,
-    policy::{Rule, Talk},
+    policy::{ObservedFlow, Rule},
 };
 use shoal_proto::pb;
 use shoal_state::{Command, State};
@@ -12,12 +12,15 @@ use tonic::Status;
 /// `None` if there is nothing to write. A host speaks only of connections of its own tasks; ended ones count.
 pub(crate) fn news(state: &State, node: NodeId, report: pb::ReportTalksRequest) -> Result<Option<Command>, Status> {
     let network = NetworkId(report.network);
-    if report.talks.len() > Talk::AT_ONCE {
-        return Err(Status::invalid_argument(format!("expected at most {} connections in a report", Talk::AT_ONCE)));
+    if report.talks.len() > ObservedFlow::MAX_PER_REPORT {
+        return Err(Status::invalid_argument(format!(
+            "expected at most {} connections in a report",
+            ObservedFlow::MAX_PER_REPORT
+        )));
     }
-    let talks = report.talks.into_iter().map(Talk::try_from).collect::<Result<BTreeSet<Talk>, _>>();
-    let mut talks = talks.map_err(|invalid| Status::invalid_argument(invalid.to_string()))?;
-    if let Some(wide) = talks.iter().find(|talk| !is_one_connection(talk)) {
+    let flows = report.talks.into_iter().map(ObservedFlow::try_from).collect::<Result<BTreeSet<ObservedFlow>, _>>();
+    let mut flows = flows.map_err(|invalid| Status::invalid_argument(invalid.to_string()))?;
+    if let Some(wide) = flows.iter().find(|flow| !is_one_connection(flow)) {
         return Err(Status::invalid_argument(format!("expected one peer and one port, not {wide}")));
     }
     let on_it = state.tasks_of_node(node).filter(|task| task.networks.iter().any(|it| it.network == network));
@@ -27,18 +30,18 @@ pub(crate) fn news(state: &State, node: NodeId, report: pb::ReportTalksRequest) 
     }
     let Some(policy) = state.policies.get(&network) else { return Ok(None) };
     let members: BTreeSet<&Name> = state.services_of_network(network).map(|service| &service.spec.name).collect();
-    talks.retain(|talk| {
-        let ends = match &talk.rule {
-            Rule::From(rule) => [&talk.service, &rule.service],
-            Rule::To(_) => [&talk.service; 2],
+    flows.retain(|flow| {
+        let ends = match &flow.rule {
+            Rule::From(rule) => [&flow.service, &rule.service],
+            Rule::To(_) => [&flow.service; 2],
         };
-        ends.iter().all(|end| members.contains(end)) && ends.iter().any(|end| own.contains(end)) && policy.lacks(talk)
+        ends.iter().all(|end| members.contains(end)) && ends.iter().any(|end| own.contains(end)) && policy.lacks(flow)
     });
-    Ok((!talks.is_empty()).then(|| Command::LearnTalks { network, talks: talks.into_iter().collect() }))
+    Ok((!flows.is_empty()).then(|| Command::LearnFlows { network, flows: flows.into_iter().collect() }))
 }
 
-fn is_one_connection(talk: &Talk) -> bool {
-    match &talk.rule {
+fn is_one_connection(flow: &ObservedFlow) -> bool {
+    match &flow.rule {
         Rule::From(rule) => rule.port.is_some(),
         Rule::To(rule) => rule.port.is_some() && rule.net.prefix_len() == rule.net.max_prefix_len(),
     }

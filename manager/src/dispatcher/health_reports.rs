@@ -1,4 +1,4 @@
-//! The last checkups of the hosts that this manager serves. They change too often for the log, and no decision needs them.
+//! The latest health reports of the hosts that this manager serves. They change too often for the log, and no decision needs them.
 
 use shoal_common::{NodeId, text};
 use shoal_proto::pb;
@@ -11,35 +11,35 @@ use std::{
 use tokio::time::Instant;
 
 /// Hosts repeat theirs after 10 s, with a heartbeat. Those come more slowly in a large cluster.
-const LIFE: Duration = Duration::from_secs(40);
+const MAX_AGE: Duration = Duration::from_secs(40);
 /// Paths, and symptoms, of one host.
 const MAX: usize = 64;
 const TEXT_MAX_BYTES: usize = 512;
 
 /// Clones share the data.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Checkups(Arc<Mutex<BTreeMap<NodeId, (Instant, pb::HeardCheckup)>>>);
+pub(crate) struct HealthReports(Arc<Mutex<BTreeMap<NodeId, (Instant, pb::HeardCheckup)>>>);
 
-impl Checkups {
-    pub(crate) fn tell(&self, node: NodeId, mut checkup: pb::Checkup) {
-        checkup.paths.truncate(MAX);
-        checkup.symptoms.truncate(MAX);
-        let texts = checkup.symptoms.iter_mut().flat_map(|symptom| [&mut symptom.code, &mut symptom.message]);
-        for text in texts.chain(checkup.paths.iter_mut().map(|path| &mut path.code)) {
+impl HealthReports {
+    pub(crate) fn record(&self, node: NodeId, mut report: pb::Checkup) {
+        report.paths.truncate(MAX);
+        report.symptoms.truncate(MAX);
+        let texts = report.symptoms.iter_mut().flat_map(|symptom| [&mut symptom.code, &mut symptom.message]);
+        for text in texts.chain(report.paths.iter_mut().map(|path| &mut path.code)) {
             *text = text::cut(std::mem::take(text), TEXT_MAX_BYTES);
         }
         // A copy has no spare capacity.
         let heard =
-            pb::HeardCheckup { node: node.0, checkup: Some(checkup.clone()), age_ms: 0, heard_ms: clock::now().0 };
+            pb::HeardCheckup { node: node.0, checkup: Some(report.clone()), age_ms: 0, heard_ms: clock::now().0 };
         let mut all = self.all();
         if all.insert(node, (Instant::now(), heard)).is_none() && all.len().is_power_of_two() {
-            all.retain(|_, (at, _)| at.elapsed() < LIFE);
+            all.retain(|_, (at, _)| at.elapsed() < MAX_AGE);
         }
     }
 
     pub(crate) fn recent(&self) -> Vec<pb::HeardCheckup> {
         let aged = |(at, heard): &(Instant, pb::HeardCheckup)| {
-            let age_ms = at.elapsed().as_millis().try_into().ok().filter(|_| at.elapsed() < LIFE)?;
+            let age_ms = at.elapsed().as_millis().try_into().ok().filter(|_| at.elapsed() < MAX_AGE)?;
             Some(pb::HeardCheckup { age_ms, ..heard.clone() })
         };
         self.all().values().filter_map(aged).collect()

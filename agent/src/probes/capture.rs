@@ -10,7 +10,7 @@ use socket2::{Domain, Socket, Type};
 use std::{collections::BTreeMap, io, net::SocketAddr, os::fd::AsRawFd as _, time::Duration};
 use tokio::time::timeout;
 
-use super::{checkup::paused, namespace, packet};
+use super::{health_report::paused, namespace, packet};
 use crate::Host;
 
 /// ETH_P_ALL, in network order: such a socket sees a packet before any firewall does, and after all of them.
@@ -24,25 +24,25 @@ const MAX: usize = 1024;
 /// For the reconciler, which may be in a long pass.
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(2);
 
-struct Capture {
+struct Tap {
     place: Place,
     workload: u64,
     socket: Socket,
     links: BTreeMap<u32, String>,
 }
 
-pub(crate) struct Witness {
+pub(crate) struct PacketCapture {
     host: Host,
     asked: pb::WitnessRequest,
     first_port: u16,
-    captures: Vec<Capture>,
+    taps: Vec<Tap>,
 }
 
 fn workload(id: u64) -> Option<WorkloadId> {
     (id != 0).then_some(WorkloadId(id))
 }
 
-impl Witness {
+impl PacketCapture {
     /// A namespace that does not exist sees nothing.
     pub(crate) async fn open(host: Host, asked: pb::WitnessRequest) -> io::Result<Self> {
         let first_port = u16::try_from(asked.first_port).map_err(io::Error::other)?;
@@ -52,32 +52,31 @@ impl Witness {
         let own = asked.workloads.iter().filter(|id| **id != 0);
         let own = own.map(|id| (Place::Workload, *id, namespace(&host, workload(*id))));
         let existing: Vec<_> = shared.chain(own).filter_map(|(place, id, ns)| Some((place, id, ns.ok()?))).collect();
-        let mut captures = Vec::new();
+        let mut taps = Vec::new();
         for (place, workload, ns) in existing {
             let socket = ns.socket(Domain::PACKET, Type::DGRAM, Some(ALL_PROTOCOLS.into())).await?;
             socket.attach_filter(&packet::filter(first_port))?;
-            let capture = Capture { place, workload, socket, links: ns.links().await? };
+            let tap = Tap { place, workload, socket, links: ns.links().await? };
             // What came before the filter may have filled the socket.
-            capture.sightings(first_port, 0);
-            captures.push(capture);
+            tap.sightings(first_port, 0);
+            taps.push(tap);
         }
-        Ok(Self { host, asked, first_port, captures })
+        Ok(Self { host, asked, first_port, taps })
     }
 
     /// What was seen until `ended`.
     pub(crate) async fn report(self, ended: impl Future<Output = ()>) -> pb::WitnessReply {
         let (mut reply, ()) = tokio::join!(self.inspect(), ended);
         let vxlan_port = self.host.assignment().node.as_ref().map_or(0, |node| node.data_path_port);
-        reply.sightings =
-            self.captures.iter().flat_map(|capture| capture.sightings(self.first_port, vxlan_port)).collect();
+        reply.sightings = self.taps.iter().flat_map(|tap| tap.sightings(self.first_port, vxlan_port)).collect();
         // To close a packet socket, the kernel waits for a grace period of RCU.
-        drop(tokio::task::spawn_blocking(move || drop(self.captures)));
+        drop(tokio::task::spawn_blocking(move || drop(self.taps)));
         reply
     }
 
     async fn inspect(&self) -> pb::WitnessReply {
-        let mut symptoms = self.host.checkup().borrow().symptoms.clone();
-        // That checkup may be some seconds old.
+        let mut symptoms = self.host.health_report().borrow().symptoms.clone();
+        // That health report may be some seconds old.
         symptoms.retain(|symptom| symptom.code != Code::Paused.as_str());
         symptoms.extend(self.asked.workloads.iter().filter_map(|id| paused(&self.host, workload(*id)?)));
         let mut reply = pb::WitnessReply { symptoms, ..Default::default() };
@@ -128,7 +127,7 @@ pub(super) async fn listening(ns: &NetNs, is_udp: bool) -> io::Result<Vec<Socket
     Ok(ns.listening(is_udp).await?.into_iter().filter(|at| at.ip() != RESOLVER_ADDRESS).collect())
 }
 
-impl Capture {
+impl Tap {
     /// Empties the socket. Equal sightings count once.
     fn sightings(&self, first_port: u16, vxlan_port: u16) -> Vec<pb::Sighting> {
         let (mut found, mut buffer) = (Vec::new(), [0; packet::CAPTURED_BYTES]);

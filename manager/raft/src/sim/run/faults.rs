@@ -20,7 +20,7 @@ impl Story {
         *self.dice.pick(&[Loss::All, Loss::Some, Loss::Some, Loss::Nothing]).unwrap_or(&Loss::All)
     }
 
-    pub(super) async fn trouble(&mut self) {
+    pub(super) async fn inject_fault(&mut self) {
         let Some(node) = self.any_host() else { return };
         match self.dice.below(18) {
             0..=1 => {

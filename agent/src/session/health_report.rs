@@ -1,4 +1,4 @@
-//! The checkup that goes with some heartbeats. Managers keep it in memory, so each session begins with one.
+//! The health report that goes with some heartbeats. Managers keep it in memory, so each session begins with one.
 
 use shoal_common::Timestamp;
 use shoal_proto::pb;
@@ -11,12 +11,12 @@ const REPEAT: Duration = Duration::from_secs(10);
 
 /// The last one of this session, without its figures.
 #[derive(Debug, Default)]
-pub(super) struct CheckupSent(Option<(Instant, pb::Checkup)>);
+pub(super) struct LastHealthReport(Option<(Instant, pb::Checkup)>);
 
-impl CheckupSent {
+impl LastHealthReport {
     pub(super) fn next(&mut self, host: &Host, certificate_expires: Timestamp) -> Option<pb::Checkup> {
         let found = {
-            let found = host.checkup().borrow();
+            let found = host.health_report().borrow();
             pb::Checkup { paths: found.paths.probed(), symptoms: found.symptoms.clone(), ..Default::default() }
         };
         if self.0.as_ref().is_some_and(|(at, sent)| at.elapsed() < REPEAT && *sent == found) {

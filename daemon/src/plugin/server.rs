@@ -1,4 +1,4 @@
-//! Keeps the plugin that Docker calls running.
+//! Supervises the plugin server: the process that answers the calls of Docker to its network plugin.
 
 use shoal_rt::Backoff;
 use std::{io, process::Stdio, time::Duration};
@@ -15,8 +15,9 @@ const RESTART: (Duration, Duration) = (Duration::from_millis(100), Duration::fro
 /// A process that lived for this long is replaced after the first pause again.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 
-/// Starts a plugin, which replaces that of an earlier daemon. Ends the plugin if the configuration has none. Never ends.
-pub(crate) async fn keep(config: Config) {
+/// Starts a plugin server, which replaces that of an earlier daemon. If no plugin is configured, it stops the old server
+/// instead. Never returns.
+pub(crate) async fn supervise(config: Config) {
     let Some(plugin) = &config.docker_plugin else {
         PluginLease::of(&config.run_dir).clear();
         return std::future::pending().await;

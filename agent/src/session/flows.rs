@@ -6,7 +6,7 @@ use shoal_common::{
     NetworkId,
     assignment::Assignment,
     chain,
-    policy::{PolicyMode, Talk},
+    policy::{ObservedFlow, PolicyMode},
 };
 use shoal_proto::pb;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -67,14 +67,14 @@ pub(super) async fn run(
 async fn report(client: Manager, learners: &mut BTreeMap<NetworkId, Learner>) {
     let Some(mut client) = client else { return };
     for (network, learner) in learners {
-        for talks in learner.unreported().chunks(Talk::AT_ONCE) {
+        for flows in learner.unreported().chunks(ObservedFlow::MAX_PER_REPORT) {
             let request =
-                pb::ReportTalksRequest { network: network.0, talks: talks.iter().cloned().map(Into::into).collect() };
+                pb::ReportTalksRequest { network: network.0, talks: flows.iter().cloned().map(Into::into).collect() };
             if let Err(status) = deadline(MANAGER_TIMEOUT, client.report_talks(request)).await {
                 tracing::debug!(%network, error = status.message(), "a manager did not accept learned connections");
                 break;
             }
-            learner.acknowledged(talks);
+            learner.acknowledged(flows);
         }
     }
 }

@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use super::{Paths, namespace, send::Probe, witness::listening};
+use super::{Paths, capture::listening, namespace, send::Probe};
 use crate::{Host, containers, network::progress::Converged};
 
 const ROUND: Duration = Duration::from_secs(4);
@@ -34,14 +34,14 @@ const UPSTREAM_FAILURES: u32 = 3;
 const MAX_SYMPTOMS: usize = 64;
 
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Checkup {
+pub(crate) struct HealthReport {
     pub(crate) paths: Paths,
     /// The servers of resolv.conf, if none of them answers.
     pub(crate) silent_upstream: Option<Vec<SocketAddr>>,
     pub(crate) symptoms: Vec<pb::Symptom>,
 }
 
-impl Checkup {
+impl HealthReport {
     /// What becomes a condition of the host.
     pub(crate) fn faults(&self) -> Vec<(Code, String)> {
         let upstream = self.silent_upstream.iter().map(|servers| {
@@ -78,7 +78,7 @@ pub(crate) async fn run(host: Host, converged: watch::Receiver<Converged>) {
         symptoms.extend(of_containers.iter().cloned());
         symptoms.truncate(MAX_SYMPTOMS);
         let silent_upstream = silent.filter(|_| upstream_failures >= UPSTREAM_FAILURES);
-        host.checkup().send_replace(Checkup { paths: paths.clone(), silent_upstream, symptoms });
+        host.health_report().send_replace(HealthReport { paths: paths.clone(), silent_upstream, symptoms });
         sleep_until(next).await;
     }
 }
