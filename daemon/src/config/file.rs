@@ -12,9 +12,22 @@ use super::flags::Settings;
 /// The one setting that is no flag of `shoal daemon`, but of every command.
 const SOCKET: &str = "socket";
 
+fn parser() -> Command {
+    Settings::augment_args(Command::new("settings").no_binary_name(true))
+}
+
+/// The names of all settings, sorted.
+pub(super) fn names() -> Vec<String> {
+    let parser = parser();
+    let flags = parser.get_arguments().filter_map(|flag| flag.get_long());
+    let mut names: Vec<_> = flags.chain([SOCKET]).map(str::to_owned).collect();
+    names.sort_unstable();
+    names
+}
+
 pub(super) fn parse(text: &str) -> anyhow::Result<Settings> {
     let file: BTreeMap<String, Spanned<Value>> = toml::from_str(text)?;
-    let parser = Settings::augment_args(Command::new("settings").no_binary_name(true));
+    let parser = parser();
     let mut settings = Settings::default();
     for (name, value) in file {
         let line = 1 + text.bytes().take(value.span().start).filter(|byte| *byte == b'\n').count();
@@ -47,11 +60,7 @@ pub(super) fn line_of(text: &str, name: &str) -> usize {
 fn refusal(parser: &Command, name: &str, value: &str, e: &clap::Error) -> anyhow::Error {
     let flag = parser.get_arguments().find(|flag| flag.get_long() == Some(name));
     match (flag, e.source()) {
-        (None, _) => {
-            let mut names: Vec<_> = parser.get_arguments().filter_map(|flag| flag.get_long()).chain([SOCKET]).collect();
-            names.sort_unstable();
-            anyhow!("{name}: there is no such setting; expected one of {}", names.join(", "))
-        }
+        (None, _) => anyhow!("{name}: there is no such setting; expected one of {}", names().join(", ")),
         (Some(_), Some(why)) => Invalid::new(name, value, why.to_string()).into(),
         (Some(flag), None) => {
             let accepted: Vec<_> = flag.get_possible_values().iter().map(|value| value.get_name().to_owned()).collect();

@@ -364,6 +364,16 @@ mod tests {
     }
 
     #[test]
+    fn the_reference_has_a_row_for_every_setting_and_no_other() {
+        let page = include_str!("../../../docs/reference/daemon.md");
+        let first_cells = page.lines().filter_map(|line| Some(line.strip_prefix("| `")?.split_once('`')?.0));
+        // The names of environment variables are in upper case.
+        let mut listed: Vec<_> = first_cells.filter(|name| name.starts_with(char::is_lowercase)).collect();
+        listed.sort_unstable();
+        assert_eq!(listed, file::names());
+    }
+
+    #[test]
     fn a_check_names_the_file_and_the_line_also_of_settings_that_do_not_fit_together() {
         let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
         fs::write(&path, "# bip = 1\nipv6 = false\nfixed-cidr = '172.21.0.0/24'").unwrap();
