@@ -233,7 +233,7 @@ pub const KEYS: &[Key] = &[
     key("services.*.ulimits.*", Item(forms::ulimit), Done),
     key("services.*.ulimits.*.hard", Text, Done),
     key("services.*.ulimits.*.soft", Text, Done),
-    key("services.*.use_api_socket", Text, Refused("mount the socket under `volumes`")),
+    key("services.*.use_api_socket", Text, Refused("mount /var/run/docker.sock under `volumes`")),
     key("services.*.user", Text, Done),
     key(
         "services.*.userns_mode",

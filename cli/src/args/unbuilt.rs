@@ -88,7 +88,7 @@ const RUN_FLAGS: &[(&str, &str)] = &[
     ("--oom-kill-disable", "disabling the OOM killer is not supported: see --memory"),
     ("--runtime", "other runtimes are not supported: Shoal has its own"),
     ("--storage-opt", "limits of root file systems are not supported"),
-    ("--use-api-socket", "mount the socket of 'shoal daemon --docker-api' with --volume"),
+    ("--use-api-socket", "use --volume /var/run/docker.sock:/var/run/docker.sock"),
     ("--userns", "user namespaces of containers are not supported yet"),
     ("--uts", "shared UTS namespaces are not supported: each container has its own"),
     ("--volume-driver", "volume plugins are not supported: see volume-opt of --mount"),

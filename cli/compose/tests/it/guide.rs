@@ -2,42 +2,84 @@
 
 #![allow(clippy::disallowed_methods, reason = "the test reads a file")]
 
-use shoal_compose::{KEYS, Verdict};
+use shoal_compose::{KEYS, Key, Verdict};
 use std::{collections::BTreeMap, fmt::Write as _, fs};
 
 const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/compose.md");
 
-/// One row for all keys with the same verdict and reason.
-fn rows(title: &str, of: impl Fn(Verdict) -> Option<&'static str>) -> String {
+const OF_A_SERVICE: &str = "services.*.";
+const EXTENSION: &str = "x-shoal-";
+
+/// What follows `x-shoal-` in each of Shoal's own keys, and what the key does.
+const EXTENSIONS: [(&str, &str); 11] = [
+    ("allow-from", "[the services that may connect to this one](../policy.md#rules)"),
+    ("allow-to", "[the outside addresses to which this service may connect](../policy.md#rules)"),
+    ("docker-api", "[what a mount of Docker's socket gives the container](../docker-api.md#from-a-container)"),
+    ("exec", "whether programs on the tmpfs may be executed"),
+    ("gid", "the group of the tmpfs"),
+    ("on-change", "[the signal that announces new content, in place of a new task](../stacks.md#secrets-and-configs)"),
+    ("policy", "[the mode of the network's policy](../policy.md)"),
+    ("rebalance", "[whether tasks move to hosts that become available](../services.md#rebalance)"),
+    ("resolve-early", "[whether tasks have names before they are healthy](../services.md#clustered-applications)"),
+    ("schedule", "[when a job runs](../services.md#scheduled-jobs-cron)"),
+    ("uid", "the owner of the tmpfs"),
+];
+
+fn name(path: &str) -> String {
+    path.strip_prefix(OF_A_SERVICE).map_or_else(|| format!("top-level `{path}`"), |key| format!("`{key}`"))
+}
+
+/// One row for all keys for which `of` gives the same text.
+fn rows(title: &str, of: impl Fn(&Key) -> Option<&'static str>) -> String {
     let mut keys: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for key in KEYS {
-        if let Some(why) = of(key.verdict) {
+        if let Some(why) = of(key) {
             keys.entry(why).or_default().push(key.path);
         }
     }
     let mut text = format!("\n## {title}\n\n| Key | |\n|---|---|\n");
     for (why, keys) in keys {
-        let keys: Vec<String> = keys.iter().map(|key| format!("`{}`", key.replace("services.*.", ""))).collect();
+        let keys: Vec<String> = keys.into_iter().map(name).collect();
         writeln!(text, "| {} | {why} |", keys.join(", ")).unwrap();
+    }
+    text
+}
+
+/// One row for each key of a service or of the top level, with the keys below it.
+fn working_keys() -> String {
+    let mut below: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let works = |key: &&Key| key.verdict == Verdict::Done && !key.path.contains(EXTENSION) && !key.path.ends_with('*');
+    for Key { path, .. } in KEYS.iter().filter(works) {
+        let start = if path.starts_with(OF_A_SERVICE) { OF_A_SERVICE.len() } else { 0 };
+        let (first, rest) = path.split_at(path[start..].find('.').map_or(path.len(), |dot| start + dot));
+        below.entry(name(first)).or_default().extend(rest.strip_prefix('.').map(|key| format!("`{key}`")));
+    }
+    let mut text = "\n## Works as in Docker\n\n| Key | Keys below it |\n|---|---|\n".to_owned();
+    for (key, below) in below {
+        writeln!(text, "| {key} | {} |", below.join(", ")).unwrap();
     }
     text
 }
 
 #[test]
 fn the_guide_lists_the_verdict_of_every_key() {
-    let mut text = "# Keys of stack files\n\n`shoal stack deploy` reads version 3 of Compose files and today's Compose \
-                    Specification. A test writes this\npage from the table that the loader works from. Keys of services \
-                    are without `services.*.`.\n"
+    let mut text = "# Keys of stack files\n\n`shoal stack deploy` reads version 3 of Compose files and the current Compose \
+                    Specification. A key is that of a service, unless it is\nmarked as top-level. `*` stands for a name \
+                    that you choose. A test writes this page from the loader's table.\n"
         .to_owned();
-    text += &rows("Refused, and what to do instead", |v| if let Verdict::Refused(why) = v { Some(why) } else { None });
-    text += &rows("Works differently", |v| if let Verdict::Differs(why) = v { Some(why) } else { None });
-    text += &rows("Without effect", |v| match v {
+    text += &rows("Shoal's own keys", |key| {
+        let (_, suffix) = key.path.split_once(EXTENSION)?;
+        Some(EXTENSIONS.iter().find(|(known, _)| *known == suffix).expect("EXTENSIONS explains each key").1)
+    });
+    text += &rows("Refused, and what to do instead", |key| {
+        if let Verdict::Refused(why) = key.verdict { Some(why) } else { None }
+    });
+    text += &rows("Works differently", |key| if let Verdict::Differs(why) = key.verdict { Some(why) } else { None });
+    text += &rows("Without effect", |key| match key.verdict {
         Verdict::Ignored(why) | Verdict::Silent(why) => Some(why),
         Verdict::Done | Verdict::Differs(_) | Verdict::Refused(_) => None,
     });
-    let done: Vec<&str> = KEYS.iter().filter(|key| key.verdict == Verdict::Done).map(|key| key.path).collect();
-    let done: Vec<String> = done.iter().map(|key| format!("`{}`", key.replace("services.*.", ""))).collect();
-    write!(text, "\n## Works as in Docker\n\n{}\n", done.join(", ")).unwrap();
+    text += &working_keys();
     if std::env::var_os("SHOAL_WRITE_GUIDE").is_some() {
         fs::write(GUIDE, &text).unwrap();
     }

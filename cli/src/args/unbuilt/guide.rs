@@ -67,7 +67,7 @@ fn every_command_and_flag_of_docker_is_there_or_explained() {
     for (why, what) in refused {
         writeln!(text, "| {} | {why} |", what.join(", ")).unwrap();
     }
-    write!(text, "\n## There\n\n| Command | Flags |\n|---|---|\n{works}").unwrap();
+    write!(text, "\n## Supported\n\n| Command | Flags |\n|---|---|\n{works}").unwrap();
     if std::env::var_os("SHOAL_WRITE_GUIDE").is_some() {
         fs::write(GUIDE, &text).unwrap();
     }
