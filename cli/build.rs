@@ -1,8 +1,10 @@
 //! Names this build for `shoal version`: a digest of the program's sources. Equal sources give equal names, also without
 //! git and with changes that are not committed. Also lists the files of the page of `shoal ui`.
 
+#[path = "../common/sources.rs"]
+mod sources;
+
 use std::{
-    collections::BTreeSet,
     env, fs, io,
     path::{Path, PathBuf},
 };
@@ -14,16 +16,9 @@ const CRATES: &[&str] = &["agent", "cli", "common", "daemon", "manager", "proto"
 
 fn main() -> io::Result<()> {
     let root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default()).join("..");
-    let mut sources = vec![root.join("Cargo.lock"), root.join("proto/shoal")];
-    for folder in CRATES.iter().map(|folder| root.join(folder)) {
-        let inner = fs::read_dir(&folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
-        sources.extend(inner.into_iter().chain([folder]).map(|dir| dir.join("src")).filter(|src| src.is_dir()));
-    }
-    let mut files = BTreeSet::new();
-    for source in &sources {
-        println!("cargo::rerun-if-changed={}", source.display());
-        collect(source, &mut files)?;
-    }
+    let files = sources::watch(&root, CRATES)?;
+    // No Rust file declares the files of the page.
+    println!("cargo::rerun-if-changed=src/ui/page");
     let mut digest = Sha256::new();
     for file in &files {
         digest.update(file.strip_prefix(&root).unwrap_or(file).as_os_str().as_encoded_bytes());
@@ -43,12 +38,4 @@ fn main() -> io::Result<()> {
         println!("cargo::rustc-link-arg-bins=-no-pie");
     }
     Ok(())
-}
-
-fn collect(path: &Path, files: &mut BTreeSet<PathBuf>) -> io::Result<()> {
-    if !path.is_dir() {
-        files.insert(path.to_owned());
-        return Ok(());
-    }
-    fs::read_dir(path)?.try_for_each(|entry| collect(&entry?.path(), files))
 }
