@@ -10,6 +10,7 @@ use shoal_manager::api::HostControl;
 use shoal_proto::pb::{
     self, guests_server, host_control_client::HostControlClient, host_control_server::HostControlServer,
 };
+use shoal_rt::Boxed;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
@@ -37,7 +38,7 @@ const GONE_FOR: Duration = Duration::from_millis(500);
 const UNCLAIMED_FOR: Duration = Duration::from_secs(60);
 
 /// The managers, as this host's users reach them.
-type Managers = HostControlClient<HostControlServer<HostControl>>;
+type Managers = HostControlClient<Boxed<HostControlServer<HostControl>>>;
 
 #[derive(Clone)]
 pub(super) struct GuestService {
@@ -49,7 +50,7 @@ pub(super) struct GuestService {
 }
 
 impl GuestService {
-    pub(super) fn new(cluster: Arc<Cluster>, managers: HostControlServer<HostControl>, socket: &Path) -> Self {
+    pub(super) fn new(cluster: Arc<Cluster>, managers: Boxed<HostControlServer<HostControl>>, socket: &Path) -> Self {
         let (managers, journal) = (HostControlClient::new(managers), Journal::beside(socket));
         Self { cluster, managers, journal, telling: Arc::default() }
     }

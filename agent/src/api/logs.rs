@@ -9,7 +9,7 @@ use shoal_common::{
     task::{DesiredState, TaskState},
 };
 use shoal_proto::pb::{self, node_logs_server};
-use shoal_rt::Peer;
+use shoal_rt::{Boxed, Peer};
 use shoal_runtime::{LogOptions, LogStream};
 use std::{sync::Arc, time::Duration};
 use tonic::{Code, Request, Response, Status};
@@ -22,8 +22,8 @@ const LOOK_AGAIN: Duration = Duration::from_millis(100);
 type Lines = BoxStream<'static, Result<pb::TaskLogsReply, Status>>;
 
 /// Serves `NodeLogs`, to peers whose certificate says that they are managers.
-pub fn logs_service(host: Host) -> node_logs_server::NodeLogsServer<Logs> {
-    node_logs_server::NodeLogsServer::new(Logs { host })
+pub fn logs_service(host: Host) -> Boxed<node_logs_server::NodeLogsServer<Logs>> {
+    Boxed::new(node_logs_server::NodeLogsServer::new(Logs { host }))
 }
 
 #[derive(Debug)]

@@ -9,6 +9,7 @@ use shoal_common::{WorkloadId, chain};
 use shoal_dns::{RESOLVER_ADDRESS, Way, lookup};
 use shoal_kernel::NetNs;
 use shoal_proto::pb::{self, node_probes_server};
+use shoal_rt::Boxed;
 use std::{
     io,
     net::{IpAddr, SocketAddr},
@@ -35,8 +36,11 @@ const MAX_CAPTURES: usize = 16;
 /// Targets of a probe, and namespaces of a capture.
 const MAX: usize = 32;
 
-pub fn probes_service(host: Host) -> node_probes_server::NodeProbesServer<Probes> {
-    node_probes_server::NodeProbesServer::new(Probes { host, captures: Arc::new(Semaphore::new(MAX_CAPTURES)) })
+pub fn probes_service(host: Host) -> Boxed<node_probes_server::NodeProbesServer<Probes>> {
+    Boxed::new(node_probes_server::NodeProbesServer::new(Probes {
+        host,
+        captures: Arc::new(Semaphore::new(MAX_CAPTURES)),
+    }))
 }
 
 #[derive(Debug)]

@@ -100,7 +100,7 @@ impl Frame {
     }
 
     pub(super) fn decode<T: DeserializeOwned>(&self) -> io::Result<T> {
-        rmp_serde::from_slice(&self.bytes).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
+        shoal_rt::msgpack::from_slice(&self.bytes)
     }
 }
 

@@ -29,7 +29,7 @@ struct First {
 pub(super) fn read(bytes: &[u8]) -> Result<Assignment, String> {
     let encoded = bytes.strip_prefix(&FORMAT).ok_or("no release has written its format")?;
     let First { generation, node, networks, endpoints, services, tasks, containers, ingress } =
-        rmp_serde::from_slice(encoded).map_err(|error| error.to_string())?;
+        shoal_rt::msgpack::from_slice(encoded).map_err(|error| error.to_string())?;
     let mut found =
         Assignment { generation, node, networks, services, tasks, containers, ingress, ..Default::default() };
     for ((network, id), endpoint) in endpoints {

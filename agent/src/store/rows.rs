@@ -10,6 +10,7 @@ use shoal_common::{
     assignment::{Assignment, AssignmentDelta, NodeAssignment, Store},
 };
 use shoal_rt::durable;
+use shoal_rt::msgpack;
 use std::{
     fs::File,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -145,17 +146,18 @@ fn assignment<'a>(
     let mut found = Assignment::default();
     let mut head = None;
     for (key, value) in rows {
-        let (format, bytes) = value.split_first().ok_or("a row is empty")?;
+        let (format, mut bytes) = value.split_first().ok_or("a row is empty")?;
         if *format != FORMAT {
             return Err(format!("a row has format {format}, and this version reads format {FORMAT}"));
         }
-        let row = &mut rmp_serde::Deserializer::from_read_ref(bytes);
         match key {
-            HEAD => head = Some(Head::deserialize(row).map_err(|e| format!("its head cannot be read: {e}"))?),
-            _ if Specs::has(key) => {
-                specs.load(key, row, &mut found).map_err(|e| format!("a spec cannot be read: {e}"))?
+            HEAD => {
+                head = Some(msgpack::from_slice::<Head>(bytes).map_err(|e| format!("its head cannot be read: {e}"))?)
             }
-            _ => found.load(key, row).map_err(|e| format!("a row cannot be read: {e}"))?,
+            _ if Specs::has(key) => msgpack::with_decoder(&mut bytes, |row| specs.load(key, row, &mut found))
+                .map_err(|e| format!("a spec cannot be read: {e}"))?,
+            _ => msgpack::with_decoder(&mut bytes, |row| found.load(key, row))
+                .map_err(|e| format!("a row cannot be read: {e}"))?,
         }
     }
     let Some(head) = head else {

@@ -3,6 +3,7 @@
 
 pub mod apart;
 pub mod backoff;
+mod boxed;
 pub mod bucket;
 pub mod channels;
 pub mod clock;
@@ -13,6 +14,7 @@ pub mod durable;
 pub mod identity;
 pub mod incoming;
 pub mod json;
+pub mod msgpack;
 pub mod mutex;
 pub mod paced;
 pub mod peer;
@@ -26,6 +28,7 @@ mod turns;
 mod user_key;
 
 pub use backoff::Backoff;
+pub use boxed::Boxed;
 pub use bucket::{Buckets, Rate};
 pub use channels::Channels;
 pub use connect::{Expect, connect};

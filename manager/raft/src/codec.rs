@@ -3,6 +3,7 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 use shoal_common::Level;
+use shoal_rt::msgpack;
 use std::io;
 
 /// The format of log entries, votes, snapshots and messages between managers. `testdata` has examples of each released
@@ -27,14 +28,13 @@ pub(crate) fn encode_to<T: Serialize>(to: &mut impl io::Write, value: &T) -> io:
     })
 }
 
-/// Not generic over the reader: each type of reader would add megabytes of code for the state.
 pub(crate) fn decode_from<T: DeserializeOwned>(from: &mut dyn io::Read) -> io::Result<T> {
     let mut format = [0];
     from.read_exact(&mut format)?;
     if format != [FORMAT] {
         return Err(unknown(format[0]));
     }
-    rmp_serde::from_read(from).map_err(|e| invalid(e.to_string()))
+    msgpack::from_reader(from)
 }
 
 pub(crate) const NEWER: &str = "E-LEVEL: ";
@@ -59,7 +59,7 @@ fn unknown(format: u8) -> io::Error {
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     match bytes.split_first() {
-        Some((&FORMAT, rest)) => rmp_serde::from_slice(rest).map_err(|e| invalid(e.to_string())),
+        Some((&FORMAT, rest)) => msgpack::from_slice(rest),
         Some((other, _)) => Err(unknown(*other)),
         None => Err(invalid("it is empty".to_owned())),
     }

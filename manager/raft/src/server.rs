@@ -10,7 +10,7 @@ use shoal_proto::pb::{
     RaftMessage, ReadIndexReply, ReadIndexRequest,
     raft_server::{Raft as RaftService, RaftServer},
 };
-use shoal_rt::Peer;
+use shoal_rt::{Boxed, Peer};
 use std::{io, sync::Arc, time::Duration};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -42,10 +42,12 @@ impl std::fmt::Debug for Server {
 }
 
 /// The gRPC service to add to the daemon's server.
-pub fn service(member: Member) -> RaftServer<Server> {
-    RaftServer::new(Server { member })
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES)
+pub fn service(member: Member) -> Boxed<RaftServer<Server>> {
+    Boxed::new(
+        RaftServer::new(Server { member })
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES),
+    )
 }
 
 impl Server {

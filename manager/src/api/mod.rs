@@ -34,6 +34,7 @@ use shoal_proto::{
     MAX_MESSAGE_BYTES,
     pb::{self, control_server},
 };
+use shoal_rt::Boxed;
 use tonic::{Request, Response, Status};
 
 use crate::ManagerHandle;
@@ -42,10 +43,12 @@ use caller::Caller;
 pub use host::{HostControl, LocalContainers, ManagerDialer, for_hosts, local};
 
 /// Served to the users of every host, and to hosts that forward the calls of a task. A host that is not a manager refuses all calls.
-pub fn service(handle: ManagerHandle) -> control_server::ControlServer<Control> {
-    control_server::ControlServer::new(Control { handle })
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES)
+pub fn service(handle: ManagerHandle) -> Boxed<control_server::ControlServer<Control>> {
+    Boxed::new(
+        control_server::ControlServer::new(Control { handle })
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES),
+    )
 }
 
 #[derive(Debug)]

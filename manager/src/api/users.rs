@@ -8,7 +8,7 @@ use shoal_proto::{
     Call, MAX_MESSAGE_BYTES,
     pb::{self, users_server},
 };
-use shoal_rt::{Peer, clock};
+use shoal_rt::{Boxed, Peer, clock};
 use shoal_state::{Command, Record, Rejection, State, User, UserChange};
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -32,8 +32,8 @@ const KEY_DIGITS: usize = 12;
 const RECORDS: usize = 10_000;
 
 /// `audit`: the directory of its files.
-pub fn service(handle: ManagerHandle, audit: PathBuf) -> users_server::UsersServer<Users> {
-    users_server::UsersServer::new(Users { handle, audit }).max_encoding_message_size(MAX_MESSAGE_BYTES)
+pub fn service(handle: ManagerHandle, audit: PathBuf) -> Boxed<users_server::UsersServer<Users>> {
+    Boxed::new(users_server::UsersServer::new(Users { handle, audit }).max_encoding_message_size(MAX_MESSAGE_BYTES))
 }
 
 #[derive(Debug)]

@@ -13,7 +13,7 @@ use shoal_proto::{
     },
 };
 use shoal_raft::Leadership;
-use shoal_rt::{Buckets, Peer, Rate, clock};
+use shoal_rt::{Boxed, Buckets, Peer, Rate, clock};
 use shoal_state::{CaStep, Cluster, Command, Reply, State};
 use std::{
     net::{IpAddr, SocketAddr},
@@ -42,9 +42,9 @@ pub struct Authority {
     asked: Mutex<Buckets<()>>,
 }
 
-pub fn service(handle: ManagerHandle) -> CertificateAuthorityServer<Authority> {
+pub fn service(handle: ManagerHandle) -> Boxed<CertificateAuthorityServer<Authority>> {
     let (wrong, asked) = (Mutex::new(Buckets::new(WRONG)), Mutex::new(Buckets::new(ASKED)));
-    CertificateAuthorityServer::new(Authority { handle, wrong, asked })
+    Boxed::new(CertificateAuthorityServer::new(Authority { handle, wrong, asked }))
 }
 
 impl Authority {

@@ -33,7 +33,7 @@ use shoal_proto::{
         dispatcher_server::{Dispatcher, DispatcherServer},
     },
 };
-use shoal_rt::{Tasks, tasks};
+use shoal_rt::{Boxed, Tasks, tasks};
 use shoal_state::{Command, State};
 use std::{
     convert::Infallible,
@@ -81,7 +81,7 @@ pub struct Dispatch {
     others: Others,
 }
 
-pub fn service(handle: ManagerHandle, heard: Heard, tasks: &Tasks) -> DispatcherServer<Dispatch> {
+pub fn service(handle: ManagerHandle, heard: Heard, tasks: &Tasks) -> Boxed<DispatcherServer<Dispatch>> {
     let reports = Reports::new(handle.clone(), tasks);
     // The limits of requests are in `shoal_proto::access`. This one is for responses, which contain assignments.
     let (intake, feed, others) = Default::default();
@@ -90,8 +90,10 @@ pub fn service(handle: ManagerHandle, heard: Heard, tasks: &Tasks) -> Dispatcher
     tasks.forever("balance of agents", async move {
         shutdown.run_until_cancelled(balancing).await;
     });
-    DispatcherServer::new(Dispatch { handle, heard, reports, intake, streams, feed, others })
-        .max_encoding_message_size(MAX_ASSIGNMENT_BYTES)
+    Boxed::new(
+        DispatcherServer::new(Dispatch { handle, heard, reports, intake, streams, feed, others })
+            .max_encoding_message_size(MAX_ASSIGNMENT_BYTES),
+    )
 }
 
 #[tonic::async_trait]

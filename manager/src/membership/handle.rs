@@ -3,7 +3,7 @@
 use shoal_common::{NodeId, UnlockKey};
 use shoal_proto::pb::raft_server::RaftServer;
 use shoal_raft::Consensus;
-use shoal_rt::Credentials;
+use shoal_rt::{Boxed, Credentials};
 use std::{
     sync::{
         Arc,
@@ -75,7 +75,7 @@ pub fn handle() -> (watch::Sender<Option<Manager>>, ManagerHandle) {
 
 impl ManagerHandle {
     /// The Raft service for other managers. On a host that is not a manager, it answers `UNAVAILABLE`.
-    pub fn raft_service(&self) -> RaftServer<shoal_raft::Server> {
+    pub fn raft_service(&self) -> Boxed<RaftServer<shoal_raft::Server>> {
         let handle = self.clone();
         shoal_raft::service(Arc::new(move || match handle.manager.borrow().as_ref() {
             Some(manager) => Ok(manager.consensus.clone()),

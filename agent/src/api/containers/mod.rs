@@ -12,7 +12,7 @@ use shoal_common::{
     signal,
 };
 use shoal_proto::pb::{self, node_containers_server};
-use shoal_rt::Peer;
+use shoal_rt::{Boxed, Peer};
 use shoal_runtime::{ContainerState, Error, ExecConfig};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -31,13 +31,13 @@ enum Access {
 }
 
 /// For the host's own socket.
-pub fn local_containers_service(host: Host) -> node_containers_server::NodeContainersServer<Sessions> {
-    node_containers_server::NodeContainersServer::new(Sessions { host, access: Access::Local })
+pub fn local_containers_service(host: Host) -> Boxed<node_containers_server::NodeContainersServer<Sessions>> {
+    Boxed::new(node_containers_server::NodeContainersServer::new(Sessions { host, access: Access::Local }))
 }
 
 /// For managers.
-pub fn containers_service(host: Host) -> node_containers_server::NodeContainersServer<Sessions> {
-    node_containers_server::NodeContainersServer::new(Sessions { host, access: Access::Managers })
+pub fn containers_service(host: Host) -> Boxed<node_containers_server::NodeContainersServer<Sessions>> {
+    Boxed::new(node_containers_server::NodeContainersServer::new(Sessions { host, access: Access::Managers }))
 }
 
 #[derive(Debug)]

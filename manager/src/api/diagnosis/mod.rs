@@ -13,6 +13,7 @@ use shoal_proto::{
     pb::{self, diagnosis_server},
 };
 use shoal_raft::space::Level;
+use shoal_rt::Boxed;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
@@ -46,8 +47,8 @@ impl Diagnosis {
         Self { handle, others: Arc::default() }
     }
 
-    pub fn service(self) -> diagnosis_server::DiagnosisServer<Self> {
-        diagnosis_server::DiagnosisServer::new(self).max_encoding_message_size(MAX_MESSAGE_BYTES)
+    pub fn service(self) -> Boxed<diagnosis_server::DiagnosisServer<Self>> {
+        Boxed::new(diagnosis_server::DiagnosisServer::new(self).max_encoding_message_size(MAX_MESSAGE_BYTES))
     }
 
     /// `None`: this host is not a manager.

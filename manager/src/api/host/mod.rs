@@ -22,7 +22,7 @@ use shoal_proto::{
         host_control_server::{self, HostControlServer},
     },
 };
-use shoal_rt::connect::root_cause;
+use shoal_rt::{Boxed, connect::root_cause};
 use std::{
     error::Error as _,
     sync::{Arc, atomic::AtomicBool},
@@ -38,19 +38,25 @@ pub use own::LocalContainers;
 pub type ManagerDialer = Arc<dyn Fn() -> BoxFuture<'static, Result<Channel, Status>> + Send + Sync>;
 
 /// The service for the host's own users.
-pub fn local(handle: ManagerHandle, beyond: ManagerDialer, own: LocalContainers) -> HostControlServer<HostControl> {
+pub fn local(
+    handle: ManagerHandle,
+    beyond: ManagerDialer,
+    own: LocalContainers,
+) -> Boxed<HostControlServer<HostControl>> {
     sized(HostControl { handle, local: Some(Local { beyond, own, silent: AtomicBool::new(false) }) })
 }
 
 /// The service for other hosts, which are identified by their certificates.
-pub fn for_hosts(handle: ManagerHandle) -> HostControlServer<HostControl> {
+pub fn for_hosts(handle: ManagerHandle) -> Boxed<HostControlServer<HostControl>> {
     sized(HostControl { handle, local: None })
 }
 
-fn sized(service: HostControl) -> HostControlServer<HostControl> {
-    HostControlServer::new(service)
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES)
+fn sized(service: HostControl) -> Boxed<HostControlServer<HostControl>> {
+    Boxed::new(
+        HostControlServer::new(service)
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES),
+    )
 }
 
 pub struct HostControl {
