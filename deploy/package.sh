@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds a Debian package, or an rpm: package.sh [--rpm] [--arm64] [PROGRAM]
-# PROGRAM is a build of shoal; default: builds one with the profile `dist`, which takes much longer than `release`.
+# PROGRAM is a build of shoal; default: builds one with the profile `release`.
 # Leaves the package, its digest and install.sh in target/package (or PACKAGE_DIR), so that install.sh can download
 # from a copy of this directory. Prints the package's path.
 # The package is for this machine's architecture. With --arm64, another machine builds it for arm64.
@@ -35,8 +35,8 @@ fi
 if [ -z "$program" ]; then
     deps build >&2
     [ -d "$("${RUSTC:-rustc}" --print target-libdir ${target:+--target $target})" ] || rustup target add $target >&2
-    cargo build --locked --profile dist --bin shoal ${target:+--target $target} >&2
-    program=${CARGO_TARGET_DIR:-target}${target:+/$target}/dist/shoal
+    cargo build --locked --release --bin shoal ${target:+--target $target} >&2
+    program=${CARGO_TARGET_DIR:-target}${target:+/$target}/release/shoal
 fi
 program() { $emulator "$program" "$@"; }
 built=$(program --version </dev/null 2>/dev/null) || built=

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Measures figures on this machine, which should have nothing else to do. Compare ratios, not absolute values.
-# It builds the profile of the packages, `dist`. With PROFILE=release, the build ends much sooner.
+# It builds the profile of the packages, `release`. PROFILE names another one.
 #
 #   tests/scripts/bench.sh                                    the small benchmarks of the crates, then every row below
 #   tests/scripts/bench.sh ROW[=SIZE,…]… [--peer etcd|swarm]  rows of tests/bench: how the managers scale, with simulated hosts
@@ -17,7 +17,7 @@ if [ "$(id -u)" -ne 0 ]; then
     exit 1
 fi
 deps
-profile=${PROFILE:-dist}
+profile=${PROFILE:-release}
 built=target/$profile
 cargo build --locked --profile "$profile" --quiet -p shoal -p shoal-tests --bins
 if [ "${1:-}" = list ]; then
