@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Asks a published port 200 times a second, from outside and through all four hosts of a lab, each time on a new connection.
-# Meanwhile the hosts are upgraded, the cluster changes to the routing mesh inside VXLAN, and the service is updated in both orders.
+# Meanwhile the hosts are upgraded, and the service is updated in both orders.
 # Fails if a request does, or if a connection that was opened before the upgrade breaks.
 #
 #   tests/scripts/front.sh [OLD [PROGRAM]]      OLD is a program or a commit; by default the last release
@@ -13,7 +13,7 @@ fi
 . "$repo/deploy/deps.sh"
 deps lab test
 have hey || install_packages hey
-old=${1:-ba15643}
+old=${1:-bc1714e}
 [ -f "$old" ] || old=$("$repo/tests/scripts/release.sh" --build "$old")
 old=$(realpath "$old")
 shoal=$(realpath "${2:-$repo/target/debug/shoal}")
@@ -71,7 +71,6 @@ for host in "${!address[@]}"; do
     holding+=($!)
 done
 begun=$SECONDS
-! is_seen || { echo "front: the old version keeps the client's address already" >&2; exit 1; }
 
 for host in m1 w1 w2 w3; do
     lab stop "$host" >/dev/null
