@@ -14,3 +14,8 @@ step() {
         return 1
     fi
 }
+
+# step_with PROGRAM NAME COMMAND…: runs the step if the program is installed, and says so if it is not.
+step_with() {
+    if command -v "$1" >/dev/null; then step "${@:2}"; else echo "== $2: SKIPPED, because $1 is not installed"; fi
+}

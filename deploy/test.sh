@@ -1,6 +1,10 @@
 #!/usr/bin/env bash
-# Runs all checks as in CI: format, clippy, tests, docs. Arguments select packages: test.sh -p shoal-dns
-# With --quick, runs only the tests that need no root, and builds no program for them.
+# Runs the checks of the project:
+#     test.sh                      as in CI: lint, the tests of every feature, and three virtual machines
+#     test.sh --full               also the slow tests, and all that needs a second build; run it before a release
+#     test.sh --changed [COMMIT]   lint, and the tests for what has changed since COMMIT (default: HEAD)
+#     test.sh --quick              only the crates whose tests need no root
+#     test.sh -p PACKAGE…          lint and tests of these packages
 # All steps run, even after a failure. The last line counts the tests, and the exit status is 0 if all steps passed.
 set -uo pipefail
 cd "$(dirname "$0")/.."
@@ -14,14 +18,42 @@ if [ "$*" = --quick ]; then
         --package=shoal-{common,template,proto,state,control,plan,guest,compose,flags,docker,client,swarm}
 fi
 
+usage() { sed -n '2,7s/^# //p' deploy/test.sh; }
+
+packages=(--workspace)
+# A test whose name begins with `slow_` runs only with --full.
+selection=(-- --skip ::slow_)
+case ${1:-} in
+    '') mode=ci ;;
+    --full) mode=full selection=() ;;
+    --changed) mode=changed ;;
+    -p* | --package* | --workspace) mode=packages packages=("$@") ;;
+    -h | --help) usage; exit ;;
+    *) mode= ;;
+esac
+case $mode:$# in
+    ci:0 | full:1 | changed:[12] | packages:*) ;;
+    *) echo "test: unknown arguments: $*" >&2; usage >&2; exit 2 ;;
+esac
+if [ "$mode" = changed ]; then
+    since=$(git rev-parse --quiet --verify "${2:-HEAD}^{commit}") || { echo "test: ${2:-HEAD} is not a commit" >&2; exit 2; }
+    cargo nextest --version >/dev/null 2>&1 ||
+        { echo "test: --changed needs nextest: cargo install --locked cargo-nextest" >&2; exit 2; }
+    changes=$(git diff --name-only --no-renames "$since"; git ls-files --others --exclude-standard)
+    [ -n "$changes" ] || { echo "test: nothing has changed since ${2:-HEAD}"; exit; }
+    filter=$(deploy/affected.sh <<<"$changes") || exit
+    selection=(--filterset "$filter" "${selection[@]}")
+fi
+is() { [[ " $* " == *" $mode "* ]]; }
+# Whether a path that matches this pattern has changed, with --changed.
+changed() { grep -qE "$1" <<<"${changes:-}"; }
+
 if [ "$(id -u)" -ne 0 ]; then
     echo "test: run as root: the tests create network namespaces, nftables tables, mounts and cgroups" >&2
     exit 1
 fi
 deps build || exit 1
 
-packages=("$@")
-[ $# -gt 0 ] || packages=(--workspace)
 output=$(mktemp)
 fetching=$(mktemp -d)
 linter=
@@ -30,11 +62,11 @@ trap '[ -z "$linter" ] || kill -- -"$linter"; rm -rf "$output" "$fetching"' EXIT
 # Installs and downloads what the later steps need. It mostly waits, so it runs beside the first ones.
 fetch() {
     deps lab test || return
+    is ci full || return 0
     have vagrant || install_packages vagrant
-    [ $# -eq 0 ] || return 0
     # If one of these fails, the step that needs it tries again.
     [ "$(uname -m)" != x86_64 ] || (repo=$PWD work=$fetching && . tests/scripts/vm/machine.sh && kernel)
-    ! have micromamba || tests/scripts/newer.sh --fetch
+    ! have micromamba || is ci || tests/scripts/newer.sh --fetch
     ! have micromamba || deploy/audit.sh --fetch
     ! have micromamba || deploy/lint-page.sh --fetch
     return 0
@@ -49,9 +81,9 @@ fetched() {
 
 tests() {
     if cargo nextest --version >/dev/null 2>&1; then
-        cargo nextest run --locked "${packages[@]}" --no-fail-fast --no-tests=pass 2>&1 | tee -a "$output"
+        cargo nextest run --locked "${packages[@]}" --no-fail-fast --no-tests=pass "${selection[@]}" 2>&1 | tee -a "$output"
     else
-        cargo test --locked "${packages[@]}" --no-fail-fast --tests 2>&1 | tee -a "$output"
+        cargo test --locked "${packages[@]}" --no-fail-fast --tests "${selection[@]}" 2>&1 | tee -a "$output"
     fi
 }
 
@@ -103,37 +135,32 @@ count() {
         grep -oE "[0-9]+ $1" | awk '{ n += $1 } END { print n + 0 }'
 }
 
-fetch "$@" </dev/null >"$fetching/log" 2>&1 &
+fetch </dev/null >"$fetching/log" 2>&1 &
 fetcher=$!
 
 # The program to which a test upgrades a cluster. It comes first, because both builds write target/debug/shoal.
-[ $# -gt 0 ] || step next tests/scripts/upgrade.sh --build
+! is full || step next tests/scripts/upgrade.sh --build
 # All steps select the same packages, so that each dependency is compiled only once. `--tests` beside `--bins` gives both
 # the same features. The lab tests run the `shoal` binary that `--bins` leaves in the target directory.
 step build cargo build --locked "${packages[@]}" --bins --tests --examples --quiet
 build_status=$?
 step deps fetched || exit 1
 before=$(belongings)
-start_lint "$@"
+if is full; then start_lint --full; else start_lint "${packages[@]}"; fi
 [ $build_status -ne 0 ] || step tests tests
-if have vagrant; then
-    step vagrant env -C deploy/vagrant VAGRANT_HOME="$PWD/target/vagrant" \
+if is ci full; then
+    step_with vagrant vagrant env -C deploy/vagrant VAGRANT_HOME="$PWD/target/vagrant" \
         VAGRANT_DOTFILE_PATH="$PWD/target/vagrant/machines" vagrant validate --ignore-provider
-else
-    echo "== vagrant: SKIPPED, because this Debian has no package of it"
+    [ $build_status -ne 0 ] || [ "$(uname -m)" != x86_64 ] ||
+        step machines tests/scripts/vm/cluster.sh --short target/debug/shoal
 fi
-# Three virtual machines.
-[ $build_status -ne 0 ] || [ $# -gt 0 ] || [ "$(uname -m)" != x86_64 ] ||
-    step machines tests/scripts/vm/cluster.sh --short target/debug/shoal
-if ! have micromamba; then
-    echo "== newer, audit, page: SKIPPED, because micromamba is not installed"
-elif [ $# -eq 0 ]; then
-    step newer newer
-    step audit deploy/audit.sh
-    step page deploy/lint-page.sh
-fi
+if is full; then step_with micromamba newer newer; fi
+if is ci full || changed '^(Cargo\.lock|deny\.toml)'; then step_with micromamba audit deploy/audit.sh; fi
+if is ci full || changed '^cli/src/ui/|\.py$'; then step_with micromamba page deploy/lint-page.sh; fi
 
 step lint linted
+# The simulation has a build of its own, and uses all cores.
+if is full || changed '^manager/(raft|state)/'; then step simulation tests/scripts/simulate.sh --check; fi
 step left left
 
 passed=$(count passed)

@@ -2,7 +2,7 @@
 # Simulates the managers' consensus with any number of seeds on all cores, and prints a line of counts at the end:
 #   simulate.sh COUNT [FIRST] [MUTANT]    the seeds FIRST (1) to FIRST + COUNT - 1; a mutant until it is noticed
 #   simulate.sh seed SEED [MUTANT]        every event of one seed
-#   simulate.sh --check                   as in CI: clippy, the seeds that once failed, 500 others, and each mutant
+#   simulate.sh --check                   as in test.sh --full: clippy, the seeds that once failed, 500 others, and each mutant
 # The exit status is 0 if all checks passed. Add a seed that failed to manager/raft/simulate/regressions.txt.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
