@@ -7,20 +7,27 @@ use std::{
 
 use anyhow::Context as _;
 
-/// Time between two attempts: short compared to the wait, but long compared to starting a process.
-const PAUSE: Duration = Duration::from_millis(50);
+/// The pause between two attempts starts short, because most conditions hold soon. It then grows by half each time,
+/// because an attempt usually starts programs, which take the processors from the cluster under test.
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_millis(500);
 
-/// Calls `look` until it succeeds, and returns its result. After the deadline, returns the last error.
-pub fn eventually<T>(what: &str, within: Duration, mut look: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let begin = Instant::now();
+/// Calls `attempt` until it succeeds, and returns its result. After the timeout, returns the last error.
+pub fn eventually<T>(
+    what: &str,
+    timeout: Duration,
+    mut attempt: impl FnMut() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let (begin, mut pause) = (Instant::now(), FIRST_PAUSE);
     loop {
-        match look() {
+        match attempt() {
             Ok(found) => return Ok(found),
-            Err(e) if begin.elapsed() >= within => {
-                return Err(e).with_context(|| format!("timed out after {within:?} waiting for: {what}"));
+            Err(e) if begin.elapsed() >= timeout => {
+                return Err(e).with_context(|| format!("timed out after {timeout:?} waiting for: {what}"));
             }
-            Err(_) => thread::sleep(PAUSE),
+            Err(_) => thread::sleep(pause),
         }
+        pause = MAX_PAUSE.min(pause * 3 / 2);
     }
 }
 
@@ -30,11 +37,11 @@ mod tests {
 
     #[test]
     fn a_condition_that_becomes_true_is_waited_for() {
-        let mut looks = 0;
+        let mut attempts = 0;
         let found = eventually("three", Duration::from_secs(10), || {
-            looks += 1;
-            anyhow::ensure!(looks >= 3, "{looks}");
-            Ok(looks)
+            attempts += 1;
+            anyhow::ensure!(attempts >= 3, "{attempts}");
+            Ok(attempts)
         });
         assert_eq!(found.unwrap(), 3);
     }

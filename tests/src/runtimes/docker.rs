@@ -51,6 +51,11 @@ impl<'l> Docker<'l> {
         self.lab.exec(self.host, ["sh", "-c", "kill -9 $(cat /run/docker.pid)"])?.success().map(drop)
     }
 
+    /// How often Docker has logged that it repeats a call, because its plugin did not answer.
+    pub fn plugin_retries(&self) -> anyhow::Result<usize> {
+        Ok(fs::read_to_string(self.dir.join("docker.log"))?.matches("Unable to connect to plugin").count())
+    }
+
     /// Creates the network as `shoal network export docker` says.
     pub fn join(&self, network: &str) -> anyhow::Result<()> {
         let create = self.lab.shoal(self.host, ["network", "export", "docker", network])?.success()?;

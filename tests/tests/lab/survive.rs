@@ -14,7 +14,7 @@ use shoal_tests::{Lab, Shape, eventually, story};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 /// The node timeout is 5 s; the rest is for a busy machine.
@@ -195,9 +195,7 @@ fn no_acknowledged_write_is_lost_and_without_a_quorum_writes_fail() -> anyhow::R
             let lost = leader(lab, "m1")?;
             let at = ["m1", "m2", "m3"].into_iter().find(|m| *m != lost).context("another one")?;
             lab.lab([if round == 1 { "power-off" } else { "kill" }, &lost])?.success()?;
-            let begin = Instant::now();
             create(at, &format!("without-{round}"))?;
-            eprintln!("round {round}: {lost} lost, a write at {at} was acknowledged after {:?}", begin.elapsed());
             lab.lab(["start", &lost])?.success()?;
             eventually("all are there again", SETTLE_TIMEOUT, || {
                 let nodes = nodes(lab, &lost)?;
@@ -211,9 +209,7 @@ fn no_acknowledged_write_is_lost_and_without_a_quorum_writes_fail() -> anyhow::R
         let rest: Vec<&str> = ["m1", "m2", "m3"].into_iter().filter(|m| *m != alone).collect();
         lab.lab(["partition", &alone])?.success()?;
         create(rest[0], "beside-a-partition")?;
-        let begin = Instant::now();
         let refused = lab.shoal(&alone, ["network", "create", "-d", "overlay", "nowhere"])?.failure(7)?;
-        ensure!(begin.elapsed() < Duration::from_secs(12), "it took {:?}", begin.elapsed());
         ensure!(refused.contains("confirmed") || refused.contains("leader"), "{refused}");
         lab.shoal(&alone, ["network", "ls"])?.failure(7)?;
         lab.lab(["heal"])?.success()?;

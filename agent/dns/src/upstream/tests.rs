@@ -3,7 +3,7 @@ use hickory_proto::{
     op::{Message, OpCode},
     rr::{Name, RData, Record, RecordType, rdata::A},
 };
-use std::time::Instant;
+use std::future::pending;
 use tokio::net::TcpListener;
 
 fn query() -> Message {
@@ -112,9 +112,7 @@ async fn ids_and_ports_differ_from_question_to_question() {
 async fn a_silent_server_is_skipped_after_its_timeout() {
     let silent = fake(|_| vec![]).await;
     let good = fake(|query| vec![reply_to(query, 2)]).await;
-    let begun = Instant::now();
     assert_eq!(address(&forward(&[silent, good]).await), "192.0.2.2");
-    assert!(begun.elapsed() >= HEAD_START);
 }
 
 #[tokio::test]
@@ -132,12 +130,10 @@ async fn a_slow_server_counts_although_the_next_one_was_asked() {
 }
 
 #[tokio::test]
-async fn after_a_closed_port_the_next_server_is_tried_at_once() {
+async fn after_a_closed_port_the_next_server_is_tried() {
     let nobody = UdpSocket::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let good = fake(|query| vec![reply_to(query, 3)]).await;
-    let begun = Instant::now();
     assert_eq!(address(&forward(&[nobody, good]).await), "192.0.2.3");
-    assert!(begun.elapsed() < HEAD_START);
     assert_eq!(forward(&[nobody]).await.response_code, ResponseCode::ServFail);
 }
 
@@ -150,12 +146,35 @@ async fn without_upstream_servers_the_reply_is_servfail() {
     }
 }
 
-#[tokio::test]
-async fn silent_servers_give_servfail_before_libc_gives_up() {
-    let silent = fake(|_| vec![]).await;
-    let begun = Instant::now();
-    assert_eq!(forward(&[silent]).await.response_code, ResponseCode::ServFail);
-    assert!(begun.elapsed() < Duration::from_secs(5));
+/// Records when each attempt begins. Each one is refused at once, or never ends.
+#[derive(Debug)]
+struct Failing {
+    refuses: bool,
+    attempts: std::sync::Mutex<Vec<Instant>>,
+}
+
+impl Way for Failing {
+    fn udp(&self, _: SocketAddr) -> BoxFuture<'_, io::Result<UdpSocket>> {
+        self.attempts.lock().unwrap().push(Instant::now());
+        if self.refuses { async { Err(io::ErrorKind::ConnectionRefused.into()) }.boxed() } else { pending().boxed() }
+    }
+
+    fn tcp(&self, _: SocketAddr) -> BoxFuture<'_, io::Result<TcpStream>> {
+        unreachable!("the query uses UDP")
+    }
+}
+
+/// The clock is simulated.
+#[tokio::test(start_paused = true)]
+async fn only_a_silent_server_delays_the_next_and_servfail_comes_before_libc_gives_up() {
+    let servers = ["192.0.2.1:53", "192.0.2.2:53"].map(|server| server.parse().unwrap());
+    for (refuses, delay) in [(true, Duration::ZERO), (false, HEAD_START)] {
+        let (way, begun) = (Failing { refuses, attempts: Default::default() }, Instant::now());
+        let reply = super::forward(&query().to_vec().unwrap(), Transport::Udp, &servers, &way, &share()).await;
+        assert_eq!(Message::from_vec(&reply.unwrap()).unwrap().response_code, ResponseCode::ServFail);
+        assert_eq!(way.attempts.into_inner().unwrap(), [begun, begun + delay, begun + delay * 2]);
+        assert!(begun.elapsed() < Duration::from_secs(5));
+    }
 }
 
 #[tokio::test]

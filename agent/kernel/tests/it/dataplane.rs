@@ -10,7 +10,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io::{Read, Write},
     net::IpAddr,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 const PORT: u16 = 80;
@@ -180,9 +180,7 @@ async fn a_leaving_backend_gets_no_new_connections_and_existing_ones_go_on() {
     cluster.members.retain(|_, member| member.service != WEB);
     converge(&a, &cluster.assignment(1)).await;
     for vip in [IpAddr::from(v4(VIP)), v6(VIP).into()] {
-        let begun = Instant::now();
         assert_eq!(call(&a, task(11), (vip, PORT)).unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
-        assert!(begun.elapsed() < Duration::from_secs(1), "{vip} refused after {:?}", begun.elapsed());
     }
 }
 

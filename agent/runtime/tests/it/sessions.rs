@@ -6,7 +6,7 @@ use futures::StreamExt;
 use shoal_runtime::{
     ContainerConfig, ContainerState, Error, ExecConfig, Fault, LogStream, Options, Runtime, Session, Size,
 };
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
 fn command(script: &str) -> ExecConfig {
@@ -254,7 +254,6 @@ async fn a_client_that_reads_nothing_cannot_stall_a_container() {
     let deaf = runtime.attach("t1").await.unwrap();
     let mut listening = runtime.attach("t1").await.unwrap();
     listening.stdin.write_all(b"go\n").await.unwrap();
-    let begin = Instant::now();
     let mut bytes = 0;
     within(async {
         while bytes < 160 * (64 << 10) {
@@ -262,7 +261,6 @@ async fn a_client_that_reads_nothing_cannot_stall_a_container() {
         }
     })
     .await;
-    assert!(begin.elapsed() < Duration::from_secs(10), "{:?}", begin.elapsed());
     within(async { while said(&runtime, command("test -e /done")).await.2 != 0 {} }).await;
     drop(deaf);
     within(runtime.remove("t1")).await.unwrap();

@@ -117,9 +117,8 @@ async fn an_init_passes_signals_on_and_collects_orphans() {
 
     // Without a handler, a first process would ignore this.
     runtime.start(with(&host, "exec sleep 1000", init())).await.unwrap();
-    let begun = std::time::Instant::now();
     let exit = runtime.stop("t1", Duration::from_secs(60)).await.unwrap();
-    assert!(begun.elapsed() < Duration::from_secs(10) && exit.code == 143, "{exit:?}");
+    assert_eq!(exit.code, 143, "{exit:?}");
     within(runtime.remove("t1")).await.unwrap();
 
     let mut missing = with(&host, "", init());

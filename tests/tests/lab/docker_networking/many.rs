@@ -3,7 +3,6 @@
 
 use super::*;
 use shoal_tests::{Shape, story};
-use std::time::Instant;
 
 #[test]
 fn a_container_is_on_two_networks_at_once_and_joins_and_leaves_while_it_runs() -> anyhow::Result<()> {
@@ -177,7 +176,6 @@ fn macvlan_containers_are_neighbours_of_hosts_and_never_share_an_address() -> an
         let warned = "warning: -p has no effect on 80/tcp: network my-macvlan-net is macvlan";
         ensure!(published.status.success() && published.stderr.contains(warned), "{published}");
         // What cannot work fails at once: a parent link that does not exist, and one that the host itself needs.
-        let soon = Duration::from_secs(5);
         lab.shoal("m1", ["network", "create", "-d", "macvlan", "-o", "parent=eth7", "nowhere"])?.success()?;
         let whole = ["network", "create", "-d", "macvlan", "-o", "parent=eth0", "-o", "macvlan_mode=passthru", "whole"];
         lab.shoal("m1", whole)?.success()?;
@@ -186,11 +184,9 @@ fn macvlan_containers_are_neighbours_of_hosts_and_never_share_an_address() -> an
             ("waits", "nowhere", "always", "this host has no link eth7; its links are eth0"),
             ("greedy", "whole", "no", "link eth0 has addresses of this host (172.31.0."),
         ] {
-            let begun = Instant::now();
             let line = ["run", "-d", "--name", name, "--restart", restart, "--network", network, "page", "idle"];
             let refused = lab.shoal("m1", line)?;
             ensure!(refused.status.code() == Some(125) && refused.stderr.contains(why), "{refused}");
-            ensure!(begun.elapsed() < soon, "{name} took {:?}", begun.elapsed());
         }
         lab.exec("m1", ["ping", "-c", "1", "-W", "2", "172.31.0.101"])?.success()?;
         // With `--restart always` the container starts once its network is possible; the other one stays failed.

@@ -1,14 +1,10 @@
 //! Docker Engine, which calls the daemon as a plugin.
 
-use std::time::{Duration, Instant};
-
 use anyhow::ensure;
 use shoal_tests::{Shape, eventually, runtimes::Docker, story};
 
 use super::{SETTLE_TIMEOUT, members, nothing_is_left, only, places};
 
-/// Docker repeats a call for 15 s if its plugin does not answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const FIXED: &str = "10.80.0.77";
 
 #[test]
@@ -58,10 +54,9 @@ fn containers_of_docker_reach_shoals_and_leave_nothing() -> anyhow::Result<()> {
 
         // Docker needs no daemon to stop a container, and waits for one that starts again to start it.
         lab.lab(["kill", "w1"])?.success()?;
-        let begun = Instant::now();
+        let retries = docker.plugin_retries()?;
         docker.run(["stop", "--time", "0", "left"])?.success()?;
-        let took = begun.elapsed();
-        ensure!(took < ANSWER_TIMEOUT, "docker stop took {took:?} without a daemon");
+        ensure!(docker.plugin_retries()? == retries, "docker stop waited for the daemon");
         lab.lab(["start", "w1"])?.success()?;
         docker.run(["start", "left"])?.success()?;
         eventually("they reach each other after the daemon is back", SETTLE_TIMEOUT, reach)?;

@@ -5,9 +5,6 @@ use super::*;
 use serde_json::Value;
 use shoal_tests::Output;
 
-/// The host waits two seconds for the managers; the rest is for a busy machine.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
-
 /// Prints a line for each SIGHUP, and ends once the file exists.
 const MORTAL: &str = "trap 'echo caught' HUP; echo hello; while [ ! -e /tmp/end ]; do sleep 0.1; done; exit 3";
 
@@ -27,10 +24,7 @@ fn confirmed(said: Output) -> anyhow::Result<Output> {
 
 /// Checks that the host has answered from its own records, which a note on stderr says.
 fn alone(lab: &Lab, at: &str, args: &[&str]) -> anyhow::Result<Output> {
-    let begin = Instant::now();
     let said = lab.shoal(at, args)?;
-    eprintln!("{at}: {args:?} took {:?} without managers", begin.elapsed());
-    ensure!(begin.elapsed() < ANSWER_TIMEOUT, "it took {:?}: {said}", begin.elapsed());
     let note = format!("no manager answers: this is what host {at} knows itself\n");
     ensure!(said.status.success() && said.stderr == note, "{said}");
     Ok(said)

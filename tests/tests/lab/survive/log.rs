@@ -168,13 +168,11 @@ fn a_manager_whose_disk_is_full_is_unreachable_until_there_is_space() -> anyhow:
         })?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "second"])?.success()?;
         lab.exec(full, ["rm", &format!("{dir}/fill")])?.success()?;
-        let begin = Instant::now();
         eventually("the manager is reachable again", Duration::from_secs(30), || {
             let status = status(lab, "m1", full)?;
             ensure!(status["Reachability"] == "reachable", "{status}");
             Ok(())
         })?;
-        eprintln!("it was back {:?} after there was space", begin.elapsed());
         eventually("it knows everything", OBSERVE_TIMEOUT, || {
             ensure!(networks(lab, full)?.len() == before.len() + 1, "both");
             Ok(())

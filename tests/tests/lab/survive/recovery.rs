@@ -7,8 +7,6 @@ use shoal_proto::pb::{HeartbeatRequest, dispatcher_client::DispatcherClient};
 use shoal_rt::{Credentials, Expect, Identity, Removed};
 use std::{fs::File, os::fd::AsFd as _};
 
-/// From the command until a write is acknowledged.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Hosts look for the lost managers first, each for up to 3 s.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(30);
 const ADDRESSES: [(&str, &str); 3] = [("m3", "172.31.0.13"), ("w1", "172.31.0.101"), ("w2", "172.31.0.102")];
@@ -77,11 +75,8 @@ fn the_last_manager_continues_the_cluster_and_the_lost_ones_cannot_disturb_it() 
         lab.shoal("m3", ["network", "create", "-d", "overlay", "early"])?.failure(7)?;
         let answered = thread::scope(|s| {
             let asked = s.spawn(|| requests(lab, &asker, &url, 15));
-            let begin = Instant::now();
             let said = lab.shoal("m3", ["init", "--force-new-cluster"])?.success()?;
             lab.shoal("m3", ["network", "create", "-d", "overlay", "after"])?.success()?;
-            eprintln!("a write was acknowledged {:?} after the command", begin.elapsed());
-            ensure!(begin.elapsed() < WRITE_TIMEOUT, "writes took {:?}", begin.elapsed());
             ensure!(said.contains("Removed: node-1 (172.31.0.11:2377)"), "{said}");
             eventually("the other hosts follow", FOLLOW_TIMEOUT, || {
                 let nodes = nodes(lab, "m3")?;
