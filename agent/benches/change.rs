@@ -22,7 +22,7 @@ use std::{fs, sync::Arc, time::Duration};
 use tokio::time::sleep;
 
 const SIZES: [u64; 5] = [500, 1_000, 2_000, 4_000, 8_000];
-/// For each kind of change.
+/// How many changes of each kind are measured.
 const CHANGES: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(200);
 const HERE: u64 = 1;

@@ -1,5 +1,5 @@
-//! `processes supervise DIR`, `processes resolve RUN_DIR RESOLV_CONF`, `processes float RUN_DIR` and
-//! `processes tunnel …`: what `shoal` is with these words, for tests and benches of this crate alone.
+//! Provides the hidden subcommands of `shoal` (`supervise`, `resolve`, `float` and `tunnel`), so that the tests and
+//! benches of this crate need not build the whole program.
 
 use std::{path::Path, process::ExitCode};
 

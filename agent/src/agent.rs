@@ -61,17 +61,17 @@ pub struct Agent {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgentStatus {
-    /// To a manager's dispatcher.
+    /// Whether it has a session with a manager's dispatcher.
     pub connected: bool,
     /// Why it is not connected; empty if it is, or if it has not tried yet.
     pub unconnected: String,
-    /// Of the current assignment.
+    /// The generation of the current assignment.
     pub generation: Generation,
     /// The highest generation that the kernel's networking has fully reached.
     pub converged_generation: Generation,
     /// Kernel operations that failed in the reconciler's last pass.
     pub failed_operations: u32,
-    /// The managers say that this host was removed from the cluster.
+    /// Whether the managers say that this host was removed from the cluster.
     pub removed: bool,
     /// Tasks that a reboot has ended and that only a manager can bring back, each with the reason.
     pub waiting_tasks: Vec<String>,
@@ -104,8 +104,8 @@ impl Agent {
             closed: BTreeSet::new(),
             answering: BTreeSet::new(),
         };
-        // Until the kernel was observed, the links have the keys that the managers know. Without these, other hosts would
-        // stop sending to this one whenever its daemon starts.
+        // Assume the keys that the managers know until the kernel has been observed. Otherwise other hosts would stop
+        // sending to this one whenever its daemon starts.
         let own = membership.credentials.current().node;
         let keys = assignment_rx.borrow().tunnels.get(&own).map(|own| own.keys.clone()).unwrap_or_default();
         let (found, found_rx) = watch::channel(Found { underlay_mtu: facts.underlay_mtu, keys });
@@ -227,12 +227,12 @@ impl Agent {
     /// Waits until the managers say that this host was removed from the cluster.
     pub async fn removed(&self) {
         if self.line.clone().wait_for(|line| line.removed).await.is_err() {
-            // An agent that has ended never learns it.
+            // The agent has ended, so the answer never comes.
             std::future::pending().await
         }
     }
 
-    /// The managers' addresses: those of the last assignment, and others that were known at the start.
+    /// The managers' addresses from the last assignment, or else those that were known at the start.
     pub fn managers(&self) -> BTreeMap<NodeId, SocketAddr> {
         let told = self.node.borrow().as_ref().map(|node| node.managers.clone()).filter(|told| !told.is_empty());
         told.unwrap_or_else(|| self.first_managers.clone())

@@ -24,7 +24,7 @@ pub(crate) fn id(task: WorkloadId) -> String {
     task.to_string()
 }
 
-/// Leaves out containers whose ID is no task ID: they are not ours.
+/// The state of each of our containers. A container whose ID is not a task ID is not ours.
 pub(crate) fn of(runtime: &Runtime) -> Containers {
     runtime.pick(|id, state, _| Some((id.parse().ok()?, state.clone()))).into_iter().collect()
 }
@@ -33,16 +33,16 @@ pub(crate) fn of(runtime: &Runtime) -> Containers {
 pub(crate) const TASK_LABEL: &str = "shoal.task.name";
 pub(crate) const NAME_LABEL: &str = "shoal.container.name";
 
-/// The label with the number of the user's start that a standalone container was started for.
+/// The label with the sequence number of the user's `start` that created a standalone container.
 pub(crate) const START_LABEL: &str = "shoal.start";
 
-/// The number of that start; 0 if the container has no such label, or has never run.
+/// Reads [`START_LABEL`]. Returns 0 if the container has no such label, or has never run.
 pub(crate) fn start(runtime: &Runtime, task: WorkloadId, state: Option<&ContainerState>) -> u64 {
     let start = |labels: &Labels| labels.get(START_LABEL)?.parse().ok();
     runtime.labels(&id(task), start).flatten().filter(|_| !state.is_some_and(is_unstarted)).unwrap_or(0)
 }
 
-/// Whether it has its files, but has never run.
+/// Whether the container has a file system, but has never run.
 pub(crate) fn is_unstarted(state: &ContainerState) -> bool {
     matches!(state, ContainerState::Exited(exit) if exit.is_unstarted())
 }
@@ -54,7 +54,7 @@ pub(crate) fn is_alive(state: &ContainerState) -> bool {
     }
 }
 
-/// The network namespace of a task, container or guest. That of the host, if the runtime moves the guest's link.
+/// The network namespace of a task, container or guest. It is the host's if the guest's runtime moves the link itself.
 pub(crate) fn ns(assignment: &Assignment, id: WorkloadId) -> Ns {
     match assignment.guests.get(&id).map(|guest| guest.spec.wiring) {
         None => Ns::Task(assignment.stack(id)),
@@ -66,19 +66,20 @@ pub(crate) fn ns(assignment: &Assignment, id: WorkloadId) -> Ns {
 /// Which tasks and containers have a network namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Namespaces {
-    /// Connected to their networks: those that run or shall run, and guests that exist.
+    /// The workloads to connect to their networks: those that run or should run, and guests that exist.
     pub(crate) wanted: BTreeSet<WorkloadId>,
-    /// Left unchanged: the container still runs, but the managers have removed its task and given its addresses away.
+    /// The namespaces to leave alone: the container still runs, but the managers have removed its task and reassigned
+    /// its addresses.
     pub(crate) held: BTreeSet<WorkloadId>,
-    /// Running containers that may configure their own namespace ([`shoal_plan::tenant`]). It is not ready for their next
-    /// start before it was repaired.
+    /// Running containers with a self-managed namespace ([`shoal_plan::tenant`]). It must be repaired before their next
+    /// start.
     pub(crate) tenants: BTreeSet<WorkloadId>,
-    /// Those that have ended, and when, if no other container uses their namespace.
+    /// The self-managed namespaces in which no container runs any more, each with the time at which its owner ended.
     pub(crate) vacated: BTreeMap<WorkloadId, u64>,
 }
 
 impl Namespaces {
-    /// `guests`: those that exist.
+    /// `guests` lists the guests that exist.
     pub(crate) fn of(assignment: &Assignment, containers: &Containers, guests: &BTreeSet<WorkloadId>) -> Self {
         let runs = |id: &WorkloadId| containers.get(id).is_some_and(is_alive);
         // For as long as a container uses the network of another one, that network exists, whether the other one runs or

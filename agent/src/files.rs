@@ -1,7 +1,7 @@
 //! Secrets and configs of the containers on this host.
 //!
-//! A manager sends them when a container starts. They are in memory only: in a tmpfs below the host's run directory, from
-//! where they are mounted into the container. They go when the container has ended.
+//! A manager sends them when a container starts. They never reach the disk: they are bind-mounted into the container
+//! from a tmpfs below the host's run directory, and are deleted when the container has ended.
 
 mod content;
 
@@ -33,7 +33,7 @@ use tonic::{Code, transport::Channel};
 use crate::containers;
 pub(crate) use content::Facts;
 
-/// The file with the versions of the others, as a list of numbers.
+/// The file that lists the version of each secret and config of a container.
 const VERSIONS: &str = "versions";
 /// Linux' `TMPFS_MAGIC` (statfs(2)).
 const TMPFS: i64 = 0x0102_1994;
@@ -44,22 +44,22 @@ const RETRY: Duration = Duration::from_millis(500);
 /// The manager that this host has a session with.
 pub(crate) type Manager = Option<DispatcherClient<Channel>>;
 
-/// Clones share the directory.
+/// The secrets and configs of all containers. Clones share the directory.
 #[derive(Debug, Clone)]
 pub(crate) struct Files {
     dir: PathBuf,
     manager: watch::Receiver<Manager>,
-    /// The containers that have files here, and the versions of these.
+    /// The containers that have files here, each with the versions of its files.
     held: Arc<Mutex<BTreeMap<WorkloadId, Versions>>>,
 }
 
-/// In the order of the container's spec.
+/// The version of each file, in the order of the container's spec.
 type Versions = Vec<u64>;
 
 impl Files {
     pub(crate) fn new(run_dir: &Path, manager: watch::Receiver<Manager>) -> Self {
         let dir = directory(run_dir);
-        // An earlier daemon may have left some.
+        // An earlier daemon may have left files here.
         let left = fs::read_dir(&dir).into_iter().flatten().flatten();
         let held = left.filter_map(|entry| {
             let versions = fs::read(entry.path().join(VERSIONS)).ok();
@@ -73,8 +73,8 @@ impl Files {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Gets the files of a container that is about to start, and says how to mount them. Waits for a manager while the
-    /// container is wanted, unless it ran before.
+    /// Fetches the files of a container that is about to start, and returns their mounts. Waits for a manager while the
+    /// container is wanted, unless the files are still here from an earlier run.
     pub(crate) async fn provide(
         &self,
         id: WorkloadId,
@@ -105,15 +105,15 @@ impl Files {
         Ok(mounts.collect())
     }
 
-    /// Whether a running container lacks the wanted version of a file that changes while it runs.
+    /// Whether a running container has an outdated version of a file that is updated in place.
     pub(crate) fn is_stale(&self, id: WorkloadId, files: &[FileMount]) -> bool {
         let lacks =
             |held: &Versions| files.iter().zip(held).any(|(file, held)| file.is_live() && file.version != *held);
         files.iter().any(FileMount::is_live) && self.held().get(&id).is_some_and(lacks)
     }
 
-    /// Gives a running container the new versions, and returns the signals that it is to get for them. They count as
-    /// received after [`Self::has_renewed`], so after a crash it gets its signals again.
+    /// Writes the new versions for a running container, and returns the signals to send it. The versions are recorded
+    /// only by [`Self::has_renewed`], so after a crash the signals are sent again.
     pub(crate) async fn renew(&self, id: WorkloadId, of: &ContainerSpec, facts: &Facts) -> Result<Renewed, String> {
         let (versions, contents) = self.fetch(id, of, facts).await?.ok_or("no manager has answered")?;
         let held = self.held().get(&id).cloned().unwrap_or_default();
@@ -123,7 +123,7 @@ impl Files {
         let mut signals = BTreeSet::new();
         for (n, (file, content)) in of.files.iter().zip(&contents).enumerate() {
             if file.is_live() && held.get(n) != versions.get(n) {
-                // The container has mounted this inode, so no other file can take its place.
+                // Write in place: the container has this inode mounted, so it would not see a replaced file.
                 fs::write(self.dir.join(containers::id(id)).join(n.to_string()), content)
                     .map_err(|error| format!("cannot write {} {}: {error}", file.kind, file.name))?;
                 signals.extend(match &file.on_change {
@@ -142,7 +142,7 @@ impl Files {
         Ok(())
     }
 
-    /// `None` if no manager has answered.
+    /// Asks a manager for the files. Returns `None` if none has answered.
     async fn fetch(
         &self,
         id: WorkloadId,
@@ -164,19 +164,19 @@ impl Files {
         }
     }
 
-    /// Deletes the files of all other containers.
+    /// Deletes the files of all containers that are not `needed`.
     pub(crate) fn retain(&self, needed: impl Fn(WorkloadId) -> bool) {
         self.held().retain(|id, _| {
             needed(*id) || {
                 let removed = fs::remove_dir_all(self.dir.join(containers::id(*id)));
-                // Otherwise this is tried again.
+                // Keep the entry after a failure, so that the next pass tries again.
                 removed.is_err_and(|error| error.kind() != io::ErrorKind::NotFound)
             }
         });
     }
 }
 
-/// What a running container has got.
+/// The versions that were written for a running container, and the signals to send it.
 #[derive(Debug)]
 pub(crate) struct Renewed {
     pub(crate) signals: BTreeSet<String>,
@@ -191,7 +191,7 @@ fn is_in_memory(dir: &Path) -> io::Result<bool> {
     Ok(statfs(dir)?.f_type == TMPFS)
 }
 
-/// A crash leaves all files or none.
+/// Writes a container's files atomically: a crash leaves all of them or none.
 fn store(all: &Path, dir: &Path, files: &[FileMount], versions: &Versions, contents: &[Vec<u8>]) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(all)?;
     if !is_in_memory(all)? {
@@ -222,7 +222,7 @@ fn note(dir: &Path, versions: &Versions) -> io::Result<()> {
 /// Deletes all files of a host that leaves its cluster.
 pub(crate) fn clear(run_dir: &Path) -> io::Result<()> {
     let dir = directory(run_dir);
-    // Fails if the run directory itself is in memory.
+    // This fails harmlessly if we mounted nothing, because the run directory is a tmpfs itself.
     let _ = unmount(&dir, UnmountFlags::DETACH);
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

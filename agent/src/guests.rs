@@ -1,5 +1,5 @@
-//! Guests: containers of other runtimes. The reconciler connects them like any other container. This answers their DNS
-//! queries, and says when they are connected.
+//! Guests are the containers of other runtimes. The reconciler connects them like any other container. This module has
+//! their DNS queries answered, and tells when they are connected.
 
 use nix::net::if_::if_nametoindex;
 use shoal_common::{
@@ -75,7 +75,7 @@ impl GuestNames {
     async fn serve(&mut self) -> bool {
         let assignment = self.assignment.borrow_and_update().clone();
         self.converged.mark_unchanged();
-        // Not those that are connected: the resolver is ready while the reconciler connects them.
+        // Serve every guest that exists, even if it is not connected yet, so that both steps run in parallel.
         let exists = |(id, guest): &(&WorkloadId, &Arc<GuestAssignment>)| self.host.has_guest(**id, guest);
         let exist = assignment.guests.iter().filter(exists).map(|(id, _)| *id).collect();
         let guests = scopes(&assignment, &exist).into_iter();
@@ -110,7 +110,7 @@ impl GuestNames {
     }
 }
 
-/// What each container may resolve, by the first of its guests. All its links are in one namespace, where the resolver
+/// The DNS scope of each container, keyed by its first guest. All its guests share a namespace, where the resolver
 /// listens once.
 fn scopes(assignment: &Assignment, exist: &BTreeSet<WorkloadId>) -> BTreeMap<WorkloadId, Scope> {
     let mut containers: BTreeMap<&str, (WorkloadId, Vec<Endpoint>)> = BTreeMap::new();
@@ -131,7 +131,7 @@ pub struct Guests {
 }
 
 impl Guests {
-    /// Waits until packets pass, and names are answered. Waits for the addresses alone if another program connects it.
+    /// Waits until the guest's network and DNS work. If another program connects it, waits only for its addresses.
     pub async fn connected(&mut self, guest: WorkloadId) -> Option<()> {
         drop(self.assignment.wait_for(|assignment| assignment.guests.contains_key(&guest)).await.ok()?);
         let wiring = self.assignment.borrow().guests.get(&guest)?.spec.wiring;
@@ -176,7 +176,8 @@ impl Guests {
         assignment.guests.keys().filter(|guest| !present.contains(guest)).copied().collect()
     }
 
-    /// The guests whose links are still on the host, or again. Their runtimes move the links into the containers.
+    /// The guests whose links are in the host's namespace: their runtime has not moved them into a container, or has
+    /// moved them back.
     pub fn unclaimed(&self) -> BTreeSet<WorkloadId> {
         let assignment = self.assignment.borrow();
         let moved = assignment.guests.iter().filter(|(_, guest)| guest.spec.wiring == Wiring::Moved);

@@ -58,7 +58,7 @@ pub struct HostConfig {
     pub host_ns: Option<PathBuf>,
     /// The host's own resolv.conf, with the upstream DNS servers.
     pub resolv_conf: PathBuf,
-    /// An address of the host at which the resolver answers others too.
+    /// An address of the host at which the resolver also answers other clients than containers.
     pub dns_listen: Option<SocketAddr>,
 }
 
@@ -125,7 +125,7 @@ struct Inner {
     shuts_down: AtomicBool,
     /// Guests that their runtimes have released, and that are still assigned.
     released: watch::Sender<BTreeSet<GuestKey>>,
-    /// What the present agent has; empty if there is none.
+    /// The assignment of the running agent. It is empty if no agent runs.
     assignment: Mutex<watch::Receiver<Arc<Assignment>>>,
 }
 
@@ -189,7 +189,7 @@ impl Host {
         lock(&self.0.assignment).clone()
     }
 
-    /// Must be called by each agent that starts.
+    /// Uses this assignment from now on. Each agent must call this when it starts.
     pub(crate) fn follow(&self, assignment: watch::Receiver<Arc<Assignment>>) {
         *lock(&self.0.assignment) = assignment;
     }
@@ -211,7 +211,7 @@ impl Host {
         let exists = || match guest.spec.wiring {
             Wiring::Ours => self.0.kernel.adopt(id, guest),
             Wiring::Theirs => self.0.kernel.has_guest(&guest.spec),
-            // Where Docker moves a link is not known. Docker releases it, also after it was killed.
+            // We cannot see where Docker has moved the link. Docker always releases it, even after a crash.
             Wiring::Moved => true,
         };
         guest.spec.boot == self.0.boot && !is_released && exists()
@@ -257,7 +257,7 @@ impl Host {
     /// Stops all containers, because the host will be switched off. From now on, this process starts none.
     pub async fn shut_down(&self) -> Result<(), Error> {
         self.0.shuts_down.store(true, Ordering::SeqCst);
-        // First, so that the standbys take over while the containers stop.
+        // Release the floating addresses first, so that the standbys take over while the containers stop.
         if let Err(why) = floating::release(self).await {
             tracing::warn!("{why}");
         }
@@ -346,8 +346,8 @@ impl Host {
         })
     }
 
-    /// Ends every container, and removes everything of Shoal from the kernel. For a host that has left its cluster: no
-    /// [`crate::Agent`] may be running. A failure does not stop the rest; the error lists all of them.
+    /// Ends every container, and removes all of Shoal's state from the kernel. Call it after the host has left its
+    /// cluster, when no [`crate::Agent`] runs. A failure does not stop the rest; the error lists all of them.
     pub async fn clear(&self) -> Result<(), Error> {
         let mut failures = Vec::from_iter(floating::release(self).await.err());
         let run_dir = self.0.run_dir.clone();

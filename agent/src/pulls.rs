@@ -20,11 +20,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::session::report::Reports;
 
-/// Pulls at once. More would only share the same disk and network.
+/// The most pulls at once. More would only share the same disk and network.
 const AT_ONCE: usize = 4;
-/// The pauses before a pull is repeated that has failed for a reason that may pass. Each pull repeats its requests too.
+/// The pauses before the retries of a pull that failed with a transient error. Each pull also retries its own requests.
 const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(8)];
-/// The shortest and the longest time between two reports of progress. Each is an entry of the log.
+/// The shortest and the longest time between two reports of progress. Each report costs an entry of the Raft log.
 const PROGRESS_EVERY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(20));
 
 /// Runs until `shutdown`. A pull that is no longer assigned is abandoned.
@@ -74,7 +74,7 @@ async fn all(images: &Images, wanted: &BTreeSet<String>, say: impl Fn(String)) -
     Ok(())
 }
 
-/// Pulls the image unless it is here. Says how far that has come, less often as it takes longer.
+/// Pulls the image unless it is here. Reports the progress at growing intervals.
 pub(crate) async fn ensure(images: &Images, image: &str, say: impl Fn(String)) -> Result<(), Error> {
     let (begun, mut pull) = (Instant::now(), pin!(images.ensure(image)));
     let name = image.split_once('@').map_or(image, |(name, _)| name);

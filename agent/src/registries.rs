@@ -11,7 +11,7 @@ use tokio::{sync::watch, time::timeout};
 
 use crate::files::{ANSWER_LIMIT, Manager};
 
-/// The last answers, for pulls while no manager answers. Only of registries that the cluster has something for.
+/// The managers' last answer for each registry that has a login or settings. Pulls use it while no manager answers.
 type Known = Mutex<BTreeMap<String, pb::GetLoginReply>>;
 
 pub(crate) fn of(manager: watch::Receiver<Manager>) -> Registries {
@@ -37,7 +37,7 @@ async fn ask(mut manager: watch::Receiver<Manager>, registry: &str) -> Option<pb
     Some(timeout(ANSWER_LIMIT, asked).await.ok()??.into_inner())
 }
 
-/// The answer, or else the last one.
+/// Caches a manager's answer and returns it. Without an answer, returns the cached one.
 fn newest(known: &Known, registry: &str, answer: Option<pb::GetLoginReply>) -> pb::GetLoginReply {
     let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
     match answer {

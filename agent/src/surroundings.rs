@@ -18,26 +18,26 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{Host, network::progress::Converged};
 
-/// Conditions cost one system call.
+/// How often conditions are checked, which costs one system call.
 const CONDITIONS_EVERY: Duration = Duration::from_secs(2);
-/// Links and routes cost dumps of all of them.
+/// How often links and routes are read, which costs a full dump of each.
 const NETWORK_EVERY: Duration = Duration::from_secs(10);
 
 const DISK_LOW: &str = Code::DiskLow.as_str();
 
-/// Each change begins a new session with the managers, and is an entry of their log.
+/// The changing part of a host's description. Each change starts a new session, and costs an entry of the Raft log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Surroundings {
     pub(crate) underlay: Vec<IpNet>,
     pub(crate) routes: Vec<IpNet>,
     pub(crate) own: Vec<IpAddr>,
-    /// [`crate::floating`] keeps these up to date.
+    /// [`crate::failover`] keeps these up to date.
     pub(crate) floating: Vec<IpAddr>,
     pub(crate) conditions: Vec<Condition>,
 }
 
 impl Surroundings {
-    /// Before the reconciler's first pass.
+    /// The state before the reconciler's first pass.
     pub(crate) fn first(host: &Host, description: &NodeDescription) -> Self {
         let conditions = conditions(host.runtime().images().space().ok(), host.shuts_down(), &[], &[]);
         let NodeDescription { underlay, routes, own, floating, .. } = description.clone();
@@ -45,7 +45,7 @@ impl Surroundings {
     }
 }
 
-/// Keeps them up to date until `shutdown`.
+/// Keeps `known` up to date until `shutdown`.
 pub(crate) async fn follow(
     host: Host,
     vtep: Vtep,
@@ -79,13 +79,14 @@ pub(crate) async fn follow(
     }
 }
 
-/// `space`: of the disk with the images.
+/// The host's conditions. `space` describes the disk with the images.
 fn conditions(space: Option<Space>, shuts_down: bool, troubles: &[Trouble], before: &[Condition]) -> Vec<Condition> {
     let mut found = Vec::new();
     let mut add = |code, message: &str, effect| {
         found.push(Condition::new(code, message, effect).expect("these codes are valid"));
     };
-    // It ends at a higher mark than it begins, so that a disk at the mark does not fill the log.
+    // The condition clears at a higher mark than it starts, so that a disk near the mark does not flap and fill the
+    // log.
     let was_low = before.iter().any(|condition| condition.code() == DISK_LOW);
     let is_low = |space: &Space| space.is_exhausted() || (was_low && space.free_bytes < space.reserve_bytes() * 5 / 4);
     if let Some(space) = space.filter(is_low) {

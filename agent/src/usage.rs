@@ -1,4 +1,4 @@
-//! What a host counts, for metrics. It is read at each scrape, so what is gone leaves nothing.
+//! The metrics of a host. They are read at each scrape, so a removed container leaves no series behind.
 
 use shoal_common::container::Wanted;
 use shoal_dns::Counts;
@@ -10,12 +10,12 @@ use crate::{Host, containers};
 
 #[derive(Debug)]
 pub struct HostUsage {
-    /// By name. Of two tasks in one slot, the newer one.
+    /// The containers by name. Of two tasks in one slot, only the newer one is listed.
     pub containers: BTreeMap<String, ContainerUsage>,
     pub disk: Option<Space>,
     pub name_queries: u64,
     pub forwarded_queries: u64,
-    /// Operations with which the reconciler has undone what others did.
+    /// How many operations the reconciler has needed to undo changes by other programs.
     pub repairs: u64,
     pub paths_passed: usize,
     pub paths_failed: usize,
@@ -23,14 +23,14 @@ pub struct HostUsage {
 
 #[derive(Debug)]
 pub struct ContainerUsage {
-    /// Both are empty for a standalone container.
+    /// The service and the slot are empty for a standalone container.
     pub service: String,
     pub slot: String,
-    /// `None`: it waits for its restart.
+    /// `None` while the container waits for its restart.
     pub stats: Option<Stats>,
     pub oom_kills: u64,
     pub started_ms: Option<u64>,
-    /// By this host. A task that ends is replaced instead.
+    /// How often this host has restarted the container. It is 0 for a task, which is replaced instead.
     pub restarts: u32,
 }
 
@@ -41,7 +41,7 @@ impl Host {
             let started_ms =
                 if let ContainerState::Running { started_at_ms, .. } = state { Some(started_at_ms) } else { None };
             let (task, container) = (assignment.tasks.get(&assignment.stack(id)), assignment.containers.get(&id));
-            // The sidecars of all tasks have the same name.
+            // A sidecar has the same name in every task, so the task's name goes in front.
             let parts = task.map(|it| it.name.as_str()).into_iter().chain(container.map(|it| it.spec.name.as_str()));
             let name = Some(parts.collect::<Vec<_>>().join("/")).filter(|name| !name.is_empty());
             let is_wanted = container.is_some_and(|it| it.wanted == Wanted::Running);
@@ -66,7 +66,7 @@ impl Host {
         }
     }
 
-    /// Zero while there is no resolver.
+    /// The resolver's counters, which are zero while there is no resolver.
     pub(crate) async fn name_counts(&self) -> Counts {
         self.resolver().counts().await.unwrap_or_default()
     }

@@ -19,8 +19,8 @@ use crate::{Host, containers};
 /// The label of a volume that its user has not named.
 pub(crate) const ANONYMOUS: &str = "shoal.volume.anonymous";
 
-/// What the managers need to know, so that tasks find their data again: nobody looks for an anonymous volume. If there are
-/// too many, those of services come first, then the newest.
+/// The named volumes, which the managers must know so that tasks find their data again. If there are too many, those
+/// that are in use come first, then the newest.
 fn inventory(known: &Volumes, removed: &[CopyId], assignment: &Assignment) -> Inventory {
     let mut named: Vec<_> = known.iter().filter(|(_, about)| !about.labels.contains_key(ANONYMOUS)).collect();
     if named.len() > Inventory::VOLUMES_MAX {
@@ -93,7 +93,7 @@ impl Host {
     }
 }
 
-/// Refused while anything uses the volume, or will.
+/// Removes a volume, unless a workload uses it or will use it.
 pub(crate) async fn remove(host: &Host, volume: &str, is_moved: bool) -> Result<(), Error> {
     let assignment = host.assignment();
     let users = assigned(&assignment, volume);
@@ -157,7 +157,7 @@ fn name(host: &Host, id: &str) -> String {
 /// know the feature, and a slow manager may write an old report after a newer one.
 const TELL_AGAIN: Duration = Duration::from_secs(60);
 
-/// What the managers were told in one session.
+/// Tracks which inventory of volumes the managers have received in this session.
 #[derive(Debug)]
 pub(crate) struct VolumesTold {
     known: watch::Receiver<Arc<Volumes>>,
@@ -177,8 +177,8 @@ impl VolumesTold {
         Self { known, removed, assignment, told: None, at: Instant::now() }
     }
 
-    /// Waits until there is something to tell. A host without volumes says so only together with something else: most hosts
-    /// have none.
+    /// Waits until there is an inventory to send. Most hosts have no volumes, and send their empty one only along with
+    /// other reports.
     pub(crate) async fn news(&mut self) {
         loop {
             let again = sleep_until(self.at + TELL_AGAIN);
@@ -187,14 +187,14 @@ impl VolumesTold {
                 () = again => (self.told, self.at) = (None, Instant::now()),
             }
             if self.to_tell().is_some_and(|volumes| volumes != Inventory::default() || self.told.is_some()) {
-                // If it cannot be told now, the next call returns at once.
+                // If sending fails, the next call must return at once.
                 self.known.mark_changed();
                 return;
             }
         }
     }
 
-    /// The volumes, unless the managers have them.
+    /// The inventory of volumes, unless the managers already have it.
     pub(crate) fn to_tell(&self) -> Option<Inventory> {
         let known = Arc::clone(&self.known.borrow());
         let volumes = inventory(&known, &self.removed.borrow(), &self.assignment.borrow());

@@ -25,12 +25,12 @@ use std::{
 
 /// Tasks that are on the host at a time.
 const BATCH: u64 = 20;
-/// For one batch, on a machine that is busy with other tests.
+/// How long one batch may take on a machine that is busy with other tests.
 const BATCH_LIMIT: Duration = Duration::from_secs(90);
 /// Batches before the first measurement. By then, pools and caches are filled, and the threads of the runtime have
 /// started.
 const WARM_UP: u64 = 3;
-/// They span more time than a probe waits for its answer.
+/// The number of samples. Together they take longer than a probe waits for its answer.
 const SAMPLES: usize = 10;
 /// Ended containers whose logs are kept (`tasks::KEPT`), each with its descriptors closed.
 const KEPT: usize = 10;

@@ -184,7 +184,7 @@ async fn a_restarted_daemon_works_without_managers_and_later_reports_what_ended_
     daemon.stop().await;
 }
 
-/// Like a disk that flips, loses or does not return what was written.
+/// The damage imitates a disk that flips bits, loses writes or fails reads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_with_damaged_files_leaves_containers_alone_and_goes_on_once_a_manager_answers() {
     let ca = Authority::new();

@@ -12,8 +12,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::containers::Containers;
 
-/// `None` if this host never had an assignment. `host` is its name. `told` has the latest reports to the managers,
-/// whether or not they arrived.
+/// Lists the containers, or returns `None` if this host never had an assignment. `host` is the host's name. `reports`
+/// has the latest reports to the managers, whether or not they arrived.
 pub(crate) fn containers(
     host: &str,
     assignment: &Assignment,
@@ -23,7 +23,7 @@ pub(crate) fn containers(
     let node = assignment.node.as_ref()?.id;
     let container = |(id, assigned): (&WorkloadId, &Arc<ContainerAssignment>)| {
         let status = status(&assigned.known, told.get(id), there.get(id));
-        // A container that has ended has returned its ports.
+        // A container that has ended has released its ports.
         let has_ended = status.phase == Phase::Exited && status.start == assigned.start;
         let ports = assigned.ports.iter().filter(|_| !has_ended);
         let wishes = assigned.spec.attachments().iter();
@@ -45,7 +45,7 @@ pub(crate) fn containers(
             sidecars: Vec::new(),
         }
     };
-    // A sidecar belongs to its task.
+    // Sidecars are not listed, because they are part of their task.
     let is_own = |(_, container): &(&WorkloadId, &Arc<ContainerAssignment>)| container.spec.kind != Kind::Sidecar;
     let tasks = assignment.tasks.iter().map(|(id, task)| of_service(host, assignment, *id, task, there.get(id)));
     let containers = assignment
@@ -91,7 +91,7 @@ fn of_service(
         ports: task.ports.iter().copied().map(Into::into).collect(),
         networks: task.endpoints.iter().map(|e| attached(assignment, e)).collect(),
         service: task.service.0,
-        // The assignment lacks the time. A task starts only once, soon after it was created.
+        // The assignment has no creation time. The start time is close, because a task starts only once.
         created_ms: if phase == Phase::Running { since_ms } else { 0 },
         ..Default::default()
     }
@@ -105,7 +105,7 @@ fn attached(assignment: &Assignment, endpoint: &Endpoint) -> pb::Attached {
     })
 }
 
-/// The last report is newer than the managers' record. The time comes from the container itself.
+/// Prefers the last report, which is newer than the managers' record. The time comes from the container itself.
 fn status(known: &RunStatus, told: Option<&RunReport>, there: Option<&ContainerState>) -> RunStatus {
     let Some(told) = told else { return known.clone() };
     RunStatus {

@@ -54,7 +54,7 @@ pub(crate) fn read(host: &Host, asked: pb::TaskLogsRequest) -> Result<Lines, Sta
         }
         match read_now(&host, asked) {
             Ok(lines) => lines,
-            // It has ended without a container.
+            // The task has ended without ever getting a container.
             Err(status) if status.code() == Code::NotFound => stream::empty().boxed(),
             Err(status) => stream::iter([Err(status)]).boxed(),
         }
@@ -62,7 +62,7 @@ pub(crate) fn read(host: &Host, asked: pb::TaskLogsRequest) -> Result<Lines, Sta
     Ok(stream::once(later).flatten().boxed())
 }
 
-/// Whether it is a task that has no container yet, and shall get one.
+/// Whether this is a task that is waiting for its container to be created.
 fn is_starting(host: &Host, task: WorkloadId) -> bool {
     let shall_start =
         |task: &Arc<TaskAssignment>| task.desired == DesiredState::Running && task.known < TaskState::Running;

@@ -1,4 +1,4 @@
-//! Keeps images from filling the disk: by itself above a mark, and when a user prunes.
+//! The garbage collection of images: automatic above a high-water mark, and on request when a user prunes.
 //!
 //! A host does not know the earlier versions of services, so it asks a manager before it removes an image. Without an
 //! answer, it removes none that has a name.
@@ -25,11 +25,11 @@ use crate::{Agent, Host, files::Manager};
 pub use plan::Marks;
 use plan::{Kept, Needed};
 
-/// How often to look at the disk if no image arrives. Containers fill it too.
+/// How often to check the disk if no image arrives. Containers fill it too.
 const LOOK_AGAIN: Duration = Duration::from_secs(60);
 /// How long a manager may take to answer. A pull may be waiting.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-/// Images in one request to a manager, which takes 1 MiB at most.
+/// The most images in one request to a manager, which accepts at most 1 MiB.
 const IMAGES_PER_REQUEST: usize = 256;
 
 /// Handle on the disk of a host. Cheap to clone.
@@ -50,7 +50,7 @@ impl std::fmt::Debug for Disk {
 }
 
 impl Disk {
-    /// `is_member`: whether the host is in a cluster, also if no agent runs at the moment.
+    /// `is_member` says whether the host is in a cluster, even while no agent runs.
     pub fn new(host: Host, marks: Marks, is_member: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         let manager = Mutex::new(watch::channel(None).1);
         Self(Arc::new(Inner { host, marks, is_member: Box::new(is_member), manager }))
@@ -60,12 +60,12 @@ impl Disk {
         &self.0.host
     }
 
-    /// Must be called for each agent that starts.
+    /// Uses the session of this agent from now on. Must be called for each agent that starts.
     pub fn follow(&self, agent: &Agent) {
         *self.0.manager.lock().unwrap_or_else(PoisonError::into_inner) = agent.manager();
     }
 
-    /// Collects images, for ever.
+    /// Collects unused images whenever the disk is too full. Never returns.
     pub async fn run(self) {
         let mut requests = self.0.host.runtime().images().room_requests();
         let mut last_problem = None;
@@ -107,7 +107,7 @@ impl Disk {
     pub async fn prune(&self, asked: &pb::PruneImagesRequest) -> Result<pb::PruneImagesReply, Status> {
         let images = self.0.host.runtime().stored_images().await.map_err(failed)?;
         let needed = self.needed(&images).await?;
-        // The store keeps no image without a name once it removes any, so no filter applies to those.
+        // Filters do not apply to images without a name, because the store drops them all whenever it removes an image.
         let matching = images.iter().filter(|image| {
             image.references.is_empty() || plan::is_asked_for(asked, image, created_ms(image.created.as_deref()))
         });
@@ -122,7 +122,7 @@ impl Disk {
         })
     }
 
-    /// Asks a manager only about images that could go otherwise.
+    /// The images that must stay. A manager is asked only about those that this host would otherwise remove.
     async fn needed(&self, images: &[StoredImage]) -> Result<Needed, Status> {
         let store = self.0.host.runtime().images();
         let assigned = assigned(&self.0.host.assignment());
@@ -157,8 +157,8 @@ impl Disk {
         }
     }
 
-    /// Returns those that are gone. Others have become needed since they were chosen. The layers that failed pulls have
-    /// left go too.
+    /// Removes the images, and the layers that failed pulls have left. Returns the images that are gone; the others
+    /// have become needed since they were chosen.
     async fn remove<'a>(&self, mut images: Vec<&'a StoredImage>) -> Result<Vec<&'a StoredImage>, Status> {
         let (host, chosen) = (self.0.host.clone(), images.iter().copied().cloned().collect());
         let removing = self.0.host.runtime().remove_unused_images(chosen, move || assigned(&host.assignment()));
@@ -180,7 +180,7 @@ fn assigned(assignment: &Assignment) -> Vec<String> {
     images
 }
 
-/// What counts as needed while no manager answers.
+/// All images, which count as needed while no manager answers.
 fn all_of(images: &[StoredImage]) -> Needed {
     images.iter().map(|image| image.id.clone()).collect()
 }

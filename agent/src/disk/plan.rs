@@ -1,4 +1,4 @@
-//! Which images go. These functions decide from values alone.
+//! Chooses the images to remove. These functions have no effects.
 
 use shoal_common::name::Labels;
 use shoal_image::{Space, StoredImage};
@@ -8,21 +8,21 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How full the disk may be, in percent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marks {
-    /// Above this, images are collected. 100: never.
+    /// Collection starts above this mark. 100 turns it off.
     pub high_percent: u8,
-    /// Until the disk is down to this.
+    /// Collection stops at this mark.
     pub low_percent: u8,
 }
 
 impl Default for Marks {
-    /// Below the 80 % at which a manager warns about the disk of its log.
+    /// The defaults are below the 80 % at which a manager warns about the disk of its log.
     fn default() -> Self {
         Self { high_percent: 75, low_percent: 65 }
     }
 }
 
 impl Marks {
-    /// How much to free. `incoming_bytes`: what pulls are about to write.
+    /// How many bytes to free. `incoming_bytes` is what pulls are about to write.
     pub(super) fn excess_bytes(self, space: Space, incoming_bytes: u64) -> u64 {
         if self.high_percent >= 100 {
             return 0;
@@ -34,7 +34,7 @@ impl Marks {
     }
 }
 
-/// The IDs of images that the assignment of this host names, or a service.
+/// The IDs of the images that a service or this host's assignment refers to.
 pub(super) type Needed = BTreeSet<String>;
 
 /// Why neither the collector nor a prune removes an image.
@@ -83,7 +83,7 @@ pub(super) fn collect<'a>(images: &'a [StoredImage], needed: &Needed, bytes: u64
     unused.into_iter().take_while(is_wanted).collect()
 }
 
-/// Whether a user's prune is about this image. `created_ms`: 0 if the image does not say.
+/// Whether the filters of a prune match this image. `created_ms` is 0 if the image has no creation time.
 pub(super) fn is_asked_for(asked: &pb::PruneImagesRequest, image: &StoredImage, created_ms: u64) -> bool {
     let has_tag = image.references.iter().any(|name| !name.contains('@'));
     (asked.all || !has_tag)
@@ -99,7 +99,7 @@ fn has_label(labels: &Labels, wanted: &str) -> bool {
     }
 }
 
-/// The space that becomes free if these of all images are removed.
+/// The space that becomes free if the `removed` images are deleted from `all`.
 pub(super) fn freed_bytes<'a>(all: &[StoredImage], removed: impl IntoIterator<Item = &'a StoredImage>) -> u64 {
     let mut layers = Layers::of(all);
     removed.into_iter().map(|image| layers.release(image)).sum()

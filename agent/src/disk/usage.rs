@@ -1,4 +1,4 @@
-//! What takes the disk of this host, for `shoal system df`.
+//! What uses the disk space of this host, for `shoal system df`.
 
 use shoal_common::WorkloadId;
 use shoal_proto::pb;

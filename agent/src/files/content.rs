@@ -6,10 +6,10 @@ use shoal_proto::pb::SentFile;
 use shoal_template::{Budget, Template};
 use std::collections::BTreeMap;
 
-/// What a template may refer to. `None` for a container that is no task.
+/// The values that a template may refer to. `None` for a container that is not a task.
 pub(crate) type Facts = Option<Value>;
 
-/// The contents as the container gets them. An error names the file.
+/// The contents of the files, with their templates filled in. An error names the file.
 pub(super) fn filled(
     files: &[FileMount],
     sent: Vec<SentFile>,

@@ -1,37 +1,38 @@
-//! When a host takes, keeps and gives up one floating address. Pure.
+//! The election for one floating address: decides when this host takes, keeps and releases it. It has no effects.
 //!
-//! Time is counted in rounds. So a keeper that was suspended does not take its own silence for that of the link.
+//! Time is counted in rounds, not by the clock. A process that was suspended has heard nothing meanwhile, and must not
+//! conclude that the address is free.
 
 use shoal_common::{MacAddr, floating::Duty};
 use std::time::Duration;
 
 pub(super) const ROUND: Duration = Duration::from_millis(500);
 
-/// The silent round in which the holder takes the address, after three probes.
+/// After this many rounds without a rival, the holder takes the address. It has sent three probes by then.
 const HOLDER_TAKES: u32 = 4;
-/// The same for the standby. It is later by more than a new assignment needs to reach both.
+/// After this many, the standby takes it. The difference is longer than a new assignment needs to reach both hosts.
 const STANDBY_TAKES: u32 = 9;
-/// Switches limit the rate of ARP. So the standby probes only after it has missed an announcement.
+/// The rounds between announcements. Switches limit the rate of ARP, so the standby probes only after it misses one.
 const ANNOUNCE_EVERY: u32 = 2;
-/// Well within the address's lifetime in the kernel.
+/// The rounds between renewals, which is well within the address's lifetime in the kernel.
 const RENEW_EVERY: u32 = 4;
-/// A machine that is no keeper shows that it has the address only when it is asked.
+/// The rounds between the holder's probes. A machine outside the cluster reveals that it has the address only if asked.
 const PROBE_EVERY: u32 = 10;
-/// A conflict is over after so many silent rounds.
+/// A conflict is over after this many rounds without a rival.
 const CALM: u32 = 4;
-/// The round of a conflict in which the holder with the higher MAC address gives way. A standby has by then.
+/// The round of a conflict in which the holder with the higher MAC address gives way. A standby gives way at once.
 const TIE_BREAK: u32 = 4;
-/// The round in which any holder gives way: a keeper would have by now, so the other machine is none.
+/// The round of a conflict in which any holder gives way. One of our hosts would have yielded, so the rival is foreign.
 const GIVE_UP: u32 = 12;
 
-/// What a keeper knows of one address at the beginning of a round.
+/// What this host knows about one address at the beginning of a round.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Facts {
     pub(super) duty: Duty,
-    /// The kernel has the address.
+    /// Whether this host's kernel has the address.
     pub(super) has_it: bool,
     pub(super) own: MacAddr,
-    /// A machine that has used the address since the last round.
+    /// Another machine that has used the address since the last round.
     pub(super) rival: Option<MacAddr>,
 }
 
@@ -50,7 +51,7 @@ pub(super) struct Claim {
     duty: Option<Duty>,
     /// Rounds since a rival was heard, or since the duty began.
     silent: u32,
-    /// Rounds since this keeper took or found the address.
+    /// Rounds since this host took or found the address.
     held: u32,
     /// Rounds since a conflict began; 0 if there is none.
     contested: u32,
@@ -58,7 +59,8 @@ pub(super) struct Claim {
 
 impl Claim {
     pub(super) fn round(&mut self, facts: Facts) -> Vec<Op> {
-        // After a change of duty, or a loss of the address, the silence so far was not probed.
+        // Start over after a change of duty or a loss of the address, because no probes have confirmed the silence so
+        // far.
         if self.duty != Some(facts.duty) || (self.held > 0 && !facts.has_it) {
             *self = Self { duty: Some(facts.duty), ..Self::default() };
         }

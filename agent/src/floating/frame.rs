@@ -44,7 +44,7 @@ pub(super) fn filter() -> [SockFilter; 8] {
     ]
 }
 
-/// Asks who has the address. It has no source address, so it changes no neighbour's cache.
+/// A frame that asks who has the address. It has no source address, so it changes no neighbour's cache.
 pub(super) fn probe(own: MacAddr, ip: IpAddr) -> Vec<u8> {
     match ip {
         IpAddr::V4(ip) => arp(own, Ipv4Addr::UNSPECIFIED, ip),
@@ -68,7 +68,7 @@ pub(super) fn announcement(own: MacAddr, ip: IpAddr) -> Vec<u8> {
     }
 }
 
-/// The address that the sender of a frame says it has, and where.
+/// The address that the sender of a frame announces as its own, and the sender's MAC address.
 pub(super) fn claimed(frame: &[u8]) -> Option<(IpAddr, MacAddr)> {
     fn at<const N: usize>(frame: &[u8], offset: usize) -> Option<[u8; N]> {
         frame.get(offset..)?.first_chunk().copied()
@@ -89,7 +89,8 @@ fn arp(own: MacAddr, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
     [&ethernet[..], &ARP_HEADER, &ARP_REQUEST, &own.0, &sender.octets(), &[0; 6], &target.octets()].concat()
 }
 
-/// `group`: a multicast address. `message` has an even length below 256, and no checksum yet.
+/// Builds an ICMPv6 frame to the multicast address `group`. `message` has an even length below 256, and no checksum
+/// yet.
 fn icmpv6(own: MacAddr, from: Ipv6Addr, group: Ipv6Addr, mut message: Vec<u8>) -> Vec<u8> {
     let length = u8::try_from(message.len()).expect("a message of neighbour discovery is short");
     let (from, group) = (from.octets(), group.octets());

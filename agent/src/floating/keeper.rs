@@ -1,4 +1,4 @@
-//! The keeper's process. In each round it reads its duties and the kernel, acts on each [`Claim`], and listens.
+//! The failover agent's process. Each round reads the duties and the kernel, runs each [`Election`], and listens.
 
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
@@ -21,10 +21,11 @@ use super::{
     orders::{self, Duties},
 };
 
-/// The machines that are remembered for one address in one round.
+/// The most rivals that are remembered for one address in one round.
 const MAX_RESPONDERS: usize = 8;
 
-/// Runs until the host has no duty. If a keeper of another build is wanted, it leaves the addresses to that one.
+/// Runs until the host has no duty. If the daemon wants an agent of another build, this one ends and leaves the
+/// addresses.
 pub(super) fn run(run_dir: &Path) -> io::Result<()> {
     let Some(_lock) = orders::lock(run_dir)? else { return Ok(()) };
     let mut keeper = Keeper { kernel: Addresses::open()?, kept: BTreeMap::new(), sockets: BTreeMap::new() };
@@ -46,20 +47,20 @@ pub(super) fn run(run_dir: &Path) -> io::Result<()> {
 struct Keeper {
     kernel: Addresses,
     kept: BTreeMap<IpAddr, Kept>,
-    /// By the index of their link, and their type of frames.
+    /// The packet sockets, by link index and EtherType.
     sockets: BTreeMap<(u32, u16), Socket>,
 }
 
-/// An address that has a duty and a link.
+/// An address for which this host has a duty and a suitable link.
 struct Kept {
     link: Link,
     claim: Claim,
-    /// Who has used it since the last round.
+    /// The other machines that have used the address since the last round.
     heard: BTreeSet<MacAddr>,
 }
 
 impl Keeper {
-    /// A failure does not stop the rest; returns all failures.
+    /// Runs one round for all addresses. A failure does not stop the rest; returns all failures.
     fn round(&mut self, duties: &Duties) -> Vec<String> {
         let Survey { held, links } = match self.survey(duties) {
             Ok(survey) => survey,
@@ -82,7 +83,7 @@ impl Keeper {
                 continue;
             };
             if let Err(error) = self.keep(ip, link, duty, held.contains(&(ip, link.index))) {
-                // Silence counts only after probes that were sent.
+                // Restart the election: silence means nothing if the probes were not sent.
                 self.kept.remove(&ip);
                 self.sockets.remove(&(link.index, frame::ether_type(ip)));
                 failures.push(format!("cannot keep {ip}: {}", chain(&error)));

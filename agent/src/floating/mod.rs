@@ -1,8 +1,8 @@
 //! Floating addresses on this host.
 //!
-//! The assignment names the host's duties. The keeper, a separate process, takes an address while no other machine
-//! answers for it (`claim`). So an address stays without a daemon, and moves without a manager. The daemon passes the duties
-//! on (`orders`), keeps a keeper running while there are any, and tells the managers which addresses the kernel has.
+//! The assignment names the host's duties. The failover agent, a separate process, takes an address while no other
+//! machine answers for it (`election`). So an address stays without a daemon, and moves without a manager. The daemon
+//! passes the duties on in a file (`orders`).
 
 mod claim;
 mod frame;
@@ -26,13 +26,13 @@ use tokio::{
 use crate::{Host, surroundings::Surroundings};
 use orders::Duties;
 
-/// The first word of the keeper's command line: `shoal float RUN_DIR`.
+/// The subcommand of the failover agent: `shoal float RUN_DIR`.
 pub const VERB: &str = "float";
 
-/// How often the daemon looks at the duties, the keeper and the kernel.
+/// How often the daemon checks the duties, the failover agent and the kernel.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// Runs the keeper until the host has no duty.
+/// Runs the failover agent until the host has no duty.
 pub fn keep(run_dir: &Path) -> ExitCode {
     match keeper::run(run_dir) {
         Ok(()) => ExitCode::SUCCESS,
@@ -48,14 +48,14 @@ pub(crate) fn is_expected(run_dir: &Path, ip: IpAddr) -> bool {
     orders::read(run_dir).is_ok_and(|duties| duties.is_some_and(|duties| duties.contains_key(&ip)))
 }
 
-/// Removes all floating addresses from this host. The keeper ends in its next round.
+/// Removes all floating addresses from this host. The failover agent ends in its next round.
 pub(crate) async fn release(host: &Host) -> Result<(), String> {
     let ordered = orders::write(host.run_dir(), &Duties::new()).map_err(|error| error.to_string());
     let released = host.kernel().release_floating().await.map_err(|error| chain(&error));
     ordered.and(released).map_err(|why| format!("cannot release the floating addresses: {why}"))
 }
 
-/// The daemon's loop. Never ends by itself.
+/// Passes the duties on, and reports in `known` which addresses the kernel has. Never returns.
 pub(crate) async fn run(host: Host, known: watch::Sender<Surroundings>) {
     let mut director = Director { host, ordered: None, keeper: None };
     let mut logged = None;
@@ -77,9 +77,9 @@ pub(crate) async fn run(host: Host, known: watch::Sender<Surroundings>) {
 
 struct Director {
     host: Host,
-    /// What this daemon has written last.
+    /// The duties that this daemon has written last.
     ordered: Option<Duties>,
-    /// The keeper, if this daemon has started it.
+    /// The failover agent, if this daemon has started it.
     keeper: Option<Child>,
 }
 

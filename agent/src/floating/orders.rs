@@ -1,4 +1,5 @@
-//! The files through which the daemon directs the keeper. They are in the run directory, which a reboot empties.
+//! The files through which the daemon directs the failover agent. They are in the run directory, which a reboot
+//! empties.
 
 use nix::{
     errno::Errno,
@@ -25,7 +26,7 @@ struct Orders {
     duties: Duties,
 }
 
-/// A reader sees the old duties or the new ones.
+/// Replaces the duties atomically.
 pub(super) fn write(run_dir: &Path, duties: &Duties) -> io::Result<()> {
     let path = run_dir.join(FILE);
     if duties.is_empty() {
@@ -36,7 +37,7 @@ pub(super) fn write(run_dir: &Path, duties: &Duties) -> io::Result<()> {
     fs::rename(next, path)
 }
 
-/// `None`: they are for a keeper of another build.
+/// Reads the duties. Returns `None` if they are meant for a failover agent of another build.
 pub(super) fn read(run_dir: &Path) -> io::Result<Option<Duties>> {
     match fs::read(run_dir.join(FILE)) {
         Ok(bytes) => Ok(serde_json::from_slice::<Orders>(&bytes).ok().filter(|o| o.build == BUILD).map(|o| o.duties)),
@@ -45,7 +46,7 @@ pub(super) fn read(run_dir: &Path) -> io::Result<Option<Duties>> {
     }
 }
 
-/// The lock that a keeper holds while it runs. `None`: one does.
+/// Takes the lock that a failover agent holds while it runs. Returns `None` if one is running.
 pub(super) fn lock(run_dir: &Path) -> io::Result<Option<Flock<File>>> {
     match Flock::lock(File::create(run_dir.join("floating.lock"))?, FlockArg::LockExclusiveNonblock) {
         Ok(lock) => Ok(Some(lock)),

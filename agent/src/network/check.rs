@@ -5,7 +5,7 @@ use shoal_common::{Generation, NetworkId};
 use std::sync::{Mutex, PoisonError};
 use tokio::sync::{mpsc, oneshot};
 
-/// Checks that wait for the reconciler. Further callers wait for room.
+/// The most checks that queue for the reconciler. Further callers wait.
 const WAITING: usize = 16;
 
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub(crate) struct Check {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Checked {
-    /// Of the assignment that the kernel was compared with.
+    /// The generation of the assignment that the kernel was compared with.
     pub(crate) generation: Generation,
     /// The commands that would remove the differences.
     pub(crate) differences: Vec<String>,
@@ -36,7 +36,7 @@ impl Checks {
         rx
     }
 
-    /// `None`: this host is in no cluster.
+    /// Checks one network. Returns `None` if this host is in no cluster.
     pub(crate) async fn ask(&self, network: NetworkId) -> Option<Result<Checked, String>> {
         self.check(network, false).await
     }

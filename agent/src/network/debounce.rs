@@ -1,15 +1,15 @@
-//! When to observe what the kernel reports.
+//! Delays the pass that follows a notification of the kernel, so that one pass handles many.
 
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The pause between the first notification of the kernel and the pass: one change causes several notifications.
 const SETTLE: Duration = Duration::from_millis(20);
-/// The same after a change of our own, which causes notifications too. It is longer, so that a series of changes causes
-/// few observations.
+/// The pause after a change of our own, which causes notifications too. It is longer, so that a series of changes
+/// causes few passes.
 const OWN_SETTLE: Duration = Duration::from_millis(200);
-/// Passes for notifications after our own changes may take at most this part (one hundredth) of the time. On a host
-/// with thousands of endpoints, one observation takes tens of milliseconds.
+/// After our own changes, the pause is this many times as long as an observation, so observing takes at most 1 % of the
+/// time. With thousands of endpoints, one observation takes tens of milliseconds.
 const LOOKING_PART: u32 = 100;
 /// The longest pause. Another program may have changed something too, and on a busy host a single observation may take
 /// long by chance.
@@ -31,7 +31,7 @@ impl Settle {
         self.looked_for = time;
     }
 
-    /// When to observe what the kernel reports now.
+    /// When to run the pass for a notification that arrives `now`.
     pub(crate) fn until(&self, now: Instant) -> Instant {
         let pause = OWN_SETTLE.max(self.looked_for * LOOKING_PART).min(MAX_DELAY);
         let soon = now + SETTLE;

@@ -1,4 +1,5 @@
-//! The daemon's side of the published ports: has the resolver listen at them, and knows which ones it cannot have.
+//! The daemon's side of the published ports: asks the resolver to listen at them, and tracks which ones are
+//! unavailable.
 //!
 //! The requests to the resolver run beside the reconciler. So a resolver that does not answer delays published ports,
 //! and nothing else.
@@ -14,9 +15,10 @@ use tokio::{sync::watch, time::sleep};
 
 use crate::resolver::{Client, Closed};
 
-/// How often the resolver is asked for the same ports again. A program that had one of them may have ended.
+/// How often the request for the ports is repeated. A program that occupied one of them may have ended.
 const TRY_AGAIN: Duration = Duration::from_secs(10);
-/// The same while the host lacks an address. It may be told to take a floating one, which needs 2 s.
+/// The shorter interval while the host lacks a port's address. That may be a floating address, which arrives within 2
+/// s.
 const EXPECT_AGAIN: Duration = Duration::from_secs(1);
 /// The pause after a failed request.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
@@ -26,9 +28,9 @@ type Wanted = BTreeMap<Listener, Vec<SocketAddr>>;
 /// The answer to the last request for ports.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Held {
-    /// This daemon has no answer yet. The resolver still listens at the ports that an earlier daemon asked for.
+    /// Whether this daemon has no answer yet. The resolver still listens at the ports that an earlier daemon asked for.
     pub(crate) unasked: bool,
-    /// The resolver listens at them, or cannot for a reason that does not matter here, such as no IPv6.
+    /// The ports at which the resolver listens, or fails to for a harmless reason, such as a host without IPv6.
     open: BTreeSet<Listener>,
     /// Ports that cannot be published, and why: mostly, another program of this host has them.
     closed: BTreeMap<Listener, Closed>,
@@ -46,13 +48,13 @@ impl Held {
     }
 }
 
-/// The reconciler's side.
+/// The reconciler's view of the published ports.
 #[derive(Debug)]
 pub(crate) struct Ports {
     resolver: Client,
     /// `None` until the reconciler has an assignment.
     wanted: watch::Sender<Option<Wanted>>,
-    /// Who has each port.
+    /// The container or service that publishes each port.
     holders: BTreeMap<Listener, Holder>,
     held: watch::Sender<Held>,
 }
@@ -71,12 +73,12 @@ impl Ports {
         Self { resolver, wanted: watch::Sender::default(), holders: BTreeMap::new(), held }
     }
 
-    /// The part that sends the requests. The caller must run it too.
+    /// Returns the loop that sends the requests. The caller must run it.
     pub(crate) fn asker(&self) -> Asker {
         Asker { resolver: self.resolver.clone(), wanted: self.wanted.subscribe(), held: self.held.clone() }
     }
 
-    /// Changes with each answer that differs from the one before.
+    /// Notifies of each answer that differs from the one before.
     pub(crate) fn changes(&self) -> watch::Receiver<Held> {
         self.held.subscribe()
     }
@@ -107,8 +109,8 @@ impl Ports {
         closed.collect()
     }
 
-    /// One sentence for each port that cannot be published. A service's port at one address belongs only on the hosts that
-    /// have that address, or advertise it.
+    /// A message for each port that cannot be published. A service's port that is bound to one address is no fault on
+    /// hosts that neither have nor advertise that address.
     pub(crate) fn taken(&self, advertised: IpAddr) -> Vec<(Holder, String)> {
         let held = self.held.borrow();
         let mut once = BTreeSet::new();
@@ -149,11 +151,11 @@ pub(crate) struct Pending {
 }
 
 impl Asker {
-    /// Never ends by itself.
+    /// Repeats the request whenever the ports or the resolver change. Never returns.
     pub(crate) async fn run(mut self) {
         let mut ended = self.resolver.ended();
         loop {
-            // A request for no ports would close those that an earlier daemon asked for.
+            // Wait for the first assignment. A request for no ports would close those that an earlier daemon asked for.
             let Ok(wanted) = self.wanted.wait_for(Option::is_some).await.map(|wanted| wanted.clone()) else {
                 return std::future::pending().await;
             };

@@ -17,8 +17,8 @@ use crate::containers;
 pub(crate) struct Converged {
     /// The highest generation at which nothing was left to do.
     pub(crate) generation: Generation,
-    /// Tasks and containers whose network is ready for a start. For a standalone container, with the number of the user's start
-    /// that it is ready for: the namespace of an earlier start may be about to go.
+    /// The workloads whose network is ready for a start. A standalone container is listed with the number of that
+    /// start, because the namespace of an earlier start may be about to be removed.
     pub(crate) wired: BTreeMap<WorkloadId, u64>,
     /// The last failure in each namespace.
     pub(crate) failures: BTreeMap<Ns, Failure>,
@@ -27,11 +27,11 @@ pub(crate) struct Converged {
     pub(crate) failed_operations: u32,
     /// Containers that cannot have one of their published ports, and why: mostly, another program of the host has it.
     pub(crate) closed: BTreeMap<WorkloadId, String>,
-    /// The same for containers and services, with the port.
+    /// A message for each port that cannot be published, with the container or service that it belongs to.
     pub(crate) taken: Vec<(Holder, String)>,
-    /// The guests that exist. The others are assigned, and their runtime has deleted them.
+    /// The guests that exist. Any other assigned guest has been deleted by its runtime.
     pub(crate) guests: BTreeSet<WorkloadId>,
-    /// Not in `wired`, because the resolver does not listen at one of their published ports yet.
+    /// The workloads that are not in `wired`, because the resolver does not listen at one of their published ports yet.
     pub(crate) unlistened: BTreeSet<WorkloadId>,
     /// What is wrong with the host's own network: at most one trouble of each kind, in order.
     pub(crate) troubles: Vec<Trouble>,
@@ -48,7 +48,7 @@ pub(crate) struct Failure {
 impl Failure {
     pub(crate) fn of(error: &OpError) -> Self {
         let stays = error.stays();
-        // A permanent cause explains itself. Others may be unclear without the operation.
+        // The cause of a permanent failure is clear by itself. Other causes need the failed operation as context.
         Self { why: if stays { chain(&error.cause) } else { chain(error) }, stays }
     }
 }
@@ -61,7 +61,7 @@ impl Converged {
 
     /// The assigned guests, without those that are known to be gone.
     pub(crate) fn present<'a>(&'a self, assignment: &'a Assignment) -> impl Iterator<Item = WorkloadId> + 'a {
-        // An older pass did not know the newest guests.
+        // A pass over an older assignment knows nothing about the newest guests, so they count as present.
         let is_seen = self.seen >= assignment.generation;
         assignment.guests.keys().copied().filter(move |guest| !is_seen || self.guests.contains(guest))
     }

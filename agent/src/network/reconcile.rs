@@ -45,12 +45,12 @@ use crate::{
     session::Found,
 };
 
-/// How often everything is observed. This finds what the kernel does not report: changed sysctls, and lost
+/// How often all namespaces are observed. This finds what the kernel does not report: changed sysctls, and lost
 /// notifications.
 const LOOK_AGAIN: Duration = Duration::from_secs(10);
 /// How often to check whether guests still exist. Nothing reports that another runtime has deleted one.
 const GUESTS_LOOK: Duration = Duration::from_secs(1);
-/// Rounds in one pass. The second one retries what the first could not do.
+/// The most rounds in one pass. Each further round retries what failed in the one before.
 const ROUNDS: usize = 3;
 /// How long the first pass waits for the resolver to report which ports it has. Later passes do not wait: they leave
 /// out ports without an answer.
@@ -65,7 +65,7 @@ pub(crate) struct Reconciler {
     checks: mpsc::Receiver<Check>,
     host: Host,
     facts: HostFacts,
-    /// The session reports it to the managers.
+    /// What the kernel says about this host's links. The session reports it to the managers.
     found: watch::Sender<Found>,
     /// [`HostFacts::answering`], as observed last.
     answering: BTreeSet<PublicKey>,
@@ -74,7 +74,7 @@ pub(crate) struct Reconciler {
     worlds: Desired,
     /// The desired world before its last change.
     before: World,
-    /// The desired world of the last pass. `told` and `namespaces` are what it was computed from.
+    /// The desired world of the last pass. It was computed from the next two fields.
     desired: World,
     told: Arc<Assignment>,
     namespaces: Namespaces,
@@ -85,7 +85,7 @@ pub(crate) struct Reconciler {
     failed: Vec<Op>,
     failed_operations: usize,
     troubles: Vec<Trouble>,
-    /// Changed according to the kernel, and not observed since.
+    /// The namespaces for which the kernel has reported a change, and that were not observed since.
     dirty: BTreeSet<Ns>,
     settle: Settle,
     first: bool,
@@ -215,7 +215,7 @@ impl Reconciler {
         }
     }
 
-    /// One pass. Returns whether nothing failed.
+    /// Runs one pass. Returns whether nothing failed.
     async fn look(&mut self, due: Due) -> bool {
         let assignment = self.assignment.borrow_and_update().clone();
         if assignment.node.is_none() {
@@ -257,8 +257,8 @@ impl Reconciler {
                 }
             }
             changed = scope::changed(&self.desired, &wanted);
-            // After a failure, the kernel is not as desired. That may concern no container yet, for example if the name
-            // of a bridge is taken.
+            // Skip the observation only if nothing has failed. That includes failures that affect no container yet,
+            // such as a bridge whose name is taken.
             let concerns_links = |op: &Op| !matches!(op, Op::SetFirewall { .. });
             if self.failures.is_empty() && !self.failed.iter().any(concerns_links) {
                 without_a_look = expected(&self.desired, &wanted, &changed, &self.done);
@@ -301,8 +301,8 @@ impl Reconciler {
         assignment.guests.iter().filter(exists).map(|(id, _)| *id).collect()
     }
 
-    /// Whether the underlay's MTU has changed. That can happen while we run: through an administrator, DHCP, or a
-    /// tunnel below the link.
+    /// Reads the underlay's MTU, and returns whether it has changed. An administrator, DHCP or a tunnel below the link
+    /// may change it at any time.
     async fn look_at_underlay(&mut self) -> bool {
         let now = match self.kernel.underlay_mtu(self.facts.vtep).await {
             Ok(now) => now,
@@ -360,8 +360,8 @@ impl Reconciler {
                 due = Due::Everything;
                 continue;
             }
-            // Traffic creates tracked connections all the time. One that disagrees with the table does not mean that
-            // another program has changed something.
+            // Traffic creates conntrack entries all the time, so a stray one is no sign that another program has
+            // interfered.
             let of_others = |op: &&Op| !matches!(op, Op::ForgetFlows { .. }) && !self.failed.contains(op);
             let new = ops.iter().filter(of_others);
             if let (true, Some(first)) = (repair, new.clone().next()) {
@@ -391,7 +391,7 @@ impl Reconciler {
         false
     }
 
-    /// Reads the `unseen` namespaces, and for the `expected` ones only the tracked connections that may have to go.
+    /// Observes the `unseen` namespaces. Of the `expected` ones, it reads only the conntrack entries that may be stale.
     async fn observe(&self, unseen: &BTreeSet<Ns>, expected: &mut World) -> Result<World, shoal_kernel::Error> {
         for (ns, old) in &mut expected.namespaces {
             let lost = self.desired.namespaces.get(ns).map(|new| lost_leads(old, new)).unwrap_or_default();
@@ -419,7 +419,7 @@ impl Reconciler {
             }
             for ns in concerned {
                 self.done.remove(&ns);
-                // The others follow from the first failure.
+                // Keep only the first failure in a namespace, because the others follow from it.
                 if let Entry::Vacant(entry) = self.failures.entry(ns) {
                     if before.get(&ns) != Some(&failure) {
                         tracing::warn!(%ns, why = failure.why, "a change of the kernel's networking failed");
@@ -447,7 +447,7 @@ impl Reconciler {
         Ok(scope)
     }
 
-    /// The kernel cannot be observed, so no namespace is known to be right.
+    /// Records that the kernel cannot be observed, so that no namespace counts as correct. Returns false.
     fn broken(&mut self, error: &shoal_kernel::Error) -> bool {
         tracing::warn!(error = chain(error), "cannot read the kernel's networking");
         self.done.clear();

@@ -10,10 +10,10 @@ pub(crate) fn changed(before: &World, after: &World) -> BTreeSet<Ns> {
     all.filter(|ns| before.namespaces.get(ns) != after.namespaces.get(ns)).copied().collect()
 }
 
-/// Whether the plan needs more than `scope`, because something outside of it is affected:
+/// Whether the plan affects a namespace outside of `scope`. That is so in three cases:
 ///
 /// - A veth pair must be created again, and its other end was not observed.
-/// - A namespace that was right (`done`) is gone, and with it the other ends of its links.
+/// - A namespace that was correct (`done`) is gone, and with it the other ends of its links.
 /// - A macvlan link in mode passthru takes all frames of one of the host's links, and the host was not observed.
 pub(crate) fn is_too_narrow(ops: &[Op], scope: &BTreeSet<Ns>, done: &BTreeSet<Ns>) -> bool {
     ops.iter().any(|op| match op {

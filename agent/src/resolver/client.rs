@@ -1,4 +1,4 @@
-//! The daemon's side: calls the resolver's process, which the [`Keeper`](super::keeper) keeps running.
+//! The daemon's client of the resolver's process, which the [`ResolverSupervisor`] keeps running.
 //!
 //! Each kind of request has its own connection. So a large assignment on its way delays neither a container that needs
 //! names nor a published port.
@@ -29,7 +29,7 @@ use super::{
     wire::{self, Answer, Ask, Line, Spot},
 };
 
-/// How long to wait for an answer, except to an assignment. The keeper notices a process that hangs earlier than this.
+/// How long to wait for a reply, except to an assignment. The supervisor notices a hanging process earlier than this.
 const CALL_LIMIT: Duration = Duration::from_secs(10);
 /// How long to wait for the answer to an assignment. The largest ones take a second or two.
 const TELL_LIMIT: Duration = Duration::from_secs(60);
@@ -58,7 +58,7 @@ pub(crate) enum Error {
     Refused(String),
 }
 
-/// Clones talk to the same process.
+/// The connections to the resolver. Clones talk to the same process.
 #[derive(Debug, Clone)]
 pub(crate) struct Client(Arc<Inner>);
 
@@ -79,19 +79,19 @@ impl Place {
 struct Inner {
     keeper: Keeper,
     kernel: Kernel,
-    /// For the containers that it serves.
+    /// Carries requests to serve containers.
     serving: Talk,
-    /// For the published ports.
+    /// Carries requests for published ports.
     ports: Talk,
-    /// For assignments.
+    /// Carries assignments.
     names: Talk,
     counts: Talk,
     /// The assignment that DNS queries are answered from.
     told: watch::Sender<Arc<Assignment>>,
 }
 
-/// A connection that is opened when it is needed, with the number of processes that had ended then. One request at a
-/// time.
+/// A connection that is opened on demand, for one request at a time. The number identifies the process that it leads
+/// to.
 #[derive(Debug, Default)]
 struct Talk(Mutex<Option<(u64, Line)>>);
 
@@ -141,23 +141,24 @@ impl Client {
     /// Keeps the process running and up to date. Never ends by itself.
     pub(crate) async fn run(&self) {
         let keep_running = async {
-            // Until then, a process of another build answers better than a new one that knows no names.
+            // Wait for an assignment. Until then, a process of another build answers better than a new one that knows
+            // no names.
             let _ = self.0.told.subscribe().wait_for(|assignment| assignment.node.is_some()).await;
             self.0.keeper.run().await;
         };
         tokio::join!(self.keep_telling(), keep_running);
     }
 
-    /// Returns when the daemon may end: the process does all that an earlier one did. No process is replaced any more.
+    /// Waits until a new resolver has taken over all work of a replaced one, so that the daemon may end.
     pub(crate) async fn finish(&self) {
         self.0.keeper.handover.finish().await;
     }
 
     async fn keep_telling(&self) {
         let (mut told, mut ended) = (self.0.told.subscribe(), self.ended());
-        // It may be there already.
+        // The assignment may have been set before this loop started.
         told.mark_changed();
-        // The process that has the names, and which names it has.
+        // The number of the process that was sent names last, and those names.
         let mut held = None;
         loop {
             let changed = tokio::select! {
@@ -195,7 +196,7 @@ impl Client {
         };
         let known = held.as_ref().filter(|(of, _)| *of == number).map(|(_, known)| &**known);
         let Some(ask) = told::ask(known, names) else { return Ok(()) };
-        // A large assignment would block a worker of this runtime.
+        // Encoding a large assignment would block a worker thread.
         let encoded = tokio::task::spawn_blocking(move || wire::encode(&ask)).await;
         let encoded = encoded.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(Error::Talk)?;
         done(self.call(&self.0.names, encoded, &[], TELL_LIMIT).await?)?;
@@ -203,7 +204,7 @@ impl Client {
         Ok(())
     }
 
-    /// When this returns, DNS queries are answered there.
+    /// Has the resolver answer a container's DNS queries at this address. Returns once it does.
     pub(crate) async fn serve(&self, place: Place, task: WorkloadId, scope: Scope) -> Result<(), Error> {
         let Place { ns, at } = place;
         let netns = self.0.kernel.netns(ns).map_err(|source| Error::Namespace { task, source })?;
@@ -218,7 +219,7 @@ impl Client {
                 return done(other);
             }
         }
-        // The sockets that a replaced process had in this namespace, if there was one.
+        // Reuse the sockets that a replaced process had in this namespace, if there was one.
         let handover = &self.0.keeper.handover;
         let bound = match at {
             SocketAddr::V4(at) if handover.has_sockets() => netns.bound(at).await.map_err(sockets)?,
@@ -255,7 +256,7 @@ impl Client {
         }
     }
 
-    /// The containers that it serves, also those from the time of an earlier daemon.
+    /// The containers that the resolver serves, including those that an earlier daemon asked for.
     pub(crate) async fn serving(&self) -> Result<BTreeSet<WorkloadId>, Error> {
         match self.ask(&self.0.serving, &Ask::Hello, &[]).await? {
             Answer::Hello { serving, .. } => Ok(serving),
@@ -298,7 +299,7 @@ impl Client {
                 Ok(answered) => answered.map_err(Error::Talk)?,
                 Err(_) => return Err(Error::Talk(io::ErrorKind::TimedOut.into())),
             },
-            // A caller learns the reason at once, not after its limit.
+            // Fail with the reason as soon as the process goes down, instead of waiting for the timeout.
             why = self.goes_down() => return Err(Error::Down(why)),
         };
         *line = Some((number, open));

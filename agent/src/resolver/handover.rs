@@ -1,7 +1,7 @@
-//! What a resolver of another build did when this daemon replaced it, and the next one does not do yet.
+//! Hands the work of a replaced resolver over to the next one.
 //!
-//! The daemon holds the sockets meanwhile, so queries wait instead of being refused. So it must not end before the next
-//! resolver has all of them.
+//! The daemon holds the DNS sockets meanwhile, so that queries wait instead of being refused. It must not end before
+//! the next resolver has all of them.
 
 use shoal_dns::RESOLVER_ADDRESS;
 use shoal_plan::names::RESOLVER_PORT;
@@ -16,7 +16,7 @@ use tokio::{sync::watch, time::timeout};
 
 use super::process::Process;
 
-/// How long the daemon stays for the next resolver.
+/// How long a daemon that is ending waits for the handover.
 const FINISH_LIMIT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
@@ -26,9 +26,9 @@ pub(super) struct Handover(watch::Sender<Left>);
 struct Left {
     /// The sockets at which containers ask for names, by inode.
     sockets: BTreeMap<u64, OwnedFd>,
-    /// Nobody listens at the published ports.
+    /// Whether the next resolver has yet to listen at the published ports.
     ports: bool,
-    /// The daemon ends: no further resolver may be replaced.
+    /// Whether the daemon is ending, so that no further resolver may be replaced.
     closed: bool,
 }
 
@@ -59,7 +59,7 @@ impl Handover {
         !self.0.borrow().sockets.is_empty()
     }
 
-    /// Copies of the two sockets with these inodes.
+    /// Duplicates the two sockets with these inodes.
     pub(super) fn sockets(&self, inodes: &[u64]) -> io::Result<Option<[OwnedFd; 2]>> {
         let left = self.0.borrow();
         let found: Vec<OwnedFd> = inodes
@@ -70,22 +70,23 @@ impl Handover {
         Ok(found.try_into().ok())
     }
 
-    /// The next resolver answers at these sockets.
+    /// Notes that the next resolver answers at these sockets.
     pub(super) fn answered(&self, inodes: &[u64]) {
         self.0.send_modify(|left| left.sockets.retain(|inode, _| !inodes.contains(inode)));
     }
 
-    /// The next resolver listens at the published ports.
+    /// Notes that the next resolver listens at the published ports.
     pub(super) fn listened(&self) {
         self.0.send_if_modified(|left| std::mem::take(&mut left.ports));
     }
 
-    /// Closes sockets that nobody wants: their containers have ended. An open socket would keep the network namespace.
+    /// Closes the remaining sockets, whose containers have ended. An open socket would keep its network namespace
+    /// alive.
     pub(super) fn forget_sockets(&self) {
         self.0.send_if_modified(|left| !std::mem::take(&mut left.sockets).is_empty());
     }
 
-    /// Returns when the daemon may end.
+    /// Waits until the handover is complete, and allows no further one.
     pub(super) async fn finish(&self) {
         self.0.send_modify(|left| left.closed = true);
         let mut left = self.0.subscribe();

@@ -26,11 +26,11 @@ const START_LIMIT: Duration = Duration::from_secs(5);
 const START_PAUSE: Duration = Duration::from_millis(5);
 /// The first and the longest pause between the end of one resolver and the start of the next. Each may end at once.
 const RESTART: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
-/// A process that lived for this long is replaced after the first pause again.
+/// A process that has run for this long resets the restart backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// The pause between two pings.
 const PING_EVERY: Duration = Duration::from_secs(1);
-/// A process that has not answered for this long is reported as silent, also by those that wait for it.
+/// A process that has not answered for this long is reported as down. Callers wait this long for one to come up.
 pub(super) const SILENT_AFTER: Duration = Duration::from_secs(1);
 /// A process that has not answered for this long is killed and replaced. This must be longer than the delays of a busy
 /// host, because killing the process breaks the connections that it proxies.
@@ -61,9 +61,9 @@ pub(crate) enum Error {
 /// The state of the resolver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum State {
-    /// It answers. This many processes have ended before it.
+    /// The process answers. The number counts the processes that have ended before it, and so identifies it.
     Up(u64),
-    /// It does not answer, and why.
+    /// The process does not answer, for this reason.
     Down(String),
 }
 
@@ -78,14 +78,14 @@ pub(super) struct Keeper {
     pub(super) handover: Handover,
 }
 
-/// Why the keeper has stopped watching a process.
+/// Why the supervisor has stopped watching a process.
 enum End {
     Gone,
     Silent,
 }
 
 impl Keeper {
-    /// Never ends by itself.
+    /// Keeps a resolver running. Never returns.
     pub(super) async fn run(&self) {
         let mut backoff = Backoff::new(RESTART.0, RESTART.1);
         loop {
@@ -104,7 +104,7 @@ impl Keeper {
         }
     }
 
-    /// Notes that there are no names, and logs each new reason.
+    /// Marks the resolver as down, and logs the reason if it is new.
     fn down(&self, why: String) {
         let down = State::Down(why);
         self.state.send_if_modified(|before| {
@@ -189,14 +189,16 @@ impl Keeper {
                         return Ok((line, process));
                     }
                     if !self.handover.begin(process.as_ref()) {
-                        // The daemon ends, and the next one may be of that build.
+                        // This daemon is ending, and the next one may have the resolver's build. So leave the resolver
+                        // alone.
                         std::future::pending::<()>().await;
                     }
                     replace(&line, process).await?;
                 }
                 Err(_) => match started.as_mut().map(Child::try_wait) {
                     Some(Ok(None)) => {}
-                    // It found that another resolver runs. That one is ending.
+                    // Our child has exited because another resolver still held the lock. That one is ending, so try
+                    // again.
                     Some(Ok(Some(status))) if status.success() => started = None,
                     Some(Ok(Some(status))) => return Err(Error::Ended(status)),
                     None => started = Some(self.start().map_err(Error::Start)?),
@@ -208,7 +210,7 @@ impl Keeper {
         Err(Error::Late)
     }
 
-    /// The process gets its own process group, so that a signal to the daemon's group does not end it.
+    /// Starts a resolver in its own process group, so that a signal to the daemon's group does not end it.
     fn start(&self) -> io::Result<Child> {
         // tokio reaps it if it ends before the daemon.
         Command::new(&self.program)
@@ -230,7 +232,7 @@ async fn is_of_this_build(line: &Line) -> bool {
             false
         }
         Ok(Ok(Answer::Done | Answer::Unsocketed | Answer::Held(_) | Answer::Counted(_) | Answer::Failed(_))) => false,
-        // It may be about to end.
+        // The process may be about to end.
         Ok(Err(error)) => {
             tracing::debug!(%error, "cannot read the answer of the resolver of this host");
             false
@@ -292,7 +294,7 @@ pub(super) async fn exchange(line: &Line, ask: &Ask) -> io::Result<Answer> {
     line.receive().await?.ok_or(io::ErrorKind::ConnectionReset)?.decode()
 }
 
-/// Ends the resolver of the host at `run_dir`, if there is one. Without an async runtime.
+/// Ends the resolver of the host at `run_dir`, if there is one. Blocks.
 pub(super) fn quit(run_dir: &Path) -> io::Result<()> {
     use std::{io::Read as _, io::Write as _, os::unix::net::UnixStream};
 

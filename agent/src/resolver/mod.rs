@@ -3,11 +3,11 @@
 //!
 //! It is a separate process, so that both go on while the daemon is down, restarts or is upgraded. The daemon starts
 //! it, and sends it the assignment and the containers to serve. The daemon replaces it when it has ended, does not
-//! answer (`keeper`), or is of another build. Without a daemon, it goes on with what it was sent last. A new daemon
+//! answer, or is of another build (`supervisor`). Without a daemon, it goes on with what it was sent last. A new daemon
 //! asks which containers it serves, and stops those that it should not serve.
 //!
-//! It opens nothing of a container by itself: the daemon sends it the sockets. So everything that it has of a task is
-//! in one value (`served`), and is closed with it.
+//! The resolver opens no socket in a container: the daemon sends them. So all that it has of a task is in one value
+//! (`served`), and is closed with that value.
 
 mod client;
 mod handover;
@@ -28,7 +28,7 @@ use std::{
 pub(crate) use client::{Client, Error, Place};
 pub(crate) use ports::Closed;
 
-/// The first word of its command line: `shoal resolve RUN_DIR RESOLV_CONF`.
+/// The subcommand of the resolver: `shoal resolve RUN_DIR RESOLV_CONF`.
 pub const VERB: &str = "resolve";
 
 /// Runs the resolver until a daemon tells it to quit. Must not be called on a thread of an async runtime.

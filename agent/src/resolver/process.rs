@@ -47,8 +47,8 @@ impl Process {
         Ok((!gone).then_some(Self { pid, fd }))
     }
 
-    /// Duplicates its sockets that are bound to this address, by inode. They stay open when the process ends, with what
-    /// they have received.
+    /// Duplicates the process's sockets that are bound to this address, and returns them by inode. They stay open when
+    /// the process ends, and keep their queued packets.
     pub(super) fn sockets_at(&self, at: SocketAddr) -> io::Result<BTreeMap<u64, OwnedFd>> {
         let mut found = BTreeMap::new();
         for entry in fs::read_dir(format!("/proc/{}/fd", self.pid.as_raw_nonzero()))? {

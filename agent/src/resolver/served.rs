@@ -37,10 +37,10 @@ const TOLD_LIMIT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct Served {
     resolver: Resolver,
-    /// The assignment that it was sent last. Every answer comes from it.
+    /// The assignment that the daemon sent last. Every answer comes from it.
     known: std::sync::Mutex<Assignment>,
     zone: watch::Sender<Arc<Zone>>,
-    /// Whether it has an assignment.
+    /// Whether the daemon has sent an assignment yet.
     told: watch::Sender<bool>,
     /// The host's upstream servers.
     pub(super) servers: watch::Sender<Vec<SocketAddr>>,
@@ -52,7 +52,7 @@ pub(super) struct Served {
 struct Serving {
     spot: Spot,
     asker: watch::Sender<Arc<Asker>>,
-    /// Its namespace. Held only if the container has its own DNS servers.
+    /// The container's network namespace. It is held only if the container has its own DNS servers.
     own_way: Option<NetNs>,
     answering: JoinHandle<()>,
     end: CancellationToken,
@@ -126,7 +126,7 @@ impl Served {
         self.told.send_replace(true);
     }
 
-    /// Changes that assignment. Refuses a change that starts from another one.
+    /// Applies a change to the assignment. Refuses a change that is based on another generation.
     pub(super) fn change(&self, delta: AssignmentDelta) -> Result<(), Refused> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.fold(delta)?;
@@ -191,7 +191,7 @@ impl Served {
         Ok(Answer::Done)
     }
 
-    /// Returns when everything of the task is closed.
+    /// Stops serving a container. Returns once all its descriptors are closed.
     pub(super) async fn stop(&self, task: WorkloadId) {
         let serving = self.tasks.lock().await.remove(&task);
         if let Some(serving) = serving {

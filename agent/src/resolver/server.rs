@@ -1,4 +1,4 @@
-//! The main loop of the resolver's process: does what daemons ask for.
+//! The main loop of the resolver's process, which serves the requests of daemons.
 
 use nix::{
     fcntl::{Flock, FlockArg},
@@ -27,8 +27,7 @@ use super::{
 
 /// How often the host's resolv.conf is read again.
 const RESOLV_CONF: Duration = Duration::from_secs(10);
-/// The process ends after this long without a container, a port and a daemon. Its daemon has ended before it gave the
-/// process anything to do.
+/// The process exits after this long without a container, a port or a daemon, because nothing needs it then.
 const IDLE: Duration = Duration::from_secs(10);
 /// Larger messages are decoded on a separate thread. They would keep a worker from answering DNS queries.
 const LARGE_BYTES: usize = 64 << 10;
@@ -166,8 +165,7 @@ impl Process {
         }
     }
 
-    /// Reads the upstream DNS servers from the host's resolv.conf, again and again. A file that cannot be read changes
-    /// nothing.
+    /// Rereads the upstream DNS servers from the host's resolv.conf periodically. An unreadable file changes nothing.
     async fn follow(&self, resolv_conf: &Path) {
         loop {
             match tokio::fs::read_to_string(resolv_conf).await {

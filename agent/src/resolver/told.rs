@@ -1,5 +1,5 @@
-//! The part of an assignment that the daemon sends to the resolver: what names are made from. The first message has all
-//! of it, later ones only changes. So one more container does not cost a message about hundreds of others.
+//! The part of an assignment that the resolver needs. The first message has all of it, and later ones only the changes.
+//! So one more container does not cost a message about hundreds of others.
 
 use shoal_common::assignment::{Assignment, AssignmentDelta};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub(super) fn names(assignment: &Assignment) -> Assignment {
     }
 }
 
-/// The message that brings a process from `held` to `names`. `None` if nothing in it has changed.
+/// The message that updates a resolver from `held` to `names`. `None` if nothing has changed.
 pub(super) fn ask(held: Option<&Assignment>, names: &Arc<Assignment>) -> Option<Ask> {
     let Some(held) = held else { return Some(Ask::Tell(Arc::clone(names))) };
     let delta = AssignmentDelta::between(held, names);

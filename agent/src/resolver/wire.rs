@@ -31,35 +31,37 @@ const MAX_BYTES: u32 = 256 << 20;
 /// The most descriptors that come with one message: two sockets and a network namespace.
 const MAX_FDS: usize = 3;
 
-/// `Hello`, `Quit` and their answers must not change: every build understands them.
+/// A request to the resolver. `Hello`, `Quit` and their replies must not change, because every build has to understand
+/// them.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Ask {
     Hello,
-    /// Answered at once, whatever else goes on.
+    /// The resolver answers this at once, whatever else it is doing.
     Ping,
     /// Sets the assignment that every answer comes from.
     Tell(Arc<Assignment>),
-    /// Changes that assignment.
+    /// Applies a change to the assignment.
     Change(Box<AssignmentDelta>),
-    /// Answer DNS queries in the network namespace of a container. Can be repeated. The descriptors are a UDP socket and
-    /// a TCP listener that were opened there, and the namespace itself if the container has its own DNS servers. Without
-    /// them the answer is [`Answer::Unsocketed`], unless the resolver has them already.
+    /// Answers DNS queries in the network namespace of a container. The request is idempotent. Its descriptors are a
+    /// UDP socket and a TCP listener that were opened there, and the namespace itself if the container has its own DNS
+    /// servers. If the resolver needs them and they are missing, it replies [`Answer::Unsocketed`].
     Serve {
         task: WorkloadId,
         scope: Scope,
         spot: Spot,
     },
-    /// When this is answered, everything of the task is closed.
+    /// Stops serving a container. The reply comes once all its descriptors are closed.
     Stop {
         task: WorkloadId,
     },
-    /// When this is answered, the resolver listens at these ports of the host, and at no others. Each has its servers.
+    /// Listens at these ports of the host, each with its servers, and closes all other ports.
     Hold(Vec<(Listener, Vec<SocketAddr>)>),
     Count,
     Quit,
 }
 
-/// Where it listens. A restarted container may have another namespace, and a restarted daemon another address.
+/// Where the resolver's sockets are bound. A restarted container may have another namespace, and a restarted daemon
+/// another address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Spot {
     pub netns: (u64, u64),
@@ -90,7 +92,7 @@ pub(super) struct Line(UnixStream);
 pub(super) struct Frame {
     bytes: Vec<u8>,
     pub(super) fds: Vec<OwnedFd>,
-    /// The kernel has dropped some of them, because too many files are open.
+    /// Whether the kernel has dropped descriptors, because too many files are open.
     pub(super) fds_lost: bool,
 }
 
@@ -104,7 +106,7 @@ impl Frame {
     }
 }
 
-/// A message with its length, ready to be sent.
+/// Encodes a message, with its length in front.
 pub(super) fn encode<T: Serialize>(message: &T) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; 4];
     rmp_serde::encode::write_named(&mut bytes, message).map_err(io::Error::other)?;
@@ -146,7 +148,7 @@ impl Line {
         Ok(())
     }
 
-    /// `None` when the other end has gone.
+    /// Reads the next message. Returns `None` when the other end has gone.
     pub(super) async fn receive(&self) -> io::Result<Option<Frame>> {
         let mut frame = Frame::default();
         let mut length = [0; 4];

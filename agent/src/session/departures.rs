@@ -1,5 +1,5 @@
-//! Whether other hosts have stopped sending to the tasks that are about to end on this host. The tasks' loop asks, and
-//! the session gets the answer from a manager.
+//! Tracks whether other hosts have stopped sending to the tasks that are about to end on this host. The task loop asks,
+//! and the session gets the answer from a manager.
 
 use shoal_common::Generation;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ pub(crate) struct Departures(Arc<Inner>);
 struct Inner {
     /// The newest assignment in which tasks of this host are about to end.
     asked: watch::Sender<Generation>,
-    /// No other host sends to tasks that were about to end in this assignment.
+    /// The newest assignment whose ending tasks get no more traffic from other hosts.
     confirmed: watch::Sender<Generation>,
 }
 
@@ -30,7 +30,7 @@ impl Departures {
         *self.0.confirmed.borrow() >= generation
     }
 
-    /// Changes with each confirmation.
+    /// Notifies of each confirmation.
     pub(crate) fn confirmations(&self) -> watch::Receiver<Generation> {
         self.0.confirmed.subscribe()
     }

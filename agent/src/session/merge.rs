@@ -3,7 +3,7 @@
 use shoal_common::assignment::{Assignment, AssignmentDelta};
 use shoal_proto::pb::assignments_reply::Kind;
 
-/// The assignment after a message, and how it differs from that `before`.
+/// Returns the assignment after a message, and how it differs from the one `before`.
 pub(super) fn merged(
     before: &Assignment,
     message: Kind,
@@ -14,8 +14,8 @@ pub(super) fn merged(
         Kind::Complete(whole) => {
             let whole = Assignment::try_from(whole).map_err(|e| format!("its assignment is invalid: {e}"))?;
             let delta = AssignmentDelta::between(before, &whole);
-            // A removed host has emptied its assignment by itself (`let_go`). So an assignment of the same generation
-            // may differ from it.
+            // A removed host has emptied its assignment by itself, so the managers' one may differ at the same
+            // generation.
             if is_removed && whole.generation >= next.generation {
                 next = whole;
             } else {

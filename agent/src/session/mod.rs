@@ -54,7 +54,7 @@ const COMPARE_AGAIN: Duration = Duration::from_secs(10);
 /// The first and the longest pause before a failed call is repeated.
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 const RETRY_LIMIT: Duration = Duration::from_secs(3);
-/// The pause of a host that was removed from its cluster but has not left it.
+/// The pause between attempts, if the host was removed from its cluster but has not left it.
 const REMOVED_RETRY: Duration = Duration::from_secs(10);
 
 /// A session ends after this time, and the next one begins with a new handshake and the current certificates. The time
@@ -66,7 +66,7 @@ const SESSION_AGE: Duration = Duration::from_secs(50 * 60);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Line {
     pub(crate) connected: bool,
-    /// The managers say that this host was removed from the cluster.
+    /// Whether the managers say that this host was removed from the cluster.
     pub(crate) removed: bool,
 }
 
@@ -74,7 +74,7 @@ pub(crate) struct Session {
     pub(crate) host: crate::Host,
     pub(crate) credentials: Credentials,
     pub(crate) description: NodeDescription,
-    /// What has changed in the description since.
+    /// This and the next field have the parts of the description that change while the agent runs.
     pub(crate) found: watch::Receiver<Found>,
     pub(crate) surroundings: watch::Receiver<Surroundings>,
     /// The managers' addresses when the agent was started.
@@ -83,18 +83,18 @@ pub(crate) struct Session {
     pub(crate) assignment: watch::Sender<Arc<Assignment>>,
     pub(crate) node: watch::Sender<Option<NodeAssignment>>,
     pub(crate) line: watch::Sender<Line>,
-    /// Why there is no session, since the last one.
+    /// Why the last session ended, or the last attempt failed.
     pub(crate) lost: watch::Sender<String>,
     pub(crate) converged: watch::Receiver<Converged>,
     pub(crate) reports: Reports,
     pub(crate) departures: Departures,
-    /// The manager of this session, for secrets and configs.
+    /// The client of this session's manager, for other parts of the agent that need to call it.
     pub(crate) manager: watch::Sender<Manager>,
     pub(crate) volumes: watch::Receiver<Arc<Volumes>>,
     pub(crate) removed_copies: watch::Receiver<Vec<shoal_common::data::CopyId>>,
 }
 
-/// What the reconciler finds in the kernel, and other hosts must know.
+/// The facts about this host's links that the reconciler finds in the kernel, and that other hosts must know.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Found {
     /// The current MTU of the underlay.
@@ -107,8 +107,8 @@ pub(crate) struct Found {
 #[derive(Debug)]
 enum End {
     Shutdown,
-    /// The next session begins with a handshake: this host has a new certificate or a new description, or this session
-    /// has reached its age.
+    /// A new session must begin, because this host has a new certificate or description, or because this session is too
+    /// old.
     Renewed,
     /// The manager says that this host was removed from the cluster.
     Removed(String),
@@ -121,7 +121,7 @@ impl End {
             "{doing}: {}",
             if status.message().is_empty() { chain(status) } else { status.message().to_owned() }
         );
-        // An answer about another node went astray. It is no reason to end the containers of this host.
+        // A refusal that names another node is misdirected, and must not end the containers of this host.
         match Removed::in_status(status) {
             Some(removed) if removed.node == own => End::Removed(told),
             Some(_) | None => End::Lost(told),
@@ -185,7 +185,7 @@ impl Session {
         }
     }
 
-    /// Logs why there is no session. Only once if all managers give the same reason.
+    /// Logs why there is no session. A repeated reason is logged only at debug level.
     fn say(&self, what: &str, told: String) {
         if *self.lost.borrow() == told {
             tracing::debug!("{what}: {told}");
@@ -208,7 +208,7 @@ impl Session {
         managers
     }
 
-    /// One session, from connecting to its end.
+    /// Runs one session, from connecting to its end.
     async fn with(
         &self,
         (node, addr): (NodeId, SocketAddr),
@@ -222,7 +222,7 @@ impl Session {
         surroundings.mark_unchanged();
         let session = async {
             let patience = tempo.patience();
-            // On one connection, a heartbeat would queue behind megabytes of assignments.
+            // Heartbeats get their own connection. Otherwise they would queue behind megabytes of assignments.
             let connect = |purpose| connect_session(purpose, addr, node, &self.credentials);
             let connecting = futures::future::try_join(connect(Purpose::Calls), connect(Purpose::Heartbeats));
             let (channel, for_heartbeats) = match timeout(patience, connecting).await {
@@ -254,7 +254,8 @@ impl Session {
         }
     }
 
-    /// `owed`: the newest generation that the manager wants to be acknowledged.
+    /// Receives assignments until the stream fails. Sets `owed` to the newest generation that the manager wants
+    /// acknowledged.
     async fn assignments(
         &self,
         mut client: DispatcherClient<Channel>,
@@ -321,7 +322,7 @@ impl Session {
         let kind = message.kind.ok_or("it sent an empty assignment")?;
         let (before, whole) = (self.assignment.borrow().clone(), matches!(kind, Kind::Complete(_)));
         let (held, is_removed) = (Arc::clone(&before), self.line.borrow().removed);
-        // A large one takes long, and heartbeats are sent by this task.
+        // Merging a large assignment takes long, and would delay the heartbeats that this task sends.
         let merged = tokio::task::spawn_blocking(move || merged(&held, kind, is_removed)).await;
         let (next, delta) = merged.map_err(|error| error.to_string())??;
         if next.node.as_ref().is_none_or(|n| n.id != self.credentials.current().node) {
@@ -377,7 +378,7 @@ impl Session {
         }
     }
 
-    /// Sends one in each period, and one as soon as the host has applied a generation that it `owes`.
+    /// Sends a heartbeat in each period, and an extra one as soon as the host has applied a generation that it `owes`.
     async fn heartbeats(
         &self,
         mut client: DispatcherClient<Channel>,
@@ -415,8 +416,8 @@ impl Session {
         }
     }
 
-    /// Asks whether other hosts still send to tasks that are about to end here. If the manager cannot say, the tasks end
-    /// after a while all the same.
+    /// Asks whether other hosts still send to tasks that are about to end here. Without an answer, their drain times
+    /// out.
     async fn confirm_departures(&self, mut client: DispatcherClient<Channel>) -> End {
         loop {
             let generation = self.departures.question().await;
@@ -451,7 +452,7 @@ impl Session {
             }
             sleep(REPORT_WINDOW).await;
             let batch = self.reports.pending();
-            // After the batch: it must not contain a task whose volumes are missing here.
+            // Read the volumes after the batch, so that they include those of every task in the batch.
             let new_volumes = volumes.to_tell();
             let request = pb::ReportStatusRequest {
                 volumes: new_volumes.as_ref().map(Into::into),
@@ -472,7 +473,7 @@ impl Session {
                     self.reports.acknowledged(&batch);
                     volumes.acknowledged(new_volumes);
                 }
-                // For example during an election. The stream of assignments may go on meanwhile.
+                // This happens during an election, for example. The stream of assignments may go on meanwhile.
                 Err(status) if failures + 1 < REPORT_ATTEMPTS && Removed::in_status(&status).is_none() => {
                     tracing::debug!(error = status.message(), "a manager did not accept a report");
                     failures += 1;
@@ -484,7 +485,7 @@ impl Session {
     }
 }
 
-/// Forgets the manager when its session ends.
+/// Clears the shared client of the manager when its session ends.
 struct Forgets<'s>(&'s watch::Sender<Manager>);
 
 impl Drop for Forgets<'_> {

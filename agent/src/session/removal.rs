@@ -1,5 +1,5 @@
-//! When a host believes that it was removed from its cluster. It then ends its containers, so one wrong answer must not
-//! be enough.
+//! Decides whether this host was removed from its cluster. It then ends its containers, so one wrong answer must not be
+//! enough.
 
 use std::time::Duration;
 use tokio::time::Instant;
@@ -9,18 +9,18 @@ use tokio::time::Instant;
 /// moment.
 const ONE_WORD: Duration = Duration::from_secs(60);
 
-/// Since when rounds of questions to all managers have ended with a refusal, and without a manager that accepts this
-/// host.
+/// When the current series of rounds began in which some manager refused this host, and none accepted it.
 #[derive(Debug, Default)]
 pub(crate) struct Removal(Option<Instant>);
 
 impl Removal {
-    /// A manager had a session with this host.
+    /// Notes that a manager has accepted this host.
     pub(crate) fn accepted(&mut self) {
         self.0 = None;
     }
 
-    /// Ends a round: `refusals` of the `known` managers have said that this host was removed. Returns whether it was.
+    /// Ends a round in which `refusals` of the `known` managers said that this host was removed. Returns whether to
+    /// believe it.
     pub(crate) fn is_certain(&mut self, refusals: usize, known: usize, now: Instant) -> bool {
         self.0 = (refusals > 0).then(|| self.0.unwrap_or(now));
         2 * refusals > known || self.0.is_some_and(|since| now >= since + ONE_WORD)

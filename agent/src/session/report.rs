@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 /// The most reports in one message. More follow at once in the next.
 const BATCH: usize = 256;
 
-/// Before a task runs.
+/// The states of a task before it runs.
 const WAITS: [TaskState; 2] = [TaskState::Preparing, TaskState::Starting];
 
 /// Handle on the reports of one agent.
@@ -42,7 +42,7 @@ impl Reports {
         merged.unsent.remove(&id) && merged.latest.remove(&id).is_some()
     }
 
-    /// Says why a task is still being prepared or started. Does nothing for a task that is further.
+    /// Says why a task is still being prepared or started. Does nothing once the task is past these states.
     pub(crate) fn explain(&self, task: WorkloadId, why: &str) {
         self.comment(task, why, &WAITS);
     }
@@ -69,12 +69,12 @@ impl Reports {
         }
     }
 
-    /// What there is to send now, perhaps nothing.
+    /// The reports to send now. There may be none.
     pub(crate) fn pending(&self) -> Vec<Report> {
         self.merged().batch()
     }
 
-    /// The managers have received these.
+    /// Notes that the managers have received these reports.
     pub(crate) fn acknowledged(&self, batch: &[Report]) {
         self.merged().acknowledged(batch);
     }
@@ -107,7 +107,7 @@ struct Merged {
 }
 
 impl Merged {
-    /// Whether that was new. A task never goes back, so a late report of an earlier state is dropped.
+    /// Returns whether the report is new. A task never goes back, so a late report of an earlier state is dropped.
     fn tell(&mut self, report: Report) -> bool {
         let is_new = match (self.latest.get(&report.id()), &report) {
             (Some(Report::Task(before)), Report::Task(now)) => moves_on(before.state, now.state),
@@ -120,7 +120,7 @@ impl Merged {
         is_new
     }
 
-    /// Whether that was new.
+    /// Returns whether the reason is new.
     fn explain(&mut self, task: WorkloadId, why: &str, during: &[TaskState]) -> bool {
         match self.latest.get_mut(&task) {
             Some(Report::Task(report)) if during.contains(&report.state) && report.message != why => {
@@ -162,7 +162,7 @@ fn is_lacking(report: &Report, assignment: &Assignment) -> bool {
             (known.start, known.phase, known.exit_code, known.restarts, known.health)
                 != (run.start, run.phase, run.exit_code, run.restarts, run.health)
         }),
-        // A pull that has ended leaves the assignment.
+        // The managers remove a pull from the assignment once they know its result. This one is still there.
         Report::Pull(pull) => !pull.status.is_under_way(),
     }
 }

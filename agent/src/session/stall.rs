@@ -1,9 +1,9 @@
-//! A host that reaches managers, but gets no assignment from them or cannot use it. Its heartbeats arrive, so it has to say
-//! that itself.
+//! Detects that this host reaches managers, but gets no usable assignment. Its heartbeats still arrive, so the managers
+//! cannot notice that themselves.
 
 use shoal_common::condition::{Condition, Effect};
 
-/// So many streams in a row have to fail. A single one may have met a manager that ended.
+/// This many streams must fail in a row. A single failure may only mean that a manager has ended.
 const FAILURES: u32 = 3;
 
 #[derive(Debug, Default)]
@@ -13,17 +13,17 @@ pub(crate) struct Stall {
 }
 
 impl Stall {
-    /// A stream of assignments has failed, or has brought one that the host has refused.
+    /// Notes that a stream of assignments has failed, or has brought one that the host refused.
     pub(crate) fn failed(&mut self, why: &str) {
         self.failures += 1;
-        // Only the first reason: each change is an entry of the log.
+        // Keep the first reason, because each change of a condition costs an entry of the Raft log.
         if self.failures == FAILURES {
             let message = format!("this host follows no change, because it gets no assignment from any manager: {why}");
             self.condition = Condition::new(Condition::STALLED, &message, Effect::Avoid).ok();
         }
     }
 
-    /// The host has taken an assignment. Returns whether that ends its condition.
+    /// Notes that the host has accepted an assignment. Returns whether that clears the condition.
     pub(crate) fn end(&mut self) -> bool {
         std::mem::take(self).condition.is_some()
     }

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 const FORMAT: [u8; 4] = 2_u32.to_be_bytes();
 
-/// Its rows are today's. Only the endpoints were in one map.
+/// The rows have the current types. Only the endpoints differ: they were in one flat map.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct First {

@@ -18,10 +18,10 @@ use super::Error;
 
 /// The format of a slot. A slot with another number is ignored.
 const FORMAT: u64 = 1;
-/// One sector: disks write it whole or not at all.
+/// A slot is one sector, which disks write whole or not at all.
 const SLOT_BYTES: usize = 512;
 const SLOTS: usize = 2;
-/// Format, node and generation. Their digest follows.
+/// A slot has three fields: format, node and generation. Their digest follows.
 const FIELDS: usize = 3;
 
 #[derive(Debug)]
@@ -54,7 +54,7 @@ impl Mark {
         Ok(self.slots.iter().flatten().filter(|slot| slot.node == node).map(|slot| slot.generation).max())
     }
 
-    /// Durable when it returns.
+    /// Stores the generation durably.
     pub(super) fn store(&mut self, node: NodeId, generation: Generation) -> Result<(), Error> {
         let slot = Slot { node, generation };
         let Some(file) = &self.file else {

@@ -52,7 +52,7 @@ pub(crate) struct Memory(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     dir: PathBuf,
-    /// Locked while writing: the last write of an ended session may still run when the next session starts.
+    /// A lock is needed, because the last write of an ended session may still run when the next session starts.
     disk: Mutex<Disk>,
     told: Mutex<Told>,
 }
@@ -65,16 +65,16 @@ struct Disk {
     held: Option<Generation>,
     /// The generation that was last loaded or stored.
     stored: Generation,
-    /// Damaged rows were moved aside. What is there now was written by this process.
+    /// Whether damaged rows were moved aside, so that only this process has written the present ones.
     replaced: bool,
 }
 
 /// Problems to report to the operator.
 #[derive(Debug, Default)]
 struct Told {
-    /// Damaged files. Reported until the daemon ends.
+    /// Describes damaged files. It is reported until the daemon ends.
     damage: Option<String>,
-    /// What is wrong until the next write of rows succeeds.
+    /// Describes a problem that ends with the next successful write.
     failure: Option<String>,
 }
 
@@ -111,7 +111,7 @@ impl Memory {
                 disk.replaced = true;
                 (None, None)
             }
-            // The disk is full, say, or an earlier daemon still has the files. They may be fine.
+            // The files may be intact: the disk may be full, or an earlier daemon may still hold their lock.
             Err(error @ (Error::File(_) | Error::Write { .. })) => {
                 self.passing(chain(&error));
                 (None, None)
@@ -147,9 +147,9 @@ impl Memory {
         self.rows_dir().exists().then(|| self.read().ok()?.1).flatten()
     }
 
-    /// Durable when it returns. Ignores an assignment that is older than the stored one. An error means that the host
-    /// must not act on `now`. A full disk is no error: the mark has its blocks already, and without rows the host waits
-    /// for a manager after a restart. Blocks.
+    /// Stores an assignment durably, unless it is older than the stored one. After an error, the host must not act on
+    /// `now`. A full disk is no error: the mark is overwritten in place, and a host without rows waits for a manager
+    /// after a restart. Blocks.
     pub(crate) fn store(&self, now: &Assignment, delta: &AssignmentDelta) -> Result<(), Error> {
         let mut disk = self.disk();
         if now.generation < disk.stored {
@@ -250,7 +250,7 @@ impl Memory {
         });
     }
 
-    /// Reports a problem that is over once an assignment was stored.
+    /// Reports a problem until the next assignment is stored.
     fn passing(&self, what: String) {
         tracing::error!("{what}");
         let failure = &mut self.told().failure;
@@ -342,7 +342,7 @@ mod tests {
         }
     }
 
-    /// As with a full disk, which the next start may find with free space.
+    /// A full disk has this effect, and may have free space again at the next start.
     #[test]
     fn rows_that_cannot_be_opened_for_a_while_are_kept() {
         let dir = tempfile::tempdir().unwrap();

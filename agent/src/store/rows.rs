@@ -1,8 +1,8 @@
 //! The assignment as rows of a sled database, so that a change costs only what changes.
 //!
-//! The last moment may be lost, because the managers send it again. So sled is good enough. Its weaknesses are handled
-//! here. `flush` does not fsync on Linux (0.34), so sled's file is synced through a separate handle. sled panics on
-//! some damaged files, so panics are caught. It silently skips rows of others, so rows are counted.
+//! sled is good enough, because the managers resend whatever is lost. This module works around its weaknesses. `flush`
+//! does not fsync on Linux (0.34), so the file is synced through a separate handle. sled panics on some damaged files,
+//! so panics are caught. It silently skips rows of other damaged files, so the rows are counted.
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
@@ -33,7 +33,7 @@ const HEAD: &[u8] = b"h";
 /// `agent/testdata` has the bytes of each format.
 const FORMAT: u8 = 1;
 
-/// Written with each change, in the same atomic batch.
+/// The row that describes the others. It is written with each change, in the same atomic batch.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Head {

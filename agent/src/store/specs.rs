@@ -16,11 +16,11 @@ use std::{
 /// A spec with more text than this is large.
 const SMALL_BYTES: usize = 16 << 10;
 
-/// The letters of the keys. Specs sort before their tasks, so they are read first.
+/// The first bytes of the keys. Specs sort before their tasks, so they are read first.
 const SPEC: u8 = b'S';
 const TASK: u8 = b'T';
 
-/// What is stored of large specs.
+/// The large specs that are stored, and the tasks that use them.
 #[derive(Debug, Default)]
 pub(super) struct Specs {
     by_number: BTreeMap<u64, Arc<ContainerSpec>>,
@@ -28,7 +28,7 @@ pub(super) struct Specs {
 }
 
 impl Specs {
-    /// Stores what the change means for tasks with large specs. Returns the rest of it.
+    /// Stores the part of a change that concerns tasks with large specs. Returns the remaining change.
     pub(super) fn store<'d, S: Store>(
         &mut self,
         delta: &'d AssignmentDelta,

@@ -50,7 +50,7 @@ impl<'a> Assigned<'a> {
         }
     }
 
-    /// The number of the user's last start. 0 for a task, which no user starts.
+    /// The sequence number of the user's last `start`. It is 0 for a task, because users do not start tasks.
     pub(super) fn start(self) -> u64 {
         match self {
             Self::Task(_) => 0,
@@ -58,7 +58,7 @@ impl<'a> Assigned<'a> {
         }
     }
 
-    /// A task that ends is not restarted: the managers replace it. But see [`super::resume`].
+    /// The restart policy. A task has none, because the managers replace it; [`super::resume`] is the exception.
     pub(super) fn restart(self) -> RestartMode {
         match self {
             Self::Task(_) => RestartMode::No,
@@ -104,7 +104,7 @@ impl<'a> Assigned<'a> {
         Scope::of(id, endpoints, &self.spec().dns.servers)
     }
 
-    /// What the containers with its network have in common, once the files of the host are known.
+    /// Returns a function that builds the hostname, hosts file and resolv.conf from the host's own files.
     pub(super) fn identity(self) -> Box<dyn FnOnce(&HostFiles) -> Identity + Send> {
         match self {
             Self::Task(task) => {

@@ -1,4 +1,4 @@
-//! The configuration that the runtime starts a container with, from the container's assignment.
+//! Builds the runtime's configuration of a container from its assignment.
 
 use shoal_common::{
     WorkloadId,
@@ -60,7 +60,7 @@ impl Identity {
     }
 }
 
-/// For a task of a service.
+/// Builds the configuration of a service's task.
 pub(crate) fn task(id: WorkloadId, task: &TaskAssignment, netns: PathBuf, host: &HostFiles) -> ContainerConfig {
     let Identity { hostname, hosts, resolv_conf } = Identity::of_task(task, host);
     ContainerConfig {
@@ -76,7 +76,7 @@ pub(crate) fn task(id: WorkloadId, task: &TaskAssignment, netns: PathBuf, host: 
     }
 }
 
-/// For a standalone container.
+/// Builds the configuration of a standalone container.
 pub(crate) fn by_hand(
     id: WorkloadId,
     container: &ContainerAssignment,
@@ -113,25 +113,25 @@ pub(crate) fn by_hand(
     }
 }
 
-/// The lines of its `/etc/hosts`. They change with its networks.
+/// The lines of a standalone container's `/etc/hosts`. They change when its networks do.
 pub(crate) fn hosts_by_hand(container: &ContainerAssignment, hostname: &str) -> Vec<String> {
     let own = hosts(&container.spec.container, &container.endpoints, &container.gateways, hostname);
     own.into_iter().chain(container.links.iter().flat_map(links::hosts)).collect()
 }
 
-/// What a container takes over from its host.
+/// The settings that a container inherits from its host.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct HostFiles {
     pub(crate) hostname: String,
     pub(crate) resolv_conf: String,
     /// The images of linked containers, as far as this host has them.
     pub(crate) images: BTreeMap<String, RunConfig>,
-    /// What `host-gateway` means for a task.
+    /// The addresses that `host-gateway` stands for in a task's extra hosts.
     pub(crate) gateways: Vec<IpAddr>,
 }
 
 impl HostFiles {
-    /// For a container on the host's network, which asks the host's own DNS servers itself.
+    /// The resolv.conf of a container on the host's network, which queries the host's DNS servers directly.
     fn resolv_conf_with(&self, dns: &Dns) -> String {
         if *dns == Dns::default() {
             self.resolv_conf.clone()
@@ -148,8 +148,8 @@ pub(crate) fn gateways(assignment: &Assignment) -> Vec<IpAddr> {
     default.into_iter().flat_map(|network| &network.subnets).map(|subnet| subnet.gateway).collect()
 }
 
-/// `replaced`: the container is replaced instead of restarted, like those of services. Then nobody uses its anonymous
-/// volumes again, so they are deleted with it.
+/// `replaced` is true if the container is replaced instead of restarted, as those of services are. Nobody uses its
+/// anonymous volumes again, so they are deleted with it.
 fn options(spec: &ContainerSpec, replaced: bool) -> Options {
     let is_own = |m: &&Mount| replaced && matches!(m.source, MountSource::Anonymous(_));
     let mount = |m: &Mount| {
@@ -163,7 +163,7 @@ fn options(spec: &ContainerSpec, replaced: bool) -> Options {
                 MountSource::Volume(name) | MountSource::Anonymous(name) => {
                     shoal_runtime::MountSource::Volume(name.to_string())
                 }
-                // `template.rs` has replaced it in tasks, and the runtime refuses it in others.
+                // A task's templates are already filled in, and the runtime refuses this name in other containers.
                 MountSource::Template(name) => shoal_runtime::MountSource::Volume(name.clone()),
                 MountSource::Tmpfs => shoal_runtime::MountSource::Tmpfs {},
             },
@@ -218,7 +218,7 @@ fn hosts(spec: &ContainerSpec, endpoints: &[Endpoint], gateways: &[IpAddr], host
     extra.chain(endpoints.iter().flat_map(|e| e.addresses()).map(|ip| format!("{ip}\t{names}"))).collect()
 }
 
-/// Names our resolver. If the container has its own DNS servers, our resolver asks them.
+/// A resolv.conf that names our resolver, which forwards to the container's own DNS servers if it has any.
 fn resolv_conf(host: &str, dns: &Dns) -> String {
     ResolvConf::parse(host).with(dns).through_resolver().to_string()
 }

@@ -1,4 +1,4 @@
-//! Gives a standalone container its files before its first start.
+//! Creates the file system of a standalone container before its first start.
 
 use shoal_common::{
     WorkloadId,
@@ -12,11 +12,11 @@ use std::{io, sync::Arc, time::Duration};
 use super::config::{self, HostFiles, Identity};
 use crate::{Host, containers};
 
-/// A client may know of a new container before its host does.
+/// How long to wait for a container's assignment. A client may learn of a new container before its host does.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Host {
-    /// Runs `work` among the files of a task or a standalone container.
+    /// Runs `work` inside the file system of a task or a standalone container.
     pub async fn among_files(
         &self,
         id: WorkloadId,
@@ -26,7 +26,7 @@ impl Host {
         self.runtime().among_files(&containers::id(id), work).await
     }
 
-    /// Does nothing if it has files, or is no standalone container.
+    /// Creates the file system of a standalone container, unless it exists. Does nothing for other workloads.
     pub async fn create_files(&self, id: WorkloadId) -> Result<(), Error> {
         if self.runtime().status(&containers::id(id)).is_ok() {
             return Ok(());
@@ -39,7 +39,7 @@ impl Host {
         else {
             return Ok(());
         };
-        // Its start replaces what depends on its network.
+        // The settings that depend on the network are placeholders. The container's start replaces them.
         let (host, netns) = (HostFiles::default(), self.kernel().netns_path(Ns::Task(id)));
         let identity = Identity::of_container(container, &host);
         let mut config = config::by_hand(id, container, netns, &host, identity);

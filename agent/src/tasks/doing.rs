@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// What a step is doing at the moment. Clones share it: the step writes, and the loop reads.
+/// What a step is doing at the moment. Clones share the text: the step writes it, and the loop reads it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Doing(Arc<Mutex<String>>);
 

@@ -1,15 +1,15 @@
 //! The time between a task's removal from VIPs and names and its stop signal, so that no client is sent to a container
 //! that is ending.
 //!
-//! It ends when no host sends the task new connections any more. The managers say so: see `departures.rs`.
+//! The drain ends when a manager confirms that no host sends the task new connections ([`crate::session::departures`]).
 
 use shoal_common::Generation;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// For clients that have just resolved a name, and connect to the address a moment later.
+/// Extra time for clients that have just resolved the task's name, and connect a moment later.
 const SETTLE: Duration = Duration::from_millis(100);
-/// The longest wait. Without managers, or with a kernel that cannot be changed, a task ends all the same.
+/// The longest drain. A task must end even if no manager answers, or if the kernel cannot be changed.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy)]
@@ -30,7 +30,7 @@ impl Drain {
         seen >= self.left_with
     }
 
-    /// Whether the task may be stopped. `has_left`: no host sends it new connections.
+    /// Whether the task may be stopped. `has_left` says that no host sends it new connections.
     pub(super) fn is_over(&mut self, has_left: bool, now: Instant) -> bool {
         if has_left || now >= self.asked + TIMEOUT {
             self.since.get_or_insert(now);

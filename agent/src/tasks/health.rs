@@ -24,9 +24,9 @@ pub(crate) struct Watch {
     probe: Probe,
     started: Instant,
     health: Health,
-    /// Failures in a row that count.
+    /// The number of consecutive failures, without those of the start period.
     failures: u32,
-    /// `None` while a probe is under way.
+    /// When the next probe is due. `None` while a probe runs.
     due: Option<Instant>,
     why: String,
 }
@@ -35,7 +35,7 @@ pub(crate) struct Watch {
 pub(crate) type Probed = Result<(), String>;
 
 impl Watch {
-    /// `known`: the health that an earlier daemon reported.
+    /// `known` is the health that an earlier daemon reported.
     pub(crate) fn new(probe: Probe, started: Instant, now: Instant, known: Health) -> Self {
         let mut watch = Self { probe, started, health: known, failures: 0, due: None, why: String::new() };
         watch.due = Some(now + watch.interval(now));
@@ -55,7 +55,7 @@ impl Watch {
         self.due
     }
 
-    /// The probe, if it is time for one.
+    /// Returns the probe to run, if one is due.
     pub(crate) fn begin(&mut self, now: Instant) -> Option<Probe> {
         self.due.take_if(|due| now >= *due).map(|_| self.probe.clone())
     }

@@ -1,4 +1,4 @@
-//! What the daemon keeps in memory about one task or standalone container, because it cannot be looked up.
+//! The daemon's in-memory state of one task or standalone container: all that the runtime cannot tell.
 
 use shoal_common::{Generation, container::RestartMode, service::ContainerSpec};
 use shoal_dns::Scope;
@@ -22,61 +22,62 @@ use crate::network::progress::Failure;
 const WIRE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The first and the longest pause before a failed step is tried again.
 const RETRY: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
-/// The same between a container's end and its restart by its restart policy, as in Docker.
+/// The first and the longest pause before the restart policy restarts a container, as in Docker.
 const RESTART: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(60));
-/// After running for this long, a container restarts with the first pause again, as in Docker.
+/// A container that has run for this long resets its restart backoff, as in Docker.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 
-/// One task or standalone container.
+/// The in-memory state of one task or standalone container.
 #[derive(Debug)]
 pub(super) struct Life {
     pub(super) image: Image,
     pub(super) failure: Option<Unstarted>,
-    /// A start that fails is tried again, because it is one by the restart policy. After a boot, a path, device or address
-    /// may come late. A start by the user fails for good, with an error.
+    /// Whether a failed start is retried. Restarts by policy are, because a path, device or address may appear late
+    /// after a boot. A start by the user fails at once, with an error.
     pub(super) retries: bool,
     pub(super) serving: Option<Serving>,
-    /// A step is under way.
+    /// Whether a step is running.
     pub(super) busy: bool,
-    /// What the step under way is doing.
+    /// What the running step is doing.
     pub(super) doing: Doing,
-    /// Since when it should run and does not.
+    /// When the task began to wait for its start.
     pub(super) unready_since: Option<Instant>,
-    /// The last step failed, and the next one is tried then.
+    /// When to retry, if the last step failed.
     pub(super) rest_until: Option<Instant>,
-    /// Why it failed.
+    /// Why the last step failed.
     pub(super) rests_because: String,
     pub(super) backoff: Backoff,
-    /// Since when it waits for a network that cannot be wired.
+    /// When the setup of its network first failed.
     pub(super) unwired_since: Option<Instant>,
-    /// It shall end, and hosts stop sending it connections.
+    /// Set while the task waits for hosts to stop sending it connections, before it is stopped.
     pub(super) drain: Option<Drain>,
     pub(super) health: Option<Checks>,
-    /// When it was seen to have ended by itself.
+    /// When the daemon noticed that it had ended by itself.
     pub(super) ended_at: Option<Instant>,
-    /// It is a task that a reboot has ended, and that this host starts again ([`super::resume`]).
+    /// Whether this host restarts the task after a reboot, without a manager ([`super::resume`]).
     pub(super) resumes: bool,
-    /// Between the stop signal and SIGKILL. Needed even after the managers have removed the task.
+    /// The time between the stop signal and SIGKILL. It is kept here, because the assignment may drop the task first.
     pub(super) grace: Duration,
     /// The sidecar that has to run before it starts.
     pub(super) waits_for: Option<String>,
-    /// What is wrong with one of its sidecars, as reported last.
+    /// The problem of one of its sidecars that was reported last.
     pub(super) trouble: Option<String>,
-    /// For a standalone container.
+    /// The restart state of a standalone container.
     pub(super) run: Run,
-    /// The last pass found nothing to do.
+    /// Whether the last pass found nothing to do.
     pub(super) waits: bool,
-    /// What was true in that pass.
+    /// The state that the last pass saw, if it found nothing to do.
     pub(super) rest: Option<Rest>,
 }
 
-/// The state of a container that runs as assigned. While all of this stays the same, the container is skipped.
+/// The state of a container that runs as assigned. Passes skip the container while this stays the same.
 #[derive(Debug, Clone)]
 pub(super) struct Rest {
-    /// Its row in the assignment, and that of the container whose network it has. A row that changes is a new allocation.
+    /// Its row in the assignment, and the row of its network's owner. Pointers are compared: a changed row is a new
+    /// `Arc`.
     pub(super) assigned: [Arc<dyn Any + Send + Sync>; 2],
     pub(super) started_at_ms: u64,
-    /// Whether that other container runs.
+    /// Whether the owner of its network runs.
     pub(super) owner_runs: bool,
     /// How many resolver processes had ended.
     pub(super) resolvers: u64,
@@ -98,25 +99,24 @@ pub(super) struct Checks {
     pub(super) watch: Option<Watch>,
 }
 
-/// For a standalone container.
+/// The restart state of a standalone container since the user last started it.
 #[derive(Debug)]
 pub(super) struct Run {
-    /// The number of the user's start that the other fields are about.
+    /// The sequence number of that start.
     pub(super) start: u64,
-    /// Restarts by policy since that start.
+    /// How often the restart policy has restarted the container.
     pub(super) restarts: u32,
     pub(super) running_since: Option<Instant>,
     pub(super) pause: Backoff,
-    /// How often it has ended since it last ran for a while.
+    /// How often the container has ended since it last ran for [`STABLE_AFTER`].
     pub(super) endings: u32,
-    /// It has ended, and is restarted then.
+    /// When to restart the container, if it has ended.
     pub(super) restart_at: Option<Instant>,
-    /// The last attempt to start it was its user's, and is not known to have worked.
+    /// Whether the user requested the last start, and it has not succeeded yet.
     pub(super) by_user: bool,
-    /// The lines last written to its `/etc/hosts`, and when the container with that file started.
+    /// The start time of the container whose `/etc/hosts` was written last, and the lines of that file.
     pub(super) hosts: Option<(u64, Vec<String>)>,
-    /// When the container started whose `/etc/hosts` was found correct, and with which assignment. It is checked again
-    /// only if one of them changes.
+    /// The start time and the generation for which `/etc/hosts` is known to be correct.
     pub(super) hosts_right: Option<(u64, Generation)>,
 }
 
@@ -149,7 +149,7 @@ impl Default for Life {
 }
 
 impl Run {
-    /// `restarts`: the number on record, from the time of an earlier daemon.
+    /// `restarts` is the count that an earlier daemon reported.
     pub(super) fn new(start: u64, restarts: u32) -> Self {
         let pause = Backoff::new(RESTART.0, RESTART.1);
         Self {
@@ -178,7 +178,7 @@ impl Run {
         }
     }
 
-    /// Whether it has ended several times since it last ran for a while.
+    /// Whether the container is in a crash loop.
     pub(super) fn keeps_ending(&self) -> bool {
         self.endings >= 3
     }
@@ -217,7 +217,7 @@ impl Life {
                 self.image = Image::Here;
             }
         } else {
-            // It needs no network any more.
+            // The task is no longer assigned, so it waits for no network.
             self.unwired_since = None;
         }
         match container {
@@ -233,7 +233,7 @@ impl Life {
         }
     }
 
-    /// When it must be checked next, even if nothing happens. Not used while a step is under way.
+    /// When the next pass must check this container, even without an event. Not used while a step runs.
     pub(super) fn due(&self) -> Option<Instant> {
         let times = [
             self.rest_until,
@@ -245,7 +245,7 @@ impl Life {
         times.into_iter().flatten().min()
     }
 
-    /// Whether another check would find the same as the last one.
+    /// Whether a pass may skip this container, because it would find the same as the last one.
     pub(super) fn rests(&self, now: &Rest, at: Instant) -> bool {
         let may_rest = !self.busy && self.unready_since.is_none() && self.due().is_none_or(|due| at < due);
         may_rest && self.rest.as_ref() == Some(now)
@@ -265,13 +265,13 @@ impl Life {
         self.retries = by_policy && !self.run.by_user;
     }
 
-    /// Whether a failure keeps it from being started. A network that is not ready says so itself when it is.
+    /// Whether a failure blocks the start. A network failure is not retried here: the reconciler reports when it is
+    /// over.
     pub(super) fn is_held_back(&self) -> bool {
         self.failure.as_ref().is_some_and(|failure| !self.retries || failure.unwired)
     }
 
-    /// Whether it is time to start the container. Starts by its policy come after growing pauses, and one that is tried
-    /// again counts only once.
+    /// Whether it is time to start the container. Restarts by policy back off, and a retried one is counted only once.
     pub(super) fn starts_now(&mut self, by_policy: bool, now: Instant) -> bool {
         self.run.by_user = !by_policy;
         let is_time = match (by_policy, &self.failure) {
@@ -293,24 +293,24 @@ impl Life {
         }
     }
 
-    /// Fails a container whose files on this host cannot be read: it would start without them.
+    /// Fails a container whose stored files cannot be read, because it would start without them.
     pub(super) fn without_files(&mut self, there: bool, files: Option<&SetAside>) {
         if let Some(files) = files.filter(|_| !there && self.failure.is_none()) {
             self.failure = Some(Unstarted::other(files.to_string()));
         }
     }
 
-    /// Notes what the other containers with its network stack mean for it.
+    /// Applies the effects of the other containers that share its network stack.
     pub(super) fn is_tied(&mut self, tie: &Tie, container: Option<&ContainerState>, now: Instant) {
         if tie.end == Some(End::Over { by_itself: true }) {
-            // Its log is kept as long as that of its task.
+            // A sidecar's log is kept as long as its task's.
             self.ended_at.get_or_insert(now);
         }
         self.waits_for.clone_from(&tie.waits_for);
         if tie.end == Some(End::CutOff) {
             self.grace = Duration::ZERO;
             let why = "the container, task or pod whose network it shares has ended";
-            // Whatever it failed of before, it does not wait for that any more.
+            // This replaces any earlier failure, which might have been retried.
             self.failure = Some(Unstarted::other(why));
         }
         if let (Some(why), None, None) = (&tie.failure, container, &self.failure) {
@@ -318,7 +318,7 @@ impl Life {
         }
     }
 
-    /// A sidecar that cannot be started again is tried again later. Its task goes on meanwhile.
+    /// Schedules another attempt for a sidecar that failed to restart. Its task keeps running meanwhile.
     pub(super) fn tries_again(&mut self, now: Instant) {
         if let Some(failure) = self.failure.take() {
             tracing::warn!(why = failure.why, "a sidecar could not be started again");
@@ -327,7 +327,7 @@ impl Life {
         }
     }
 
-    /// A container with a restart policy starts after all, once its network is ready.
+    /// Clears the network failure of a container with a restart policy, once its network is ready.
     pub(super) fn come_back(&mut self, wired: bool, restart: RestartMode) {
         if wired && restart != RestartMode::No {
             self.failure.take_if(|failure| failure.unwired);

@@ -31,7 +31,7 @@ pub(crate) fn images(here: &Images, links: &[LinkAssignment]) -> BTreeMap<String
     found.collect()
 }
 
-/// `of`: the container that has the link. `image`: that of the linked container.
+/// The variables for one link. `of` is the container that has the link, and `image` belongs to the linked container.
 pub(crate) fn env(of: &Name, link: &LinkAssignment, image: Option<&RunConfig>) -> Vec<(String, String)> {
     let alias = link.alias.as_str().to_ascii_uppercase().replace('-', "_");
     let mut env = vec![(format!("{alias}_NAME"), format!("/{of}/{}", link.alias))];

@@ -78,7 +78,7 @@ impl Tasks {
         let view = View {
             goal: match assigned.map_or(Goal::Remove, |assigned| assigned.goal(container)) {
                 Goal::Run(_) if tie.end.is_some() => Goal::Stop,
-                // It starts again once it has ended.
+                // An unhealthy sidecar is stopped, and restarts once it has ended.
                 Goal::Run(_) if is_sidecar && is_unwell => Goal::Stop,
                 goal => goal,
             },
@@ -104,7 +104,7 @@ impl Tasks {
             starts: matches!(step, Step::Start(_)),
         };
         match assigned {
-            // For the managers, it still runs.
+            // The managers still record the task as running, so there is nothing to report.
             Some(Assigned::Task(_)) if life.resumes => {}
             Some(Assigned::Task(task)) => {
                 let told = told::of_task(task.desired, task.known, &seen);
@@ -114,7 +114,7 @@ impl Tasks {
                     self.reports.tell(Report::Task(TaskReport { task: id, state, message, exit_code }));
                 }
             }
-            // The managers know its task.
+            // A sidecar is reported as part of its task.
             Some(Assigned::Container(_)) if is_sidecar => {}
             // Its network namespace still has its addresses, so do not report the removal yet: after that report, the
             // managers give the addresses and the name to other containers.
@@ -216,15 +216,14 @@ impl Tasks {
         }
         life.patience(wired, converged.failure(assignment, id), now);
         life.come_back(wired, assigned.restart());
-        // Until the network is ready for this start, `closed` is about an earlier one. The program that used the port
-        // then may have ended.
+        // Until the network is ready for this start, `closed` describes an earlier start. The port may be free by now.
         life.without_port(container, converged.closed.get(&id).filter(|_| wired));
         wired
     }
 }
 
-/// The lines of a running container's `/etc/hosts`, if they have changed, and when the container started. `stack` has its
-/// network. A task's networks never change, so the file is written only once, before the start.
+/// The start time of a running container and the new lines of its `/etc/hosts`, if they have changed. `stack` is the
+/// owner of its network. A task's networks never change, so its file is written only before the start.
 fn hosts_to_write(
     life: &mut Life,
     runtime: &Runtime,

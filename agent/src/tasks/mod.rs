@@ -59,12 +59,12 @@ pub(crate) use resume::{Waiting, keeps_network};
 use step::{Image, Unstarted};
 use work::Outcome;
 
-/// Images fetched at once. Each may be a pull, and more would only share the same disk and network.
+/// The most images that are fetched at once. More pulls would only share the same disk and network.
 const FETCHES: usize = 4;
-/// Containers started at once. More would only slow each other down.
+/// The most containers that start at once. More would only slow each other down.
 const STARTS: usize = 8;
-/// How many ended containers are kept after their tasks are over, and for how long, so that their logs can be read.
-/// Only those that ended by themselves are kept: somebody will want to know why.
+/// How many containers of ended tasks are kept for their logs, and for how long. Only containers that ended by
+/// themselves are kept, because somebody will want to know why.
 const KEPT: usize = 10;
 const KEPT_FOR: Duration = Duration::from_secs(300);
 
@@ -79,10 +79,10 @@ pub(crate) struct Tasks {
     line: watch::Receiver<Line>,
     waiting: watch::Sender<Waiting>,
     lives: BTreeMap<WorkloadId, Life>,
-    /// When the last pass began. It has seen the deadlines before that.
+    /// When the last pass began. That pass has handled all earlier deadlines.
     looked_at: Instant,
     work: JoinSet<(WorkloadId, Outcome)>,
-    /// Health checks under way, each with the start of the container that it is about.
+    /// The running health checks, each with the start time of its container.
     probes: JoinSet<(WorkloadId, u64, Probed)>,
     fetches: Arc<Semaphore>,
     starts: Arc<Semaphore>,
@@ -162,7 +162,7 @@ impl Tasks {
                 changed = confirmations.changed() => if changed.is_err() { return },
                 () = rested => {}
             }
-            // One pass for everything that is done by now.
+            // Collect all finished steps, so that one pass handles them together.
             while let Some(done) = self.work.try_join_next() {
                 self.note(done);
             }
@@ -175,7 +175,7 @@ impl Tasks {
         let now = Instant::now();
         let explains = self.lives.values().filter_map(|l| l.explains_at(now));
         let due = self.lives.values().filter(|life| !life.busy).filter_map(Life::due);
-        // Then it may resume, and later its files are deleted.
+        // An ended task needs two more passes: one in which it may resume, and one that deletes its files.
         let ended = self.lives.values().filter_map(|life| life.ended_at);
         let after_end = ended.flat_map(|at| [at + resume::TIMEOUT, at + KEPT_FOR]).filter(|at| *at > self.looked_at);
         due.chain(explains).chain(after_end).min()
@@ -237,14 +237,14 @@ impl Tasks {
         life.rest = None;
         let checks = life.health.as_mut().filter(|checks| checks.started_at_ms == started_at_ms);
         let watch = checks.and_then(|checks| checks.watch.as_mut());
-        // Otherwise the probe was of a container that has ended.
+        // If there is no monitor, the probed container has ended since.
         if let Some(watch) = watch {
             watch.note(Instant::now(), probed);
         }
     }
 
-    /// Starts the container's next health check, if it is due. `wanted`: the health on record, or `None` if the
-    /// container shall not go on running.
+    /// Starts the container's next health check, if it is due. `wanted` is the health that the managers have on record,
+    /// or `None` if the container is to stop.
     fn check(&mut self, id: WorkloadId, container: Option<&ContainerState>, wanted: Option<Health>) {
         let Some(life) = self.lives.get_mut(&id) else { return };
         let (Some(&ContainerState::Running { started_at_ms, .. }), Some(known)) = (container, wanted) else {
@@ -255,7 +255,7 @@ impl Tasks {
         };
         let now = Instant::now();
         if life.health.as_ref().is_none_or(|checks| checks.started_at_ms != started_at_ms) {
-            // The record is about this container only if it already ran when this process started.
+            // The managers' record applies only to a container that already ran when this daemon started.
             let known = if life.health.is_none() { known } else { Health::Starting };
             let probe = self.host.runtime().status(&containers::id(id)).ok().and_then(|status| status.probe);
             let watch = probe.map(|p| Watch::new(p, health::started(started_at_ms, now), now, known));
@@ -286,9 +286,9 @@ impl Tasks {
         let sharing = shared::sharing(&assignment);
         let (now, is_quiet) = (Instant::now(), self.converged.borrow().is_quiet());
         self.resume(&assignment, &containers, &sharing, now);
-        // Sidecars have higher ids than their tasks, which wait for them.
+        // Go from high ids to low, so that sidecars come before the tasks that wait for them.
         for id in all.into_iter().rev() {
-            // A task also reports what is wrong with its sidecars.
+            // A task with sidecars is never skipped, because it reports their problems.
             let rest = self.rest(id, &assignment, &containers).filter(|_| !sharing.contains_key(&id));
             if let (Some(rest), Some(life), true) = (&rest, self.lives.get(&id), is_quiet)
                 && life.rests(rest, now)
@@ -312,7 +312,7 @@ impl Tasks {
         self.names.retain(served.chain(guests).collect());
     }
 
-    /// The state in which a container can be skipped. `None` unless it runs and is assigned.
+    /// The state that must stay the same for passes to skip a container. `None` unless it runs and is assigned.
     fn rest(&self, id: WorkloadId, assignment: &Assignment, containers: &Containers) -> Option<Rest> {
         let Some(&ContainerState::Running { started_at_ms, .. }) = containers.get(&id) else { return None };
         let row = |id: WorkloadId| -> Option<Arc<dyn Any + Send + Sync>> {
@@ -325,7 +325,7 @@ impl Tasks {
         let owner = assignment.stack(id);
         let owner_runs = containers.get(&owner).is_some_and(containers::is_alive);
         if !owner_runs && Assigned::find(assignment, id).is_some_and(Assigned::is_sidecar) {
-            // Its task may fail before it starts.
+            // Do not skip a sidecar before its task runs: the task may still fail to start.
             return None;
         }
         Some(Rest {
@@ -368,8 +368,8 @@ impl Tasks {
         }
     }
 
-    /// Whether the record of a container cannot be read at the moment. It says what the container was started for, and
-    /// its health check. Without it, a container that shall run is left as it is.
+    /// Whether the runtime cannot read the container's record at the moment. The record has the number of its start and
+    /// its health check, so a container that should run is left alone without it.
     fn is_unread(&self, id: WorkloadId) -> bool {
         self.host.runtime().unread(&containers::id(id)).is_some()
     }

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use crate::resolver::{Client, Error, Place};
 
-/// By this ID the resolver knows the server at an address of the host. No container has it.
+/// The ID under which the resolver serves the host's own `dns-listen` address. No container has this ID.
 pub(crate) const HOST: WorkloadId = WorkloadId(0);
 
 const RETRY: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ pub(crate) struct Names {
     kept: watch::Sender<Option<BTreeSet<WorkloadId>>>,
 }
 
-/// Shows that the resolver listens for a container. Valid until the resolver's process ends.
+/// Proof that the resolver listens for a container. It is valid until the resolver's process ends.
 #[derive(Debug)]
 pub(crate) struct Serving {
     ended: watch::Receiver<u64>,
@@ -62,7 +62,7 @@ impl Names {
         }
     }
 
-    /// When this returns, the resolver listens.
+    /// Has the resolver answer a container's queries. Returns once it listens.
     pub(crate) async fn serve(&self, place: Place, task: WorkloadId, scope: Scope) -> Result<Serving, Error> {
         let ended = self.resolver.ended();
         let at = *ended.borrow();
@@ -70,19 +70,19 @@ impl Names {
         Ok(Serving { ended, at, scope })
     }
 
-    /// When this returns, the addresses at which the resolver listened for a container are free.
+    /// Has the resolver stop serving a container. Returns once its sockets are closed.
     pub(crate) async fn stop(&self, task: WorkloadId) -> Result<(), Error> {
         self.resolver.stop(task).await
     }
 
-    /// Has the resolver stop serving all others.
+    /// Has the resolver stop serving all containers except these.
     pub(super) fn retain(&self, kept: BTreeSet<WorkloadId>) {
         self.kept.send_if_modified(|before| before.replace(kept.clone()) != Some(kept));
     }
 
     async fn keep(&self) {
         let mut kept = self.kept.subscribe();
-        // It may be known already.
+        // The set may have been stored before this loop started.
         kept.mark_changed();
         while kept.changed().await.is_ok() {
             let Some(now) = kept.borrow_and_update().clone() else { continue };

@@ -1,11 +1,11 @@
-//! Starts tasks again that a reboot has ended, if no manager answers. With a manager, their services replace them.
+//! Restarts tasks after a reboot, if no manager answers. If one does, their services replace them instead.
 //!
-//! The managers may have given a task up while its host was off, and may be working elsewhere. So a task only resumes if
-//! that cannot give its addresses or its data a second user:
+//! The managers may have replaced a task while its host was off. So a task resumes only if its addresses and its data
+//! cannot get a second user:
 //!
 //! - The addresses of a bridge are this host's own, and so are its local volumes.
-//! - The managers give up all tasks of a host together. A host that has heard of that drops all VXLAN from this one, unless
-//!   this one still has other endpoints on the network.
+//! - The managers replace all tasks of a host together. Another host that knows this drops all VXLAN packets from this
+//!   one, unless this one still has other endpoints on the network.
 
 use shoal_common::{
     WorkloadId,
@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::{Tasks, shared::Sharing, template};
 use crate::containers::Containers;
 
-/// How long a manager has to take the report of a task's end. The managers of a cluster that was off need a moment too.
+/// How long to wait for a manager before a task resumes. After a power cut, the managers need time to start too.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The tasks that wait for a manager, each with the reason.
@@ -44,7 +44,7 @@ impl Tasks {
             let sidecars = sharing.get(id).into_iter().flatten().filter_map(|id| assignment.containers.get(id));
             match obstacle(assignment, *id, task, sidecars.map(|sidecar| &sidecar.spec.container), &volumes) {
                 Some(why) => drop(waiting.insert(*id, format!("{}: {why}", task.name))),
-                // If a manager has the report, the task is over.
+                // If a manager already has the report of the task's end, the task must stay ended.
                 None => {
                     life.resumes = self.reports.withdraw(*id);
                     if life.resumes {
@@ -62,13 +62,13 @@ impl Tasks {
     }
 }
 
-/// Whether its host has ended it, and the managers have not heard of that.
+/// Whether a shutdown or a crash of the host has ended the task, and the managers do not know that yet.
 fn is_down(task: &TaskAssignment, container: &ContainerState) -> bool {
     matches!(container, ContainerState::Exited(exit) if exit.is_by_host())
         && (task.desired, task.known) == (DesiredState::Running, TaskState::Running)
 }
 
-/// Whether a task that has ended may resume as far as its addresses go. Then it keeps its network.
+/// Whether an ended task keeps its network because it may resume. It may if nobody else can have its addresses.
 pub(crate) fn keeps_network(assignment: &Assignment, task: &TaskAssignment, container: &ContainerState) -> bool {
     task.resumes && is_down(task, container) && shared_address(assignment, task).is_none()
 }

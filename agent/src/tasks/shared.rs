@@ -1,4 +1,4 @@
-//! Containers that share one network stack: what their starts and ends mean for each other.
+//! How the start and the end of a container affect the others that share its network stack.
 
 use shoal_common::{Name, WorkloadId, assignment::Assignment, container::Kind, health::Health};
 use shoal_runtime::ContainerState;
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::containers::{Containers, is_alive};
 
-/// The containers that share the stack of another one, by its owner.
+/// For each owner of a network stack, the containers that share it.
 pub(super) type Sharing = BTreeMap<WorkloadId, Vec<WorkloadId>>;
 
 pub(super) fn sharing(assignment: &Assignment) -> Sharing {
@@ -22,7 +22,7 @@ pub(super) fn sharing(assignment: &Assignment) -> Sharing {
     all
 }
 
-/// What the other containers with its network stack mean for one container.
+/// How the other containers on the same network stack affect one container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Tie {
     pub(super) end: Option<End>,
@@ -32,20 +32,20 @@ pub(super) struct Tie {
     pub(super) trouble: Option<String>,
     /// Why a sidecar cannot start.
     pub(super) failure: Option<String>,
-    /// Other containers still run with its stack.
+    /// Whether other containers still run on its network stack.
     pub(super) is_in_use: bool,
 }
 
-/// Why a container has to end although it is to run.
+/// Why a container has to end, although its assignment says that it should run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
-    /// It is the sidecar of a task that is over. `by_itself`: nobody has ended the task.
+    /// It is a sidecar, and its task is over. `by_itself` is true if nobody stopped the task.
     Over { by_itself: bool },
-    /// Its stack is gone, or goes away now.
+    /// The network stack that it shares is gone, or is being removed.
     CutOff,
 }
 
-/// The present state from which ties follow.
+/// The current state from which a [`Tie`] is computed.
 pub(super) struct Group<'a> {
     pub(super) assignment: &'a Assignment,
     pub(super) containers: &'a Containers,
@@ -116,7 +116,7 @@ impl Group<'_> {
             return None;
         }
         match (Assigned::find(self.assignment, owner), self.sidecar(id)) {
-            // It ends after the task's own container.
+            // A sidecar ends after the task's own container.
             (Some(task), Some(_)) => {
                 let is_over = self.is_over(owner, task) && !self.is_alive(owner);
                 is_over.then_some(End::Over { by_itself: task.shall_run() })

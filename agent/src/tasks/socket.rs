@@ -1,4 +1,4 @@
-//! Gives a container that mounts Docker's socket one of its own, unless Docker itself answers there.
+//! Replaces a mount of Docker's socket with a socket of our API, unless Docker itself listens at that path.
 
 use shoal_common::docker_socket::DockerSocket;
 use shoal_runtime::{ContainerConfig, MountSource};
@@ -20,11 +20,12 @@ pub(super) async fn choose(config: &mut ContainerConfig) {
     }
 }
 
-/// Whether another program listens there. This daemon's own `docker-api` would not outlive it.
+/// Whether another program listens at `path`. This daemon's `docker-api` does not count: it closes when the daemon
+/// ends.
 async fn is_dockers(path: &Path) -> bool {
     match UnixStream::connect(path).await.and_then(|stream| stream.peer_cred()) {
         Ok(listener) => listener.pid().and_then(|pid| u32::try_from(pid).ok()) != Some(std::process::id()),
-        // Its queue is full.
+        // `WouldBlock` means that a listener exists, and that its backlog is full.
         Err(error) => error.kind() == ErrorKind::WouldBlock,
     }
 }

@@ -20,23 +20,23 @@ pub(crate) enum Goal<T> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct View<'a, T, H> {
     pub(crate) goal: Goal<T>,
-    /// The container, if it exists, and the number of the user's start that it was started for.
+    /// The container, if it exists, and the sequence number of the start that created it.
     pub(crate) container: Option<(&'a ContainerState, u64)>,
-    /// The number of the user's last start. A container of an earlier start has to be started again.
+    /// The sequence number of the user's last start. A container from an earlier start must be restarted.
     pub(crate) start: u64,
     pub(crate) restart: Restart,
     pub(crate) image: &'a Image,
-    /// Its network is ready, or it needs none.
+    /// Whether its network is ready, or it needs none.
     pub(crate) wired: bool,
-    /// Its resolver listens, or it needs none.
+    /// Whether the resolver listens for it, or it needs none.
     pub(crate) named: bool,
     /// The lines of its `/etc/hosts`, if they are not written yet.
     pub(crate) unwritten: Option<H>,
-    /// It runs with earlier versions of its secrets and configs.
+    /// Whether it runs with outdated secrets or configs.
     pub(crate) stale: bool,
-    /// It could not be started.
+    /// Whether its start has failed.
     pub(crate) has_failed: bool,
-    /// It has ended, and is kept for a while so that its log can be read.
+    /// Whether it has ended, and is kept for a while so that its log can be read.
     pub(crate) kept: bool,
 }
 
@@ -46,7 +46,7 @@ pub(crate) enum Image {
     #[default]
     Unknown,
     Here,
-    /// It cannot be fetched, and why.
+    /// The image cannot be fetched, for this reason.
     Missing(String),
 }
 
@@ -55,12 +55,12 @@ pub(crate) enum Image {
 pub(crate) struct Unstarted {
     pub(crate) why: String,
     pub(crate) fault: Fault,
-    /// The cause is that its network is not ready. The network may become ready later.
+    /// Whether the cause is its network, which may become ready later.
     pub(crate) unwired: bool,
 }
 
 impl Unstarted {
-    /// The program is not at fault.
+    /// A failure that the container's program did not cause.
     pub(crate) fn other(why: impl Into<String>) -> Self {
         Self { why: why.into(), fault: Fault::Other, unwired: false }
     }
@@ -87,7 +87,7 @@ impl Restart {
         }
     }
 
-    /// The same for a container that has run. After a shutdown of its host, it comes back with every policy.
+    /// Whether a container restarts after this exit. After a shutdown of the host, every policy but `no` restarts it.
     pub(crate) fn follows_exit(self, exit: &Exit) -> bool {
         if exit.is_by_shutdown() { self.mode != RestartMode::No } else { self.follows(exit.code) }
     }
@@ -96,7 +96,7 @@ impl Restart {
 /// The next thing to do. A step that needs the assignment contains it, so it cannot exist without one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step<T, H> {
-    /// Until something else happens.
+    /// Do nothing until the state changes.
     Wait,
     FetchImage(T),
     /// Open its resolver's sockets.
@@ -109,13 +109,13 @@ pub(crate) enum Step<T, H> {
     Stop,
     /// Remove what is left of the container.
     Remove,
-    /// There is nothing left of it on this host.
+    /// Drop its in-memory state, because nothing else is left of it.
     Forget,
 }
 
 impl<T, H> Step<T, H> {
-    /// While the host shuts down, nothing starts. The shutdown stops the containers: a second stop signal makes some
-    /// programs give up their orderly end.
+    /// Suppresses starts and stops while the host shuts down. The shutdown stops the containers itself, and a second
+    /// stop signal makes some programs abort their orderly exit.
     pub(crate) fn during_shutdown(self) -> Self {
         match self {
             Self::FetchImage(_) | Self::Start(_) | Self::Stop => Self::Wait,

@@ -9,7 +9,7 @@ use shoal_common::{
 use shoal_template::{Named, TaskFacts, fill_templates};
 use std::sync::Arc;
 
-/// The task with the values of its templates. An error names the template.
+/// Fills in the templates of a task. An error names the template.
 pub(super) fn filled(id: WorkloadId, task: &TaskAssignment, node: &NodeAssignment) -> Result<TaskAssignment, String> {
     let mut filled = task.clone();
     if !task.container.texts().any(|text| ContainerSpec::is_template(text)) {

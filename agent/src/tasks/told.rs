@@ -10,7 +10,7 @@ use shoal_runtime::{ContainerState, Exit};
 use super::step::{Image, Restart, Unstarted};
 use crate::containers::is_unstarted;
 
-/// `S` is the [`TaskState`] of a task, or the [`Phase`] of a standalone container.
+/// What to report. `S` is the [`TaskState`] of a task, or the [`Phase`] of a standalone container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Told<S> {
     pub(super) state: S,
@@ -39,8 +39,8 @@ impl<S> Told<S> {
 }
 
 impl Told<TaskState> {
-    /// The end of a task frees its addresses, so it is reported after that of everything that uses them. Until then, a task
-    /// that has failed gets no connections.
+    /// The status to report while other containers still use the task's network. A terminal state would free its
+    /// addresses, so it is withheld. A failed task is reported as unhealthy, so that it gets no connections.
     pub(super) fn before_the_end(self) -> Option<Self> {
         match self.state {
             TaskState::Failed => Some(Self { state: TaskState::Unhealthy, exit_code: None, ..self }),
@@ -69,25 +69,25 @@ fn cause(exit: &Exit) -> String {
 /// What this host knows about the container.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Seen<'a> {
-    /// The container, if it exists, and the number of the user's start that it was started for.
+    /// The container, if it exists, and the sequence number of the start that created it.
     pub(super) container: Option<(&'a ContainerState, u64)>,
     pub(super) image: &'a Image,
     pub(super) failure: Option<&'a Unstarted>,
     /// The result of its health checks, if it has any, and the reason.
     pub(super) health: Option<(Health, &'a str)>,
-    /// A start that has failed is tried again.
+    /// Whether a failed start is retried.
     pub(super) retries: bool,
-    /// The next step starts the container.
+    /// Whether the next step starts the container.
     pub(super) starts: bool,
 }
 
-/// `known`: the state that the managers have on record.
+/// The status of a task. `known` is the state that the managers have on record.
 pub(super) fn of_task(desired: DesiredState, known: TaskState, seen: &Seen<'_>) -> Option<Told<TaskState>> {
     match (desired, seen.container.map(|(state, _)| state)) {
         (DesiredState::Shutdown, Some(ContainerState::Exited(exit))) => Told::ended(TaskState::Shutdown, exit),
         (DesiredState::Shutdown, Some(ContainerState::Created | ContainerState::Running { .. })) => None,
         (DesiredState::Shutdown, None) => Told::plain(TaskState::Shutdown),
-        // It is not complete, even if its exit code is 0.
+        // A task that the host's shutdown has ended is not complete, even if its exit code is 0.
         (DesiredState::Running, Some(ContainerState::Exited(exit))) if exit.is_by_shutdown() => {
             Told::ended(TaskState::Shutdown, exit)
         }
@@ -116,7 +116,8 @@ pub(super) fn of_task(desired: DesiredState, known: TaskState, seen: &Seen<'_>) 
     }
 }
 
-/// `start`: the number of the user's last start; `known`: the phase that the managers have on record for it.
+/// The status of a standalone container. `start` is the number of the user's last start, and `known` is the phase that
+/// the managers have on record for it.
 pub(super) fn of_container(
     wanted: Wanted,
     start: u64,
@@ -130,7 +131,7 @@ pub(super) fn of_container(
         (Wanted::Removed, Some(_)) => None,
         (Wanted::Stopped, None) => match seen.failure {
             Some(failure) => Told::failed(Phase::Exited, failure),
-            // Before its own restart, the daemon reported why the container was not started.
+            // An earlier daemon has already reported why the container did not start.
             None if known == Phase::Exited => None,
             None => Told::plain(Phase::Exited),
         },
@@ -150,7 +151,7 @@ pub(super) fn of_container(
     }
 }
 
-/// The same for a pod. `is_ready`: its network is there.
+/// The status of a pod. `is_ready` says that its network is set up.
 pub(super) fn of_pod(wanted: Wanted, is_ready: bool, failure: Option<&Unstarted>) -> Option<Told<Phase>> {
     match (wanted, failure) {
         (Wanted::Created, _) => None,
@@ -161,7 +162,7 @@ pub(super) fn of_pod(wanted: Wanted, is_ready: bool, failure: Option<&Unstarted>
     }
 }
 
-/// If the last start failed, reports that. The container's exit is that of an earlier start.
+/// The status of an ended container. If the last start failed, that is reported: the exit belongs to an earlier start.
 fn ended(seen: &Seen<'_>, exit: &Exit) -> Option<Told<Phase>> {
     match seen.failure {
         Some(failure) => Told::failed(Phase::Exited, failure),

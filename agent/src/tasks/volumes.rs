@@ -1,8 +1,7 @@
-//! What has to hold for the volumes of a task before it starts.
+//! Checks the volumes of a task before it starts.
 //!
-//! A volume has one user at a time where a task replaces another one. A host that was cut off still runs tasks that the
-//! managers have given up, and gets their successors together with the order to end them. Two databases on the same files
-//! would destroy them.
+//! A task waits for the task that it replaces to release their volume. A host that was cut off learns of the new task
+//! together with the order to stop the old one, and two databases on the same files would destroy them.
 
 use shoal_common::{assignment::Assignment, chain, data::Copies};
 use shoal_runtime::{ContainerConfig, MountSource, Runtime};
@@ -11,10 +10,10 @@ use tokio::{sync::watch, time::timeout};
 
 use super::{assigned::Assigned, doing::Doing};
 
-/// How often to look again if nothing is heard.
+/// How often to check again if the runtime reports no change.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Refuses to start with other data than the slot has had, or with none. The managers may not know yet that it is gone.
+/// Fails if a volume is missing, or is not the instance that the slot used before. The managers may not know that yet.
 pub(super) async fn are_its_own(runtime: &Runtime, copies: &Copies) -> Result<(), String> {
     for (volume, copy) in copies {
         let found = runtime.copy_of(volume.as_str()).await.map_err(|e| chain(&e))?;
@@ -26,7 +25,7 @@ pub(super) async fn are_its_own(runtime: &Runtime, copies: &Copies) -> Result<()
     Ok(())
 }
 
-/// Waits until no container that has to end runs with a volume of this one. Gives up if this one is not `wanted` any more.
+/// Waits until no container that has to end uses a volume of this one. Returns early if this one is no longer `wanted`.
 pub(super) async fn are_free(
     runtime: &Runtime,
     config: &ContainerConfig,
@@ -43,7 +42,7 @@ pub(super) async fn are_free(
     }
 }
 
-/// The first such volume, and its user.
+/// The first of the container's volumes that an ending container still uses, and that container.
 fn held(runtime: &Runtime, config: &ContainerConfig, assignment: &Assignment) -> Option<(String, String)> {
     let has_to_end = |id: &String| {
         let assigned = id.parse().ok().and_then(|id| Assigned::find(assignment, id));

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::life::Life;
 
-/// A task that waits longer reports what for. Most run before that, and a report for each would only cost log entries.
+/// How long a task waits before it reports why. Most start earlier, and each report costs an entry of the Raft log.
 pub(super) const SILENCE: Duration = Duration::from_secs(2);
 
 /// The present state of a task that should run and does not.
@@ -20,18 +20,18 @@ pub(super) struct Seen<'a> {
 }
 
 impl Life {
-    /// Notes whether the task is one that should run and does not yet.
+    /// Notes whether the task should run and does not yet.
     pub(super) fn is_unready(&mut self, unready: bool, now: Instant) {
         self.unready_since = unready.then(|| *self.unready_since.get_or_insert(now));
     }
 
-    /// When to report again what it waits for. What a step does may change while the step runs.
+    /// When to report the reason for the wait next. It is repeated, because a running step's activity changes.
     pub(super) fn explains_at(&self, now: Instant) -> Option<Instant> {
         let first = self.unready_since? + SILENCE;
         Some(if now < first { first } else { now + SILENCE })
     }
 
-    /// What it waits for, once that has taken a while.
+    /// What the task waits for. `None` until it has waited for [`SILENCE`].
     pub(super) fn reason(&self, seen: Seen<'_>, now: Instant) -> Option<String> {
         if now < self.unready_since? + SILENCE {
             return None;

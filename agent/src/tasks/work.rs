@@ -31,9 +31,9 @@ pub(super) enum Outcome {
     Serving(Result<Serving, String>),
     Started(Result<(), Unstarted>),
     Hosts(u64, Vec<String>, Result<(), String>),
-    /// It was stopped or removed. The new state can be looked up.
+    /// The container was stopped or removed. The runtime has its new state.
     Done(Result<(), String>),
-    /// It was no longer wanted when its turn came.
+    /// The container was no longer wanted when the step's turn came.
     Skipped,
     Panicked(Panicked),
 }
@@ -63,7 +63,7 @@ impl Tasks {
         });
     }
 
-    /// `stack`: the container whose network this one has.
+    /// Has the resolver listen for a container. `stack` is the owner of its network stack.
     pub(super) fn serve_names(&mut self, id: WorkloadId, stack: WorkloadId, scope: Scope) {
         let names = self.names.clone();
         let doing = Doing::new("waiting for this host's resolver to listen for it");
@@ -80,7 +80,7 @@ impl Tasks {
         });
     }
 
-    /// `stack`: the container whose network this one has, mostly itself.
+    /// Starts a container. `stack` is the owner of its network stack, which is usually the container itself.
     pub(super) fn start(&mut self, id: WorkloadId, assigned: Assigned<'_>, stack: (WorkloadId, Assigned<'_>)) {
         match assigned {
             Assigned::Task(task) => self.start_task(id, task),
@@ -108,7 +108,7 @@ impl Tasks {
         }
     }
 
-    /// The task with the values of its templates, and these values.
+    /// The values that templates may use, and the task with its templates filled in.
     fn filled(&self, id: WorkloadId, task: &TaskAssignment) -> (Facts, Result<TaskAssignment, String>) {
         match &self.assignment.borrow().node {
             Some(node) => (Some(template::facts_of(id, task, node)), template::filled(id, task, node)),
@@ -185,7 +185,7 @@ impl Tasks {
             doing.now("starting its container");
             let started = match waiting.take(id) {
                 None => runtime.start(config).await.map(drop),
-                // If the client has gone meanwhile, it misses nothing.
+                // If the client has gone meanwhile, the session is simply dropped.
                 Some(Waiter { session: waiter, size }) => {
                     config.options.size = size;
                     runtime.start_attached(config).await.map(|(_, session)| drop(waiter.send(session)))
@@ -219,7 +219,8 @@ impl Tasks {
         });
     }
 
-    /// Whether the task shall still run. Checked when a step's turn comes, which may be long after it was due.
+    /// Returns a check of whether the task should still run. A step may wait long for its turn, so it checks again
+    /// then.
     fn still_wanted(&self, id: WorkloadId) -> impl Fn() -> bool + Send + 'static {
         let assignment = self.assignment.clone();
         move || Assigned::find(&assignment.borrow(), id).is_some_and(Assigned::shall_run)
@@ -237,7 +238,7 @@ mod tests {
     use tempfile::TempDir;
     use tokio::{sync::watch, time::Instant};
 
-    /// The directory of a host, which mounts something below it.
+    /// A host's directory, below which the host mounts file systems.
     struct Dir(TempDir);
 
     impl Dir {

@@ -1,4 +1,4 @@
-//! What only this host knows about its containers.
+//! Describes containers and images with the details that only their host knows.
 
 use shoal_common::{WorkloadId, assignment::Assignment, health::Health, task::TaskState};
 use shoal_image::Images;

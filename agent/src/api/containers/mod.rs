@@ -30,12 +30,12 @@ enum Access {
     Managers,
 }
 
-/// For the host's own socket.
+/// The service for the host's local socket, which checks no certificate.
 pub fn local_containers_service(host: Host) -> Boxed<node_containers_server::NodeContainersServer<Sessions>> {
     Boxed::new(node_containers_server::NodeContainersServer::new(Sessions { host, access: Access::Local }))
 }
 
-/// For managers.
+/// The service for the network, which admits only managers.
 pub fn containers_service(host: Host) -> Boxed<node_containers_server::NodeContainersServer<Sessions>> {
     Boxed::new(node_containers_server::NodeContainersServer::new(Sessions { host, access: Access::Managers }))
 }

@@ -64,7 +64,7 @@ pub(super) fn serve(
         };
         match session {
             Ok(session) => pump(session, inputs, tx).await,
-            // A client that has gone needs no reason.
+            // Sending fails only if the client has gone.
             Err(status) => drop(tx.send(Err(status)).await),
         }
     });

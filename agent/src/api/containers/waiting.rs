@@ -13,11 +13,11 @@ type Waiters = BTreeMap<WorkloadId, Vec<Waiter>>;
 #[derive(Debug)]
 pub(crate) struct Waiter {
     pub(crate) session: oneshot::Sender<Session>,
-    /// Of the client's terminal.
+    /// The size of the client's terminal.
     pub(crate) size: Option<Size>,
 }
 
-/// Clones share one list.
+/// The clients that wait for a container to start. Clones share the list.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Waiting(Arc<Mutex<Waiters>>);
 

@@ -1,4 +1,4 @@
-//! Keepers on a simulated link, with loss and partitions.
+//! Failover agents on a simulated link, with loss and partitions.
 
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 
@@ -11,7 +11,7 @@ const SEEDS: u64 = 200;
 
 struct Machine {
     mac: MacAddr,
-    /// `None`: no keeper runs there.
+    /// `None` if no failover agent runs there.
     duty: Option<Duty>,
     claim: Claim,
     /// Rounds until its kernel drops the address.
@@ -23,7 +23,7 @@ struct Machine {
 
 struct Lan {
     machines: Vec<Machine>,
-    /// The order of the keepers within a round.
+    /// The order in which the machines act within a round.
     order: Vec<usize>,
     loss: f64,
     rng: StdRng,

@@ -1,4 +1,4 @@
-//! What the reconciler would change for one network, and what it cannot.
+//! Lists how the kernel differs from the assignment of one network, including problems that no pass can repair.
 
 use shoal_common::{
     NetworkId, WorkloadId,
@@ -68,8 +68,7 @@ impl Reconciler {
     }
 }
 
-/// The MTU that the user gave an overlay, and the largest that this host's underlay carries unfragmented, if that is
-/// less.
+/// If the underlay cannot carry the overlay's configured MTU unfragmented, returns that MTU and the largest that fits.
 fn too_large(network: &NetworkAssignment, facts: &HostFacts) -> Option<(u32, u32)> {
     let NetworkKind::Overlay { encrypted, .. } = network.kind else { return None };
     let carried = facts.underlay_mtu.inside_overlay(facts.vtep, encrypted);

@@ -34,8 +34,7 @@ pub(super) fn of(listeners: &[Listener]) -> BTreeMap<Listener, Holder> {
     found.into_iter().map(|(listener, inode)| (listener, holder(inode))).collect()
 }
 
-/// The inode of the socket that is in the way. `None` if there is none; `Some(None)` if the kernel does not tell its
-/// inode.
+/// The inode of the socket that occupies the port. `None` if there is none, and `Some(None)` if its inode is unknown.
 fn socket_of(listener: Listener) -> Option<Option<u64>> {
     let inode = match listener.transport {
         Protocol::Tcp => {

@@ -44,7 +44,7 @@ impl Closed {
 #[derive(Debug, Default)]
 pub(super) struct Ports {
     open: Mutex<BTreeMap<Listener, Open>>,
-    /// Has the host's duties for floating addresses.
+    /// The run directory, where the host's duties for floating addresses are stored.
     run_dir: Option<PathBuf>,
 }
 
@@ -52,7 +52,7 @@ pub(super) struct Ports {
 struct Open {
     to: watch::Sender<Vec<SocketAddr>>,
     listening: JoinHandle<()>,
-    /// Its address is a floating one, which the host may not have yet.
+    /// Whether it is bound to a floating address, which the host may not have yet.
     floats: bool,
 }
 
@@ -65,7 +65,8 @@ impl Ports {
         self.open.lock().await.is_empty()
     }
 
-    /// Listens at these ports, and at no others. Returns those at which it cannot, and why. Accepted connections go on.
+    /// Listens at these ports, and closes all others. Returns the ports that failed, and why. Accepted connections stay
+    /// open.
     pub(super) async fn hold(&self, wanted: BTreeMap<Listener, Vec<SocketAddr>>) -> BTreeMap<Listener, Closed> {
         let mut open = self.open.lock().await;
         let floats = |at: &Listener| self.run_dir.as_ref().is_some_and(|dir| floating::is_expected(dir, at.at.ip()));
@@ -143,7 +144,8 @@ fn socket(Listener { transport, at }: Listener, floats: bool) -> io::Result<Sock
         socket.set_reuse_address(true)?;
     }
     if floats {
-        // A standby must be ready before it takes the address, which it does also without a daemon. This holds for IPv6 too.
+        // A standby must listen before it takes the address, because no daemon may run then. The option covers IPv6
+        // too.
         socket.set_freebind_v4(true)?;
     }
     socket.bind(&at.into())?;
@@ -156,10 +158,11 @@ fn socket(Listener { transport, at }: Listener, floats: bool) -> io::Result<Sock
 
 /// Whether a published port is refused because the resolver cannot listen there, and why.
 enum Refusal {
-    /// In use. If a server has it, the port is refused. A client's connection from this port will soon be gone.
+    /// The port is in use. That refuses it only if a server has it: a client's connection from this port will soon be
+    /// gone.
     Taken,
     Elsewhere,
-    /// Not refused. Either nobody else can listen there (no IPv6, no SCTP), or the reason says nothing about the port
+    /// The port is not refused. Either nobody can listen there (no IPv6, no SCTP), or the error is not about the port
     /// (too many open files).
     None,
 }

@@ -29,7 +29,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The largest datagram.
 const DATAGRAM: usize = 65_535;
 
-/// The servers of a port. Each in turn is the first to be tried.
+/// Round robin over the servers of a port.
 #[derive(Debug)]
 struct Turns {
     to: watch::Receiver<Vec<SocketAddr>>,
@@ -58,7 +58,7 @@ pub(super) async fn tcp(listener: TcpListener, to: watch::Receiver<Vec<SocketAdd
         match listener.accept().await {
             Ok((client, _)) => {
                 let to = turns.next();
-                // Not awaited: a connection goes on when its listener has ended.
+                // The task is detached, because a connection outlives its listener.
                 tokio::spawn(async move {
                     let _place = place;
                     pass(client, &to).await;

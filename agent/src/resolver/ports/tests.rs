@@ -47,7 +47,7 @@ async fn a_port_leads_to_its_latest_servers_and_is_closed_when_unwanted() {
     assert_eq!(StdTcpListener::bind(listener.at).unwrap_err().kind(), io::ErrorKind::AddrInUse);
     assert!(ports.hold([(listener, vec![two])].into()).await.is_empty());
     assert_eq!(ask(listener.at).await.unwrap(), "two");
-    // In turn, and without one that is gone.
+    // Connections go to the servers in turn, and skip one that is gone.
     let gone = free(Protocol::Tcp, [127, 0, 0, 1].into()).at;
     assert!(ports.hold([(listener, vec![one, gone, two])].into()).await.is_empty());
     let mut met = Vec::new();
@@ -66,7 +66,7 @@ async fn a_listener_that_has_ended_is_opened_again() {
     let listener = free(Protocol::Tcp, localhost());
     let there = server("there").await;
     assert!(ports.hold([(listener, vec![there])].into()).await.is_empty());
-    // As after a panic.
+    // End the listener's task, as a panic would.
     {
         let mut open = ports.open.lock().await;
         let listening = &mut open.get_mut(&listener).unwrap().listening;
