@@ -8,8 +8,8 @@ use crate::{
     trouble::{Trouble, TroubleKind},
 };
 
-/// The least limits of the neighbour tables, as in Docker. The kernel's 1,024 entries are for all namespaces together:
-/// 40 containers with 30 peers each need more.
+/// The minimum limits of the neighbour tables, as in Docker. All namespaces share the kernel's default of 1,024
+/// entries, and 40 containers with 30 peers each need more.
 pub const NEIGHBOUR_LIMITS: [(&str, u64); 4] = [
     ("net/ipv4/neigh/default/gc_thresh3", 65_536),
     ("net/ipv4/neigh/default/gc_thresh2", 49_152),
@@ -17,15 +17,15 @@ pub const NEIGHBOUR_LIMITS: [(&str, u64); 4] = [
     ("net/ipv6/neigh/default/gc_thresh2", 49_152),
 ];
 
-/// From this many percent on, a table is nearly full.
+/// A table counts as nearly full from this percentage on.
 const FULL_PERCENT: u64 = 90;
-/// It stays so down to this many, so that the trouble does not come and go with each reading.
+/// It stays nearly full down to this percentage, so that the warning does not flap.
 const RELIEVED_PERCENT: u64 = 80;
 
-/// What was read in the kernel.
+/// The limits and the usage of the kernel's tables.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Capacity {
-    /// Those of [`NEIGHBOUR_LIMITS`] that exist. Only the machine's first network namespace has them.
+    /// The current values of [`NEIGHBOUR_LIMITS`]. Only the machine's first network namespace has these sysctls.
     pub limits: BTreeMap<&'static str, u64>,
     pub tables: Vec<Fill>,
 }
@@ -34,7 +34,7 @@ pub struct Capacity {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fill {
     pub kind: TroubleKind,
-    /// The sysctl with its limit.
+    /// The sysctl that sets the table's limit.
     pub sysctl: &'static str,
     pub entries: u64,
     pub limit: u64,
@@ -65,7 +65,7 @@ impl Fill {
         );
         let trouble = Trouble { kind: self.kind, message };
         let percent = if before.contains(&trouble) { RELIEVED_PERCENT } else { FULL_PERCENT };
-        // A limit of 0 is none.
+        // A limit of 0 means unlimited.
         (limit > 0 && self.entries * 100 >= limit * percent).then_some(trouble)
     }
 }

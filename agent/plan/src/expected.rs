@@ -1,8 +1,8 @@
 //! The state that namespaces are assumed to have, without an observation of the kernel.
 //!
-//! A namespace that we created, or observed to be right, still is what we wanted, unless somebody has changed it since.
-//! A plan from this assumption costs what changes, while an observation costs what exists. The kernel's notifications
-//! soon cause an observation, and a failed operation causes one at once.
+//! A namespace that we created or verified is still as desired, unless somebody has changed it since. Planning from
+//! this assumption costs only what changes, while an observation reads everything. If the assumption is wrong, a
+//! notification of the kernel or a failed operation causes an observation.
 
 use shoal_common::LinkName;
 use std::collections::BTreeSet;
@@ -15,8 +15,8 @@ use crate::{
     world::{Backend, Link, LinkKind, Namespace, Table, World},
 };
 
-/// The state `before` of those `changed` namespaces that need no observation for a plan. `right` are the namespaces
-/// that were created or observed to be right.
+/// The assumed state of those `changed` namespaces that a plan need not observe, taken from `before`. `right` lists the
+/// namespaces that we created or verified.
 pub fn expected(before: &World, after: &World, changed: &BTreeSet<Ns>, right: &BTreeSet<Ns>) -> World {
     let wanted = |ns: &Ns| after.namespaces.get(ns);
     // Whether a macvlan link is possible depends on the host's other links.
@@ -33,15 +33,15 @@ pub fn expected(before: &World, after: &World, changed: &BTreeSet<Ns>, right: &B
                     && forwarding::own(old) == forwarding::own(new)
                     && firewall::wanted(old) == firewall::wanted(new))
         }
-        // It is deleted with everything in it.
+        // The namespace is deleted with everything in it, so its contents do not matter.
         (Some(_), None) => true,
         (None, _) => false,
     };
     before.restrict(&changed.iter().filter(|ns| right.contains(ns) && needs_no_look(ns)).copied().collect())
 }
 
-/// Adds the chains of observed tables, which an observation does not contain. That is possible for tables that were
-/// wanted `before`. Such a table can be changed; any other must be replaced.
+/// Fills in the chains of observed tables that match a table desired `before`; an observation has only digests. A table
+/// with known chains can be edited, while any other must be replaced.
 pub fn recognise(seen: &mut World, before: &World) {
     for (ns, seen) in &mut seen.namespaces {
         let Some(before) = before.namespaces.get(ns) else { continue };

@@ -1,5 +1,5 @@
-//! The firewalls of other programs. The kernel asks each table about each packet, and every table can drop it. So Shoal
-//! must have the others accept its packets. What its own tables drop stays dropped.
+//! Opens the firewalls of other programs for Shoal's packets. Any table can drop a packet, so every table has to accept
+//! it. What Shoal's own tables drop stays dropped.
 //!
 //! - If the chain `FORWARD` of `iptables` refuses packets by its policy or by a final rule, Shoal adds rules right before
 //!   that. So all other rules come first. The comment of each rule repeats what the rule matches. So every version of
@@ -32,19 +32,19 @@ const MARK: &str = "managed by shoal: ";
 /// runtime settings of others.
 const ZONE: &str = "trusted";
 
-/// How far a firewall lets Shoal's packets pass.
+/// What a firewall currently lets pass for Shoal.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Passage {
-    /// What our rules match. For firewalld: all links in `trusted`.
+    /// The matches of our rules that take effect. For firewalld, all links in the zone `trusted`.
     pub open: BTreeSet<String>,
-    /// What our rules behind the final rule match. For firewalld: the links in other zones.
+    /// The matches of our rules behind the final rule, which have no effect. For firewalld, the links in other zones.
     pub beyond: BTreeSet<String>,
     /// The number of the rule that refuses all packets.
     pub end: Option<usize>,
 }
 
 impl Passage {
-    /// Of a table `filter`. `None` if it needs no rules of ours and has none.
+    /// Reads a `filter` table of `iptables`. Returns `None` if it needs no rules of ours and has none.
     pub fn of_iptables(table: &Ruleset) -> Option<Self> {
         let chain = table.chains.get(Firewall::CHAIN)?;
         let end = table.final_rule(chain).map(|rule| rule.number);
@@ -55,8 +55,8 @@ impl Passage {
             .filter(|found| chain.drops || *found != Self::default())
     }
 
-    /// Of firewalld's table. Its rules send what comes from a link to the chain `filter_FWD_ZONE` (before version 1.0:
-    /// `filter_FWDI_ZONE`).
+    /// Reads firewalld's table. Its rules send what comes from a link to the chain `filter_FWD_ZONE` (before version
+    /// 1.0: `filter_FWDI_ZONE`).
     pub fn of_firewalld(table: &Ruleset) -> Self {
         let mut found = Self::default();
         for rule in table.chains.values().flat_map(|chain| &chain.rules) {
@@ -88,7 +88,8 @@ pub fn script(gone: &[String], come: &[String], at: Option<usize>) -> String {
     format!("*filter\n{}COMMIT\n", gone.chain(come.iter().map(|new| line(&add, new))).collect::<String>())
 }
 
-/// The arguments for `firewall-cmd` that do an [`Op::SetFirewall`]. It can either remove links or add some.
+/// The arguments for `firewall-cmd` that do an [`crate::Op::SetFirewall`]. One call can either remove links or add
+/// them.
 pub fn arguments(gone: &[String], come: &[String]) -> Vec<String> {
     let gone = gone.iter().map(|link| format!("--remove-interface={link}"));
     let come = come.iter().map(|link| format!("--add-interface={link}"));
@@ -102,10 +103,10 @@ pub fn matches(rule: &[u8]) -> Option<String> {
     Some(rule[at + MARK.len()..].iter().take_while(is_text).map(|byte| char::from(*byte)).collect())
 }
 
-/// What our rules must match, so that everything in this namespace gets its packets.
+/// The matches that our rules need, so that the firewall passes the traffic of all links in this namespace.
 pub(crate) fn wanted(of: &Namespace) -> BTreeSet<String> {
     let links = patterns(of);
-    // Whoever may connect to a container does so through a published port.
+    // New connections to a container are accepted only through a published port, so only after DNAT.
     let there = "-m conntrack --ctstate RELATED,ESTABLISHED,DNAT";
     let of_links = links.iter().flat_map(|link| [format!("-i {link}"), format!("-o {link} {there}")]);
     let mesh_ports = of
@@ -123,7 +124,7 @@ fn patterns(of: &Namespace) -> BTreeSet<String> {
 /// network seldom changes a rule.
 fn pattern(name: &LinkName, kind: &LinkKind) -> Option<String> {
     let shared = [LinkName::OWN_UPLINK, LinkName::OWN_BRIDGE].iter().find(|of| name.as_str().starts_with(**of));
-    // In other names, `iptables` may see a pattern or a quote.
+    // Skip other names, in which `iptables` may see a pattern or a quote.
     let is_plain = name.as_str().bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
     let is_bridge = *kind == LinkKind::Bridge && is_plain;
     shared.map(|prefix| format!("{prefix}+")).or_else(|| is_bridge.then(|| name.to_string()))
@@ -157,7 +158,7 @@ pub(crate) fn changes(ns: Ns, want: &Namespace, have: &Namespace) -> Vec<Op> {
     ops
 }
 
-/// IPPROTO_*.
+/// The protocol's number (`IPPROTO_*`).
 fn number_of(transport: Protocol) -> u8 {
     match transport {
         Protocol::Tcp => 6,
@@ -232,7 +233,7 @@ mod tests {
         };
         let command = "ip netns exec host iptables-nft-restore --noflush # FORWARD; -D -i shx+; -A -i shoal0";
         assert_eq!(op.to_string(), command);
-        // A host that leaves its cluster.
+        // A host that leaves its cluster wants nothing.
         assert!(matches!(&changes(Ns::Host, &Namespace::untold(), &have)[..], [_, Op::SetFirewall { come, .. }]
             if come.is_empty()));
     }

@@ -1,9 +1,9 @@
 //! Makes a host forward Shoal's packets without making it a router.
 //!
-//! Shoal writes [`SWITCHED`] into the switches that it turns on. The kernel takes any value but 0 for "on". So the
-//! kernel itself tells who wanted forwarding, also after a restart of the daemon or a flushed rule set. For as long as a
-//! switch has this value, a table drops what it lets pass for others. A program that wants a router writes 1, as libvirt
-//! and Docker do, and the table goes.
+//! Shoal writes [`SWITCHED`] into the forwarding sysctls that it turns on. The kernel takes any value but 0 for "on",
+//! so the value records that Shoal did it, even across a restart of the daemon or a flushed rule set. While a sysctl
+//! has this value, a table drops all forwarded packets that are not Shoal's. A program that wants a router writes 1, as
+//! libvirt and Docker do, and Shoal then removes the table.
 //!
 //! IPv4 has a switch for each link that packets arrive on, so `ip_forward` stays as it is. IPv6 has one switch for the
 //! host. Its setting for each link only says whether the host acts as a router there, and then ignores router
@@ -35,14 +35,14 @@ pub struct Forwards {
 /// Sysctls and their values, in the order in which they are written.
 type Settings = Vec<(String, String)>;
 
-/// What the table knows of Shoal's own traffic.
+/// The inputs of the table that come from Shoal's own traffic.
 pub(crate) fn own(of: &Namespace) -> (Forwards, BTreeSet<String>, bool) {
     let named = of.links.iter().filter(|(name, link)| link.kind == LinkKind::Bridge && !names::is_ours(name));
     (of.forwards, named.map(|(name, _)| name.to_string()).collect(), !of.mesh_ports.is_empty())
 }
 
-/// The operations for the host's namespace. No switch is on while the table lacks its rule. None if `have` was not
-/// observed.
+/// The operations for the host's namespace, ordered so that forwarding is never on without the table's rule. There are
+/// none if `have` was not observed.
 pub(crate) fn changes(ns: Ns, want: &Namespace, have: &Namespace) -> Vec<Op> {
     if ns != Ns::Host || !have.sysctls.contains_key(names::IP_FORWARD) {
         return Vec::new();
@@ -79,7 +79,7 @@ fn of_links(have: &Namespace, path: fn(&str) -> String) -> impl Iterator<Item = 
     })
 }
 
-/// The links that forward only because of Shoal afterwards, and what to write.
+/// Returns the links that will forward only because of Shoal, and the sysctls to write.
 fn ipv4(is_wanted: bool, have: &Namespace) -> (BTreeSet<String>, Settings) {
     let (from, to) = if is_wanted { (OFF, SWITCHED) } else { (SWITCHED, OFF) };
     let links = || of_links(have, names::forwarding_v4).filter(|(link, ..)| *link != "lo");
@@ -88,7 +88,7 @@ fn ipv4(is_wanted: bool, have: &Namespace) -> (BTreeSet<String>, Settings) {
     (switched.map(|(link, ..)| link.to_owned()).collect(), written.collect())
 }
 
-/// Whether the host forwards only because of Shoal afterwards, and what to write.
+/// Returns whether the host will forward only because of Shoal, and the sysctls to write.
 fn ipv6(is_wanted: bool, have: &Namespace) -> (bool, Settings) {
     let all = names::forwarding_v6("all");
     let now = have.sysctls.get(&all).map(String::as_str);
@@ -100,7 +100,7 @@ fn ipv6(is_wanted: bool, have: &Namespace) -> (bool, Settings) {
     let roles = default.into_iter().chain(of_links(have, names::forwarding_v6).map(|(_, path, value)| (path, value)));
     let to = if is_wanted { SWITCHED } else { OFF };
     if now == Some(to) {
-        // What an abandoned plan has left.
+        // Reset the links' sysctls that an abandoned plan has left behind.
         let copied = roles.filter(|(_, value)| *value == SWITCHED);
         return (is_wanted, copied.map(|(path, _)| (path, OFF.to_owned())).collect());
     }

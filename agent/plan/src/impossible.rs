@@ -1,4 +1,4 @@
-//! Links that this host cannot have as it is. A plan does nothing for them, leaves alone what is in their way, and does
+//! Finds the desired links that this host cannot have. A plan skips them, leaves alone what is in their way, and does
 //! everything else.
 
 use shoal_common::{LinkName, network::MacvlanMode};
@@ -49,7 +49,7 @@ fn taken(desired: &World, host: &Namespace) -> BTreeSet<LinkName> {
     wanted.filter(|name| host.foreign.contains_key(*name)).cloned().collect()
 }
 
-/// New links that would take the host's own frames. An existing link stays.
+/// The new passthru links that would capture the host's own frames. An existing link stays.
 fn cutting(
     desired: &World,
     actual: &World,

@@ -26,16 +26,17 @@ pub struct Listener {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Behind {
     pub holder: Holder,
-    /// At least one, all equally good. They have the other address family if there is none of the listener's own.
+    /// The targets, at least one, all equally good. They are of the other address family if the listener's own has
+    /// none.
     pub to: Vec<SocketAddr>,
 }
 
-/// Who has the port.
+/// What publishes a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Holder {
-    /// A port of this host only.
+    /// A container publishes it on this host only.
     Container(WorkloadId),
-    /// A port of a service, on every host.
+    /// A service publishes it on every host.
     Service(ServiceId),
 }
 

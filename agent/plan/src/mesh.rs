@@ -10,7 +10,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::{names, nft::Ip};
 
-/// 248.0.0.0/5, in the reserved block that also has the sandboxes' uplinks. Then come the bit [`ENCRYPTED`] and two node indexes.
+/// The mesh uses 248.0.0.0/5, in the same reserved block as the sandboxes' uplinks. The rest of an address is the bit
+/// [`ENCRYPTED`] and two node indexes.
 const BLOCK: u32 = 0xf800_0000;
 const BLOCK_BITS: u8 = 5;
 /// An IPv6 address ends with the same 32 bits.

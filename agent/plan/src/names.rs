@@ -15,7 +15,7 @@ pub const IDLE_TABLE: &str = "shoal_idle";
 /// The table (family `inet`) in the host's namespace that drops what only Shoal's settings would forward for others.
 pub const FORWARD_TABLE: &str = "shoal_forward";
 
-/// The table (family `inet`) in a sandbox that keeps it from counting as a hop.
+/// The table (family `inet`) in a sandbox that restores the TTL which the sandbox takes from packets.
 pub const HOPS_TABLE: &str = "shoal_hops";
 
 /// The table (family `inet`) in a sandbox that enforces the policy of its network.
@@ -165,7 +165,7 @@ pub fn mesh_vxlan(encrypted: bool) -> LinkName {
 
 /// The WireGuard link for the keys of this turn, in [`Ns::Tunnel`].
 pub fn tunnel(turn: Turn) -> LinkName {
-    // No cluster comes that far: a turn takes at least 30 s.
+    // The limit keeps the name short enough. No cluster reaches it, because a turn takes at least 30 s.
     link(format!("{TUNNEL_PREFIX}{}", turn.0.min(999_999_999_999)))
 }
 
@@ -216,8 +216,8 @@ pub fn port(task: WorkloadId) -> LinkName {
     link(if decimal.len() <= LinkName::MAX_BYTES { decimal } else { format!("t{}", base36(task.0)) })
 }
 
-/// The end of a guest's link that its runtime moves into the container. Shoal leaves it alone, so this is none of its
-/// names ([`is_ours`]).
+/// The end of a guest's link that its runtime moves into the container. Shoal must leave it alone, so [`is_ours`]
+/// rejects this name.
 pub fn moved(id: WorkloadId) -> LinkName {
     link(format!("shg{}", base36(id.0 % HOST_NUMBERS)))
 }

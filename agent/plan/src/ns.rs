@@ -15,7 +15,7 @@ pub enum Ns {
     /// Where the host's encrypted tunnels end. Nothing else leads out of it, so what an encrypted network sends from
     /// here cannot leave in clear.
     Tunnel,
-    /// Between the host and the VXLAN links over which published ports lead to other hosts ([`crate::mesh`]).
+    /// Connects the host with the VXLAN links of the routing mesh ([`crate::mesh`]).
     #[serde(rename = "Relay")]
     Mesh,
     /// One per network that a task of this host is on: its bridge, its VXLAN link, its VIPs.

@@ -23,7 +23,7 @@ pub enum Op {
     AddNetns {
         ns: Ns,
     },
-    /// With everything in it.
+    /// Deletes the namespace with everything in it.
     DelNetns {
         ns: Ns,
     },
@@ -45,7 +45,8 @@ pub enum Op {
         link: LinkName,
         mac: Option<MacAddr>,
         mtu: Mtu,
-        /// Created with our mark, so that nobody can observe the bridge without it.
+        /// Whether the bridge is created with our mark. Adding the mark later would let it be observed as somebody
+        /// else's.
         marked: bool,
     },
     /// Puts our mark ([`crate::names::MARK`]) on a link that is ours.
@@ -53,7 +54,7 @@ pub enum Op {
         ns: Ns,
         link: LinkName,
     },
-    /// Records what a link was given. From then on it belongs to its container ([`crate::tenant`]).
+    /// Records in a link's alias how we have configured it. Then it belongs to its container ([`crate::self_managed`]).
     HandOver {
         ns: Ns,
         link: LinkName,
@@ -65,7 +66,7 @@ pub enum Op {
         link: LinkName,
         why: Why,
     },
-    /// Created in the namespace `through`, then moved to `ns` under its final name. So its socket stays there.
+    /// Creates the link in the namespace `through`, where its socket stays, and moves it to `ns` under its final name.
     AddVxlan {
         ns: Ns,
         link: LinkName,
@@ -75,15 +76,15 @@ pub enum Op {
         through: Ns,
         mtu: Mtu,
     },
-    /// Created in the host's namespace with a new private key, then moved to `ns` under its final name. So its socket
-    /// stays on the underlay.
+    /// Creates the link with a new private key in the host's namespace, so that its socket stays on the underlay. Then
+    /// moves it to `ns` under its final name.
     AddWireguard {
         ns: Ns,
         link: LinkName,
         port: u16,
         mtu: Mtu,
     },
-    /// Adds peers to a WireGuard link, or changes them, after it has removed others.
+    /// Removes the peers `gone` from a WireGuard link, and then adds or changes the peers `come`.
     SetPeers {
         ns: Ns,
         link: LinkName,
@@ -99,7 +100,7 @@ pub enum Op {
         peer: LinkName,
         peer_mac: Option<MacAddr>,
     },
-    /// Created in the host's namespace, where its parent is, then moved to `ns` under its final name.
+    /// Creates the link in the host's namespace, where its parent is, and moves it to `ns` under its final name.
     AddMacvlan {
         ns: Ns,
         link: LinkName,
@@ -108,7 +109,7 @@ pub enum Op {
         mac: Option<MacAddr>,
         mtu: Mtu,
     },
-    /// Created with our mark.
+    /// Creates the link with our mark.
     AddVlan {
         ns: Ns,
         link: LinkName,
@@ -214,7 +215,7 @@ pub enum Op {
         family: Family,
         gone: Vec<Shared<Chain>>,
         come: Vec<Shared<Chain>>,
-        /// Of the table before and after.
+        /// This and the next field are the table's digests before and after the change.
         before: String,
         digest: String,
         leads: Set<Backend>,
@@ -237,7 +238,7 @@ pub enum Op {
         ns: Ns,
         flows: BTreeSet<Flow>,
     },
-    /// Removes rules that accept what these match from a firewall, and adds others.
+    /// Removes the accepting rules with the matches `gone` from a firewall, and adds rules for the matches `come`.
     SetFirewall {
         ns: Ns,
         firewall: Firewall,
@@ -338,7 +339,7 @@ impl Op {
         }
     }
 
-    /// Whether this must not be done after that earlier operation of its plan has failed. Most operations can.
+    /// Whether this operation must be skipped if that earlier one of its plan has failed. Most are independent.
     pub fn needs(&self, earlier: &Op) -> bool {
         match self {
             Op::HandOver { ns, .. } => earlier.ns() == *ns,
@@ -363,7 +364,7 @@ impl Op {
     /// The namespaces that are not as desired if this fails. If it is about a link of the host's namespace, these are
     /// only the namespaces that need the link: a bridge that cannot be created must not delay other containers.
     pub fn concerns(&self, desired: &World) -> BTreeSet<Ns> {
-        // Containers start without it: they reach each other on their networks.
+        // Containers can start without the firewall's rules, because they still reach each other on their networks.
         if let Op::SetFirewall { .. } = self {
             return BTreeSet::new();
         }

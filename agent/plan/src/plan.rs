@@ -73,7 +73,8 @@ pub fn plan(desired: &World, actual: &World, looked_at: &BTreeSet<Ns>) -> Vec<Op
         steps.hand_over.extend(tenant::hand_over(*ns, want, have));
         tables(*ns, want, have, &mut steps);
         steps.forwarding.extend(forwarding::changes(*ns, want, have));
-        // With the links that this plan deletes: by them, their entries in a zone are ours.
+        // Pass the links as observed, including those that this plan deletes: they show which entries of a zone are
+        // ours.
         steps.firewalls.extend(firewall::changes(*ns, want, actual.namespaces.get(ns).map_or(have, |seen| seen)));
     }
     steps.in_order()
@@ -115,7 +116,8 @@ impl Steps {
 
     fn in_order(self) -> Vec<Op> {
         [
-            // In the order of namespaces: first the host's table, which leads to the sandboxes, then theirs.
+            // These follow the order of namespaces: first the host's table, which leads to the sandboxes, then their
+            // tables.
             self.lead_away,
             self.del_routes,
             self.del_links,
@@ -125,26 +127,27 @@ impl Steps {
             self.add_netns,
             self.add_guards,
             self.forwarding,
-            // Before the links: a new link inherits the defaults of its namespace.
+            // Sysctls come before links, because a new link inherits the defaults of its namespace.
             self.settings,
             self.refused,
             self.add_links,
-            // They exist only with their links. Some are needed by what follows: an IPv6 address needs IPv6 to be on.
+            // A link's sysctls exist only after the link. They come before addresses, because an IPv6 address needs
+            // IPv6 to be on.
             self.link_settings,
             self.attributes,
             self.addresses,
             self.up,
             self.entries,
-            // After `up`: the kernel refuses a route over a link that is down.
+            // Routes come after `up`, because the kernel refuses a route over a link that is down.
             self.add_routes,
             self.hand_over,
-            // After the entries that lead to new backends.
+            // Tables come after the FDB and neighbour entries of their new backends.
             self.add_tables,
-            // The host's table leads to the sandboxes.
+            // The host's table comes last, because it leads to the sandboxes.
             self.lead_there,
-            // After the new tables. Otherwise the connections would be tracked again at once.
+            // Flows are deleted after the new tables are in place. Otherwise they would be tracked again at once.
             self.forget_flows,
-            // Last, because another program may hold the firewall's lock for a while.
+            // Firewalls come last, because another program may hold their lock for a while.
             self.firewalls,
         ]
         .concat()
@@ -158,7 +161,7 @@ fn is_ours(ns: Ns, link: &LinkName) -> bool {
         Ns::Tunnel | Ns::Mesh | Ns::Sandbox(_) => true,
         // A container may create links of its own.
         Ns::Task(_) => link.as_str().starts_with("eth"),
-        // The runtime and its plugins may create links there too. Ours go with their other end.
+        // The runtime and its plugins may create links there too. Ours are deleted together with their other end.
         Ns::Guest(_) => false,
     }
 }
@@ -171,7 +174,7 @@ fn same_kind(want: &LinkKind, have: &LinkKind) -> bool {
         }
         (LinkKind::Veth { peer: Some(want) }, LinkKind::Veth { peer: Some(have) }) => want == have,
         (LinkKind::Loose { .. }, LinkKind::Veth { .. }) => true,
-        // One of the two does not know its other end.
+        // The other end of one of them is unknown, so assume that they match.
         (LinkKind::Veth { .. }, LinkKind::Veth { .. }) => true,
         (want, have) => want == have,
     }
@@ -215,7 +218,7 @@ fn delete(ns: Ns, name: &LinkName, now: &mut World, steps: &mut Steps) {
     steps.del_links.push(Op::DelLink { ns, link: name.clone() });
 }
 
-/// What goes with a link.
+/// Drops the routes and sysctls that the kernel deletes together with a link.
 fn forget(id: Ns, ns: &mut Namespace, link: &LinkName) {
     ns.routes.retain(|route| route.link != *link);
     if routing::link(id).as_ref() == Some(link) {
@@ -350,7 +353,7 @@ fn differences(ns: Ns, name: &LinkName, want: &Link, have: &Link, steps: &mut St
     if want.marked && !have.marked {
         steps.attributes.push(Op::Mark { ns, link: link() });
     }
-    // The other plugins of a runtime may change its links.
+    // Other plugins of a guest's runtime may change its link, so do not undo that.
     let is_settled = matches!(ns, Ns::Guest(_));
     if let Some(mac) = want.mac
         && have.mac != Some(mac)
@@ -415,7 +418,7 @@ fn routes(ns: Ns, want: &Namespace, have: &Namespace, steps: &mut Steps) {
         let come = want.routing.difference(&have.routing);
         steps.add_routes.extend(come.map(|new| Op::AddRouting { ns, link: link.clone(), routing: *new }));
     }
-    // The host's main table is its own. We add no route there, and delete none.
+    // The main routing table belongs to the host's operator. We add no route there, and delete none.
     if ns == Ns::Host {
         return;
     }

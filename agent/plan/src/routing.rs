@@ -1,4 +1,5 @@
-//! Routing by marks: for the answers of a serving host ([`crate::mesh`]), and for fragments that leave a sandbox.
+//! Policy routing by packet marks. It carries the answers of a serving host ([`crate::mesh`]), and fragments that leave
+//! a sandbox.
 
 use serde::{Deserialize, Serialize};
 use shoal_common::LinkName;
@@ -8,12 +9,12 @@ use crate::{mesh, names, nft::Ip, ns::Ns};
 
 /// The bit of a packet's mark that routes it by [`TABLE`].
 pub const RETURNS: u32 = 0x1000_0000;
-/// Set beside it in the other direction. Such a packet is routed as usual, and only the check of its source uses [`TABLE`]. So
-/// a host needs no route to the client.
+/// The bit that is set together with [`RETURNS`] on the client's packets. They are routed as usual, and only the
+/// reverse path check uses [`TABLE`]. So a host needs no route to the client.
 pub const ARRIVES: u32 = 0x0800_0000;
 /// The routing table of marked packets. The digits are "sh" in ASCII, hex.
 pub const TABLE: u32 = 7368;
-/// Every path of IPv6 carries so many bytes (RFC 8200 §5).
+/// The MTU that every IPv6 path supports (RFC 8200 §5).
 pub const NARROW_MTU: u32 = 1280;
 
 /// A rule, or the route of [`TABLE`].
@@ -21,7 +22,7 @@ pub const NARROW_MTU: u32 = 1280;
 pub enum Routing {
     /// The default route of [`TABLE`].
     Gateway(IpAddr),
-    /// The same with [`NARROW_MTU`].
+    /// The default route of [`TABLE`], limited to [`NARROW_MTU`].
     Narrow(IpAddr),
     /// The rule for [`ARRIVES`].
     Arriving(Ip),
@@ -30,7 +31,7 @@ pub enum Routing {
 }
 
 impl Routing {
-    /// The priorities of the rules: before those with which VPN clients take all traffic.
+    /// The priorities of the rules. They come before the rules with which VPN clients capture all traffic.
     pub const ARRIVING: u32 = 73;
     pub const RETURNING: u32 = 74;
 

@@ -1,4 +1,4 @@
-//! Values that many hold and few change.
+//! Copy-on-write values, which are cheap to clone and to compare.
 
 use imbl::ordset::DiffItem;
 use serde::{Deserialize, Serialize};
@@ -22,8 +22,7 @@ pub fn differences<T: Ord + Clone>(a: &Set<T>, b: &Set<T>) -> (Vec<T>, Vec<T>) {
     (only_a, only_b)
 }
 
-/// A value that is copied only when a copy is changed. The cost of copying it, and of comparing copies, does not depend
-/// on its size.
+/// A copy-on-write value. Cloning it, and comparing it with a clone, takes constant time.
 #[derive(Debug, Clone, Default, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Shared<T>(Arc<T>);

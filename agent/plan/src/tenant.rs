@@ -1,7 +1,8 @@
-//! Namespaces whose containers may configure them: with `NET_ADMIN`, or privileged. What they do there stays.
+//! Self-managed namespaces: those whose containers have `NET_ADMIN`, or are privileged. Their own changes are left
+//! alone.
 //!
-//! Each link records in its alias what Shoal has given it. A plan compares the desired link with that record, not with
-//! what the container has made of it. So it only does what has changed in the assignment since. The record is in the
+//! Each link records in its alias how Shoal has configured it. A plan compares the desired link with that record, not
+//! with the link's present state. So it applies only what has changed in the assignment since. The record is in the
 //! kernel, so it lives exactly as long as its link.
 
 use ipnet::IpNet;
@@ -21,14 +22,14 @@ pub fn administers(privileges: &Privileges) -> bool {
     privileges.administers_network()
 }
 
-/// The containers of such a namespace.
+/// Marks a namespace that its containers may configure ([`crate::self_managed`]).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenant {
-    /// When they have ended, if none runs. The namespace is repaired once after each end, for the next start.
+    /// When its containers ended, if none runs. The namespace is repaired once after each end, for the next start.
     pub ended_at_ms: Option<u64>,
 }
 
-/// What Shoal has given a link. Prints as the link's alias.
+/// How Shoal has configured a link of a self-managed namespace. It prints as the link's alias.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Given {
     name: LinkName,
@@ -37,7 +38,7 @@ pub struct Given {
     mtu: Mtu,
     mac: Option<MacAddr>,
     addresses: BTreeSet<IpNet>,
-    /// Those of the default routes.
+    /// The gateways of the link's default routes.
     gateways: BTreeSet<IpAddr>,
 }
 
@@ -51,7 +52,7 @@ impl fmt::Display for Given {
 }
 
 impl Given {
-    /// `None` for any other alias.
+    /// Parses an alias. Returns `None` if it is not such a record.
     pub fn of_alias(alias: &str) -> Option<Self> {
         let words: Vec<&str> = alias.split(' ').collect();
         let [names::MARK, name, repaired, mtu, rest @ ..] = &words[..] else { return None };
@@ -77,13 +78,13 @@ fn records(of: &Namespace) -> impl Iterator<Item = (&LinkName, &Given)> {
     of.links.iter().filter_map(|(name, link)| Some((name, link.given.as_ref()?)))
 }
 
-/// The tenant of a namespace. It stays one after the container with `NET_ADMIN` has left, which may have been there only
-/// to configure it.
+/// Whether a namespace is self-managed. It stays so after its container with `NET_ADMIN` has left, because that one may
+/// have run only to configure it.
 fn tenant(want: &Namespace, have: &Namespace) -> Option<Tenant> {
     want.tenant.or_else(|| records(have).next().map(|_| Tenant::default()))
 }
 
-/// Takes what the tenant of this namespace has done out of an observation.
+/// Hides the containers' own changes of a self-managed namespace from an observation.
 pub(crate) fn overlook(ns: Ns, want: &Namespace, now: &mut World) {
     let Some(have) = now.namespaces.get(&ns).cloned() else { return };
     let Some(Tenant { ended_at_ms }) = tenant(want, &have) else { return };
@@ -91,14 +92,14 @@ pub(crate) fn overlook(ns: Ns, want: &Namespace, now: &mut World) {
         return;
     }
     let mut seen = Namespace { links: Default::default(), ..Namespace::clone(&have) };
-    // It is set after the sysctls.
+    // `lo` is brought up after the sysctls are set. So they have been set once, and now belong to the containers.
     if have.loopback_up {
         seen.sysctls = want.sysctls.clone();
     }
     seen.routes = want.routes.iter().filter(|route| !is_due(route, want, &have)).cloned().collect();
     for (name, link) in &have.links {
         let Some(given) = &link.given else {
-            // A link that is wanted is not set up yet. All others are the tenant's.
+            // A desired link without a record is not set up yet. All other links belong to the containers.
             seen.links.extend(want.links.contains_key(name).then(|| (name.clone(), link.clone())));
             continue;
         };
@@ -122,7 +123,7 @@ pub(crate) fn overlook(ns: Ns, want: &Namespace, now: &mut World) {
     now.namespaces.insert(ns, seen.into());
 }
 
-/// Whether a default route must be set: it is new, and the tenant has left the one before it alone.
+/// Whether a default route must be set: it is new, and the containers have not changed the one before it.
 fn is_due(route: &Route, want: &Namespace, have: &Namespace) -> bool {
     let is_of_family = |gateway: &&IpAddr| gateway.is_ipv4() == route.to.addr().is_ipv4();
     let mut present = have.routes.iter().filter(|present| present.to == route.to);

@@ -48,21 +48,21 @@ impl World {
     }
 }
 
-/// One network namespace: what we manage of it.
+/// The parts of one network namespace that we manage.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Namespace {
-    /// Without `lo`, which is always there. In the host's namespace only links that are ours by name or mark.
+    /// The links, without `lo`. In the host's namespace, these are only the links that are ours by name or mark.
     pub links: BTreeMap<LinkName, Shared<Link>>,
     /// Observed in the host's namespace: the other links there, including `lo`, and their addresses. Our links cannot
     /// have these names.
     pub foreign: BTreeMap<LinkName, BTreeSet<IpNet>>,
-    /// Which of those are bridges.
+    /// The foreign links that are bridges.
     pub foreign_bridges: BTreeSet<LinkName>,
     /// Whether `lo` is up. Always true for the host's namespace.
     pub loopback_up: bool,
     /// Unicast routes of the main table, except those that the kernel adds with an address (`proto kernel`).
     pub routes: BTreeSet<Route>,
-    /// In the host's namespace and in sandboxes.
+    /// Policy routing, which only the host's namespace and sandboxes have.
     pub routing: BTreeSet<Routing>,
     /// nftables tables with our name ([`crate::names::TABLE`]).
     pub tables: BTreeMap<Family, Shared<Table>>,
@@ -73,9 +73,9 @@ pub struct Namespace {
     pub flows: BTreeSet<Flow>,
     /// Desired in the host's namespace: published ports whose connections may lead to other hosts.
     pub mesh_ports: BTreeSet<(Protocol, u16)>,
-    /// Desired in the namespace of containers that may configure it themselves.
+    /// Set in a desired namespace whose containers may configure it.
     pub tenant: Option<Tenant>,
-    /// Desired in the host's namespace.
+    /// The address families that the host must forward. Only set in the host's desired namespace.
     pub forwards: Forwards,
     /// Observed in the host's namespace: the firewalls that refuse forwarded packets by default or have rules of ours
     /// ([`crate::firewall`]).
@@ -92,24 +92,25 @@ impl Namespace {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
     pub kind: LinkKind,
-    /// Desired: `None` leaves the address that the kernel has chosen. Observed: always present.
+    /// In a desired link, `None` leaves the address that the kernel has chosen. An observed link always has one.
     pub mac: Option<MacAddr>,
     pub mtu: Mtu,
     pub up: bool,
-    /// Has our alias ([`crate::names::MARK`]). It marks our links in the host's namespace whose names users may choose.
+    /// Whether it has our alias ([`crate::names::MARK`]), which marks those of our links in the host's namespace that
+    /// users name.
     pub marked: bool,
-    /// Observed in the namespace of a [`Tenant`].
+    /// The record in its alias. Only observed in a self-managed namespace.
     pub given: Option<Given>,
     pub master: Option<LinkName>,
-    /// For a bridge port. All default for any other link.
+    /// Its flags as a bridge port. Any other link has the defaults.
     pub port: PortFlags,
-    /// Without the link-local addresses that the kernel adds.
+    /// Its addresses, without the link-local ones that the kernel adds.
     pub addresses: BTreeSet<IpNet>,
     /// For a VXLAN link: the host to which frames for a MAC address are sent (`bridge fdb … dst`).
     pub fdb: Set<Fdb>,
     /// For a bridge port: static entries of its bridge (`bridge fdb … master static`).
     pub bridge_fdb: Set<MacAddr>,
-    /// Permanent entries only. Learned ones belong to the kernel.
+    /// Its permanent neighbour entries. Learned ones belong to the kernel.
     pub neighbours: Set<Neighbour>,
     /// For a WireGuard link: the hosts that it leads to.
     pub peers: Set<Peer>,
@@ -153,7 +154,8 @@ impl Link {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LinkKind {
     Bridge,
-    /// `nolearning proxy`. Created in the namespace `through`, where its socket stays, and moved here.
+    /// A link with `nolearning proxy`. It is created in the namespace `through`, where its socket stays, and moved
+    /// here.
     Vxlan {
         vni: Vni,
         local: Vtep,
@@ -165,7 +167,8 @@ pub enum LinkKind {
     Wireguard {
         port: u16,
     },
-    /// One end of a pair. `None` in an observation if the other end's namespace was not observed, or is unknown.
+    /// One end of a pair. In an observation, `peer` is `None` if the other end's namespace was not observed, or is
+    /// unknown.
     Veth {
         peer: Option<(Ns, LinkName)>,
     },
@@ -184,7 +187,7 @@ pub enum LinkKind {
         parent: LinkName,
         id: u16,
     },
-    /// Something else with one of our names.
+    /// A link of another kind that has one of our names.
     Other(String),
 }
 
@@ -223,8 +226,7 @@ pub struct Peer {
     pub key: PublicKey,
     /// The only address that it may send from inside the tunnel.
     pub ip: IpAddr,
-    /// Where it is on the underlay. Observed: not necessarily where it sends from, because WireGuard follows a peer
-    /// that moves.
+    /// Its address on the underlay. The observed one may differ, because WireGuard follows a peer that moves.
     pub at: SocketAddr,
 }
 
@@ -239,14 +241,14 @@ pub struct Route {
 /// One nftables table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Table {
-    /// Observed: empty.
+    /// Its chains. An observed table has none.
     pub chains: Vec<Shared<Chain>>,
-    /// The hash of the chains' text, hex. Observed: that of the table as we created it. Empty if somebody has changed
-    /// the table since, or if that cannot be known; then the table is replaced.
+    /// The hash of the chains' text, in hex. An observed table has the hash with which we created it. That is empty if
+    /// somebody may have changed the table since; then the table is replaced.
     pub digest: String,
-    /// The targets of its rules. Observed: `None` if they are unknown, because an earlier process created the table.
+    /// The targets of its rules. An observed table has `None` if an earlier process created it.
     pub leads: Option<Set<Backend>>,
-    /// Which tracked connections may exist with this table. Observed: empty.
+    /// Which tracked connections may exist with this table. This is empty in an observed table.
     pub flows: Flows,
 }
 
@@ -267,7 +269,7 @@ pub struct Flows {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Backend {
     pub ip: IpAddr,
-    /// `None`: all ports.
+    /// The backend's port. `None` means all ports.
     pub port: Option<u16>,
 }
 
@@ -278,7 +280,7 @@ pub struct Flow {
     pub to: SocketAddr,
     /// Where the answers come from. Differs from `to` if the destination was translated.
     pub answers: SocketAddr,
-    /// A TCP connection that was not answered so far (SYN_SENT).
+    /// Whether it is a TCP connection that has not been answered yet (SYN_SENT).
     pub opening: bool,
 }
 
@@ -301,7 +303,8 @@ impl Table {
             return false;
         }
         let is_led = self.leads.as_ref().is_some_and(|leads| holds(leads, flow.answers));
-        // The answer of another host may be on its way. If its task does not answer, that host finds another one.
+        // A handshake with another host may finish: its answer may be on the way, and that host finds another task if
+        // needed.
         let may_open = crate::mesh::contains(flow.answers.ip()) || !is_ours;
         let may_finish = match flow.transport {
             Protocol::Udp => false,

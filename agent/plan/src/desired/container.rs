@@ -49,11 +49,12 @@ pub(super) fn wired(cut: &Cut<'_>, id: WorkloadId, endpoints: &[Endpoint], own: 
     Wired { namespace: namespace.into(), host_ports: host_ports.into() }
 }
 
-/// Leaves out what would undo the user's settings.
+/// Leaves out of a desired namespace whatever would undo the user's own settings.
 fn give_way(ns: &mut Namespace, own: &Settings) {
     if own.has_tenant {
         ns.tenant = Some(Tenant::default());
-        // Images of VPN servers rely on it: with Docker they inherit it from the host, and cannot write it.
+        // Images of VPN servers rely on forwarding. With Docker they inherit it from the host, and cannot set it
+        // themselves.
         ns.sysctls.insert(names::IP_FORWARD.to_owned(), "1".to_owned());
     }
     ns.sysctls.retain(|path, _| !own.decides(path));
@@ -80,7 +81,7 @@ fn namespace(cut: &Cut<'_>, id: WorkloadId, endpoints: &[Endpoint]) -> Namespace
     let ways_out = ways_out.filter_map(|is_v4| cut.way_out(endpoints, is_v4));
     ns.routes = ways_out.map(|way| default_route(way.gateway, cut.link(id, way.endpoint))).collect();
     if !endpoints.is_empty() {
-        // A guest's namespace may belong to a user namespace.
+        // A guest's namespace may belong to a user namespace, where rules cannot change packets.
         ns.tables.insert(nft::Family::Inet, nft::task(cut.host.rewrites && !is_guest));
     }
     ns
@@ -94,7 +95,7 @@ fn link(cut: &Cut<'_>, id: WorkloadId, endpoint: &Endpoint, network: &NetworkAss
     };
     let has_parents = matches!(kind, LinkKind::Macvlan { mode: MacvlanMode::Passthru, .. });
     let mut link = Link::new(kind, cut.mtu(network));
-    // The address of such a link is also its parent's, by which the network may know the host itself. So leave it
+    // A passthru link shares its MAC address with its parent, by which the network may know the host. So leave it
     // alone.
     link.mac = Some(endpoint.mac).filter(|_| !has_parents);
     link.addresses = network.subnets.iter().filter_map(|subnet| address(endpoint, subnet)).collect();

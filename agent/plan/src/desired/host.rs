@@ -50,7 +50,8 @@ pub(super) fn namespace(
         host.namespace.forwards.v4 |= to.is_ipv4();
         host.namespace.forwards.v6 |= to.is_ipv6();
     }
-    // Also while new connections stay here, or the tasks there drain: earlier connections may still lead there.
+    // Keep forwarding while other hosts are listed, even if they get no new connections: earlier ones may still go
+    // there.
     let elsewhere = cut.assignment.ingress.values().filter(|ingress| ingress.hosts.keys().any(|on| *on != cut.node.id));
     let forwarded =
         elsewhere.flat_map(|ingress| &ingress.ports).filter(|p| !p.host_ip().is_some_and(|ip| ip.is_loopback()));

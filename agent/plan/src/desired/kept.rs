@@ -1,4 +1,4 @@
-//! Keeps values that are expensive to compute, each for as long as its inputs stay the same.
+//! A cache of values that are expensive to compute. Each stays valid for as long as its inputs are the same.
 
 use std::{collections::BTreeMap, mem};
 

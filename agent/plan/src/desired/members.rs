@@ -1,4 +1,4 @@
-//! What the endpoints of an overlay need on this host. It follows the assignment: a change costs what changes.
+//! The kernel entries that the endpoints of an overlay need on this host. They are updated incrementally.
 
 use shoal_common::{
     MacAddr, NodeId, ServiceId, Vtep,
@@ -27,11 +27,11 @@ pub(super) struct Members {
     pub(super) neighbours: Set<Neighbour>,
     /// The other hosts, and how many endpoints each has.
     hosts: BTreeMap<Vtep, u32>,
-    /// All endpoints.
+    /// The addresses of all endpoints.
     pub(super) alive: Set<Backend>,
-    /// Those that serve behind a VIP.
+    /// The addresses of the endpoints that serve behind a VIP.
     pub(super) leads: Set<Backend>,
-    /// The same by service, separately for IPv4 (`true`) and IPv6.
+    /// The same addresses by service, separately for IPv4 (`true`) and IPv6.
     backends: BTreeMap<(ServiceId, bool), nft::Backends>,
     /// The chains of the backends.
     pub(super) chains: Kept<String, Shared<nft::Addresses>, Shared<nft::Chain>>,
@@ -45,7 +45,7 @@ impl Members {
         }
         let before = mem::replace(&mut self.endpoints, now.clone());
         let MapDelta { upsert, remove } = MapDelta::between_shared(&before, now);
-        // First all that is gone: another endpoint may have its address now.
+        // Remove before adding, because another endpoint may have taken over an address.
         for row in remove.iter().chain(upsert.keys()).filter_map(|id| before.get(id)) {
             self.remove(row, own);
         }
@@ -62,7 +62,7 @@ impl Members {
         self.backends.get(&(service, is_v4)).cloned().unwrap_or_default()
     }
 
-    /// The service whose VIPs lead to it.
+    /// The service whose VIPs lead to this endpoint, if it serves.
     fn behind(&self, row: &EndpointAssignment) -> Option<ServiceId> {
         row.service.filter(|service| row.serving && self.vips.contains(service))
     }

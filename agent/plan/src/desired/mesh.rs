@@ -27,14 +27,14 @@ pub(super) struct Inputs {
     /// The other hosts with tasks, each with whether the path to it is encrypted. An encrypted path always has an
     /// unencrypted one beside it: a service may have had connections before it got an encrypted network.
     servers: BTreeSet<(MeshPeer, bool)>,
-    /// All hosts, if this one has tasks.
+    /// All hosts of the mesh. It is empty unless this host has tasks with published ports.
     ingress_nodes: IngressNodes,
     /// Whether it has tasks of a service whose connections the mesh encrypts.
     serves_encrypted: bool,
 }
 
 impl Inputs {
-    /// `None` if no connection passes between this host and another one.
+    /// Returns `None` if no connection can pass between this host and another one.
     pub(super) fn of(cut: &Cut<'_>) -> Option<Self> {
         let (own, node) = (cut.node.mesh?, cut.node.id);
         let rows = || cut.assignment.ingress.values();

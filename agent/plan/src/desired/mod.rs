@@ -46,10 +46,10 @@ use settings::Settings;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostFacts {
     pub vtep: Vtep,
-    /// The address of a link that the network translates `vtep` to, if it is not that itself.
+    /// The local address to which a router translates `vtep`, if this host is behind NAT.
     pub translated: Option<IpAddr>,
     pub underlay_mtu: Mtu,
-    /// Whether no other program has rules for what the host receives. They might ask for a connection's state.
+    /// Whether no other program filters incoming packets. Its rules might need their conntrack state.
     pub is_unfiltered: bool,
     /// Whether the kernel supports our own timeout for idle connections (CONFIG_NF_CONNTRACK_TIMEOUT).
     pub keeps_idle: bool,
@@ -61,14 +61,14 @@ pub struct HostFacts {
     pub answering: BTreeSet<PublicKey>,
 }
 
-/// Computes one world after another. What has not changed is not computed again.
+/// Computes successive desired worlds, and reuses the parts that have not changed.
 #[derive(Debug, Default)]
 pub struct Desired {
     ground: Option<Ground>,
     parts: Parts,
 }
 
-/// What all parts of a world depend on. It rarely changes, and then all of them are computed again.
+/// The inputs that all parts of a world depend on. They rarely change, and a change empties all caches.
 #[derive(Debug, PartialEq)]
 struct Ground {
     node: NodeId,
@@ -79,7 +79,7 @@ struct Ground {
     networks: BTreeMap<NetworkId, NetworkAssignment>,
 }
 
-/// The parts of the last world. A change mostly concerns one of them.
+/// The cached parts of the last world. Most changes affect only one of them.
 #[derive(Debug, Default)]
 struct Parts {
     containers: Kept<WorkloadId, (Vec<Endpoint>, bool, Settings), on_host::Wired>,
@@ -212,14 +212,14 @@ struct Cut<'a> {
 }
 
 impl<'a> Cut<'a> {
-    /// `None` if this host has no assignment.
+    /// Returns `None` if this host has no assignment.
     fn of(assignment: &'a Assignment, host: &'a HostFacts, tasks: &BTreeSet<WorkloadId>) -> Option<Self> {
         let node = assignment.node.as_ref()?;
         let cut = Self { assignment, node, host, local: local(assignment, tasks), mesh: None };
         Some(Self { mesh: mesh::Inputs::of(&cut), ..cut })
     }
 
-    /// The address from which this host sends VXLAN in clear.
+    /// The address from which this host sends unencrypted VXLAN packets.
     fn local_address(&self) -> IpAddr {
         self.host.translated.unwrap_or(self.host.vtep)
     }

@@ -14,7 +14,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub(super) struct Wired {
     pub(super) namespace: Shared<Namespace>,
-    /// Its ports on bridges of the host, by the number of the link.
+    /// The container's ports on bridges of the host, by the number of its link.
     pub(super) host_ports: Shared<BTreeMap<u8, (LinkName, Shared<Link>)>>,
 }
 
@@ -24,7 +24,7 @@ pub(super) struct Host<'a> {
     /// The endpoints of each overlay.
     pub(super) members: &'a BTreeMap<NetworkId, Members>,
     pub(super) table: nft::Host,
-    /// Bridge ports. On each of them, only one container may send.
+    /// The bridge ports, each of which lets only its own container's addresses send.
     pub(super) guarded: Vec<nft::Port>,
     /// The other hosts of each overlay.
     pub(super) peers: BTreeSet<(Vtep, Vni)>,

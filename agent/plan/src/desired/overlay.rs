@@ -27,13 +27,13 @@ use crate::{
 #[derive(Debug, PartialEq)]
 pub(super) struct Inputs {
     id: NetworkId,
-    /// On all hosts.
+    /// The network's endpoints on all hosts.
     endpoints: Endpoints,
-    /// On this host.
+    /// The network's endpoints on this host.
     here: Vec<(WorkloadId, Endpoint)>,
     vips: Vec<(ServiceId, Option<Ipv4Addr>, Option<Ipv6Addr>)>,
     ports: Vec<nft::Publication>,
-    /// `None` unless the network enforces them.
+    /// The policy's rules. `None` unless the network enforces them.
     rules: Option<Rules>,
 }
 
@@ -84,7 +84,7 @@ pub(super) fn on_host(
     host: &mut Host<'_>,
 ) -> bool {
     host.has_overlays = true;
-    // What is encrypted comes through a tunnel, and nothing of it is accepted here.
+    // An encrypted network arrives through a tunnel, so the host accepts none of its VXLAN packets directly.
     if !is_encrypted(network) {
         host.peers.extend(host.members.get(&id).into_iter().flat_map(Members::hosts).map(|vtep| (vtep, vni)));
     }
@@ -126,7 +126,7 @@ pub(super) fn namespace(
     let mtu = cut.mtu(network);
     let mut ns = Namespace { loopback_up: true, ..Namespace::default() };
     let half_closed = nft::HALF_CLOSED.as_secs().to_string();
-    // So that VIPs are translated, answers translated back, and a policy applies, for frames that only cross the bridge.
+    // VIPs and policies need conntrack, even for frames that only cross the bridge.
     let is_tracked = !inputs.vips.is_empty() || !network.policy.is_open();
     let tracks = if is_tracked { "1" } else { "0" };
     ns.sysctls = sysctls([
@@ -175,7 +175,8 @@ pub(super) fn namespace(
         let pair = Transit::of(vni);
         let mut uplink = Link::new(LinkKind::Veth { peer: Some((Ns::Host, names::host_uplink(vni))) }, mtu);
         uplink.addresses = pair.sandbox_addresses();
-        // Otherwise the sandbox would send to an old address for half a minute, if the host's end had another one before.
+        // Pin the host's MAC address. Otherwise the sandbox would use a stale one for half a minute after it has
+        // changed.
         let host = |ip| Neighbour { ip, mac: pair.host_mac() };
         uplink.neighbours = [host(pair.host4.into()), host(pair.host6.into())].into_iter().collect();
         ns.links.insert(names::uplink(), uplink.into());

@@ -1,4 +1,4 @@
-//! From the rules of services to the addresses that the endpoints on this host may talk to.
+//! Turns the policy rules of services into the addresses that the endpoints on this host may talk to.
 
 use ipnet::IpNet;
 use shoal_common::{
@@ -17,7 +17,7 @@ use crate::{
     world::Table,
 };
 
-/// The services of a network.
+/// The name and the rules of each service of a network.
 #[derive(Debug, PartialEq)]
 pub(super) struct Rules(BTreeMap<ServiceId, (Name, Allowed)>);
 

@@ -31,9 +31,8 @@ pub(super) struct Ports {
     pub(super) detours: BTreeSet<(IpNet, Protocol, SocketAddr)>,
     /// Published ports of services.
     pub(super) ingress: Vec<Balanced>,
-    /// For containers on overlays: the translation from the sandbox's end of the uplink to the container. It exists for
-    /// as long as the container, whether its ports are published or not. So it exists before anything leads to it, and
-    /// after.
+    /// For containers on overlays, the translations from the sandbox's end of the uplink to the container. They exist
+    /// for as long as the container does, so they are in place whenever a rule of the host leads to them.
     pub(super) sandboxes: BTreeMap<NetworkId, Vec<Publication>>,
     /// The host's links over which connections from the host to 127.0.0.1 reach a container.
     pub(super) loopback: BTreeSet<LinkName>,
@@ -66,8 +65,8 @@ pub(super) fn of(cut: &Cut<'_>) -> Ports {
     ports
 }
 
-/// Odd, so that 65,536 tasks in a row get different ports. Far from 1, so that tasks with neighbouring numbers and
-/// neighbouring ports do too.
+/// Spreads the sandbox's ports over containers. It is odd, so that 65,536 consecutive tasks get different ports, and
+/// large, so that tasks with neighbouring numbers and neighbouring ports do too.
 const PORT_STRIDE: u16 = 40_503;
 
 /// A port of the host.
@@ -115,7 +114,7 @@ impl Ports {
         is_v4: bool,
         transport: Protocol,
     ) -> Option<Inwards> {
-        // Only over the network of the default route: the answer must return the way that the request came.
+        // Use only the network of the default route, because the answer must return the way that the request came.
         let way = cut.way_out(cut.local.get(&id)?, is_v4)?;
         let to = SocketAddr::new(way.own, port);
         let inwards = match &way.network.kind {
@@ -173,7 +172,7 @@ fn unspecified(is_v4: bool) -> IpAddr {
     if is_v4 { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
 }
 
-/// The address of one family at which a port is published. `Some(None)`: at all of them. `None`: at none.
+/// The address of one family at which a port is published. `Some(None)` means all addresses, and `None` means none.
 fn host_ip(port: &PublishedPort, is_v4: bool) -> Option<Option<IpAddr>> {
     match port.host_ip {
         None => Some(None),

@@ -1,5 +1,5 @@
-//! Whether two assignments need the same of the kernel's networking. After most changes that is so: the managers send a
-//! host its own reports back, and the health of its containers.
+//! Detects changes of the assignment that do not affect the kernel's networking. Most do not: the managers send a host
+//! its own reports back, and the health of its containers.
 
 use shoal_common::{
     assignment::{Assignment, ContainerAssignment, NodeAssignment, TaskAssignment},
@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::ports::serves;
 
-/// If so, [`super::desired`] and [`super::listeners`] are the same for both.
+/// Whether [`super::desired`] and [`super::listeners`] are the same for both assignments.
 pub fn is_same_network(before: &Assignment, after: &Assignment) -> bool {
     before.node.as_ref().map(of_node) == after.node.as_ref().map(of_node)
         && before.networks == after.networks

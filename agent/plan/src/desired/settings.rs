@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 
 use crate::tenant::administers;
 
-/// Of all containers that share one namespace.
+/// The combined settings of all containers that share one namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Settings {
-    /// Whether one of them may configure it.
+    /// Whether one of the containers may configure the namespace.
     pub(super) has_tenant: bool,
-    /// `--sysctl`, by path. The runtime sets them when the container starts.
+    /// The values of `--sysctl`, by path. The runtime sets them when the container starts.
     sysctls: BTreeMap<String, String>,
 }
 
 impl Settings {
-    /// By the owner of the namespace. Most have none.
+    /// The settings by the owner of each namespace. Most namespaces have none.
     pub(super) fn of(assignment: &Assignment) -> BTreeMap<WorkloadId, Self> {
         let tasks = assignment.tasks.iter().map(|(id, task)| (*id, &*task.container));
         let containers = assignment.containers.iter().map(|(id, container)| (*id, &container.spec.container));

@@ -29,7 +29,7 @@ impl Transit {
         Self { host4: v4.into(), sandbox4: (v4 + 1).into(), host6: v6.into(), sandbox6: (v6 + 1).into() }
     }
 
-    /// The blocks that contain all of them.
+    /// The address blocks that contain all such pairs.
     pub(super) fn pools() -> [IpNet; 2] {
         [
             IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::from_bits(TRANSIT4), 4)),
@@ -42,7 +42,8 @@ impl Transit {
         nets.into_iter().filter_map(Result::ok).collect()
     }
 
-    /// udev replaces an address that the kernel has chosen, shortly after the link appears (`MACAddressPolicy`).
+    /// A fixed MAC address. udev would replace one that the kernel has chosen, shortly after the link appears
+    /// (`MACAddressPolicy`).
     pub(super) fn host_mac(&self) -> MacAddr {
         MacAddr::of_v4(self.host4)
     }

@@ -32,7 +32,7 @@ pub(super) struct Inputs {
 }
 
 impl Inputs {
-    /// `None` if the host needs no tunnels.
+    /// Returns `None` if the host needs no tunnels.
     pub(super) fn of(cut: &Cut<'_>, members: &BTreeMap<NetworkId, Members>) -> Option<Self> {
         let turn = cut.node.key_turn?;
         let mut hosts = BTreeSet::new();
@@ -62,8 +62,8 @@ impl Inputs {
         tunnels.map(|tunnel| (tunnel.vtep, tunnel)).collect::<BTreeMap<_, _>>().into_values()
     }
 
-    /// The turn whose link leads to a host: the last one for which it answers. So packets take the old link until the
-    /// new one works.
+    /// The key turn whose link carries packets to a host: the latest one on which it answers. So packets take the old
+    /// link until the new one works.
     fn turn_to(&self, peer: &TunnelAssignment) -> Option<Turn> {
         let common = || self.turn.and_last().filter(|turn| peer.keys.contains_key(turn));
         let answers = |turn: &Turn| peer.keys.get(turn).is_some_and(|key| self.answering.contains(key));

@@ -13,7 +13,7 @@ use crate::{
     world::{LinkKind, Namespace, World},
 };
 
-/// Stand for any machine outside (RFC 5737, RFC 3849), and any of its ports.
+/// These stand for any external machine (RFC 5737, RFC 3849) and any of its ports.
 const OUTSIDE_V4: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 77);
 const OUTSIDE_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0x7368, 0, 0, 0, 0, 0x77);
 const OUTSIDE_PORT: u16 = 443;
@@ -27,7 +27,7 @@ pub struct Outside<'a> {
     pub underlay: &'a LinkName,
 }
 
-/// A packet. What is `None` may be anything.
+/// A hypothetical packet. A field that is `None` may have any value.
 #[derive(Debug, Clone)]
 pub(super) struct Packet {
     pub(super) hook: Hook,
@@ -55,7 +55,7 @@ pub fn cutting_off(tables: &[Ruleset], desired: &World, outside: Outside<'_>) ->
     })
 }
 
-/// For each network with a way out: a connection to the outside, its answer, and a connection to a published port.
+/// The packets that each routed network needs: a connection to the outside, its answer, and one to a published port.
 fn forwarded<'a>(host: &'a Namespace, way_out: &'a LinkName) -> impl Iterator<Item = Packet> + 'a {
     let has_ports = |bridge| host.links.values().any(|port| port.master.as_ref() == Some(bridge));
     let is_routed = |name: &LinkName| host.sysctls.contains_key(&names::forwarding_v4(name.as_str()));
@@ -88,7 +88,7 @@ fn forwarded<'a>(host: &'a Namespace, way_out: &'a LinkName) -> impl Iterator<It
         };
         let (input, output) = (out.output.clone(), out.input.clone());
         let back = Packet { input, output, from: out.to, to: out.from, port: None, is_answer: true, ..out.clone() };
-        // A firewall that admits only some clients or ports does so on purpose.
+        // Leave the addresses open: a firewall that admits only some clients or ports does so on purpose.
         let published = Packet { from: None, to: None, is_answer: false, is_translated: true, ..back.clone() };
         let leads = host.tables.get(&Family::Inet).and_then(|table| table.leads.as_ref());
         let is_published = leads.is_some_and(|leads| leads.iter().any(|lead| gateway.contains(&lead.ip)));
@@ -96,7 +96,7 @@ fn forwarded<'a>(host: &'a Namespace, way_out: &'a LinkName) -> impl Iterator<It
     })
 }
 
-/// For each overlay: VXLAN from another host.
+/// The packet that each overlay needs: VXLAN from another host.
 fn encapsulated<'a>(desired: &'a World, underlay: &'a LinkName) -> impl Iterator<Item = Packet> + 'a {
     let links = desired.namespaces.values().filter_map(|sandbox| sandbox.links.get(&names::vxlan()));
     links.filter_map(|link| {

@@ -12,26 +12,26 @@ use std::{
 use super::Packet;
 use crate::nft::Ip;
 
-/// How many rules are tried for one packet. Chains that jump to each other could otherwise take very long.
+/// The most rules that are tried for one packet. Chains that jump to each other could otherwise take very long.
 const STEPS: usize = 100_000;
-/// NFT_JUMP_STACK_SIZE.
+/// The kernel's limit of nested jumps (`NFT_JUMP_STACK_SIZE`).
 const DEPTH: usize = 16;
 
-/// IFNAMSIZ.
+/// The size of a link's name in the kernel (`IFNAMSIZ`).
 pub(super) const LINK_NAME_BYTES: usize = 16;
 
 /// Bits of [`Field::State`] and [`Field::StateOfIptables`].
 pub(super) const ESTABLISHED: u16 = 1 << 1;
 pub(super) const NEW: u16 = 1 << 3;
-/// XT_CONNTRACK_STATE_DNAT.
+/// The bit for `--ctstate DNAT` (`XT_CONNTRACK_STATE_DNAT`).
 pub(super) const DNAT: u16 = 1 << 7;
 
 /// One table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ruleset {
-    /// How the operator knows it, for example `inet filter`.
+    /// The name by which the operator knows the table, for example `inet filter`.
     pub name: String,
-    /// `None`: both.
+    /// The table's address family. `None` means both.
     pub family: Option<Ip>,
     pub chains: BTreeMap<String, Chain>,
 }
@@ -76,7 +76,7 @@ pub enum Verdict {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Test {
     Unknown,
-    /// The first bytes of the field, as many as `mask` has and without the bits that it lacks, are in one of the spans.
+    /// The field, cut to the length of `mask` and ANDed with it, lies in one of the spans.
     Among {
         field: Field,
         mask: Vec<u8>,
@@ -92,16 +92,16 @@ pub type Span = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 pub enum Field {
     In,
     Out,
-    /// NFPROTO_*.
+    /// The address family (`NFPROTO_*`).
     Family,
-    /// IPPROTO_*.
+    /// The transport protocol (`IPPROTO_*`).
     Transport,
-    /// At this offset of the IP header.
+    /// The bytes at this offset of the IP header.
     Network(usize),
     DestinationPort,
     State,
     Status,
-    /// `--ctstate`, which mixes the two.
+    /// `--ctstate`, which combines the connection's state and its status.
     StateOfIptables,
 }
 
@@ -109,7 +109,7 @@ pub enum Field {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Place<'a> {
     pub(super) chain: &'a str,
-    /// `None`: by the chain's policy.
+    /// The number of the rule. `None` if the chain's policy refuses the packet.
     pub(super) rule: Option<usize>,
 }
 
@@ -184,7 +184,7 @@ impl Ruleset {
 }
 
 impl Test {
-    /// The masked field has this value, or not.
+    /// A test of whether the masked field has this value, or does not if `negated`.
     pub fn equals(field: Field, mask: Vec<u8>, value: Vec<u8>, negated: bool) -> Self {
         Test::Among { field, mask, spans: vec![(Bound::Included(value.clone()), Bound::Included(value))], negated }
     }
@@ -194,7 +194,7 @@ impl Test {
         Test::equals(Field::StateOfIptables, states.to_ne_bytes().into(), vec![0; 2], !negated)
     }
 
-    /// `None` if that is not known.
+    /// Whether the packet passes the test. `None` if that cannot be known.
     fn holds(&self, packet: &Packet) -> Option<bool> {
         let Test::Among { field, mask, spans, negated } = self else { return None };
         let value = field.of(packet)?;

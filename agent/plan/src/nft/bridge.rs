@@ -18,17 +18,18 @@ pub struct Port {
     pub mac: MacAddr,
     pub v4: Option<Ipv4Addr>,
     pub v6: Option<Ipv6Addr>,
-    /// It reaches the bridge's own addresses and what is behind them, but none of its neighbours.
+    /// Whether the container is isolated from its neighbours. It still reaches the bridge's addresses and what is
+    /// behind them.
     pub alone: bool,
     /// The bridge's own MAC address.
     pub bridge: Option<MacAddr>,
-    /// Ports of the container that its neighbours can also reach through an address of their host. Empty if they may
-    /// not reach it.
+    /// The container's published ports, which its neighbours can also reach through an address of the host. Empty if it
+    /// is isolated.
     pub published: BTreeSet<(Protocol, u16)>,
 }
 
-/// The table of family `bridge`; `None` without ports. `chain` returns a port's own chain: a stored one, or a new one
-/// by [`port`].
+/// The table of family `bridge`, or `None` if there are no ports. `chain` returns a port's chain, from a cache or from
+/// [`port`].
 pub fn ports(of: &[Port], mut chain: impl FnMut(&Port) -> Shared<Chain>) -> Option<Table> {
     if of.is_empty() {
         return None;
@@ -43,7 +44,7 @@ pub fn ports(of: &[Port], mut chain: impl FnMut(&Port) -> Shared<Chain>) -> Opti
     Some(guard(chains))
 }
 
-/// The same table, which also marks the fragments of IPv6 that leave these subnets, for [`crate::routing::Routing::Narrow`].
+/// Extends a table to mark the IPv6 fragments that leave these subnets, for [`crate::routing::Routing::Narrow`].
 ///
 /// br_netfilter reassembles them, and forgets their size. Without the mark, a datagram that fits the uplink would leave whole,
 /// although its sender has learned that the path is narrower.
@@ -58,7 +59,7 @@ pub fn narrowing(of: &Table, gateway: MacAddr, subnets: &BTreeSet<IpNet>) -> Tab
 pub fn port(of: &Port) -> Chain {
     let answers = answers(of);
     let mut rules = vec![rule([Match::NotOwnMac(of.mac)], Action::Drop)];
-    // Most frames end here.
+    // This first rule accepts most frames.
     let usual = of.v4.filter(|_| answers.is_empty()).map(|own| Match::From([own.into()].into()));
     rules.extend(usual.map(|matched| rule([matched], Action::Accept)));
     let forged = [

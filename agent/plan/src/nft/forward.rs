@@ -1,4 +1,4 @@
-//! The table that keeps a host from forwarding for others only because it forwards for Shoal ([`crate::forwarding`]).
+//! The table that drops foreign packets which the host would forward only because of Shoal ([`crate::forwarding`]).
 
 use shoal_common::LinkName;
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ pub struct Forward {
     pub bridges: BTreeSet<String>,
     /// Whether published ports lead to other hosts.
     pub has_mesh_ports: bool,
-    /// With br_netfilter, frames that only cross these bridges get here too. They need no forwarding.
+    /// Other programs' bridges. With br_netfilter, frames that only cross them reach this table too, and must pass.
     pub foreign_bridges: BTreeSet<String>,
     /// The links that forward IPv4 only because of Shoal.
     pub links: BTreeSet<String>,
@@ -21,7 +21,7 @@ pub struct Forward {
     pub has_v6: bool,
 }
 
-/// `None` if there is nothing to drop.
+/// Builds the table. Returns `None` if there is nothing to drop.
 pub fn forward(of: &Forward) -> Option<Table> {
     if of.links.is_empty() && !of.has_v6 {
         return None;

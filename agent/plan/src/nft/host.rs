@@ -22,7 +22,7 @@ use crate::{
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Host {
     pub vxlan: Option<Vxlan>,
-    /// By the name of the link.
+    /// The bridges, by the name of their link.
     pub bridges: BTreeMap<String, Bridge>,
     pub ports: Vec<Publication>,
     /// Connections to published ports whose answers would bypass this host, because the client and the container share
@@ -51,8 +51,8 @@ pub struct Vxlan {
     pub peers: BTreeSet<(IpAddr, Vni)>,
     /// Whether there is an overlay on this host. Without one, the port may belong to another program.
     pub overlays: bool,
-    /// The address at which this host sends and receives VXLAN, if those packets need no connection tracking. Each inner
-    /// connection would be one more outer one in each direction.
+    /// The address at which this host sends and receives VXLAN, if those packets can skip conntrack. Otherwise each
+    /// inner connection would add an outer entry in each direction.
     pub untracked: Option<IpAddr>,
 }
 
@@ -60,11 +60,11 @@ pub struct Vxlan {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bridge {
     pub subnets: BTreeSet<IpNet>,
-    /// Nothing goes out or comes in.
+    /// Whether the network is closed to all outside traffic.
     pub internal: bool,
-    /// Its containers can reach one another.
+    /// Whether its containers can reach one another.
     pub icc: bool,
-    /// What leaves over another link gets the host's address.
+    /// Whether packets that leave over another link get the host's address.
     pub masquerade: bool,
 }
 
@@ -73,7 +73,7 @@ pub fn host(of: &Host) -> Table {
     if of.publishes() {
         let rules = |local| {
             let mut rules = [publish(&of.ports, local), balance(&of.ingress, local)].concat();
-            // All of these rules translate.
+            // Each of these rules translates a new connection, so each must tag it.
             rules.iter_mut().filter(|_| of.keeps_idle).for_each(|rule| rule.matches.push(Match::Tag));
             rules
         };
@@ -91,8 +91,8 @@ pub fn host(of: &Host) -> Table {
         chains.push(at(Hook::RawPrerouting, "outer_in", untrack(Match::To([own].into()))));
         chains.push(at(Hook::RawOutput, "outer_out", untrack(Match::From([own].into()))));
     }
-    // The processes of the host must not encapsulate either, neither to others nor to this host itself. Otherwise a
-    // user who may not configure links could write into every network.
+    // The host's own processes must not send VXLAN either, not even to this host. Otherwise an unprivileged user could
+    // write into every network.
     let mut sent = tags(of, Direction::Out);
     if let Some(vxlan) = &of.vxlan {
         sent.extend(of.mesh.is_some().then(|| rule([Match::Class(mesh::CLASS)], Action::Accept)));
@@ -166,13 +166,13 @@ fn tags(of: &Host, direction: Direction) -> Vec<Rule> {
     all.filter(|_| of.keeps_idle).collect()
 }
 
-/// A frame that only crosses a bridge gets here too, if br_netfilter is switched on.
+/// The rules for forwarded packets. With br_netfilter, they also see frames that only cross a bridge.
 fn forward(of: &Host) -> Vec<Rule> {
     let bridges = || of.which(|_| true);
     let into = |these| rule([Match::Out(Interface::OneOf(these))], Action::Drop);
     let is_stateful = !of.bridges.is_empty() || of.publishes();
     let mut rules: Vec<Rule> = of.mesh.iter().flat_map(Mesh::clamps).collect();
-    // Most packets end here. No later rule would tag or drop them.
+    // Accept established TCP early. That is most packets, and no later rule would tag or drop them.
     rules.extend(is_stateful.then(|| rule([Match::UnderWay, Match::Tcp], Action::Accept)));
     rules.extend([tags(of, Direction::In), tags(of, Direction::Out)].concat());
     rules.extend(about(of.which(|b| b.icc), |these| rule([Match::Within(these)], Action::Accept)));
@@ -220,10 +220,10 @@ fn post(of: &Host) -> Vec<Rule> {
         let to = [Match::To([to.ip()].into()), Match::Port(*transport, to.port())];
         rule([vec![Match::Translated, Match::FromNet(*asker)], to.into()].concat(), Action::Masquerade)
     }));
-    // If a container connects to itself or to a neighbour through the host's address, the answers would go past the
-    // translation. If it connects to itself, or to a neighbour that it may not reach directly, it is masqueraded. The
-    // answers of other neighbours are sent to the host (`nft::ports`). The rules match addresses, because with
-    // br_netfilter such a packet does not show through which link it came in.
+    // Hairpin NAT: if a container connects to itself or to a neighbour through the host's address, the answers would
+    // bypass the translation. So a connection to itself, or to a neighbour that it may not reach directly, is
+    // masqueraded. The answers of other neighbours are sent to the host (`nft::ports`). The rules match addresses,
+    // because with br_netfilter such a packet does not show through which link it came in.
     if of.publishes() {
         let (v4, v6): (Addresses, Addresses) = of.here().map(|(_, to)| to.ip()).partition(IpAddr::is_ipv4);
         let themselves = [v4, v6].into_iter().filter(|these| !these.is_empty());
@@ -253,13 +253,13 @@ fn post(of: &Host) -> Vec<Rule> {
     let out = |these| rule([Match::In(Interface::OneOf(these))], Action::Masquerade);
     rules.extend(about(of.which(|b| b.masquerade), out));
     if of.has_overlays() && of.publishes() {
-        // The same for containers on overlays that connect to themselves or to others through the host's address.
+        // Masquerade containers on overlays that connect to themselves or to others through the host's address.
         rules.push(rule([Match::Translated, Match::In(uplinks())], Action::Masquerade));
     }
     if of.has_overlays() {
         rules.push(rule([Match::In(uplinks()), Match::NotOut(uplinks())], Action::Masquerade));
     }
-    // The container could not answer to 127.0.0.1.
+    // Masquerade connections from 127.0.0.1, because a container could not answer to that address.
     let itself = |these| rule([Match::FromNet(loopback()), Match::Out(Interface::OneOf(these))], Action::Masquerade);
     rules.extend(about(of.loopback.clone(), itself));
     rules

@@ -9,8 +9,9 @@ use crate::{
     world::Table,
 };
 
-/// The class of frames that the host sends into the mesh. Those of its processes still have their owner after the encapsulation,
-/// so only this tells them from forged VXLAN. Unlike a mark it crosses namespaces, and a socket needs privileges to set it.
+/// The traffic class of frames that the host sends into the mesh. A process's packet keeps its owner after
+/// encapsulation, so only the class distinguishes it from forged VXLAN. Unlike a mark, the class crosses namespaces,
+/// and only a privileged socket can set it.
 pub(super) const CLASS: u16 = 0x7368;
 
 /// What the host's table must know about the mesh.
@@ -18,7 +19,8 @@ pub(super) const CLASS: u16 = 0x7368;
 pub struct Mesh {
     pub vtep: Vtep,
     pub mtu: Mtu,
-    /// The addresses of the serving hosts. Such a host would keep an answer to its own address.
+    /// The addresses of the serving hosts. Clients with them need SNAT, or such a host would deliver the answer to
+    /// itself.
     pub theirs: Addresses,
     /// Whether other hosts may pass connections on to this one.
     pub serves: bool,
@@ -42,7 +44,8 @@ impl Mesh {
         chains.into_iter().filter(|_| self.serves).collect()
     }
 
-    /// So TCP needs no path MTU discovery for the mesh: many clients never get ICMP errors.
+    /// The rules that clamp the TCP MSS to the mesh's MTU. Path MTU discovery is not enough: many clients never get
+    /// ICMP errors.
     pub(super) fn clamps(&self) -> [Rule; 2] {
         [(Ip::V4, 40), (Ip::V6, 60)].map(|(ip, headers)| {
             let bytes = u16::try_from(self.mtu.get() - headers).unwrap_or(u16::MAX);
@@ -50,7 +53,8 @@ impl Mesh {
         })
     }
 
-    /// Every client keeps its address, unless it is on this host or on a serving one. `within`: our links with containers.
+    /// The SNAT rules. A client keeps its address, unless it is on this host or on a serving one. `within` lists our
+    /// links with containers.
     pub(super) fn sources(&self, within: impl Iterator<Item = Interface>) -> Vec<Rule> {
         let as_this_host = |from: Match, ip: Ip| {
             let action = if ip == Ip::of(self.vtep) { Action::TranslateSource(self.vtep) } else { Action::Masquerade };

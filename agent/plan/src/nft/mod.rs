@@ -80,7 +80,7 @@ pub fn translated_ports(chains: &[Shared<Chain>]) -> BTreeSet<(Protocol, u16)> {
 
 fn idle_policy() -> String {
     let (open, half_closed) = (IDLE.as_secs(), HALF_CLOSED.as_secs());
-    // It serves IPv6 as well: the kernel looks at the transport only.
+    // The policy covers IPv6 as well, because the kernel looks only at the transport.
     format!(
         "  ct timeout {IDLE_POLICY} {{\n    protocol tcp; l3proto ip\n    \
          policy = {{ established : {open}, close_wait : {half_closed} }}\n  }}\n"
@@ -113,7 +113,7 @@ fn guard(chains: Vec<Shared<Chain>>) -> Table {
     table(chains, Set::new(), Flows::default())
 }
 
-/// The table with only those translations that lead to `these`. All other rules stay.
+/// A copy of the table without the translations to backends other than `these`. All other rules stay.
 pub(crate) fn leading_to(of: &Table, these: &Set<Backend>) -> Table {
     let kept = |to: &Backend| these.contains(to);
     let at = |to: &SocketAddr| kept(&backend(*to));
@@ -168,7 +168,7 @@ pub(crate) fn leading_to(of: &Table, these: &Set<Backend>) -> Table {
     table(chains, leads, of.flows.clone())
 }
 
-/// A host's table with the chains of `other` that translate addresses.
+/// A copy of a host's table whose NAT chains are replaced by those of `other`.
 pub(crate) fn translating_as(of: &Table, other: &Table) -> Table {
     let translates = |chain: &&Shared<Chain>| {
         matches!(chain.entry, Entry::Hook(Hook::NatPrerouting | Hook::NatOutput | Hook::NatPostrouting))
@@ -281,7 +281,7 @@ fn at(hook: Hook, name: &str, rules: Vec<Rule>) -> Chain {
 /// A published port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Publication {
-    /// `None`: all addresses of this namespace that have the family of `to`.
+    /// The address at which it is published. `None` means all addresses of this namespace in the family of `to`.
     pub host_ip: Option<IpAddr>,
     pub transport: Protocol,
     pub port: u16,
@@ -293,9 +293,9 @@ pub struct Publication {
 pub struct Balanced {
     pub transport: Protocol,
     pub port: u16,
-    /// Of one family, and at least one.
+    /// The targets: at least one, all of one address family.
     pub to: Vec<SocketAddr>,
-    /// `to` are other hosts. Their answers return through this one.
+    /// Whether the targets are other hosts. Their answers return through this one.
     pub elsewhere: bool,
     pub access: Access,
 }
@@ -303,20 +303,21 @@ pub struct Balanced {
 /// Which connections to a port of a service are translated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Access {
-    /// Those to any address of this host.
+    /// Connections to any address of this host.
     Open,
-    /// Those to this one.
+    /// Connections to this address.
     At(IpAddr),
-    /// Those that another host passes on to an address of this block ([`crate::mesh`]).
+    /// Connections that an ingress node sends to an address of this block ([`crate::mesh`]).
     Mesh(IpNet),
 }
 
-/// To this address, while it is here. The standby of a floating address has its rules too.
+/// Matches packets to this address, but only while the host has it. The standby of a floating address has the rules
+/// too.
 fn to_own(ip: IpAddr) -> Vec<Match> {
     [Match::To([ip].into())].into_iter().chain((!ip.is_loopback()).then_some(Match::ToHere)).collect()
 }
 
-/// `local` is as in [`publish`].
+/// The rules that balance the ports of services. `local` is as in [`publish`].
 fn balance(ports: &[Balanced], local: bool) -> Vec<Rule> {
     let mut rules = Vec::new();
     for of in ports {
@@ -350,8 +351,8 @@ fn balance(ports: &[Balanced], local: bool) -> Vec<Rule> {
     rules
 }
 
-/// `local`: the rules are for packets of this namespace's own processes. Only those may reach a port of a loopback
-/// address. A packet from outside with such a destination is forged.
+/// The rules for the ports of containers. `local` selects the rules for this namespace's own processes. Only they may
+/// reach a port of a loopback address: a packet from outside with such a destination is forged.
 fn publish(ports: &[Publication], local: bool) -> Vec<Rule> {
     let mut rules = Vec::new();
     for (is_v4, loopback) in [(true, "127.0.0.0/8"), (false, "::1/128")] {
@@ -367,7 +368,7 @@ fn publish(ports: &[Publication], local: bool) -> Vec<Rule> {
         }
         let Some(to) = everywhere else { continue };
         if local && is_v4 {
-            // Not the whole of 127.0.0.0/8, where the host may have other services, such as its resolver.
+            // Match only 127.0.0.1, because the host may have other services in 127.0.0.0/8, such as its resolver.
             let matches = [Match::To([Ipv4Addr::LOCALHOST.into()].into())];
             rules.push(rule(matches, Action::TranslateByPort(to.clone())));
         }

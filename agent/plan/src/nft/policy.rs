@@ -13,17 +13,17 @@ use std::{
 use super::{Action, Chain, End, Entry, Hook, Interface, Ip, Match, Protocol, Rule, at, guard, rule};
 use crate::{names, shared::Shared, world::Table};
 
-/// Other ends of connections, each with a port of the server, or for all packets.
+/// The permitted peers. Each is limited to one port of the server, or has `None` for all packets.
 pub type Peers = BTreeSet<(IpNet, Option<ExposedPort>)>;
 
 /// The chains of the endpoints on this host, by their addresses. Each comes from [`permitted`].
 #[derive(Debug, Default)]
 pub struct Permits {
-    /// For connections to them.
+    /// The chains for incoming connections.
     pub clients: BTreeMap<IpAddr, Shared<Chain>>,
-    /// For their connections to other endpoints.
+    /// The chains for connections to other endpoints.
     pub servers: BTreeMap<IpAddr, Shared<Chain>>,
-    /// For their connections that leave the network.
+    /// The chains for connections that leave the network.
     pub outside: BTreeMap<IpAddr, Shared<Chain>>,
 }
 
@@ -58,7 +58,7 @@ pub fn policy(of: &Permits) -> Table {
     let mut forward =
         [Match::In(uplink()), Match::Out(uplink())].map(|it| rule([it], Action::Goto(OUTSIDE.into()))).to_vec();
     forward.extend(dispatch(End::Server, &of.clients).chain(dispatch(End::Client, &of.servers)));
-    // Those packets are not tracked, so they get here.
+    // Neighbour discovery is not tracked, so no rule above has matched it.
     forward.extend([rule([Match::FindsNeighbours], Action::Accept), rule([], Action::Drop)]);
     // On the uplink, only published ports are translated.
     let mut outside = vec![rule([Match::Translated], Action::Accept)];
@@ -69,8 +69,8 @@ pub fn policy(of: &Permits) -> Table {
     guard(own.map(Shared::from).into_iter().chain(once.into_values().cloned()).collect())
 }
 
-/// A table of family `bridge`, which also drops the frames that [`policy()`] would not see. A container accepts IP with the VLAN
-/// tag 0, and br_netfilter ignores it.
+/// Extends a table of family `bridge` to drop the frames that [`policy()`] would not see. For example, a container
+/// accepts IP with the VLAN tag 0, and br_netfilter ignores it.
 pub fn only_ip(of: &Table) -> Table {
     let others = at(Hook::BridgeForward, "only_ip", vec![rule([Match::NotIp], Action::Drop)]);
     guard(of.chains.iter().cloned().chain([others.into()]).collect())

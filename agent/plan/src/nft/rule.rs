@@ -21,14 +21,14 @@ pub use shoal_common::port::Protocol;
 /// ephemeral ports, so they never run out first.
 pub const RETURN_PORTS: RangeInclusive<u16> = 1024..=32_767;
 
-/// The bit of a packet's mark by which one table tells another that this is the first packet of one of our connections.
-/// It is cleared before the packet is routed, or set after that, so rules that route by marks never see it.
+/// The bit of a packet's mark that tells another table that this packet opens one of our connections. It is never set
+/// while the packet is routed, so rules that route by marks do not see it.
 pub const TAG: u32 = 0x2000_0000;
 
 /// How long an idle TCP connection is kept: 5 days, the kernel's default (nf_conntrack_tcp_timeout_established).
 pub const IDLE: Duration = Duration::from_secs(432_000);
 
-/// The same for one that one side has closed: an hour, as in kube-proxy. With the kernel's 60 s
+/// How long a half-closed TCP connection is kept: an hour, as in kube-proxy. With the kernel's 60 s
 /// (nf_conntrack_tcp_timeout_close_wait) a slow answer is lost. With days, clients that vanish fill the table.
 pub const HALF_CLOSED: Duration = Duration::from_secs(3_600);
 
@@ -74,7 +74,7 @@ pub struct Chain {
     pub name: String,
     pub entry: Entry,
     pub rules: Vec<Rule>,
-    /// The hash of all this, as text.
+    /// The hash of the chain's text.
     digest: [u8; 16],
 }
 
@@ -82,19 +82,19 @@ pub struct Chain {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Entry {
     Hook(Hook),
-    /// Through rules of other chains that name it.
+    /// Rules of other chains name it.
     Named,
-    /// Through this key of a map, by a rule with [`Action::GotoBy`]. Such a chain comes and goes with one element of the
-    /// map, and no other chain changes.
+    /// A rule with [`Action::GotoBy`] finds it under this key of a map. The chain can be added or removed together with
+    /// its element of the map, without changing any other chain.
     Key(Key),
 }
 
 /// A named verdict map. A lookup costs the same with any number of elements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Map {
-    /// By the link through which a packet came in.
+    /// Its key is the link through which a packet came in.
     Links,
-    /// By a packet's destination address.
+    /// Its key is a packet's destination address.
     Vips(Ip),
 }
 
@@ -194,74 +194,76 @@ pub enum Match {
     FromNet(IpNet),
     ToNet(IpNet),
     NotToNet(IpNet),
-    /// To an address of this host.
+    /// The destination is an address of this host.
     ToHere,
-    /// From one of these addresses to the same one.
+    /// The source and the destination are the same one of these addresses.
     ToItself(Addresses),
     /// Its destination was translated.
     Translated,
-    /// Of an established connection, or related to one.
+    /// The packet belongs to an established connection, or is related to one.
     UnderWay,
-    /// New, invalid or untracked.
+    /// The packet's conntrack state is new, invalid or untracked.
     Fresh,
     In(Interface),
     NotIn(Interface),
     Out(Interface),
     NotOut(Interface),
-    /// In through one of these links, and out through the same one.
+    /// The packet comes in through one of these links, and goes out through the same one.
     Within(BTreeSet<String>),
     Tcp,
     Port(Protocol, u16),
-    /// Of a protocol that has ports.
+    /// The packet's protocol has ports.
     HasPorts,
-    /// On a bridge: from another MAC address than this.
+    /// On a bridge, the source is another MAC address than this.
     NotOwnMac(MacAddr),
-    /// The same for IPv4. The unspecified address is allowed, for IPv6 too: a container without an address sends from
-    /// it to ask whether one is free (RFC 5227, RFC 4862).
+    /// The source is another IPv4 address than this. The unspecified address is allowed, for IPv6 too: a container
+    /// without an address sends from it to ask whether one is free (RFC 5227, RFC 4862).
     NotOwnV4(Option<Ipv4Addr>),
-    /// The same for IPv6. Link-local addresses are allowed, because every host creates its own.
+    /// The source is another IPv6 address than this. Link-local addresses are allowed, because every host creates its
+    /// own.
     NotOwnV6(Option<Ipv6Addr>),
-    /// ARP that claims another address.
+    /// The frame is ARP, and announces another address than this.
     NotOwnArpMac(MacAddr),
     NotOwnArp(Option<Ipv4Addr>),
-    /// A neighbour advertisement (RFC 4861 §4.4) that claims another address.
+    /// The packet is a neighbour advertisement (RFC 4861 §4.4) for another address than this.
     NotOwnNeighbour(Option<Ipv6Addr>),
-    /// RFC 4861 §4.2 and §4.5.
+    /// This and the next are the ICMPv6 messages of RFC 4861 §4.2 and §4.5.
     RouterAdvertisement,
     Redirect,
     /// Neighbour solicitations and advertisements (RFC 4861 §4.3, §4.4), which are IPv6's ARP.
     FindsNeighbours,
-    /// VXLAN of a network from one of its hosts. Addresses of one family, and at least one.
+    /// The packet is VXLAN with one of these pairs of source and VNI. There is at least one, and all are of one family.
     VxlanFrom(BTreeSet<(IpAddr, Vni)>),
     /// Always matches, and tags the packet ([`TAG`]).
     Tag,
     Tagged,
-    /// Sent by a process. So is what the kernel has encapsulated for a process of this namespace.
+    /// A process has sent the packet. This includes what the kernel has encapsulated for a process of this namespace.
     FromProcess,
     /// Its priority is this class of traffic, `MAJOR:0`.
     Class(u16),
-    /// From one of these ports, to one of [`RETURN_PORTS`].
+    /// The packet goes from one of these ports to one of [`RETURN_PORTS`].
     Answers(BTreeSet<(Protocol, u16)>),
-    /// On a bridge: in a frame that is not for this receiver.
+    /// On a bridge, the frame is not addressed to this receiver.
     NotTo(Receiver),
     /// An ICMP or ICMPv6 error: destination unreachable.
     Unreachable(Ip),
     Fragment(Ip),
-    /// From an address of this host.
+    /// The source is an address of this host.
     FromHere,
-    /// Of a connection whose client has asked an address of this block.
+    /// The connection's original destination is in this block.
     AskedAt(IpNet),
-    /// From this end of its connection.
+    /// This end of the connection has sent the packet.
     SentBy(End),
     /// TCP with the flag SYN.
     Opens,
-    /// On a bridge: for this MAC address.
+    /// On a bridge, the frame's destination is this MAC address.
     FrameTo(MacAddr),
-    /// On a bridge: neither IP nor ARP, or with a VLAN tag.
+    /// On a bridge, the frame is neither IP nor ARP, or has a VLAN tag.
     NotIp,
-    /// This end of its connection is in one of these subnets. They have one family and one prefix length. At least one.
+    /// This end of the connection is in one of these subnets. There is at least one, all of one family and prefix
+    /// length.
     Among(End, BTreeSet<IpNet>),
-    /// The same, each with a port of the server.
+    /// Like [`Match::Among`], but each subnet comes with a port of the server.
     AmongAt(End, Protocol, BTreeSet<(IpNet, u16)>),
 }
 
@@ -298,7 +300,7 @@ impl Ip {
 pub enum Interface {
     Named(String),
     Prefixed(String),
-    /// At least one.
+    /// The set is never empty.
     OneOf(BTreeSet<String>),
 }
 
@@ -317,31 +319,31 @@ pub enum Action {
     Masquerade,
     /// Changes the source port to one of [`RETURN_PORTS`], and keeps the source address.
     MarkByPort,
-    /// On a bridge with this MAC address: hands the frame to the host.
+    /// Redirects the frame to the bridge itself, which has this MAC address.
     TakeIn(MacAddr),
     /// Answers TCP like a port at which nobody listens.
     Reset,
     /// Answers UDP like a port at which nobody listens.
     Reject,
-    /// To one of these, chosen at random for each connection.
+    /// DNAT to one of these addresses, chosen at random for each connection.
     TranslateToOneOf(Addresses),
     TranslateTo(IpAddr, u16),
-    /// To one of these, of one family and at least two, chosen at random for each connection.
+    /// DNAT to one of these targets, chosen at random for each connection. There are at least two, all of one family.
     TranslateToEither(Vec<SocketAddr>),
-    /// To the target of its destination port, if there is one. Of one family, and at least one.
+    /// DNAT to the target of the packet's destination port, if it has one. There is at least one, all of one family.
     TranslateByPort(BTreeMap<(Protocol, u16), SocketAddr>),
-    /// To one of these chains, chosen at random for each connection. The numbers are their shares. At least two.
+    /// Goes to one of at least two chains, chosen at random for each connection. The numbers are their weights.
     GotoOneOf(Vec<(String, usize)>),
-    /// To the chain that has its key in this map ([`Entry::Key`]), if there is one.
+    /// Goes to the chain that has the packet's key in this map ([`Entry::Key`]), if there is one.
     GotoBy(Map),
     Goto(String),
-    /// To the chain of the address of this end, if there is one. Of one family, and at least one.
+    /// Goes to the chain for the address of this end, if it has one. There is at least one address, all of one family.
     GotoFor(End, BTreeMap<IpAddr, String>),
     /// Sets these bits of the packet's mark. The next rules apply too.
     Mark(u32),
     /// Sets [`Match::Class`]. The next rules apply too.
     Classify(u16),
-    /// Lowers the largest segment that a TCP packet announces. The next rules apply too.
+    /// Lowers the MSS that a TCP packet announces. The next rules apply too.
     ClampSegments(u16),
     TranslateSource(IpAddr),
     /// On a bridge: sends the frame to the ingress node that its source address names ([`crate::mesh::INGRESS_BITS`]).

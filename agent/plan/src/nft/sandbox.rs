@@ -83,7 +83,7 @@ pub struct Sandbox {
     pub here: BTreeSet<IpAddr>,
     /// Published ports of containers. Their connections arrive over the uplink, at its address in the sandbox.
     pub ports: Vec<Publication>,
-    /// What leaves over the uplink gets the uplink's address.
+    /// Whether packets that leave over the uplink get the uplink's address.
     pub masquerade: bool,
     /// The network's subnets.
     pub pools: BTreeSet<IpNet>,
@@ -91,9 +91,9 @@ pub struct Sandbox {
     pub alive: Set<Backend>,
 }
 
-/// Translates each connection to a VIP to a random backend, and keeps the client's address. A VIP without backends
-/// refuses connections at once. `chain` returns the chain of a block of backends: a stored one, or a new one by
-/// [`one_of`].
+/// The sandbox's table. It translates each connection to a VIP to a random backend, and keeps the client's address. A
+/// VIP without backends refuses connections at once. `chain` returns the chain of a block of backends, from a cache or
+/// from [`one_of`].
 pub fn sandbox(of: &Sandbox, mut chain: impl FnMut(String, &Shared<Addresses>) -> Shared<Chain>) -> Table {
     let (mut chains, mut pre, mut post, mut input) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for family in [Ip::V4, Ip::V6] {
@@ -105,13 +105,13 @@ pub fn sandbox(of: &Sandbox, mut chain: impl FnMut(String, &Shared<Addresses>) -
                 false => chains.extend(chains_of(vip, &mut chain)),
             }
         }
-        // Also without VIPs, so that the first one is only an element more.
+        // The rule exists even without VIPs, so that the first VIP only adds an element to the map.
         pre.push(rule([], Action::GotoBy(Map::Vips(family))));
         let is_backend = |ip: &IpAddr| is_of_family(ip) && of.leads.contains(&whole(*ip));
         let themselves: Addresses = of.here.iter().copied().filter(is_backend).collect();
         if !themselves.is_empty() {
-            // A backend that reaches itself through a VIP would see its own address as the client's, and answer past
-            // the translation.
+            // Masquerade a backend that reaches itself through a VIP. It would see its own address as the client's, and
+            // its answer would bypass the translation.
             post.push(rule([Match::Translated, Match::ToItself(themselves)], Action::Masquerade));
         }
         if !dead.is_empty() {
@@ -131,14 +131,15 @@ pub fn sandbox(of: &Sandbox, mut chain: impl FnMut(String, &Shared<Addresses>) -
     table(chains, leads, Flows { alive: of.alive.clone(), pools: of.pools.clone(), open: BTreeSet::new() })
 }
 
-/// The table that gives packets on the uplink back the hop that the sandbox takes. So the way out crosses one router, as
-/// from a bridge. Some servers answer with a small hop limit on purpose: the metadata service of EC2 with 2.
+/// The table that restores the TTL which the sandbox takes from packets on the uplink. So the way out crosses one
+/// router, as from a bridge. Some servers answer with a small TTL on purpose: the metadata service of EC2 uses 2.
 pub fn hops() -> Shared<Table> {
     static TABLE: LazyLock<Shared<Table>> = LazyLock::new(|| {
         let uplink = || Interface::Named(names::uplink().to_string());
         let both = |matches: &[Match]| [Ip::V4, Ip::V6].map(|ip| rule(matches, Action::AddHop(ip))).into();
-        // Inwards before the sandbox counts, so that the last hop is enough. Outwards after it, so that `traceroute` sees
-        // the gateway. A packet that turns back gets only one, or it could circle for ever.
+        // Inbound packets are raised before the sandbox decrements, so that a TTL of 1 is enough. Outbound ones are
+        // raised after it, so that `traceroute` sees the gateway. A packet that turns back is raised only once, or it
+        // could loop for ever.
         let inwards = at(Hook::AfterNatPrerouting, "inwards", both(&[Match::In(uplink())]));
         let outwards = at(Hook::FilterForward, "outwards", both(&[Match::Out(uplink()), Match::NotIn(uplink())]));
         guard(vec![inwards.into(), outwards.into()]).into()
@@ -151,7 +152,8 @@ pub(crate) fn whole(ip: IpAddr) -> Backend {
     Backend { ip, port: None }
 }
 
-/// One chain if the backends fit into a block. Otherwise one that chooses a block, and those of the blocks.
+/// The chains of a VIP: a single one if its backends fit into a block, or else one per block and one that chooses among
+/// them.
 fn chains_of(vip: &Vip, chain: &mut impl FnMut(String, &Shared<Addresses>) -> Shared<Chain>) -> Vec<Shared<Chain>> {
     let first = |action| Chain::new(vip.chain.clone(), Entry::Key(Key::Vip(vip.ip)), vec![rule([], action)]).into();
     if vip.backends.len() <= 1 << BLOCK_BITS {

@@ -13,8 +13,8 @@ const RESOLVER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
 const DNS_PORT: u16 = 53;
 const TRANSPORTS: [Protocol; 2] = [Protocol::Udp, Protocol::Tcp];
 
-/// `rewrites`: rules of this namespace may change packets. Otherwise the table needs NAT, and one NAT rule makes the kernel
-/// track every connection of the container.
+/// The container's table. It is stateless if rules may change packets (`rewrites`). Otherwise it needs NAT, and one NAT
+/// rule makes the kernel track every connection of the container.
 pub fn task(rewrites: bool) -> Shared<Table> {
     // Shared, because they are the same for all containers, and a host may have hundreds.
     static STATELESS: LazyLock<Shared<Table>> = LazyLock::new(|| stateless().into());
@@ -22,7 +22,8 @@ pub fn task(rewrites: bool) -> Shared<Table> {
     if rewrites { STATELESS.clone() } else { TRANSLATING.clone() }
 }
 
-/// Queries change last and answers first, so the container's own NAT and connection tracking see port 53 in both.
+/// Rewrites queries at the last hook and answers at the first, so the container's own NAT and conntrack see port 53 in
+/// both.
 fn stateless() -> Table {
     let replace = |matched: Match, sender, old, new| {
         TRANSPORTS.map(|transport| rule([matched.clone()], Action::ReplacePort { sender, transport, old, new })).into()

@@ -142,9 +142,9 @@ impl fmt::Display for Match {
             }
             Match::Tag => write!(f, "{}", Action::Tag),
             Match::Tagged => write!(f, "meta mark & {TAG:#010x} == {TAG:#010x}"),
+            Match::Class(major) => write!(f, "meta priority {major:x}:0"),
             // nft cannot ask whether a packet has an owner. But a packet without one matches no comparison, and
             // (uid_t)-1 is no user.
-            Match::Class(major) => write!(f, "meta priority {major:x}:0"),
             Match::FromProcess => f.write_str("meta skuid != 4294967295"),
             Match::Port(transport, port) => write!(f, "{transport} dport {port}"),
             Match::HasPorts => f.write_str("meta l4proto { tcp, udp, sctp }"),
@@ -182,7 +182,7 @@ impl End {
         if self == End::Client { "original" } else { "reply" }
     }
 
-    /// Its address, cut to the prefix length of this subnet.
+    /// The expression for this end's address, masked to the prefix length of the subnet `like`.
     fn subnet(self, like: Option<&IpNet>) -> String {
         let mask =
             like.filter(|net| net.prefix_len() < net.max_prefix_len()).map(|net| format!(" & {}", net.netmask()));
@@ -243,7 +243,7 @@ impl fmt::Display for Action {
             Action::Tag => write!(f, "meta mark set meta mark | {TAG:#010x}"),
             Action::Untag => write!(f, "meta mark set meta mark & {:#010x}", !TAG),
             Action::KeepIdle => write!(f, "ct timeout set \"{IDLE_POLICY}\""),
-            // nftables cannot add.
+            // nftables has no addition, so a map does it.
             Action::AddHop(ip) => {
                 let field = if *ip == Ip::V4 { "ip ttl" } else { "ip6 hoplimit" };
                 write!(f, "{field} set {field} map {{ {} }}", join(1..u8::MAX, |hops| format!("{hops} : {}", hops + 1)))

@@ -147,7 +147,7 @@ impl fmt::Display for Op {
                     Edit::DelElement(key) => write!(f, "; delete element {of} {} {{ {key} }}", key.map().name()),
                     Edit::Flush(chain) => write!(f, "; flush chain {of} {}", chain.name),
                     Edit::AddChain(chain) => write!(f, "; add chain {of} {}", chain.name),
-                    // Too long for one line.
+                    // The rules are too long to print on one line.
                     Edit::AddRules(_) => Ok(()),
                     Edit::AddElement(key, chain) => {
                         write!(f, "; add element {of} {} {{ {key} : goto {} }}", key.map().name(), chain.name)

@@ -15,7 +15,7 @@ use crate::{
 };
 
 pub(super) fn tables(ns: Ns, want: &Namespace, have: &Namespace, steps: &mut Steps) {
-    // That table follows from the observation, so no desired world has it.
+    // The forwarding table is in no desired world, because it is computed from the observation.
     let is_surplus = |family: &Family| *family != Family::Forward && !want.tables.contains_key(family);
     for (family, table) in have.tables.iter().filter(|(family, _)| is_surplus(family)) {
         let leads = table.leads.as_ref().is_none_or(|leads| !leads.is_empty());
@@ -34,8 +34,8 @@ pub(super) fn tables(ns: Ns, want: &Namespace, have: &Namespace, steps: &mut Ste
     }
 }
 
-/// The operation that turns one table into the other by its chains. `None` if the chains of the first are unknown, or if
-/// the tables differ in something else.
+/// The operation that edits one table into the other, chain by chain. `None` if the chains of the first are unknown, or
+/// if the tables differ in more than chains.
 fn change(ns: Ns, family: Family, before: &Table, table: &Table) -> Option<Op> {
     let others = |table: &Table| (nft::maps(&table.chains), nft::has_policy(&table.chains));
     if before.chains.is_empty() || others(before) != others(table) {
@@ -71,7 +71,7 @@ fn replace(ns: Ns, family: Family, table: &Table, before: Option<&Table>, steps:
         before.and_then(|before| change(ns, family, before, table)).unwrap_or_else(whole)
     };
     let new = table.leads.clone().unwrap_or_default();
-    // The old targets are unknown, so assume that they are the new ones.
+    // If the old targets are unknown, assume that they are the new ones.
     let old = before.map_or_else(|| Some(Set::new()), |before| before.leads.clone()).unwrap_or_else(|| new.clone());
     let (lost, gained) = shared::differences(&old, &new);
     let is_alive = |lead: &Backend| table.flows.alive.contains(lead) || holds_all(table, lead);

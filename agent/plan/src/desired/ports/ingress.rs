@@ -25,15 +25,16 @@ impl Ports {
     ) {
         let here = Ip::BOTH.map(|ip| self.here(cut, service, port, ip));
         let there = Ip::BOTH.map(|ip| self.there(cut, ingress, port, ip));
-        // Only if no task here has either family. Otherwise two hosts whose tasks lack the same family would send
-        // its connections to each other for ever.
+        // Use other hosts only if no task here serves in either family. Otherwise two hosts whose tasks lack the same
+        // family would send its connections to each other for ever.
         let elsewhere = here.iter().all(Vec::is_empty);
         let to = if elsewhere { there } else { here.each_ref().map(|all| all.iter().map(|it| it.to).collect()) };
         let transport = port.protocol;
         for (ip, own, other, here) in [(Ip::V4, &to[0], &to[1], &here[0]), (Ip::V6, &to[1], &to[0], &here[1])] {
             let is_v4 = ip == Ip::V4;
             let balanced = |port, access| Balanced { transport, port, to: own.clone(), elsewhere, access };
-            // A host of an IPv4 cluster begins to forward IPv6 only if the client keeps its address by that.
+            // A host of an IPv4 cluster forwards IPv6 only if that preserves the client's address. Otherwise it uses
+            // the proxy.
             let is_masqueraded = elsewhere && own.iter().any(|to| !mesh::contains(to.ip()));
             let is_proxied = is_masqueraded && !is_v4 && cut.host.vtep.is_ipv4() && transport != Protocol::Sctp;
             let is_translated = !own.is_empty() && !is_proxied;
@@ -73,7 +74,7 @@ impl Ports {
         let mut all = Vec::new();
         for (_, host) in ingress.hosts.iter().filter(|(node, _)| **node != cut.node.id) {
             let published = published_at(host, port, ip);
-            // Earlier connections go on the way that they have taken.
+            // Connections that began outside the mesh may finish there.
             self.alive.extend(published.map(backend));
             let to = match cut.node.mesh.zip(host.mesh) {
                 Some((own, other)) => {
