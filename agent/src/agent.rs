@@ -19,14 +19,17 @@ use tokio::sync::watch;
 use crate::{
     Guests, Host,
     api::listing,
-    containers,
+    containers, failover,
     files::{self, Files},
-    floating,
     guests::GuestNames,
-    network::{progress::Converged, reconcile::Reconciler},
-    probes::health_report::{self, HealthReport},
+    health::HealthReport,
+    network::{
+        progress::{Converged, Found},
+        reconcile::Reconciler,
+    },
+    probes::health_report,
     pulls, registries,
-    session::{Found, Line, Session, departures::Departures, report::Reports},
+    session::{Line, Session, departures::Departures, report::Reports},
     surroundings::{self, Surroundings},
     tasks::{Tasks, Waiting},
 };
@@ -136,7 +139,7 @@ impl Agent {
         );
         let (known, surroundings) = watch::channel(Surroundings::first(&host, &membership.description));
         let vtep = membership.description.vtep;
-        let (shutdown, directing) = (owner.shutdown(), floating::run(host.clone(), known.clone()));
+        let (shutdown, directing) = (owner.shutdown(), failover::run(host.clone(), known.clone()));
         owner.forever("agent: floating", async move { shutdown.run_until_cancelled(directing).await.unwrap_or(()) });
         let follow = surroundings::follow(host.clone(), vtep, converged_rx.clone(), known, owner.shutdown());
         owner.forever("agent: surroundings", follow);

@@ -3,10 +3,10 @@
 use shoal_common::name::Labels;
 use shoal_common::{
     WorkloadId,
-    assignment::{Assignment, ContainerAssignment},
+    assignment::{Assignment, ContainerAssignment, NetworkKind, TaskAssignment},
     container::{Kind, Networking, Wanted},
     guest::Wiring,
-    task::DesiredState,
+    task::{DesiredState, TaskState},
 };
 use shoal_plan::{Ns, tenant::administers};
 use shoal_runtime::{ContainerState, Runtime};
@@ -14,8 +14,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-
-use crate::tasks::keeps_network;
 
 pub(crate) type Containers = BTreeMap<WorkloadId, ContainerState>;
 
@@ -61,6 +59,31 @@ pub(crate) fn ns(assignment: &Assignment, id: WorkloadId) -> Ns {
         Some(Wiring::Moved) => Ns::Host,
         Some(Wiring::Ours | Wiring::Theirs) => Ns::Guest(id),
     }
+}
+
+/// Whether a shutdown or a crash of the host has ended the task, and the managers do not know that yet.
+pub(crate) fn is_down(task: &TaskAssignment, container: &ContainerState) -> bool {
+    matches!(container, ContainerState::Exited(exit) if exit.is_by_host())
+        && (task.desired, task.known) == (DesiredState::Running, TaskState::Running)
+}
+
+/// Whether an ended task keeps its network because it may resume. It may if nobody else can have its addresses.
+fn keeps_network(assignment: &Assignment, task: &TaskAssignment, container: &ContainerState) -> bool {
+    task.resumes && is_down(task, container) && shared_address(assignment, task).is_none()
+}
+
+pub(crate) fn shared_address(assignment: &Assignment, task: &TaskAssignment) -> Option<String> {
+    task.endpoints.iter().find_map(|endpoint| {
+        let network = assignment.networks.get(&endpoint.network)?;
+        let containers = assignment.containers.values().flat_map(|container| &container.endpoints);
+        let mut others = containers.chain(assignment.guests.values().map(|guest| &guest.endpoint));
+        let is_fenced = match network.kind {
+            NetworkKind::Bridge(_) => true,
+            NetworkKind::Overlay { .. } => !others.any(|other| other.network == endpoint.network),
+            NetworkKind::Macvlan { .. } => false,
+        };
+        (!is_fenced).then(|| format!("another task may have its address on network {} by now", network.name))
+    })
 }
 
 /// Which tasks and containers have a network namespace.

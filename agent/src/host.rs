@@ -27,10 +27,10 @@ use std::{
 use tokio::sync::watch;
 
 use crate::{
-    api::containers::Waiting,
+    attach::Waiting,
     files, floating,
-    network::check::Checks,
-    probes::health_report::HealthReport,
+    health::HealthReport,
+    network_check::Checks,
     resolver::{self, Client},
     shutdown,
     store::{self, Memory},
@@ -258,7 +258,7 @@ impl Host {
     pub async fn shut_down(&self) -> Result<(), Error> {
         self.0.shuts_down.store(true, Ordering::SeqCst);
         // Release the floating addresses first, so that the standbys take over while the containers stop.
-        if let Err(why) = floating::release(self).await {
+        if let Err(why) = floating::release(&self.0.run_dir, &self.0.kernel).await {
             tracing::warn!("{why}");
         }
         let present = self.assignment();
@@ -349,7 +349,7 @@ impl Host {
     /// Ends every container, and removes all of Shoal's state from the kernel. Call it after the host has left its
     /// cluster, when no [`crate::Agent`] runs. A failure does not stop the rest; the error lists all of them.
     pub async fn clear(&self) -> Result<(), Error> {
-        let mut failures = Vec::from_iter(floating::release(self).await.err());
+        let mut failures = Vec::from_iter(floating::release(&self.0.run_dir, &self.0.kernel).await.err());
         let run_dir = self.0.run_dir.clone();
         match tokio::task::spawn_blocking(move || resolver::quit(&run_dir)).await {
             Ok(Ok(())) => {}

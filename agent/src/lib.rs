@@ -8,7 +8,7 @@
 //! - `tasks` does the same for the containers.
 //! - `guests` does what containers of other runtimes need besides their network.
 //! - `resolver` keeps the process running that answers DNS queries, and sends it what has changed.
-//! - `floating` keeps the process running that takes floating addresses, and reports which the host has.
+//! - `failover` keeps the process running that takes floating addresses, and reports which the host has.
 //! - `probes` sends packets to a few other hosts, and examines ports and containers.
 //!
 //! **Invariants**
@@ -22,15 +22,19 @@
 
 mod agent;
 mod api;
+mod attach;
 mod containers;
 mod disk;
+mod failover;
 mod files;
 #[cfg(test)]
 mod fixture;
 pub mod floating;
 mod guests;
+mod health;
 mod host;
 mod network;
+mod network_check;
 mod probes;
 mod pulls;
 mod registries;

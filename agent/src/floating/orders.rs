@@ -15,7 +15,7 @@ use std::{
     path::Path,
 };
 
-pub(super) type Duties = BTreeMap<IpAddr, Duty>;
+pub(crate) type Duties = BTreeMap<IpAddr, Duty>;
 
 const FILE: &str = "floating.json";
 const BUILD: &str = env!("SHOAL_AGENT_BUILD");
@@ -27,7 +27,7 @@ struct Orders {
 }
 
 /// Replaces the duties atomically.
-pub(super) fn write(run_dir: &Path, duties: &Duties) -> io::Result<()> {
+pub(crate) fn write(run_dir: &Path, duties: &Duties) -> io::Result<()> {
     let path = run_dir.join(FILE);
     if duties.is_empty() {
         return fs::remove_file(path).or_else(|e| if e.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(e) });
@@ -38,7 +38,7 @@ pub(super) fn write(run_dir: &Path, duties: &Duties) -> io::Result<()> {
 }
 
 /// Reads the duties. Returns `None` if they are meant for a failover agent of another build.
-pub(super) fn read(run_dir: &Path) -> io::Result<Option<Duties>> {
+pub(crate) fn read(run_dir: &Path) -> io::Result<Option<Duties>> {
     match fs::read(run_dir.join(FILE)) {
         Ok(bytes) => Ok(serde_json::from_slice::<Orders>(&bytes).ok().filter(|o| o.build == BUILD).map(|o| o.duties)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Some(Duties::new())),
@@ -47,7 +47,7 @@ pub(super) fn read(run_dir: &Path) -> io::Result<Option<Duties>> {
 }
 
 /// Takes the lock that a failover agent holds while it runs. Returns `None` if one is running.
-pub(super) fn lock(run_dir: &Path) -> io::Result<Option<Flock<File>>> {
+pub(crate) fn lock(run_dir: &Path) -> io::Result<Option<Flock<File>>> {
     match Flock::lock(File::create(run_dir.join("floating.lock"))?, FlockArg::LockExclusiveNonblock) {
         Ok(lock) => Ok(Some(lock)),
         Err((_, Errno::EWOULDBLOCK)) => Ok(None),

@@ -1,6 +1,5 @@
 //! The networking of this host: the reconciler, and what decides when it runs and what it observes.
 
-pub(crate) mod check;
 mod debounce;
 pub(crate) mod ports;
 pub(crate) mod progress;

@@ -1,9 +1,10 @@
 //! How far the reconciler has brought the kernel's networking, for the loops that wait for it.
 
 use shoal_common::{
-    Generation, NetworkId, WorkloadId,
+    Generation, Mtu, NetworkId, WorkloadId,
     assignment::{Assignment, NetworkKind},
     chain,
+    tunnel::{PublicKey, Turn},
 };
 use shoal_kernel::OpError;
 use shoal_plan::{Holder, Ns, Trouble};
@@ -35,6 +36,15 @@ pub(crate) struct Converged {
     pub(crate) unlistened: BTreeSet<WorkloadId>,
     /// What is wrong with the host's own network: at most one trouble of each kind, in order.
     pub(crate) troubles: Vec<Trouble>,
+}
+
+/// The facts about this host's links that the reconciler finds in the kernel, and that other hosts must know.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Found {
+    /// The current MTU of the underlay.
+    pub(crate) underlay_mtu: Mtu,
+    /// The keys of this host's WireGuard links.
+    pub(crate) keys: BTreeMap<Turn, PublicKey>,
 }
 
 /// Why a namespace is not as it should be.

@@ -33,16 +33,15 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    check::Check,
     debounce::Settle,
     ports::Ports,
-    progress::{Converged, Failure},
+    progress::{Converged, Failure, Found},
     scope, tunnels,
 };
 use crate::{
     Host,
     containers::{self, Namespaces},
-    session::Found,
+    network_check::Check,
 };
 
 /// How often all namespaces are observed. This finds what the kernel does not report: changed sysctls, and lost

@@ -18,8 +18,12 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use super::{Paths, capture::listening, namespace, send::Probe};
-use crate::{Host, containers, network::progress::Converged};
+use super::{capture::listening, namespace, send::Probe};
+use crate::{
+    Host, containers,
+    health::{HealthReport, Paths},
+    network::progress::Converged,
+};
 
 const ROUND: Duration = Duration::from_secs(4);
 /// Sockets and cgroups are read in every so many rounds: a look at the listeners walks a table of the whole kernel.
@@ -32,25 +36,6 @@ const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(3);
 /// Rounds in a row without an answer.
 const UPSTREAM_FAILURES: u32 = 3;
 const MAX_SYMPTOMS: usize = 64;
-
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct HealthReport {
-    pub(crate) paths: Paths,
-    /// The servers of resolv.conf, if none of them answers.
-    pub(crate) silent_upstream: Option<Vec<SocketAddr>>,
-    pub(crate) symptoms: Vec<pb::Symptom>,
-}
-
-impl HealthReport {
-    /// What becomes a condition of the host.
-    pub(crate) fn faults(&self) -> Vec<(Code, String)> {
-        let upstream = self.silent_upstream.iter().map(|servers| {
-            let servers = servers.iter().map(|server| server.ip().to_string()).collect::<Vec<_>>().join(", ");
-            (Code::UpstreamDnsDown, format!("no name server of resolv.conf answers ({servers})"))
-        });
-        self.paths.faults(None).into_iter().chain(upstream).collect()
-    }
-}
 
 /// Never ends.
 pub(crate) async fn run(host: Host, converged: watch::Receiver<Converged>) {

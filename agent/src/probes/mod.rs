@@ -7,7 +7,6 @@
 pub(crate) mod capture;
 pub(crate) mod health_report;
 mod packet;
-mod paths;
 pub(crate) mod send;
 
 use shoal_common::WorkloadId;
@@ -15,8 +14,6 @@ use shoal_kernel::NetNs;
 use shoal_plan::Ns;
 
 use crate::{Host, containers};
-
-pub(crate) use paths::Paths;
 
 /// `None`: the host's own.
 pub(crate) fn namespace(host: &Host, workload: Option<WorkloadId>) -> Result<NetNs, shoal_kernel::Error> {

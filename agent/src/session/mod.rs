@@ -10,11 +10,10 @@ pub(crate) mod stall;
 
 use rand::seq::SliceRandom;
 use shoal_common::{
-    Generation, Mtu, NodeId,
+    Generation, NodeId,
     assignment::{Assignment, AssignmentDelta, NodeAssignment},
     chain,
     node::NodeDescription,
-    tunnel::{PublicKey, Turn},
 };
 use shoal_proto::{
     MAX_ASSIGNMENT_BYTES,
@@ -33,7 +32,7 @@ use tonic::{Code, Status, transport::Channel};
 
 use crate::{
     files::Manager,
-    network::progress::Converged,
+    network::progress::{Converged, Found},
     session::{
         departures::Departures, health_report::LastHealthReport, merge::merged, removal::Removal, report::Reports,
         stall::Stall,
@@ -92,15 +91,6 @@ pub(crate) struct Session {
     pub(crate) manager: watch::Sender<Manager>,
     pub(crate) volumes: watch::Receiver<Arc<Volumes>>,
     pub(crate) removed_copies: watch::Receiver<Vec<shoal_common::data::CopyId>>,
-}
-
-/// The facts about this host's links that the reconciler finds in the kernel, and that other hosts must know.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Found {
-    /// The current MTU of the underlay.
-    pub(crate) underlay_mtu: Mtu,
-    /// The keys of this host's WireGuard links.
-    pub(crate) keys: BTreeMap<Turn, PublicKey>,
 }
 
 /// Why a session ended.

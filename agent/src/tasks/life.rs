@@ -13,7 +13,6 @@ use super::{
     drain::Drain,
     health::Watch,
     names::Serving,
-    shared::{End, Tie},
     step::{Image, Unstarted},
 };
 use crate::network::progress::Failure;
@@ -118,6 +117,29 @@ pub(super) struct Run {
     pub(super) hosts: Option<(u64, Vec<String>)>,
     /// The start time and the generation for which `/etc/hosts` is known to be correct.
     pub(super) hosts_right: Option<(u64, Generation)>,
+}
+
+/// How the other containers on the same network stack affect one container.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Tie {
+    pub(super) end: Option<End>,
+    /// The first sidecar that is not ready, and why if that is known.
+    pub(super) waits_for: Option<String>,
+    /// What is wrong with a sidecar of a task that runs.
+    pub(super) trouble: Option<String>,
+    /// Why a sidecar cannot start.
+    pub(super) failure: Option<String>,
+    /// Whether other containers still run on its network stack.
+    pub(super) is_in_use: bool,
+}
+
+/// Why a container has to end, although its assignment says that it should run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum End {
+    /// It is a sidecar, and its task is over. `by_itself` is true if nobody stopped the task.
+    Over { by_itself: bool },
+    /// The network stack that it shares is gone, or is being removed.
+    CutOff,
 }
 
 impl Default for Life {

@@ -55,7 +55,7 @@ use assigned::Assigned;
 use health::{Probed, Watch};
 use life::{Checks, Life, Rest};
 pub(crate) use names::{HOST, Names, Serving};
-pub(crate) use resume::{Waiting, keeps_network};
+pub(crate) use resume::Waiting;
 use step::{Image, Unstarted};
 use work::Outcome;
 

@@ -9,16 +9,15 @@
 
 use shoal_common::{
     WorkloadId,
-    assignment::{Assignment, NetworkKind, TaskAssignment},
+    assignment::{Assignment, TaskAssignment},
     service::{Backing, ContainerSpec, Mount, MountSource},
-    task::{DesiredState, TaskState},
 };
-use shoal_runtime::{ContainerState, Volumes};
+use shoal_runtime::Volumes;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 use super::{Tasks, shared::Sharing, template};
-use crate::containers::Containers;
+use crate::containers::{Containers, is_down, shared_address};
 
 /// How long to wait for a manager before a task resumes. After a power cut, the managers need time to start too.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,17 +61,6 @@ impl Tasks {
     }
 }
 
-/// Whether a shutdown or a crash of the host has ended the task, and the managers do not know that yet.
-fn is_down(task: &TaskAssignment, container: &ContainerState) -> bool {
-    matches!(container, ContainerState::Exited(exit) if exit.is_by_host())
-        && (task.desired, task.known) == (DesiredState::Running, TaskState::Running)
-}
-
-/// Whether an ended task keeps its network because it may resume. It may if nobody else can have its addresses.
-pub(crate) fn keeps_network(assignment: &Assignment, task: &TaskAssignment, container: &ContainerState) -> bool {
-    task.resumes && is_down(task, container) && shared_address(assignment, task).is_none()
-}
-
 /// Why the task cannot start without a manager.
 fn obstacle<'a>(
     assignment: &Assignment,
@@ -111,20 +99,6 @@ fn shared_data(mount: &Mount, volumes: &Volumes) -> Option<String> {
         MountSource::Anonymous(_) | MountSource::Tmpfs => return None,
     };
     Some(format!("it writes to {what}, which a task on another host may use by now"))
-}
-
-fn shared_address(assignment: &Assignment, task: &TaskAssignment) -> Option<String> {
-    task.endpoints.iter().find_map(|endpoint| {
-        let network = assignment.networks.get(&endpoint.network)?;
-        let containers = assignment.containers.values().flat_map(|container| &container.endpoints);
-        let mut others = containers.chain(assignment.guests.values().map(|guest| &guest.endpoint));
-        let is_fenced = match network.kind {
-            NetworkKind::Bridge(_) => true,
-            NetworkKind::Overlay { .. } => !others.any(|other| other.network == endpoint.network),
-            NetworkKind::Macvlan { .. } => false,
-        };
-        (!is_fenced).then(|| format!("another task may have its address on network {} by now", network.name))
-    })
 }
 
 #[cfg(test)]

@@ -5,8 +5,8 @@ use shoal_runtime::ContainerState;
 use std::collections::BTreeMap;
 
 use super::{
-    Life,
     assigned::Assigned,
+    life::{End, Life, Tie},
     step::{Goal, Image},
 };
 use crate::containers::{Containers, is_alive};
@@ -20,29 +20,6 @@ pub(super) fn sharing(assignment: &Assignment) -> Sharing {
         all.entry(owner).or_default().push(id);
     }
     all
-}
-
-/// How the other containers on the same network stack affect one container.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Tie {
-    pub(super) end: Option<End>,
-    /// The first sidecar that is not ready, and why if that is known.
-    pub(super) waits_for: Option<String>,
-    /// What is wrong with a sidecar of a task that runs.
-    pub(super) trouble: Option<String>,
-    /// Why a sidecar cannot start.
-    pub(super) failure: Option<String>,
-    /// Whether other containers still run on its network stack.
-    pub(super) is_in_use: bool,
-}
-
-/// Why a container has to end, although its assignment says that it should run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum End {
-    /// It is a sidecar, and its task is over. `by_itself` is true if nobody stopped the task.
-    Over { by_itself: bool },
-    /// The network stack that it shares is gone, or is being removed.
-    CutOff,
 }
 
 /// The current state from which a [`Tie`] is computed.

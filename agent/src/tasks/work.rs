@@ -22,7 +22,7 @@ use super::{
     step::Unstarted,
     template, volumes,
 };
-use crate::{api::containers::Waiter, containers, files::Facts, pulls, resolver::Place};
+use crate::{attach::Waiter, containers, files::Facts, pulls, resolver::Place};
 
 /// The result of a step.
 #[derive(Debug)]

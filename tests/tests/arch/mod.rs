@@ -2,7 +2,6 @@
 //! dependency between crates is a design decision, which is made by changing these tables.
 
 mod client;
-mod cycles;
 mod docs;
 
 use std::{

@@ -2,7 +2,6 @@
 
 mod describe;
 mod process;
-mod waiting;
 
 use futures::{StreamExt, stream::BoxStream};
 use shoal_common::{
@@ -18,8 +17,6 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::logs;
 use crate::{Host, containers, volumes};
-
-pub(crate) use waiting::{Waiter, Waiting};
 
 /// Who may call the service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,10 +11,8 @@ use std::collections::BTreeSet;
 use super::{Due, Reconciler};
 use crate::{
     containers,
-    network::{
-        check::{Check, Checked},
-        tunnels,
-    },
+    network::tunnels,
+    network_check::{Check, Checked},
 };
 
 impl Reconciler {

@@ -21,11 +21,11 @@ const FAILURES: u32 = 3;
 type Key = (NetworkId, NodeId);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Path {
+pub(crate) struct Path {
     key: Key,
-    pub(super) from: WorkloadId,
+    pub(crate) from: WorkloadId,
     endpoint: WorkloadId,
-    pub(super) to: IpAddr,
+    pub(crate) to: IpAddr,
     vtep: Vtep,
 }
 
@@ -53,7 +53,7 @@ fn carries_probes(network: &NetworkAssignment) -> bool {
 impl Paths {
     /// From this host's oldest endpoint on each overlay to the hosts of the endpoints that follow it. So the paths of all hosts
     /// form a ring. `is_wired`: whether a workload has its network.
-    pub(super) fn choose(&self, assignment: &Assignment, is_wired: impl Fn(WorkloadId) -> bool) -> Vec<Path> {
+    pub(crate) fn choose(&self, assignment: &Assignment, is_wired: impl Fn(WorkloadId) -> bool) -> Vec<Path> {
         let mut sources = BTreeMap::new();
         let mut local: Vec<WorkloadId> = assignment.tasks.keys().chain(assignment.containers.keys()).copied().collect();
         local.sort();
@@ -96,7 +96,7 @@ impl Paths {
     }
 
     /// Takes the results of one round, and forgets the paths that were not in it.
-    pub(super) fn note(&mut self, round: impl IntoIterator<Item = (Path, pb::ProbeResult)>) {
+    pub(crate) fn note(&mut self, round: impl IntoIterator<Item = (Path, pb::ProbeResult)>) {
         let mut before = std::mem::take(&mut self.0);
         for (path, result) in round {
             let mut it =
