@@ -8,7 +8,7 @@ use shoal_common::{
     guest::Wiring,
     task::{DesiredState, TaskState},
 };
-use shoal_plan::{Ns, tenant::administers};
+use shoal_plan::Ns;
 use shoal_runtime::{ContainerState, Runtime};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -128,7 +128,7 @@ impl Namespaces {
         let tasks = assignment.tasks.iter().map(|(id, task)| (id, &*task.container));
         let owners = assignment.containers.iter().filter(|(id, _)| assignment.stack(**id) == **id);
         let specs = tasks.chain(owners.map(|(id, container)| (id, &container.spec.container)));
-        for (id, _) in specs.filter(|(id, spec)| administers(&spec.privileges) && all.wanted.contains(id)) {
+        for (id, _) in specs.filter(|(id, spec)| spec.privileges.administers_network() && all.wanted.contains(id)) {
             let is_shared = || assignment.sharing().any(|(owner, other)| owner == *id && runs(&other));
             match containers.get(id) {
                 Some(ContainerState::Running { .. }) => drop(all.tenants.insert(*id)),

@@ -2,8 +2,8 @@
 //! of its own, which only its program can read. Each firewall is changed by its own program.
 
 use shoal_plan::{
-    Firewall,
-    firewall::{self, Passage, Rule, Ruleset},
+    Firewall, Passage,
+    firewall::{self, Rule, Ruleset},
     nft::Ip,
 };
 use std::{
@@ -19,11 +19,9 @@ use crate::{
     namespace::Namespace,
     netlink::{Refusal, nftables, ruleset},
     nft,
-    ours::is_our_table,
+    ours::{FIREWALLD, is_our_table},
 };
 
-/// The table of firewalld, of the family `inet`.
-pub(crate) const FIREWALLD: &str = "firewalld";
 /// How long to wait for another program that changes a legacy table.
 const LOCK_SECONDS: &str = "1";
 /// There are five tables: filter, nat, mangle, raw and security.
@@ -110,7 +108,7 @@ pub(crate) fn change(
     at: Option<usize>,
 ) -> io::Result<()> {
     let (package, program, arguments, input) = if firewall == Firewall::Firewalld {
-        (FIREWALLD, firewall.program().to_owned(), firewall::arguments(gone, come), String::new())
+        (FIREWALLD, firewall.program().to_owned(), Firewall::zone_arguments(gone, come), String::new())
     } else {
         let arguments = ["--noflush", "--wait", LOCK_SECONDS].map(str::to_owned).into();
         ("iptables", format!("{}-restore", firewall.program()), arguments, firewall::script(gone, come, at))

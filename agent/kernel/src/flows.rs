@@ -3,7 +3,6 @@
 //! A connection can disagree with a table only if the table has lost its backend, or has begun to translate its UDP port.
 //! So all connections are read once, and after a change of ours the kernel is asked for those alone.
 
-use shoal_common::port::ExposedPort;
 use shoal_plan::{
     Backend, Flow, Ns, Shared,
     nft::{self, Chain, Protocol},
@@ -11,41 +10,18 @@ use shoal_plan::{
 use std::{
     collections::BTreeSet,
     mem,
-    net::IpAddr,
     sync::{MutexGuard, PoisonError},
 };
 
 use crate::{
     error::Error,
-    namespace::Namespace,
+    namespace::{Known, Namespace},
     namespaces::Namespaces,
     netlink::{
         Refusal,
-        conntrack::{self, Among},
+        conntrack::{self, Among, Connection},
     },
 };
-
-/// A tracked connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Connection {
-    pub client: IpAddr,
-    /// 0 if its protocol has no ports.
-    pub client_port: u16,
-    /// After the translation of a VIP.
-    pub server: IpAddr,
-    /// `None`: its protocol has no ports.
-    pub port: Option<ExposedPort>,
-    pub is_answered: bool,
-}
-
-/// What is known of a namespace's connections while its table has this digest.
-#[derive(Debug)]
-pub(crate) struct Known {
-    digest: String,
-    flows: BTreeSet<Flow>,
-    /// These have to be read again.
-    stale: BTreeSet<Among>,
-}
 
 fn known(namespace: &Namespace) -> MutexGuard<'_, Option<Known>> {
     namespace.flows.lock().unwrap_or_else(PoisonError::into_inner)

@@ -37,10 +37,9 @@ pub mod underlay;
 
 pub use apply::OpError;
 pub use error::Error;
-pub use flows::Connection;
 pub use handle::NetNs;
 pub use kernel::{Kernel, KernelConfig};
 pub use modules::load_br_netfilter;
 pub use monitor::Changes;
-pub use netlink::Refusal;
+pub use netlink::{Refusal, conntrack::Connection};
 pub use underlay::HostFacts;

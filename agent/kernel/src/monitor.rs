@@ -27,10 +27,9 @@ use std::{
 use tokio::{io::unix::AsyncFd, runtime, sync::Notify, task::AbortHandle};
 
 use crate::{
-    firewall::FIREWALLD,
     floating::is_brief,
     netlink::attr::{NFGEN, attribute, messages, text},
-    ours::{is_kernels, is_our_table},
+    ours::{FIREWALLD, is_kernels, is_our_table},
 };
 
 /// RTNLGRP_* of `linux/rtnetlink.h`: links, neighbours, addresses, routes, routing rules, and the sysctls that send

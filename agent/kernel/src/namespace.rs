@@ -1,9 +1,9 @@
 //! One open network namespace: a handle on it, and sockets that belong to it.
 
 use rtnetlink::sys::protocols::{NETLINK_NETFILTER, NETLINK_ROUTE};
-use shoal_plan::{Firewall, Ns};
+use shoal_plan::{Firewall, Flow, Ns};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs, io,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
     path::PathBuf,
@@ -12,9 +12,8 @@ use std::{
 use tokio::runtime;
 
 use crate::{
-    flows,
     monitor::{Dirty, Monitor, Subscriptions},
-    netlink::Socket,
+    netlink::{Socket, conntrack::Among},
     netns::{self, Identity},
     sysctl, tables,
 };
@@ -22,6 +21,15 @@ use crate::{
 /// The lists of legacy tables in one namespace. An open file shows the tables of its namespace to any thread. To enter
 /// the namespace for each reading would take 2 ms.
 pub(crate) type Lists = BTreeMap<Firewall, fs::File>;
+
+/// What is known of a namespace's connections while its table has this digest.
+#[derive(Debug)]
+pub(crate) struct Known {
+    pub(crate) digest: String,
+    pub(crate) flows: BTreeSet<Flow>,
+    /// These have to be read again.
+    pub(crate) stale: BTreeSet<Among>,
+}
 
 /// An open network namespace. It exists at least until this is dropped.
 #[derive(Debug)]
@@ -33,7 +41,7 @@ pub(crate) struct Namespace {
     filter: Mutex<Socket>,
     pub(crate) tables: Mutex<tables::Memory>,
     pub(crate) sysctls: Mutex<sysctl::Open>,
-    pub(crate) flows: Mutex<Option<flows::Known>>,
+    pub(crate) flows: Mutex<Option<Known>>,
     pub(crate) firewalls: Mutex<Lists>,
     _monitor: Monitor,
 }

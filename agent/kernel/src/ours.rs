@@ -9,6 +9,9 @@ use crate::netlink::route;
 pub(crate) const FAMILIES: [Family; 6] =
     [Family::Inet, Family::Bridge, Family::Idle, Family::Forward, Family::Hops, Family::Policy];
 
+/// The table of firewalld, of the family `inet`.
+pub(crate) const FIREWALLD: &str = "firewalld";
+
 /// Whether a link in the host's namespace is ours.
 pub(crate) fn is_ours(link: &LinkMessage) -> bool {
     route::is_marked(link) || route::name(link).is_some_and(|n| n.parse().is_ok_and(|n| names::is_ours(&n)))

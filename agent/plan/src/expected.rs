@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 
 use crate::{
     firewall, forwarding, names,
-    nft::Family,
+    nft::{Backend, Family, Table},
     ns::Ns,
     shared::{Set, Shared, differences},
-    world::{Backend, Link, LinkKind, Namespace, Table, World},
+    world::{Link, LinkKind, Namespace, World},
 };
 
 /// The assumed state of those `changed` namespaces that a plan need not observe, taken from `before`. `right` lists the

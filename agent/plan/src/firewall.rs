@@ -19,29 +19,13 @@ use crate::{
     nft::Protocol,
     ns::Ns,
     op::Op,
-    world::{Firewall, LinkKind, Namespace},
+    world::{Firewall, LinkKind, Namespace, Passage},
 };
-use probe::Packet;
 pub use probe::{Outside, cutting_off};
 pub use rules::{Chain, Field, Hook, Rule, Ruleset, Span, Test, Verdict};
 
 /// The beginning of our rules' comments.
 const MARK: &str = "managed by shoal: ";
-
-/// Every firewalld has this zone, and forwards what comes from it. A new zone would need a reload, which discards the
-/// runtime settings of others.
-const ZONE: &str = "trusted";
-
-/// What a firewall currently lets pass for Shoal.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Passage {
-    /// The matches of our rules that take effect. For firewalld, all links in the zone `trusted`.
-    pub open: BTreeSet<String>,
-    /// The matches of our rules behind the final rule, which have no effect. For firewalld, the links in other zones.
-    pub beyond: BTreeSet<String>,
-    /// The number of the rule that refuses all packets.
-    pub end: Option<usize>,
-}
 
 impl Passage {
     /// Reads a `filter` table of `iptables`. Returns `None` if it needs no rules of ours and has none.
@@ -64,7 +48,7 @@ impl Passage {
             let Some(zone) = to.strip_prefix("filter_FWD_").or_else(|| to.strip_prefix("filter_FWDI_")) else {
                 continue;
             };
-            let links = if zone == ZONE { &mut found.open } else { &mut found.beyond };
+            let links = if zone == Firewall::ZONE { &mut found.open } else { &mut found.beyond };
             links.extend(rule.tests.iter().filter_map(input_pattern));
         }
         found
@@ -86,14 +70,6 @@ pub fn script(gone: &[String], come: &[String], at: Option<usize>) -> String {
     let line = |verb: &str, matches| format!("{verb} {matches} -m comment --comment \"{MARK}{matches}\" -j ACCEPT\n");
     let gone = gone.iter().map(|old| line(&format!("-D {chain}"), old));
     format!("*filter\n{}COMMIT\n", gone.chain(come.iter().map(|new| line(&add, new))).collect::<String>())
-}
-
-/// The arguments for `firewall-cmd` that do an [`crate::Op::SetFirewall`]. One call can either remove links or add
-/// them.
-pub fn arguments(gone: &[String], come: &[String]) -> Vec<String> {
-    let gone = gone.iter().map(|link| format!("--remove-interface={link}"));
-    let come = come.iter().map(|link| format!("--add-interface={link}"));
-    [format!("--zone={ZONE}")].into_iter().chain(gone).chain(come).collect()
 }
 
 /// What a rule matches, if it is ours. `rule` is what `iptables-save` prints, or what the kernel sends.

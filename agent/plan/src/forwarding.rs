@@ -18,19 +18,12 @@ use crate::{
     nft::{self, Family},
     ns::Ns,
     op::Op,
-    world::{LinkKind, Namespace},
+    world::{Forwards, LinkKind, Namespace},
 };
 
 /// "On", written by Shoal. The digits are "sh" in ASCII, hex.
 pub const SWITCHED: &str = "7368";
 const OFF: &str = "0";
-
-/// The address families whose packets a host must forward.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Forwards {
-    pub v4: bool,
-    pub v6: bool,
-}
 
 /// Sysctls and their values, in the order in which they are written.
 type Settings = Vec<(String, String)>;

@@ -7,6 +7,8 @@ mod expected;
 pub mod firewall;
 pub mod forwarding;
 mod impossible;
+mod ip;
+mod link_record;
 pub mod listen;
 pub mod mesh;
 pub mod names;
@@ -16,20 +18,20 @@ pub mod op;
 pub mod plan;
 pub mod routing;
 mod shared;
-pub mod tenant;
+mod tenant;
 mod trouble;
 mod why;
 pub mod world;
 
 pub use desired::{Desired, HostFacts, desired, is_same_network, link_of, listeners};
 pub use expected::{expected, lost_leads, recognise};
+pub use link_record::Given;
 pub use listen::{Behind, Holder, Listener, Listeners};
+pub use nft::{Backend, Flow, Flows, Table};
 pub use ns::Ns;
 pub use op::Op;
 pub use plan::plan;
 pub use shared::{Set, Shared, differences};
 pub use trouble::{Trouble, TroubleKind};
 pub use why::Why;
-pub use world::{
-    Backend, Fdb, Firewall, Flow, Flows, Link, LinkKind, Namespace, Neighbour, Peer, PortFlags, Route, Table, World,
-};
+pub use world::{Fdb, Firewall, Link, LinkKind, Namespace, Neighbour, Passage, Peer, PortFlags, Route, Tenant, World};

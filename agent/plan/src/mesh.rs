@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use shoal_common::{LinkName, MacAddr, Vni, mesh::NodeIndex};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use crate::{names, nft::Ip};
+use crate::{ip::Ip, names};
 
 /// The mesh uses 248.0.0.0/5, in the same reserved block as the sandboxes' uplinks. The rest of an address is the bit
 /// [`ENCRYPTED`] and two node indexes.

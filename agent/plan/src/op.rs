@@ -8,14 +8,14 @@ use shoal_common::{LinkName, MacAddr, Mtu, Vni, Vtep, network::MacvlanMode, tunn
 use std::{collections::BTreeSet, net::IpAddr};
 
 use crate::{
+    link_record::Given,
     names,
-    nft::{Chain, Family},
+    nft::{Backend, Chain, Family, Flow},
     ns::Ns,
     routing::Routing,
     shared::{Set, Shared},
-    tenant::Given,
     why::Why,
-    world::{Backend, Fdb, Firewall, Flow, Neighbour, Peer, PortFlags, Route, World},
+    world::{Fdb, Firewall, Neighbour, Peer, PortFlags, Route, World},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

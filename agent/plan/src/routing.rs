@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use shoal_common::LinkName;
 use std::net::IpAddr;
 
-use crate::{mesh, names, nft::Ip, ns::Ns};
+use crate::{ip::Ip, mesh, names, ns::Ns};
 
 /// The bit of a packet's mark that routes it by [`TABLE`].
 pub const RETURNS: u32 = 0x1000_0000;

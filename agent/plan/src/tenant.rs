@@ -5,72 +5,21 @@
 //! with the link's present state. So it applies only what has changed in the assignment since. The record is in the
 //! kernel, so it lives exactly as long as its link.
 
-use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use shoal_common::{LinkName, MacAddr, Mtu, service::Privileges};
-use std::{collections::BTreeSet, fmt, net::IpAddr};
+use shoal_common::LinkName;
+use std::net::IpAddr;
 
 use crate::{
-    names,
+    link_record::Given,
     ns::Ns,
     op::Op,
-    world::{Link, LinkKind, Namespace, Route, World},
+    world::{Link, LinkKind, Namespace, Route, Tenant, World},
 };
 
-/// Whether a container can change its network namespace.
-pub fn administers(privileges: &Privileges) -> bool {
-    privileges.administers_network()
-}
-
-/// Marks a namespace that its containers may configure ([`crate::self_managed`]).
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tenant {
-    /// When its containers ended, if none runs. The namespace is repaired once after each end, for the next start.
-    pub ended_at_ms: Option<u64>,
-}
-
-/// How Shoal has configured a link of a self-managed namespace. It prints as the link's alias.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Given {
-    name: LinkName,
-    /// The [`Tenant::ended_at_ms`] of the last repair, or 0.
-    repaired: u64,
-    mtu: Mtu,
-    mac: Option<MacAddr>,
-    addresses: BTreeSet<IpNet>,
-    /// The gateways of the link's default routes.
-    gateways: BTreeSet<IpAddr>,
-}
-
-impl fmt::Display for Given {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} {} {}", names::MARK, self.name, self.repaired, self.mtu.get())?;
-        self.mac.iter().try_for_each(|mac| write!(f, " {mac}"))?;
-        self.addresses.iter().try_for_each(|address| write!(f, " {address}"))?;
-        self.gateways.iter().try_for_each(|gateway| write!(f, " {gateway}"))
-    }
-}
-
-impl Given {
-    /// Parses an alias. Returns `None` if it is not such a record.
-    pub fn of_alias(alias: &str) -> Option<Self> {
-        let words: Vec<&str> = alias.split(' ').collect();
-        let [names::MARK, name, repaired, mtu, rest @ ..] = &words[..] else { return None };
-        Some(Self {
-            name: name.parse().ok()?,
-            repaired: repaired.parse().ok()?,
-            mtu: mtu.parse::<u32>().ok()?.try_into().ok()?,
-            mac: rest.iter().find_map(|word| word.parse().ok()),
-            addresses: rest.iter().filter_map(|word| word.parse().ok()).collect(),
-            gateways: rest.iter().filter_map(|word| word.parse().ok()).collect(),
-        })
-    }
-
-    fn of(name: &LinkName, link: &Link, namespace: &Namespace, repaired: u64) -> Self {
-        let gateways = namespace.routes.iter().filter(|route| route.link == *name).filter_map(|route| route.via);
-        let (name, addresses) = (name.clone(), link.addresses.clone());
-        Self { name, repaired, mtu: link.mtu, mac: link.mac, addresses, gateways: gateways.collect() }
-    }
+fn record_of(name: &LinkName, link: &Link, namespace: &Namespace, repaired: u64) -> Given {
+    let gateways = namespace.routes.iter().filter(|route| route.link == *name).filter_map(|route| route.via);
+    let (name, addresses) = (name.clone(), link.addresses.clone());
+    Given { name, repaired, mtu: link.mtu, mac: link.mac, addresses, gateways: gateways.collect() }
 }
 
 /// The links with a record, by their present names.
@@ -116,7 +65,7 @@ pub(crate) fn overlook(ns: Ns, want: &Namespace, now: &mut World) {
             {
                 end.kind = LinkKind::Veth { peer: Some((ns, given.name.clone())) };
             }
-            Link { kind, given: Some(Given::of(&given.name, wanted, want, given.repaired)), ..Link::clone(wanted) }
+            Link { kind, given: Some(record_of(&given.name, wanted, want, given.repaired)), ..Link::clone(wanted) }
         };
         seen.links.insert(given.name.clone(), then.into());
     }
@@ -144,7 +93,7 @@ pub(crate) fn hand_over(ns: Ns, want: &Namespace, have: &Namespace) -> Vec<Op> {
     let changed = want.links.iter().filter_map(|(name, link)| {
         let before = have.links.get(name)?.given.as_ref();
         let repaired = ended_at_ms.or(before.map(|before| before.repaired)).unwrap_or(0);
-        let given = Given::of(name, link, want, repaired);
+        let given = record_of(name, link, want, repaired);
         (before != Some(&given)).then(|| Op::HandOver { ns, link: name.clone(), given })
     });
     changed.collect()

@@ -9,13 +9,11 @@ use std::{
 };
 
 use crate::{
-    firewall::Passage,
-    forwarding::Forwards,
-    nft::rule::{Chain, Family, Protocol},
+    link_record::Given,
+    nft::{Family, Protocol, Table},
     ns::Ns,
     routing::Routing,
     shared::{Set, Shared},
-    tenant::{Given, Tenant},
 };
 
 /// The state of some of a host's network namespaces. A plan concerns only observed namespaces, so after a change to one
@@ -80,6 +78,20 @@ pub struct Namespace {
     /// Observed in the host's namespace: the firewalls that refuse forwarded packets by default or have rules of ours
     /// ([`crate::firewall`]).
     pub firewalls: BTreeMap<Firewall, Passage>,
+}
+
+/// Marks a namespace that its containers may configure ([`crate::self_managed`]).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tenant {
+    /// When its containers ended, if none runs. The namespace is repaired once after each end, for the next start.
+    pub ended_at_ms: Option<u64>,
+}
+
+/// The address families whose packets a host must forward.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Forwards {
+    pub v4: bool,
+    pub v6: bool,
 }
 
 impl Namespace {
@@ -238,82 +250,6 @@ pub struct Route {
     pub link: LinkName,
 }
 
-/// One nftables table.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Table {
-    /// Its chains. An observed table has none.
-    pub chains: Vec<Shared<Chain>>,
-    /// The hash of the chains' text, in hex. An observed table has the hash with which we created it. That is empty if
-    /// somebody may have changed the table since; then the table is replaced.
-    pub digest: String,
-    /// The targets of its rules. An observed table has `None` if an earlier process created it.
-    pub leads: Option<Set<Backend>>,
-    /// Which tracked connections may exist with this table. This is empty in an observed table.
-    pub flows: Flows,
-}
-
-/// Which tracked connections agree with a table. The kernel consults the table only for the first packet of a
-/// connection. So an older connection keeps its target, even if that is gone.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Flows {
-    /// Backends whose established connections may go on. That includes backends that get no new connections while they
-    /// finish the ones they have.
-    pub alive: Set<Backend>,
-    /// The subnets of the backends' addresses. Connections to other addresses do not belong to this table, unless they
-    /// came to a port in `open`.
-    pub pools: BTreeSet<IpNet>,
-    /// Ports that the table translates. A UDP flow to one of them that is not translated is older than the table.
-    pub open: BTreeSet<(Protocol, u16)>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Backend {
-    pub ip: IpAddr,
-    /// The backend's port. `None` means all ports.
-    pub port: Option<u16>,
-}
-
-/// Tracked connections with the same destination that are answered from the same address.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Flow {
-    pub transport: Protocol,
-    pub to: SocketAddr,
-    /// Where the answers come from. Differs from `to` if the destination was translated.
-    pub answers: SocketAddr,
-    /// Whether it is a TCP connection that has not been answered yet (SYN_SENT).
-    pub opening: bool,
-}
-
-fn holds(these: &Set<Backend>, at: SocketAddr) -> bool {
-    [None, Some(at.port())].iter().any(|port| these.contains(&Backend { ip: at.ip(), port: *port }))
-}
-
-impl Table {
-    /// Whether a flow goes where the table does not lead, or to a backend that is gone. A UDP flow lives for as long as
-    /// its client sends. An unanswered TCP flow lives 120 s (`nf_conntrack_tcp_timeout_syn_sent`), and a connection
-    /// that reuses its source port in that time goes the same way. Once the flow is deleted, the table decides about
-    /// the next packet. If that belongs to an established connection, the backend that gets it answers with a reset.
-    pub fn is_stray(&self, flow: &Flow) -> bool {
-        let came_to = (flow.transport, flow.to.port());
-        if flow.answers == flow.to {
-            return flow.transport == Protocol::Udp && self.flows.open.contains(&came_to);
-        }
-        let is_ours = self.flows.pools.iter().any(|pool| pool.contains(&flow.answers.ip()));
-        if !is_ours && !self.flows.open.contains(&came_to) {
-            return false;
-        }
-        let is_led = self.leads.as_ref().is_some_and(|leads| holds(leads, flow.answers));
-        // A handshake with another host may finish: its answer may be on the way, and that host finds another task if
-        // needed.
-        let may_open = crate::mesh::contains(flow.answers.ip()) || !is_ours;
-        let may_finish = match flow.transport {
-            Protocol::Udp => false,
-            Protocol::Tcp | Protocol::Sctp => (may_open || !flow.opening) && holds(&self.flows.alive, flow.answers),
-        };
-        !is_led && !may_finish
-    }
-}
-
 /// A firewall that Shoal can open for its packets: the table `filter` of a version of `iptables`, or firewalld.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Firewall {
@@ -327,6 +263,17 @@ pub enum Firewall {
 impl Firewall {
     /// The chain for forwarded packets.
     pub const CHAIN: &str = "FORWARD";
+    /// Every firewalld has this zone, and forwards what comes from it. A new zone would need a reload, which discards the
+    /// runtime settings of others.
+    pub(crate) const ZONE: &str = "trusted";
+
+    /// The arguments for `firewall-cmd` that do an [`crate::Op::SetFirewall`]. One call can either remove links or add
+    /// them.
+    pub fn zone_arguments(gone: &[String], come: &[String]) -> Vec<String> {
+        let gone = gone.iter().map(|link| format!("--remove-interface={link}"));
+        let come = come.iter().map(|link| format!("--add-interface={link}"));
+        [format!("--zone={}", Self::ZONE)].into_iter().chain(gone).chain(come).collect()
+    }
 
     /// The program that reads and writes it.
     pub fn program(self) -> &'static str {
@@ -338,4 +285,15 @@ impl Firewall {
             Firewall::Firewalld => "firewall-cmd",
         }
     }
+}
+
+/// What a firewall currently lets pass for Shoal.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Passage {
+    /// The matches of our rules that take effect. For firewalld, all links in the zone `trusted`.
+    pub open: BTreeSet<String>,
+    /// The matches of our rules behind the final rule, which have no effect. For firewalld, the links in other zones.
+    pub beyond: BTreeSet<String>,
+    /// The number of the rule that refuses all packets.
+    pub end: Option<usize>,
 }

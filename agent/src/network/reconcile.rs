@@ -16,8 +16,8 @@ use shoal_common::{
 };
 use shoal_kernel::{Kernel, OpError};
 use shoal_plan::{
-    Desired, HostFacts, Ns, Op, Trouble, World, expected, is_same_network, listeners, lost_leads, plan, recognise,
-    tenant::Tenant,
+    Desired, HostFacts, Ns, Op, Tenant, Trouble, World, expected, is_same_network, listeners, lost_leads, plan,
+    recognise,
 };
 use shoal_rt::Backoff;
 use shoal_runtime::Runtime;

@@ -12,7 +12,19 @@ use super::{
     Refusal, Socket,
     attr::{Message, NESTED, NFGEN, attribute, push, request},
 };
-use crate::flows::Connection;
+
+/// A tracked connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Connection {
+    pub client: IpAddr,
+    /// 0 if its protocol has no ports.
+    pub client_port: u16,
+    /// After the translation of a VIP.
+    pub server: IpAddr,
+    /// `None`: its protocol has no ports.
+    pub port: Option<ExposedPort>,
+    pub is_answered: bool,
+}
 
 const SUBSYSTEM: u16 = 1 << 8;
 const GET: u16 = SUBSYSTEM | 1;

@@ -12,7 +12,7 @@ use rtnetlink::packet_route::{
     route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteType},
 };
 use shoal_common::{LinkName, MacAddr, Mtu, network::MacvlanMode};
-use shoal_plan::{Fdb, Link, LinkKind, Neighbour, Ns, PortFlags, Route, tenant::Given};
+use shoal_plan::{Fdb, Given, Link, LinkKind, Neighbour, Ns, PortFlags, Route};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::{

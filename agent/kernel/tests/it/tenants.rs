@@ -6,7 +6,7 @@ use crate::fixture::{
     traffic::{call, echo},
 };
 use shoal_common::{NetworkId, WorkloadId, assignment::Assignment, service::ContainerSpec};
-use shoal_plan::{Ns, plan, tenant::Tenant};
+use shoal_plan::{Ns, Tenant, plan};
 use std::sync::Arc;
 
 const THERE: [u8; 4] = [192, 0, 2, 2];

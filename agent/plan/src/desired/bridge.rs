@@ -7,9 +7,10 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use super::{Cut, gateway_mac, gateways, guarded_port, has_v6, on_host::Host};
 use crate::{
-    names, nft,
+    names,
+    nft::{self, Backend},
     ns::Ns,
-    world::{Backend, Link, LinkKind},
+    world::{Link, LinkKind},
 };
 
 /// The container's end of the veth pair.

@@ -13,8 +13,7 @@ use crate::{
     names, nft,
     ns::Ns,
     shared::Shared,
-    tenant::Tenant,
-    world::{Link, LinkKind, Namespace},
+    world::{Link, LinkKind, Namespace, Tenant},
 };
 
 /// Shared, because they are the same for all containers, and a host may have hundreds.

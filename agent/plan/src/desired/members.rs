@@ -12,9 +12,9 @@ use std::{
 
 use super::kept::Kept;
 use crate::{
-    nft,
+    nft::{self, Backend},
     shared::{Set, Shared},
-    world::{Backend, Fdb, Neighbour},
+    world::{Fdb, Neighbour},
 };
 
 #[derive(Debug, Default)]

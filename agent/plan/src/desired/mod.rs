@@ -33,10 +33,11 @@ pub use same::is_same_network;
 
 use crate::{
     listen::{Listener, Listeners},
-    names, nft,
+    names,
+    nft::{self, Table},
     ns::Ns,
     shared::Shared,
-    world::{LinkKind, Namespace, Route, Table, World},
+    world::{LinkKind, Namespace, Route, World},
 };
 use kept::Kept;
 use members::Members;

@@ -12,9 +12,8 @@ use std::collections::BTreeMap;
 
 use super::{Cut, kept::Kept};
 use crate::{
-    nft::{self, Chain, End, Peers},
+    nft::{self, Chain, End, Peers, Table},
     shared::Shared,
-    world::Table,
 };
 
 /// The name and the rules of each service of a network.

@@ -19,9 +19,8 @@ use super::{Cut, transit::Transit};
 use crate::{
     listen::{Behind, Holder, Listener, Listeners},
     names,
-    nft::{Balanced, Publication, backend},
+    nft::{Backend, Balanced, Publication, backend},
     shared::Set,
-    world::Backend,
 };
 
 #[derive(Debug, Default)]

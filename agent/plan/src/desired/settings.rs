@@ -3,8 +3,6 @@
 use shoal_common::{LinkName, WorkloadId, assignment::Assignment};
 use std::collections::BTreeMap;
 
-use crate::tenant::administers;
-
 /// The combined settings of all containers that share one namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Settings {
@@ -21,7 +19,7 @@ impl Settings {
         let containers = assignment.containers.iter().map(|(id, container)| (*id, &container.spec.container));
         let mut all: BTreeMap<_, Self> = BTreeMap::new();
         for (id, spec) in tasks.chain(containers) {
-            let is_tenant = administers(&spec.privileges);
+            let is_tenant = spec.privileges.administers_network();
             if is_tenant || !spec.tuning.sysctls.is_empty() {
                 let own = all.entry(assignment.stack(id)).or_default();
                 own.has_tenant |= is_tenant;

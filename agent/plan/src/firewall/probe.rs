@@ -4,7 +4,10 @@ use ipnet::IpNet;
 use shoal_common::LinkName;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::{Hook, Ruleset, rules::Place};
+use super::{
+    Hook, Ruleset,
+    rules::{Packet, Place},
+};
 use crate::{
     names,
     nft::{Family, Ip, Protocol},
@@ -25,21 +28,6 @@ pub struct Outside<'a> {
     pub way_out: &'a LinkName,
     /// The link to the other hosts.
     pub underlay: &'a LinkName,
-}
-
-/// A hypothetical packet. A field that is `None` may have any value.
-#[derive(Debug, Clone)]
-pub(super) struct Packet {
-    pub(super) hook: Hook,
-    pub(super) input: String,
-    pub(super) output: String,
-    pub(super) family: Ip,
-    pub(super) transport: Protocol,
-    pub(super) from: Option<IpAddr>,
-    pub(super) to: Option<IpAddr>,
-    pub(super) port: Option<u16>,
-    pub(super) is_answer: bool,
-    pub(super) is_translated: bool,
 }
 
 /// The first place in these tables that refuses a packet that the containers of `desired` need.

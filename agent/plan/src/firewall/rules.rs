@@ -9,8 +9,7 @@ use std::{
     ops::{Bound, RangeBounds},
 };
 
-use super::Packet;
-use crate::nft::Ip;
+use crate::nft::{Ip, Protocol};
 
 /// The most rules that are tried for one packet. Chains that jump to each other could otherwise take very long.
 const STEPS: usize = 100_000;
@@ -103,6 +102,21 @@ pub enum Field {
     Status,
     /// `--ctstate`, which combines the connection's state and its status.
     StateOfIptables,
+}
+
+/// A hypothetical packet. A field that is `None` may have any value.
+#[derive(Debug, Clone)]
+pub(super) struct Packet {
+    pub(super) hook: Hook,
+    pub(super) input: String,
+    pub(super) output: String,
+    pub(super) family: Ip,
+    pub(super) transport: Protocol,
+    pub(super) from: Option<IpAddr>,
+    pub(super) to: Option<IpAddr>,
+    pub(super) port: Option<u16>,
+    pub(super) is_answer: bool,
+    pub(super) is_translated: bool,
 }
 
 /// Where a packet is refused.

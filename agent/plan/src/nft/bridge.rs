@@ -8,8 +8,10 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr},
 };
 
-use super::{Action, Chain, Entry, Hook, Interface, Ip, Key, Map, Match, Protocol, Receiver, Rule, at, guard, rule};
-use crate::{routing::RETURNS, shared::Shared, world::Table};
+use super::{
+    Action, Chain, Entry, Hook, Interface, Ip, Key, Map, Match, Protocol, Receiver, Rule, Table, at, guard, rule,
+};
+use crate::{routing::RETURNS, shared::Shared};
 
 /// A container's port on a bridge of this namespace.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,8 +3,7 @@
 use shoal_common::LinkName;
 use std::collections::BTreeSet;
 
-use super::{Action, Hook, Interface, Ip, Match, at, guard, rule};
-use crate::world::Table;
+use super::{Action, Hook, Interface, Ip, Match, Table, at, guard, rule};
 
 /// What the table is made from.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

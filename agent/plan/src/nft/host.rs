@@ -9,14 +9,10 @@ use std::{
 };
 
 use super::{
-    Access, Action, Addresses, Balanced, Hook, Interface, Match, Mesh, Protocol, Publication, Rule, at, backend,
-    balance, mesh, publish, rule, table,
+    Access, Action, Addresses, Backend, Balanced, Flows, Hook, Interface, Match, Mesh, Protocol, Publication, Rule,
+    Table, at, backend, balance, mesh, publish, rule, table,
 };
-use crate::{
-    names,
-    shared::Set,
-    world::{Backend, Flows, Table},
-};
+use crate::{names, shared::Set};
 
 /// What the host's table is made from.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

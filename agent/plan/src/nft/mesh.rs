@@ -2,11 +2,10 @@
 
 use shoal_common::{LinkName, MacAddr, Mtu, Vtep};
 
-use super::{Action, Addresses, Chain, End, Hook, Interface, Ip, Match, Rule, at, guard, rule};
+use super::{Action, Addresses, Chain, End, Hook, Interface, Ip, Match, Rule, Table, at, guard, rule};
 use crate::{
     mesh, names,
     routing::{ARRIVES, RETURNS},
-    world::Table,
 };
 
 /// The traffic class of frames that the host sends into the mesh. A process's packet keeps its owner after

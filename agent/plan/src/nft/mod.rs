@@ -8,6 +8,7 @@ mod mesh;
 mod policy;
 pub(crate) mod rule;
 mod sandbox;
+mod table;
 mod task;
 mod text;
 mod tunnel;
@@ -21,6 +22,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
 };
 
+pub use crate::ip::Ip;
 pub use bridge::{Port, narrowing, port, ports};
 pub use edit::{Edit, edits};
 pub use forward::{Forward, forward};
@@ -28,18 +30,16 @@ pub use host::{Bridge, Host, Vxlan, host};
 pub use mesh::{Mesh, mesh};
 pub use policy::{Peers, Permits, only_ip, permitted, policy};
 pub use rule::{
-    Action, Addresses, Chain, End, Entry, Family, HALF_CLOSED, Hook, IDLE, IDLE_POLICY, Interface, Ip, Key, Map, Match,
+    Action, Addresses, Chain, End, Entry, Family, HALF_CLOSED, Hook, IDLE, IDLE_POLICY, Interface, Key, Map, Match,
     Protocol, RETURN_PORTS, Receiver, Rule, TAG,
 };
 pub(crate) use sandbox::whole;
 pub use sandbox::{Backends, Sandbox, Vip, hops, one_of, sandbox};
+pub use table::{Backend, Flow, Flows, Table};
 pub use task::task;
 pub use tunnel::tunnel;
 
-use crate::{
-    shared::{Set, Shared},
-    world::{Backend, Flows, Table},
-};
+use crate::shared::{Set, Shared};
 
 /// The whole table, as input for `nft -f`. nft 1.0.6 needs one statement per line.
 pub fn text(family: Family, chains: &[Shared<Chain>]) -> String {

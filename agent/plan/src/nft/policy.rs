@@ -10,8 +10,8 @@ use std::{
     net::IpAddr,
 };
 
-use super::{Action, Chain, End, Entry, Hook, Interface, Ip, Match, Protocol, Rule, at, guard, rule};
-use crate::{names, shared::Shared, world::Table};
+use super::{Action, Chain, End, Entry, Hook, Interface, Ip, Match, Protocol, Rule, Table, at, guard, rule};
+use crate::{names, shared::Shared};
 
 /// The permitted peers. Each is limited to one port of the server, or has `None` for all packets.
 pub type Peers = BTreeSet<(IpNet, Option<ExposedPort>)>;

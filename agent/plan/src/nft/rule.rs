@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use crate::names;
+use crate::{ip::Ip, names};
 pub use shoal_common::port::Protocol;
 
 /// Source ports for containers that connect to a neighbour through an address of their host. The answer to such a port
@@ -280,20 +280,6 @@ pub enum Receiver {
     Host,
     /// One other receiver: neither broadcast nor multicast.
     Other,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Ip {
-    V4,
-    V6,
-}
-
-impl Ip {
-    pub const BOTH: [Ip; 2] = [Ip::V4, Ip::V6];
-
-    pub fn of(address: IpAddr) -> Self {
-        if address.is_ipv4() { Ip::V4 } else { Ip::V6 }
-    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

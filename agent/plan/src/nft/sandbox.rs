@@ -8,13 +8,12 @@ use std::{
 };
 
 use super::{
-    Action, Addresses, Chain, Entry, Hook, Interface, Ip, Key, Map, Match, Publication, at, backend, guard, publish,
-    rule, table,
+    Action, Addresses, Backend, Chain, Entry, Flows, Hook, Interface, Ip, Key, Map, Match, Publication, Table, at,
+    backend, guard, publish, rule, table,
 };
 use crate::{
     names,
     shared::{Set, Shared},
-    world::{Backend, Flows, Table},
 };
 
 /// The backends of one VIP, in blocks of neighbouring addresses. If there are many, each block has a chain of its own,

@@ -6,8 +6,8 @@ use std::{
     sync::LazyLock,
 };
 
-use super::{Action, End, Hook, Match, Protocol, at, guard, rule};
-use crate::{names::RESOLVER_PORT, shared::Shared, world::Table};
+use super::{Action, End, Hook, Match, Protocol, Table, at, guard, rule};
+use crate::{names::RESOLVER_PORT, shared::Shared};
 
 const RESOLVER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
 const DNS_PORT: u16 = 53;

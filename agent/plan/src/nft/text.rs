@@ -9,10 +9,10 @@ use std::{
 };
 
 use super::rule::{
-    Action, Addresses, Chain, End, Entry, Family, Hook, IDLE_POLICY, Interface, Ip, Key, Map, Match, Protocol,
+    Action, Addresses, Chain, End, Entry, Family, Hook, IDLE_POLICY, Interface, Key, Map, Match, Protocol,
     RETURN_PORTS, Receiver, Rule, TAG,
 };
-use crate::{mesh::INGRESS_BITS, shared::Shared};
+use crate::{ip::Ip, mesh::INGRESS_BITS, shared::Shared};
 
 impl fmt::Display for Chain {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -4,8 +4,7 @@
 use shoal_common::{Vni, Vtep};
 use std::collections::BTreeSet;
 
-use super::{Action, Hook, Match, Protocol, at, guard, rule};
-use crate::world::Table;
+use super::{Action, Hook, Match, Protocol, Table, at, guard, rule};
 
 pub fn tunnel(vxlan: u16, hosts: &BTreeSet<(Vtep, Vni)>) -> Table {
     let vxlan = || Match::Port(Protocol::Udp, vxlan);

@@ -4,11 +4,11 @@ use std::fmt;
 
 use super::Op;
 use crate::{
-    firewall, names,
-    nft::{self, Edit, Ip},
+    names,
+    nft::{self, Edit, Flow, Ip},
     ns::Ns,
     routing::{ARRIVES, NARROW_MTU, RETURNS, Routing, TABLE},
-    world::{Firewall, Flow, Peer},
+    world::{Firewall, Peer},
 };
 
 impl fmt::Display for Op {
@@ -170,7 +170,7 @@ impl fmt::Display for Op {
                 Ok(())
             }
             Op::SetFirewall { firewall: firewall @ Firewall::Firewalld, gone, come, .. } => {
-                write!(f, "{} {}", firewall.program(), firewall::arguments(gone, come).join(" "))
+                write!(f, "{} {}", firewall.program(), Firewall::zone_arguments(gone, come).join(" "))
             }
             Op::SetFirewall { ns, firewall, gone, come, at } => {
                 write!(f, "ip netns exec {ns} {}-restore --noflush # {}", firewall.program(), Firewall::CHAIN)?;

@@ -7,11 +7,11 @@ use std::{
 
 use super::Steps;
 use crate::{
-    nft::{self, Family},
+    nft::{self, Backend, Family, Flow, Table},
     ns::Ns,
     op::Op,
     shared::{self, Set, Shared},
-    world::{Backend, Flow, Namespace, Table},
+    world::Namespace,
 };
 
 pub(super) fn tables(ns: Ns, want: &Namespace, have: &Namespace, steps: &mut Steps) {

@@ -1,0 +1,86 @@
+//! One nftables table as a value, and the tracked connections that agree with it.
+
+use ipnet::IpNet;
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, SocketAddr},
+};
+
+use super::{Chain, Protocol};
+use crate::shared::{Set, Shared};
+
+/// One nftables table.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Table {
+    /// Its chains. An observed table has none.
+    pub chains: Vec<Shared<Chain>>,
+    /// The hash of the chains' text, in hex. An observed table has the hash with which we created it. That is empty if
+    /// somebody may have changed the table since; then the table is replaced.
+    pub digest: String,
+    /// The targets of its rules. An observed table has `None` if an earlier process created it.
+    pub leads: Option<Set<Backend>>,
+    /// Which tracked connections may exist with this table. This is empty in an observed table.
+    pub flows: Flows,
+}
+
+/// Which tracked connections agree with a table. The kernel consults the table only for the first packet of a
+/// connection. So an older connection keeps its target, even if that is gone.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Flows {
+    /// Backends whose established connections may go on. That includes backends that get no new connections while they
+    /// finish the ones they have.
+    pub alive: Set<Backend>,
+    /// The subnets of the backends' addresses. Connections to other addresses do not belong to this table, unless they
+    /// came to a port in `open`.
+    pub pools: BTreeSet<IpNet>,
+    /// Ports that the table translates. A UDP flow to one of them that is not translated is older than the table.
+    pub open: BTreeSet<(Protocol, u16)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Backend {
+    pub ip: IpAddr,
+    /// The backend's port. `None` means all ports.
+    pub port: Option<u16>,
+}
+
+/// Tracked connections with the same destination that are answered from the same address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Flow {
+    pub transport: Protocol,
+    pub to: SocketAddr,
+    /// Where the answers come from. Differs from `to` if the destination was translated.
+    pub answers: SocketAddr,
+    /// Whether it is a TCP connection that has not been answered yet (SYN_SENT).
+    pub opening: bool,
+}
+
+fn holds(these: &Set<Backend>, at: SocketAddr) -> bool {
+    [None, Some(at.port())].iter().any(|port| these.contains(&Backend { ip: at.ip(), port: *port }))
+}
+
+impl Table {
+    /// Whether a flow goes where the table does not lead, or to a backend that is gone. A UDP flow lives for as long as
+    /// its client sends. An unanswered TCP flow lives 120 s (`nf_conntrack_tcp_timeout_syn_sent`), and a connection
+    /// that reuses its source port in that time goes the same way. Once the flow is deleted, the table decides about
+    /// the next packet. If that belongs to an established connection, the backend that gets it answers with a reset.
+    pub fn is_stray(&self, flow: &Flow) -> bool {
+        let came_to = (flow.transport, flow.to.port());
+        if flow.answers == flow.to {
+            return flow.transport == Protocol::Udp && self.flows.open.contains(&came_to);
+        }
+        let is_ours = self.flows.pools.iter().any(|pool| pool.contains(&flow.answers.ip()));
+        if !is_ours && !self.flows.open.contains(&came_to) {
+            return false;
+        }
+        let is_led = self.leads.as_ref().is_some_and(|leads| holds(leads, flow.answers));
+        // A handshake with another host may finish: its answer may be on the way, and that host finds another task if
+        // needed.
+        let may_open = crate::mesh::contains(flow.answers.ip()) || !is_ours;
+        let may_finish = match flow.transport {
+            Protocol::Udp => false,
+            Protocol::Tcp | Protocol::Sctp => (may_open || !flow.opening) && holds(&self.flows.alive, flow.answers),
+        };
+        !is_led && !may_finish
+    }
+}
