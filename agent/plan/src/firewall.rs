@@ -11,7 +11,6 @@ mod probe;
 mod rules;
 mod saved;
 
-use serde::{Deserialize, Serialize};
 use shoal_common::LinkName;
 use std::{collections::BTreeSet, ops::Bound};
 

@@ -9,7 +9,6 @@
 //! host. Its setting for each link only says whether the host acts as a router there, and then ignores router
 //! advertisements. So that one stays as it is.
 
-use serde::{Deserialize, Serialize};
 use shoal_common::LinkName;
 use std::collections::BTreeSet;
 

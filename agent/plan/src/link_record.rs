@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, fmt, net::IpAddr};
 use crate::names;
 
 /// How Shoal has configured a link of a self-managed namespace. It prints as the link's alias.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Given {
     pub(crate) name: LinkName,
     /// The [`crate::Tenant::ended_at_ms`] of the last repair, or 0.

@@ -1,6 +1,5 @@
 //! Identifies a network namespace.
 
-use serde::{Deserialize, Serialize};
 use shoal_common::{Invalid, NetworkId, WorkloadId};
 use std::{fmt, str::FromStr};
 
@@ -8,7 +7,7 @@ const GUEST: &str = "guest-";
 
 /// A network namespace that we manage. All but the host's and those of guests are entirely ours, and their files have
 /// the name that this prints.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Ns {
     /// The host's own. Only links and tables with our names or our mark are ours there.
     Host,
@@ -16,7 +15,6 @@ pub enum Ns {
     /// here cannot leave in clear.
     Tunnel,
     /// Connects the host with the VXLAN links of the routing mesh ([`crate::mesh`]).
-    #[serde(rename = "Relay")]
     Mesh,
     /// One per network that a task of this host is on: its bridge, its VXLAN link, its VIPs.
     Sandbox(NetworkId),

@@ -3,7 +3,6 @@
 mod display;
 
 use ipnet::IpNet;
-use serde::{Deserialize, Serialize};
 use shoal_common::{LinkName, MacAddr, Mtu, Vni, Vtep, network::MacvlanMode, tunnel::PublicKey};
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -18,7 +17,7 @@ use crate::{
     world::{Fdb, Firewall, Neighbour, Peer, PortFlags, Route, World},
 };
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Op {
     AddNetns {
         ns: Ns,

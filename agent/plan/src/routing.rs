@@ -1,7 +1,6 @@
 //! Policy routing by packet marks. It carries the answers of a serving host ([`crate::mesh`]), and fragments that leave
 //! a sandbox.
 
-use serde::{Deserialize, Serialize};
 use shoal_common::LinkName;
 use std::net::IpAddr;
 
@@ -18,7 +17,7 @@ pub const TABLE: u32 = 7368;
 pub const NARROW_MTU: u32 = 1280;
 
 /// A rule, or the route of [`TABLE`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Routing {
     /// The default route of [`TABLE`].
     Gateway(IpAddr),

@@ -1,7 +1,6 @@
 //! Copy-on-write values, which are cheap to clone and to compare.
 
 use imbl::ordset::DiffItem;
-use serde::{Deserialize, Serialize};
 use std::{
     ops::{Deref, DerefMut},
     sync::Arc,
@@ -23,8 +22,7 @@ pub fn differences<T: Ord + Clone>(a: &Set<T>, b: &Set<T>) -> (Vec<T>, Vec<T>) {
 }
 
 /// A copy-on-write value. Cloning it, and comparing it with a clone, takes constant time.
-#[derive(Debug, Clone, Default, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
+#[derive(Debug, Clone, Default, Eq)]
 pub struct Shared<T>(Arc<T>);
 
 impl<T> From<T> for Shared<T> {

@@ -5,7 +5,6 @@
 //! with the link's present state. So it applies only what has changed in the assignment since. The record is in the
 //! kernel, so it lives exactly as long as its link.
 
-use serde::{Deserialize, Serialize};
 use shoal_common::LinkName;
 use std::net::IpAddr;
 

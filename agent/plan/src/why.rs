@@ -1,11 +1,10 @@
 //! The reasons for which this host cannot have a link.
 
-use serde::{Deserialize, Serialize};
 use shoal_common::LinkName;
 use std::{collections::BTreeSet, fmt, net::IpAddr};
 
 /// Why a link is not created.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Why {
     /// The name is taken by another link in the host's namespace, which is not ours.
     NameTaken(LinkName),

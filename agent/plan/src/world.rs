@@ -18,7 +18,7 @@ use crate::{
 
 /// The state of some of a host's network namespaces. A plan concerns only observed namespaces, so after a change to one
 /// task only its namespaces need to be observed.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct World {
     pub namespaces: BTreeMap<Ns, Shared<Namespace>>,
 }
@@ -47,7 +47,7 @@ impl World {
 }
 
 /// The parts of one network namespace that we manage.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Namespace {
     /// The links, without `lo`. In the host's namespace, these are only the links that are ours by name or mark.
     pub links: BTreeMap<LinkName, Shared<Link>>,
@@ -81,14 +81,14 @@ pub struct Namespace {
 }
 
 /// Marks a namespace that its containers may configure ([`crate::self_managed`]).
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tenant {
     /// When its containers ended, if none runs. The namespace is repaired once after each end, for the next start.
     pub ended_at_ms: Option<u64>,
 }
 
 /// The address families whose packets a host must forward.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Forwards {
     pub v4: bool,
     pub v6: bool,
@@ -101,7 +101,7 @@ impl Namespace {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Link {
     pub kind: LinkKind,
     /// In a desired link, `None` leaves the address that the kernel has chosen. An observed link always has one.
@@ -163,7 +163,7 @@ impl Link {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LinkKind {
     Bridge,
     /// A link with `nolearning proxy`. It is created in the namespace `through`, where its socket stays, and moved
@@ -204,7 +204,7 @@ pub enum LinkKind {
 }
 
 /// Flags of a bridge port, as the kernel calls them; the defaults are the kernel's.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PortFlags {
     /// Sends a frame back through the port where it came in.
     pub hairpin: bool,
@@ -220,13 +220,13 @@ impl Default for PortFlags {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fdb {
     pub mac: MacAddr,
     pub dst: Vtep,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Neighbour {
     pub ip: IpAddr,
     pub mac: MacAddr,
@@ -242,7 +242,7 @@ pub struct Peer {
     pub at: SocketAddr,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Route {
     /// `0.0.0.0/0` and `::/0` are the default routes.
     pub to: IpNet,
@@ -251,7 +251,7 @@ pub struct Route {
 }
 
 /// A firewall that Shoal can open for its packets: the table `filter` of a version of `iptables`, or firewalld.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Firewall {
     V4,
     V6,
@@ -288,7 +288,7 @@ impl Firewall {
 }
 
 /// What a firewall currently lets pass for Shoal.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Passage {
     /// The matches of our rules that take effect. For firewalld, all links in the zone `trusted`.
     pub open: BTreeSet<String>,

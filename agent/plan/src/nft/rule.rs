@@ -2,7 +2,6 @@
 //! without starting `nft`. That program takes 10 to 50 ms of CPU, while the kernel itself takes less than one.
 
 use ipnet::IpNet;
-use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use shoal_common::{MacAddr, Vni};
 use std::{
@@ -36,7 +35,7 @@ pub const HALF_CLOSED: Duration = Duration::from_secs(3_600);
 pub const IDLE_POLICY: &str = "idle";
 
 /// Which packets a table sees.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Family {
     /// IPv4 and IPv6.
     Inet,
@@ -69,7 +68,7 @@ impl Family {
 /// Addresses of one family, and at least one.
 pub type Addresses = BTreeSet<IpAddr>;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chain {
     pub name: String,
     pub entry: Entry,
@@ -79,7 +78,7 @@ pub struct Chain {
 }
 
 /// How packets get into a chain.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Entry {
     Hook(Hook),
     /// Rules of other chains name it.
@@ -90,7 +89,7 @@ pub enum Entry {
 }
 
 /// A named verdict map. A lookup costs the same with any number of elements.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Map {
     /// Its key is the link through which a packet came in.
     Links,
@@ -109,7 +108,7 @@ impl Map {
 }
 
 /// The key of an element of a [`Map`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Key {
     Link(String),
     Vip(IpAddr),
@@ -148,7 +147,7 @@ impl Chain {
 }
 
 /// Where the kernel enters a chain. A packet that no rule decides about is accepted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hook {
     /// `type nat hook prerouting priority dstnat`
     NatPrerouting,
@@ -180,13 +179,13 @@ pub enum Hook {
     BridgeForward,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rule {
     pub matches: Vec<Match>,
     pub action: Action,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Match {
     Of(Ip),
     From(Addresses),
@@ -268,21 +267,21 @@ pub enum Match {
 }
 
 /// An end of a tracked connection. The server is the one that answers, after any translation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum End {
     Client,
     Server,
 }
 
 /// The receiver that a frame was sent to, even if br_netfilter has translated its destination since.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Receiver {
     Host,
     /// One other receiver: neither broadcast nor multicast.
     Other,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Interface {
     Named(String),
     Prefixed(String),
@@ -290,7 +289,7 @@ pub enum Interface {
     OneOf(BTreeSet<String>),
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Tags the first packet of a connection ([`TAG`]). The next rules apply too.
     Tag,

@@ -10,7 +10,7 @@ use super::{Chain, Protocol};
 use crate::shared::{Set, Shared};
 
 /// One nftables table.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Table {
     /// Its chains. An observed table has none.
     pub chains: Vec<Shared<Chain>>,
@@ -25,7 +25,7 @@ pub struct Table {
 
 /// Which tracked connections agree with a table. The kernel consults the table only for the first packet of a
 /// connection. So an older connection keeps its target, even if that is gone.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Flows {
     /// Backends whose established connections may go on. That includes backends that get no new connections while they
     /// finish the ones they have.
@@ -37,7 +37,7 @@ pub struct Flows {
     pub open: BTreeSet<(Protocol, u16)>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Backend {
     pub ip: IpAddr,
     /// The backend's port. `None` means all ports.
@@ -45,7 +45,7 @@ pub struct Backend {
 }
 
 /// Tracked connections with the same destination that are answered from the same address.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Flow {
     pub transport: Protocol,
     pub to: SocketAddr,
