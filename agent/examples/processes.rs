@@ -15,7 +15,7 @@ fn main() -> ExitCode {
             shoal_agent::resolver::resolve(Path::new(&dir), Path::new(&resolv_conf))
         }
         (Some(verb), Some(dir), None) if verb == shoal_agent::floating::VERB => {
-            shoal_agent::floating::keep(Path::new(&dir))
+            shoal_agent::floating::float(Path::new(&dir))
         }
         _ => ExitCode::FAILURE,
     }

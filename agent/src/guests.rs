@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     Host,
     network::progress::Converged,
-    resolver::Place,
+    resolver::ListenAddress,
     tasks::{HOST, Names, Serving},
 };
 
@@ -79,10 +79,13 @@ impl GuestNames {
         let exists = |(id, guest): &(&WorkloadId, &Arc<GuestAssignment>)| self.host.has_guest(**id, guest);
         let exist = assignment.guests.iter().filter(exists).map(|(id, _)| *id).collect();
         let guests = scopes(&assignment, &exist).into_iter();
-        let mut wanted: BTreeMap<WorkloadId, (Place, Scope)> =
-            guests.map(|(guest, scope)| (guest, (Place::inside(Ns::Guest(guest)), scope))).collect();
+        let mut wanted: BTreeMap<WorkloadId, (ListenAddress, Scope)> =
+            guests.map(|(guest, scope)| (guest, (ListenAddress::inside(Ns::Guest(guest)), scope))).collect();
         if let Some(at) = self.host.dns_listen().filter(|_| assignment.node.is_some()) {
-            wanted.insert(HOST, (Place { ns: Ns::Host, at }, Scope::of_host(assignment.networks.keys().copied())));
+            wanted.insert(
+                HOST,
+                (ListenAddress { ns: Ns::Host, at }, Scope::of_host(assignment.networks.keys().copied())),
+            );
         }
         let ended: Vec<WorkloadId> = self.serving.keys().filter(|guest| !wanted.contains_key(guest)).copied().collect();
         for guest in ended {
@@ -93,14 +96,14 @@ impl GuestNames {
             }
         }
         let mut right = true;
-        for (guest, (place, scope)) in wanted {
+        for (guest, (address, scope)) in wanted {
             if self.serving.get(&guest).is_some_and(|serving| serving.is_alive(&scope)) {
                 continue;
             }
-            match self.names.serve(place, guest, scope).await {
+            match self.names.serve(address, guest, scope).await {
                 Ok(serving) => drop(self.serving.insert(guest, serving)),
                 Err(error) => {
-                    tracing::warn!(at = %place.at, ns = %place.ns, error = chain(&error), "cannot answer DNS queries yet");
+                    tracing::warn!(at = %address.at, ns = %address.ns, error = chain(&error), "cannot answer DNS queries yet");
                     right = false;
                 }
             }

@@ -54,7 +54,7 @@ pub(crate) fn internal() -> Option<ExitCode> {
         shoal_agent::floating::VERB => {
             shoal_rt::telemetry::init();
             match (argv.next(), argv.next()) {
-                (Some(run_dir), None) => shoal_agent::floating::keep(Path::new(&run_dir)),
+                (Some(run_dir), None) => shoal_agent::floating::float(Path::new(&run_dir)),
                 _ => end(&Failure::usage("float RUN_DIR is an internal command: only the daemon runs it")),
             }
         }

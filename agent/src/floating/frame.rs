@@ -69,7 +69,7 @@ pub(super) fn announcement(own: MacAddr, ip: IpAddr) -> Vec<u8> {
 }
 
 /// The address that the sender of a frame announces as its own, and the sender's MAC address.
-pub(super) fn claimed(frame: &[u8]) -> Option<(IpAddr, MacAddr)> {
+pub(super) fn announced(frame: &[u8]) -> Option<(IpAddr, MacAddr)> {
     fn at<const N: usize>(frame: &[u8], offset: usize) -> Option<[u8; N]> {
         frame.get(offset..)?.first_chunk().copied()
     }
@@ -115,10 +115,10 @@ mod tests {
         for ip in ["192.0.2.50", "2001:db8::50"].map(|ip| ip.parse().unwrap()) {
             let frame = announcement(own, ip);
             assert!(frame.len() <= READ_BYTES);
-            assert_eq!(claimed(&frame), Some((ip, own)));
-            assert_ne!(claimed(&probe(own, ip)).map(|(claimed, _)| claimed), Some(ip));
+            assert_eq!(announced(&frame), Some((ip, own)));
+            assert_ne!(announced(&probe(own, ip)).map(|(announced, _)| announced), Some(ip));
             for length in 0..frame.len() {
-                assert!(claimed(&frame[..length]).is_none_or(|claim| claim == (ip, own)));
+                assert!(announced(&frame[..length]).is_none_or(|election| election == (ip, own)));
             }
         }
     }

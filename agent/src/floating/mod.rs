@@ -4,9 +4,9 @@
 //! machine answers for it (`election`). So an address stays without a daemon, and moves without a manager. The daemon
 //! passes the duties on in a file (`orders`).
 
-mod claim;
+mod agent;
+mod election;
 mod frame;
-mod keeper;
 pub(crate) mod orders;
 
 use shoal_common::chain;
@@ -19,11 +19,11 @@ use orders::Duties;
 pub const VERB: &str = "float";
 
 /// Runs the failover agent until the host has no duty.
-pub fn keep(run_dir: &Path) -> ExitCode {
-    match keeper::run(run_dir) {
+pub fn float(run_dir: &Path) -> ExitCode {
+    match agent::run(run_dir) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!(%error, "the keeper of floating addresses ends");
+            tracing::error!(%error, "the failover agent of floating addresses has failed");
             ExitCode::FAILURE
         }
     }

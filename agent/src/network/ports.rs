@@ -13,7 +13,7 @@ use std::{
 };
 use tokio::{sync::watch, time::sleep};
 
-use crate::resolver::{Client, Closed};
+use crate::resolver::{Client, PortError};
 
 /// How often the request for the ports is repeated. A program that occupied one of them may have ended.
 const TRY_AGAIN: Duration = Duration::from_secs(10);
@@ -33,7 +33,7 @@ pub(crate) struct Held {
     /// The ports at which the resolver listens, or fails to for a harmless reason, such as a host without IPv6.
     open: BTreeSet<Listener>,
     /// Ports that cannot be published, and why: mostly, another program of this host has them.
-    closed: BTreeMap<Listener, Closed>,
+    closed: BTreeMap<Listener, PortError>,
 }
 
 impl Held {
@@ -115,13 +115,13 @@ impl Ports {
         let held = self.held.borrow();
         let mut once = BTreeSet::new();
         let is_of_service = |listener| matches!(self.holders.get(listener), Some(Holder::Service(_)));
-        let is_translated = |why: &Closed| *why == Closed::Elsewhere(advertised);
+        let is_translated = |why: &PortError| *why == PortError::Elsewhere(advertised);
         let faults = held
             .closed
             .iter()
             .filter(|(listener, why)| is_translated(why) || !(why.is_elsewhere() && is_of_service(*listener)));
         let closed = faults.filter(|(listener, _)| once.insert((listener.transport, listener.at.port())));
-        let sentence = |listener: &Listener, why: &Closed| {
+        let sentence = |listener: &Listener, why: &PortError| {
             let hint =
                 if is_translated(why) { "; a router translates it, so bind the port to the private one" } else { "" };
             format!("port {} is not published here: {why}{hint}", listener.at.port())
@@ -163,7 +163,7 @@ impl Asker {
             let again = match self.resolver.hold(wanted.clone()).await {
                 // If a resolver process has ended meanwhile, its answer is worthless.
                 Ok(closed) if *ended.borrow() == number => {
-                    let pause = if closed.values().any(Closed::is_elsewhere) { EXPECT_AGAIN } else { TRY_AGAIN };
+                    let pause = if closed.values().any(PortError::is_elsewhere) { EXPECT_AGAIN } else { TRY_AGAIN };
                     let again = (!wanted.is_empty()).then_some(pause);
                     self.note(wanted, closed);
                     again
@@ -188,15 +188,15 @@ impl Asker {
         }
     }
 
-    fn note(&self, wanted: Wanted, closed: BTreeMap<Listener, Closed>) {
+    fn note(&self, wanted: Wanted, closed: BTreeMap<Listener, PortError>) {
         let open = wanted.into_keys().filter(|listener| !closed.contains_key(listener)).collect();
         self.held.send_if_modified(|before| {
             for (listener, why) in closed.iter().filter(|(listener, _)| !before.closed.contains_key(listener)) {
                 match why {
-                    Closed::Taken(..) => {
+                    PortError::Taken(..) => {
                         tracing::warn!(%listener, "a published port does not work on this host: {why}")
                     }
-                    Closed::Elsewhere(_) => {
+                    PortError::Elsewhere(_) => {
                         tracing::info!(%listener, "this host lacks the address of a published port")
                     }
                 }
@@ -218,8 +218,11 @@ mod tests {
     fn no_rule_leads_to_a_port_before_it_has_a_listener_except_those_of_an_earlier_daemon() {
         let [open, closed, new] = [80, 81, 82]
             .map(|port| Listener { transport: Protocol::Tcp, at: SocketAddr::new([0, 0, 0, 0].into(), port) });
-        let held =
-            Held { unasked: false, open: [open].into(), closed: [(closed, Closed::Elsewhere(closed.at.ip()))].into() };
+        let held = Held {
+            unasked: false,
+            open: [open].into(),
+            closed: [(closed, PortError::Elsewhere(closed.at.ip()))].into(),
+        };
         assert_eq!([open, closed, new].map(|l| held.is_shut(&l)), [false, true, true]);
         assert_eq!([open, closed, new].map(|l| held.is_pending(&l)), [false, false, true]);
         let unasked = Held { unasked: true, ..Held::default() };

@@ -22,26 +22,26 @@ use tokio::{
 };
 
 use super::{
-    Closed,
+    PortError,
     handover::Handover,
-    keeper::{Keeper, SILENT_AFTER, State},
-    told,
-    wire::{self, Answer, Ask, Line, Spot},
+    names,
+    supervisor::{ResolverSupervisor, SILENT_AFTER, State},
+    wire::{self, Binding, Connection, Reply, Request},
 };
 
 /// How long to wait for a reply, except to an assignment. The supervisor notices a hanging process earlier than this.
-const CALL_LIMIT: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the answer to an assignment. The largest ones take a second or two.
-const TELL_LIMIT: Duration = Duration::from_secs(60);
+const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between two attempts to send an assignment.
-const TELL_PAUSE: Duration = Duration::from_millis(200);
+const RESEND_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error("{0}")]
     Down(String),
     #[error("the resolver of this host does not answer")]
-    Talk(#[source] io::Error),
+    Io(#[source] io::Error),
     #[error("cannot open the network namespace of {task} for its resolver")]
     Namespace {
         task: WorkloadId,
@@ -64,12 +64,12 @@ pub(crate) struct Client(Arc<Inner>);
 
 /// Where the resolver listens.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Place {
+pub(crate) struct ListenAddress {
     pub(crate) ns: Ns,
     pub(crate) at: SocketAddr,
 }
 
-impl Place {
+impl ListenAddress {
     pub(crate) fn inside(container: Ns) -> Self {
         Self { ns: container, at: SocketAddr::new(RESOLVER_ADDRESS, RESOLVER_PORT) }
     }
@@ -77,29 +77,29 @@ impl Place {
 
 #[derive(Debug)]
 struct Inner {
-    keeper: Keeper,
+    supervisor: ResolverSupervisor,
     kernel: Kernel,
     /// Carries requests to serve containers.
-    serving: Talk,
+    serving: LazyConnection,
     /// Carries requests for published ports.
-    ports: Talk,
+    ports: LazyConnection,
     /// Carries assignments.
-    names: Talk,
-    counts: Talk,
+    names: LazyConnection,
+    counts: LazyConnection,
     /// The assignment that DNS queries are answered from.
-    told: watch::Sender<Arc<Assignment>>,
+    assignments: watch::Sender<Arc<Assignment>>,
 }
 
 /// A connection that is opened on demand, for one request at a time. The number identifies the process that it leads
 /// to.
 #[derive(Debug, Default)]
-struct Talk(Mutex<Option<(u64, Line)>>);
+struct LazyConnection(Mutex<Option<(u64, Connection)>>);
 
 impl Client {
     pub(crate) fn new(program: PathBuf, run_dir: PathBuf, resolv_conf: PathBuf, kernel: Kernel) -> Self {
         let state = watch::Sender::new(State::Down("the resolver of this host has not been started yet".to_owned()));
         Self(Arc::new(Inner {
-            keeper: Keeper {
+            supervisor: ResolverSupervisor {
                 program,
                 run_dir,
                 resolv_conf,
@@ -108,34 +108,34 @@ impl Client {
                 handover: Handover::default(),
             },
             kernel,
-            serving: Talk::default(),
-            ports: Talk::default(),
-            names: Talk::default(),
-            counts: Talk::default(),
-            told: watch::Sender::default(),
+            serving: LazyConnection::default(),
+            ports: LazyConnection::default(),
+            names: LazyConnection::default(),
+            counts: LazyConnection::default(),
+            assignments: watch::Sender::default(),
         }))
     }
 
     pub(crate) fn resolv_conf(&self) -> &Path {
-        &self.0.keeper.resolv_conf
+        &self.0.supervisor.resolv_conf
     }
 
     /// Counts the processes that have ended. The next one must be given every container again.
     pub(crate) fn ended(&self) -> watch::Receiver<u64> {
-        self.0.keeper.ended.subscribe()
+        self.0.supervisor.ended.subscribe()
     }
 
     /// Why DNS queries are not answered at the moment, if they are not.
-    pub(crate) fn trouble(&self) -> Option<String> {
-        match &*self.0.keeper.state.borrow() {
+    pub(crate) fn why_down(&self) -> Option<String> {
+        match &*self.0.supervisor.state.borrow() {
             State::Up(_) => None,
             State::Down(why) => Some(why.clone()),
         }
     }
 
     /// Sets the assignment that DNS queries are answered from. [`Client::run`] sends it.
-    pub(crate) fn tell(&self, assignment: Arc<Assignment>) {
-        self.0.told.send_replace(assignment);
+    pub(crate) fn set_assignment(&self, assignment: Arc<Assignment>) {
+        self.0.assignments.send_replace(assignment);
     }
 
     /// Keeps the process running and up to date. Never ends by itself.
@@ -143,84 +143,91 @@ impl Client {
         let keep_running = async {
             // Wait for an assignment. Until then, a process of another build answers better than a new one that knows
             // no names.
-            let _ = self.0.told.subscribe().wait_for(|assignment| assignment.node.is_some()).await;
-            self.0.keeper.run().await;
+            let _ = self.0.assignments.subscribe().wait_for(|assignment| assignment.node.is_some()).await;
+            self.0.supervisor.run().await;
         };
-        tokio::join!(self.keep_telling(), keep_running);
+        tokio::join!(self.send_assignments(), keep_running);
     }
 
     /// Waits until a new resolver has taken over all work of a replaced one, so that the daemon may end.
     pub(crate) async fn finish(&self) {
-        self.0.keeper.handover.finish().await;
+        self.0.supervisor.handover.finish().await;
     }
 
-    async fn keep_telling(&self) {
-        let (mut told, mut ended) = (self.0.told.subscribe(), self.ended());
+    async fn send_assignments(&self) {
+        let (mut assignments, mut ended) = (self.0.assignments.subscribe(), self.ended());
         // The assignment may have been set before this loop started.
-        told.mark_changed();
+        assignments.mark_changed();
         // The number of the process that was sent names last, and those names.
         let mut held = None;
         loop {
             let changed = tokio::select! {
-                changed = told.changed() => changed,
+                changed = assignments.changed() => changed,
                 changed = ended.changed() => changed,
             };
             if changed.is_err() {
                 return;
             }
-            let assignment = told.borrow_and_update().clone();
+            let assignment = assignments.borrow_and_update().clone();
             if assignment.node.is_none() {
                 // There is no assignment yet. What the process has from an earlier daemon is better than nothing.
                 continue;
             }
-            let names = Arc::new(told::names(&assignment));
+            let names = Arc::new(names::of(&assignment));
             let mut warned = false;
-            while let Err(error) = self.tell_now(&names, &mut held).await {
+            while let Err(error) = self.send_names(&names, &mut held).await {
                 held = None;
                 if !std::mem::replace(&mut warned, true) {
                     tracing::warn!(error = chain(&error), "cannot send the latest names to the resolver");
                 }
-                sleep(TELL_PAUSE).await;
-                if told.has_changed().unwrap_or(true) {
+                sleep(RESEND_PAUSE).await;
+                if assignments.has_changed().unwrap_or(true) {
                     break;
                 }
             }
         }
     }
 
-    async fn tell_now(&self, names: &Arc<Assignment>, held: &mut Option<(u64, Arc<Assignment>)>) -> Result<(), Error> {
+    async fn send_names(
+        &self,
+        names: &Arc<Assignment>,
+        held: &mut Option<(u64, Arc<Assignment>)>,
+    ) -> Result<(), Error> {
         self.up().await?;
-        let number = match &*self.0.keeper.state.borrow() {
+        let number = match &*self.0.supervisor.state.borrow() {
             State::Up(number) => *number,
             State::Down(why) => return Err(Error::Down(why.clone())),
         };
         let known = held.as_ref().filter(|(of, _)| *of == number).map(|(_, known)| &**known);
-        let Some(ask) = told::ask(known, names) else { return Ok(()) };
+        let Some(ask) = names::request(known, names) else { return Ok(()) };
         // Encoding a large assignment would block a worker thread.
         let encoded = tokio::task::spawn_blocking(move || wire::encode(&ask)).await;
-        let encoded = encoded.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(Error::Talk)?;
-        done(self.call(&self.0.names, encoded, &[], TELL_LIMIT).await?)?;
+        let encoded = encoded.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(Error::Io)?;
+        done(self.call(&self.0.names, encoded, &[], ASSIGNMENT_TIMEOUT).await?)?;
         *held = Some((number, Arc::clone(names)));
         Ok(())
     }
 
     /// Has the resolver answer a container's DNS queries at this address. Returns once it does.
-    pub(crate) async fn serve(&self, place: Place, task: WorkloadId, scope: Scope) -> Result<(), Error> {
-        let Place { ns, at } = place;
+    pub(crate) async fn serve(&self, address: ListenAddress, task: WorkloadId, scope: Scope) -> Result<(), Error> {
+        let ListenAddress { ns, at } = address;
         let netns = self.0.kernel.netns(ns).map_err(|source| Error::Namespace { task, source })?;
         let sockets = |source| Error::Sockets { task, source };
         let has_servers = !scope.servers.is_empty();
-        let spot = Spot { netns: netns.identity().map_err(sockets)?, at };
-        let ask = Ask::Serve { task, scope, spot };
+        let binding = Binding { netns: netns.identity().map_err(sockets)?, at };
+        let ask = Request::Serve { task, scope, binding };
         match self.ask(&self.0.serving, &ask, &[]).await? {
-            Answer::Unsocketed => {}
-            other
-            @ (Answer::Done | Answer::Failed(_) | Answer::Hello { .. } | Answer::Held(_) | Answer::Counted(_)) => {
+            Reply::NeedsSockets => {}
+            other @ (Reply::Done
+            | Reply::Failed(_)
+            | Reply::Hello { .. }
+            | Reply::Unavailable(_)
+            | Reply::Counted(_)) => {
                 return done(other);
             }
         }
         // Reuse the sockets that a replaced process had in this namespace, if there was one.
-        let handover = &self.0.keeper.handover;
+        let handover = &self.0.supervisor.handover;
         let bound = match at {
             SocketAddr::V4(at) if handover.has_sockets() => netns.bound(at).await.map_err(sockets)?,
             SocketAddr::V4(_) | SocketAddr::V6(_) => Vec::new(),
@@ -238,18 +245,18 @@ impl Client {
     }
 
     pub(crate) async fn stop(&self, task: WorkloadId) -> Result<(), Error> {
-        done(self.ask(&self.0.serving, &Ask::Stop { task }, &[]).await?)
+        done(self.ask(&self.0.serving, &Request::Stop { task }, &[]).await?)
     }
 
     /// Has the resolver listen at these ports of the host, and at no others, until its process ends. Returns the ports
     /// at which it cannot, and why.
-    pub(crate) async fn hold(
+    pub(crate) async fn listen_at(
         &self,
         ports: impl IntoIterator<Item = (Listener, Vec<SocketAddr>)>,
-    ) -> Result<BTreeMap<Listener, Closed>, Error> {
-        match self.ask(&self.0.ports, &Ask::Hold(ports.into_iter().collect()), &[]).await? {
-            Answer::Held(closed) => {
-                self.0.keeper.handover.listened();
+    ) -> Result<BTreeMap<Listener, PortError>, Error> {
+        match self.ask(&self.0.ports, &Request::Listen(ports.into_iter().collect()), &[]).await? {
+            Reply::Unavailable(closed) => {
+                self.0.supervisor.handover.listened();
                 Ok(closed.into_iter().collect())
             }
             other => Err(unexpected(&other)),
@@ -258,37 +265,43 @@ impl Client {
 
     /// The containers that the resolver serves, including those that an earlier daemon asked for.
     pub(crate) async fn serving(&self) -> Result<BTreeSet<WorkloadId>, Error> {
-        match self.ask(&self.0.serving, &Ask::Hello, &[]).await? {
-            Answer::Hello { serving, .. } => Ok(serving),
+        match self.ask(&self.0.serving, &Request::Hello, &[]).await? {
+            Reply::Hello { serving, .. } => Ok(serving),
             other => Err(unexpected(&other)),
         }
     }
 
     pub(crate) async fn counts(&self) -> Result<shoal_dns::Counts, Error> {
-        match self.ask(&self.0.counts, &Ask::Count, &[]).await? {
-            Answer::Counted(counts) => Ok(counts),
+        match self.ask(&self.0.counts, &Request::Count, &[]).await? {
+            Reply::Counted(counts) => Ok(counts),
             other => Err(unexpected(&other)),
         }
     }
 
-    async fn ask(&self, talk: &Talk, ask: &Ask, fds: &[BorrowedFd<'_>]) -> Result<Answer, Error> {
-        self.call(talk, wire::encode(ask).map_err(Error::Talk)?, fds, CALL_LIMIT).await
+    async fn ask(&self, slot: &LazyConnection, ask: &Request, fds: &[BorrowedFd<'_>]) -> Result<Reply, Error> {
+        self.call(slot, wire::encode(ask).map_err(Error::Io)?, fds, CALL_TIMEOUT).await
     }
 
-    async fn call(&self, talk: &Talk, ask: Vec<u8>, fds: &[BorrowedFd<'_>], limit: Duration) -> Result<Answer, Error> {
+    async fn call(
+        &self,
+        slot: &LazyConnection,
+        ask: Vec<u8>,
+        fds: &[BorrowedFd<'_>],
+        limit: Duration,
+    ) -> Result<Reply, Error> {
         // Do this before taking the lock. Otherwise each caller in the queue would wait for the full time, one after
         // another.
         self.up().await?;
-        let mut line = talk.0.lock().await;
-        let number = match &*self.0.keeper.state.borrow() {
+        let mut connection = slot.0.lock().await;
+        let number = match &*self.0.supervisor.state.borrow() {
             State::Up(number) => *number,
             State::Down(why) => return Err(Error::Down(why.clone())),
         };
-        let held = line.take().filter(|(of, _)| *of == number).map(|(_, line)| line);
+        let held = connection.take().filter(|(of, _)| *of == number).map(|(_, connection)| connection);
         let answered = async {
             let open = match held {
                 Some(open) => open,
-                None => Line::connect(&super::socket(&self.0.keeper.run_dir)).await?,
+                None => Connection::connect(&super::socket(&self.0.supervisor.run_dir)).await?,
             };
             open.send(&ask, fds).await?;
             let answer = open.receive().await?.ok_or(io::ErrorKind::ConnectionReset)?.decode()?;
@@ -296,28 +309,28 @@ impl Client {
         };
         let (open, answer) = tokio::select! {
             answered = timeout(limit, answered) => match answered {
-                Ok(answered) => answered.map_err(Error::Talk)?,
-                Err(_) => return Err(Error::Talk(io::ErrorKind::TimedOut.into())),
+                Ok(answered) => answered.map_err(Error::Io)?,
+                Err(_) => return Err(Error::Io(io::ErrorKind::TimedOut.into())),
             },
             // Fail with the reason as soon as the process goes down, instead of waiting for the timeout.
             why = self.goes_down() => return Err(Error::Down(why)),
         };
-        *line = Some((number, open));
+        *connection = Some((number, open));
         Ok(answer)
     }
 
     /// Waits a moment for the process to come up.
     async fn up(&self) -> Result<(), Error> {
-        let mut state = self.0.keeper.state.subscribe();
+        let mut state = self.0.supervisor.state.subscribe();
         let is_up = timeout(SILENT_AFTER, state.wait_for(|state| matches!(state, State::Up(_)))).await.is_ok();
-        match self.trouble() {
+        match self.why_down() {
             Some(why) if !is_up => Err(Error::Down(why)),
             Some(_) | None => Ok(()),
         }
     }
 
     async fn goes_down(&self) -> String {
-        let mut state = self.0.keeper.state.subscribe();
+        let mut state = self.0.supervisor.state.subscribe();
         loop {
             if let State::Down(why) = &*state.borrow_and_update() {
                 return why.clone();
@@ -328,18 +341,18 @@ impl Client {
     }
 }
 
-fn done(answer: Answer) -> Result<(), Error> {
+fn done(answer: Reply) -> Result<(), Error> {
     match answer {
-        Answer::Done => Ok(()),
-        Answer::Failed(why) => Err(Error::Refused(why)),
-        other @ (Answer::Hello { .. } | Answer::Held(_) | Answer::Counted(_) | Answer::Unsocketed) => {
+        Reply::Done => Ok(()),
+        Reply::Failed(why) => Err(Error::Refused(why)),
+        other @ (Reply::Hello { .. } | Reply::Unavailable(_) | Reply::Counted(_) | Reply::NeedsSockets) => {
             Err(unexpected(&other))
         }
     }
 }
 
-fn unexpected(answer: &Answer) -> Error {
-    Error::Talk(io::Error::other(format!("unexpected answer: {answer:?}")))
+fn unexpected(answer: &Reply) -> Error {
+    Error::Io(io::Error::other(format!("unexpected answer: {answer:?}")))
 }
 
 #[cfg(test)]
@@ -361,13 +374,13 @@ mod tests {
         let client = Client::new(PathBuf::new(), dir.path().into(), PathBuf::new(), Kernel::open(config).unwrap());
         unmount(dir.path().join("netns"), UnmountFlags::DETACH).unwrap();
         let resolver = UnixListener::bind(socket(dir.path())).unwrap();
-        client.0.keeper.state.send_replace(State::Up(0));
+        client.0.supervisor.state.send_replace(State::Up(0));
 
-        client.tell(Arc::new(fixture::assignment(1, &[1])));
-        let received = async { Line::from(resolver.accept().await.unwrap().0).receive().await.unwrap().unwrap() };
+        client.set_assignment(Arc::new(fixture::assignment(1, &[1])));
+        let received = async { Connection::from(resolver.accept().await.unwrap().0).receive().await.unwrap().unwrap() };
         tokio::select! {
-            _ = timeout(CALL_LIMIT, client.keep_telling()) => panic!("the resolver got nothing"),
-            frame = received => assert!(matches!(frame.decode().unwrap(), Ask::Tell(_))),
+            _ = timeout(CALL_TIMEOUT, client.send_assignments()) => panic!("the resolver got nothing"),
+            frame = received => assert!(matches!(frame.decode().unwrap(), Request::SetAssignment(_))),
         }
     }
 }

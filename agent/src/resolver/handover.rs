@@ -17,13 +17,13 @@ use tokio::{sync::watch, time::timeout};
 use super::process::Process;
 
 /// How long a daemon that is ending waits for the handover.
-const FINISH_LIMIT: Duration = Duration::from_secs(5);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
-pub(super) struct Handover(watch::Sender<Left>);
+pub(super) struct Handover(watch::Sender<Pending>);
 
 #[derive(Debug, Default)]
-struct Left {
+struct Pending {
     /// The sockets at which containers ask for names, by inode.
     sockets: BTreeMap<u64, OwnedFd>,
     /// Whether the next resolver has yet to listen at the published ports.
@@ -32,7 +32,7 @@ struct Left {
     closed: bool,
 }
 
-impl Left {
+impl Pending {
     fn is_empty(&self) -> bool {
         self.sockets.is_empty() && !self.ports
     }
@@ -90,7 +90,7 @@ impl Handover {
     pub(super) async fn finish(&self) {
         self.0.send_modify(|left| left.closed = true);
         let mut left = self.0.subscribe();
-        if timeout(FINISH_LIMIT, left.wait_for(Left::is_empty)).await.is_err() {
+        if timeout(FINISH_TIMEOUT, left.wait_for(Pending::is_empty)).await.is_err() {
             tracing::warn!(
                 "the new resolver of this host does not have all containers and ports; the next daemon goes on"
             );

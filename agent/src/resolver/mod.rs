@@ -11,12 +11,12 @@
 
 mod client;
 mod handover;
-mod keeper;
+mod names;
 mod ports;
 mod process;
 mod served;
 mod server;
-mod told;
+mod supervisor;
 mod wire;
 
 use std::{
@@ -25,8 +25,8 @@ use std::{
     process::ExitCode,
 };
 
-pub(crate) use client::{Client, Error, Place};
-pub(crate) use ports::Closed;
+pub(crate) use client::{Client, Error, ListenAddress};
+pub(crate) use ports::PortError;
 
 /// The subcommand of the resolver: `shoal resolve RUN_DIR RESOLV_CONF`.
 pub const VERB: &str = "resolve";
@@ -44,7 +44,7 @@ pub fn resolve(run_dir: &Path, resolv_conf: &Path) -> ExitCode {
 
 /// Ends the resolver of the host at `run_dir`, if there is one.
 pub fn quit(run_dir: &Path) -> io::Result<()> {
-    keeper::quit(run_dir)
+    supervisor::quit(run_dir)
 }
 
 fn socket(run_dir: &Path) -> PathBuf {

@@ -32,8 +32,8 @@ impl fmt::Display for Process {
 impl Process {
     /// The process that listens at the other end of a connection, even if it has not accepted the connection yet.
     /// `None` if it has ended, or if this process cannot see its PID namespace.
-    pub(super) fn behind(line: &impl AsFd) -> io::Result<Option<Self>> {
-        let Some(pid) = Pid::from_raw(getsockopt(line, PeerCredentials)?.pid()) else { return Ok(None) };
+    pub(super) fn behind(connection: &impl AsFd) -> io::Result<Option<Self>> {
+        let Some(pid) = Pid::from_raw(getsockopt(connection, PeerCredentials)?.pid()) else { return Ok(None) };
         let fd = match pidfd_open(pid, PidfdFlags::empty()) {
             Ok(fd) => fd,
             Err(Errno::SRCH) => return Ok(None),
@@ -41,7 +41,7 @@ impl Process {
         };
         // While the connection is open, its listener still runs. So the PID still belonged to it when the pidfd was
         // opened.
-        let mut hung_up = [PollFd::new(line, PollFlags::RDHUP)];
+        let mut hung_up = [PollFd::new(connection, PollFlags::RDHUP)];
         poll(&mut hung_up, Some(&Timespec::default()))?;
         let gone = hung_up[0].revents().intersects(PollFlags::HUP | PollFlags::RDHUP | PollFlags::ERR);
         Ok((!gone).then_some(Self { pid, fd }))
@@ -108,8 +108,8 @@ mod tests {
         let mut port = String::new();
         child.stdout.take().unwrap().read_to_string(&mut port).unwrap();
         let at = SocketAddr::from(([127, 0, 0, 1], port.trim().parse().unwrap()));
-        let line = std::os::unix::net::UnixStream::connect(&path).unwrap();
-        let process = Process::behind(&line).unwrap().unwrap();
+        let connection = std::os::unix::net::UnixStream::connect(&path).unwrap();
+        let process = Process::behind(&connection).unwrap().unwrap();
         let mut taken = process.sockets_at(at).unwrap();
         assert_eq!(taken.len(), 1);
         let asking = UdpSocket::bind("127.0.0.1:0").unwrap();

@@ -24,14 +24,14 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::wire::{Answer, Spot};
+use super::wire::{Binding, Reply};
 
 /// How long to wait for a TCP connection to a container's own DNS server.
-const CONNECT_LIMIT: Duration = Duration::from_millis(1500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// RFC 1035 §4.2.
 const DNS_PORT: u16 = 53;
 /// How long a new process waits for the names of the host before it refuses to serve a container.
-const TOLD_LIMIT: Duration = Duration::from_secs(5);
+const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Everything that this process serves: the names, and containers by task ID.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ pub(super) struct Served {
     known: std::sync::Mutex<Assignment>,
     zone: watch::Sender<Arc<Zone>>,
     /// Whether the daemon has sent an assignment yet.
-    told: watch::Sender<bool>,
+    has_assignment: watch::Sender<bool>,
     /// The host's upstream servers.
     pub(super) servers: watch::Sender<Vec<SocketAddr>>,
     tasks: Mutex<BTreeMap<WorkloadId, Serving>>,
@@ -50,7 +50,7 @@ pub(super) struct Served {
 /// Everything that this process has of one container.
 #[derive(Debug)]
 struct Serving {
-    spot: Spot,
+    binding: Binding,
     asker: watch::Sender<Arc<Asker>>,
     /// The container's network namespace. It is held only if the container has its own DNS servers.
     own_way: Option<NetNs>,
@@ -58,7 +58,7 @@ struct Serving {
     end: CancellationToken,
 }
 
-/// The descriptors of [`super::wire::Ask::Serve`].
+/// The descriptors of [`super::wire::Request::Serve`].
 #[derive(Debug)]
 struct Sockets {
     udp: StdUdpSocket,
@@ -82,7 +82,7 @@ impl Way for TaskWay {
 
     fn tcp(&self, server: SocketAddr) -> BoxFuture<'_, io::Result<TcpStream>> {
         async move {
-            let stream = self.0.tcp_stream(server, CONNECT_LIMIT).await?;
+            let stream = self.0.tcp_stream(server, CONNECT_TIMEOUT).await?;
             stream.set_nonblocking(true)?;
             TcpStream::from_std(stream)
         }
@@ -93,7 +93,7 @@ impl Way for TaskWay {
 #[derive(Debug, thiserror::Error)]
 enum Refusal {
     #[error("the resolver does not have the names of this host yet")]
-    Untold,
+    NoAssignment,
     #[error("the sockets of {task}'s resolver did not arrive: the resolver has too many open files")]
     Lost { task: WorkloadId },
     #[error("cannot answer DNS queries of {task}")]
@@ -110,7 +110,7 @@ impl Default for Served {
             resolver: Resolver::new(),
             known: std::sync::Mutex::default(),
             zone: watch::Sender::default(),
-            told: watch::Sender::new(false),
+            has_assignment: watch::Sender::new(false),
             servers: watch::Sender::default(),
             tasks: Mutex::default(),
         }
@@ -119,11 +119,11 @@ impl Default for Served {
 
 impl Served {
     /// Sets the assignment that every answer comes from.
-    pub(super) fn tell(&self, assignment: Assignment) {
+    pub(super) fn set_assignment(&self, assignment: Assignment) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         *known = assignment;
         self.zone.send_replace(Arc::new(Zone::of(&known).with_views(known.views())));
-        self.told.send_replace(true);
+        self.has_assignment.send_replace(true);
     }
 
     /// Applies a change to the assignment. Refuses a change that is based on another generation.
@@ -143,13 +143,13 @@ impl Served {
         &self,
         task: WorkloadId,
         scope: Scope,
-        spot: Spot,
+        binding: Binding,
         fds: Vec<OwnedFd>,
         fds_lost: bool,
-    ) -> Answer {
-        match self.try_serve(task, scope, spot, fds, fds_lost).await {
+    ) -> Reply {
+        match self.try_serve(task, scope, binding, fds, fds_lost).await {
             Ok(answer) => answer,
-            Err(refusal) => Answer::Failed(chain(&refusal)),
+            Err(refusal) => Reply::Failed(chain(&refusal)),
         }
     }
 
@@ -157,28 +157,31 @@ impl Served {
         &self,
         task: WorkloadId,
         scope: Scope,
-        spot: Spot,
+        binding: Binding,
         fds: Vec<OwnedFd>,
         fds_lost: bool,
-    ) -> Result<Answer, Refusal> {
-        let mut told = self.told.subscribe();
+    ) -> Result<Reply, Refusal> {
+        let mut has_assignment = self.has_assignment.subscribe();
         // Without an assignment, the process would deny every name of the cluster.
-        if !timeout(TOLD_LIMIT, told.wait_for(|told| *told)).await.is_ok_and(|told| told.is_ok()) {
-            return Err(Refusal::Untold);
+        if !timeout(ASSIGNMENT_TIMEOUT, has_assignment.wait_for(|has_assignment| *has_assignment))
+            .await
+            .is_ok_and(|has_assignment| has_assignment.is_ok())
+        {
+            return Err(Refusal::NoAssignment);
         }
         let mut tasks = self.tasks.lock().await;
         if let Some(serving) = tasks.get(&task) {
-            if serving.suits(spot, &scope) {
+            if serving.suits(binding, &scope) {
                 let asker = self.asker(scope, serving.own_way.as_ref());
                 serving.asker.send_replace(Arc::new(asker));
-                return Ok(Answer::Done);
+                return Ok(Reply::Done);
             }
             if let Some(serving) = tasks.remove(&task) {
                 serving.release().await;
             }
         }
         let Some(sockets) = Sockets::of(fds) else {
-            return if fds_lost { Err(Refusal::Lost { task }) } else { Ok(Answer::Unsocketed) };
+            return if fds_lost { Err(Refusal::Lost { task }) } else { Ok(Reply::NeedsSockets) };
         };
         let asker = watch::Sender::new(Arc::new(self.asker(scope, sockets.own_way.as_ref())));
         let end = CancellationToken::new();
@@ -187,8 +190,8 @@ impl Served {
             .resolver
             .serve(udp, tcp, asker.subscribe(), self.zone.subscribe(), end.clone())
             .map_err(|source| Refusal::Serve { task, source })?;
-        tasks.insert(task, Serving { spot, asker, own_way, answering, end });
-        Ok(Answer::Done)
+        tasks.insert(task, Serving { binding, asker, own_way, answering, end });
+        Ok(Reply::Done)
     }
 
     /// Stops serving a container. Returns once all its descriptors are closed.
@@ -212,8 +215,8 @@ impl Served {
 }
 
 impl Serving {
-    fn suits(&self, spot: Spot, scope: &Scope) -> bool {
-        self.spot == spot && !self.answering.is_finished() && (scope.servers.is_empty() || self.own_way.is_some())
+    fn suits(&self, binding: Binding, scope: &Scope) -> bool {
+        self.binding == binding && !self.answering.is_finished() && (scope.servers.is_empty() || self.own_way.is_some())
     }
 
     async fn release(self) {
@@ -241,8 +244,8 @@ mod tests {
     const SCOPE: Scope =
         Scope { task: Some(WorkloadId(1)), networks: Vec::new(), servers: Vec::new(), only_ours: false };
 
-    fn spot(netns: u64) -> Spot {
-        Spot { netns: (0, netns), at: (shoal_dns::RESOLVER_ADDRESS, DNS_PORT).into() }
+    fn binding(netns: u64) -> Binding {
+        Binding { netns: (0, netns), at: (shoal_dns::RESOLVER_ADDRESS, DNS_PORT).into() }
     }
 
     fn sockets() -> Vec<OwnedFd> {
@@ -261,15 +264,15 @@ mod tests {
     #[tokio::test]
     async fn a_task_that_ends_leaves_no_descriptor() {
         let served = Served::default();
-        served.tell(fixture::assignment(1, &[1]));
-        assert_eq!(served.serve(WorkloadId(1), SCOPE, spot(1), vec![], false).await, Answer::Unsocketed);
+        served.set_assignment(fixture::assignment(1, &[1]));
+        assert_eq!(served.serve(WorkloadId(1), SCOPE, binding(1), vec![], false).await, Reply::NeedsSockets);
         let fds = sockets();
         let raw: Vec<i32> = fds.iter().map(AsRawFd::as_raw_fd).collect();
-        assert_eq!(served.serve(WorkloadId(1), SCOPE, spot(1), fds, false).await, Answer::Done);
+        assert_eq!(served.serve(WorkloadId(1), SCOPE, binding(1), fds, false).await, Reply::Done);
         assert!(raw.iter().all(|fd| is_open(*fd)));
         // A repeated request needs no sockets, even if the scope has changed.
         let other = Scope { networks: vec![fixture::NETWORK], ..SCOPE };
-        assert_eq!(served.serve(WorkloadId(1), other, spot(1), vec![], false).await, Answer::Done);
+        assert_eq!(served.serve(WorkloadId(1), other, binding(1), vec![], false).await, Reply::Done);
         served.stop(WorkloadId(1)).await;
         assert!(!raw.iter().any(|fd| is_open(*fd)) && served.tasks().await.is_empty());
     }
@@ -277,35 +280,36 @@ mod tests {
     #[tokio::test]
     async fn a_container_is_served_in_its_new_namespace() {
         let served = Served::default();
-        served.tell(fixture::assignment(1, &[1]));
-        assert_eq!(served.serve(WorkloadId(1), SCOPE, spot(1), sockets(), false).await, Answer::Done);
-        assert_eq!(served.serve(WorkloadId(1), SCOPE, spot(2), vec![], false).await, Answer::Unsocketed);
-        assert_eq!(served.serve(WorkloadId(1), SCOPE, spot(2), sockets(), false).await, Answer::Done);
+        served.set_assignment(fixture::assignment(1, &[1]));
+        assert_eq!(served.serve(WorkloadId(1), SCOPE, binding(1), sockets(), false).await, Reply::Done);
+        assert_eq!(served.serve(WorkloadId(1), SCOPE, binding(2), vec![], false).await, Reply::NeedsSockets);
+        assert_eq!(served.serve(WorkloadId(1), SCOPE, binding(2), sockets(), false).await, Reply::Done);
         // Its own DNS servers are reached from its namespace, so that must be sent too.
         let own = Scope { servers: vec![[192, 0, 2, 53].into()], ..SCOPE };
-        assert_eq!(served.serve(WorkloadId(1), own, spot(2), vec![], false).await, Answer::Unsocketed);
+        assert_eq!(served.serve(WorkloadId(1), own, binding(2), vec![], false).await, Reply::NeedsSockets);
     }
 
     #[tokio::test]
     async fn an_address_that_was_changed_needs_other_sockets() {
         let served = Served::default();
-        served.tell(fixture::assignment(1, &[1]));
-        assert_eq!(served.serve(WorkloadId(1), SCOPE, spot(1), sockets(), false).await, Answer::Done);
-        let other = Spot { at: ([192, 0, 2, 1], DNS_PORT).into(), ..spot(1) };
-        assert_eq!(served.serve(WorkloadId(1), SCOPE, other, vec![], false).await, Answer::Unsocketed);
+        served.set_assignment(fixture::assignment(1, &[1]));
+        assert_eq!(served.serve(WorkloadId(1), SCOPE, binding(1), sockets(), false).await, Reply::Done);
+        let other = Binding { at: ([192, 0, 2, 1], DNS_PORT).into(), ..binding(1) };
+        assert_eq!(served.serve(WorkloadId(1), SCOPE, other, vec![], false).await, Reply::NeedsSockets);
     }
 
     #[tokio::test]
     async fn lost_descriptors_are_reported() {
         let served = Served::default();
-        served.tell(fixture::assignment(1, &[1]));
-        let Answer::Failed(why) = served.serve(WorkloadId(1), SCOPE, spot(1), vec![], true).await else { panic!() };
+        served.set_assignment(fixture::assignment(1, &[1]));
+        let Reply::Failed(why) = served.serve(WorkloadId(1), SCOPE, binding(1), vec![], true).await else { panic!() };
         assert!(why.contains("too many open files"), "{why}");
     }
 
     #[tokio::test]
     async fn without_an_assignment_no_container_is_served() {
-        let Answer::Failed(why) = Served::default().serve(WorkloadId(1), SCOPE, spot(1), sockets(), false).await else {
+        let Reply::Failed(why) = Served::default().serve(WorkloadId(1), SCOPE, binding(1), sockets(), false).await
+        else {
             panic!()
         };
         assert!(why.contains("does not have the names"), "{why}");

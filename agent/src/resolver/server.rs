@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     ports::Ports,
     served::Served,
-    wire::{self, Answer, Ask, BUILD, Frame, Line},
+    wire::{self, BUILD, Connection, Frame, Reply, Request},
 };
 
 /// How often the host's resolv.conf is read again.
@@ -67,7 +67,7 @@ pub(super) fn run(run_dir: &Path, resolv_conf: &Path) -> Result<(), Error> {
         tokio::select! {
             () = process.quit.cancelled() => {}
             () = process.follow(resolv_conf) => {}
-            () = process.useless() => {}
+            () = process.until_idle() => {}
             () = accept(listener, &process) => {}
         }
         let _ = std::fs::remove_file(&socket);
@@ -84,7 +84,7 @@ async fn accept(listener: UnixListener, process: &Arc<Process>) {
                 let process = Arc::clone(process);
                 process.daemons.fetch_add(1, Ordering::Relaxed);
                 tokio::spawn(async move {
-                    if let Err(error) = process.talk(daemon).await {
+                    if let Err(error) = process.serve_daemon(daemon).await {
                         tracing::warn!(%error, "the connection of the resolver with a daemon failed");
                     }
                     process.daemons.fetch_sub(1, Ordering::Relaxed);
@@ -108,42 +108,42 @@ struct Process {
 }
 
 impl Process {
-    async fn talk(&self, daemon: UnixStream) -> io::Result<()> {
-        let line = Line::from(daemon);
-        while let Some(mut frame) = line.receive().await? {
+    async fn serve_daemon(&self, daemon: UnixStream) -> io::Result<()> {
+        let connection = Connection::from(daemon);
+        while let Some(mut frame) = connection.receive().await? {
             let (fds, fds_lost) = (std::mem::take(&mut frame.fds), frame.fds_lost);
             let answer = match decoded(frame).await? {
-                Ask::Hello => Answer::Hello { version: BUILD.to_owned(), serving: self.served.tasks().await },
-                Ask::Ping => Answer::Done,
-                Ask::Count => Answer::Counted(shoal_dns::Counts::now()),
-                Ask::Tell(assignment) => {
+                Request::Hello => Reply::Hello { version: BUILD.to_owned(), serving: self.served.tasks().await },
+                Request::Ping => Reply::Done,
+                Request::Count => Reply::Counted(shoal_dns::Counts::now()),
+                Request::SetAssignment(assignment) => {
                     let served = Arc::clone(&self.served);
-                    on_a_thread(move || served.tell(Arc::unwrap_or_clone(assignment))).await?;
-                    Answer::Done
+                    on_a_thread(move || served.set_assignment(Arc::unwrap_or_clone(assignment))).await?;
+                    Reply::Done
                 }
-                Ask::Change(delta) => {
+                Request::Change(delta) => {
                     let served = Arc::clone(&self.served);
                     match on_a_thread(move || served.change(*delta)).await? {
-                        Ok(()) => Answer::Done,
-                        Err(refused) => Answer::Failed(refused.to_string()),
+                        Ok(()) => Reply::Done,
+                        Err(refused) => Reply::Failed(refused.to_string()),
                     }
                 }
-                Ask::Serve { task, scope, spot } => self.served.serve(task, scope, spot, fds, fds_lost).await,
-                Ask::Stop { task } => {
+                Request::Serve { task, scope, binding } => self.served.serve(task, scope, binding, fds, fds_lost).await,
+                Request::Stop { task } => {
                     self.served.stop(task).await;
-                    Answer::Done
+                    Reply::Done
                 }
-                Ask::Hold(ports) => {
-                    let closed = self.ports.hold(ports.into_iter().collect()).await;
-                    Answer::Held(closed.into_iter().collect())
+                Request::Listen(ports) => {
+                    let closed = self.ports.listen_at(ports.into_iter().collect()).await;
+                    Reply::Unavailable(closed.into_iter().collect())
                 }
-                Ask::Quit => {
-                    let _ = line.send(&wire::encode(&Answer::Done)?, &[]).await;
+                Request::Quit => {
+                    let _ = connection.send(&wire::encode(&Reply::Done)?, &[]).await;
                     self.quit.cancel();
                     return Ok(());
                 }
             };
-            if line.send(&wire::encode(&answer)?, &[]).await.is_err() {
+            if connection.send(&wire::encode(&answer)?, &[]).await.is_err() {
                 // The daemon has gone without waiting for the answer.
                 return Ok(());
             }
@@ -152,7 +152,7 @@ impl Process {
     }
 
     /// Returns when the process has had nothing to do for [`IDLE`].
-    async fn useless(&self) {
+    async fn until_idle(&self) {
         let mut before = false;
         loop {
             tokio::time::sleep(IDLE / 2).await;
@@ -184,7 +184,7 @@ impl Process {
     }
 }
 
-async fn decoded(frame: Frame) -> io::Result<Ask> {
+async fn decoded(frame: Frame) -> io::Result<Request> {
     if frame.len() <= LARGE_BYTES { frame.decode() } else { on_a_thread(move || frame.decode()).await? }
 }
 

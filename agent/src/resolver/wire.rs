@@ -34,28 +34,28 @@ const MAX_FDS: usize = 3;
 /// A request to the resolver. `Hello`, `Quit` and their replies must not change, because every build has to understand
 /// them.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Ask {
+pub(super) enum Request {
     Hello,
     /// The resolver answers this at once, whatever else it is doing.
     Ping,
     /// Sets the assignment that every answer comes from.
-    Tell(Arc<Assignment>),
+    SetAssignment(Arc<Assignment>),
     /// Applies a change to the assignment.
     Change(Box<AssignmentDelta>),
     /// Answers DNS queries in the network namespace of a container. The request is idempotent. Its descriptors are a
     /// UDP socket and a TCP listener that were opened there, and the namespace itself if the container has its own DNS
-    /// servers. If the resolver needs them and they are missing, it replies [`Answer::Unsocketed`].
+    /// servers. If the resolver needs them and they are missing, it replies [`Reply::NeedsSockets`].
     Serve {
         task: WorkloadId,
         scope: Scope,
-        spot: Spot,
+        binding: Binding,
     },
     /// Stops serving a container. The reply comes once all its descriptors are closed.
     Stop {
         task: WorkloadId,
     },
     /// Listens at these ports of the host, each with its servers, and closes all other ports.
-    Hold(Vec<(Listener, Vec<SocketAddr>)>),
+    Listen(Vec<(Listener, Vec<SocketAddr>)>),
     Count,
     Quit,
 }
@@ -63,29 +63,29 @@ pub(super) enum Ask {
 /// Where the resolver's sockets are bound. A restarted container may have another namespace, and a restarted daemon
 /// another address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Spot {
+pub(super) struct Binding {
     pub netns: (u64, u64),
     pub at: SocketAddr,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Answer {
+pub(super) enum Reply {
     Hello {
         version: String,
         serving: BTreeSet<WorkloadId>,
     },
     Done,
-    /// Send [`Ask::Serve`] again, with its descriptors.
-    Unsocketed,
+    /// Send [`Request::Serve`] again, with its descriptors.
+    NeedsSockets,
     /// The ports at which the resolver cannot listen, and why.
-    Held(Vec<(Listener, super::Closed)>),
+    Unavailable(Vec<(Listener, super::PortError)>),
     Counted(Counts),
     Failed(String),
 }
 
 /// One end of a connection.
 #[derive(Debug)]
-pub(super) struct Line(UnixStream);
+pub(super) struct Connection(UnixStream);
 
 /// One received message.
 #[derive(Debug, Default)]
@@ -115,19 +115,19 @@ pub(super) fn encode<T: Serialize>(message: &T) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-impl From<UnixStream> for Line {
+impl From<UnixStream> for Connection {
     fn from(stream: UnixStream) -> Self {
         Self(stream)
     }
 }
 
-impl AsFd for Line {
+impl AsFd for Connection {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }
 }
 
-impl Line {
+impl Connection {
     pub(super) async fn connect(socket: &Path) -> io::Result<Self> {
         UnixStream::connect(socket).await.map(Self)
     }
@@ -213,27 +213,27 @@ mod tests {
     use std::net::UdpSocket;
     use tokio::io::AsyncWriteExt;
 
-    async fn heard<T: DeserializeOwned>(line: &Line) -> T {
-        line.receive().await.unwrap().unwrap().decode().unwrap()
+    async fn heard<T: DeserializeOwned>(connection: &Connection) -> T {
+        connection.receive().await.unwrap().unwrap().decode().unwrap()
     }
 
     #[tokio::test]
     async fn messages_arrive_and_a_closed_connection_is_no_error() {
         let (here, there) = UnixStream::pair().unwrap();
-        let (mut here, there) = (Line(here), Line(there));
+        let (mut here, there) = (Connection(here), Connection(there));
         let big = Arc::new(fixture::assignment(3, &(1..=200).collect::<Vec<u64>>()));
-        let tell = encode(&Ask::Tell(Arc::clone(&big))).unwrap();
-        let failed = encode(&Answer::Failed("no".to_owned())).unwrap();
+        let set_assignment = encode(&Request::SetAssignment(Arc::clone(&big))).unwrap();
+        let failed = encode(&Reply::Failed("no".to_owned())).unwrap();
         let said = async {
-            here.send(&tell, &[]).await.unwrap();
+            here.send(&set_assignment, &[]).await.unwrap();
             here.send(&failed, &[]).await.unwrap();
         };
-        let ((), told) = tokio::join!(said, heard::<Ask>(&there));
+        let ((), told) = tokio::join!(said, heard::<Request>(&there));
         match told {
-            Ask::Tell(told) => assert_eq!(told, big),
+            Request::SetAssignment(told) => assert_eq!(told, big),
             other => panic!("{other:?}"),
         }
-        assert_eq!(heard::<Answer>(&there).await, Answer::Failed("no".to_owned()));
+        assert_eq!(heard::<Reply>(&there).await, Reply::Failed("no".to_owned()));
         here.0.write_all(&u32::MAX.to_be_bytes()).await.unwrap();
         assert!(there.receive().await.is_err());
         drop(here);
@@ -243,12 +243,12 @@ mod tests {
     #[tokio::test]
     async fn descriptors_come_with_the_message_that_they_were_sent_with() {
         let (here, there) = UnixStream::pair().unwrap();
-        let (here, there) = (Line(here), Line(there));
+        let (here, there) = (Connection(here), Connection(there));
         let sockets = [(); MAX_FDS].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
         let fds: Vec<BorrowedFd<'_>> = sockets.iter().map(AsFd::as_fd).collect();
-        here.send(&encode(&Answer::Done).unwrap(), &[]).await.unwrap();
-        here.send(&encode(&Answer::Unsocketed).unwrap(), &fds).await.unwrap();
-        here.send(&encode(&Answer::Done).unwrap(), &[]).await.unwrap();
+        here.send(&encode(&Reply::Done).unwrap(), &[]).await.unwrap();
+        here.send(&encode(&Reply::NeedsSockets).unwrap(), &fds).await.unwrap();
+        here.send(&encode(&Reply::Done).unwrap(), &[]).await.unwrap();
         let came = [(); 3].map(|()| there.receive());
         let came: Vec<Frame> = futures::future::try_join_all(came).await.unwrap().into_iter().flatten().collect();
         assert_eq!(came.iter().map(|frame| frame.fds.len()).collect::<Vec<_>>(), [0, MAX_FDS, 0]);

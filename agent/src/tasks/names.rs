@@ -5,7 +5,7 @@ use shoal_dns::Scope;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
-use crate::resolver::{Client, Error, Place};
+use crate::resolver::{Client, Error, ListenAddress};
 
 /// The ID under which the resolver serves the host's own `dns-listen` address. No container has this ID.
 pub(crate) const HOST: WorkloadId = WorkloadId(0);
@@ -63,10 +63,10 @@ impl Names {
     }
 
     /// Has the resolver answer a container's queries. Returns once it listens.
-    pub(crate) async fn serve(&self, place: Place, task: WorkloadId, scope: Scope) -> Result<Serving, Error> {
+    pub(crate) async fn serve(&self, address: ListenAddress, task: WorkloadId, scope: Scope) -> Result<Serving, Error> {
         let ended = self.resolver.ended();
         let at = *ended.borrow();
-        self.resolver.serve(place, task, scope.clone()).await?;
+        self.resolver.serve(address, task, scope.clone()).await?;
         Ok(Serving { ended, at, scope })
     }
 

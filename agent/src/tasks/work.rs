@@ -22,7 +22,7 @@ use super::{
     step::Unstarted,
     template, volumes,
 };
-use crate::{attach::Waiter, containers, files::Facts, pulls, resolver::Place};
+use crate::{attach::Waiter, containers, files::Facts, pulls, resolver::ListenAddress};
 
 /// The result of a step.
 #[derive(Debug)]
@@ -68,7 +68,9 @@ impl Tasks {
         let names = self.names.clone();
         let doing = Doing::new("waiting for this host's resolver to listen for it");
         self.begin(id, doing, async move {
-            Outcome::Serving(names.serve(Place::inside(Ns::Task(stack)), stack, scope).await.map_err(|e| chain(&e)))
+            Outcome::Serving(
+                names.serve(ListenAddress::inside(Ns::Task(stack)), stack, scope).await.map_err(|e| chain(&e)),
+            )
         });
     }
 

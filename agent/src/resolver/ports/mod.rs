@@ -1,7 +1,7 @@
 //! Listens at the host's published ports. That keeps other programs from taking them, and accepts the connections that
 //! the kernel cannot translate ([`shoal_plan::listen`]).
 
-mod holder;
+mod owner;
 mod proxy;
 
 use serde::{Deserialize, Serialize};
@@ -28,14 +28,14 @@ const SCTP: i32 = 132;
 
 /// Why the resolver does not listen at a port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub(crate) enum Closed {
+pub(crate) enum PortError {
     #[error("{0} is in use by {1}; stop it, or publish another port")]
     Taken(Listener, String),
     #[error("this host has no address {0}; use one that it has")]
     Elsewhere(IpAddr),
 }
 
-impl Closed {
+impl PortError {
     pub(crate) fn is_elsewhere(&self) -> bool {
         matches!(self, Self::Elsewhere(_))
     }
@@ -67,7 +67,7 @@ impl Ports {
 
     /// Listens at these ports, and closes all others. Returns the ports that failed, and why. Accepted connections stay
     /// open.
-    pub(super) async fn hold(&self, wanted: BTreeMap<Listener, Vec<SocketAddr>>) -> BTreeMap<Listener, Closed> {
+    pub(super) async fn listen_at(&self, wanted: BTreeMap<Listener, Vec<SocketAddr>>) -> BTreeMap<Listener, PortError> {
         let mut open = self.open.lock().await;
         let floats = |at: &Listener| self.run_dir.as_ref().is_some_and(|dir| floating::is_expected(dir, at.at.ip()));
         let stays =
@@ -92,15 +92,15 @@ impl Ports {
                 Ok(opened) => drop(open.insert(listener, opened)),
                 Err(error) => match Refusal::of(listener, &error) {
                     Refusal::Taken => taken.push(listener),
-                    Refusal::Elsewhere => drop(closed.insert(listener, Closed::Elsewhere(listener.at.ip()))),
+                    Refusal::Elsewhere => drop(closed.insert(listener, PortError::Elsewhere(listener.at.ip()))),
                     Refusal::None => tracing::debug!(%listener, %error, "cannot listen at a published port"),
                 },
             }
         }
         if !taken.is_empty() {
-            let holders = tokio::task::spawn_blocking(move || holder::of(&taken)).await.unwrap_or_default();
+            let owners = tokio::task::spawn_blocking(move || owner::of(&taken)).await.unwrap_or_default();
             closed.extend(
-                holders.into_iter().map(|(listener, holder)| (listener, Closed::Taken(listener, holder.to_string()))),
+                owners.into_iter().map(|(listener, owner)| (listener, PortError::Taken(listener, owner.to_string()))),
             );
         }
         closed

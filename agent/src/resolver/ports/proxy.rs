@@ -16,11 +16,11 @@ use tokio::{
 };
 
 /// The most connections of one port that are proxied at a time. Further ones wait.
-const CONNECTIONS: usize = 4096;
+const MAX_CONNECTIONS: usize = 4096;
 /// The most clients of one UDP port at a time. Datagrams from others are dropped.
-const CLIENTS: usize = 4096;
+const MAX_CLIENTS: usize = 4096;
 /// How long to wait for a connection before trying the next server. A host that has lost its power does not answer.
-const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a silent UDP client is remembered. The kernel does the same for a flow of one question and one answer
 /// (`nf_conntrack_udp_timeout`).
 const IDLE: Duration = Duration::from_secs(30);
@@ -31,12 +31,12 @@ const DATAGRAM: usize = 65_535;
 
 /// Round robin over the servers of a port.
 #[derive(Debug)]
-struct Turns {
+struct RoundRobin {
     to: watch::Receiver<Vec<SocketAddr>>,
     taken: usize,
 }
 
-impl Turns {
+impl RoundRobin {
     fn next(&mut self) -> Vec<SocketAddr> {
         let mut to = self.to.borrow().clone();
         self.taken = self.taken.wrapping_add(1);
@@ -51,16 +51,16 @@ impl Turns {
 }
 
 pub(super) async fn tcp(listener: TcpListener, to: watch::Receiver<Vec<SocketAddr>>) {
-    let mut turns = Turns { to, taken: 0 };
-    let room = Arc::new(Semaphore::new(CONNECTIONS));
+    let mut turns = RoundRobin { to, taken: 0 };
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
-        let Ok(place) = Arc::clone(&room).acquire_owned().await else { return };
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
         match listener.accept().await {
             Ok((client, _)) => {
                 let to = turns.next();
                 // The task is detached, because a connection outlives its listener.
                 tokio::spawn(async move {
-                    let _place = place;
+                    let _permit = permit;
                     pass(client, &to).await;
                 });
             }
@@ -74,7 +74,7 @@ pub(super) async fn tcp(listener: TcpListener, to: watch::Receiver<Vec<SocketAdd
 
 async fn pass(mut client: TcpStream, to: &[SocketAddr]) {
     for to in to {
-        match timeout(CONNECT_LIMIT, TcpStream::connect(to)).await {
+        match timeout(CONNECT_TIMEOUT, TcpStream::connect(to)).await {
             Ok(Ok(mut server)) => {
                 let passed = copy_bidirectional(&mut client, &mut server).await;
                 tracing::trace!(%to, ?passed, "a connection was passed on");
@@ -93,7 +93,7 @@ type Clients = Arc<Mutex<BTreeMap<SocketAddr, Arc<UdpSocket>>>>;
 pub(super) async fn udp(socket: UdpSocket, to: watch::Receiver<Vec<SocketAddr>>) {
     let socket = Arc::new(socket);
     let clients = Clients::default();
-    let mut turns = Turns { to, taken: 0 };
+    let mut turns = RoundRobin { to, taken: 0 };
     let mut datagram = vec![0; DATAGRAM];
     loop {
         let (length, client) = match socket.recv_from(&mut datagram).await {
@@ -109,7 +109,7 @@ pub(super) async fn udp(socket: UdpSocket, to: watch::Receiver<Vec<SocketAddr>>)
         let server = match known {
             Some(server) => server,
             None => match turns.next().first() {
-                Some(to) if lock(&clients).len() < CLIENTS => match connected(*to).await {
+                Some(to) if lock(&clients).len() < MAX_CLIENTS => match connected(*to).await {
                     Ok(server) => {
                         let server = Arc::new(server);
                         lock(&clients).insert(client, Arc::clone(&server));

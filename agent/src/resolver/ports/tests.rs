@@ -41,21 +41,21 @@ async fn a_port_leads_to_its_latest_servers_and_is_closed_when_unwanted() {
     let ports = Ports::default();
     let listener = free(Protocol::Tcp, localhost());
     let (one, two) = (server("one").await, server("two").await);
-    assert!(ports.hold([(listener, vec![one])].into()).await.is_empty());
+    assert!(ports.listen_at([(listener, vec![one])].into()).await.is_empty());
     assert_eq!(ask(listener.at).await.unwrap(), "one");
     // No other program can take the port.
     assert_eq!(StdTcpListener::bind(listener.at).unwrap_err().kind(), io::ErrorKind::AddrInUse);
-    assert!(ports.hold([(listener, vec![two])].into()).await.is_empty());
+    assert!(ports.listen_at([(listener, vec![two])].into()).await.is_empty());
     assert_eq!(ask(listener.at).await.unwrap(), "two");
     // Connections go to the servers in turn, and skip one that is gone.
     let gone = free(Protocol::Tcp, [127, 0, 0, 1].into()).at;
-    assert!(ports.hold([(listener, vec![one, gone, two])].into()).await.is_empty());
+    assert!(ports.listen_at([(listener, vec![one, gone, two])].into()).await.is_empty());
     let mut met = Vec::new();
     for _ in 0..6 {
         met.push(ask(listener.at).await.unwrap());
     }
     assert!(met.contains(&"one".to_owned()) && met.contains(&"two".to_owned()), "{met:?}");
-    assert!(ports.hold(BTreeMap::new()).await.is_empty());
+    assert!(ports.listen_at(BTreeMap::new()).await.is_empty());
     assert!(ports.is_empty().await);
     StdTcpListener::bind(listener.at).unwrap();
 }
@@ -65,7 +65,7 @@ async fn a_listener_that_has_ended_is_opened_again() {
     let ports = Ports::default();
     let listener = free(Protocol::Tcp, localhost());
     let there = server("there").await;
-    assert!(ports.hold([(listener, vec![there])].into()).await.is_empty());
+    assert!(ports.listen_at([(listener, vec![there])].into()).await.is_empty());
     // End the listener's task, as a panic would.
     {
         let mut open = ports.open.lock().await;
@@ -74,7 +74,7 @@ async fn a_listener_that_has_ended_is_opened_again() {
         assert!(listening.await.is_err());
     }
     assert_eq!(ask(listener.at).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
-    assert!(ports.hold([(listener, vec![there])].into()).await.is_empty());
+    assert!(ports.listen_at([(listener, vec![there])].into()).await.is_empty());
     assert_eq!(ask(listener.at).await.unwrap(), "there");
 }
 
@@ -84,21 +84,23 @@ async fn a_port_of_another_program_is_refused_and_the_program_is_named() {
     let theirs = StdTcpListener::bind((localhost(), 0)).unwrap();
     let at = theirs.local_addr().unwrap();
     let listener = Listener { transport: Protocol::Tcp, at };
-    let closed = ports.hold([(listener, vec![at])].into()).await;
+    let closed = ports.listen_at([(listener, vec![at])].into()).await;
     let why = closed[&listener].to_string();
     let pid = std::process::id();
     assert!(why.contains(&format!("port {}/tcp of ::1", at.port())) && why.contains(&format!("(pid {pid})")), "{why}");
     // Once the other program has ended, the port is ours.
     drop(theirs);
-    assert!(ports.hold([(listener, vec![at])].into()).await.is_empty());
+    assert!(ports.listen_at([(listener, vec![at])].into()).await.is_empty());
 
     let theirs = StdUdpSocket::bind((localhost(), 0)).unwrap();
     let listener = Listener { transport: Protocol::Udp, at: theirs.local_addr().unwrap() };
-    assert!(ports.hold([(listener, vec![at])].into()).await[&listener].to_string().contains("/udp of ::1"));
+    assert!(ports.listen_at([(listener, vec![at])].into()).await[&listener].to_string().contains("/udp of ::1"));
 
     // TEST-NET-1 (RFC 5737).
     let listener = Listener { transport: Protocol::Tcp, at: "192.0.2.77:80".parse().unwrap() };
-    assert!(ports.hold([(listener, vec![at])].into()).await[&listener].to_string().contains("no address 192.0.2.77"));
+    assert!(
+        ports.listen_at([(listener, vec![at])].into()).await[&listener].to_string().contains("no address 192.0.2.77")
+    );
 }
 
 #[tokio::test]
@@ -106,7 +108,7 @@ async fn a_client_connection_from_a_port_does_not_block_it() {
     let there = server("there").await;
     let client = TcpStream::connect(there).await.unwrap();
     let listener = Listener { transport: Protocol::Tcp, at: client.local_addr().unwrap() };
-    assert!(Ports::default().hold([(listener, vec![there])].into()).await.is_empty());
+    assert!(Ports::default().listen_at([(listener, vec![there])].into()).await.is_empty());
 }
 
 /// A server that answers each datagram with its name and the question.
@@ -130,13 +132,13 @@ async fn datagrams_are_proxied_to_the_current_server() {
     let listener = free(Protocol::Udp, localhost());
     let client = UdpSocket::bind((localhost(), 0)).await.unwrap();
     for (to, answer) in [(one, "one ?"), (one, "one ?"), (other, "other ?")] {
-        assert!(ports.hold([(listener, vec![to])].into()).await.is_empty());
+        assert!(ports.listen_at([(listener, vec![to])].into()).await.is_empty());
         client.send_to(b"?", listener.at).await.unwrap();
         let mut datagram = [0; 64];
         let heard = timeout(Duration::from_secs(5), client.recv_from(&mut datagram)).await.unwrap().unwrap();
         assert_eq!((&datagram[..heard.0], heard.1), (answer.as_bytes(), listener.at));
     }
     // A recent client does not keep the port open.
-    ports.hold(BTreeMap::new()).await;
+    ports.listen_at(BTreeMap::new()).await;
     UdpSocket::bind(listener.at).await.unwrap();
 }

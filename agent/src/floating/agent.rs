@@ -16,7 +16,7 @@ use std::{
 };
 
 use super::{
-    claim::{Claim, Facts, Op, ROUND},
+    election::{Election, Facts, Op, ROUND},
     frame,
     orders::{self, Duties},
 };
@@ -28,10 +28,10 @@ const MAX_RESPONDERS: usize = 8;
 /// addresses.
 pub(super) fn run(run_dir: &Path) -> io::Result<()> {
     let Some(_lock) = orders::lock(run_dir)? else { return Ok(()) };
-    let mut keeper = Keeper { kernel: Addresses::open()?, kept: BTreeMap::new(), sockets: BTreeMap::new() };
+    let mut agent = FailoverAgent { kernel: Addresses::open()?, managed: BTreeMap::new(), sockets: BTreeMap::new() };
     let mut logged = Vec::new();
     while let Some(duties) = orders::read(run_dir)? {
-        let failures = keeper.round(&duties);
+        let failures = agent.round(&duties);
         for failure in failures.iter().filter(|failure| !logged.contains(*failure)) {
             tracing::warn!("{failure}");
         }
@@ -39,27 +39,27 @@ pub(super) fn run(run_dir: &Path) -> io::Result<()> {
         if duties.is_empty() {
             break;
         }
-        keeper.listen(Instant::now() + ROUND)?;
+        agent.listen(Instant::now() + ROUND)?;
     }
     Ok(())
 }
 
-struct Keeper {
+struct FailoverAgent {
     kernel: Addresses,
-    kept: BTreeMap<IpAddr, Kept>,
+    managed: BTreeMap<IpAddr, ManagedAddress>,
     /// The packet sockets, by link index and EtherType.
     sockets: BTreeMap<(u32, u16), Socket>,
 }
 
 /// An address for which this host has a duty and a suitable link.
-struct Kept {
+struct ManagedAddress {
     link: Link,
-    claim: Claim,
+    election: Election,
     /// The other machines that have used the address since the last round.
     heard: BTreeSet<MacAddr>,
 }
 
-impl Keeper {
+impl FailoverAgent {
     /// Runs one round for all addresses. A failure does not stop the rest; returns all failures.
     fn round(&mut self, duties: &Duties) -> Vec<String> {
         let Survey { held, links } = match self.survey(duties) {
@@ -74,7 +74,7 @@ impl Keeper {
                 Err(refusal) => failures.push(format!("cannot release {ip}: {}", chain(&refusal))),
             }
         }
-        self.kept.retain(|ip, kept| links.get(ip) == Some(&kept.link));
+        self.managed.retain(|ip, managed| links.get(ip) == Some(&managed.link));
         let used: BTreeSet<_> = links.iter().map(|(ip, link)| (link.index, frame::ether_type(*ip))).collect();
         self.sockets.retain(|key, _| used.contains(key));
         for (&ip, &duty) in duties {
@@ -82,9 +82,9 @@ impl Keeper {
                 failures.push(format!("cannot take {ip}: it is in use here, or no Ethernet link in its subnet is up"));
                 continue;
             };
-            if let Err(error) = self.keep(ip, link, duty, held.contains(&(ip, link.index))) {
+            if let Err(error) = self.manage(ip, link, duty, held.contains(&(ip, link.index))) {
                 // Restart the election: silence means nothing if the probes were not sent.
-                self.kept.remove(&ip);
+                self.managed.remove(&ip);
                 self.sockets.remove(&(link.index, frame::ether_type(ip)));
                 failures.push(format!("cannot keep {ip}: {}", chain(&error)));
             }
@@ -95,23 +95,28 @@ impl Keeper {
     fn survey(&mut self, duties: &Duties) -> Result<Survey, shoal_kernel::Refusal> {
         let survey = self.kernel.survey(duties.keys().copied())?;
         // Linux answers ARP on every link. So a second link on the same switch looks like a rival.
-        let is_contested = |(ip, _): &(IpAddr, u32)| self.kept.get(ip).is_some_and(|kept| !kept.heard.is_empty());
+        let is_contested =
+            |(ip, _): &(IpAddr, u32)| self.managed.get(ip).is_some_and(|managed| !managed.heard.is_empty());
         if survey.held.iter().any(is_contested) {
             let own = self.kernel.macs()?;
-            self.kept.values_mut().for_each(|kept| kept.heard.retain(|mac| !own.contains(mac)));
+            self.managed.values_mut().for_each(|managed| managed.heard.retain(|mac| !own.contains(mac)));
         }
         Ok(survey)
     }
 
-    fn keep(&mut self, ip: IpAddr, link: Link, duty: Duty, has_it: bool) -> io::Result<()> {
+    fn manage(&mut self, ip: IpAddr, link: Link, duty: Duty, has_it: bool) -> io::Result<()> {
         let ether_type = frame::ether_type(ip);
         let socket = match self.sockets.entry((link.index, ether_type)) {
             Entry::Occupied(open) => open.into_mut(),
             Entry::Vacant(none) => none.insert(packet_socket(link.index, ether_type, &frame::filter())?),
         };
-        let kept = self.kept.entry(ip).or_insert(Kept { link, claim: Claim::default(), heard: BTreeSet::new() });
-        let rival = std::mem::take(&mut kept.heard).pop_first();
-        for op in kept.claim.round(Facts { duty, has_it, own: link.mac, rival }) {
+        let managed = self.managed.entry(ip).or_insert(ManagedAddress {
+            link,
+            election: Election::default(),
+            heard: BTreeSet::new(),
+        });
+        let rival = std::mem::take(&mut managed.heard).pop_first();
+        for op in managed.election.round(Facts { duty, has_it, own: link.mac, rival }) {
             match op {
                 Op::Renew => {
                     self.kernel.renew(ip, link.index).map_err(io::Error::other)?;
@@ -142,13 +147,13 @@ impl Keeper {
             for (&(index, _), mut socket) in &self.sockets {
                 // An error means that there is no frame, or that the link went down, which the next survey shows.
                 if let Some((ip, mac)) =
-                    socket.read(&mut bytes).ok().and_then(|length| frame::claimed(&bytes[..length]))
-                    && let Some(kept) = self.kept.get_mut(&ip)
-                    && kept.link.index == index
-                    && kept.link.mac != mac
-                    && kept.heard.len() < MAX_RESPONDERS
+                    socket.read(&mut bytes).ok().and_then(|length| frame::announced(&bytes[..length]))
+                    && let Some(managed) = self.managed.get_mut(&ip)
+                    && managed.link.index == index
+                    && managed.link.mac != mac
+                    && managed.heard.len() < MAX_RESPONDERS
                 {
-                    kept.heard.insert(mac);
+                    managed.heard.insert(mac);
                 }
             }
         }

@@ -12,9 +12,9 @@ use std::{
 };
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Holder(Option<(String, i32)>);
+pub(super) struct PortOwner(Option<(String, i32)>);
 
-impl fmt::Display for Holder {
+impl fmt::Display for PortOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
             Some((name, pid)) => write!(f, "{name} (pid {pid})"),
@@ -25,13 +25,13 @@ impl fmt::Display for Holder {
 
 /// For each of these listeners, the process that already listens there, if there is one. Reads every descriptor of
 /// every process once, so it must not run on a thread of an async runtime.
-pub(super) fn of(listeners: &[Listener]) -> BTreeMap<Listener, Holder> {
+pub(super) fn of(listeners: &[Listener]) -> BTreeMap<Listener, PortOwner> {
     let found: BTreeMap<Listener, Option<u64>> =
         listeners.iter().filter_map(|listener| Some((*listener, socket_of(*listener)?))).collect();
     let wanted: BTreeSet<u64> = found.values().flatten().copied().collect();
     let processes = if wanted.is_empty() { BTreeMap::new() } else { processes_of(&wanted) };
-    let holder = |inode: Option<u64>| Holder(inode.and_then(|inode| processes.get(&inode).cloned()));
-    found.into_iter().map(|(listener, inode)| (listener, holder(inode))).collect()
+    let owner = |inode: Option<u64>| PortOwner(inode.and_then(|inode| processes.get(&inode).cloned()));
+    found.into_iter().map(|(listener, inode)| (listener, owner(inode))).collect()
 }
 
 /// The inode of the socket that occupies the port. `None` if there is none, and `Some(None)` if its inode is unknown.

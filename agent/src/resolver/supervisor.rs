@@ -18,11 +18,11 @@ use tokio::{
 use super::{
     handover::Handover,
     process::Process,
-    wire::{self, Answer, Ask, BUILD, Line},
+    wire::{self, BUILD, Connection, Reply, Request},
 };
 
 /// How long a new process may take until it answers.
-const START_LIMIT: Duration = Duration::from_secs(5);
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 const START_PAUSE: Duration = Duration::from_millis(5);
 /// The first and the longest pause between the end of one resolver and the start of the next. Each may end at once.
 const RESTART: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
@@ -36,11 +36,11 @@ pub(super) const SILENT_AFTER: Duration = Duration::from_secs(1);
 /// host, because killing the process breaks the connections that it proxies.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a process of another build may take to end by itself.
-const QUIT_LIMIT: Duration = Duration::from_secs(1);
+const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to keep the sockets of a replaced process for containers that still need one.
-const TAKEN_FOR: Duration = Duration::from_secs(10);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the kernel may take to end a killed process.
-const KILL_LIMIT: Duration = Duration::from_secs(5);
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
@@ -48,7 +48,7 @@ pub(crate) enum Error {
     Start(#[source] io::Error),
     #[error("the resolver of this host ended at its start: {0}; the daemon's log says why")]
     Ended(ExitStatus),
-    #[error("the resolver of this host does not answer {} s after its start", START_LIMIT.as_secs())]
+    #[error("the resolver of this host does not answer {} s after its start", START_TIMEOUT.as_secs())]
     Late,
     #[error("cannot tell which process is the resolver of this host")]
     Who(#[source] io::Error),
@@ -68,7 +68,7 @@ pub(super) enum State {
 }
 
 #[derive(Debug)]
-pub(super) struct Keeper {
+pub(super) struct ResolverSupervisor {
     pub(super) program: PathBuf,
     pub(super) run_dir: PathBuf,
     pub(super) resolv_conf: PathBuf,
@@ -84,15 +84,15 @@ enum End {
     Silent,
 }
 
-impl Keeper {
+impl ResolverSupervisor {
     /// Keeps a resolver running. Never returns.
     pub(super) async fn run(&self) {
         let mut backoff = Backoff::new(RESTART.0, RESTART.1);
         loop {
-            match self.come_up().await {
-                Ok((line, process)) => {
+            match self.connect_or_start().await {
+                Ok((connection, process)) => {
                     let begun = Instant::now();
-                    self.watch(&line, process).await;
+                    self.watch(&connection, process).await;
                     self.ended.send_modify(|n| *n += 1);
                     if begun.elapsed() > STABLE_AFTER {
                         backoff.reset();
@@ -118,10 +118,10 @@ impl Keeper {
     }
 
     /// Returns when the process has ended, or has been killed.
-    async fn watch(&self, line: &Line, process: Option<Process>) {
+    async fn watch(&self, connection: &Connection, process: Option<Process>) {
         let number = *self.ended.borrow();
         self.state.send_replace(State::Up(number));
-        match self.ping(line, number, process.as_ref()).await {
+        match self.ping(connection, number, process.as_ref()).await {
             End::Gone => self.down("the resolver has ended; starting another one".to_owned()),
             End::Silent => {
                 let who = who(process.as_ref());
@@ -138,13 +138,13 @@ impl Keeper {
         }
     }
 
-    async fn ping(&self, line: &Line, number: u64, process: Option<&Process>) -> End {
+    async fn ping(&self, connection: &Connection, number: u64, process: Option<&Process>) -> End {
         let begun = Instant::now();
         loop {
-            if begun.elapsed() > TAKEN_FOR {
+            if begun.elapsed() > HANDOVER_TIMEOUT {
                 self.handover.forget_sockets();
             }
-            let answer = exchange(line, &Ask::Ping);
+            let answer = exchange(connection, &Request::Ping);
             tokio::pin!(answer);
             let answered = match timeout(SILENT_AFTER, &mut answer).await {
                 Ok(answered) => answered,
@@ -170,30 +170,30 @@ impl Keeper {
                 news
             });
             // The process sends nothing unasked. So if there is something to read, it has ended.
-            if timeout(PING_EVERY, line.ends()).await.is_ok() {
+            if timeout(PING_EVERY, connection.ends()).await.is_ok() {
                 return End::Gone;
             }
         }
     }
 
     /// Connects to a process of this build. Starts one if there is none.
-    async fn come_up(&self) -> Result<(Line, Option<Process>), Error> {
-        let end = Instant::now() + START_LIMIT;
+    async fn connect_or_start(&self) -> Result<(Connection, Option<Process>), Error> {
+        let end = Instant::now() + START_TIMEOUT;
         let socket = super::socket(&self.run_dir);
         let mut started: Option<Child> = None;
         while Instant::now() < end {
-            match Line::connect(&socket).await {
-                Ok(line) => {
-                    let process = Process::behind(&line).map_err(Error::Who)?;
-                    if is_of_this_build(&line).await {
-                        return Ok((line, process));
+            match Connection::connect(&socket).await {
+                Ok(connection) => {
+                    let process = Process::behind(&connection).map_err(Error::Who)?;
+                    if is_of_this_build(&connection).await {
+                        return Ok((connection, process));
                     }
                     if !self.handover.begin(process.as_ref()) {
                         // This daemon is ending, and the next one may have the resolver's build. So leave the resolver
                         // alone.
                         std::future::pending::<()>().await;
                     }
-                    replace(&line, process).await?;
+                    replace(&connection, process).await?;
                 }
                 Err(_) => match started.as_mut().map(Child::try_wait) {
                     Some(Ok(None)) => {}
@@ -224,14 +224,16 @@ impl Keeper {
     }
 }
 
-async fn is_of_this_build(line: &Line) -> bool {
-    match timeout(PING_TIMEOUT, exchange(line, &Ask::Hello)).await {
-        Ok(Ok(Answer::Hello { version, .. })) if version == BUILD => true,
-        Ok(Ok(Answer::Hello { version, .. })) => {
+async fn is_of_this_build(connection: &Connection) -> bool {
+    match timeout(PING_TIMEOUT, exchange(connection, &Request::Hello)).await {
+        Ok(Ok(Reply::Hello { version, .. })) if version == BUILD => true,
+        Ok(Ok(Reply::Hello { version, .. })) => {
             tracing::info!(its = version, ours = BUILD, "the resolver of this host has another build; replacing it");
             false
         }
-        Ok(Ok(Answer::Done | Answer::Unsocketed | Answer::Held(_) | Answer::Counted(_) | Answer::Failed(_))) => false,
+        Ok(Ok(Reply::Done | Reply::NeedsSockets | Reply::Unavailable(_) | Reply::Counted(_) | Reply::Failed(_))) => {
+            false
+        }
         // The process may be about to end.
         Ok(Err(error)) => {
             tracing::debug!(%error, "cannot read the answer of the resolver of this host");
@@ -245,11 +247,11 @@ async fn is_of_this_build(line: &Line) -> bool {
 }
 
 /// Ends a process that cannot be used.
-async fn replace(line: &Line, process: Option<Process>) -> Result<(), Error> {
+async fn replace(connection: &Connection, process: Option<Process>) -> Result<(), Error> {
     // A stopped process, or one of a build that does not know this request, is killed below.
-    let _: Result<io::Result<Answer>, _> = timeout(QUIT_LIMIT, exchange(line, &Ask::Quit)).await;
+    let _: Result<io::Result<Reply>, _> = timeout(QUIT_TIMEOUT, exchange(connection, &Request::Quit)).await;
     let Some(process) = process else { return Ok(()) };
-    let (process, ended) = on_a_thread(process, |process| process.ends_within(QUIT_LIMIT)).await;
+    let (process, ended) = on_a_thread(process, |process| process.ends_within(QUIT_TIMEOUT)).await;
     match ended {
         Ok(true) => Ok(()),
         Ok(false) => kill(process).await,
@@ -258,7 +260,7 @@ async fn replace(line: &Line, process: Option<Process>) -> Result<(), Error> {
 }
 
 async fn kill(process: Process) -> Result<(), Error> {
-    let (process, ended) = on_a_thread(process, |process| process.kill(KILL_LIMIT)).await;
+    let (process, ended) = on_a_thread(process, |process| process.kill(KILL_TIMEOUT)).await;
     match ended {
         Ok(true) => Ok(()),
         Ok(false) => Err(Error::Stays(process)),
@@ -289,28 +291,28 @@ fn who(process: Option<&Process>) -> String {
 }
 
 /// Sends a request and waits for its answer, without a time limit.
-pub(super) async fn exchange(line: &Line, ask: &Ask) -> io::Result<Answer> {
-    line.send(&wire::encode(ask)?, &[]).await?;
-    line.receive().await?.ok_or(io::ErrorKind::ConnectionReset)?.decode()
+pub(super) async fn exchange(connection: &Connection, ask: &Request) -> io::Result<Reply> {
+    connection.send(&wire::encode(ask)?, &[]).await?;
+    connection.receive().await?.ok_or(io::ErrorKind::ConnectionReset)?.decode()
 }
 
 /// Ends the resolver of the host at `run_dir`, if there is one. Blocks.
 pub(super) fn quit(run_dir: &Path) -> io::Result<()> {
     use std::{io::Read as _, io::Write as _, os::unix::net::UnixStream};
 
-    let mut line = match UnixStream::connect(super::socket(run_dir)) {
-        Ok(line) => line,
+    let mut connection = match UnixStream::connect(super::socket(run_dir)) {
+        Ok(connection) => connection,
         Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => return Ok(()),
         Err(e) => return Err(e),
     };
-    let process = Process::behind(&line)?;
-    line.set_read_timeout(Some(QUIT_LIMIT))?;
-    line.write_all(&wire::encode(&Ask::Quit)?)?;
+    let process = Process::behind(&connection)?;
+    connection.set_read_timeout(Some(QUIT_TIMEOUT))?;
+    connection.write_all(&wire::encode(&Request::Quit)?)?;
     // Read the answer, then wait until the process closes the connection.
-    let said = line.read_to_end(&mut Vec::new()).map(drop);
+    let said = connection.read_to_end(&mut Vec::new()).map(drop);
     match process {
         None => said,
-        Some(process) if process.ends_within(QUIT_LIMIT)? || process.kill(KILL_LIMIT)? => Ok(()),
+        Some(process) if process.ends_within(QUIT_TIMEOUT)? || process.kill(KILL_TIMEOUT)? => Ok(()),
         Some(process) => Err(io::Error::other(Error::Stays(process))),
     }
 }

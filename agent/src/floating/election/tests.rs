@@ -13,7 +13,7 @@ struct Machine {
     mac: MacAddr,
     /// `None` if no failover agent runs there.
     duty: Option<Duty>,
-    claim: Claim,
+    election: Election,
     /// Rounds until its kernel drops the address.
     lifetime: u32,
     rival: Option<MacAddr>,
@@ -35,7 +35,7 @@ impl Lan {
         let machine = |duty: &Option<Duty>| Machine {
             mac: MacAddr(rng.random()),
             duty: *duty,
-            claim: Claim::default(),
+            election: Election::default(),
             lifetime: 0,
             rival: None,
             side: 0,
@@ -60,7 +60,7 @@ impl Lan {
             let machine = &mut self.machines[nth];
             machine.lifetime = machine.lifetime.saturating_sub(1);
             let (has_it, own, rival) = (machine.lifetime > 0, machine.mac, machine.rival.take());
-            let ops = machine.duty.map(|duty| machine.claim.round(Facts { duty, has_it, own, rival }));
+            let ops = machine.duty.map(|duty| machine.election.round(Facts { duty, has_it, own, rival }));
             ops.into_iter().flatten().for_each(|op| self.apply(nth, op));
         }
         self.holders()
@@ -111,7 +111,7 @@ fn the_holder_takes_the_address_in_2_s_and_the_standby_5_s_after_the_holder_is_l
         (lan.machines[0].duty, lan.machines[0].lifetime) = (None, 0);
         assert_eq!(lan.run(seconds(5)), [1], "seed {seed}");
         // It starts again with the duty that it has stored.
-        (lan.machines[0].duty, lan.machines[0].claim) = (Some(Hold), Claim::default());
+        (lan.machines[0].duty, lan.machines[0].election) = (Some(Hold), Election::default());
         assert!((0..100).all(|_| lan.run(1) == [1]), "seed {seed}");
     }
 }
@@ -132,7 +132,7 @@ fn a_new_keeper_keeps_the_address_that_it_finds() {
     let mut lan = Lan::new(1, &[Some(Hold), Some(StandBy)]);
     lan.run(20);
     for _ in 0..100 {
-        lan.machines[0].claim = Claim::default();
+        lan.machines[0].election = Election::default();
         assert_eq!(lan.run(1), [0]);
     }
 }

@@ -47,7 +47,7 @@ pub(super) enum Op {
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Claim {
+pub(super) struct Election {
     duty: Option<Duty>,
     /// Rounds since a rival was heard, or since the duty began.
     silent: u32,
@@ -57,7 +57,7 @@ pub(super) struct Claim {
     contested: u32,
 }
 
-impl Claim {
+impl Election {
     pub(super) fn round(&mut self, facts: Facts) -> Vec<Op> {
         // Start over after a change of duty or a loss of the address, because no probes have confirmed the silence so
         // far.
