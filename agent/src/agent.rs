@@ -24,14 +24,14 @@ use crate::{
     guests::GuestNames,
     health::HealthReport,
     network::{
-        progress::{Converged, Found},
+        progress::{Converged, LinkFacts},
         reconcile::Reconciler,
     },
     probes::health_report,
     pulls, registries,
-    session::{Line, Session, departures::Departures, report::Reports},
+    session::{Session, SessionState, departures::Departures, report::Reports},
     surroundings::{self, Surroundings},
-    tasks::{Tasks, Waiting},
+    tasks::{BlockedTasks, Tasks},
 };
 
 /// What a host needs to take part in its cluster.
@@ -48,16 +48,16 @@ pub struct Membership {
 pub struct Agent {
     assignment: watch::Receiver<Arc<Assignment>>,
     node: watch::Receiver<Option<NodeAssignment>>,
-    line: watch::Receiver<Line>,
+    session_state: watch::Receiver<SessionState>,
     lost: watch::Receiver<String>,
     converged: watch::Receiver<Converged>,
     surroundings: watch::Receiver<Surroundings>,
     first_managers: BTreeMap<NodeId, SocketAddr>,
     reports: Reports,
-    manager: watch::Receiver<files::Manager>,
+    manager: watch::Receiver<files::ManagerClient>,
     /// Guests whose DNS queries are answered.
     served: watch::Receiver<BTreeSet<WorkloadId>>,
-    waiting: watch::Receiver<Waiting>,
+    waiting: watch::Receiver<BlockedTasks>,
     host: Host,
     hostname: String,
 }
@@ -87,11 +87,11 @@ impl Agent {
     /// Starts with the assignment that is stored on this host, if any. When `owner` ends the agent's loops, containers
     /// and the data plane stay as they are. Only one agent may run on a host at a time.
     pub fn start(host: Host, membership: Membership, owner: &Owner) -> Agent {
-        let remembered = host.memory().load(membership.credentials.current().node);
+        let remembered = host.store().load(membership.credentials.current().node);
         let (node, node_rx) = watch::channel(remembered.node.clone());
         let (assignment, assignment_rx) = watch::channel(Arc::new(remembered));
         host.follow(assignment_rx.clone());
-        let (line, line_rx) = watch::channel(Line::default());
+        let (session_state, session_state_rx) = watch::channel(SessionState::default());
         let (lost, lost_rx) = watch::channel(String::new());
         let (converged, converged_rx) = watch::channel(Converged::default());
         let (reports, departures) = (Reports::default(), Departures::default());
@@ -111,7 +111,7 @@ impl Agent {
         // sending to this one whenever its daemon starts.
         let own = membership.credentials.current().node;
         let keys = assignment_rx.borrow().tunnels.get(&own).map(|own| own.keys.clone()).unwrap_or_default();
-        let (found, found_rx) = watch::channel(Found { underlay_mtu: facts.underlay_mtu, keys });
+        let (found, found_rx) = watch::channel(LinkFacts { underlay_mtu: facts.underlay_mtu, keys });
         let reconciler = Reconciler::new(&host, facts, found, assignment_rx.clone(), converged);
         let (manager, manager_rx) = watch::channel(None);
         host.runtime().images().use_registries(registries::of(manager_rx.clone()));
@@ -122,12 +122,12 @@ impl Agent {
             reports.clone(),
             departures.clone(),
             Files::new(host.run_dir(), manager_rx.clone()),
-            line_rx.clone(),
+            session_state_rx.clone(),
         );
         let (served, served_rx) = watch::channel(BTreeSet::new());
         let names =
             GuestNames::new(tasks.names().clone(), host.clone(), assignment_rx.clone(), converged_rx.clone(), served);
-        let (memory, volumes) = (host.memory().clone(), host.runtime().known_volumes());
+        let (store, volumes) = (host.store().clone(), host.runtime().known_volumes());
         let removed_copies = host.runtime().removed_copies();
         let images = host.runtime().images().clone();
         owner.forever("agent: pulls", pulls::run(images, assignment_rx.clone(), reports.clone(), owner.shutdown()));
@@ -147,7 +147,7 @@ impl Agent {
             surroundings: surroundings.clone(),
             assignment: assignment_rx,
             node: node_rx,
-            line: line_rx,
+            session_state: session_state_rx,
             lost: lost_rx,
             converged: converged_rx.clone(),
             first_managers: membership.managers.clone(),
@@ -165,10 +165,10 @@ impl Agent {
             found: found_rx,
             surroundings,
             first_managers: membership.managers,
-            memory,
+            store,
             assignment,
             node,
-            line,
+            session_state,
             lost,
             converged: converged_rx,
             reports,
@@ -178,7 +178,7 @@ impl Agent {
             removed_copies,
         };
         owner.forever("agent: reconcile", reconciler.run(owner.shutdown()));
-        owner.forever("agent: resolver", tasks.keep_resolver(owner.shutdown()));
+        owner.forever("agent: resolver", tasks.supervise_resolver(owner.shutdown()));
         owner.forever("agent: tasks", tasks.run(owner.shutdown()));
         owner.forever("agent: guests", names.run(owner.shutdown()));
         owner.forever("agent: session", session.run(owner.shutdown()));
@@ -186,18 +186,18 @@ impl Agent {
     }
 
     pub fn status(&self) -> AgentStatus {
-        let line = *self.line.borrow();
+        let session_state = *self.session_state.borrow();
         let converged = self.converged.borrow();
-        let memory = self.host.memory().problem();
+        let memory = self.host.store().problem();
         #[cfg(feature = "next-level")]
         let memory = memory.or_else(|| self.node.borrow().as_ref().map(|n| n.next_level.clone()));
         AgentStatus {
-            connected: line.connected,
-            unconnected: if line.connected { String::new() } else { self.lost.borrow().clone() },
+            connected: session_state.connected,
+            unconnected: if session_state.connected { String::new() } else { self.lost.borrow().clone() },
             generation: self.assignment.borrow().generation,
             converged_generation: converged.generation,
             failed_operations: converged.failed_operations,
-            removed: line.removed,
+            removed: session_state.removed,
             waiting_tasks: self.waiting.borrow().values().cloned().collect(),
             memory,
             conditions: self.surroundings.borrow().conditions.clone(),
@@ -211,7 +211,7 @@ impl Agent {
     }
 
     /// The manager that this host has a session with.
-    pub(crate) fn manager(&self) -> watch::Receiver<files::Manager> {
+    pub(crate) fn manager(&self) -> watch::Receiver<files::ManagerClient> {
         self.manager.clone()
     }
 
@@ -229,7 +229,7 @@ impl Agent {
 
     /// Waits until the managers say that this host was removed from the cluster.
     pub async fn removed(&self) {
-        if self.line.clone().wait_for(|line| line.removed).await.is_err() {
+        if self.session_state.clone().wait_for(|session_state| session_state.removed).await.is_err() {
             // The agent has ended, so the answer never comes.
             std::future::pending().await
         }
@@ -237,8 +237,9 @@ impl Agent {
 
     /// The managers' addresses from the last assignment, or else those that were known at the start.
     pub fn managers(&self) -> BTreeMap<NodeId, SocketAddr> {
-        let told = self.node.borrow().as_ref().map(|node| node.managers.clone()).filter(|told| !told.is_empty());
-        told.unwrap_or_else(|| self.first_managers.clone())
+        let assigned =
+            self.node.borrow().as_ref().map(|node| node.managers.clone()).filter(|assigned| !assigned.is_empty());
+        assigned.unwrap_or_else(|| self.first_managers.clone())
     }
 
     /// The role and the managers, as last assigned. The daemon starts or stops its own manager accordingly.

@@ -19,9 +19,9 @@ pub(crate) struct Waiter {
 
 /// The clients that wait for a container to start. Clones share the list.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Waiting(Arc<Mutex<Waiters>>);
+pub(crate) struct AttachWaiters(Arc<Mutex<Waiters>>);
 
-impl Waiting {
+impl AttachWaiters {
     /// Resolves at the next start of the container. Fails if another client was attached, or if the container did not
     /// start.
     pub(crate) fn wait(&self, container: WorkloadId, size: Option<Size>) -> oneshot::Receiver<Session> {
@@ -48,7 +48,7 @@ mod tests {
 
     #[test]
     fn a_client_that_has_gone_is_skipped() {
-        let waiting = Waiting::default();
+        let waiting = AttachWaiters::default();
         let gone = waiting.wait(WorkloadId(1), None);
         let there = waiting.wait(WorkloadId(1), Some(Size { rows: 2, columns: 3 }));
         drop(gone);

@@ -118,12 +118,12 @@ impl Namespaces {
             None => task.desired == DesiredState::Running || shared.contains(id),
         });
         // A standalone container that has ended may be started again.
-        let by_hand = assignment.containers.iter().filter(|(id, c)| {
+        let standalone = assignment.containers.iter().filter(|(id, c)| {
             c.spec.networking != Networking::Host && (c.wanted == Wanted::Running || runs(id) || shared.contains(id))
         });
         let known = |id: &WorkloadId| assignment.tasks.contains_key(id) || assignment.containers.contains_key(id);
         let held = containers.iter().filter(|(id, c)| is_alive(c) && !known(id));
-        let wanted = wanted.map(|(id, _)| *id).chain(by_hand.map(|(id, _)| *id)).chain(guests.iter().copied());
+        let wanted = wanted.map(|(id, _)| *id).chain(standalone.map(|(id, _)| *id)).chain(guests.iter().copied());
         let mut all = Self { wanted: wanted.collect(), held: held.map(|(id, _)| *id).collect(), ..Self::default() };
         let tasks = assignment.tasks.iter().map(|(id, task)| (id, &*task.container));
         let owners = assignment.containers.iter().filter(|(id, _)| assignment.stack(**id) == **id);

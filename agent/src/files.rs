@@ -38,17 +38,17 @@ const VERSIONS: &str = "versions";
 /// Linux' `TMPFS_MAGIC` (statfs(2)).
 const TMPFS: i64 = 0x0102_1994;
 /// How long a manager may take to answer.
-pub(crate) const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(500);
 
 /// The manager that this host has a session with.
-pub(crate) type Manager = Option<DispatcherClient<Channel>>;
+pub(crate) type ManagerClient = Option<DispatcherClient<Channel>>;
 
 /// The secrets and configs of all containers. Clones share the directory.
 #[derive(Debug, Clone)]
 pub(crate) struct Files {
     dir: PathBuf,
-    manager: watch::Receiver<Manager>,
+    manager: watch::Receiver<ManagerClient>,
     /// The containers that have files here, each with the versions of its files.
     held: Arc<Mutex<BTreeMap<WorkloadId, Versions>>>,
 }
@@ -57,7 +57,7 @@ pub(crate) struct Files {
 type Versions = Vec<u64>;
 
 impl Files {
-    pub(crate) fn new(run_dir: &Path, manager: watch::Receiver<Manager>) -> Self {
+    pub(crate) fn new(run_dir: &Path, manager: watch::Receiver<ManagerClient>) -> Self {
         let dir = directory(run_dir);
         // An earlier daemon may have left files here.
         let left = fs::read_dir(&dir).into_iter().flatten().flatten();
@@ -150,7 +150,7 @@ impl Files {
         facts: &Facts,
     ) -> Result<Option<(Versions, Vec<Vec<u8>>)>, String> {
         let Some(mut client) = self.manager.borrow().clone() else { return Ok(None) };
-        match timeout(ANSWER_LIMIT, client.get_files(pb::GetFilesRequest { task: id.0 })).await {
+        match timeout(ANSWER_TIMEOUT, client.get_files(pb::GetFilesRequest { task: id.0 })).await {
             Ok(Ok(reply)) => {
                 let sent = reply.into_inner().files;
                 if sent.len() != of.files.len() {

@@ -181,7 +181,7 @@ impl Guests {
 
     /// The guests whose links are in the host's namespace: their runtime has not moved them into a container, or has
     /// moved them back.
-    pub fn unclaimed(&self) -> BTreeSet<WorkloadId> {
+    pub fn unmoved(&self) -> BTreeSet<WorkloadId> {
         let assignment = self.assignment.borrow();
         let moved = assignment.guests.iter().filter(|(_, guest)| guest.spec.wiring == Wiring::Moved);
         moved.map(|(id, _)| *id).filter(|id| if_nametoindex(names::moved(*id).as_str()).is_ok()).collect()

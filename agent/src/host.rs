@@ -27,13 +27,13 @@ use std::{
 use tokio::sync::watch;
 
 use crate::{
-    attach::Waiting,
+    attach::AttachWaiters,
     files, floating,
     health::HealthReport,
     network_check::Checks,
     resolver::{self, Client},
     shutdown,
-    store::{self, Memory},
+    store::{self, AssignmentStore},
 };
 
 /// How long the containers of a leaving host have between the stop signal and SIGKILL.
@@ -117,8 +117,8 @@ struct Inner {
     run_dir: PathBuf,
     boot: String,
     dns_listen: Option<SocketAddr>,
-    memory: Memory,
-    waiting: Waiting,
+    store: AssignmentStore,
+    waiting: AttachWaiters,
     checks: Checks,
     health_report: watch::Sender<HealthReport>,
     repairs: AtomicU64,
@@ -155,7 +155,7 @@ impl Host {
             supervisor: config.supervisor.clone(),
         };
         let runtime = Runtime::open(runtime).await.map_err(Error::Runtime)?;
-        let memory = Memory::new(&config.data_dir);
+        let store = AssignmentStore::new(&config.data_dir);
         let resolver =
             Client::new(config.supervisor.clone(), config.run_dir.clone(), config.resolv_conf, kernel.clone());
         Ok(Self(Arc::new(Inner {
@@ -166,8 +166,8 @@ impl Host {
             run_dir: config.run_dir,
             dns_listen: config.dns_listen,
             boot: boot_id().map_err(Error::Boot)?,
-            memory,
-            waiting: Waiting::default(),
+            store,
+            waiting: AttachWaiters::default(),
             checks: Checks::default(),
             health_report: watch::Sender::default(),
             repairs: AtomicU64::new(0),
@@ -262,7 +262,7 @@ impl Host {
             tracing::warn!("{why}");
         }
         let present = self.assignment();
-        let assignment = if present.node.is_some() { present } else { self.0.memory.last().unwrap_or_default().into() };
+        let assignment = if present.node.is_some() { present } else { self.0.store.last().unwrap_or_default().into() };
         let failures = shutdown::stop_all(&self.0.runtime, &assignment).await;
         if failures.is_empty() { Ok(()) } else { Err(Error::NotStopped(failures)) }
     }
@@ -272,7 +272,7 @@ impl Host {
     }
 
     /// Clients that are attached to containers that have not started yet.
-    pub(crate) fn waiting(&self) -> &Waiting {
+    pub(crate) fn waiting(&self) -> &AttachWaiters {
         &self.0.waiting
     }
 
@@ -288,8 +288,8 @@ impl Host {
         &self.0.repairs
     }
 
-    pub(crate) fn memory(&self) -> &Memory {
-        &self.0.memory
+    pub(crate) fn store(&self) -> &AssignmentStore {
+        &self.0.store
     }
 
     /// Refuses subnets for a new default bridge that overlap with those of another link. An existing bridge is not
@@ -369,7 +369,7 @@ impl Host {
             failures.push(format!("cannot delete secrets and configs: {error}"));
         }
         failures.extend(self.clear_kernel().await);
-        if let Err(error) = self.forget_memory() {
+        if let Err(error) = self.delete_stored_assignment() {
             failures.push(error.to_string());
         }
         if failures.is_empty() { Ok(()) } else { Err(Error::NotCleared(failures)) }
@@ -397,8 +397,8 @@ impl Host {
     }
 
     /// Deletes the stored assignment, which is useless in another cluster.
-    pub fn forget_memory(&self) -> Result<(), Error> {
-        Ok(self.0.memory.forget()?)
+    pub fn delete_stored_assignment(&self) -> Result<(), Error> {
+        Ok(self.0.store.forget()?)
     }
 }
 

@@ -45,7 +45,7 @@ pub(crate) async fn run(
             begun.entry(id).or_insert_with(|| {
                 work.spawn(async move {
                     let _turn = turns.acquire().await;
-                    let say = |status| reports.tell(Report::Pull(PullReport { pull: id, status }));
+                    let say = |status| reports.record(Report::Pull(PullReport { pull: id, status }));
                     say(
                         match caught(all(&images, &pull.images, |progress| say(PullStatus::UnderWay(progress)))).await {
                             Ok(Ok(())) => PullStatus::Done,

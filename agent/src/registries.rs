@@ -9,12 +9,12 @@ use std::{
 };
 use tokio::{sync::watch, time::timeout};
 
-use crate::files::{ANSWER_LIMIT, Manager};
+use crate::files::{ANSWER_TIMEOUT, ManagerClient};
 
 /// The managers' last answer for each registry that has a login or settings. Pulls use it while no manager answers.
 type Known = Mutex<BTreeMap<String, pb::GetLoginReply>>;
 
-pub(crate) fn of(manager: watch::Receiver<Manager>) -> Registries {
+pub(crate) fn of(manager: watch::Receiver<ManagerClient>) -> Registries {
     let known = Arc::<Known>::default();
     Registries::new(move |registry| {
         let (manager, known) = (manager.clone(), known.clone());
@@ -29,12 +29,12 @@ pub(crate) fn of(manager: watch::Receiver<Manager>) -> Registries {
     })
 }
 
-async fn ask(mut manager: watch::Receiver<Manager>, registry: &str) -> Option<pb::GetLoginReply> {
+async fn ask(mut manager: watch::Receiver<ManagerClient>, registry: &str) -> Option<pb::GetLoginReply> {
     let asked = async {
         let mut client = manager.wait_for(Option::is_some).await.ok()?.clone()?;
         client.get_login(pb::GetLoginRequest { registry: registry.to_owned() }).await.ok()
     };
-    Some(timeout(ANSWER_LIMIT, asked).await.ok()??.into_inner())
+    Some(timeout(ANSWER_TIMEOUT, asked).await.ok()??.into_inner())
 }
 
 /// Caches a manager's answer and returns it. Without an answer, returns the cached one.

@@ -155,38 +155,38 @@ fn name(host: &Host, id: &str) -> String {
 
 /// How often the agent repeats its report although nothing has changed. Managers record no volumes before all hosts
 /// know the feature, and a slow manager may write an old report after a newer one.
-const TELL_AGAIN: Duration = Duration::from_secs(60);
+const RESEND_EVERY: Duration = Duration::from_secs(60);
 
 /// Tracks which inventory of volumes the managers have received in this session.
 #[derive(Debug)]
-pub(crate) struct VolumesTold {
+pub(crate) struct InventoryReporter {
     known: watch::Receiver<Arc<Volumes>>,
     removed: watch::Receiver<Vec<CopyId>>,
     assignment: watch::Receiver<Arc<Assignment>>,
-    told: Option<Inventory>,
+    sent: Option<Inventory>,
     at: Instant,
 }
 
-impl VolumesTold {
+impl InventoryReporter {
     pub(crate) fn new(
         mut known: watch::Receiver<Arc<Volumes>>,
         removed: watch::Receiver<Vec<CopyId>>,
         assignment: watch::Receiver<Arc<Assignment>>,
     ) -> Self {
         known.mark_changed();
-        Self { known, removed, assignment, told: None, at: Instant::now() }
+        Self { known, removed, assignment, sent: None, at: Instant::now() }
     }
 
     /// Waits until there is an inventory to send. Most hosts have no volumes, and send their empty one only along with
     /// other reports.
     pub(crate) async fn news(&mut self) {
         loop {
-            let again = sleep_until(self.at + TELL_AGAIN);
+            let again = sleep_until(self.at + RESEND_EVERY);
             tokio::select! {
                 changed = self.known.changed() => if changed.is_err() { std::future::pending().await },
-                () = again => (self.told, self.at) = (None, Instant::now()),
+                () = again => (self.sent, self.at) = (None, Instant::now()),
             }
-            if self.to_tell().is_some_and(|volumes| volumes != Inventory::default() || self.told.is_some()) {
+            if self.unsent().is_some_and(|volumes| volumes != Inventory::default() || self.sent.is_some()) {
                 // If sending fails, the next call must return at once.
                 self.known.mark_changed();
                 return;
@@ -195,15 +195,15 @@ impl VolumesTold {
     }
 
     /// The inventory of volumes, unless the managers already have it.
-    pub(crate) fn to_tell(&self) -> Option<Inventory> {
+    pub(crate) fn unsent(&self) -> Option<Inventory> {
         let known = Arc::clone(&self.known.borrow());
         let volumes = inventory(&known, &self.removed.borrow(), &self.assignment.borrow());
-        (self.told.as_ref() != Some(&volumes)).then_some(volumes)
+        (self.sent.as_ref() != Some(&volumes)).then_some(volumes)
     }
 
-    pub(crate) fn acknowledged(&mut self, told: Option<Inventory>) {
-        if let Some(told) = told {
-            (self.told, self.at) = (Some(told), Instant::now());
+    pub(crate) fn acknowledged(&mut self, sent: Option<Inventory>) {
+        if let Some(sent) = sent {
+            (self.sent, self.at) = (Some(sent), Instant::now());
         }
     }
 }
@@ -233,27 +233,27 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn managers_are_told_of_named_volumes_when_they_change_and_now_and_then() {
         let (volumes, seen) = watch::channel(known(&[]));
-        let mut told = VolumesTold::new(seen, watch::channel(Vec::new()).1, watch::channel(Arc::default()).1);
-        let is_quiet = tokio::time::timeout(TELL_AGAIN * 3, told.news()).await.is_err();
+        let mut sent = InventoryReporter::new(seen, watch::channel(Vec::new()).1, watch::channel(Arc::default()).1);
+        let is_quiet = tokio::time::timeout(RESEND_EVERY * 3, sent.news()).await.is_err();
         assert!(is_quiet, "this host has no volumes");
         volumes.send_replace(known(&["data"]));
-        told.news().await;
-        let first = told.to_tell();
+        sent.news().await;
+        let first = sent.unsent();
         assert_eq!(
             first.iter().flat_map(|all| all.volumes.keys()).map(VolumeName::as_str).collect::<Vec<_>>(),
             ["data"]
         );
         // The managers did not answer.
-        told.news().await;
-        told.acknowledged(first);
-        assert_eq!(told.to_tell(), None);
+        sent.news().await;
+        sent.acknowledged(first);
+        assert_eq!(sent.unsent(), None);
         let begun = Instant::now();
-        told.news().await;
-        assert_eq!(begun.elapsed(), TELL_AGAIN);
-        let again = told.to_tell();
-        told.acknowledged(again);
+        sent.news().await;
+        assert_eq!(begun.elapsed(), RESEND_EVERY);
+        let again = sent.unsent();
+        sent.acknowledged(again);
         volumes.send_replace(known(&[]));
-        told.news().await;
-        assert_eq!(told.to_tell(), Some(Inventory::default()), "the last one is gone");
+        sent.news().await;
+        assert_eq!(sent.unsent(), Some(Inventory::default()), "the last one is gone");
     }
 }

@@ -111,7 +111,7 @@ impl GuestService {
             let Ok(guests) = self.cluster.guests().await else { continue };
             let now = Instant::now();
             let mut over = gone.see(&guests.gone(), now, GONE_FOR);
-            over.extend(unclaimed.see(&guests.unclaimed(), now, UNCLAIMED_FOR));
+            over.extend(unclaimed.see(&guests.unmoved(), now, UNCLAIMED_FOR));
             if !over.is_empty() {
                 let ids: Vec<u64> = over.iter().map(|id| id.0).collect();
                 match self.release(pb::ReleaseGuestsRequest { ids: ids.clone(), ..Default::default() }).await {

@@ -17,12 +17,12 @@ use crate::containers::Containers;
 pub(crate) fn containers(
     host: &str,
     assignment: &Assignment,
-    told: &BTreeMap<WorkloadId, RunReport>,
+    reports: &BTreeMap<WorkloadId, RunReport>,
     there: &Containers,
 ) -> Option<pb::ListContainersReply> {
     let node = assignment.node.as_ref()?.id;
     let container = |(id, assigned): (&WorkloadId, &Arc<ContainerAssignment>)| {
-        let status = status(&assigned.known, told.get(id), there.get(id));
+        let status = status(&assigned.known, reports.get(id), there.get(id));
         // A container that has ended has released its ports.
         let has_ended = status.phase == Phase::Exited && status.start == assigned.start;
         let ports = assigned.ports.iter().filter(|_| !has_ended);
@@ -106,21 +106,21 @@ fn attached(assignment: &Assignment, endpoint: &Endpoint) -> pb::Attached {
 }
 
 /// Prefers the last report, which is newer than the managers' record. The time comes from the container itself.
-fn status(known: &RunStatus, told: Option<&RunReport>, there: Option<&ContainerState>) -> RunStatus {
-    let Some(told) = told else { return known.clone() };
+fn status(known: &RunStatus, report: Option<&RunReport>, there: Option<&ContainerState>) -> RunStatus {
+    let Some(report) = report else { return known.clone() };
     RunStatus {
-        phase: told.phase,
-        start: told.start,
+        phase: report.phase,
+        start: report.start,
         since: match there {
             Some(ContainerState::Running { started_at_ms, .. }) => Timestamp(*started_at_ms),
             Some(ContainerState::Exited(exit)) => Timestamp(exit.finished_at_ms),
             Some(ContainerState::Created) | None => known.since,
         },
-        message: told.message.clone(),
-        exit_code: told.exit_code,
-        restarts: told.restarts,
-        health: told.health,
-        unstarted: told.unstarted,
+        message: report.message.clone(),
+        exit_code: report.exit_code,
+        restarts: report.restarts,
+        health: report.health,
+        unstarted: report.unstarted,
     }
 }
 
@@ -142,9 +142,9 @@ mod tests {
         Assignment { containers: [(DB, Arc::new(container))].into(), ..fixture::assignment(3, &[]) }
     }
 
-    fn only(assignment: &Assignment, told: &[RunReport], there: &[(WorkloadId, ContainerState)]) -> pb::Container {
-        let told = told.iter().map(|r| (r.container, r.clone())).collect();
-        let known = containers("w1", assignment, &told, &there.iter().cloned().collect()).unwrap();
+    fn only(assignment: &Assignment, reports: &[RunReport], there: &[(WorkloadId, ContainerState)]) -> pb::Container {
+        let reports = reports.iter().map(|r| (r.container, r.clone())).collect();
+        let known = containers("w1", assignment, &reports, &there.iter().cloned().collect()).unwrap();
         assert_eq!((known.known_by.as_str(), known.containers.len()), ("w1", 1));
         known.containers.into_iter().next().unwrap()
     }
@@ -178,11 +178,11 @@ mod tests {
         // A daemon that has just started has no reports yet.
         assert_eq!(seen(only(&assignment, &[], &[])), ("running".to_owned(), None, 2_000, 1));
         let running = (DB, ContainerState::Running { pid: 7, started_at_ms: 3_000 });
-        let told = [report(Phase::Running, None)];
-        assert_eq!(seen(only(&assignment, &told, &[running])), ("running".to_owned(), None, 3_000, 1));
+        let reports = [report(Phase::Running, None)];
+        assert_eq!(seen(only(&assignment, &reports, &[running])), ("running".to_owned(), None, 3_000, 1));
         let exit = Exit { code: 3, oom: false, finished_at_ms: 4_000, reason: None };
-        let (told, there) = ([report(Phase::Exited, Some(3))], [(DB, ContainerState::Exited(exit))]);
-        assert_eq!(seen(only(&assignment, &told, &there)), ("exited".to_owned(), Some(3), 4_000, 0));
+        let (reports, there) = ([report(Phase::Exited, Some(3))], [(DB, ContainerState::Exited(exit))]);
+        assert_eq!(seen(only(&assignment, &reports, &there)), ("exited".to_owned(), Some(3), 4_000, 0));
         let restarting = [report(Phase::Restarting, Some(3))];
         assert_eq!(seen(only(&assignment, &restarting, &there)), ("restarting".to_owned(), Some(3), 4_000, 1));
     }

@@ -17,7 +17,7 @@ use tonic::{Code, Request, Response, Status};
 use crate::{Host, containers};
 
 /// How often to check whether a followed task has got its container.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 type Lines = BoxStream<'static, Result<pb::TaskLogsReply, Status>>;
 
@@ -50,7 +50,7 @@ pub(crate) fn read(host: &Host, asked: pb::TaskLogsRequest) -> Result<Lines, Sta
     let host = host.clone();
     let later = async move {
         while is_starting(&host, task) {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(CHECK_EVERY).await;
         }
         match read_now(&host, asked) {
             Ok(lines) => lines,

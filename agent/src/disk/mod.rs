@@ -21,14 +21,14 @@ use tokio::{
 };
 use tonic::{Code, Status};
 
-use crate::{Agent, Host, files::Manager};
+use crate::{Agent, Host, files::ManagerClient};
 pub use plan::Marks;
 use plan::{Kept, Needed};
 
 /// How often to check the disk if no image arrives. Containers fill it too.
-const LOOK_AGAIN: Duration = Duration::from_secs(60);
+const CHECK_EVERY: Duration = Duration::from_secs(60);
 /// How long a manager may take to answer. A pull may be waiting.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most images in one request to a manager, which accepts at most 1 MiB.
 const IMAGES_PER_REQUEST: usize = 256;
 
@@ -40,7 +40,7 @@ struct Inner {
     host: Host,
     marks: Marks,
     is_member: Box<dyn Fn() -> bool + Send + Sync>,
-    manager: Mutex<watch::Receiver<Manager>>,
+    manager: Mutex<watch::Receiver<ManagerClient>>,
 }
 
 impl std::fmt::Debug for Disk {
@@ -73,7 +73,7 @@ impl Disk {
             let mut waiting = Vec::new();
             tokio::select! {
                 Some(request) = requests.recv() => waiting.push(request),
-                () = sleep(LOOK_AGAIN) => {}
+                () = sleep(CHECK_EVERY) => {}
             }
             waiting.extend(std::iter::from_fn(|| requests.try_recv().ok()));
             let incoming = waiting.iter().fold(0_u64, |bytes, request| bytes.saturating_add(request.bytes));
@@ -134,7 +134,7 @@ impl Disk {
         let held: Vec<_> = open.map(|i| pb::HeldImage { id: i.id.clone(), references: i.references.clone() }).collect();
         for images in held.chunks(IMAGES_PER_REQUEST) {
             let silent = || "no manager answers".to_owned();
-            let answer = timeout(ANSWER_LIMIT, self.ask(images.to_vec())).await.map_err(|_| silent());
+            let answer = timeout(ANSWER_TIMEOUT, self.ask(images.to_vec())).await.map_err(|_| silent());
             needed.extend(
                 answer
                     .and_then(identity)

@@ -27,7 +27,7 @@ type Wanted = BTreeMap<Listener, Vec<SocketAddr>>;
 
 /// The answer to the last request for ports.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Held {
+pub(crate) struct PortStatus {
     /// Whether this daemon has no answer yet. The resolver still listens at the ports that an earlier daemon asked for.
     pub(crate) unasked: bool,
     /// The ports at which the resolver listens, or fails to for a harmless reason, such as a host without IPv6.
@@ -36,7 +36,7 @@ pub(crate) struct Held {
     closed: BTreeMap<Listener, PortError>,
 }
 
-impl Held {
+impl PortStatus {
     fn is_pending(&self, listener: &Listener) -> bool {
         !self.open.contains(listener) && !self.closed.contains_key(listener)
     }
@@ -55,36 +55,36 @@ pub(crate) struct Ports {
     /// `None` until the reconciler has an assignment.
     wanted: watch::Sender<Option<Wanted>>,
     /// The container or service that publishes each port.
-    holders: BTreeMap<Listener, Holder>,
-    held: watch::Sender<Held>,
+    publishers: BTreeMap<Listener, Holder>,
+    status: watch::Sender<PortStatus>,
 }
 
 /// Sends the requests to the resolver.
 #[derive(Debug)]
-pub(crate) struct Asker {
+pub(crate) struct Requester {
     resolver: Client,
     wanted: watch::Receiver<Option<Wanted>>,
-    held: watch::Sender<Held>,
+    status: watch::Sender<PortStatus>,
 }
 
 impl Ports {
     pub(crate) fn new(resolver: Client) -> Self {
-        let held = watch::Sender::new(Held { unasked: true, ..Held::default() });
-        Self { resolver, wanted: watch::Sender::default(), holders: BTreeMap::new(), held }
+        let status = watch::Sender::new(PortStatus { unasked: true, ..PortStatus::default() });
+        Self { resolver, wanted: watch::Sender::default(), publishers: BTreeMap::new(), status }
     }
 
     /// Returns the loop that sends the requests. The caller must run it.
-    pub(crate) fn asker(&self) -> Asker {
-        Asker { resolver: self.resolver.clone(), wanted: self.wanted.subscribe(), held: self.held.clone() }
+    pub(crate) fn requester(&self) -> Requester {
+        Requester { resolver: self.resolver.clone(), wanted: self.wanted.subscribe(), status: self.status.clone() }
     }
 
     /// Notifies of each answer that differs from the one before.
-    pub(crate) fn changes(&self) -> watch::Receiver<Held> {
-        self.held.subscribe()
+    pub(crate) fn changes(&self) -> watch::Receiver<PortStatus> {
+        self.status.subscribe()
     }
 
     pub(crate) fn want(&mut self, listeners: &Listeners) {
-        self.holders = listeners.iter().map(|(listener, behind)| (*listener, behind.holder)).collect();
+        self.publishers = listeners.iter().map(|(listener, behind)| (*listener, behind.publisher)).collect();
         let wanted: Wanted = listeners.iter().map(|(listener, behind)| (*listener, behind.to.clone())).collect();
         self.wanted.send_if_modified(|before| {
             let news = before.as_ref() != Some(&wanted);
@@ -95,14 +95,14 @@ impl Ports {
 
     /// Ports that no rule may lead to.
     pub(crate) fn shut(&self) -> BTreeSet<Listener> {
-        let held = self.held.borrow();
-        self.holders.keys().filter(|listener| held.is_shut(listener)).copied().collect()
+        let status = self.status.borrow();
+        self.publishers.keys().filter(|listener| status.is_shut(listener)).copied().collect()
     }
 
     /// Containers that cannot have one of their ports, and why.
     pub(crate) fn closed(&self) -> BTreeMap<WorkloadId, String> {
-        let held = self.held.borrow();
-        let closed = held.closed.iter().filter_map(|(listener, why)| match self.holders.get(listener)? {
+        let status = self.status.borrow();
+        let closed = status.closed.iter().filter_map(|(listener, why)| match self.publishers.get(listener)? {
             Holder::Container(id) => Some((*id, why.to_string())),
             Holder::Service(_) => None,
         });
@@ -112,11 +112,11 @@ impl Ports {
     /// A message for each port that cannot be published. A service's port that is bound to one address is no fault on
     /// hosts that neither have nor advertise that address.
     pub(crate) fn taken(&self, advertised: IpAddr) -> Vec<(Holder, String)> {
-        let held = self.held.borrow();
+        let status = self.status.borrow();
         let mut once = BTreeSet::new();
-        let is_of_service = |listener| matches!(self.holders.get(listener), Some(Holder::Service(_)));
+        let is_of_service = |listener| matches!(self.publishers.get(listener), Some(Holder::Service(_)));
         let is_translated = |why: &PortError| *why == PortError::Elsewhere(advertised);
-        let faults = held
+        let faults = status
             .closed
             .iter()
             .filter(|(listener, why)| is_translated(why) || !(why.is_elsewhere() && is_of_service(*listener)));
@@ -126,15 +126,15 @@ impl Ports {
                 if is_translated(why) { "; a router translates it, so bind the port to the private one" } else { "" };
             format!("port {} is not published here: {why}{hint}", listener.at.port())
         };
-        closed.filter_map(|(listener, why)| Some((*self.holders.get(listener)?, sentence(listener, why)))).collect()
+        closed.filter_map(|(listener, why)| Some((*self.publishers.get(listener)?, sentence(listener, why)))).collect()
     }
 
     /// Containers and services with a port that the resolver has not answered for yet.
     pub(crate) fn pending(&self) -> Pending {
-        let held = self.held.borrow();
+        let status = self.status.borrow();
         let mut pending = Pending::default();
-        for (_, holder) in self.holders.iter().filter(|(listener, _)| held.is_pending(listener)) {
-            match holder {
+        for (_, publisher) in self.publishers.iter().filter(|(listener, _)| status.is_pending(listener)) {
+            match publisher {
                 Holder::Container(id) => drop(pending.containers.insert(*id)),
                 Holder::Service(id) => drop(pending.services.insert(*id)),
             }
@@ -150,7 +150,7 @@ pub(crate) struct Pending {
     pub(crate) services: BTreeSet<ServiceId>,
 }
 
-impl Asker {
+impl Requester {
     /// Repeats the request whenever the ports or the resolver change. Never returns.
     pub(crate) async fn run(mut self) {
         let mut ended = self.resolver.ended();
@@ -160,7 +160,7 @@ impl Asker {
                 return std::future::pending().await;
             };
             let (wanted, number) = (wanted.unwrap_or_default(), *ended.borrow_and_update());
-            let again = match self.resolver.hold(wanted.clone()).await {
+            let again = match self.resolver.listen_at(wanted.clone()).await {
                 // If a resolver process has ended meanwhile, its answer is worthless.
                 Ok(closed) if *ended.borrow() == number => {
                     let pause = if closed.values().any(PortError::is_elsewhere) { EXPECT_AGAIN } else { TRY_AGAIN };
@@ -190,7 +190,7 @@ impl Asker {
 
     fn note(&self, wanted: Wanted, closed: BTreeMap<Listener, PortError>) {
         let open = wanted.into_keys().filter(|listener| !closed.contains_key(listener)).collect();
-        self.held.send_if_modified(|before| {
+        self.status.send_if_modified(|before| {
             for (listener, why) in closed.iter().filter(|(listener, _)| !before.closed.contains_key(listener)) {
                 match why {
                     PortError::Taken(..) => {
@@ -201,9 +201,9 @@ impl Asker {
                     }
                 }
             }
-            let held = Held { unasked: false, open, closed };
-            let news = *before != held;
-            *before = held;
+            let status = PortStatus { unasked: false, open, closed };
+            let news = *before != status;
+            *before = status;
             news
         });
     }
@@ -218,14 +218,14 @@ mod tests {
     fn no_rule_leads_to_a_port_before_it_has_a_listener_except_those_of_an_earlier_daemon() {
         let [open, closed, new] = [80, 81, 82]
             .map(|port| Listener { transport: Protocol::Tcp, at: SocketAddr::new([0, 0, 0, 0].into(), port) });
-        let held = Held {
+        let status = PortStatus {
             unasked: false,
             open: [open].into(),
             closed: [(closed, PortError::Elsewhere(closed.at.ip()))].into(),
         };
-        assert_eq!([open, closed, new].map(|l| held.is_shut(&l)), [false, true, true]);
-        assert_eq!([open, closed, new].map(|l| held.is_pending(&l)), [false, false, true]);
-        let unasked = Held { unasked: true, ..Held::default() };
+        assert_eq!([open, closed, new].map(|l| status.is_shut(&l)), [false, true, true]);
+        assert_eq!([open, closed, new].map(|l| status.is_pending(&l)), [false, false, true]);
+        let unasked = PortStatus { unasked: true, ..PortStatus::default() };
         // Existing rules stay, and a container that has not started yet waits.
         assert!(!unasked.is_shut(&new) && unasked.is_pending(&new));
     }

@@ -40,7 +40,7 @@ pub(crate) struct Converged {
 
 /// The facts about this host's links that the reconciler finds in the kernel, and that other hosts must know.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct LinkFacts {
     /// The current MTU of the underlay.
     pub(crate) underlay_mtu: Mtu,
     /// The keys of this host's WireGuard links.
@@ -52,14 +52,14 @@ pub(crate) struct Found {
 pub(crate) struct Failure {
     pub(crate) why: String,
     /// Whether retries fail until somebody removes the cause.
-    pub(crate) stays: bool,
+    pub(crate) is_permanent: bool,
 }
 
 impl Failure {
     pub(crate) fn of(error: &OpError) -> Self {
-        let stays = error.stays();
+        let is_permanent = error.is_permanent();
         // The cause of a permanent failure is clear by itself. Other causes need the failed operation as context.
-        Self { why: if stays { chain(&error.cause) } else { chain(error) }, stays }
+        Self { why: if is_permanent { chain(&error.cause) } else { chain(error) }, is_permanent }
     }
 }
 
@@ -83,12 +83,12 @@ impl Converged {
         }
         let unlistened = || {
             let why = "the resolver of this host does not listen at its published ports yet".to_owned();
-            self.unlistened.contains(&task).then_some(Failure { why, stays: false })
+            self.unlistened.contains(&task).then_some(Failure { why, is_permanent: false })
         };
         let failure = needs(assignment, task).iter().find_map(|ns| self.failures.get(ns)).cloned();
         let failure = failure.or_else(unlistened)?;
         // An assignment newer than the last pass may have removed the cause.
-        Some(Failure { stays: failure.stays && self.seen >= assignment.generation, ..failure })
+        Some(Failure { is_permanent: failure.is_permanent && self.seen >= assignment.generation, ..failure })
     }
 }
 
@@ -110,15 +110,15 @@ mod tests {
     #[test]
     fn a_failure_is_permanent_only_if_the_newest_assignment_was_tried() {
         let task = WorkloadId(1);
-        let failure = Failure { why: "no link nosuch0".to_owned(), stays: true };
+        let failure = Failure { why: "no link nosuch0".to_owned(), is_permanent: true };
         let converged = Converged {
             failures: [(Ns::Task(task), failure.clone())].into(),
             seen: Generation(7),
             ..Converged::default()
         };
-        for (generation, stays) in [(6, true), (7, true), (8, false)] {
+        for (generation, is_permanent) in [(6, true), (7, true), (8, false)] {
             let said = converged.failure(&fixture::assignment(generation, &[1, 2]), task);
-            assert_eq!(said, Some(Failure { stays, ..failure.clone() }), "{generation}");
+            assert_eq!(said, Some(Failure { is_permanent, ..failure.clone() }), "{generation}");
         }
         assert_eq!(converged.failure(&fixture::assignment(7, &[1, 2]), WorkloadId(2)), None);
     }

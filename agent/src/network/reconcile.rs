@@ -1,6 +1,6 @@
 //! The reconciler: brings the kernel's networking to what the assignment asks for.
 //!
-//! It runs when the assignment, a container, a published port or the kernel has changed, and every [`LOOK_AGAIN`]. Each
+//! It runs when the assignment, a container, a published port or the kernel has changed, and every [`RESYNC_EVERY`]. Each
 //! pass does the same: observe, plan, apply.
 
 mod check;
@@ -33,9 +33,9 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    debounce::Settle,
+    debounce::Debounce,
     ports::Ports,
-    progress::{Converged, Failure, Found},
+    progress::{Converged, Failure, LinkFacts},
     scope, tunnels,
 };
 use crate::{
@@ -46,16 +46,16 @@ use crate::{
 
 /// How often all namespaces are observed. This finds what the kernel does not report: changed sysctls, and lost
 /// notifications.
-const LOOK_AGAIN: Duration = Duration::from_secs(10);
+const RESYNC_EVERY: Duration = Duration::from_secs(10);
 /// How often to check whether guests still exist. Nothing reports that another runtime has deleted one.
-const GUESTS_LOOK: Duration = Duration::from_secs(1);
+const GUEST_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The most rounds in one pass. Each further round retries what failed in the one before.
 const ROUNDS: usize = 3;
 /// How long the first pass waits for the resolver to report which ports it has. Later passes do not wait: they leave
 /// out ports without an answer.
-const FIRST_HOLD: Duration = Duration::from_secs(1);
+const FIRST_PORTS_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_FIRST: Duration = Duration::from_millis(200);
-const RETRY_LIMIT: Duration = Duration::from_secs(10);
+const RETRY_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) struct Reconciler {
     kernel: Kernel,
@@ -65,7 +65,7 @@ pub(crate) struct Reconciler {
     host: Host,
     facts: HostFacts,
     /// What the kernel says about this host's links. The session reports it to the managers.
-    found: watch::Sender<Found>,
+    found: watch::Sender<LinkFacts>,
     /// [`HostFacts::answering`], as observed last.
     answering: BTreeSet<PublicKey>,
     assignment: watch::Receiver<Arc<Assignment>>,
@@ -75,7 +75,7 @@ pub(crate) struct Reconciler {
     before: World,
     /// The desired world of the last pass. It was computed from the next two fields.
     desired: World,
-    told: Arc<Assignment>,
+    planned: Arc<Assignment>,
     namespaces: Namespaces,
     /// Namespaces that are as desired: they were observed to be so, or we made them so.
     done: BTreeSet<Ns>,
@@ -86,7 +86,7 @@ pub(crate) struct Reconciler {
     troubles: Vec<Trouble>,
     /// The namespaces for which the kernel has reported a change, and that were not observed since.
     dirty: BTreeSet<Ns>,
-    settle: Settle,
+    settle: Debounce,
     first: bool,
 }
 
@@ -110,7 +110,7 @@ impl Reconciler {
     pub(crate) fn new(
         host: &Host,
         facts: HostFacts,
-        found: watch::Sender<Found>,
+        found: watch::Sender<LinkFacts>,
         assignment: watch::Receiver<Arc<Assignment>>,
         converged: watch::Sender<Converged>,
     ) -> Self {
@@ -128,7 +128,7 @@ impl Reconciler {
             worlds: Desired::default(),
             before: World::default(),
             desired: World::default(),
-            told: Arc::default(),
+            planned: Arc::default(),
             namespaces: Namespaces::default(),
             done: BTreeSet::new(),
             failures: BTreeMap::new(),
@@ -136,7 +136,7 @@ impl Reconciler {
             failed_operations: 0,
             troubles: Vec::new(),
             dirty: BTreeSet::new(),
-            settle: Settle::default(),
+            settle: Debounce::default(),
             first: true,
         }
     }
@@ -160,13 +160,13 @@ impl Reconciler {
         let mut kernel = self.kernel.changes();
         let mut containers = self.runtime.changes();
         let mut ports = self.ports.changes();
-        let asking = self.ports.asker().run();
+        let asking = self.ports.requester().run();
         tokio::pin!(asking);
-        let mut periodic = interval(LOOK_AGAIN);
+        let mut periodic = interval(RESYNC_EVERY);
         periodic.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut guests = interval(GUESTS_LOOK);
+        let mut guests = interval(GUEST_CHECK_EVERY);
         guests.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_LIMIT);
+        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         let (mut retry_at, mut settled_at) = (None, None);
         loop {
             // Another pass may have observed these namespaces already.
@@ -198,11 +198,11 @@ impl Reconciler {
                     continue;
                 }
                 _ = periodic.tick() => Due::Everything,
-                _ = guests.tick(), if !self.told.guests.is_empty() => Due::These(BTreeSet::new()),
+                _ = guests.tick(), if !self.planned.guests.is_empty() => Due::These(BTreeSet::new()),
                 () = retry => Due::Everything,
             };
             let right = tokio::select! {
-                right = self.look(due) => right,
+                right = self.pass(due) => right,
                 () = &mut asking => return,
             };
             if right {
@@ -215,7 +215,7 @@ impl Reconciler {
     }
 
     /// Runs one pass. Returns whether nothing failed.
-    async fn look(&mut self, due: Due) -> bool {
+    async fn pass(&mut self, due: Due) -> bool {
         let assignment = self.assignment.borrow_and_update().clone();
         if assignment.node.is_none() {
             // Without an assignment, everything is left as it is.
@@ -227,13 +227,13 @@ impl Reconciler {
         let connected = guests.iter().filter(is_ours).copied().collect();
         let namespaces = Namespaces::of(&assignment, &containers::of(&self.runtime), &connected);
         let mut changed = BTreeSet::new();
-        let mut without_a_look = World::default();
-        let mut other_underlay = due.concerns(Ns::Host) && self.look_at_underlay().await;
+        let mut assumed = World::default();
+        let mut other_underlay = due.concerns(Ns::Host) && self.observe_underlay().await;
         if self.first || due == Due::Everything {
-            other_underlay |= self.look_at_input_rules().await;
+            other_underlay |= self.observe_input_rules().await;
         }
-        let told = !Arc::ptr_eq(&assignment, &self.told);
-        let is_other = namespaces != self.namespaces || (told && !is_same_network(&self.told, &assignment));
+        let is_new = !Arc::ptr_eq(&assignment, &self.planned);
+        let is_other = namespaces != self.namespaces || (is_new && !is_same_network(&self.planned, &assignment));
         if is_other || self.first {
             self.ports.want(&listeners(&assignment, &self.facts, &namespaces.wanted));
         }
@@ -241,7 +241,7 @@ impl Reconciler {
             // Until the resolver's first answer, every port counts as free, so that rules of an earlier daemon stay.
             // Wait for that answer for a moment, so that new ports are checked.
             let mut asked = self.ports.changes();
-            let _ = timeout(FIRST_HOLD, asked.wait_for(|held| !held.unasked)).await;
+            let _ = timeout(FIRST_PORTS_TIMEOUT, asked.wait_for(|status| !status.unasked)).await;
         }
         // No rule leads to a port before the resolver listens there.
         let closed = self.ports.shut();
@@ -260,7 +260,7 @@ impl Reconciler {
             // such as a bridge whose name is taken.
             let concerns_links = |op: &Op| !matches!(op, Op::SetFirewall { .. });
             if self.failures.is_empty() && !self.failed.iter().any(concerns_links) {
-                without_a_look = expected(&self.desired, &wanted, &changed, &self.done);
+                assumed = expected(&self.desired, &wanted, &changed, &self.done);
             }
             changed.extend(self.namespaces.held.difference(&namespaces.held).map(|task| Ns::Task(*task)));
             self.done.retain(|ns| !changed.contains(ns));
@@ -268,10 +268,10 @@ impl Reconciler {
             self.before = std::mem::replace(&mut self.desired, wanted);
             self.namespaces = namespaces;
         }
-        self.told = assignment.clone();
+        self.planned = assignment.clone();
         // A new assignment may repeat a request that failed. Try it again, so that the answer is not the old error.
-        if told && self.failures.values().any(|failure| failure.stays) {
-            let failed = self.failures.iter().filter(|(_, failure)| failure.stays);
+        if is_new && self.failures.values().any(|failure| failure.is_permanent) {
+            let failed = self.failures.iter().filter(|(_, failure)| failure.is_permanent);
             changed.extend(failed.map(|(ns, _)| *ns).chain([Ns::Host]));
         }
 
@@ -281,12 +281,12 @@ impl Reconciler {
             _ if std::mem::take(&mut self.first) => Due::Everything,
             Due::Everything => Due::Everything,
             Due::These(dirty) => {
-                without_a_look.namespaces.retain(|ns, _| !dirty.contains(ns));
+                assumed.namespaces.retain(|ns, _| !dirty.contains(ns));
                 Due::These(dirty.into_iter().chain(changed).collect())
             }
         };
         let is_full = due == Due::Everything;
-        let right = due == Due::These(BTreeSet::new()) || self.work(due, repair, without_a_look).await;
+        let right = due == Due::These(BTreeSet::new()) || self.work(due, repair, assumed).await;
         if is_full {
             self.find_troubles().await;
         }
@@ -302,7 +302,7 @@ impl Reconciler {
 
     /// Reads the underlay's MTU, and returns whether it has changed. An administrator, DHCP or a tunnel below the link
     /// may change it at any time.
-    async fn look_at_underlay(&mut self) -> bool {
+    async fn observe_underlay(&mut self) -> bool {
         let now = match self.kernel.underlay_mtu(self.facts.vtep).await {
             Ok(now) => now,
             // Without its address the host cannot be reached anyway, so everything stays as it is.
@@ -352,7 +352,7 @@ impl Reconciler {
                 Err(error) => return self.broken(&error),
             };
             if !guessed {
-                self.settle.looked_for(begun.elapsed());
+                self.settle.observation_time(begun.elapsed());
             }
             let ops = plan(&self.desired, &actual, &scope);
             if !all && scope::is_too_narrow(&ops, &scope, &self.done) {
@@ -382,7 +382,7 @@ impl Reconciler {
             if failed.is_empty() {
                 return true;
             }
-            if failed.iter().all(|(_, error)| self.follows_from_what_stays(error)) {
+            if failed.iter().all(|(_, error)| self.has_permanent_cause(error)) {
                 return false;
             }
             due = Due::Everything;
@@ -402,9 +402,10 @@ impl Reconciler {
     }
 
     /// Whether an immediate retry is useless: the failure is permanent, or follows from a permanent one.
-    fn follows_from_what_stays(&self, error: &OpError) -> bool {
+    fn has_permanent_cause(&self, error: &OpError) -> bool {
         let concerned = error.op.concerns(&self.desired);
-        error.stays() || concerned.iter().all(|ns| self.failures.get(ns).is_some_and(|failure| failure.stays))
+        error.is_permanent()
+            || concerned.iter().all(|ns| self.failures.get(ns).is_some_and(|failure| failure.is_permanent))
     }
 
     /// Records what failed, and logs new failures.
@@ -450,7 +451,7 @@ impl Reconciler {
     fn broken(&mut self, error: &shoal_kernel::Error) -> bool {
         tracing::warn!(error = chain(error), "cannot read the kernel's networking");
         self.done.clear();
-        self.failures.insert(Ns::Host, Failure { why: chain(error), stays: false });
+        self.failures.insert(Ns::Host, Failure { why: chain(error), is_permanent: false });
         self.failed_operations = 1;
         false
     }

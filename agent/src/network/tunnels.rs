@@ -83,8 +83,8 @@ mod tests {
         let mut assignment = fixture::assignment(1, &[1]);
         let keys = [(Turn(1), PublicKey([1; 32])), (Turn(2), PublicKey([2; 32]))].into();
         assert!(!is_known(&assignment, &keys));
-        for (told, known) in [([(Turn(2), PublicKey([2; 32]))], true), ([(Turn(2), PublicKey([9; 32]))], false)] {
-            let own = TunnelAssignment { vtep: [192, 0, 2, 1].into(), keys: told.into() };
+        for (planned, known) in [([(Turn(2), PublicKey([2; 32]))], true), ([(Turn(2), PublicKey([9; 32]))], false)] {
+            let own = TunnelAssignment { vtep: [192, 0, 2, 1].into(), keys: planned.into() };
             assignment.tunnels.insert(fixture::HERE, Arc::new(own));
             assert_eq!(is_known(&assignment, &keys), known);
         }

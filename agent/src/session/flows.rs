@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use super::deadline;
-use crate::{Host, files::Manager};
+use crate::{Host, files::ManagerClient};
 use learner::Learner;
 
 /// The kernel forgets a connection 10 s after a reset.
@@ -29,7 +29,7 @@ const MANAGER_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) async fn run(
     host: &Host,
     mut assignments: watch::Receiver<Arc<Assignment>>,
-    manager: watch::Receiver<Manager>,
+    manager: watch::Receiver<ManagerClient>,
 ) {
     let mut learners: BTreeMap<NetworkId, Learner> = BTreeMap::new();
     let (mut next, mut repeated) = (Instant::now(), Instant::now());
@@ -64,7 +64,7 @@ pub(super) async fn run(
 }
 
 /// What a manager has not accepted is sent again in the next round.
-async fn report(client: Manager, learners: &mut BTreeMap<NetworkId, Learner>) {
+async fn report(client: ManagerClient, learners: &mut BTreeMap<NetworkId, Learner>) {
     let Some(mut client) = client else { return };
     for (network, learner) in learners {
         for flows in learner.unreported().chunks(ObservedFlow::MAX_PER_REPORT) {

@@ -31,15 +31,15 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, transport::Channel};
 
 use crate::{
-    files::Manager,
-    network::progress::{Converged, Found},
+    files::ManagerClient,
+    network::progress::{Converged, LinkFacts},
     session::{
         departures::Departures, health_report::LastHealthReport, merge::merged, removal::Removal, report::Reports,
         stall::Stall,
     },
-    store::Memory,
+    store::AssignmentStore,
     surroundings::Surroundings,
-    volumes::VolumesTold,
+    volumes::InventoryReporter,
 };
 
 /// How long a manager may take to say that no host sends to a task any more.
@@ -52,7 +52,7 @@ const REPORT_WINDOW: Duration = Duration::from_millis(10);
 const COMPARE_AGAIN: Duration = Duration::from_secs(10);
 /// The first and the longest pause before a failed call is repeated.
 const RETRY_FIRST: Duration = Duration::from_millis(100);
-const RETRY_LIMIT: Duration = Duration::from_secs(3);
+const RETRY_MAX: Duration = Duration::from_secs(3);
 /// The pause between attempts, if the host was removed from its cluster but has not left it.
 const REMOVED_RETRY: Duration = Duration::from_secs(10);
 
@@ -63,7 +63,7 @@ const SESSION_AGE: Duration = Duration::from_secs(50 * 60);
 
 /// The state of the connection to the managers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Line {
+pub(crate) struct SessionState {
     pub(crate) connected: bool,
     /// Whether the managers say that this host was removed from the cluster.
     pub(crate) removed: bool,
@@ -74,21 +74,21 @@ pub(crate) struct Session {
     pub(crate) credentials: Credentials,
     pub(crate) description: NodeDescription,
     /// This and the next field have the parts of the description that change while the agent runs.
-    pub(crate) found: watch::Receiver<Found>,
+    pub(crate) found: watch::Receiver<LinkFacts>,
     pub(crate) surroundings: watch::Receiver<Surroundings>,
     /// The managers' addresses when the agent was started.
     pub(crate) first_managers: BTreeMap<NodeId, SocketAddr>,
-    pub(crate) memory: Memory,
+    pub(crate) store: AssignmentStore,
     pub(crate) assignment: watch::Sender<Arc<Assignment>>,
     pub(crate) node: watch::Sender<Option<NodeAssignment>>,
-    pub(crate) line: watch::Sender<Line>,
+    pub(crate) session_state: watch::Sender<SessionState>,
     /// Why the last session ended, or the last attempt failed.
     pub(crate) lost: watch::Sender<String>,
     pub(crate) converged: watch::Receiver<Converged>,
     pub(crate) reports: Reports,
     pub(crate) departures: Departures,
     /// The client of this session's manager, for other parts of the agent that need to call it.
-    pub(crate) manager: watch::Sender<Manager>,
+    pub(crate) manager: watch::Sender<ManagerClient>,
     pub(crate) volumes: watch::Receiver<Arc<Volumes>>,
     pub(crate) removed_copies: watch::Receiver<Vec<shoal_common::data::CopyId>>,
 }
@@ -107,14 +107,14 @@ enum End {
 
 impl End {
     fn of(own: NodeId, doing: &str, status: &Status) -> Self {
-        let told = format!(
+        let reason = format!(
             "{doing}: {}",
             if status.message().is_empty() { chain(status) } else { status.message().to_owned() }
         );
         // A refusal that names another node is misdirected, and must not end the containers of this host.
         match Removed::in_status(status) {
-            Some(removed) if removed.node == own => End::Removed(told),
-            Some(_) | None => End::Lost(told),
+            Some(removed) if removed.node == own => End::Removed(reason),
+            Some(_) | None => End::Lost(reason),
         }
     }
 }
@@ -140,7 +140,7 @@ impl Session {
                 let begun = Instant::now();
                 let end = self.with((node, addr), &mut tempo, &mut stall, &shutdown).await;
                 let mut is_settled = false;
-                if self.line.send_if_modified(|line| std::mem::take(&mut line.connected)) {
+                if self.session_state.send_if_modified(|session_state| std::mem::take(&mut session_state.connected)) {
                     removal.accepted();
                     is_settled = tempo.served(begun.elapsed());
                 }
@@ -148,12 +148,12 @@ impl Session {
                 match end {
                     End::Shutdown => return,
                     End::Renewed => continue 'rounds,
-                    End::Removed(told) => {
+                    End::Removed(reason) => {
                         refusals += 1;
-                        self.say(&format!("manager {node} at {addr} refuses this host"), told);
+                        self.log_failure(&format!("manager {node} at {addr} refuses this host"), reason);
                     }
-                    End::Lost(told) => {
-                        self.say(&format!("no session with manager {node} at {addr}"), told);
+                    End::Lost(reason) => {
+                        self.log_failure(&format!("no session with manager {node} at {addr}"), reason);
                         if is_settled {
                             continue 'rounds;
                         }
@@ -162,8 +162,9 @@ impl Session {
             }
             let removed = removal.is_certain(refusals, known, Instant::now());
             if removed {
-                self.let_go().await;
-                self.line.send_if_modified(|line| !std::mem::replace(&mut line.removed, true));
+                self.drop_assignment().await;
+                self.session_state
+                    .send_if_modified(|session_state| !std::mem::replace(&mut session_state.removed, true));
             }
             let delay = if removed { REMOVED_RETRY } else { tempo.round_failed() };
             let mut renewed = self.credentials.changes();
@@ -176,12 +177,12 @@ impl Session {
     }
 
     /// Logs why there is no session. A repeated reason is logged only at debug level.
-    fn say(&self, what: &str, told: String) {
-        if *self.lost.borrow() == told {
-            tracing::debug!("{what}: {told}");
+    fn log_failure(&self, what: &str, reason: String) {
+        if *self.lost.borrow() == reason {
+            tracing::debug!("{what}: {reason}");
         } else {
-            tracing::warn!("{what}: {told}");
-            self.lost.send_replace(told);
+            tracing::warn!("{what}: {reason}");
+            self.lost.send_replace(reason);
         }
     }
 
@@ -191,8 +192,8 @@ impl Session {
 
     /// All known managers in random order, so that a thousand agents spread over them. The last one used comes last.
     fn managers(&self, last: Option<NodeId>) -> Vec<(NodeId, SocketAddr)> {
-        let told = self.assignment.borrow().node.as_ref().map(|n| n.managers.clone()).filter(|m| !m.is_empty());
-        let mut managers: Vec<_> = told.unwrap_or_else(|| self.first_managers.clone()).into_iter().collect();
+        let assigned = self.assignment.borrow().node.as_ref().map(|n| n.managers.clone()).filter(|m| !m.is_empty());
+        let mut managers: Vec<_> = assigned.unwrap_or_else(|| self.first_managers.clone()).into_iter().collect();
         managers.shuffle(&mut rand::rng());
         managers.sort_by_key(|(node, _)| Some(*node) == last);
         managers
@@ -231,7 +232,7 @@ impl Session {
                 end = self.report(client) => end,
             }
         };
-        let _manager = Forgets(&self.manager);
+        let _manager = ManagerGuard(&self.manager);
         let age = SESSION_AGE.mul_f64(rand::random_range(0.75..1.0));
         tokio::select! {
             () = shutdown.cancelled() => End::Shutdown,
@@ -252,7 +253,7 @@ impl Session {
         owed: watch::Sender<Generation>,
         stall: &mut Stall,
     ) -> End {
-        let Found { underlay_mtu, keys } = self.found.borrow().clone();
+        let LinkFacts { underlay_mtu, keys } = self.found.borrow().clone();
         let Surroundings { underlay, routes, own, floating, mut conditions } = self.surroundings.borrow().clone();
         conditions.extend(stall.condition());
         let description = NodeDescription {
@@ -299,9 +300,9 @@ impl Session {
             if acknowledge {
                 owed.send_replace(self.assignment.borrow().generation);
             }
-            self.line.send_if_modified(|line| {
-                let now = Line { connected: true, removed: false };
-                std::mem::replace(line, now) != now
+            self.session_state.send_if_modified(|session_state| {
+                let now = SessionState { connected: true, removed: false };
+                std::mem::replace(session_state, now) != now
             });
         }
     }
@@ -311,7 +312,7 @@ impl Session {
     async fn take(&self, message: pb::AssignmentsReply) -> Result<bool, String> {
         let kind = message.kind.ok_or("it sent an empty assignment")?;
         let (before, whole) = (self.assignment.borrow().clone(), matches!(kind, Kind::Complete(_)));
-        let (held, is_removed) = (Arc::clone(&before), self.line.borrow().removed);
+        let (held, is_removed) = (Arc::clone(&before), self.session_state.borrow().removed);
         // Merging a large assignment takes long, and would delay the heartbeats that this task sends.
         let merged = tokio::task::spawn_blocking(move || merged(&held, kind, is_removed)).await;
         let (next, delta) = merged.map_err(|error| error.to_string())??;
@@ -337,7 +338,7 @@ impl Session {
 
     /// Empties the assignment of a host that was removed. The cluster runs its tasks elsewhere, so they would run
     /// twice.
-    async fn let_go(&self) {
+    async fn drop_assignment(&self) {
         let present = self.assignment.borrow().clone();
         let node = present.node.clone().map(|node| NodeAssignment { floating: BTreeMap::new(), ..node });
         let empty = Assignment { generation: present.generation, node, ..Assignment::default() };
@@ -358,8 +359,8 @@ impl Session {
     /// Stores an assignment before the host acts on it. Otherwise a restarted host would accept an older one from a
     /// manager that lags. A full disk is no error.
     async fn remember(&self, assignment: Arc<Assignment>, delta: AssignmentDelta) -> Result<(), String> {
-        let memory = self.memory.clone();
-        match tokio::task::spawn_blocking(move || memory.store(&assignment, &delta)).await {
+        let store = self.store.clone();
+        match tokio::task::spawn_blocking(move || store.store(&assignment, &delta)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => {
                 Err(format!("cannot store its assignment, so this host does not act on it: {}", chain(&error)))
@@ -427,10 +428,10 @@ impl Session {
         compare.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // The first tick comes at once, and there is nothing to compare yet.
         compare.tick().await;
-        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_LIMIT);
+        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         let mut failures = 0;
         let mut volumes =
-            VolumesTold::new(self.volumes.clone(), self.removed_copies.clone(), self.assignment.subscribe());
+            InventoryReporter::new(self.volumes.clone(), self.removed_copies.clone(), self.assignment.subscribe());
         loop {
             tokio::select! {
                 _ = self.reports.batch() => {}
@@ -443,7 +444,7 @@ impl Session {
             sleep(REPORT_WINDOW).await;
             let batch = self.reports.pending();
             // Read the volumes after the batch, so that they include those of every task in the batch.
-            let new_volumes = volumes.to_tell();
+            let new_volumes = volumes.unsent();
             let request = pb::ReportStatusRequest {
                 volumes: new_volumes.as_ref().map(Into::into),
                 ..batch.iter().cloned().collect()
@@ -476,9 +477,9 @@ impl Session {
 }
 
 /// Clears the shared client of the manager when its session ends.
-struct Forgets<'s>(&'s watch::Sender<Manager>);
+struct ManagerGuard<'s>(&'s watch::Sender<ManagerClient>);
 
-impl Drop for Forgets<'_> {
+impl Drop for ManagerGuard<'_> {
     fn drop(&mut self) {
         self.0.send_replace(None);
     }

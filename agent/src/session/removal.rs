@@ -7,7 +7,7 @@ use tokio::time::Instant;
 /// How long a minority of the known managers must say that this host was removed before the host believes it. A single
 /// manager that is wrong or hostile must not end the containers of hosts that cannot reach the other managers for a
 /// moment.
-const ONE_WORD: Duration = Duration::from_secs(60);
+const MINORITY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// When the current series of rounds began in which some manager refused this host, and none accepted it.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ impl Removal {
     /// believe it.
     pub(crate) fn is_certain(&mut self, refusals: usize, known: usize, now: Instant) -> bool {
         self.0 = (refusals > 0).then(|| self.0.unwrap_or(now));
-        2 * refusals > known || self.0.is_some_and(|since| now >= since + ONE_WORD)
+        2 * refusals > known || self.0.is_some_and(|since| now >= since + MINORITY_TIMEOUT)
     }
 }
 

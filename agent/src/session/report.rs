@@ -30,8 +30,8 @@ struct Shared {
 
 impl Reports {
     /// Records the state of a workload. Earlier reports of it are dropped.
-    pub(crate) fn tell(&self, report: Report) {
-        if self.merged().tell(report) {
+    pub(crate) fn record(&self, report: Report) {
+        if self.merged().record(report) {
             self.0.news.notify_one();
         }
     }
@@ -108,7 +108,7 @@ struct Merged {
 
 impl Merged {
     /// Returns whether the report is new. A task never goes back, so a late report of an earlier state is dropped.
-    fn tell(&mut self, report: Report) -> bool {
+    fn record(&mut self, report: Report) -> bool {
         let is_new = match (self.latest.get(&report.id()), &report) {
             (Some(Report::Task(before)), Report::Task(now)) => moves_on(before.state, now.state),
             (before, now) => before != Some(now),
@@ -188,9 +188,9 @@ mod tests {
     fn only_the_latest_of_each_task_is_sent() {
         let mut merged = Merged::default();
         for (task, state) in [(1, TaskState::Preparing), (2, TaskState::Preparing), (1, TaskState::Running)] {
-            assert!(merged.tell(report(task, state)));
+            assert!(merged.record(report(task, state)));
         }
-        assert!(!merged.tell(report(1, TaskState::Running)) && !merged.tell(report(1, TaskState::Starting)));
+        assert!(!merged.record(report(1, TaskState::Running)) && !merged.record(report(1, TaskState::Starting)));
         assert_eq!(merged.batch(), [report(1, TaskState::Running), report(2, TaskState::Preparing)]);
     }
 
@@ -198,7 +198,7 @@ mod tests {
     fn why_a_task_waits_is_sent_until_the_managers_have_it() {
         let mut merged = Merged::default();
         assert!(!merged.explain(WorkloadId(1), "nothing is known of it", &WAITS));
-        merged.tell(report(1, TaskState::Preparing));
+        merged.record(report(1, TaskState::Preparing));
         merged.acknowledged(&merged.batch());
         assert!(merged.explain(WorkloadId(1), "pulling", &WAITS) && !merged.explain(WorkloadId(1), "pulling", &WAITS));
         let assignment = fixture::assignment(1, &[1, 2]);
@@ -208,7 +208,7 @@ mod tests {
         assert!(merged.batch().is_empty());
         assert!(merged.compare(&assignment), "a manager that was behind may have left it out");
         // A running task waits for nothing.
-        merged.tell(report(1, TaskState::Running));
+        merged.record(report(1, TaskState::Running));
         assert!(!merged.explain(WorkloadId(1), "pulling", &WAITS));
         assert_eq!(merged.batch(), [report(1, TaskState::Running)]);
     }
@@ -216,19 +216,19 @@ mod tests {
     #[test]
     fn an_end_is_final() {
         let mut merged = Merged::default();
-        assert!(merged.tell(report(1, TaskState::Failed)));
-        assert!(!merged.tell(report(1, TaskState::Shutdown)) && !merged.tell(report(1, TaskState::Running)));
+        assert!(merged.record(report(1, TaskState::Failed)));
+        assert!(!merged.record(report(1, TaskState::Shutdown)) && !merged.record(report(1, TaskState::Running)));
         assert_eq!(merged.batch(), [report(1, TaskState::Failed)]);
     }
 
     #[test]
     fn a_report_is_kept_until_it_is_acknowledged_even_if_it_changed_meanwhile() {
         let mut merged = Merged::default();
-        merged.tell(report(1, TaskState::Starting));
-        merged.tell(report(2, TaskState::Starting));
+        merged.record(report(1, TaskState::Starting));
+        merged.record(report(2, TaskState::Starting));
         let sent = merged.batch();
         assert_eq!(merged.batch(), sent);
-        merged.tell(report(1, TaskState::Running));
+        merged.record(report(1, TaskState::Running));
         merged.acknowledged(&sent);
         assert_eq!(merged.batch(), [report(1, TaskState::Running)]);
         merged.acknowledged(&[report(1, TaskState::Running)]);
@@ -239,7 +239,7 @@ mod tests {
     fn what_the_managers_lack_is_sent_again_and_what_they_ended_is_forgotten() {
         let mut merged = Merged::default();
         for (task, state) in [(1, TaskState::Running), (2, TaskState::Running), (3, TaskState::Failed)] {
-            merged.tell(report(task, state));
+            merged.record(report(task, state));
         }
         let sent = merged.batch();
         merged.acknowledged(&sent);

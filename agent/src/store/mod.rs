@@ -47,14 +47,14 @@ pub enum Error {
 
 /// Handle on the stored assignment. Clones share it.
 #[derive(Debug, Clone)]
-pub(crate) struct Memory(Arc<Inner>);
+pub(crate) struct AssignmentStore(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     dir: PathBuf,
     /// A lock is needed, because the last write of an ended session may still run when the next session starts.
     disk: Mutex<Disk>,
-    told: Mutex<Told>,
+    problems: Mutex<Problems>,
 }
 
 #[derive(Debug)]
@@ -71,18 +71,18 @@ struct Disk {
 
 /// Problems to report to the operator.
 #[derive(Debug, Default)]
-struct Told {
+struct Problems {
     /// Describes damaged files. It is reported until the daemon ends.
     damage: Option<String>,
     /// Describes a problem that ends with the next successful write.
     failure: Option<String>,
 }
 
-impl Memory {
+impl AssignmentStore {
     pub(crate) fn new(data_dir: &Path) -> Self {
         let disk =
             Disk { mark: Mark::new(data_dir), rows: None, held: None, stored: Generation::default(), replaced: false };
-        Self(Arc::new(Inner { dir: data_dir.to_owned(), disk: Mutex::new(disk), told: Mutex::default() }))
+        Self(Arc::new(Inner { dir: data_dir.to_owned(), disk: Mutex::new(disk), problems: Mutex::default() }))
     }
 
     /// The assignment to start from: the stored one, if it is complete and belongs to this node. Otherwise an empty one
@@ -101,7 +101,7 @@ impl Memory {
         match self.migrate() {
             Ok(()) => {}
             Err(error @ Error::Damaged { .. }) => self.set_aside(&self.first_file(), &error),
-            Err(error) => self.passing(chain(&error)),
+            Err(error) => self.report_transient(chain(&error)),
         }
         let (rows, found) = match self.read() {
             // A host that has joined another cluster starts with nothing.
@@ -113,7 +113,7 @@ impl Memory {
             }
             // The files may be intact: the disk may be full, or an earlier daemon may still hold their lock.
             Err(error @ (Error::File(_) | Error::Write { .. })) => {
-                self.passing(chain(&error));
+                self.report_transient(chain(&error));
                 (None, None)
             }
         };
@@ -125,14 +125,14 @@ impl Memory {
                 disk.stored = found.generation;
                 return found;
             }
-            Some(behind) => self.passing(format!(
+            Some(behind) => self.report_transient(format!(
                 "the stored assignment has generation {}, but this host has acted on {}; it waits for a manager",
                 behind.generation, disk.stored
             )),
             // There is a mark but no rows: they were moved aside above, or the disk was full when they should have been
             // written.
             None if disk.stored > Generation::default() => {
-                self.passing(format!(
+                self.report_transient(format!(
                     "this host starts without its last assignment ({}); it waits for a manager",
                     disk.stored
                 ));
@@ -160,7 +160,7 @@ impl Memory {
             disk.held = None;
             tracing::error!(error = chain(error), "cannot store the assignment; it would not survive a restart");
         }
-        self.told().failure = written.err().map(|e| format!("cannot store the assignment: {}", chain(&e)));
+        self.problems().failure = written.err().map(|e| format!("cannot store the assignment: {}", chain(&e)));
         if let Some(node) = &now.node {
             disk.mark.store(node.id, now.generation)?;
         }
@@ -197,8 +197,8 @@ impl Memory {
 
     /// Everything that is wrong with the stored assignment, for users.
     pub(crate) fn problem(&self) -> Option<String> {
-        let told = self.told();
-        let all: Vec<&str> = told.damage.iter().chain(&told.failure).map(String::as_str).collect();
+        let problems = self.problems();
+        let all: Vec<&str> = problems.damage.iter().chain(&problems.failure).map(String::as_str).collect();
         (!all.is_empty()).then(|| all.join("; "))
     }
 
@@ -206,7 +206,7 @@ impl Memory {
         let mut disk = self.disk();
         // sled holds the files of its directory until it is dropped.
         (disk.rows, disk.held, disk.stored) = (None, None, Generation::default());
-        *self.told() = Told::default();
+        *self.problems() = Problems::default();
         let dir = self.rows_dir();
         match fs::remove_dir_all(&dir) {
             Err(source) if source.kind() != io::ErrorKind::NotFound => return Err(Error::Write { path: dir, source }),
@@ -251,15 +251,15 @@ impl Memory {
     }
 
     /// Reports a problem until the next assignment is stored.
-    fn passing(&self, what: String) {
+    fn report_transient(&self, what: String) {
         tracing::error!("{what}");
-        let failure = &mut self.told().failure;
+        let failure = &mut self.problems().failure;
         *failure = Some(failure.take().map_or(what.clone(), |before| format!("{before}; {what}")));
     }
 
     fn damage(&self, what: String) {
         tracing::error!("{what}");
-        let damage = &mut self.told().damage;
+        let damage = &mut self.problems().damage;
         *damage = Some(damage.take().map_or(what.clone(), |before| format!("{before}; {what}")));
     }
 
@@ -267,8 +267,8 @@ impl Memory {
         self.0.disk.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn told(&self) -> MutexGuard<'_, Told> {
-        self.0.told.lock().unwrap_or_else(PoisonError::into_inner)
+    fn problems(&self) -> MutexGuard<'_, Problems> {
+        self.0.problems.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -277,19 +277,19 @@ mod tests {
     use super::*;
     use crate::fixture;
 
-    fn store(memory: &Memory, before: &Assignment, now: Assignment) -> Assignment {
+    fn store(memory: &AssignmentStore, before: &Assignment, now: Assignment) -> Assignment {
         memory.store(&now, &AssignmentDelta::between(before, &now)).unwrap();
         now
     }
 
     fn restarted(dir: &Path) -> Assignment {
-        Memory::new(dir).load(fixture::HERE)
+        AssignmentStore::new(dir).load(fixture::HERE)
     }
 
     #[test]
     fn what_was_stored_last_is_remembered() {
         let dir = tempfile::tempdir().unwrap();
-        let memory = Memory::new(dir.path());
+        let memory = AssignmentStore::new(dir.path());
         let mut held = memory.load(fixture::HERE);
         assert_eq!(held, Assignment::default());
         for (generation, tasks) in [(3, &[1, 2][..]), (5, &[2]), (6, &[2, 3, 4]), (7, &[])] {
@@ -297,7 +297,7 @@ mod tests {
         }
         store(&memory, &held, fixture::assignment(4, &[1]));
         drop(memory);
-        let memory = Memory::new(dir.path());
+        let memory = AssignmentStore::new(dir.path());
         assert_eq!(memory.load(fixture::HERE), held);
         // Another agent of the same process loads it too.
         assert_eq!(memory.load(fixture::HERE), held);
@@ -305,7 +305,7 @@ mod tests {
         held = store(&memory, &held, fixture::assignment(8, &[5]));
         assert_eq!(memory.problem(), None);
         drop(memory);
-        let memory = Memory::new(dir.path());
+        let memory = AssignmentStore::new(dir.path());
         assert_eq!(memory.load(fixture::HERE), held);
         memory.forget().unwrap();
         memory.forget().unwrap();
@@ -315,8 +315,8 @@ mod tests {
     #[test]
     fn the_assignment_of_another_node_is_not_used() {
         let dir = tempfile::tempdir().unwrap();
-        store(&Memory::new(dir.path()), &Assignment::default(), fixture::assignment(3, &[1]));
-        assert_eq!(Memory::new(dir.path()).load(fixture::ELSEWHERE), Assignment::default());
+        store(&AssignmentStore::new(dir.path()), &Assignment::default(), fixture::assignment(3, &[1]));
+        assert_eq!(AssignmentStore::new(dir.path()).load(fixture::ELSEWHERE), Assignment::default());
     }
 
     #[test]
@@ -327,9 +327,9 @@ mod tests {
             |dir: &Path| fs::remove_dir_all(dir.join("memory")).unwrap(),
         ] {
             let dir = tempfile::tempdir().unwrap();
-            store(&Memory::new(dir.path()), &Assignment::default(), fixture::assignment(7, &[1, 2]));
+            store(&AssignmentStore::new(dir.path()), &Assignment::default(), fixture::assignment(7, &[1, 2]));
             spoil(dir.path());
-            let memory = Memory::new(dir.path());
+            let memory = AssignmentStore::new(dir.path());
             let found = memory.load(fixture::HERE);
             assert_eq!(found, Assignment { generation: Generation(7), ..Assignment::default() });
             let mut older = found.clone();
@@ -346,11 +346,11 @@ mod tests {
     #[test]
     fn rows_that_cannot_be_opened_for_a_while_are_kept() {
         let dir = tempfile::tempdir().unwrap();
-        let stored = store(&Memory::new(dir.path()), &Assignment::default(), fixture::assignment(7, &[1, 2]));
+        let stored = store(&AssignmentStore::new(dir.path()), &Assignment::default(), fixture::assignment(7, &[1, 2]));
         let (rows, kept) = (dir.path().join("memory/db"), dir.path().join("kept"));
         fs::rename(&rows, &kept).unwrap();
         fs::create_dir(&rows).unwrap();
-        let memory = Memory::new(dir.path());
+        let memory = AssignmentStore::new(dir.path());
         assert_eq!(memory.load(fixture::HERE), Assignment { generation: Generation(7), ..Assignment::default() });
         let problem = memory.problem().unwrap();
         assert!(problem.contains("without its last assignment (7)") && !problem.contains("moved"), "{problem}");
@@ -370,7 +370,7 @@ mod tests {
     fn a_flipped_bit_or_a_truncated_file_leaves_the_assignment_or_none() {
         let whole = fixture::assignment(7, &[1, 2]);
         let written = tempfile::tempdir().unwrap();
-        store(&Memory::new(written.path()), &Assignment::default(), whole.clone());
+        store(&AssignmentStore::new(written.path()), &Assignment::default(), whole.clone());
         let mut lost = 0;
         for file in files(&written.path().join("memory")) {
             let bytes = fs::read(&file).unwrap();
@@ -385,7 +385,7 @@ mod tests {
                         fs::create_dir_all(to.parent().unwrap()).unwrap();
                         fs::write(to, if other == file { spoiled.to_vec() } else { fs::read(other).unwrap() }).unwrap();
                     }
-                    let memory = Memory::new(dir.path());
+                    let memory = AssignmentStore::new(dir.path());
                     let found = memory.load(fixture::HERE);
                     if found != whole {
                         lost += 1;
@@ -405,12 +405,12 @@ mod tests {
     fn a_row_that_does_not_parse_is_moved_aside_with_the_others() {
         for row in [&[1, 0xc1][..], &[9], &[]] {
             let dir = tempfile::tempdir().unwrap();
-            store(&Memory::new(dir.path()), &Assignment::default(), fixture::assignment(7, &[1]));
+            store(&AssignmentStore::new(dir.path()), &Assignment::default(), fixture::assignment(7, &[1]));
             let rows = sled::open(dir.path().join("memory")).unwrap();
             rows.insert([b't', 0, 0, 0, 0, 0, 0, 0, 1], row).unwrap();
             rows.flush().unwrap();
             drop(rows);
-            let memory = Memory::new(dir.path());
+            let memory = AssignmentStore::new(dir.path());
             assert_eq!(memory.load(fixture::HERE), Assignment { generation: Generation(7), ..Assignment::default() });
             let problem = memory.problem().unwrap();
             assert!(problem.contains("row") && problem.contains("memory.unreadable-"), "{problem}");
@@ -422,7 +422,7 @@ mod tests {
     #[test]
     fn rows_older_than_the_mark_are_not_used() {
         let dir = tempfile::tempdir().unwrap();
-        let memory = Memory::new(dir.path());
+        let memory = AssignmentStore::new(dir.path());
         let held = store(&memory, &Assignment::default(), fixture::assignment(7, &[1, 2]));
         // As on a full disk: the mark is written, new rows are not.
         memory.disk().mark.store(fixture::HERE, Generation(9)).unwrap();
@@ -434,10 +434,10 @@ mod tests {
     #[test]
     fn a_damaged_mark_is_moved_aside_and_the_rows_are_used() {
         let dir = tempfile::tempdir().unwrap();
-        store(&Memory::new(dir.path()), &Assignment::default(), fixture::assignment(7, &[1]));
+        store(&AssignmentStore::new(dir.path()), &Assignment::default(), fixture::assignment(7, &[1]));
         fs::write(dir.path().join("generation"), b"nonsense").unwrap();
         fs::write(dir.path().join("assignment"), b"as an older version wrote it").unwrap();
-        let memory = Memory::new(dir.path());
+        let memory = AssignmentStore::new(dir.path());
         assert_eq!(memory.load(fixture::HERE), fixture::assignment(7, &[1]));
         let problem = memory.problem().unwrap();
         assert!(problem.contains("generation.unreadable-") && problem.contains("assignment.unreadable-"), "{problem}");

@@ -49,7 +49,7 @@ impl Identity {
             (Networking::Own(_) | Networking::None | Networking::Of(_), None) => name.to_string(),
         };
         Self {
-            hosts: hosts_by_hand(container, &hostname),
+            hosts: standalone_hosts(container, &hostname),
             resolv_conf: match networking {
                 Networking::Own(_) => resolv_conf(&host.resolv_conf, &spec.dns),
                 Networking::Host => host.resolv_conf_with(&spec.dns),
@@ -77,7 +77,7 @@ pub(crate) fn task(id: WorkloadId, task: &TaskAssignment, netns: PathBuf, host: 
 }
 
 /// Builds the configuration of a standalone container.
-pub(crate) fn by_hand(
+pub(crate) fn standalone(
     id: WorkloadId,
     container: &ContainerAssignment,
     netns: PathBuf,
@@ -114,7 +114,7 @@ pub(crate) fn by_hand(
 }
 
 /// The lines of a standalone container's `/etc/hosts`. They change when its networks do.
-pub(crate) fn hosts_by_hand(container: &ContainerAssignment, hostname: &str) -> Vec<String> {
+pub(crate) fn standalone_hosts(container: &ContainerAssignment, hostname: &str) -> Vec<String> {
     let own = hosts(&container.spec.container, &container.endpoints, &container.gateways, hostname);
     own.into_iter().chain(container.links.iter().flat_map(links::hosts)).collect()
 }
@@ -263,7 +263,7 @@ mod tests {
         let nas: IpAddr = [192, 0, 2, 9].into();
         container.spec.container.extra_hosts =
             vec![("up".to_owned(), HostAddress::Gateway), ("nas".to_owned(), HostAddress::At(nas))];
-        let lines = hosts_by_hand(&container, "db");
+        let lines = standalone_hosts(&container, "db");
         assert_eq!(lines, ["172.17.0.1\tup", "192.0.2.9\tnas", "10.0.1.11\tdb"]);
     }
 

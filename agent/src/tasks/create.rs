@@ -42,7 +42,7 @@ impl Host {
         // The settings that depend on the network are placeholders. The container's start replaces them.
         let (host, netns) = (HostFiles::default(), self.kernel().netns_path(Ns::Task(id)));
         let identity = Identity::of_container(container, &host);
-        let mut config = config::by_hand(id, container, netns, &host, identity);
+        let mut config = config::standalone(id, container, netns, &host, identity);
         super::socket::choose(&mut config).await;
         self.runtime().create(config).await
     }

@@ -20,7 +20,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The checks of one container from one start to its end.
 #[derive(Debug, Clone)]
-pub(crate) struct Watch {
+pub(crate) struct HealthMonitor {
     probe: Probe,
     started: Instant,
     health: Health,
@@ -34,7 +34,7 @@ pub(crate) struct Watch {
 /// The result of one probe: why it failed, if it did.
 pub(crate) type Probed = Result<(), String>;
 
-impl Watch {
+impl HealthMonitor {
     /// `known` is the health that an earlier daemon reported.
     pub(crate) fn new(probe: Probe, started: Instant, now: Instant, known: Health) -> Self {
         let mut watch = Self { probe, started, health: known, failures: 0, due: None, why: String::new() };
@@ -104,8 +104,8 @@ pub(crate) async fn probe(runtime: Runtime, container: String, probe: Probe) -> 
         let mut session = runtime.exec(&container, config).await.map_err(|e| chain(&e))?;
         let mut output = Vec::new();
         while let Some((_, piece)) = session.output.next().await {
-            let room = OUTPUT_BYTES.saturating_sub(output.len());
-            output.extend_from_slice(&piece[..piece.len().min(room)]);
+            let free_bytes = OUTPUT_BYTES.saturating_sub(output.len());
+            output.extend_from_slice(&piece[..piece.len().min(free_bytes)]);
         }
         let code = session.exit.await.map_err(|e| chain(&e))?;
         Ok::<_, String>((code, String::from_utf8_lossy(&output).trim().to_owned()))
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn enough_failures_in_a_row_make_it_unhealthy_and_one_success_healthy() {
         let now = Instant::now();
-        let mut watch = Watch::new(example(), now, now, Health::Starting);
+        let mut watch = HealthMonitor::new(example(), now, now, Health::Starting);
         for (probed, health) in [
             (failed(), Health::Starting),
             (failed(), Health::Starting),
@@ -160,7 +160,7 @@ mod tests {
             let why = "health check failed 3 times in a row: exit code 1";
             assert_eq!(watch.why(), if health == Health::Unhealthy { why } else { "" });
         }
-        let mut never = Watch::new(example(), now, now, Health::Starting);
+        let mut never = HealthMonitor::new(example(), now, now, Health::Starting);
         (0..3).for_each(|_| never.note(now, failed()));
         assert_eq!(never.health(), Health::Unhealthy);
     }
@@ -169,13 +169,13 @@ mod tests {
     fn failures_within_the_start_period_count_after_the_first_success() {
         let now = Instant::now();
         let probe = Probe { start_period: SECOND * 60, retries: 1, ..example() };
-        let mut watch = Watch::new(probe.clone(), now, now, Health::Starting);
+        let mut watch = HealthMonitor::new(probe.clone(), now, now, Health::Starting);
         watch.note(now + SECOND * 59, failed());
         assert_eq!(watch.health(), Health::Starting);
         watch.note(now + SECOND * 60, failed());
         assert_eq!(watch.health(), Health::Unhealthy);
 
-        let mut watch = Watch::new(probe, now, now, Health::Starting);
+        let mut watch = HealthMonitor::new(probe, now, now, Health::Starting);
         watch.note(now + SECOND, Ok(()));
         watch.note(now + SECOND * 2, failed());
         assert_eq!(watch.health(), Health::Unhealthy);
@@ -184,7 +184,8 @@ mod tests {
     #[test]
     fn probes_are_due_one_interval_apart_and_run_one_at_a_time() {
         let now = Instant::now();
-        let mut watch = Watch::new(Probe { start_period: SECOND * 60, ..example() }, now, now, Health::Starting);
+        let mut watch =
+            HealthMonitor::new(Probe { start_period: SECOND * 60, ..example() }, now, now, Health::Starting);
         assert_eq!(watch.due(), Some(now + SECOND), "the start interval");
         assert_eq!(watch.begin(now), None);
         assert!(watch.begin(now + SECOND).is_some());
@@ -196,7 +197,7 @@ mod tests {
     #[test]
     fn the_health_from_an_earlier_daemon_holds_until_probes_change_it() {
         let now = Instant::now();
-        let mut watch = Watch::new(example(), now, now, Health::Healthy);
+        let mut watch = HealthMonitor::new(example(), now, now, Health::Healthy);
         watch.note(now, failed());
         assert_eq!(watch.health(), Health::Healthy);
     }

@@ -8,10 +8,10 @@ use std::{any::Any, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::{
+    activity::Activity,
     assigned::Assigned,
-    doing::Doing,
     drain::Drain,
-    health::Watch,
+    health::HealthMonitor,
     names::Serving,
     step::{Image, Unstarted},
 };
@@ -38,13 +38,13 @@ pub(super) struct Life {
     /// Whether a step is running.
     pub(super) busy: bool,
     /// What the running step is doing.
-    pub(super) doing: Doing,
+    pub(super) activity: Activity,
     /// When the task began to wait for its start.
     pub(super) unready_since: Option<Instant>,
     /// When to retry, if the last step failed.
-    pub(super) rest_until: Option<Instant>,
+    pub(super) retry_at: Option<Instant>,
     /// Why the last step failed.
-    pub(super) rests_because: String,
+    pub(super) last_error: String,
     pub(super) backoff: Backoff,
     /// When the setup of its network first failed.
     pub(super) unwired_since: Option<Instant>,
@@ -60,18 +60,18 @@ pub(super) struct Life {
     /// The sidecar that has to run before it starts.
     pub(super) waits_for: Option<String>,
     /// The problem of one of its sidecars that was reported last.
-    pub(super) trouble: Option<String>,
+    pub(super) sidecar_problem: Option<String>,
     /// The restart state of a standalone container.
     pub(super) run: Run,
     /// Whether the last pass found nothing to do.
     pub(super) waits: bool,
     /// The state that the last pass saw, if it found nothing to do.
-    pub(super) rest: Option<Rest>,
+    pub(super) steady: Option<Steady>,
 }
 
 /// The state of a container that runs as assigned. Passes skip the container while this stays the same.
 #[derive(Debug, Clone)]
-pub(super) struct Rest {
+pub(super) struct Steady {
     /// Its row in the assignment, and the row of its network's owner. Pointers are compared: a changed row is a new
     /// `Arc`.
     pub(super) assigned: [Arc<dyn Any + Send + Sync>; 2],
@@ -82,10 +82,10 @@ pub(super) struct Rest {
     pub(super) resolvers: u64,
 }
 
-impl PartialEq for Rest {
+impl PartialEq for Steady {
     fn eq(&self, other: &Self) -> bool {
-        let rows = |rest: &Self| rest.assigned.each_ref().map(|row| Arc::as_ptr(row).cast::<()>());
-        let seen = |rest: &Self| (rest.started_at_ms, rest.owner_runs, rest.resolvers);
+        let rows = |it: &Self| it.assigned.each_ref().map(|row| Arc::as_ptr(row).cast::<()>());
+        let seen = |it: &Self| (it.started_at_ms, it.owner_runs, it.resolvers);
         rows(self) == rows(other) && seen(self) == seen(other)
     }
 }
@@ -95,7 +95,7 @@ impl PartialEq for Rest {
 pub(super) struct Checks {
     pub(super) started_at_ms: u64,
     /// `None` if it has no health check, or shall not run any more.
-    pub(super) watch: Option<Watch>,
+    pub(super) watch: Option<HealthMonitor>,
 }
 
 /// The restart state of a standalone container since the user last started it.
@@ -126,7 +126,7 @@ pub(super) struct Tie {
     /// The first sidecar that is not ready, and why if that is known.
     pub(super) waits_for: Option<String>,
     /// What is wrong with a sidecar of a task that runs.
-    pub(super) trouble: Option<String>,
+    pub(super) sidecar_problem: Option<String>,
     /// Why a sidecar cannot start.
     pub(super) failure: Option<String>,
     /// Whether other containers still run on its network stack.
@@ -150,10 +150,10 @@ impl Default for Life {
             retries: false,
             serving: None,
             busy: false,
-            doing: Doing::default(),
+            activity: Activity::default(),
             unready_since: None,
-            rest_until: None,
-            rests_because: String::new(),
+            retry_at: None,
+            last_error: String::new(),
             backoff: Backoff::new(RETRY.0, RETRY.1),
             unwired_since: None,
             drain: None,
@@ -162,10 +162,10 @@ impl Default for Life {
             resumes: false,
             grace: ContainerSpec::DEFAULT_STOP_GRACE,
             waits_for: None,
-            trouble: None,
+            sidecar_problem: None,
             run: Run::new(0, 0),
             waits: false,
-            rest: None,
+            steady: None,
         }
     }
 }
@@ -187,13 +187,13 @@ impl Run {
         }
     }
 
-    pub(super) fn is_seen_running(&mut self, now: Instant) {
+    pub(super) fn note_running(&mut self, now: Instant) {
         if now >= *self.running_since.get_or_insert(now) + STABLE_AFTER {
             self.endings = 0;
         }
     }
 
-    pub(super) fn is_seen_ended(&mut self, now: Instant) {
+    pub(super) fn note_ended(&mut self, now: Instant) {
         if self.running_since.take().is_some_and(|since| now >= since + STABLE_AFTER) {
             self.pause.reset();
             self.endings = 0;
@@ -224,7 +224,7 @@ impl Run {
 
 impl Life {
     /// Notes what is assigned, and whether the container runs.
-    pub(super) fn see(&mut self, assigned: Option<Assigned<'_>>, container: Option<&ContainerState>, now: Instant) {
+    pub(super) fn observe(&mut self, assigned: Option<Assigned<'_>>, container: Option<&ContainerState>, now: Instant) {
         let has_ended = matches!(container, Some(ContainerState::Exited(_)));
         if let Some(assigned) = assigned {
             if self.run.start != assigned.start() {
@@ -243,9 +243,9 @@ impl Life {
             self.unwired_since = None;
         }
         match container {
-            Some(ContainerState::Running { .. }) => self.run.is_seen_running(now),
+            Some(ContainerState::Running { .. }) => self.run.note_running(now),
             Some(ContainerState::Created) => {}
-            Some(ContainerState::Exited(_)) | None => self.run.is_seen_ended(now),
+            Some(ContainerState::Exited(_)) | None => self.run.note_ended(now),
         }
         if !self.resumes && assigned.map_or(has_ended, |assigned| assigned.loses_network(container)) {
             self.serving = None;
@@ -258,22 +258,22 @@ impl Life {
     /// When the next pass must check this container, even without an event. Not used while a step runs.
     pub(super) fn due(&self) -> Option<Instant> {
         let times = [
-            self.rest_until,
-            self.out_of_patience_at(),
+            self.retry_at,
+            self.wire_deadline(),
             self.drain.map(|drain| drain.due()),
             self.run.restart_at,
-            self.watch().and_then(Watch::due),
+            self.watch().and_then(HealthMonitor::due),
         ];
         times.into_iter().flatten().min()
     }
 
     /// Whether a pass may skip this container, because it would find the same as the last one.
-    pub(super) fn rests(&self, now: &Rest, at: Instant) -> bool {
-        let may_rest = !self.busy && self.unready_since.is_none() && self.due().is_none_or(|due| at < due);
-        may_rest && self.rest.as_ref() == Some(now)
+    pub(super) fn is_steady(&self, now: &Steady, at: Instant) -> bool {
+        let may_skip = !self.busy && self.unready_since.is_none() && self.due().is_none_or(|due| at < due);
+        may_skip && self.steady.as_ref() == Some(now)
     }
 
-    pub(super) fn watch(&self) -> Option<&Watch> {
+    pub(super) fn watch(&self) -> Option<&HealthMonitor> {
         self.health.as_ref()?.watch.as_ref()
     }
 
@@ -282,7 +282,7 @@ impl Life {
     }
 
     /// Notes whether its restart policy wants to start the container again.
-    pub(super) fn is_restarted(&mut self, by_policy: bool) {
+    pub(super) fn note_restart_policy(&mut self, by_policy: bool) {
         self.run.by_user &= self.failure.is_some();
         self.retries = by_policy && !self.run.by_user;
     }
@@ -309,21 +309,21 @@ impl Life {
 
     /// Fails a container that cannot have one of its published ports: another program has it, or this host lacks its
     /// address.
-    pub(super) fn without_port(&mut self, container: Option<&ContainerState>, closed: Option<&String>) {
+    pub(super) fn fail_without_port(&mut self, container: Option<&ContainerState>, closed: Option<&String>) {
         if matches!(container, None | Some(ContainerState::Exited(_))) && self.failure.is_none() {
             self.failure = closed.map(|why| Unstarted { unwired: self.retries, ..Unstarted::other(why) });
         }
     }
 
     /// Fails a container whose stored files cannot be read, because it would start without them.
-    pub(super) fn without_files(&mut self, there: bool, files: Option<&SetAside>) {
+    pub(super) fn fail_without_files(&mut self, there: bool, files: Option<&SetAside>) {
         if let Some(files) = files.filter(|_| !there && self.failure.is_none()) {
             self.failure = Some(Unstarted::other(files.to_string()));
         }
     }
 
     /// Applies the effects of the other containers that share its network stack.
-    pub(super) fn is_tied(&mut self, tie: &Tie, container: Option<&ContainerState>, now: Instant) {
+    pub(super) fn note_tie(&mut self, tie: &Tie, container: Option<&ContainerState>, now: Instant) {
         if tie.end == Some(End::Over { by_itself: true }) {
             // A sidecar's log is kept as long as its task's.
             self.ended_at.get_or_insert(now);
@@ -341,32 +341,32 @@ impl Life {
     }
 
     /// Schedules another attempt for a sidecar that failed to restart. Its task keeps running meanwhile.
-    pub(super) fn tries_again(&mut self, now: Instant) {
+    pub(super) fn retry_later(&mut self, now: Instant) {
         if let Some(failure) = self.failure.take() {
             tracing::warn!(why = failure.why, "a sidecar could not be started again");
-            self.rest_until = Some(now + self.backoff.delay());
-            self.rests_because = failure.why;
+            self.retry_at = Some(now + self.backoff.delay());
+            self.last_error = failure.why;
         }
     }
 
     /// Clears the network failure of a container with a restart policy, once its network is ready.
-    pub(super) fn come_back(&mut self, wired: bool, restart: RestartMode) {
+    pub(super) fn recover_once_wired(&mut self, wired: bool, restart: RestartMode) {
         if wired && restart != RestartMode::No {
             self.failure.take_if(|failure| failure.unwired);
         }
     }
 
-    pub(super) fn out_of_patience_at(&self) -> Option<Instant> {
+    pub(super) fn wire_deadline(&self) -> Option<Instant> {
         self.unwired_since.map(|since| since + WIRE_TIMEOUT)
     }
 
     /// Fails a task whose network cannot be wired: at once if the cause is permanent, otherwise after
     /// [`WIRE_TIMEOUT`].
-    pub(super) fn patience(&mut self, wired: bool, failure: Option<Failure>, now: Instant) {
+    pub(super) fn fail_if_unwired(&mut self, wired: bool, failure: Option<Failure>, now: Instant) {
         match failure {
-            Some(Failure { why, stays }) if !wired && self.image == Image::Here && self.failure.is_none() => {
+            Some(Failure { why, is_permanent }) if !wired && self.image == Image::Here && self.failure.is_none() => {
                 self.unwired_since.get_or_insert(now);
-                if stays || self.out_of_patience_at().is_some_and(|at| now >= at) {
+                if is_permanent || self.wire_deadline().is_some_and(|at| now >= at) {
                     self.failure = Some(Unstarted::unwired(&why));
                     self.unwired_since = None;
                 }
@@ -382,7 +382,7 @@ mod tests {
 
     /// The pause before the restart, after an end at `now`.
     fn rest(run: &mut Run, now: Instant) -> Duration {
-        run.is_seen_ended(now);
+        run.note_ended(now);
         assert!(!run.restarts_now(now));
         let at = run.restart_at.unwrap();
         assert!(run.restarts_now(at));
@@ -393,7 +393,7 @@ mod tests {
     fn a_failed_start_is_tried_again_if_it_was_one_by_the_policy() {
         let (mut life, mut now, mut pauses) = (Life::default(), Instant::now(), Vec::new());
         for _ in 0..12 {
-            life.is_restarted(true);
+            life.note_restart_policy(true);
             assert!(!life.is_held_back() && !life.starts_now(true, now));
             let at = life.due().unwrap();
             assert!(life.starts_now(true, at) && life.failure.is_none());
@@ -405,7 +405,7 @@ mod tests {
 
         assert!(life.starts_now(false, now));
         life.failure = Some(Unstarted::other("no such path"));
-        life.is_restarted(true);
+        life.note_restart_policy(true);
         assert!(life.is_held_back());
     }
 
@@ -413,11 +413,11 @@ mod tests {
     fn a_restart_waits_for_its_port_and_a_start_by_the_user_does_not() {
         for by_policy in [true, false] {
             let mut life = Life::default();
-            life.is_restarted(by_policy);
-            life.without_port(None, Some(&"no such address".to_owned()));
+            life.note_restart_policy(by_policy);
+            life.fail_without_port(None, Some(&"no such address".to_owned()));
             assert!(life.is_held_back());
-            life.come_back(true, RestartMode::Always);
-            life.without_port(None, None);
+            life.recover_once_wired(true, RestartMode::Always);
+            life.fail_without_port(None, None);
             assert_eq!(life.is_held_back(), !by_policy);
         }
     }
@@ -426,16 +426,16 @@ mod tests {
     fn restart_pauses_grow_until_a_container_has_run_for_a_while() {
         let mut run = Run::new(1, 0);
         let mut now = Instant::now();
-        let mut rests = Vec::new();
+        let mut is_steady = Vec::new();
         for _ in 0..12 {
-            run.is_seen_running(now);
-            rests.push(rest(&mut run, now));
+            run.note_running(now);
+            is_steady.push(rest(&mut run, now));
             now += Duration::from_secs(1);
         }
-        assert!(rests[0] <= RESTART.0 && rests[4] >= RESTART.0 * 8, "{rests:?}");
-        assert!(rests.iter().all(|rest| *rest <= RESTART.1) && rests[11] >= RESTART.1 / 2, "{rests:?}");
+        assert!(is_steady[0] <= RESTART.0 && is_steady[4] >= RESTART.0 * 8, "{is_steady:?}");
+        assert!(is_steady.iter().all(|rest| *rest <= RESTART.1) && is_steady[11] >= RESTART.1 / 2, "{is_steady:?}");
         assert_eq!(run.restarts, 12);
-        run.is_seen_running(now);
+        run.note_running(now);
         assert!(rest(&mut run, now + STABLE_AFTER) <= RESTART.0);
     }
 }

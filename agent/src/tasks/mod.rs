@@ -3,22 +3,22 @@
 //! Whatever has happened, each pass checks every task and does its next [`step`]. Steps take time and run beside the
 //! loop, one at a time for each task.
 
+mod activity;
+mod advance;
 mod assigned;
 mod config;
 mod create;
-mod doing;
 mod drain;
 mod health;
 mod life;
 mod links;
-mod look;
 mod names;
 mod resume;
 mod shared;
 mod socket;
+mod status;
 mod step;
 mod template;
-mod told;
 mod volumes;
 mod wait;
 mod work;
@@ -49,20 +49,20 @@ use crate::{
     containers::{self, Containers},
     files::Files,
     network::progress::Converged,
-    session::{Line, departures::Departures, report::Reports},
+    session::{SessionState, departures::Departures, report::Reports},
 };
 use assigned::Assigned;
-use health::{Probed, Watch};
-use life::{Checks, Life, Rest};
+use health::{HealthMonitor, Probed};
+use life::{Checks, Life, Steady};
 pub(crate) use names::{HOST, Names, Serving};
-pub(crate) use resume::Waiting;
+pub(crate) use resume::BlockedTasks;
 use step::{Image, Unstarted};
 use work::Outcome;
 
 /// The most images that are fetched at once. More pulls would only share the same disk and network.
-const FETCHES: usize = 4;
+const MAX_FETCHES: usize = 4;
 /// The most containers that start at once. More would only slow each other down.
-const STARTS: usize = 8;
+const MAX_STARTS: usize = 8;
 /// How many containers of ended tasks are kept for their logs, and for how long. Only containers that ended by
 /// themselves are kept, because somebody will want to know why.
 const KEPT: usize = 10;
@@ -76,11 +76,11 @@ pub(crate) struct Tasks {
     reports: Reports,
     departures: Departures,
     files: Files,
-    line: watch::Receiver<Line>,
-    waiting: watch::Sender<Waiting>,
+    session_state: watch::Receiver<SessionState>,
+    waiting: watch::Sender<BlockedTasks>,
     lives: BTreeMap<WorkloadId, Life>,
     /// When the last pass began. That pass has handled all earlier deadlines.
-    looked_at: Instant,
+    last_pass_at: Instant,
     work: JoinSet<(WorkloadId, Outcome)>,
     /// The running health checks, each with the start time of its container.
     probes: JoinSet<(WorkloadId, u64, Probed)>,
@@ -96,7 +96,7 @@ impl Tasks {
         reports: Reports,
         departures: Departures,
         files: Files,
-        line: watch::Receiver<Line>,
+        session_state: watch::Receiver<SessionState>,
     ) -> Self {
         Self {
             names: Names::new(host.resolver().clone()),
@@ -106,14 +106,14 @@ impl Tasks {
             reports,
             departures,
             files,
-            line,
+            session_state,
             waiting: watch::Sender::default(),
             lives: BTreeMap::new(),
-            looked_at: Instant::now(),
+            last_pass_at: Instant::now(),
             work: JoinSet::new(),
             probes: JoinSet::new(),
-            fetches: Arc::new(Semaphore::new(FETCHES)),
-            starts: Arc::new(Semaphore::new(STARTS)),
+            fetches: Arc::new(Semaphore::new(MAX_FETCHES)),
+            starts: Arc::new(Semaphore::new(MAX_STARTS)),
         }
     }
 
@@ -121,12 +121,12 @@ impl Tasks {
         &self.names
     }
 
-    pub(crate) fn waiting(&self) -> watch::Receiver<Waiting> {
+    pub(crate) fn waiting(&self) -> watch::Receiver<BlockedTasks> {
         self.waiting.subscribe()
     }
 
     /// Keeps the resolver running and up to date, beside [`Self::run`].
-    pub(crate) fn keep_resolver(&self, shutdown: CancellationToken) -> impl Future<Output = ()> + Send + 'static {
+    pub(crate) fn supervise_resolver(&self, shutdown: CancellationToken) -> impl Future<Output = ()> + Send + 'static {
         let names = self.names.clone();
         async move { shutdown.run_until_cancelled(names.run()).await.unwrap_or(()) }
     }
@@ -151,11 +151,11 @@ impl Tasks {
                     if changed.is_err() { return }
                     // Do this first, so that the name of a removed task is gone at once.
                     let assignment = self.assignment.borrow_and_update().clone();
-                    self.names.tell(&assignment);
+                    self.names.set_assignment(&assignment);
                 }
                 changed = containers.changed() => if changed.is_err() { return },
                 changed = self.converged.changed() => if changed.is_err() { return },
-                Ok(()) = self.line.changed() => {}
+                Ok(()) = self.session_state.changed() => {}
                 Some(done) = self.work.join_next() => self.note(done),
                 Some(done) = self.probes.join_next() => self.note_probe(done),
                 changed = resolver_ended.changed() => if changed.is_err() { return },
@@ -166,7 +166,7 @@ impl Tasks {
             while let Some(done) = self.work.try_join_next() {
                 self.note(done);
             }
-            self.look();
+            self.pass();
         }
     }
 
@@ -177,7 +177,7 @@ impl Tasks {
         let due = self.lives.values().filter(|life| !life.busy).filter_map(Life::due);
         // An ended task needs two more passes: one in which it may resume, and one that deletes its files.
         let ended = self.lives.values().filter_map(|life| life.ended_at);
-        let after_end = ended.flat_map(|at| [at + resume::TIMEOUT, at + KEPT_FOR]).filter(|at| *at > self.looked_at);
+        let after_end = ended.flat_map(|at| [at + resume::TIMEOUT, at + KEPT_FOR]).filter(|at| *at > self.last_pass_at);
         due.chain(explains).chain(after_end).min()
     }
 
@@ -189,7 +189,7 @@ impl Tasks {
             Some(ContainerState::Created | ContainerState::Running { .. })
         );
         let Some(life) = self.lives.get_mut(&task) else { return };
-        (life.busy, life.rest) = (false, None);
+        (life.busy, life.steady) = (false, None);
         let failed = match outcome {
             Outcome::Image(Ok(())) => {
                 life.image = Image::Here;
@@ -214,7 +214,7 @@ impl Tasks {
             }
             Outcome::Serving(Err(why)) | Outcome::Done(Err(why)) | Outcome::Hosts(.., Err(why)) => Some(why),
             Outcome::Panicked(panic) => {
-                let why = format!("a defect of shoal: {} failed: {panic}", life.doing.what());
+                let why = format!("a defect of shoal: {} failed: {panic}", life.activity.get());
                 if !runs && life.failure.is_none() {
                     life.failure = Some(Unstarted::other(why.clone()));
                 }
@@ -225,8 +225,8 @@ impl Tasks {
             None => life.backoff.reset(),
             Some(why) => {
                 tracing::warn!(%task, "a step failed and will be retried: {why}");
-                life.rest_until = Some(Instant::now() + life.backoff.delay());
-                life.rests_because = why;
+                life.retry_at = Some(Instant::now() + life.backoff.delay());
+                life.last_error = why;
             }
         }
     }
@@ -234,7 +234,7 @@ impl Tasks {
     fn note_probe(&mut self, done: Result<(WorkloadId, u64, Probed), JoinError>) {
         let Ok((task, started_at_ms, probed)) = done else { return };
         let Some(life) = self.lives.get_mut(&task) else { return };
-        life.rest = None;
+        life.steady = None;
         let checks = life.health.as_mut().filter(|checks| checks.started_at_ms == started_at_ms);
         let watch = checks.and_then(|checks| checks.watch.as_mut());
         // If there is no monitor, the probed container has ended since.
@@ -258,7 +258,7 @@ impl Tasks {
             // The managers' record applies only to a container that already ran when this daemon started.
             let known = if life.health.is_none() { known } else { Health::Starting };
             let probe = self.host.runtime().status(&containers::id(id)).ok().and_then(|status| status.probe);
-            let watch = probe.map(|p| Watch::new(p, health::started(started_at_ms, now), now, known));
+            let watch = probe.map(|p| HealthMonitor::new(p, health::started(started_at_ms, now), now, known));
             life.health = Some(Checks { started_at_ms, watch });
         }
         let watch = life.health.as_mut().and_then(|checks| checks.watch.as_mut());
@@ -272,8 +272,8 @@ impl Tasks {
     }
 
     /// Does the next step of each task that has one.
-    fn look(&mut self) {
-        self.looked_at = Instant::now();
+    fn pass(&mut self) {
+        self.last_pass_at = Instant::now();
         let assignment = self.assignment.borrow().clone();
         if assignment.node.is_none() {
             // Without an assignment, running containers are left alone.
@@ -289,16 +289,16 @@ impl Tasks {
         // Go from high ids to low, so that sidecars come before the tasks that wait for them.
         for id in all.into_iter().rev() {
             // A task with sidecars is never skipped, because it reports their problems.
-            let rest = self.rest(id, &assignment, &containers).filter(|_| !sharing.contains_key(&id));
-            if let (Some(rest), Some(life), true) = (&rest, self.lives.get(&id), is_quiet)
-                && life.rests(rest, now)
+            let steady = self.steady(id, &assignment, &containers).filter(|_| !sharing.contains_key(&id));
+            if let (Some(steady), Some(life), true) = (&steady, self.lives.get(&id), is_quiet)
+                && life.is_steady(steady, now)
             {
                 continue;
             }
-            self.look_at(id, &assignment, &containers, &sharing, kept.contains(&id));
+            self.advance(id, &assignment, &containers, &sharing, kept.contains(&id));
             self.explain(id, &assignment, containers.get(&id));
             if let Some(life) = self.lives.get_mut(&id) {
-                life.rest = rest.filter(|_| is_quiet && life.waits);
+                life.steady = steady.filter(|_| is_quiet && life.waits);
             }
         }
         // This also stops serving containers that were served by an earlier daemon and have ended since.
@@ -313,7 +313,7 @@ impl Tasks {
     }
 
     /// The state that must stay the same for passes to skip a container. `None` unless it runs and is assigned.
-    fn rest(&self, id: WorkloadId, assignment: &Assignment, containers: &Containers) -> Option<Rest> {
+    fn steady(&self, id: WorkloadId, assignment: &Assignment, containers: &Containers) -> Option<Steady> {
         let Some(&ContainerState::Running { started_at_ms, .. }) = containers.get(&id) else { return None };
         let row = |id: WorkloadId| -> Option<Arc<dyn Any + Send + Sync>> {
             match (assignment.tasks.get(&id), assignment.containers.get(&id)) {
@@ -328,7 +328,7 @@ impl Tasks {
             // Do not skip a sidecar before its task runs: the task may still fail to start.
             return None;
         }
-        Some(Rest {
+        Some(Steady {
             assigned: [row(id)?, row(owner)?],
             started_at_ms,
             owner_runs,
@@ -355,10 +355,10 @@ impl Tasks {
             Some(ContainerState::Exited(_)) => false,
         };
         let now = Instant::now();
-        life.is_unready(wanted && unready, now);
+        life.note_unready(wanted && unready, now);
         let converged = self.converged.borrow();
         let failure = converged.failure(assignment, id);
-        let seen = wait::Seen {
+        let seen = wait::Readiness {
             container,
             wired: converged.wired.contains_key(&id),
             network: failure.as_ref().map(|failure| failure.why.as_str()),

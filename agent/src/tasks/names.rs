@@ -47,8 +47,8 @@ impl Names {
     }
 
     /// Sets the assignment that DNS queries are answered from.
-    pub(super) fn tell(&self, assignment: &Arc<Assignment>) {
-        self.resolver.tell(Arc::clone(assignment));
+    pub(super) fn set_assignment(&self, assignment: &Arc<Assignment>) {
+        self.resolver.set_assignment(Arc::clone(assignment));
     }
 
     pub(super) async fn host_resolv_conf(&self) -> Option<String> {

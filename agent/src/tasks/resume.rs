@@ -23,13 +23,14 @@ use crate::containers::{Containers, is_down, shared_address};
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The tasks that wait for a manager, each with the reason.
-pub(crate) type Waiting = BTreeMap<WorkloadId, String>;
+pub(crate) type BlockedTasks = BTreeMap<WorkloadId, String>;
 
 impl Tasks {
     /// Notes which tasks are to resume. The pass that follows starts them.
     pub(super) fn resume(&mut self, assignment: &Assignment, containers: &Containers, sharing: &Sharing, now: Instant) {
-        let (is_alone, volumes) = (!self.line.borrow().connected, self.host.runtime().known_volumes().borrow().clone());
-        let mut waiting = Waiting::new();
+        let (is_alone, volumes) =
+            (!self.session_state.borrow().connected, self.host.runtime().known_volumes().borrow().clone());
+        let mut waiting = BlockedTasks::new();
         for (id, task) in &assignment.tasks {
             let Some(life) = self.lives.get_mut(id) else { continue };
             let is_down =

@@ -36,11 +36,14 @@ impl Group<'_> {
         let sidecars = || others.iter().filter_map(|id| Some((*id, self.sidecar(*id)?)));
         Tie {
             end: None,
-            waits_for: sidecars().find(|(id, _)| !self.is_ready(*id)).map(|(id, name)| match self.trouble(id) {
-                Some(why) => format!("{name}, which {why}"),
-                None => name.to_string(),
+            waits_for: sidecars().find(|(id, _)| !self.is_ready(*id)).map(|(id, name)| {
+                match self.sidecar_problem(id) {
+                    Some(why) => format!("{name}, which {why}"),
+                    None => name.to_string(),
+                }
             }),
-            trouble: sidecars().find_map(|(id, name)| Some(format!("its sidecar {name} {}", self.trouble(id)?))),
+            sidecar_problem: sidecars()
+                .find_map(|(id, name)| Some(format!("its sidecar {name} {}", self.sidecar_problem(id)?))),
             failure: self.failure(id),
             is_in_use: others.iter().any(|id| self.is_alive(*id)),
         }
@@ -61,7 +64,7 @@ impl Group<'_> {
     }
 
     /// Why a sidecar does not stay up.
-    fn trouble(&self, id: WorkloadId) -> Option<String> {
+    fn sidecar_problem(&self, id: WorkloadId) -> Option<String> {
         let life = self.lives.get(&id)?;
         if life.watch().is_some_and(|watch| watch.health() == Health::Unhealthy) {
             return Some("is not healthy".to_owned());
@@ -121,7 +124,7 @@ mod tests {
     use super::*;
     use crate::{
         fixture,
-        tasks::{health::Watch, life::Checks, step::Unstarted},
+        tasks::{health::HealthMonitor, life::Checks, step::Unstarted},
     };
     use shoal_common::{
         assignment::ContainerAssignment,
@@ -152,7 +155,7 @@ mod tests {
         Group { assignment, containers: &containers, lives: &lives, sharing: &sharing }.tie(id)
     }
 
-    fn checked(watch: Option<Watch>) -> Life {
+    fn checked(watch: Option<HealthMonitor>) -> Life {
         Life { health: Some(Checks { started_at_ms: 1, watch }), ..Life::default() }
     }
 

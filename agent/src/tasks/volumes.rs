@@ -8,13 +8,13 @@ use shoal_runtime::{ContainerConfig, MountSource, Runtime};
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::timeout};
 
-use super::{assigned::Assigned, doing::Doing};
+use super::{activity::Activity, assigned::Assigned};
 
 /// How often to check again if the runtime reports no change.
-const AGAIN: Duration = Duration::from_secs(1);
+const RECHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Fails if a volume is missing, or is not the instance that the slot used before. The managers may not know that yet.
-pub(super) async fn are_its_own(runtime: &Runtime, copies: &Copies) -> Result<(), String> {
+pub(super) async fn check_instances(runtime: &Runtime, copies: &Copies) -> Result<(), String> {
     for (volume, copy) in copies {
         let found = runtime.copy_of(volume.as_str()).await.map_err(|e| chain(&e))?;
         if found != Some(*copy) && !runtime.removed_copies().borrow().contains(copy) {
@@ -26,24 +26,24 @@ pub(super) async fn are_its_own(runtime: &Runtime, copies: &Copies) -> Result<()
 }
 
 /// Waits until no container that has to end uses a volume of this one. Returns early if this one is no longer `wanted`.
-pub(super) async fn are_free(
+pub(super) async fn wait_until_free(
     runtime: &Runtime,
     config: &ContainerConfig,
     assignment: &watch::Receiver<Arc<Assignment>>,
     wanted: impl Fn() -> bool,
-    doing: &Doing,
+    activity: &Activity,
 ) {
     let mut changes = runtime.changes();
     loop {
         let present = assignment.borrow().clone();
-        let Some((volume, user)) = held(runtime, config, &present).filter(|_| wanted()) else { return };
-        doing.now(format!("waiting for {user} to end, which uses volume {volume}"));
-        let _ = timeout(AGAIN, changes.changed()).await;
+        let Some((volume, user)) = first_in_use(runtime, config, &present).filter(|_| wanted()) else { return };
+        activity.set(format!("waiting for {user} to end, which uses volume {volume}"));
+        let _ = timeout(RECHECK_EVERY, changes.changed()).await;
     }
 }
 
 /// The first of the container's volumes that an ending container still uses, and that container.
-fn held(runtime: &Runtime, config: &ContainerConfig, assignment: &Assignment) -> Option<(String, String)> {
+fn first_in_use(runtime: &Runtime, config: &ContainerConfig, assignment: &Assignment) -> Option<(String, String)> {
     let has_to_end = |id: &String| {
         let assigned = id.parse().ok().and_then(|id| Assigned::find(assignment, id));
         *id != config.id && !assigned.is_some_and(Assigned::shall_run)

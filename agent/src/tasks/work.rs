@@ -13,10 +13,10 @@ use shoal_rt::tasks::{Panicked, caught};
 use shoal_runtime::{ContainerConfig, Error};
 
 use super::{
-    FETCHES, STARTS, Tasks,
+    MAX_FETCHES, MAX_STARTS, Tasks,
+    activity::Activity,
     assigned::Assigned,
     config::{self, HostFiles},
-    doing::Doing,
     links,
     names::Serving,
     step::Unstarted,
@@ -39,10 +39,10 @@ pub(super) enum Outcome {
 }
 
 impl Tasks {
-    fn begin(&mut self, task: WorkloadId, doing: Doing, step: impl Future<Output = Outcome> + Send + 'static) {
+    fn begin(&mut self, task: WorkloadId, activity: Activity, step: impl Future<Output = Outcome> + Send + 'static) {
         if let Some(life) = self.lives.get_mut(&task) {
             life.busy = true;
-            life.doing = doing;
+            life.activity = activity;
         }
         self.work.spawn(async move { (task, caught(step).await.unwrap_or_else(Outcome::Panicked)) });
     }
@@ -50,15 +50,16 @@ impl Tasks {
     pub(super) fn fetch(&mut self, id: WorkloadId, image: String) {
         let runtime = self.host.runtime().clone();
         let (turn, wanted) = (self.fetches.clone(), self.still_wanted(id));
-        let doing = Doing::new(format!("waiting to fetch the image {image}: {FETCHES} others are being fetched"));
-        self.begin(id, doing.clone(), async move {
+        let activity =
+            Activity::new(format!("waiting to fetch the image {image}: {MAX_FETCHES} others are being fetched"));
+        self.begin(id, activity.clone(), async move {
             let Ok(_turn) = turn.acquire().await else { return Outcome::Skipped };
             if !wanted() {
                 return Outcome::Skipped;
             }
-            doing.now(format!("fetching the image {image}"));
+            activity.set(format!("fetching the image {image}"));
             Outcome::Image(
-                pulls::ensure(runtime.images(), &image, |progress| doing.now(progress)).await.map_err(|e| chain(&e)),
+                pulls::ensure(runtime.images(), &image, |progress| activity.set(progress)).await.map_err(|e| chain(&e)),
             )
         });
     }
@@ -66,8 +67,8 @@ impl Tasks {
     /// Has the resolver listen for a container. `stack` is the owner of its network stack.
     pub(super) fn serve_names(&mut self, id: WorkloadId, stack: WorkloadId, scope: Scope) {
         let names = self.names.clone();
-        let doing = Doing::new("waiting for this host's resolver to listen for it");
-        self.begin(id, doing, async move {
+        let activity = Activity::new("waiting for this host's resolver to listen for it");
+        self.begin(id, activity, async move {
             Outcome::Serving(
                 names.serve(ListenAddress::inside(Ns::Task(stack)), stack, scope).await.map_err(|e| chain(&e)),
             )
@@ -76,7 +77,7 @@ impl Tasks {
 
     pub(super) fn write_hosts(&mut self, id: WorkloadId, started_at_ms: u64, lines: Vec<String>) {
         let runtime = self.host.runtime().clone();
-        self.begin(id, Doing::new("writing its /etc/hosts"), async move {
+        self.begin(id, Activity::new("writing its /etc/hosts"), async move {
             let written = runtime.set_hosts(&containers::id(id), lines.clone()).await;
             Outcome::Hosts(started_at_ms, lines, written.map_err(|e| chain(&e)))
         });
@@ -86,7 +87,7 @@ impl Tasks {
     pub(super) fn start(&mut self, id: WorkloadId, assigned: Assigned<'_>, stack: (WorkloadId, Assigned<'_>)) {
         match assigned {
             Assigned::Task(task) => self.start_task(id, task),
-            Assigned::Container(container) => self.start_by_hand(id, container, stack),
+            Assigned::Container(container) => self.start_standalone(id, container, stack),
         }
     }
 
@@ -137,11 +138,11 @@ impl Tasks {
             }
             files.has_renewed(id, renewed)
         };
-        let doing = Doing::new("getting new versions of its secrets and configs");
-        self.begin(id, doing, async move { Outcome::Done(renewed.await) });
+        let activity = Activity::new("getting new versions of its secrets and configs");
+        self.begin(id, activity, async move { Outcome::Done(renewed.await) });
     }
 
-    fn start_by_hand(&mut self, id: WorkloadId, container: &ContainerAssignment, stack: (WorkloadId, Assigned<'_>)) {
+    fn start_standalone(&mut self, id: WorkloadId, container: &ContainerAssignment, stack: (WorkloadId, Assigned<'_>)) {
         let is_hosts = container.spec.networking == Networking::Host;
         let netns = self.host.kernel().netns_path(if is_hosts { Ns::Host } else { Ns::Task(stack.0) });
         let identity = stack.1.identity();
@@ -149,7 +150,7 @@ impl Tasks {
         self.start_container(id, None, async move {
             let files = HostFiles { images: links::images(runtime.images(), &container.links), ..host.await };
             let identity = identity(&files);
-            Ok(config::by_hand(id, &container, netns, &files, identity))
+            Ok(config::standalone(id, &container, netns, &files, identity))
         });
     }
 
@@ -162,8 +163,8 @@ impl Tasks {
         let (runtime, waiting) = (self.host.runtime().clone(), self.host.waiting().clone());
         let (turn, wanted, files) = (self.starts.clone(), self.still_wanted(id), self.files.clone());
         let assignment = self.assignment.clone();
-        let doing = Doing::new("waiting for a manager to send its secrets and configs");
-        self.begin(id, doing.clone(), async move {
+        let activity = Activity::new("waiting for a manager to send its secrets and configs");
+        self.begin(id, activity.clone(), async move {
             let mut config = match config.await {
                 Ok(config) => config,
                 Err(why) => return Outcome::Started(Err(Unstarted::other(why))),
@@ -173,18 +174,18 @@ impl Tasks {
                 Ok(mounts) => config.options.mounts.extend(mounts),
                 Err(why) => return Outcome::Started(Err(Unstarted::other(why))),
             }
-            doing.now("preparing its container");
+            activity.set("preparing its container");
             let copies = assignment.borrow().tasks.get(&id).map(|task| task.copies.clone()).unwrap_or_default();
-            if let Err(why) = volumes::are_its_own(&runtime, &copies).await {
+            if let Err(why) = volumes::check_instances(&runtime, &copies).await {
                 return Outcome::Started(Err(Unstarted::other(why)));
             }
-            volumes::are_free(&runtime, &config, &assignment, &wanted, &doing).await;
-            doing.now(format!("waiting to start its container: {STARTS} others are starting"));
+            volumes::wait_until_free(&runtime, &config, &assignment, &wanted, &activity).await;
+            activity.set(format!("waiting to start its container: {MAX_STARTS} others are starting"));
             let Ok(_turn) = turn.acquire().await else { return Outcome::Skipped };
             if !wanted() {
                 return Outcome::Skipped;
             }
-            doing.now("starting its container");
+            activity.set("starting its container");
             let started = match waiting.take(id) {
                 None => runtime.start(config).await.map(drop),
                 // If the client has gone meanwhile, the session is simply dropped.
@@ -200,7 +201,7 @@ impl Tasks {
     pub(super) fn stop(&mut self, id: WorkloadId) {
         let runtime = self.host.runtime().clone();
         let grace = self.lives.get(&id).map_or(ContainerSpec::DEFAULT_STOP_GRACE, |l| l.grace);
-        self.begin(id, Doing::new("stopping its container"), async move {
+        self.begin(id, Activity::new("stopping its container"), async move {
             Outcome::Done(runtime.stop(&containers::id(id), grace).await.map(|_| ()).map_err(|e| chain(&e)))
         });
     }
@@ -209,7 +210,7 @@ impl Tasks {
     /// step is not repeated for ever.
     pub(super) fn remove(&mut self, id: WorkloadId, volumes: Vec<VolumeName>) {
         let runtime = self.host.runtime().clone();
-        self.begin(id, Doing::new("removing its container"), async move {
+        self.begin(id, Activity::new("removing its container"), async move {
             let removed = runtime.remove(&containers::id(id)).await.map_err(|e| chain(&e));
             for volume in volumes.iter().filter(|_| removed.is_ok()) {
                 match runtime.remove_volume(volume.as_str()).await {
@@ -292,7 +293,7 @@ mod tests {
         assert_eq!(tasks.wake_at(), None);
         let ended = Instant::now();
         tasks.lives.entry(WorkloadId(1)).or_default().ended_at = Some(ended);
-        tasks.looked_at = ended + KEPT_FOR / 2;
+        tasks.last_pass_at = ended + KEPT_FOR / 2;
         assert_eq!(tasks.wake_at(), Some(ended + KEPT_FOR));
         assert_eq!(tasks.kept(), [WorkloadId(1)].into());
     }
@@ -309,8 +310,8 @@ mod tests {
             assert!(text.len() > 3, "a short id");
             Outcome::Image(Ok(()))
         };
-        tasks.begin(broken, Doing::new("fetching the image web:1"), slice("abc"));
-        tasks.begin(fine, Doing::new("fetching the image web:2"), slice("abcd"));
+        tasks.begin(broken, Activity::new("fetching the image web:1"), slice("abc"));
+        tasks.begin(fine, Activity::new("fetching the image web:2"), slice("abcd"));
         for _ in 0..2 {
             let done = tasks.work.join_next().await.unwrap();
             tasks.note(done);
@@ -318,7 +319,7 @@ mod tests {
         let life = &tasks.lives[&broken];
         let why = life.failure.as_ref().map(|failure| failure.why.as_str());
         assert_eq!(why, Some("a defect of shoal: fetching the image web:1 failed: it panicked: a short id"));
-        assert!(!life.busy && life.rest_until.is_some());
+        assert!(!life.busy && life.retry_at.is_some());
         let life = &tasks.lives[&fine];
         assert!(!life.busy && life.failure.is_none() && life.image == crate::tasks::Image::Here);
     }

@@ -70,7 +70,7 @@ impl Cluster {
             return Err(Status::unavailable(format!("{remote} answers with the certificate of another CA")));
         }
         let joined = Joined { control_addr, managers, incarnation: None, stage: Stage::Entering, place: Some(place) };
-        self.host.forget_memory().map_err(failed)?;
+        self.host.delete_stored_assignment().map_err(failed)?;
         remove_dir(&self.config.raft_dir()).map_err(failed)?;
         joined.store(&self.config.joined()).map_err(failed)?;
         identity.store(&self.config.identity()).map_err(failed)?;

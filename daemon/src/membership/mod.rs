@@ -228,7 +228,7 @@ impl Cluster {
         let control_addr = description.control_addr;
         let listener = self.listen()?;
         remove_dir(&self.config.raft_dir()).map_err(failed)?;
-        self.host.forget_memory().map_err(failed)?;
+        self.host.delete_stored_assignment().map_err(failed)?;
         let joined = Joined {
             control_addr,
             managers: BTreeMap::from([(first, control_addr)]),

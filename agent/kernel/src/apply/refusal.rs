@@ -52,7 +52,7 @@ pub enum Cause {
 
 impl OpError {
     /// Whether every retry fails until somebody removes the cause.
-    pub fn stays(&self) -> bool {
+    pub fn is_permanent(&self) -> bool {
         match &self.cause {
             Cause::Impossible(_)
             | Cause::NoParent { .. }

@@ -28,13 +28,13 @@ impl Reconciler {
 
     /// The differences between the kernel and the desired world that concern one network.
     async fn check(&mut self, network: NetworkId) -> Result<Checked, String> {
-        self.look(Due::These(BTreeSet::new())).await;
-        let told = self.told.clone();
-        let nothing = Checked { generation: told.generation, ..Checked::default() };
-        let Some(assigned) = told.networks.get(&network) else { return Ok(nothing) };
-        let is_on_it = |task: &&WorkloadId| told.local_endpoints(**task).iter().any(|e| e.network == network);
+        self.pass(Due::These(BTreeSet::new())).await;
+        let planned = self.planned.clone();
+        let nothing = Checked { generation: planned.generation, ..Checked::default() };
+        let Some(assigned) = planned.networks.get(&network) else { return Ok(nothing) };
+        let is_on_it = |task: &&WorkloadId| planned.local_endpoints(**task).iter().any(|e| e.network == network);
         let tasks: BTreeSet<Ns> =
-            self.namespaces.wanted.iter().filter(is_on_it).map(|task| containers::ns(&told, *task)).collect();
+            self.namespaces.wanted.iter().filter(is_on_it).map(|task| containers::ns(&planned, *task)).collect();
         let is_encrypted = matches!(assigned.kind, NetworkKind::Overlay { encrypted: true, .. });
         let others = [Some(Ns::Sandbox(network)), is_encrypted.then_some(Ns::Tunnel)].into_iter().flatten();
         let others = others.filter(|ns| self.desired.namespaces.contains_key(ns));
@@ -54,7 +54,7 @@ impl Reconciler {
             format!("# packets of {mtu} bytes do not fit: an overlay on this host's underlay carries at most {carried}")
         });
         let tunnel = actual.namespaces.get(&Ns::Tunnel).filter(|_| is_encrypted);
-        let silent = tunnel.map(|tunnel| tunnels::silent(&told, network, tunnel)).unwrap_or_default();
+        let silent = tunnel.map(|tunnel| tunnels::silent(&planned, network, tunnel)).unwrap_or_default();
         let silent = silent.iter().map(|host| {
             format!(
                 "# host {host} does not answer through its tunnel: is it up, and do firewalls let its UDP ports pass?"

@@ -24,7 +24,7 @@ impl Reconciler {
     }
 
     /// Whether [`shoal_plan::HostFacts::is_unfiltered`] has changed.
-    pub(super) async fn look_at_input_rules(&mut self) -> bool {
+    pub(super) async fn observe_input_rules(&mut self) -> bool {
         let Ok(tables) = self.kernel.foreign_rules().await else { return false };
         let mut input = tables.iter().flat_map(|table| table.chains.values()).filter(|it| it.hook == Some(Hook::Input));
         let now = input.all(|chain| !chain.drops && chain.rules.is_empty());

@@ -12,19 +12,19 @@ use shoal_runtime::{ContainerState, Runtime};
 use tokio::time::Instant;
 
 use super::{
-    Tasks, Watch,
+    HealthMonitor, Tasks,
     assigned::Assigned,
     config,
     drain::Drain,
     life::Life,
     shared::{Group, Sharing},
+    status::{self, Observation},
     step::{Goal, Restart, Step, View, next, of_pod},
-    told::{self, Seen},
 };
 use crate::containers::{self, Containers, is_alive};
 
 impl Tasks {
-    pub(super) fn look_at(
+    pub(super) fn advance(
         &mut self,
         id: WorkloadId,
         assignment: &Assignment,
@@ -40,10 +40,10 @@ impl Tasks {
         let owner_runs = stack != id && containers.get(&stack).is_some_and(is_alive);
         let is_sidecar = assigned.is_some_and(Assigned::is_sidecar);
         let life = self.lives.entry(id).or_default();
-        life.see(assigned, container, now);
-        life.is_tied(&tie, container, now);
+        life.observe(assigned, container, now);
+        life.note_tie(&tie, container, now);
         if is_sidecar && owner_runs {
-            life.tries_again(now);
+            life.retry_later(now);
         }
         let started_for = match assigned {
             Some(Assigned::Container(_)) => containers::start(self.host.runtime(), id, container),
@@ -56,7 +56,7 @@ impl Tasks {
         let by_policy =
             matches!(there, Some((ContainerState::Exited(exit), of)) if of >= start && restart.follows_exit(exit));
         if !life.busy {
-            life.is_restarted(by_policy && !is_sidecar && tie.end.is_none());
+            life.note_restart_policy(by_policy && !is_sidecar && tie.end.is_none());
         }
         let needs_record = tie.end.is_none() && assigned.is_some_and(|assigned| assigned.needs_record(container));
         if life.busy || (needs_record && self.is_unread(id)) {
@@ -95,7 +95,7 @@ impl Tasks {
         };
         let step = if is_pod { of_pod(&view) } else { next(&view) };
         let step = if self.host.shuts_down() { step.during_shutdown() } else { step };
-        let seen = Seen {
+        let seen = Observation {
             container: there,
             image: &life.image,
             failure: life.failure.as_ref(),
@@ -107,11 +107,12 @@ impl Tasks {
             // The managers still record the task as running, so there is nothing to report.
             Some(Assigned::Task(_)) if life.resumes => {}
             Some(Assigned::Task(task)) => {
-                let told = told::of_task(task.desired, task.known, &seen);
-                if let Some(told) = told.and_then(|told| if tie.is_in_use { told.before_the_end() } else { Some(told) })
+                let status = status::of_task(task.desired, task.known, &seen);
+                if let Some(status) =
+                    status.and_then(|status| if tie.is_in_use { status.before_the_end() } else { Some(status) })
                 {
-                    let (state, message, exit_code) = (told.state, told.message, told.exit_code);
-                    self.reports.tell(Report::Task(TaskReport { task: id, state, message, exit_code }));
+                    let (state, message, exit_code) = (status.state, status.message, status.exit_code);
+                    self.reports.record(Report::Task(TaskReport { task: id, state, message, exit_code }));
                 }
             }
             // A sidecar is reported as part of its task.
@@ -123,21 +124,21 @@ impl Tasks {
                     && self.host.kernel().has_netns(Ns::Task(id)) => {}
             Some(Assigned::Container(of)) => {
                 let known = if of.known.start == start { of.known.phase } else { Phase::Created };
-                let told = match is_pod {
-                    true => told::of_pod(of.wanted, wired && named, life.failure.as_ref()),
-                    false => told::of_container(of.wanted, start, known, restart, &seen),
+                let status = match is_pod {
+                    true => status::of_pod(of.wanted, wired && named, life.failure.as_ref()),
+                    false => status::of_container(of.wanted, start, known, restart, &seen),
                 };
-                if let Some(told) = told {
-                    let watch = life.watch().filter(|_| told.state == Phase::Running);
-                    self.reports.tell(Report::Container(RunReport {
+                if let Some(status) = status {
+                    let watch = life.watch().filter(|_| status.state == Phase::Running);
+                    self.reports.record(Report::Container(RunReport {
                         container: id,
                         start,
-                        phase: told.state,
-                        message: watch.map_or(told.message, |watch| watch.why().to_owned()),
-                        exit_code: told.exit_code,
+                        phase: status.state,
+                        message: watch.map_or(status.message, |watch| watch.why().to_owned()),
+                        exit_code: status.exit_code,
                         restarts: restart.count,
-                        health: watch.map(Watch::health),
-                        unstarted: told.unstarted,
+                        health: watch.map(HealthMonitor::health),
+                        unstarted: status.unstarted,
                     }));
                 }
             }
@@ -145,19 +146,19 @@ impl Tasks {
         }
         life.waits = matches!(step, Step::Wait);
         let runs = matches!(container, Some(ContainerState::Running { .. }));
-        if runs && tie.trouble != life.trouble {
-            let news = tie.trouble.as_deref().unwrap_or(shoal_common::task::SIDECARS_RUN_AGAIN);
+        if runs && tie.sidecar_problem != life.sidecar_problem {
+            let news = tie.sidecar_problem.as_deref().unwrap_or(shoal_common::task::SIDECARS_RUN_AGAIN);
             self.reports.warn(id, news);
-            life.trouble.clone_from(&tie.trouble);
+            life.sidecar_problem.clone_from(&tie.sidecar_problem);
         }
         if !matches!(step, Step::Start(_)) {
             // Its user may have stopped it while it waited for its restart.
             life.run.restart_at = None;
         }
-        if life.rest_until.is_some_and(|until| now < until) {
+        if life.retry_at.is_some_and(|until| now < until) {
             return;
         }
-        life.rest_until = None;
+        life.retry_at = None;
         if !matches!(step, Step::Stop) {
             life.drain = None;
         }
@@ -204,7 +205,7 @@ impl Tasks {
         now: Instant,
     ) -> bool {
         let Some(life) = self.lives.get_mut(&id) else { return false };
-        life.without_files(container.is_some(), self.host.runtime().set_aside(&containers::id(id)).as_ref());
+        life.fail_without_files(container.is_some(), self.host.runtime().set_aside(&containers::id(id)).as_ref());
         if assigned.has_hosts_network() {
             return true;
         }
@@ -214,10 +215,10 @@ impl Tasks {
             life.failure = None;
             return wired;
         }
-        life.patience(wired, converged.failure(assignment, id), now);
-        life.come_back(wired, assigned.restart());
+        life.fail_if_unwired(wired, converged.failure(assignment, id), now);
+        life.recover_once_wired(wired, assigned.restart());
         // Until the network is ready for this start, `closed` describes an earlier start. The port may be free by now.
-        life.without_port(container, converged.closed.get(&id).filter(|_| wired));
+        life.fail_without_port(container, converged.closed.get(&id).filter(|_| wired));
         wired
     }
 }
@@ -239,7 +240,7 @@ fn hosts_to_write(
     }
     let status = runtime.status(&containers::id(id)).ok()?;
     // A container keeps the hostname that it had at its start.
-    let hosts = (started_at_ms, config::hosts_by_hand(of, &status.hostname));
+    let hosts = (started_at_ms, config::standalone_hosts(of, &status.hostname));
     if life.run.hosts.as_ref() == Some(&hosts) {
         life.run.hosts_right = Some((started_at_ms, generation));
         return None;

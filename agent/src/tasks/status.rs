@@ -12,7 +12,7 @@ use crate::containers::is_unstarted;
 
 /// What to report. `S` is the [`TaskState`] of a task, or the [`Phase`] of a standalone container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Told<S> {
+pub(super) struct Status<S> {
     pub(super) state: S,
     pub(super) message: String,
     pub(super) exit_code: Option<i32>,
@@ -20,7 +20,7 @@ pub(super) struct Told<S> {
     pub(super) unstarted: bool,
 }
 
-impl<S> Told<S> {
+impl<S> Status<S> {
     fn plain(state: S) -> Option<Self> {
         Self::because(state, "")
     }
@@ -38,7 +38,7 @@ impl<S> Told<S> {
     }
 }
 
-impl Told<TaskState> {
+impl Status<TaskState> {
     /// The status to report while other containers still use the task's network. A terminal state would free its
     /// addresses, so it is withheld. A failed task is reported as unhealthy, so that it gets no connections.
     pub(super) fn before_the_end(self) -> Option<Self> {
@@ -68,7 +68,7 @@ fn cause(exit: &Exit) -> String {
 
 /// What this host knows about the container.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Seen<'a> {
+pub(super) struct Observation<'a> {
     /// The container, if it exists, and the sequence number of the start that created it.
     pub(super) container: Option<(&'a ContainerState, u64)>,
     pub(super) image: &'a Image,
@@ -82,35 +82,35 @@ pub(super) struct Seen<'a> {
 }
 
 /// The status of a task. `known` is the state that the managers have on record.
-pub(super) fn of_task(desired: DesiredState, known: TaskState, seen: &Seen<'_>) -> Option<Told<TaskState>> {
+pub(super) fn of_task(desired: DesiredState, known: TaskState, seen: &Observation<'_>) -> Option<Status<TaskState>> {
     match (desired, seen.container.map(|(state, _)| state)) {
-        (DesiredState::Shutdown, Some(ContainerState::Exited(exit))) => Told::ended(TaskState::Shutdown, exit),
+        (DesiredState::Shutdown, Some(ContainerState::Exited(exit))) => Status::ended(TaskState::Shutdown, exit),
         (DesiredState::Shutdown, Some(ContainerState::Created | ContainerState::Running { .. })) => None,
-        (DesiredState::Shutdown, None) => Told::plain(TaskState::Shutdown),
+        (DesiredState::Shutdown, None) => Status::plain(TaskState::Shutdown),
         // A task that the host's shutdown has ended is not complete, even if its exit code is 0.
         (DesiredState::Running, Some(ContainerState::Exited(exit))) if exit.is_by_shutdown() => {
-            Told::ended(TaskState::Shutdown, exit)
+            Status::ended(TaskState::Shutdown, exit)
         }
         (DesiredState::Running, Some(ContainerState::Exited(exit))) => {
             // An unhealthy task has failed, whatever its exit code is.
             let is_fine = exit.code == 0 && known != TaskState::Unhealthy;
-            Told::ended(if is_fine { TaskState::Complete } else { TaskState::Failed }, exit)
+            Status::ended(if is_fine { TaskState::Complete } else { TaskState::Failed }, exit)
         }
-        (DesiredState::Running, Some(ContainerState::Created)) => Told::plain(TaskState::Starting),
+        (DesiredState::Running, Some(ContainerState::Created)) => Status::plain(TaskState::Starting),
         (DesiredState::Running, Some(ContainerState::Running { .. })) => match seen.health {
             _ if known == TaskState::Unhealthy => None,
-            Some((Health::Unhealthy, why)) => Told::because(TaskState::Unhealthy, why),
-            Some((Health::Starting, _)) if known < TaskState::Running => Told::plain(TaskState::Starting),
-            Some((Health::Starting | Health::Healthy, _)) | None => Told::plain(TaskState::Running),
+            Some((Health::Unhealthy, why)) => Status::because(TaskState::Unhealthy, why),
+            Some((Health::Starting, _)) if known < TaskState::Running => Status::plain(TaskState::Starting),
+            Some((Health::Starting | Health::Healthy, _)) | None => Status::plain(TaskState::Running),
         },
         (DesiredState::Running, None) => match (seen.failure, seen.image) {
-            (Some(failure), _) => Told::because(TaskState::Failed, &failure.why),
+            (Some(failure), _) => Status::because(TaskState::Failed, &failure.why),
             (None, _) if known >= TaskState::Running => {
-                Told::because(TaskState::Failed, "its container is gone from the host")
+                Status::because(TaskState::Failed, "its container is gone from the host")
             }
-            (None, Image::Missing(why)) => Told::because(TaskState::Rejected, why),
+            (None, Image::Missing(why)) => Status::because(TaskState::Rejected, why),
             (None, Image::Unknown | Image::Here) => {
-                Told::plain(if seen.starts { TaskState::Starting } else { TaskState::Preparing })
+                Status::plain(if seen.starts { TaskState::Starting } else { TaskState::Preparing })
             }
         },
     }
@@ -123,27 +123,27 @@ pub(super) fn of_container(
     start: u64,
     known: Phase,
     restart: Restart,
-    seen: &Seen<'_>,
-) -> Option<Told<Phase>> {
+    seen: &Observation<'_>,
+) -> Option<Status<Phase>> {
     match (wanted, seen.container.filter(|(state, _)| wanted == Wanted::Removed || !is_unstarted(state))) {
         (Wanted::Created, None) => None,
-        (Wanted::Removed, None) => Told::plain(Phase::Removed),
+        (Wanted::Removed, None) => Status::plain(Phase::Removed),
         (Wanted::Removed, Some(_)) => None,
         (Wanted::Stopped, None) => match seen.failure {
-            Some(failure) => Told::failed(Phase::Exited, failure),
+            Some(failure) => Status::failed(Phase::Exited, failure),
             // An earlier daemon has already reported why the container did not start.
             None if known == Phase::Exited => None,
-            None => Told::plain(Phase::Exited),
+            None => Status::plain(Phase::Exited),
         },
         (Wanted::Created | Wanted::Stopped, Some((ContainerState::Exited(exit), _))) => ended(seen, exit),
         (_, Some((ContainerState::Created, _))) => None,
         (Wanted::Created | Wanted::Stopped, Some((ContainerState::Running { .. }, _))) => None,
         (Wanted::Running, Some((ContainerState::Running { .. }, of))) => {
-            Told::plain(Phase::Running).filter(|_| of >= start)
+            Status::plain(Phase::Running).filter(|_| of >= start)
         }
         (Wanted::Running, Some((ContainerState::Exited(exit), of))) if of >= start => {
             match restart.follows_exit(exit) {
-                true => unstarted(restart, seen).or_else(|| Told::ended(Phase::Restarting, exit)),
+                true => unstarted(restart, seen).or_else(|| Status::ended(Phase::Restarting, exit)),
                 false => ended(seen, exit),
             }
         }
@@ -152,33 +152,33 @@ pub(super) fn of_container(
 }
 
 /// The status of a pod. `is_ready` says that its network is set up.
-pub(super) fn of_pod(wanted: Wanted, is_ready: bool, failure: Option<&Unstarted>) -> Option<Told<Phase>> {
+pub(super) fn of_pod(wanted: Wanted, is_ready: bool, failure: Option<&Unstarted>) -> Option<Status<Phase>> {
     match (wanted, failure) {
         (Wanted::Created, _) => None,
-        (Wanted::Removed, _) => Told::plain(Phase::Removed),
-        (Wanted::Stopped | Wanted::Running, Some(failure)) => Told::failed(Phase::Exited, failure),
-        (Wanted::Stopped, None) => Told::plain(Phase::Exited),
-        (Wanted::Running, None) => Told::plain(Phase::Running).filter(|_| is_ready),
+        (Wanted::Removed, _) => Status::plain(Phase::Removed),
+        (Wanted::Stopped | Wanted::Running, Some(failure)) => Status::failed(Phase::Exited, failure),
+        (Wanted::Stopped, None) => Status::plain(Phase::Exited),
+        (Wanted::Running, None) => Status::plain(Phase::Running).filter(|_| is_ready),
     }
 }
 
 /// The status of an ended container. If the last start failed, that is reported: the exit belongs to an earlier start.
-fn ended(seen: &Seen<'_>, exit: &Exit) -> Option<Told<Phase>> {
+fn ended(seen: &Observation<'_>, exit: &Exit) -> Option<Status<Phase>> {
     match seen.failure {
-        Some(failure) => Told::failed(Phase::Exited, failure),
-        None => Told::ended(Phase::Exited, exit),
+        Some(failure) => Status::failed(Phase::Exited, failure),
+        None => Status::ended(Phase::Exited, exit),
     }
 }
 
 /// Reports why a container that should start has not started.
-fn unstarted(restart: Restart, seen: &Seen<'_>) -> Option<Told<Phase>> {
+fn unstarted(restart: Restart, seen: &Observation<'_>) -> Option<Status<Phase>> {
     match (seen.failure, seen.image) {
         (Some(failure), _) => {
             // With a restart policy, the container waits for its network.
             let waits = seen.retries || (failure.unwired && restart.follows(failure.fault.exit_code()));
-            Told::failed(if waits { Phase::Restarting } else { Phase::Exited }, failure)
+            Status::failed(if waits { Phase::Restarting } else { Phase::Exited }, failure)
         }
-        (None, Image::Missing(why)) => Told::failed(Phase::Exited, &Unstarted::other(why)),
+        (None, Image::Missing(why)) => Status::failed(Phase::Exited, &Unstarted::other(why)),
         (None, Image::Unknown | Image::Here) => None,
     }
 }
@@ -191,8 +191,14 @@ mod tests {
 
     const EXIT: Exit = Exit { code: 0, oom: false, finished_at_ms: 1, reason: None };
     const RUNNING: ContainerState = ContainerState::Running { pid: 1, started_at_ms: 1 };
-    const NOTHING: Seen<'static> =
-        Seen { container: None, image: &Image::Here, failure: None, health: None, retries: false, starts: false };
+    const NOTHING: Observation<'static> = Observation {
+        container: None,
+        image: &Image::Here,
+        failure: None,
+        health: None,
+        retries: false,
+        starts: false,
+    };
     const NEVER: Restart = Restart { mode: RestartMode::No, count: 0 };
 
     fn exited(code: i32) -> ContainerState {
@@ -200,8 +206,8 @@ mod tests {
     }
 
     /// State, message and exit code.
-    fn said<S>(told: Option<Told<S>>) -> Option<(S, String, Option<i32>)> {
-        told.map(|told| (told.state, told.message, told.exit_code))
+    fn said<S>(status: Option<Status<S>>) -> Option<(S, String, Option<i32>)> {
+        status.map(|status| (status.state, status.message, status.exit_code))
     }
 
     fn plain<S>(state: S) -> Option<(S, String, Option<i32>)> {
@@ -210,27 +216,27 @@ mod tests {
 
     #[test]
     fn a_task_that_has_not_started_says_why() {
-        let of = |known, seen: Seen<'_>| said(of_task(DesiredState::Running, known, &seen));
+        let of = |known, seen: Observation<'_>| said(of_task(DesiredState::Running, known, &seen));
         let because = |state, why: &str| Some((state, why.to_owned(), None));
         let (missing, failure) = (Image::Missing("no such image".to_owned()), Unstarted::other("no such file"));
         assert_eq!(of(TaskState::Assigned, NOTHING), plain(TaskState::Preparing));
-        assert_eq!(of(TaskState::Assigned, Seen { starts: true, ..NOTHING }), plain(TaskState::Starting));
-        let told = of(TaskState::Assigned, Seen { image: &missing, ..NOTHING });
-        assert_eq!(told, because(TaskState::Rejected, "no such image"));
-        let told = of(TaskState::Assigned, Seen { failure: Some(&failure), ..NOTHING });
-        assert_eq!(told, because(TaskState::Failed, "no such file"));
-        let told = of(TaskState::Running, NOTHING);
-        assert_eq!(told, because(TaskState::Failed, "its container is gone from the host"));
+        assert_eq!(of(TaskState::Assigned, Observation { starts: true, ..NOTHING }), plain(TaskState::Starting));
+        let status = of(TaskState::Assigned, Observation { image: &missing, ..NOTHING });
+        assert_eq!(status, because(TaskState::Rejected, "no such image"));
+        let status = of(TaskState::Assigned, Observation { failure: Some(&failure), ..NOTHING });
+        assert_eq!(status, because(TaskState::Failed, "no such file"));
+        let status = of(TaskState::Running, NOTHING);
+        assert_eq!(status, because(TaskState::Failed, "its container is gone from the host"));
     }
 
     #[test]
     fn a_task_counts_as_running_once_it_is_healthy() {
         let of = |known, health| {
-            let seen = Seen { container: Some((&RUNNING, 0)), health, ..NOTHING };
+            let seen = Observation { container: Some((&RUNNING, 0)), health, ..NOTHING };
             said(of_task(DesiredState::Running, known, &seen))
         };
         let unhealthy = Some((TaskState::Unhealthy, "why".to_owned(), None));
-        for (known, health, told) in [
+        for (known, health, status) in [
             (TaskState::Assigned, None, plain(TaskState::Running)),
             (TaskState::Starting, Some(Health::Starting), plain(TaskState::Starting)),
             (TaskState::Starting, Some(Health::Healthy), plain(TaskState::Running)),
@@ -240,7 +246,7 @@ mod tests {
             (TaskState::Running, Some(Health::Unhealthy), unhealthy),
             (TaskState::Unhealthy, Some(Health::Healthy), None),
         ] {
-            assert_eq!(of(known, health.map(|health| (health, "why"))), told, "{known} {health:?}");
+            assert_eq!(of(known, health.map(|health| (health, "why"))), status, "{known} {health:?}");
         }
     }
 
@@ -276,24 +282,25 @@ mod tests {
         ] {
             let code = exit.code;
             let ended = ContainerState::Exited(exit);
-            let told = of_task(desired, known, &Seen { container: Some((&ended, 0)), ..NOTHING });
-            assert_eq!(said(told), Some((state, message.to_owned(), Some(code))));
+            let status = of_task(desired, known, &Observation { container: Some((&ended, 0)), ..NOTHING });
+            assert_eq!(said(status), Some((state, message.to_owned(), Some(code))));
         }
-        let shutdown =
-            |container| said(of_task(DesiredState::Shutdown, TaskState::Running, &Seen { container, ..NOTHING }));
+        let shutdown = |container| {
+            said(of_task(DesiredState::Shutdown, TaskState::Running, &Observation { container, ..NOTHING }))
+        };
         assert_eq!(shutdown(None), plain(TaskState::Shutdown));
         assert_eq!(shutdown(Some((&RUNNING, 0))), None);
     }
 
-    fn phase(wanted: Wanted, restart: Restart, seen: Seen<'_>) -> Option<Phase> {
-        of_container(wanted, 2, Phase::Created, restart, &seen).map(|told| told.state)
+    fn phase(wanted: Wanted, restart: Restart, seen: Observation<'_>) -> Option<Phase> {
+        of_container(wanted, 2, Phase::Created, restart, &seen).map(|status| status.state)
     }
 
     #[test]
     fn a_containers_phase_is_that_of_the_users_last_start() {
         let (failed, fine) = (exited(1), exited(0));
         let only_files = ContainerState::Exited(Exit { reason: Some(Exit::UNSTARTED.to_owned()), ..EXIT });
-        for (wanted, container, told) in [
+        for (wanted, container, status) in [
             (Wanted::Created, None, None),
             (Wanted::Created, Some((&only_files, 0)), None),
             (Wanted::Running, Some((&only_files, 0)), None),
@@ -309,10 +316,10 @@ mod tests {
             (Wanted::Removed, Some((&fine, 2)), None),
             (Wanted::Removed, None, Some(Phase::Removed)),
         ] {
-            assert_eq!(phase(wanted, NEVER, Seen { container, ..NOTHING }), told, "{wanted} {container:?}");
+            assert_eq!(phase(wanted, NEVER, Observation { container, ..NOTHING }), status, "{wanted} {container:?}");
         }
         let always = Restart { mode: RestartMode::Always, count: 0 };
-        let ended = Seen { container: Some((&failed, 2)), ..NOTHING };
+        let ended = Observation { container: Some((&failed, 2)), ..NOTHING };
         assert_eq!(phase(Wanted::Running, always, ended), Some(Phase::Restarting));
         assert_eq!(phase(Wanted::Stopped, always, ended), Some(Phase::Exited));
         // After its own restart, the daemon does not know why the container was not started, and reports nothing.
@@ -322,27 +329,29 @@ mod tests {
     #[test]
     fn a_failed_start_is_reported_and_not_the_exit_of_an_earlier_one() {
         let failure = Unstarted { why: "no such file".to_owned(), fault: Fault::NotFound, unwired: false };
-        let failed = Told { state: Phase::Exited, message: failure.why.clone(), exit_code: Some(127), unstarted: true };
+        let failed =
+            Status { state: Phase::Exited, message: failure.why.clone(), exit_code: Some(127), unstarted: true };
         let earlier = exited(137);
         for wanted in [Wanted::Running, Wanted::Stopped] {
             for container in [None, Some((&earlier, 1)), Some((&earlier, 2))] {
-                let seen = Seen { container, failure: Some(&failure), ..NOTHING };
-                let told = of_container(wanted, 2, Phase::Created, NEVER, &seen);
-                assert_eq!(told.as_ref(), Some(&failed), "{wanted} {container:?}");
+                let seen = Observation { container, failure: Some(&failure), ..NOTHING };
+                let status = of_container(wanted, 2, Phase::Created, NEVER, &seen);
+                assert_eq!(status.as_ref(), Some(&failed), "{wanted} {container:?}");
             }
         }
         // A container with a restart policy starts when its network becomes ready.
         let unwired = Unstarted::unwired("no link nosuch0");
-        for (mode, told) in [
+        for (mode, status) in [
             (RestartMode::No, Phase::Exited),
             (RestartMode::OnFailure { most: 3 }, Phase::Restarting),
             (RestartMode::Always, Phase::Restarting),
         ] {
-            let seen = Seen { failure: Some(&unwired), ..NOTHING };
-            assert_eq!(phase(Wanted::Running, Restart { mode, count: 0 }, seen), Some(told), "{mode}");
+            let seen = Observation { failure: Some(&unwired), ..NOTHING };
+            assert_eq!(phase(Wanted::Running, Restart { mode, count: 0 }, seen), Some(status), "{mode}");
         }
         let missing = Image::Missing("no such image".to_owned());
-        let told = of_container(Wanted::Running, 2, Phase::Created, NEVER, &Seen { image: &missing, ..NOTHING });
-        assert_eq!(said(told), Some((Phase::Exited, "no such image".to_owned(), Some(125))));
+        let status =
+            of_container(Wanted::Running, 2, Phase::Created, NEVER, &Observation { image: &missing, ..NOTHING });
+        assert_eq!(said(status), Some((Phase::Exited, "no such image".to_owned(), Some(125))));
     }
 }

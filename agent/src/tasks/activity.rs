@@ -4,20 +4,20 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// What a step is doing at the moment. Clones share the text: the step writes it, and the loop reads it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Doing(Arc<Mutex<String>>);
+pub(super) struct Activity(Arc<Mutex<String>>);
 
-impl Doing {
+impl Activity {
     pub(super) fn new(what: impl Into<String>) -> Self {
-        let doing = Self::default();
-        doing.now(what);
-        doing
+        let activity = Self::default();
+        activity.set(what);
+        activity
     }
 
-    pub(super) fn now(&self, what: impl Into<String>) {
+    pub(super) fn set(&self, what: impl Into<String>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = what.into();
     }
 
-    pub(super) fn what(&self) -> String {
+    pub(super) fn get(&self) -> String {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
