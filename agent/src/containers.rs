@@ -94,9 +94,9 @@ pub(crate) struct Namespaces {
     /// The namespaces to leave alone: the container still runs, but the managers have removed its task and reassigned
     /// its addresses.
     pub(crate) held: BTreeSet<WorkloadId>,
-    /// Running containers with a self-managed namespace ([`shoal_plan::tenant`]). It must be repaired before their next
+    /// Running containers with a self-managed namespace ([`shoal_plan::SelfManaged`]). It must be repaired before their next
     /// start.
-    pub(crate) tenants: BTreeSet<WorkloadId>,
+    pub(crate) self_managed: BTreeSet<WorkloadId>,
     /// The self-managed namespaces in which no container runs any more, each with the time at which its owner ended.
     pub(crate) vacated: BTreeMap<WorkloadId, u64>,
 }
@@ -131,7 +131,7 @@ impl Namespaces {
         for (id, _) in specs.filter(|(id, spec)| spec.privileges.administers_network() && all.wanted.contains(id)) {
             let is_shared = || assignment.sharing().any(|(owner, other)| owner == *id && runs(&other));
             match containers.get(id) {
-                Some(ContainerState::Running { .. }) => drop(all.tenants.insert(*id)),
+                Some(ContainerState::Running { .. }) => drop(all.self_managed.insert(*id)),
                 Some(ContainerState::Exited(exit)) if !is_shared() => {
                     all.vacated.insert(*id, exit.finished_at_ms);
                 }

@@ -210,7 +210,7 @@ impl Run<'_> {
                 if *marked { self.put(at, request::mark(link)) } else { Ok(()) }
             }
             Op::Mark { link, .. } => self.put(at, request::mark(link)),
-            Op::HandOver { link, given, .. } => self.put(at, request::alias(link, given.to_string())),
+            Op::HandOver { link, record, .. } => self.put(at, request::alias(link, record.to_string())),
             Op::Impossible { why, .. } => Err(Cause::Impossible(why.clone())),
             Op::AddVxlan { .. } => {
                 self.settle();

@@ -2,7 +2,7 @@
 //! of its own, which only its program can read. Each firewall is changed by its own program.
 
 use shoal_plan::{
-    Firewall, Passage,
+    Firewall, FirewallAccess,
     firewall::{self, Rule, Ruleset},
     nft::Ip,
 };
@@ -28,7 +28,7 @@ const LOCK_SECONDS: &str = "1";
 const LIST_BYTES: usize = 128;
 
 /// The firewalls that refuse forwarded packets by default or have rules of ours.
-pub(crate) fn observe(ns: &Namespace) -> Result<BTreeMap<Firewall, Passage>, Refusal> {
+pub(crate) fn observe(ns: &Namespace) -> Result<BTreeMap<Firewall, FirewallAccess>, Refusal> {
     let mut found = BTreeMap::new();
     // What matters is in chains that all forwarded packets pass. There may be thousands of others.
     let for_all = |rule: &Rule| rule.tests.is_empty();
@@ -39,13 +39,14 @@ pub(crate) fn observe(ns: &Namespace) -> Result<BTreeMap<Firewall, Passage>, Ref
     ] {
         let Some(table) = ruleset::from_chain(&mut ns.filter(), family, table, chain, for_all)? else { continue };
         let is_firewalld = firewall == Firewall::Firewalld;
-        let passage = if is_firewalld { Some(Passage::of_firewalld(&table)) } else { Passage::of_iptables(&table) };
-        found.extend(passage.map(|passage| (firewall, passage)));
+        let access =
+            if is_firewalld { Some(FirewallAccess::of_firewalld(&table)) } else { FirewallAccess::of_iptables(&table) };
+        found.extend(access.map(|access| (firewall, access)));
     }
     for (firewall, table) in legacy(ns) {
         // Without the program, the attempt to change the table reports that it is missing.
-        let passage = table.as_ref().map_or(Some(Passage::default()), Passage::of_iptables);
-        found.extend(passage.map(|passage| (firewall, passage)));
+        let access = table.as_ref().map_or(Some(FirewallAccess::default()), FirewallAccess::of_iptables);
+        found.extend(access.map(|access| (firewall, access)));
     }
     Ok(found)
 }

@@ -24,8 +24,8 @@ pub fn expected(before: &World, after: &World, changed: &BTreeSet<Ns>, right: &B
     if changed.iter().filter_map(wanted).any(|new| new.links.values().any(is_macvlan)) {
         return World::default();
     }
-    let needs_no_look = |ns: &Ns| match (before.namespaces.get(ns), wanted(ns)) {
-        (Some(old), Some(new)) if old.tenant.or(new.tenant).is_some() => false,
+    let can_assume = |ns: &Ns| match (before.namespaces.get(ns), wanted(ns)) {
+        (Some(old), Some(new)) if old.self_managed.or(new.self_managed).is_some() => false,
         (Some(old), Some(new)) => {
             *ns != Ns::Host
                 || (lost_leads(old, new).is_empty()
@@ -37,7 +37,7 @@ pub fn expected(before: &World, after: &World, changed: &BTreeSet<Ns>, right: &B
         (Some(_), None) => true,
         (None, _) => false,
     };
-    before.restrict(&changed.iter().filter(|ns| right.contains(ns) && needs_no_look(ns)).copied().collect())
+    before.restrict(&changed.iter().filter(|ns| right.contains(ns) && can_assume(ns)).copied().collect())
 }
 
 /// Fills in the chains of observed tables that match a table desired `before`; an observation has only digests. A table

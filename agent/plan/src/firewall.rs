@@ -18,7 +18,7 @@ use crate::{
     nft::Protocol,
     ns::Ns,
     op::Op,
-    world::{Firewall, LinkKind, Namespace, Passage},
+    world::{Firewall, FirewallAccess, LinkKind, Namespace},
 };
 pub use probe::{Outside, cutting_off};
 pub use rules::{Chain, Field, Hook, Rule, Ruleset, Span, Test, Verdict};
@@ -26,7 +26,7 @@ pub use rules::{Chain, Field, Hook, Rule, Ruleset, Span, Test, Verdict};
 /// The beginning of our rules' comments.
 const MARK: &str = "managed by shoal: ";
 
-impl Passage {
+impl FirewallAccess {
     /// Reads a `filter` table of `iptables`. Returns `None` if it needs no rules of ours and has none.
     pub fn of_iptables(table: &Ruleset) -> Option<Self> {
         let chain = table.chains.get(Firewall::CHAIN)?;
@@ -192,9 +192,9 @@ mod tests {
         let want = host(&[("shoal0", LinkKind::Bridge)]);
         let mut have = want.clone();
         assert_eq!(changes(Ns::Host, &want, &have), []);
-        let passage = |open| Passage { open, ..Passage::default() };
-        have.firewalls.insert(Firewall::V4, passage(["-i shx+".to_owned()].into()));
-        have.firewalls.insert(Firewall::LegacyV6, passage(wanted(&want)));
+        let access = |open| FirewallAccess { open, ..FirewallAccess::default() };
+        have.firewalls.insert(Firewall::V4, access(["-i shx+".to_owned()].into()));
+        have.firewalls.insert(Firewall::LegacyV6, access(wanted(&want)));
         let [Op::SetFirewall { firewall: Firewall::V4, gone, come, .. }] = &changes(Ns::Host, &want, &have)[..] else {
             panic!("{:?}", changes(Ns::Host, &want, &have));
         };
@@ -209,7 +209,7 @@ mod tests {
         let command = "ip netns exec host iptables-nft-restore --noflush # FORWARD; -D -i shx+; -A -i shoal0";
         assert_eq!(op.to_string(), command);
         // A host that leaves its cluster wants nothing.
-        assert!(matches!(&changes(Ns::Host, &Namespace::untold(), &have)[..], [_, Op::SetFirewall { come, .. }]
+        assert!(matches!(&changes(Ns::Host, &Namespace::empty_host(), &have)[..], [_, Op::SetFirewall { come, .. }]
             if come.is_empty()));
     }
 }

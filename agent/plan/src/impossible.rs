@@ -10,17 +10,17 @@ use std::{
 use crate::{
     names, nft,
     ns::Ns,
+    obstacle::Obstacle,
     op::Op,
     shared::Shared,
-    why::Why,
     world::{Link, LinkKind, Namespace, World},
 };
 
 /// The possible part of `desired`, and an [`Op::Impossible`] for each link that is not. `None` if everything is
 /// possible.
-pub(crate) fn without(desired: &World, actual: &World, looked_at: &BTreeSet<Ns>) -> Option<(World, Vec<Op>)> {
+pub(crate) fn without(desired: &World, actual: &World, observed: &BTreeSet<Ns>) -> Option<(World, Vec<Op>)> {
     let host = actual.namespaces.get(&Ns::Host)?;
-    let (taken, cutting) = (taken(desired, host), cutting(desired, actual, host, looked_at));
+    let (taken, cutting) = (taken(desired, host), cutting(desired, actual, host, observed));
     if taken.is_empty() && cutting.is_empty() {
         return None;
     }
@@ -31,7 +31,7 @@ pub(crate) fn without(desired: &World, actual: &World, looked_at: &BTreeSet<Ns>)
         // An existing VLAN link can be used, whoever created it.
         let is_vlan = |link: &Shared<Link>| matches!(link.kind, LinkKind::Vlan { .. });
         if !desired.namespaces.get(&Ns::Host).and_then(|want| want.links.get(&link)).is_some_and(is_vlan) {
-            refused.push(Op::Impossible { ns: Ns::Host, link: link.clone(), why: Why::NameTaken(link) });
+            refused.push(Op::Impossible { ns: Ns::Host, link: link.clone(), why: Obstacle::NameTaken(link) });
         }
     }
     for ((ns, link), why) in cutting {
@@ -54,10 +54,10 @@ fn cutting(
     desired: &World,
     actual: &World,
     host: &Namespace,
-    looked_at: &BTreeSet<Ns>,
-) -> BTreeMap<(Ns, LinkName), Why> {
+    observed: &BTreeSet<Ns>,
+) -> BTreeMap<(Ns, LinkName), Obstacle> {
     let mut found = BTreeMap::new();
-    for (ns, want) in desired.namespaces.iter().filter(|(ns, _)| looked_at.contains(ns)) {
+    for (ns, want) in desired.namespaces.iter().filter(|(ns, _)| observed.contains(ns)) {
         for (name, link) in &want.links {
             let LinkKind::Macvlan { parent, mode: MacvlanMode::Passthru } = &link.kind else { continue };
             let have = actual.namespaces.get(ns).and_then(|have| have.links.get(name));
@@ -65,7 +65,7 @@ fn cutting(
             let nets = [ours, host.foreign.get(parent)].into_iter().flatten().flatten();
             let addresses: BTreeSet<IpAddr> = nets.map(|net| net.addr()).collect();
             if have.is_none_or(|have| have.kind != link.kind) && !addresses.is_empty() {
-                found.insert((*ns, name.clone()), Why::CutsOff { parent: parent.clone(), addresses });
+                found.insert((*ns, name.clone()), Obstacle::CutsOff { parent: parent.clone(), addresses });
             }
         }
     }

@@ -14,24 +14,26 @@ pub mod mesh;
 pub mod names;
 pub mod nft;
 pub mod ns;
+mod obstacle;
 pub mod op;
 pub mod plan;
 pub mod routing;
+mod self_managed;
 mod shared;
-mod tenant;
 mod trouble;
-mod why;
 pub mod world;
 
 pub use desired::{Desired, HostFacts, desired, is_same_network, link_of, listeners};
 pub use expected::{expected, lost_leads, recognise};
-pub use link_record::Given;
-pub use listen::{Behind, Holder, Listener, Listeners};
+pub use link_record::LinkRecord;
+pub use listen::{Listener, ListenerTargets, Listeners, Publisher};
 pub use nft::{Backend, Flow, Flows, Table};
 pub use ns::Ns;
+pub use obstacle::Obstacle;
 pub use op::Op;
 pub use plan::plan;
 pub use shared::{Set, Shared, differences};
 pub use trouble::{Trouble, TroubleKind};
-pub use why::Why;
-pub use world::{Fdb, Firewall, Link, LinkKind, Namespace, Neighbour, Passage, Peer, PortFlags, Route, Tenant, World};
+pub use world::{
+    Fdb, Firewall, FirewallAccess, Link, LinkKind, Namespace, Neighbour, Peer, PortFlags, Route, SelfManaged, World,
+};

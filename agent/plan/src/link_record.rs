@@ -8,9 +8,9 @@ use crate::names;
 
 /// How Shoal has configured a link of a self-managed namespace. It prints as the link's alias.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Given {
+pub struct LinkRecord {
     pub(crate) name: LinkName,
-    /// The [`crate::Tenant::ended_at_ms`] of the last repair, or 0.
+    /// The [`crate::SelfManaged::ended_at_ms`] of the last repair, or 0.
     pub(crate) repaired: u64,
     pub(crate) mtu: Mtu,
     pub(crate) mac: Option<MacAddr>,
@@ -19,7 +19,7 @@ pub struct Given {
     pub(crate) gateways: BTreeSet<IpAddr>,
 }
 
-impl fmt::Display for Given {
+impl fmt::Display for LinkRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} {} {}", names::MARK, self.name, self.repaired, self.mtu.get())?;
         self.mac.iter().try_for_each(|mac| write!(f, " {mac}"))?;
@@ -28,7 +28,7 @@ impl fmt::Display for Given {
     }
 }
 
-impl Given {
+impl LinkRecord {
     /// Parses an alias. Returns `None` if it is not such a record.
     pub fn of_alias(alias: &str) -> Option<Self> {
         let words: Vec<&str> = alias.split(' ').collect();

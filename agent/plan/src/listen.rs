@@ -24,8 +24,8 @@ pub struct Listener {
 
 /// Where the connections of a listener go.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Behind {
-    pub holder: Holder,
+pub struct ListenerTargets {
+    pub publisher: Publisher,
     /// The targets, at least one, all equally good. They are of the other address family if the listener's own has
     /// none.
     pub to: Vec<SocketAddr>,
@@ -33,14 +33,14 @@ pub struct Behind {
 
 /// What publishes a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Holder {
+pub enum Publisher {
     /// A container publishes it on this host only.
     Container(WorkloadId),
     /// A service publishes it on every host.
     Service(ServiceId),
 }
 
-pub type Listeners = BTreeMap<Listener, Behind>;
+pub type Listeners = BTreeMap<Listener, ListenerTargets>;
 
 impl fmt::Display for Listener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -7,13 +7,13 @@ use shoal_common::{LinkName, MacAddr, Mtu, Vni, Vtep, network::MacvlanMode, tunn
 use std::{collections::BTreeSet, net::IpAddr};
 
 use crate::{
-    link_record::Given,
+    link_record::LinkRecord,
     names,
     nft::{Backend, Chain, Family, Flow},
     ns::Ns,
+    obstacle::Obstacle,
     routing::Routing,
     shared::{Set, Shared},
-    why::Why,
     world::{Fdb, Firewall, Neighbour, Peer, PortFlags, Route, World},
 };
 
@@ -57,13 +57,13 @@ pub enum Op {
     HandOver {
         ns: Ns,
         link: LinkName,
-        given: Given,
+        record: LinkRecord,
     },
     /// Stands for a link that this host cannot have as it is. Does nothing, and always fails.
     Impossible {
         ns: Ns,
         link: LinkName,
-        why: Why,
+        why: Obstacle,
     },
     /// Creates the link in the namespace `through`, where its socket stays, and moves it to `ns` under its final name.
     AddVxlan {

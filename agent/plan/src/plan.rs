@@ -16,19 +16,18 @@ use crate::{
     firewall, forwarding, impossible, names,
     ns::Ns,
     op::Op,
-    routing,
+    routing, self_managed,
     shared::{self, Set, Shared},
-    tenant,
     world::{Link, LinkKind, Namespace, Neighbour, Peer, Route, World},
 };
 use tables::tables;
 
 /// The operations that make `actual` equal to `desired` in the observed namespaces. Other namespaces are not touched.
 /// To create a veth pair, the namespaces of both ends must be observed.
-pub fn plan(desired: &World, actual: &World, looked_at: &BTreeSet<Ns>) -> Vec<Op> {
+pub fn plan(desired: &World, actual: &World, observed: &BTreeSet<Ns>) -> Vec<Op> {
     let mut steps = Steps::default();
-    let mut now = actual.restrict(looked_at);
-    let desired = &match impossible::without(desired, &now, looked_at) {
+    let mut now = actual.restrict(observed);
+    let desired = &match impossible::without(desired, &now, observed) {
         Some((possible, refused)) => {
             steps.refused = refused;
             Cow::Owned(possible)
@@ -36,12 +35,12 @@ pub fn plan(desired: &World, actual: &World, looked_at: &BTreeSet<Ns>) -> Vec<Op
         None => Cow::Borrowed(desired),
     };
     let wanted: BTreeMap<Ns, &Namespace> =
-        desired.namespaces.iter().filter(|(ns, _)| looked_at.contains(ns)).map(|(ns, n)| (*ns, &**n)).collect();
+        desired.namespaces.iter().filter(|(ns, _)| observed.contains(ns)).map(|(ns, n)| (*ns, &**n)).collect();
 
     for (ns, want) in wanted.iter().filter(|(ns, _)| matches!(ns, Ns::Task(_))) {
-        tenant::overlook(*ns, want, &mut now);
+        self_managed::overlook(*ns, want, &mut now);
     }
-    for ns in looked_at {
+    for ns in observed {
         match (wanted.contains_key(ns), now.namespaces.contains_key(ns)) {
             (false, true) if *ns != Ns::Host => {
                 steps.del_netns.push(Op::DelNetns { ns: *ns });
@@ -58,7 +57,7 @@ pub fn plan(desired: &World, actual: &World, looked_at: &BTreeSet<Ns>) -> Vec<Op
         surplus_links(*ns, want, &mut now, &mut steps);
     }
     for ns in wanted.keys() {
-        missing_links(*ns, &wanted, looked_at, &mut now, &mut steps);
+        missing_links(*ns, &wanted, observed, &mut now, &mut steps);
     }
     let nothing = Namespace::default();
     for (ns, want) in &wanted {
@@ -70,7 +69,7 @@ pub fn plan(desired: &World, actual: &World, looked_at: &BTreeSet<Ns>) -> Vec<Op
             }
         }
         routes(*ns, want, have, &mut steps);
-        steps.hand_over.extend(tenant::hand_over(*ns, want, have));
+        steps.hand_over.extend(self_managed::hand_over(*ns, want, have));
         tables(*ns, want, have, &mut steps);
         steps.forwarding.extend(forwarding::changes(*ns, want, have));
         // Pass the links as observed, including those that this plan deletes: they show which entries of a zone are
@@ -230,7 +229,7 @@ fn forget(id: Ns, ns: &mut Namespace, link: &LinkName) {
 fn missing_links(
     ns: Ns,
     wanted: &BTreeMap<Ns, &Namespace>,
-    looked_at: &BTreeSet<Ns>,
+    observed: &BTreeSet<Ns>,
     now: &mut World,
     steps: &mut Steps,
 ) {
@@ -253,7 +252,7 @@ fn missing_links(
                 made(ns, name, link, now);
             }
             LinkKind::Veth { peer: Some((peer_ns, peer)) } if makes_pairs(ns, *peer_ns) => {
-                let there = if looked_at.contains(peer_ns) {
+                let there = if observed.contains(peer_ns) {
                     now.namespaces.get(peer_ns).is_some_and(|n| n.links.contains_key(peer))
                 } else {
                     here

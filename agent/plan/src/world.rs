@@ -9,7 +9,7 @@ use std::{
 };
 
 use crate::{
-    link_record::Given,
+    link_record::LinkRecord,
     nft::{Family, Protocol, Table},
     ns::Ns,
     routing::Routing,
@@ -72,17 +72,17 @@ pub struct Namespace {
     /// Desired in the host's namespace: published ports whose connections may lead to other hosts.
     pub mesh_ports: BTreeSet<(Protocol, u16)>,
     /// Set in a desired namespace whose containers may configure it.
-    pub tenant: Option<Tenant>,
+    pub self_managed: Option<SelfManaged>,
     /// The address families that the host must forward. Only set in the host's desired namespace.
     pub forwards: Forwards,
     /// Observed in the host's namespace: the firewalls that refuse forwarded packets by default or have rules of ours
     /// ([`crate::firewall`]).
-    pub firewalls: BTreeMap<Firewall, Passage>,
+    pub firewalls: BTreeMap<Firewall, FirewallAccess>,
 }
 
 /// Marks a namespace that its containers may configure ([`crate::self_managed`]).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tenant {
+pub struct SelfManaged {
     /// When its containers ended, if none runs. The namespace is repaired once after each end, for the next start.
     pub ended_at_ms: Option<u64>,
 }
@@ -96,7 +96,7 @@ pub struct Forwards {
 
 impl Namespace {
     /// The host's namespace, if nothing is wanted in it.
-    pub(crate) fn untold() -> Self {
+    pub(crate) fn empty_host() -> Self {
         Self { loopback_up: true, ..Self::default() }
     }
 }
@@ -112,7 +112,7 @@ pub struct Link {
     /// users name.
     pub marked: bool,
     /// The record in its alias. Only observed in a self-managed namespace.
-    pub given: Option<Given>,
+    pub record: Option<LinkRecord>,
     pub master: Option<LinkName>,
     /// Its flags as a bridge port. Any other link has the defaults.
     pub port: PortFlags,
@@ -141,7 +141,7 @@ impl Link {
             mtu,
             up: true,
             marked: false,
-            given: None,
+            record: None,
             master: None,
             port: PortFlags::default(),
             addresses: BTreeSet::new(),
@@ -289,7 +289,7 @@ impl Firewall {
 
 /// What a firewall currently lets pass for Shoal.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Passage {
+pub struct FirewallAccess {
     /// The matches of our rules that take effect. For firewalld, all links in the zone `trusted`.
     pub open: BTreeSet<String>,
     /// The matches of our rules behind the final rule, which have no effect. For firewalld, the links in other zones.

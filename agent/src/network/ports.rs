@@ -5,7 +5,7 @@
 //! and nothing else.
 
 use shoal_common::{ServiceId, WorkloadId, chain};
-use shoal_plan::{Holder, Listener, Listeners};
+use shoal_plan::{Listener, Listeners, Publisher};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
@@ -55,7 +55,7 @@ pub(crate) struct Ports {
     /// `None` until the reconciler has an assignment.
     wanted: watch::Sender<Option<Wanted>>,
     /// The container or service that publishes each port.
-    publishers: BTreeMap<Listener, Holder>,
+    publishers: BTreeMap<Listener, Publisher>,
     status: watch::Sender<PortStatus>,
 }
 
@@ -103,18 +103,18 @@ impl Ports {
     pub(crate) fn closed(&self) -> BTreeMap<WorkloadId, String> {
         let status = self.status.borrow();
         let closed = status.closed.iter().filter_map(|(listener, why)| match self.publishers.get(listener)? {
-            Holder::Container(id) => Some((*id, why.to_string())),
-            Holder::Service(_) => None,
+            Publisher::Container(id) => Some((*id, why.to_string())),
+            Publisher::Service(_) => None,
         });
         closed.collect()
     }
 
     /// A message for each port that cannot be published. A service's port that is bound to one address is no fault on
     /// hosts that neither have nor advertise that address.
-    pub(crate) fn taken(&self, advertised: IpAddr) -> Vec<(Holder, String)> {
+    pub(crate) fn taken(&self, advertised: IpAddr) -> Vec<(Publisher, String)> {
         let status = self.status.borrow();
         let mut once = BTreeSet::new();
-        let is_of_service = |listener| matches!(self.publishers.get(listener), Some(Holder::Service(_)));
+        let is_of_service = |listener| matches!(self.publishers.get(listener), Some(Publisher::Service(_)));
         let is_translated = |why: &PortError| *why == PortError::Elsewhere(advertised);
         let faults = status
             .closed
@@ -135,8 +135,8 @@ impl Ports {
         let mut pending = Pending::default();
         for (_, publisher) in self.publishers.iter().filter(|(listener, _)| status.is_pending(listener)) {
             match publisher {
-                Holder::Container(id) => drop(pending.containers.insert(*id)),
-                Holder::Service(id) => drop(pending.services.insert(*id)),
+                Publisher::Container(id) => drop(pending.containers.insert(*id)),
+                Publisher::Service(id) => drop(pending.services.insert(*id)),
             }
         }
         pending

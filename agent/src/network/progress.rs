@@ -7,7 +7,7 @@ use shoal_common::{
     tunnel::{PublicKey, Turn},
 };
 use shoal_kernel::OpError;
-use shoal_plan::{Holder, Ns, Trouble};
+use shoal_plan::{Ns, Publisher, Trouble};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::tunnels;
@@ -29,7 +29,7 @@ pub(crate) struct Converged {
     /// Containers that cannot have one of their published ports, and why: mostly, another program of the host has it.
     pub(crate) closed: BTreeMap<WorkloadId, String>,
     /// A message for each port that cannot be published, with the container or service that it belongs to.
-    pub(crate) taken: Vec<(Holder, String)>,
+    pub(crate) taken: Vec<(Publisher, String)>,
     /// The guests that exist. Any other assigned guest has been deleted by its runtime.
     pub(crate) guests: BTreeSet<WorkloadId>,
     /// The workloads that are not in `wired`, because the resolver does not listen at one of their published ports yet.

@@ -16,7 +16,7 @@ use shoal_common::{
 };
 use shoal_kernel::{Kernel, OpError};
 use shoal_plan::{
-    Desired, HostFacts, Ns, Op, Tenant, Trouble, World, expected, is_same_network, listeners, lost_leads, plan,
+    Desired, HostFacts, Ns, Op, SelfManaged, Trouble, World, expected, is_same_network, listeners, lost_leads, plan,
     recognise,
 };
 use shoal_rt::Backoff;
@@ -252,7 +252,7 @@ impl Reconciler {
             let mut wanted = self.worlds.world(&assignment, &self.facts, &namespaces.wanted);
             for (id, at) in &namespaces.vacated {
                 if let Some(namespace) = wanted.namespaces.get_mut(&Ns::Task(*id)) {
-                    namespace.tenant = Some(Tenant { ended_at_ms: Some(*at) });
+                    namespace.self_managed = Some(SelfManaged { ended_at_ms: Some(*at) });
                 }
             }
             changed = scope::changed(&self.desired, &wanted);

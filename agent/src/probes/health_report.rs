@@ -9,7 +9,7 @@ use shoal_common::{
     port::{Protocol, PublishedPort},
 };
 use shoal_dns::{Counts, OwnWay, lookup, upstream_servers};
-use shoal_plan::Holder;
+use shoal_plan::Publisher;
 use shoal_proto::pb;
 use shoal_runtime::ContainerState;
 use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
@@ -94,8 +94,8 @@ pub(super) fn paused(host: &Host, id: WorkloadId) -> Option<pb::Symptom> {
 
 fn of_network(converged: &Converged) -> Vec<pb::Symptom> {
     let taken = converged.taken.iter().map(|(holder, message)| match holder {
-        Holder::Container(id) => symptom(Code::PortTaken, *id, message.clone()),
-        Holder::Service(id) => {
+        Publisher::Container(id) => symptom(Code::PortTaken, *id, message.clone()),
+        Publisher::Service(id) => {
             pb::Symptom { service: id.0, ..symptom(Code::PortTaken, WorkloadId(0), message.clone()) }
         }
     });

@@ -2,7 +2,7 @@
 
 use nix::errno::Errno;
 use shoal_common::LinkName;
-use shoal_plan::{Op, Why};
+use shoal_plan::{Obstacle, Op};
 use std::{collections::BTreeSet, io};
 
 use crate::{error::Error, netlink::Refusal};
@@ -27,7 +27,7 @@ pub enum Cause {
     #[error("an operation that must come first has failed")]
     Premature,
     #[error("{0}")]
-    Impossible(Why),
+    Impossible(Obstacle),
     #[error("this host has no link {parent}; its links are {}", list(there))]
     NoParent { parent: LinkName, there: BTreeSet<String> },
     #[error("link {0} has another macvlan link: one in macvlan_mode passthru must be the only one on its parent link")]

@@ -12,7 +12,7 @@ use rtnetlink::packet_route::{
     route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteType},
 };
 use shoal_common::{LinkName, MacAddr, Mtu, network::MacvlanMode};
-use shoal_plan::{Fdb, Given, Link, LinkKind, Neighbour, Ns, PortFlags, Route};
+use shoal_plan::{Fdb, Link, LinkKind, LinkRecord, Neighbour, Ns, PortFlags, Route};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::{
@@ -66,7 +66,7 @@ pub(super) fn link_of(message: &LinkMessage, name: impl Fn(u32) -> Option<LinkNa
         match attribute {
             LinkAttribute::Address(bytes) => link.mac = mac(bytes),
             LinkAttribute::Mtu(mtu) => link.mtu = Mtu::try_from(*mtu).unwrap_or(link.mtu),
-            LinkAttribute::IfAlias(alias) => link.given = Given::of_alias(alias),
+            LinkAttribute::IfAlias(alias) => link.record = LinkRecord::of_alias(alias),
             LinkAttribute::Controller(index) => link.master = name(*index),
             LinkAttribute::LinkInfo(infos) => info(infos, parent.clone(), &mut link),
             _ => {}

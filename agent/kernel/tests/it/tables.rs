@@ -41,12 +41,15 @@ fn sandbox(services: &[[Vip; 2]], masquerade: bool) -> Table {
     written(nft::Sandbox { vips: services.concat(), masquerade, ..Default::default() })
 }
 
-fn bridges(these: &[(&str, nft::Bridge)]) -> nft::Host {
-    nft::Host { bridges: these.iter().map(|(name, b)| ((*name).to_owned(), b.clone())).collect(), ..Default::default() }
+fn bridges(these: &[(&str, nft::Bridge)]) -> nft::HostRules {
+    nft::HostRules {
+        bridges: these.iter().map(|(name, b)| ((*name).to_owned(), b.clone())).collect(),
+        ..Default::default()
+    }
 }
 
 fn host(peers: &[&str], port: u16, these: &[(&str, nft::Bridge)]) -> Table {
-    nft::host(&nft::Host { vxlan: Some(vxlan(peers, port)), ..bridges(these) })
+    nft::host(&nft::HostRules { vxlan: Some(vxlan(peers, port)), ..bridges(these) })
 }
 
 fn guard(ports: &[nft::Port]) -> Option<Table> {
@@ -149,14 +152,14 @@ async fn nft_lists_our_tables_like_its_own() {
     };
     let theirs = ["192.0.2.2", "192.0.2.3", "2001:db8::2"].map(|ip| ip.parse().unwrap()).into();
     let tables = [
-        nft::host(&nft::Host {
+        nft::host(&nft::HostRules {
             ingress: vec![meshed(&["10.0.9.11:80"], nft::Ip::V4), meshed(&["[fd00:9::b]:80"], nft::Ip::V6)],
             mesh: Some(nft::Mesh { vtep: [192, 0, 2, 1].into(), mtu: Mtu::ETHERNET, theirs, serves: true }),
             vxlan: Some(nft::Vxlan { untracked: Some([192, 0, 2, 1].into()), ..vxlan(&["192.0.2.2"], 4789) }),
             ..bridges(&[("shoal0", open.clone())])
         }),
-        nft::host(&nft::Host { ingress: ingress.clone(), ..Default::default() }),
-        nft::host(&nft::Host {
+        nft::host(&nft::HostRules { ingress: ingress.clone(), ..Default::default() }),
+        nft::host(&nft::HostRules {
             ports: ports.clone(),
             ingress,
             detours: [
@@ -167,12 +170,12 @@ async fn nft_lists_our_tables_like_its_own() {
             vxlan: Some(vxlan(&["192.0.2.1"], 4789)),
             ..bridges(&[("shoal0", open.clone())])
         }),
-        nft::host(&nft::Host {
+        nft::host(&nft::HostRules {
             ports: ports.clone(),
             loopback: loopback(&["shoal0"]),
             ..bridges(&[("shoal0", open.clone()), ("shb2", shut.clone())])
         }),
-        nft::host(&nft::Host {
+        nft::host(&nft::HostRules {
             ports: ports[..1].to_vec(),
             vxlan: Some(vxlan(&["192.0.2.1"], 4789)),
             loopback: loopback(&["shoal0", "shx1005"]),
@@ -185,14 +188,14 @@ async fn nft_lists_our_tables_like_its_own() {
         host(&["192.0.2.1", "192.0.2.2", "2001:db8::1"], 4790, &[]),
         host(&["192.0.2.1", "2001:db8::1", "2001:db8::2"], 4790, &[]),
         host(&[], 4789, &[]),
-        nft::host(&nft::Host {
+        nft::host(&nft::HostRules {
             keeps_idle: true,
             ports: ports.clone(),
             vxlan: Some(nft::Vxlan { overlays: false, ..vxlan(&[], 4789) }),
             ..bridges(&[("shoal0", open.clone()), ("shb3", quiet.clone())])
         }),
         host(&["192.0.2.1"], 4789, &[("shoal0", open.clone())]),
-        nft::host(&nft::Host {
+        nft::host(&nft::HostRules {
             vxlan: None,
             ..bridges(&[("shb1", open.clone()), ("shb2", shut.clone()), ("shb3", quiet.clone())])
         }),

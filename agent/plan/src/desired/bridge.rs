@@ -5,7 +5,7 @@ use shoal_common::{
 };
 use std::{collections::BTreeSet, net::IpAddr};
 
-use super::{Cut, gateway_mac, gateways, guarded_port, has_v6, on_host::Host};
+use super::{Context, gateway_mac, gateways, guarded_port, has_v6, on_host::HostBuilder};
 use crate::{
     names,
     nft::{self, Backend},
@@ -20,24 +20,24 @@ pub(super) fn end(id: WorkloadId, endpoint: &Endpoint) -> LinkKind {
 
 /// The host's end of the veth pair, which is a port of the bridge.
 pub(super) fn port(
-    cut: &Cut<'_>,
+    cx: &Context<'_>,
     id: WorkloadId,
     endpoint: &Endpoint,
     network: &NetworkAssignment,
     options: &BridgeOptions,
 ) -> (LinkName, Link) {
     let link =
-        Link::port(cut.to(id, endpoint), cut.mtu(network), names::bridge_of(endpoint.network, options), endpoint.mac);
+        Link::port(cx.to(id, endpoint), cx.mtu(network), names::bridge_of(endpoint.network, options), endpoint.mac);
     (names::host_port(id, endpoint.link), link)
 }
 
 /// Adds the bridge to the host. Returns whether the host routes for the network.
 pub(super) fn on_host(
-    cut: &Cut<'_>,
+    cx: &Context<'_>,
     id: NetworkId,
     network: &NetworkAssignment,
     options: &BridgeOptions,
-    host: &mut Host<'_>,
+    host: &mut HostBuilder<'_>,
 ) -> bool {
     let name = names::bridge_of(id, options);
     // If the host accepted router advertisements here, a container could become its router.
@@ -59,7 +59,7 @@ pub(super) fn on_host(
             masquerade: options.masquerade,
         },
     );
-    for (task, endpoint) in cut.on(id) {
+    for (task, endpoint) in cx.on(id) {
         // Other programs may forward connections to a container too, so do not delete its tracked connections.
         let ips = endpoint.addresses();
         host.table.alive.extend(ips.map(|ip| Backend { ip, port: None }));
@@ -70,19 +70,19 @@ pub(super) fn on_host(
         host.guarded.push(nft::Port { alone: !options.icc, published, ..guard });
         host.add(port.clone(), link.clone());
     }
-    host.add(name, link(cut, network, options));
+    host.add(name, link(cx, network, options));
     true
 }
 
 /// The ports of a container that are published on this host.
-fn published(table: &nft::Host, endpoint: &Endpoint) -> BTreeSet<(nft::Protocol, u16)> {
+fn published(table: &nft::HostRules, endpoint: &Endpoint) -> BTreeSet<(nft::Protocol, u16)> {
     let own = [endpoint.v4.map(IpAddr::V4), endpoint.v6.map(IpAddr::V6)];
     let to_it = table.here().filter(|(_, to)| own.contains(&Some(to.ip())));
     to_it.map(|(transport, to)| (transport, to.port())).collect()
 }
 
-fn link(cut: &Cut<'_>, network: &NetworkAssignment, options: &BridgeOptions) -> Link {
-    let mut bridge = Link::new(LinkKind::Bridge, cut.mtu(network));
+fn link(cx: &Context<'_>, network: &NetworkAssignment, options: &BridgeOptions) -> Link {
+    let mut bridge = Link::new(LinkKind::Bridge, cx.mtu(network));
     bridge.marked = true;
     bridge.mac = gateway_mac(network);
     bridge.addresses = gateways(network).collect();

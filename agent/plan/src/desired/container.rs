@@ -8,12 +8,12 @@ use shoal_common::{
 };
 use std::{collections::BTreeMap, sync::LazyLock};
 
-use super::{Cut, Settings, address, bridge, default_route, macvlan, on_host::Wired, overlay, sysctls};
+use super::{Context, Settings, address, bridge, default_route, macvlan, on_host::ContainerParts, overlay, sysctls};
 use crate::{
     names, nft,
     ns::Ns,
     shared::Shared,
-    world::{Link, LinkKind, Namespace, Tenant},
+    world::{Link, LinkKind, Namespace, SelfManaged},
 };
 
 /// Shared, because they are the same for all containers, and a host may have hundreds.
@@ -33,25 +33,25 @@ static SYSCTLS: LazyLock<Shared<BTreeMap<String, String>>> = LazyLock::new(|| {
 static GUEST_SYSCTLS: LazyLock<Shared<BTreeMap<String, String>>> =
     LazyLock::new(|| sysctls([("net/ipv6/conf/all/disable_ipv6", "0"), ("net/ipv6/conf/default/disable_ipv6", "0")]));
 
-pub(super) fn wired(cut: &Cut<'_>, id: WorkloadId, endpoints: &[Endpoint], own: &Settings) -> Wired {
+pub(super) fn wired(cx: &Context<'_>, id: WorkloadId, endpoints: &[Endpoint], own: &Settings) -> ContainerParts {
     let host_port = |endpoint: &Endpoint| {
-        let network = cut.network(endpoint.network)?;
+        let network = cx.network(endpoint.network)?;
         let NetworkKind::Bridge(options) = &network.kind else { return None };
-        let (name, link) = bridge::port(cut, id, endpoint, network, options);
+        let (name, link) = bridge::port(cx, id, endpoint, network, options);
         Some((endpoint.link, (name, link.into())))
     };
     let host_ports: BTreeMap<_, _> = endpoints.iter().filter_map(host_port).collect();
-    let mut namespace = namespace(cut, id, endpoints);
+    let mut namespace = namespace(cx, id, endpoints);
     if *own != Settings::default() {
         give_way(&mut namespace, own);
     }
-    Wired { namespace: namespace.into(), host_ports: host_ports.into() }
+    ContainerParts { namespace: namespace.into(), host_ports: host_ports.into() }
 }
 
 /// Leaves out of a desired namespace whatever would undo the user's own settings.
 fn give_way(ns: &mut Namespace, own: &Settings) {
-    if own.has_tenant {
-        ns.tenant = Some(Tenant::default());
+    if own.is_self_managed {
+        ns.self_managed = Some(SelfManaged::default());
         // Images of VPN servers rely on forwarding. With Docker they inherit it from the host, and cannot set it
         // themselves.
         ns.sysctls.insert(names::IP_FORWARD.to_owned(), "1".to_owned());
@@ -63,37 +63,37 @@ fn give_way(ns: &mut Namespace, own: &Settings) {
     ns.routes.retain(|route| route.to.addr().is_ipv4() || !own.is_without_ipv6(&route.link));
 }
 
-fn namespace(cut: &Cut<'_>, id: WorkloadId, endpoints: &[Endpoint]) -> Namespace {
+fn namespace(cx: &Context<'_>, id: WorkloadId, endpoints: &[Endpoint]) -> Namespace {
     let mut ns = Namespace { loopback_up: true, ..Namespace::default() };
-    let is_guest = matches!(cut.ns(id), Ns::Guest(_));
+    let is_guest = matches!(cx.ns(id), Ns::Guest(_));
     if !is_guest {
         ns.sysctls = SYSCTLS.clone();
     } else if endpoints.iter().any(|endpoint| endpoint.v6.is_some()) {
         ns.sysctls = GUEST_SYSCTLS.clone();
     }
     for endpoint in endpoints {
-        if let Some(network) = cut.network(endpoint.network) {
-            ns.links.insert(cut.link(id, endpoint), link(cut, id, endpoint, network).into());
+        if let Some(network) = cx.network(endpoint.network) {
+            ns.links.insert(cx.link(id, endpoint), link(cx, id, endpoint, network).into());
         }
     }
-    let ways_out = [true, false].into_iter().filter(|_| cut.may_route(id));
-    let ways_out = ways_out.filter_map(|is_v4| cut.way_out(endpoints, is_v4));
-    ns.routes = ways_out.map(|way| default_route(way.gateway, cut.link(id, way.endpoint))).collect();
+    let ways_out = [true, false].into_iter().filter(|_| cx.may_route(id));
+    let ways_out = ways_out.filter_map(|is_v4| cx.way_out(endpoints, is_v4));
+    ns.routes = ways_out.map(|way| default_route(way.gateway, cx.link(id, way.endpoint))).collect();
     if !endpoints.is_empty() {
         // A guest's namespace may belong to a user namespace, where rules cannot change packets.
-        ns.tables.insert(nft::Family::Inet, nft::task(cut.host.rewrites && !is_guest));
+        ns.tables.insert(nft::Family::Inet, nft::task(cx.host.rewrites && !is_guest));
     }
     ns
 }
 
-fn link(cut: &Cut<'_>, id: WorkloadId, endpoint: &Endpoint, network: &NetworkAssignment) -> Link {
+fn link(cx: &Context<'_>, id: WorkloadId, endpoint: &Endpoint, network: &NetworkAssignment) -> Link {
     let kind = match &network.kind {
         NetworkKind::Overlay { .. } => overlay::end(id, endpoint),
         NetworkKind::Bridge(_) => bridge::end(id, endpoint),
         NetworkKind::Macvlan { parent, mode } => macvlan::end(parent, *mode),
     };
     let has_parents = matches!(kind, LinkKind::Macvlan { mode: MacvlanMode::Passthru, .. });
-    let mut link = Link::new(kind, cut.mtu(network));
+    let mut link = Link::new(kind, cx.mtu(network));
     // A passthru link shares its MAC address with its parent, by which the network may know the host. So leave it
     // alone.
     link.mac = Some(endpoint.mac).filter(|_| !has_parents);

@@ -2,7 +2,7 @@
 
 use shoal_common::{LinkName, assignment::NetworkAssignment, network::MacvlanMode};
 
-use super::{Cut, on_host::Host};
+use super::{Context, on_host::HostBuilder};
 use crate::world::{Link, LinkKind};
 
 /// The container's link.
@@ -11,9 +11,14 @@ pub(super) fn end(parent: &LinkName, mode: MacvlanMode) -> LinkKind {
 }
 
 /// Adds the parent to the host if it is a VLAN. Returns false: the host does not route for a macvlan network.
-pub(super) fn on_host(cut: &Cut<'_>, network: &NetworkAssignment, parent: &LinkName, host: &mut Host<'_>) -> bool {
+pub(super) fn on_host(
+    cx: &Context<'_>,
+    network: &NetworkAssignment,
+    parent: &LinkName,
+    host: &mut HostBuilder<'_>,
+) -> bool {
     if let Some((on, id)) = parent.vlan().ok().flatten() {
-        let mut link = Link::new(LinkKind::Vlan { parent: on, id }, cut.mtu(network));
+        let mut link = Link::new(LinkKind::Vlan { parent: on, id }, cx.mtu(network));
         link.marked = true;
         // Only the containers are on that VLAN, not the host.
         host.set(format!("net/ipv6/conf/{parent}/accept_ra"), "0");

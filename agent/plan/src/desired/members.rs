@@ -10,7 +10,7 @@ use std::{
     net::IpAddr,
 };
 
-use super::kept::Kept;
+use super::cache::Cache;
 use crate::{
     nft::{self, Backend},
     shared::{Set, Shared},
@@ -34,7 +34,7 @@ pub(super) struct Members {
     /// The same addresses by service, separately for IPv4 (`true`) and IPv6.
     backends: BTreeMap<(ServiceId, bool), nft::Backends>,
     /// The chains of the backends.
-    pub(super) chains: Kept<String, Shared<nft::Addresses>, Shared<nft::Chain>>,
+    pub(super) chains: Cache<String, Shared<nft::Addresses>, Shared<nft::Chain>>,
     pub(super) permits: super::policy::Chains,
 }
 

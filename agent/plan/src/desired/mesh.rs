@@ -8,7 +8,7 @@ use shoal_common::{
 };
 use std::collections::BTreeSet;
 
-use super::{Cut, on_host::Host, sysctls, transit::Transit};
+use super::{Context, on_host::HostBuilder, sysctls, transit::Transit};
 use crate::{
     mesh::{self, Side},
     names,
@@ -35,25 +35,25 @@ pub(super) struct Inputs {
 
 impl Inputs {
     /// Returns `None` if no connection can pass between this host and another one.
-    pub(super) fn of(cut: &Cut<'_>) -> Option<Self> {
-        let (own, node) = (cut.node.mesh?, cut.node.id);
-        let rows = || cut.assignment.ingress.values();
-        let has_tunnels = cut.node.key_turn.is_some();
+    pub(super) fn of(cx: &Context<'_>) -> Option<Self> {
+        let (own, node) = (cx.node.mesh?, cx.node.id);
+        let rows = || cx.assignment.ingress.values();
+        let has_tunnels = cx.node.key_turn.is_some();
         let mut servers = BTreeSet::new();
         for row in rows() {
             for other in row.hosts.iter().filter(|(id, _)| **id != node).filter_map(|(_, host)| host.mesh) {
                 servers.extend([(other.to, false), (other.to, row.encrypted && has_tunnels)]);
             }
         }
-        let is_encrypted = |service| cut.assignment.ingress.get(service).is_some_and(|row| row.encrypted);
-        let underlay = own.underlay.min(cut.host.underlay_mtu);
+        let is_encrypted = |service| cx.assignment.ingress.get(service).is_some_and(|row| row.encrypted);
+        let underlay = own.underlay.min(cx.host.underlay_mtu);
         let inputs = Self {
             node,
             index: own.index,
-            mtu: underlay.inside_overlay(cut.host.vtep, rows().any(|row| row.encrypted)),
+            mtu: underlay.inside_overlay(cx.host.vtep, rows().any(|row| row.encrypted)),
             servers,
-            ingress_nodes: cut.assignment.ingress_nodes.clone(),
-            serves_encrypted: has_tunnels && cut.assignment.tasks.values().any(|task| is_encrypted(&task.service)),
+            ingress_nodes: cx.assignment.ingress_nodes.clone(),
+            serves_encrypted: has_tunnels && cx.assignment.tasks.values().any(|task| is_encrypted(&task.service)),
         };
         Some(inputs).filter(|it| it.serves() || !it.servers.is_empty())
     }
@@ -78,7 +78,7 @@ impl Inputs {
         self.others(encrypted).map(|other| (other.vtep, Vni::MESH))
     }
 
-    pub(super) fn namespace(&self, cut: &Cut<'_>) -> Namespace {
+    pub(super) fn namespace(&self, cx: &Context<'_>) -> Namespace {
         let mut ns = Namespace { loopback_up: true, ..Namespace::default() };
         ns.sysctls = sysctls([(names::BRIDGE_FILTERS_V4, "0"), (names::BRIDGE_FILTERS_V6, "0")]);
         ns.links.insert(names::bridge(), Link::new(LinkKind::Bridge, self.mtu).into());
@@ -89,8 +89,8 @@ impl Inputs {
         let host = self.side(false).mac();
         let uplink = port(LinkKind::Veth { peer: Some((Ns::Host, mesh::link())) });
         ns.links.insert(names::uplink(), Link { bridge_fdb: [host].into_iter().collect(), ..uplink }.into());
-        for (encrypted, through, local) in [(false, Ns::Host, cut.local_address()), (true, Ns::Tunnel, cut.host.vtep)] {
-            let mut vxlan = port(LinkKind::Vxlan { vni: Vni::MESH, local, port: cut.node.data_path_port, through });
+        for (encrypted, through, local) in [(false, Ns::Host, cx.local_address()), (true, Ns::Tunnel, cx.host.vtep)] {
+            let mut vxlan = port(LinkKind::Vxlan { vni: Vni::MESH, local, port: cx.node.data_path_port, through });
             for MeshPeer { index, vtep } in self.others(encrypted) {
                 let mac = Side { index, encrypted }.mac();
                 vxlan.fdb.insert(Fdb { mac, dst: vtep });
@@ -105,7 +105,7 @@ impl Inputs {
     }
 
     /// Adds the host's link, its routing, and its part of the host's table.
-    pub(super) fn on_host(&self, cut: &Cut<'_>, host: &mut Host<'_>) {
+    pub(super) fn on_host(&self, cx: &Context<'_>, host: &mut HostBuilder<'_>) {
         let name = mesh::link();
         let mut link = Link::new(LinkKind::Veth { peer: Some((Ns::Mesh, names::uplink())) }, self.mtu);
         link.mac = Some(self.side(false).mac());
@@ -135,7 +135,7 @@ impl Inputs {
         host.has_overlays = true;
         host.peers.extend(self.hosts(false));
         host.table.transits.extend(Transit::pools());
-        let theirs = cut.assignment.ingress.values().flat_map(|row| &row.own).copied().collect();
-        host.table.mesh = Some(nft::Mesh { vtep: cut.host.vtep, mtu: self.mtu, theirs, serves: self.serves() });
+        let theirs = cx.assignment.ingress.values().flat_map(|row| &row.own).copied().collect();
+        host.table.mesh = Some(nft::Mesh { vtep: cx.host.vtep, mtu: self.mtu, theirs, serves: self.serves() });
     }
 }

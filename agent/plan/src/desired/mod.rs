@@ -1,9 +1,9 @@
 //! What an assignment means for this host's kernel.
 
 mod bridge;
+mod cache;
 mod container;
 mod host;
-mod kept;
 mod macvlan;
 mod members;
 mod mesh;
@@ -39,7 +39,7 @@ use crate::{
     shared::Shared,
     world::{LinkKind, Namespace, Route, World},
 };
-use kept::Kept;
+use cache::Cache;
 use members::Members;
 use settings::Settings;
 
@@ -65,13 +65,13 @@ pub struct HostFacts {
 /// Computes successive desired worlds, and reuses the parts that have not changed.
 #[derive(Debug, Default)]
 pub struct Desired {
-    ground: Option<Ground>,
+    key: Option<CacheKey>,
     parts: Parts,
 }
 
 /// The inputs that all parts of a world depend on. They rarely change, and a change empties all caches.
 #[derive(Debug, PartialEq)]
-struct Ground {
+struct CacheKey {
     node: NodeId,
     data_path_port: u16,
     vtep: Vtep,
@@ -83,18 +83,18 @@ struct Ground {
 /// The cached parts of the last world. Most changes affect only one of them.
 #[derive(Debug, Default)]
 struct Parts {
-    containers: Kept<WorkloadId, (Vec<Endpoint>, bool, Settings), on_host::Wired>,
+    containers: Cache<WorkloadId, (Vec<Endpoint>, bool, Settings), on_host::ContainerParts>,
     members: BTreeMap<NetworkId, Members>,
-    sandboxes: Kept<NetworkId, overlay::Inputs, Shared<Namespace>>,
-    tunnel: Kept<(), tunnel::Inputs, Shared<Namespace>>,
-    mesh: Kept<(), mesh::Inputs, Shared<Namespace>>,
+    sandboxes: Cache<NetworkId, overlay::Inputs, Shared<Namespace>>,
+    tunnel: Cache<(), tunnel::Inputs, Shared<Namespace>>,
+    mesh: Cache<(), mesh::Inputs, Shared<Namespace>>,
     guards: Guards,
-    host: Kept<(), nft::Host, Shared<Table>>,
+    host: Cache<(), nft::HostRules, Shared<Table>>,
 }
 
 /// The chains of each namespace's bridge ports.
 #[derive(Debug, Default)]
-struct Guards(BTreeMap<Ns, Kept<String, nft::Port, Shared<nft::Chain>>>);
+struct Guards(BTreeMap<Ns, Cache<String, nft::Port, Shared<nft::Chain>>>);
 
 /// Computes a single world: see [`Desired::world`].
 pub fn desired(assignment: &Assignment, host: &HostFacts, tasks: &BTreeSet<WorkloadId>) -> World {
@@ -106,30 +106,30 @@ impl Desired {
     /// its networks. An overlay exists on this host for as long as one of them is on it; a bridge for as long as it is
     /// assigned.
     pub fn world(&mut self, assignment: &Assignment, host: &HostFacts, tasks: &BTreeSet<WorkloadId>) -> World {
-        let Some(cut) = Cut::of(assignment, host, tasks) else {
-            return World { namespaces: [(Ns::Host, Namespace::untold().into())].into() };
+        let Some(cx) = Context::of(assignment, host, tasks) else {
+            return World { namespaces: [(Ns::Host, Namespace::empty_host().into())].into() };
         };
-        if !self.ground.as_ref().is_some_and(|ground| ground.is_of(&cut)) {
-            *self = Self { ground: Some(Ground::of(&cut)), ..Self::default() };
+        if !self.key.as_ref().is_some_and(|key| key.is_of(&cx)) {
+            *self = Self { key: Some(CacheKey::of(&cx)), ..Self::default() };
         }
-        let world = world(&cut, &mut self.parts);
+        let world = world(&cx, &mut self.parts);
         self.parts.guards.0.retain(|ns, _| world.namespaces.contains_key(ns));
         world
     }
 }
 
-impl Ground {
-    fn of(cut: &Cut<'_>) -> Self {
-        let NodeAssignment { id: node, data_path_port, .. } = *cut.node;
-        let HostFacts { vtep, translated, underlay_mtu, .. } = *cut.host;
-        Self { node, data_path_port, vtep, translated, underlay_mtu, networks: cut.assignment.networks.clone() }
+impl CacheKey {
+    fn of(cx: &Context<'_>) -> Self {
+        let NodeAssignment { id: node, data_path_port, .. } = *cx.node;
+        let HostFacts { vtep, translated, underlay_mtu, .. } = *cx.host;
+        Self { node, data_path_port, vtep, translated, underlay_mtu, networks: cx.assignment.networks.clone() }
     }
 
-    fn is_of(&self, cut: &Cut<'_>) -> bool {
-        (self.node, self.data_path_port) == (cut.node.id, cut.node.data_path_port)
+    fn is_of(&self, cx: &Context<'_>) -> bool {
+        (self.node, self.data_path_port) == (cx.node.id, cx.node.data_path_port)
             && (self.vtep, self.translated, self.underlay_mtu)
-                == (cut.host.vtep, cut.host.translated, cut.host.underlay_mtu)
-            && self.networks == cut.assignment.networks
+                == (cx.host.vtep, cx.host.translated, cx.host.underlay_mtu)
+            && self.networks == cx.assignment.networks
     }
 }
 
@@ -137,52 +137,52 @@ impl Guards {
     /// The table that lets containers send only from their own addresses, at these bridge ports of a namespace.
     fn table(&mut self, ns: Ns, ports: &[nft::Port]) -> Option<Table> {
         let chains = self.0.entry(ns).or_default();
-        chains.turn();
+        chains.evict_unused();
         nft::ports(ports, |port| chains.get(port.link.clone(), port.clone(), |port| nft::port(port).into()))
     }
 }
 
-fn world(cut: &Cut<'_>, parts: &mut Parts) -> World {
+fn world(cx: &Context<'_>, parts: &mut Parts) -> World {
     let mut world = World::default();
-    let ports = ports::of(cut);
-    parts.sandboxes.turn();
-    for (id, network) in &cut.assignment.networks {
+    let ports = ports::of(cx);
+    parts.sandboxes.evict_unused();
+    for (id, network) in &cx.assignment.networks {
         if let NetworkKind::Overlay { vni, .. } = network.kind
-            && cut.on(*id).next().is_some()
+            && cx.on(*id).next().is_some()
         {
             let Parts { members, sandboxes, guards, .. } = &mut *parts;
-            let (inputs, members) = (overlay::Inputs::of(cut, *id, &ports), members.entry(*id).or_default());
-            inputs.follow(members, cut.node.id);
-            let namespace = |inputs: &_| overlay::namespace(cut, network, vni, inputs, members, guards).into();
+            let (inputs, members) = (overlay::Inputs::of(cx, *id, &ports), members.entry(*id).or_default());
+            inputs.follow(members, cx.node.id);
+            let namespace = |inputs: &_| overlay::namespace(cx, network, vni, inputs, members, guards).into();
             world.namespaces.insert(Ns::Sandbox(*id), sandboxes.get(*id, inputs, namespace));
         }
     }
     parts.members.retain(|id, _| world.namespaces.contains_key(&Ns::Sandbox(*id)));
-    parts.mesh.turn();
-    if let Some(inputs) = cut.mesh.clone() {
-        world.namespaces.insert(Ns::Mesh, parts.mesh.get((), inputs, |inputs| inputs.namespace(cut).into()));
+    parts.mesh.evict_unused();
+    if let Some(inputs) = cx.mesh.clone() {
+        world.namespaces.insert(Ns::Mesh, parts.mesh.get((), inputs, |inputs| inputs.namespace(cx).into()));
     }
-    parts.tunnel.turn();
-    if let Some(inputs) = tunnel::Inputs::of(cut, &parts.members) {
+    parts.tunnel.evict_unused();
+    if let Some(inputs) = tunnel::Inputs::of(cx, &parts.members) {
         world.namespaces.insert(Ns::Tunnel, parts.tunnel.get((), inputs, |inputs| inputs.namespace().into()));
     }
-    parts.containers.turn();
-    let (mut wired, mut settings) = (BTreeMap::new(), Settings::of(cut.assignment));
-    for (id, endpoints) in &cut.local {
-        let inputs = (endpoints.to_vec(), cut.may_route(*id), settings.remove(id).unwrap_or_default());
-        let container = parts.containers.get(*id, inputs, |(.., own)| container::wired(cut, *id, endpoints, own));
-        if !cut.is_moved(*id) {
-            world.namespaces.insert(cut.ns(*id), container.namespace.clone());
+    parts.containers.evict_unused();
+    let (mut wired, mut settings) = (BTreeMap::new(), Settings::of(cx.assignment));
+    for (id, endpoints) in &cx.local {
+        let inputs = (endpoints.to_vec(), cx.may_route(*id), settings.remove(id).unwrap_or_default());
+        let container = parts.containers.get(*id, inputs, |(.., own)| container::wired(cx, *id, endpoints, own));
+        if !cx.is_moved(*id) {
+            world.namespaces.insert(cx.ns(*id), container.namespace.clone());
         }
         wired.insert(*id, container);
     }
-    world.namespaces.insert(Ns::Host, host::namespace(cut, &ports, &wired, parts).into());
+    world.namespaces.insert(Ns::Host, host::namespace(cx, &ports, &wired, parts).into());
     world
 }
 
 /// Where the host must listen in that world, including the ports in [`HostFacts::closed`].
 pub fn listeners(assignment: &Assignment, host: &HostFacts, tasks: &BTreeSet<WorkloadId>) -> Listeners {
-    Cut::of(assignment, host, tasks).map(|cut| ports::of(&cut).listeners).unwrap_or_default()
+    Context::of(assignment, host, tasks).map(|cx| ports::of(&cx).listeners).unwrap_or_default()
 }
 
 /// The link of the host's namespace that belongs to a network.
@@ -204,7 +204,7 @@ fn local<'a>(assignment: &'a Assignment, wanted: &BTreeSet<WorkloadId>) -> BTree
 }
 
 /// Everything that a world is computed from.
-struct Cut<'a> {
+struct Context<'a> {
     assignment: &'a Assignment,
     node: &'a NodeAssignment,
     host: &'a HostFacts,
@@ -212,12 +212,12 @@ struct Cut<'a> {
     mesh: Option<mesh::Inputs>,
 }
 
-impl<'a> Cut<'a> {
+impl<'a> Context<'a> {
     /// Returns `None` if this host has no assignment.
     fn of(assignment: &'a Assignment, host: &'a HostFacts, tasks: &BTreeSet<WorkloadId>) -> Option<Self> {
         let node = assignment.node.as_ref()?;
-        let cut = Self { assignment, node, host, local: local(assignment, tasks), mesh: None };
-        Some(Self { mesh: mesh::Inputs::of(&cut), ..cut })
+        let cx = Self { assignment, node, host, local: local(assignment, tasks), mesh: None };
+        Some(Self { mesh: mesh::Inputs::of(&cx), ..cx })
     }
 
     /// The address from which this host sends unencrypted VXLAN packets.
@@ -291,7 +291,7 @@ impl<'a> Cut<'a> {
     }
 }
 
-impl Cut<'_> {
+impl Context<'_> {
     /// The subnets of one address family on a container's other networks, which do not have its default route.
     fn beside_way_out(&self, id: WorkloadId, is_v4: bool) -> impl Iterator<Item = IpNet> {
         let endpoints = self.local.get(&id).copied().unwrap_or_default();

@@ -12,18 +12,18 @@ use crate::{
 
 /// What a container adds to a world.
 #[derive(Debug, Clone)]
-pub(super) struct Wired {
+pub(super) struct ContainerParts {
     pub(super) namespace: Shared<Namespace>,
     /// The container's ports on bridges of the host, by the number of its link.
     pub(super) host_ports: Shared<BTreeMap<u8, (LinkName, Shared<Link>)>>,
 }
 
-pub(super) struct Host<'a> {
+pub(super) struct HostBuilder<'a> {
     pub(super) ports: &'a Ports,
-    pub(super) containers: &'a BTreeMap<WorkloadId, Wired>,
+    pub(super) containers: &'a BTreeMap<WorkloadId, ContainerParts>,
     /// The endpoints of each overlay.
     pub(super) members: &'a BTreeMap<NetworkId, Members>,
-    pub(super) table: nft::Host,
+    pub(super) table: nft::HostRules,
     /// The bridge ports, each of which lets only its own container's addresses send.
     pub(super) guarded: Vec<nft::Port>,
     /// The other hosts of each overlay.
@@ -32,7 +32,7 @@ pub(super) struct Host<'a> {
     pub(super) namespace: Namespace,
 }
 
-impl Host<'_> {
+impl HostBuilder<'_> {
     pub(super) fn set(&mut self, path: String, value: &str) {
         self.namespace.sysctls.insert(path, value.to_owned());
     }

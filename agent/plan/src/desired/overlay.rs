@@ -12,8 +12,8 @@ use shoal_common::{
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::{
-    Cut, Guards, default_route, gateway_mac, gateways, guarded_port, has_v6, members::Members, on_host::Host,
-    policy::Rules, ports::Ports, sysctls, transit::Transit,
+    Context, Guards, default_route, gateway_mac, gateways, guarded_port, has_v6, members::Members,
+    on_host::HostBuilder, policy::Rules, ports::Ports, sysctls, transit::Transit,
 };
 use crate::{
     names, nft,
@@ -38,16 +38,16 @@ pub(super) struct Inputs {
 }
 
 impl Inputs {
-    pub(super) fn of(cut: &Cut<'_>, id: NetworkId, ports: &Ports) -> Self {
-        let services = cut.assignment.services.range((id, ServiceId(0))..=(id, ServiceId(u64::MAX)));
+    pub(super) fn of(cx: &Context<'_>, id: NetworkId, ports: &Ports) -> Self {
+        let services = cx.assignment.services.range((id, ServiceId(0))..=(id, ServiceId(u64::MAX)));
         let vips = services.filter(|(_, s)| s.mode == EndpointMode::Vip);
         Self {
             id,
-            endpoints: cut.endpoints(id),
-            here: cut.on(id).map(|(task, endpoint)| (task, endpoint.clone())).collect(),
+            endpoints: cx.endpoints(id),
+            here: cx.on(id).map(|(task, endpoint)| (task, endpoint.clone())).collect(),
             vips: vips.map(|((_, service), s)| (*service, s.vip4, s.vip6)).collect(),
             ports: ports.sandboxes.get(&id).cloned().unwrap_or_default(),
-            rules: cut.network(id).filter(|it| it.policy == PolicyMode::Enforce).map(|_| Rules::of(cut, id)),
+            rules: cx.network(id).filter(|it| it.policy == PolicyMode::Enforce).map(|_| Rules::of(cx, id)),
         }
     }
 
@@ -77,11 +77,11 @@ pub(super) fn end(id: WorkloadId, endpoint: &Endpoint) -> LinkKind {
 
 /// Adds the host's end of the sandbox's uplink. Returns whether the host routes for the network.
 pub(super) fn on_host(
-    cut: &Cut<'_>,
+    cx: &Context<'_>,
     id: NetworkId,
     network: &NetworkAssignment,
     vni: Vni,
-    host: &mut Host<'_>,
+    host: &mut HostBuilder<'_>,
 ) -> bool {
     host.has_overlays = true;
     // An encrypted network arrives through a tunnel, so the host accepts none of its VXLAN packets directly.
@@ -90,7 +90,7 @@ pub(super) fn on_host(
     }
     if !network.internal {
         let kind = LinkKind::Veth { peer: Some((Ns::Sandbox(id), names::uplink())) };
-        let mut link = Link::new(kind, cut.mtu(network));
+        let mut link = Link::new(kind, cx.mtu(network));
         let pair = Transit::of(vni);
         link.addresses = pair.host_addresses();
         link.mac = Some(pair.host_mac());
@@ -103,7 +103,7 @@ pub(super) fn on_host(
         if has_ports || has_v6(network) {
             host.set(format!("net/ipv6/conf/{name}/accept_dad"), "0");
         }
-        if !cut.assignment.containers.is_empty() || !cut.assignment.guests.is_empty() || has_ports {
+        if !cx.assignment.containers.is_empty() || !cx.assignment.guests.is_empty() || has_ports {
             host.table.transits.extend(Transit::pools());
         }
         host.add(name, link);
@@ -116,14 +116,14 @@ fn is_encrypted(network: &NetworkAssignment) -> bool {
 }
 
 pub(super) fn namespace(
-    cut: &Cut<'_>,
+    cx: &Context<'_>,
     network: &NetworkAssignment,
     vni: Vni,
     inputs: &Inputs,
     members: &mut Members,
     guards: &mut Guards,
 ) -> Namespace {
-    let mtu = cut.mtu(network);
+    let mtu = cx.mtu(network);
     let mut ns = Namespace { loopback_up: true, ..Namespace::default() };
     let half_closed = nft::HALF_CLOSED.as_secs().to_string();
     // VIPs and policies need conntrack, even for frames that only cross the bridge.
@@ -152,8 +152,8 @@ pub(super) fn namespace(
     ns.links.insert(names::bridge(), bridge.into());
 
     let (through, local) =
-        if is_encrypted(network) { (Ns::Tunnel, cut.host.vtep) } else { (Ns::Host, cut.local_address()) };
-    let kind = LinkKind::Vxlan { vni, local, port: cut.node.data_path_port, through };
+        if is_encrypted(network) { (Ns::Tunnel, cx.host.vtep) } else { (Ns::Host, cx.local_address()) };
+    let kind = LinkKind::Vxlan { vni, local, port: cx.node.data_path_port, through };
     let mut vxlan = Link::new(kind, mtu);
     vxlan.master = Some(names::bridge());
     // All entries come from the assignment, so nothing is learned. Broadcast and multicast still go to the link,
@@ -168,7 +168,7 @@ pub(super) fn namespace(
     for (task, endpoint) in &inputs.here {
         let port = names::port(*task);
         guarded.push(guarded_port(&port, endpoint, network));
-        ns.links.insert(port, Link::port(cut.to(*task, endpoint), mtu, names::bridge(), endpoint.mac).into());
+        ns.links.insert(port, Link::port(cx.to(*task, endpoint), mtu, names::bridge(), endpoint.mac).into());
     }
 
     if !network.internal {
@@ -180,7 +180,7 @@ pub(super) fn namespace(
         let host = |ip| Neighbour { ip, mac: pair.host_mac() };
         uplink.neighbours = [host(pair.host4.into()), host(pair.host6.into())].into_iter().collect();
         ns.links.insert(names::uplink(), uplink.into());
-        ns.tables.extend(cut.host.rewrites.then(|| (nft::Family::Hops, nft::hops())));
+        ns.tables.extend(cx.host.rewrites.then(|| (nft::Family::Hops, nft::hops())));
         ns.routes = [default_route(IpAddr::V4(pair.host4), names::uplink())].into();
         if has_v6(network) {
             ns.routes.insert(default_route(IpAddr::V6(pair.host6), names::uplink()));
@@ -196,7 +196,7 @@ pub(super) fn namespace(
         alive: members.alive.clone(),
     };
     let chains = &mut members.chains;
-    chains.turn();
+    chains.evict_unused();
     let chain = |name: String, these: &Shared<nft::Addresses>| {
         chains.get(name.clone(), these.clone(), |these| nft::one_of(name, these).into())
     };

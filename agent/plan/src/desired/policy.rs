@@ -10,7 +10,7 @@ use shoal_common::{
 };
 use std::collections::BTreeMap;
 
-use super::{Cut, kept::Kept};
+use super::{Context, cache::Cache};
 use crate::{
     nft::{self, Chain, End, Peers, Table},
     shared::Shared,
@@ -21,11 +21,11 @@ use crate::{
 pub(super) struct Rules(BTreeMap<ServiceId, (Name, Allowed)>);
 
 /// The chains of the last table.
-pub(super) type Chains = Kept<String, Peers, Shared<Chain>>;
+pub(super) type Chains = Cache<String, Peers, Shared<Chain>>;
 
 impl Rules {
-    pub(super) fn of(cut: &Cut<'_>, id: NetworkId) -> Self {
-        let services = cut.assignment.services.range((id, ServiceId(0))..=(id, ServiceId(u64::MAX)));
+    pub(super) fn of(cx: &Context<'_>, id: NetworkId) -> Self {
+        let services = cx.assignment.services.range((id, ServiceId(0))..=(id, ServiceId(u64::MAX)));
         let rules = |service: &ServiceAssignment| (service.name.clone(), service.allowed.clone());
         Self(services.map(|((_, id), service)| (*id, rules(service))).collect())
     }
@@ -46,7 +46,7 @@ impl Rules {
             local.entry(service).or_default().push(endpoint);
         }
         let mut permits = nft::Permits::default();
-        chains.turn();
+        chains.evict_unused();
         for (id, own) in local {
             let Some((name, allowed)) = self.0.get(&id) else { continue };
             let clients = allowed.from.iter().map(|rule| (&rule.service, rule.port));

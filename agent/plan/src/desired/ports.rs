@@ -15,9 +15,9 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
-use super::{Cut, transit::Transit};
+use super::{Context, transit::Transit};
 use crate::{
-    listen::{Behind, Holder, Listener, Listeners},
+    listen::{Listener, ListenerTargets, Listeners, Publisher},
     names,
     nft::{Backend, Balanced, Publication, backend},
     shared::Set,
@@ -40,25 +40,25 @@ pub(super) struct Ports {
     pub(super) alive: Set<Backend>,
 }
 
-pub(super) fn of(cut: &Cut<'_>) -> Ports {
+pub(super) fn of(cx: &Context<'_>) -> Ports {
     let mut ports = Ports::default();
-    let containers = cut.assignment.containers.iter().map(|(id, c)| (*id, &c.ports, c.wanted == Wanted::Running));
-    let tasks = cut.assignment.tasks.iter().map(|(id, t)| (*id, &t.ports, t.desired == DesiredState::Running));
-    let guests = cut.assignment.guests.iter().map(|(id, guest)| (*id, &guest.ports, true));
+    let containers = cx.assignment.containers.iter().map(|(id, c)| (*id, &c.ports, c.wanted == Wanted::Running));
+    let tasks = cx.assignment.tasks.iter().map(|(id, t)| (*id, &t.ports, t.desired == DesiredState::Running));
+    let guests = cx.assignment.guests.iter().map(|(id, guest)| (*id, &guest.ports, true));
     for (id, published, is_wanted) in containers.chain(tasks).chain(guests) {
         for is_v4 in [true, false] {
             for port in published {
                 if is_wanted {
-                    ports.publish(cut, id, port, is_v4);
+                    ports.publish(cx, id, port, is_v4);
                 } else {
-                    ports.inwards(cut, id, port.container_port, is_v4, port.protocol);
+                    ports.inwards(cx, id, port.container_port, is_v4, port.protocol);
                 }
             }
         }
     }
-    for (service, ingress) in &cut.assignment.ingress {
+    for (service, ingress) in &cx.assignment.ingress {
         for port in &ingress.ports {
-            ports.balance(cut, *service, ingress, port);
+            ports.balance(cx, *service, ingress, port);
         }
     }
     ports
@@ -76,54 +76,54 @@ struct Entry {
 }
 
 /// Where the host sends connections for a container on this host, and over which link.
-struct Inwards {
+struct LocalTarget {
     to: SocketAddr,
     link: LinkName,
 }
 
 impl Ports {
-    fn publish(&mut self, cut: &Cut<'_>, id: WorkloadId, port: &PublishedPort, is_v4: bool) {
+    fn publish(&mut self, cx: &Context<'_>, id: WorkloadId, port: &PublishedPort, is_v4: bool) {
         let Some(host_ip) = host_ip(port, is_v4) else { return };
         let entry = Entry { transport: port.protocol, port: port.host_port };
-        let inwards = self.inwards(cut, id, port.container_port, is_v4, entry.transport);
+        let inwards = self.inwards(cx, id, port.container_port, is_v4, entry.transport);
         let behind = match &inwards {
             Some(inwards) => Some(inwards.to),
-            None => self.inwards(cut, id, port.container_port, !is_v4, entry.transport).map(|other| other.to),
+            None => self.inwards(cx, id, port.container_port, !is_v4, entry.transport).map(|other| other.to),
         };
         let Some(behind) = behind else { return };
         let at = SocketAddr::new(host_ip.unwrap_or(unspecified(is_v4)), entry.port);
         let listener = Listener { transport: entry.transport, at };
-        if !cut.assignment.guests.contains_key(&id) {
-            self.listeners.insert(listener, Behind { holder: Holder::Container(id), to: vec![behind] });
+        if !cx.assignment.guests.contains_key(&id) {
+            self.listeners.insert(listener, ListenerTargets { publisher: Publisher::Container(id), to: vec![behind] });
         }
         // The kernel accepts no answers to `::1` from a link, so connections from `::1` are not translated.
-        let is_led = !(cut.host.closed.contains(&listener) || (at.is_ipv6() && at.ip().is_loopback()));
-        if let Some(Inwards { to, link }) = inwards.filter(|_| is_led) {
+        let is_led = !(cx.host.closed.contains(&listener) || (at.is_ipv6() && at.ip().is_loopback()));
+        if let Some(LocalTarget { to, link }) = inwards.filter(|_| is_led) {
             self.host.push(Publication { host_ip, transport: entry.transport, port: entry.port, to });
-            self.detours.extend(cut.beside_way_out(id, is_v4).map(|neighbours| (neighbours, entry.transport, to)));
+            self.detours.extend(cx.beside_way_out(id, is_v4).map(|neighbours| (neighbours, entry.transport, to)));
             self.by_loopback(link, is_v4);
         }
     }
 
     fn inwards(
         &mut self,
-        cut: &Cut<'_>,
+        cx: &Context<'_>,
         id: WorkloadId,
         port: u16,
         is_v4: bool,
         transport: Protocol,
-    ) -> Option<Inwards> {
+    ) -> Option<LocalTarget> {
         // Use only the network of the default route, because the answer must return the way that the request came.
-        let way = cut.way_out(cut.local.get(&id)?, is_v4)?;
+        let way = cx.way_out(cx.local.get(&id)?, is_v4)?;
         let to = SocketAddr::new(way.own, port);
         let inwards = match &way.network.kind {
             NetworkKind::Overlay { vni, .. } => {
                 let pair = Transit::of(*vni);
                 let transit = if is_v4 { pair.sandbox4.into() } else { pair.sandbox6.into() };
                 let to = self.by_sandbox(way.endpoint.network, transit, id, transport, to)?;
-                Inwards { to, link: names::host_uplink(*vni) }
+                LocalTarget { to, link: names::host_uplink(*vni) }
             }
-            NetworkKind::Bridge(options) => Inwards { to, link: names::bridge_of(way.endpoint.network, options) },
+            NetworkKind::Bridge(options) => LocalTarget { to, link: names::bridge_of(way.endpoint.network, options) },
             // Containers on macvlan networks are reached directly, like the host's neighbours.
             NetworkKind::Macvlan { .. } => return None,
         };

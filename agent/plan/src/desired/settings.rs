@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Settings {
     /// Whether one of the containers may configure the namespace.
-    pub(super) has_tenant: bool,
+    pub(super) is_self_managed: bool,
     /// The values of `--sysctl`, by path. The runtime sets them when the container starts.
     sysctls: BTreeMap<String, String>,
 }
@@ -19,10 +19,10 @@ impl Settings {
         let containers = assignment.containers.iter().map(|(id, container)| (*id, &container.spec.container));
         let mut all: BTreeMap<_, Self> = BTreeMap::new();
         for (id, spec) in tasks.chain(containers) {
-            let is_tenant = spec.privileges.administers_network();
-            if is_tenant || !spec.tuning.sysctls.is_empty() {
+            let is_self_managed = spec.privileges.administers_network();
+            if is_self_managed || !spec.tuning.sysctls.is_empty() {
                 let own = all.entry(assignment.stack(id)).or_default();
-                own.has_tenant |= is_tenant;
+                own.is_self_managed |= is_self_managed;
                 own.sysctls
                     .extend(spec.tuning.sysctls.iter().map(|(name, value)| (name.replace('.', "/"), value.clone())));
             }

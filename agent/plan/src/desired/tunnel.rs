@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Cut, members::Members, sysctls};
+use super::{Context, members::Members, sysctls};
 use crate::{
     names, nft,
     world::{Link, LinkKind, Namespace, Peer, Route},
@@ -33,24 +33,24 @@ pub(super) struct Inputs {
 
 impl Inputs {
     /// Returns `None` if the host needs no tunnels.
-    pub(super) fn of(cut: &Cut<'_>, members: &BTreeMap<NetworkId, Members>) -> Option<Self> {
-        let turn = cut.node.key_turn?;
+    pub(super) fn of(cx: &Context<'_>, members: &BTreeMap<NetworkId, Members>) -> Option<Self> {
+        let turn = cx.node.key_turn?;
         let mut hosts = BTreeSet::new();
-        for (id, network) in &cut.assignment.networks {
+        for (id, network) in &cx.assignment.networks {
             // Only networks in use have members.
             if let (NetworkKind::Overlay { vni, encrypted: true }, Some(members)) = (&network.kind, members.get(id)) {
                 hosts.extend(members.hosts().map(|vtep| (vtep, *vni)));
             }
         }
-        hosts.extend(cut.mesh.iter().flat_map(|mesh| mesh.hosts(true)));
+        hosts.extend(cx.mesh.iter().flat_map(|mesh| mesh.hosts(true)));
         Some(Self {
-            own: cut.host.vtep,
-            mtu: cut.host.underlay_mtu.inside_wireguard(cut.host.vtep),
-            data_path_port: cut.node.data_path_port,
+            own: cx.host.vtep,
+            mtu: cx.host.underlay_mtu.inside_wireguard(cx.host.vtep),
+            data_path_port: cx.node.data_path_port,
             turn,
             hosts,
-            tunnels: cut.assignment.tunnels.clone(),
-            answering: cut.host.answering.clone(),
+            tunnels: cx.assignment.tunnels.clone(),
+            answering: cx.host.answering.clone(),
         })
     }
 

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::{
     Hook, Ruleset,
-    rules::{Packet, Place},
+    rules::{Packet, RuleLocation},
 };
 use crate::{
     names,
@@ -35,7 +35,8 @@ pub fn cutting_off(tables: &[Ruleset], desired: &World, outside: Outside<'_>) ->
     let host = desired.namespaces.get(&Ns::Host)?;
     let mut packets = forwarded(host, outside.way_out).chain(encapsulated(desired, outside.underlay));
     packets.find_map(|packet| {
-        let (table, Place { chain, rule }) = tables.iter().find_map(|table| Some((table, table.refuses(&packet)?)))?;
+        let (table, RuleLocation { chain, rule }) =
+            tables.iter().find_map(|table| Some((table, table.refuses(&packet)?)))?;
         let rule = rule.map_or_else(|| "the policy".to_owned(), |number| format!("rule {number}"));
         let (chain, table) = (chain.escape_debug(), table.name.escape_debug());
         let message = format!("{rule} of chain {chain} in table {table} refuses {}", packet.remedy());

@@ -121,7 +121,7 @@ pub(super) struct Packet {
 
 /// Where a packet is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Place<'a> {
+pub(super) struct RuleLocation<'a> {
     pub(super) chain: &'a str,
     /// The number of the rule. `None` if the chain's policy refuses the packet.
     pub(super) rule: Option<usize>,
@@ -129,21 +129,21 @@ pub(super) struct Place<'a> {
 
 enum Outcome<'a> {
     MayPass,
-    Refused(Place<'a>),
+    Refused(RuleLocation<'a>),
     Undecided,
 }
 
 impl Ruleset {
     /// Where this table refuses the packet for certain.
-    pub(super) fn refuses(&self, packet: &Packet) -> Option<Place<'_>> {
+    pub(super) fn refuses(&self, packet: &Packet) -> Option<RuleLocation<'_>> {
         if self.family.is_some_and(|family| family != packet.family) {
             return None;
         }
         let mut entries = self.chains.iter().filter(|(_, chain)| chain.hook == Some(packet.hook));
         entries.find_map(|(name, chain)| match self.run(name, packet, DEPTH, &mut { STEPS }) {
             Outcome::MayPass => None,
-            Outcome::Refused(place) => Some(place),
-            Outcome::Undecided => chain.drops.then_some(Place { chain: name, rule: None }),
+            Outcome::Refused(location) => Some(location),
+            Outcome::Undecided => chain.drops.then_some(RuleLocation { chain: name, rule: None }),
         })
     }
 
@@ -163,7 +163,7 @@ impl Ruleset {
             let outcome = match &rule.verdict {
                 Verdict::Continue | Verdict::Return => Outcome::Undecided,
                 Verdict::Accept => Outcome::MayPass,
-                Verdict::Refuse => Outcome::Refused(Place { chain: name, rule: Some(rule.number) }),
+                Verdict::Refuse => Outcome::Refused(RuleLocation { chain: name, rule: Some(rule.number) }),
                 Verdict::Jump(to) | Verdict::Goto(to) => self.run(to, packet, depth - 1, steps),
             };
             let leaves = matches!(rule.verdict, Verdict::Return | Verdict::Goto(_));

@@ -16,7 +16,7 @@ use crate::{names, shared::Set};
 
 /// What the host's table is made from.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Host {
+pub struct HostRules {
     pub vxlan: Option<Vxlan>,
     /// The bridges, by the name of their link.
     pub bridges: BTreeMap<String, Bridge>,
@@ -64,7 +64,7 @@ pub struct Bridge {
     pub masquerade: bool,
 }
 
-pub fn host(of: &Host) -> Table {
+pub fn host(of: &HostRules) -> Table {
     let mut chains = Vec::new();
     if of.publishes() {
         let rules = |local| {
@@ -114,7 +114,7 @@ impl Vxlan {
     }
 }
 
-impl Host {
+impl HostRules {
     fn has_overlays(&self) -> bool {
         self.vxlan.as_ref().is_some_and(|vxlan| vxlan.overlays)
     }
@@ -149,7 +149,7 @@ enum Direction {
 
 /// Tags new TCP connections over our links, so that they are kept while they are idle. Once such a connection is
 /// forgotten, its answers find no receiver, or are dropped as new connections.
-fn tags(of: &Host, direction: Direction) -> Vec<Rule> {
+fn tags(of: &HostRules, direction: Direction) -> Vec<Rule> {
     let tag = |by: Interface| {
         let by = match direction {
             Direction::In => Match::In(by),
@@ -163,7 +163,7 @@ fn tags(of: &Host, direction: Direction) -> Vec<Rule> {
 }
 
 /// The rules for forwarded packets. With br_netfilter, they also see frames that only cross a bridge.
-fn forward(of: &Host) -> Vec<Rule> {
+fn forward(of: &HostRules) -> Vec<Rule> {
     let bridges = || of.which(|_| true);
     let into = |these| rule([Match::Out(Interface::OneOf(these))], Action::Drop);
     let is_stateful = !of.bridges.is_empty() || of.publishes();
@@ -200,7 +200,7 @@ fn forward(of: &Host) -> Vec<Rule> {
     rules
 }
 
-fn post(of: &Host) -> Vec<Rule> {
+fn post(of: &HostRules) -> Vec<Rule> {
     let mut rules = Vec::new();
     // The answer of a host that is reached at its published port must return through this host.
     let elsewhere = of.ingress.iter().filter(|port| port.elsewhere).flat_map(|port| &port.to).map(SocketAddr::ip);
@@ -265,7 +265,7 @@ fn loopback() -> IpNet {
     IpNet::V4(Ipv4Net::new_assert([127, 0, 0, 0].into(), 8))
 }
 
-fn input(of: &Host) -> Vec<Rule> {
+fn input(of: &HostRules) -> Vec<Rule> {
     let mut rules = Vec::new();
     // These links accept packets to 127.0.0.0/8, so that answers can return. Everything else to that block is dropped.
     let to_loopback =

@@ -26,7 +26,7 @@ pub use crate::ip::Ip;
 pub use bridge::{Port, narrowing, port, ports};
 pub use edit::{Edit, edits};
 pub use forward::{Forward, forward};
-pub use host::{Bridge, Host, Vxlan, host};
+pub use host::{Bridge, HostRules, Vxlan, host};
 pub use mesh::{Mesh, mesh};
 pub use policy::{Peers, Permits, only_ip, permitted, policy};
 pub use rule::{

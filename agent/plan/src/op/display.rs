@@ -37,7 +37,7 @@ impl fmt::Display for Op {
                 write!(f, " mtu {} type bridge", mtu.get())
             }
             Op::Mark { ns, link } => write!(f, "ip -n {ns} link set {link} alias {}", names::MARK),
-            Op::HandOver { ns, link, given } => write!(f, "ip -n {ns} link set {link} alias '{given}'"),
+            Op::HandOver { ns, link, record } => write!(f, "ip -n {ns} link set {link} alias '{record}'"),
             Op::Impossible { ns, link, why } => write!(f, "ip -n {ns} link add {link} # but {why}"),
             Op::AddVxlan { ns, link, vni, local, port, through, mtu } => {
                 let through = if *through == Ns::Host { String::new() } else { format!("-n {through} ") };

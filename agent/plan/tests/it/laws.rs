@@ -380,9 +380,9 @@ proptest! {
         model.reach(&desired(&before));
         let world = desired(&after);
         let all: Vec<Ns> = model.everything(&world).into_iter().collect();
-        let looked_at = part.iter().map(|index| all[index.index(all.len())]).collect();
-        for op in shoal_plan::plan(&world, &model.observe(&looked_at), &looked_at) {
-            prop_assert!(looked_at.contains(&op.ns()), "{op}");
+        let observed = part.iter().map(|index| all[index.index(all.len())]).collect();
+        for op in shoal_plan::plan(&world, &model.observe(&observed), &observed) {
+            prop_assert!(observed.contains(&op.ns()), "{op}");
         }
     }
 }

@@ -6,7 +6,7 @@ use shoal_common::{
     assignment::{Assignment, IngressAssignment, IngressHost},
     port::{IngressPort, Protocol},
 };
-use shoal_plan::{Behind, Holder, HostFacts, Listener, Ns, desired, listeners, nft::Family};
+use shoal_plan::{HostFacts, Listener, ListenerTargets, Ns, Publisher, desired, listeners, nft::Family};
 use std::collections::BTreeSet;
 
 fn local(assignment: &Assignment) -> BTreeSet<WorkloadId> {
@@ -15,13 +15,13 @@ fn local(assignment: &Assignment) -> BTreeSet<WorkloadId> {
 }
 
 fn lines(assignment: &Assignment) -> Vec<String> {
-    let line = |(listener, behind): (Listener, Behind)| {
-        let holder = match behind.holder {
-            Holder::Container(id) => id.to_string(),
-            Holder::Service(id) => id.to_string(),
+    let line = |(listener, behind): (Listener, ListenerTargets)| {
+        let publisher = match behind.publisher {
+            Publisher::Container(id) => id.to_string(),
+            Publisher::Service(id) => id.to_string(),
         };
         let to: Vec<String> = behind.to.iter().map(ToString::to_string).collect();
-        format!("{} {}: {holder} at {}", listener.transport, listener.at, to.join(" "))
+        format!("{} {}: {publisher} at {}", listener.transport, listener.at, to.join(" "))
     };
     listeners(assignment, &facts(1), &local(assignment)).into_iter().map(line).collect()
 }

@@ -29,8 +29,9 @@ impl Reconciler {
             (converged || needs(assignment, *task).iter().all(right))
                 && (is_known || !tunnels::are_needed_by(*task, assignment))
         };
-        let is_wired =
-            |task: &WorkloadId| has_all(task) && !unlistened.contains(task) && !self.namespaces.tenants.contains(task);
+        let is_wired = |task: &WorkloadId| {
+            has_all(task) && !unlistened.contains(task) && !self.namespaces.self_managed.contains(task)
+        };
         let wired = self.namespaces.wanted.iter().filter(|task| is_wired(task));
         let start = |task: &WorkloadId| assignment.containers.get(task).map_or(0, |container| container.start);
         let wired: BTreeMap<WorkloadId, u64> = wired.map(|task| (*task, start(task))).collect();

@@ -8,9 +8,9 @@ use shoal_common::{
 };
 use std::net::{IpAddr, SocketAddr};
 
-use super::{Cut, Inwards, Ports, serves, unspecified};
+use super::{Context, LocalTarget, Ports, serves, unspecified};
 use crate::{
-    listen::{Behind, Holder, Listener},
+    listen::{Listener, ListenerTargets, Publisher},
     mesh::{self, Side},
     nft::{Access, Balanced, Ip, backend},
 };
@@ -18,13 +18,13 @@ use crate::{
 impl Ports {
     pub(super) fn balance(
         &mut self,
-        cut: &Cut<'_>,
+        cx: &Context<'_>,
         service: ServiceId,
         ingress: &IngressAssignment,
         port: &IngressPort,
     ) {
-        let here = Ip::BOTH.map(|ip| self.here(cut, service, port, ip));
-        let there = Ip::BOTH.map(|ip| self.there(cut, ingress, port, ip));
+        let here = Ip::BOTH.map(|ip| self.here(cx, service, port, ip));
+        let there = Ip::BOTH.map(|ip| self.there(cx, ingress, port, ip));
         // Use other hosts only if no task here serves in either family. Otherwise two hosts whose tasks lack the same
         // family would send its connections to each other for ever.
         let elsewhere = here.iter().all(Vec::is_empty);
@@ -36,11 +36,11 @@ impl Ports {
             // A host of an IPv4 cluster forwards IPv6 only if that preserves the client's address. Otherwise it uses
             // the proxy.
             let is_masqueraded = elsewhere && own.iter().any(|to| !mesh::contains(to.ip()));
-            let is_proxied = is_masqueraded && !is_v4 && cut.host.vtep.is_ipv4() && transport != Protocol::Sctp;
+            let is_proxied = is_masqueraded && !is_v4 && cx.host.vtep.is_ipv4() && transport != Protocol::Sctp;
             let is_translated = !own.is_empty() && !is_proxied;
             // An ingress node may not know yet that the last task here has stopped serving. The connection then crosses
             // the mesh a second time.
-            if is_translated && cut.mesh.as_ref().is_some_and(|mesh| mesh.serves()) {
+            if is_translated && cx.mesh.as_ref().is_some_and(|mesh| mesh.serves()) {
                 self.ingress.push(balanced(mesh_port(port), Access::Mesh(mesh::block(ip, ingress.encrypted))));
             }
 
@@ -51,9 +51,10 @@ impl Ports {
             }
             // The listener proxies what the kernel cannot translate. On a host that lacks the address, it is closed.
             let listener = Listener { transport, at: SocketAddr::new(at, port.port) };
-            self.listeners.insert(listener, Behind { holder: Holder::Service(service), to: behind.clone() });
+            self.listeners
+                .insert(listener, ListenerTargets { publisher: Publisher::Service(service), to: behind.clone() });
             let needs_listener = at.is_loopback() && (elsewhere || !is_v4);
-            if is_translated && !needs_listener && !cut.host.closed.contains(&listener) {
+            if is_translated && !needs_listener && !cx.host.closed.contains(&listener) {
                 self.ingress.push(balanced(port.port, port.host_ip().map_or(Access::Open, Access::At)));
                 here.iter().for_each(|inwards| self.by_loopback(inwards.link.clone(), is_v4));
             }
@@ -61,22 +62,22 @@ impl Ports {
     }
 
     /// The tasks of this host that serve the port.
-    fn here(&mut self, cut: &Cut<'_>, service: ServiceId, port: &IngressPort, ip: Ip) -> Vec<Inwards> {
-        let own = cut.assignment.tasks.iter().filter(|(_, task)| task.service == service);
+    fn here(&mut self, cx: &Context<'_>, service: ServiceId, port: &IngressPort, ip: Ip) -> Vec<LocalTarget> {
+        let own = cx.assignment.tasks.iter().filter(|(_, task)| task.service == service);
         own.filter_map(|(id, task)| {
-            self.inwards(cut, *id, port.target, ip == Ip::V4, port.protocol).filter(|_| serves(task))
+            self.inwards(cx, *id, port.target, ip == Ip::V4, port.protocol).filter(|_| serves(task))
         })
         .collect()
     }
 
     /// The other hosts, once for each task that serves there.
-    fn there(&mut self, cut: &Cut<'_>, ingress: &IngressAssignment, port: &IngressPort, ip: Ip) -> Vec<SocketAddr> {
+    fn there(&mut self, cx: &Context<'_>, ingress: &IngressAssignment, port: &IngressPort, ip: Ip) -> Vec<SocketAddr> {
         let mut all = Vec::new();
-        for (_, host) in ingress.hosts.iter().filter(|(node, _)| **node != cut.node.id) {
+        for (_, host) in ingress.hosts.iter().filter(|(node, _)| **node != cx.node.id) {
             let published = published_at(host, port, ip);
             // Connections that began outside the mesh may finish there.
             self.alive.extend(published.map(backend));
-            let to = match cut.node.mesh.zip(host.mesh) {
+            let to = match cx.node.mesh.zip(host.mesh) {
                 Some((own, other)) => {
                     let side = |encrypted| Side { index: own.index, encrypted };
                     let through_mesh =

@@ -3,20 +3,20 @@
 use std::{collections::BTreeMap, mem};
 
 #[derive(Debug)]
-pub(super) struct Kept<K, I, V> {
+pub(super) struct Cache<K, I, V> {
     now: BTreeMap<K, (I, V)>,
     before: BTreeMap<K, (I, V)>,
 }
 
-impl<K, I, V> Default for Kept<K, I, V> {
+impl<K, I, V> Default for Cache<K, I, V> {
     fn default() -> Self {
         Self { now: BTreeMap::new(), before: BTreeMap::new() }
     }
 }
 
-impl<K: Ord, I: PartialEq, V: Clone> Kept<K, I, V> {
+impl<K: Ord, I: PartialEq, V: Clone> Cache<K, I, V> {
     /// Forgets the values that were not used since the last call.
-    pub(super) fn turn(&mut self) {
+    pub(super) fn evict_unused(&mut self) {
         self.before = mem::take(&mut self.now);
     }
 

@@ -5,22 +5,22 @@ use std::{collections::BTreeSet, fmt, net::IpAddr};
 
 /// Why a link is not created.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Why {
+pub enum Obstacle {
     /// The name is taken by another link in the host's namespace, which is not ours.
     NameTaken(LinkName),
     /// A link in mode passthru takes every frame that arrives at its parent, including the host's own.
     CutsOff { parent: LinkName, addresses: BTreeSet<IpAddr> },
 }
 
-impl fmt::Display for Why {
+impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Why::NameTaken(link) => write!(
+            Obstacle::NameTaken(link) => write!(
                 f,
                 "this host has a link {link} that is not shoal's: give the network's bridge another name, or remove \
                  or rename the link"
             ),
-            Why::CutsOff { parent, addresses } => {
+            Obstacle::CutsOff { parent, addresses } => {
                 let addresses: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
                 write!(
                     f,

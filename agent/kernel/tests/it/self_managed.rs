@@ -6,7 +6,7 @@ use crate::fixture::{
     traffic::{call, echo},
 };
 use shoal_common::{NetworkId, WorkloadId, assignment::Assignment, service::ContainerSpec};
-use shoal_plan::{Ns, Tenant, plan};
+use shoal_plan::{Ns, SelfManaged, plan};
 use std::sync::Arc;
 
 const THERE: [u8; 4] = [192, 0, 2, 2];
@@ -92,7 +92,7 @@ async fn its_namespace_is_repaired_once_after_each_end() {
     for (end, is_repaired) in [(5, true), (5, false), (6, true)] {
         a.run(task(31), "ip route flush default; ip link set eth0 mtu 1300; sysctl -qw net.ipv4.ip_forward=0");
         let (mut world, all) = (wanted(&admin(&[BRIDGE])), a.kernel.namespaces().unwrap());
-        world.namespaces.get_mut(&task(31)).unwrap().tenant = Some(Tenant { ended_at_ms: Some(end) });
+        world.namespaces.get_mut(&task(31)).unwrap().self_managed = Some(SelfManaged { ended_at_ms: Some(end) });
         assert!(a.kernel.apply_all(&plan(&world, &a.kernel.observe(&all).await.unwrap(), &all)).await.is_empty());
         assert_eq!(a.run(task(31), SHOW) == fresh, is_repaired, "{end}");
     }
