@@ -26,7 +26,7 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// Each has a client.
+/// The number of containers, each of which has one client.
 const CONTAINERS: usize = 16;
 /// Queries that one client has in flight.
 const WINDOW: usize = 2;

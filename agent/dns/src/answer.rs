@@ -75,9 +75,9 @@ enum Verdict<'z> {
     Foreign,
     /// The name belongs to a view.
     Viewed(Box<Viewed>),
-    /// Not class IN: `CH TXT version.bind` and the like.
+    /// The query is not of class IN, for example `CH TXT version.bind`.
     OtherClass,
-    /// An unknown EDNS version (RFC 6891 §6.1.3).
+    /// The query has an unknown EDNS version (RFC 6891 §6.1.3).
     UnknownVersion,
 }
 
@@ -95,7 +95,7 @@ fn verdict<'z>(question: &Query, edns: Option<&Edns>, scope: &'z Scope, zone: &'
     }
     let (wanted, mut chance) = (question.query_type(), Chance(seed));
     if name.label(count - 1) == b"localhost" {
-        // RFC 6761 §6.3.
+        // `localhost` always resolves to the loopback addresses (RFC 6761 §6.3).
         let loopback = (vec![Ipv4Addr::LOCALHOST], vec![Ipv6Addr::LOCALHOST]);
         return addresses(wanted, loopback.0, loopback.1, &mut chance);
     }
@@ -122,7 +122,7 @@ fn verdict<'z>(question: &Query, edns: Option<&Edns>, scope: &'z Scope, zone: &'
         },
     };
     match own {
-        // Names that containers have take precedence, so that turning on a view takes none away.
+        // The names of containers take precedence, so that turning on a view hides none of them.
         Verdict::NoSuchName | Verdict::Unclaimed | Verdict::Foreign => {
             Viewed::of(zone, scope, &name, wanted, &mut chance).map_or(own, |viewed| Verdict::Viewed(Box::new(viewed)))
         }

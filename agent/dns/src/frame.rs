@@ -18,7 +18,7 @@ pub(crate) async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> io::Res
 pub(crate) async fn write_frame(stream: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> io::Result<()> {
     let length = u16::try_from(message.len())
         .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "a DNS message has at most 65535 bytes"))?;
-    // In one write, so that no client receives the length alone.
+    // Use one write, so that no client receives the length alone.
     let mut frame = Vec::with_capacity(2 + message.len());
     frame.extend_from_slice(&length.to_be_bytes());
     frame.extend_from_slice(message);

@@ -5,7 +5,7 @@ use hickory_proto::{
     serialize::binary::{BinDecodable, BinDecoder},
 };
 
-/// RFC 1035 §2.3.4, including the root's zero byte.
+/// The longest name, including the root's zero byte (RFC 1035 §2.3.4).
 const MAX_BYTES: usize = 255;
 /// The most one-byte labels that fit.
 const MAX_LABELS: usize = 127;
@@ -75,7 +75,7 @@ impl Labels {
         Some(labels)
     }
 
-    /// How many labels the name has left of `domain`. `None` if it is not in the domain.
+    /// The number of labels in front of `domain`. `None` if the name is not in that domain.
     pub(crate) fn left_of(&self, domain: &str) -> Option<usize> {
         let mut left = self.count;
         for label in domain.rsplit('.') {

@@ -1,7 +1,7 @@
 //! The names of one network: its part of the assignment, with indexes.
 //!
-//! A changed endpoint changes only its own rows of the indexes. What a name stands for is put together when it is asked
-//! for. A task that resolves early counts as serving here: only its VIP waits for it.
+//! A changed endpoint changes only its own rows of the indexes, and the records of a name are assembled for each query.
+//! A task that resolves early counts as serving here; only its VIP waits until it really serves.
 
 use hickory_proto::rr::Name;
 use imbl::OrdMap;
@@ -30,7 +30,7 @@ pub(crate) use tasks::Task;
 
 pub(crate) type Services = BTreeMap<ServiceId, Arc<ServiceAssignment>>;
 
-/// All maps but that of the services share their rows with earlier versions.
+/// The names of one network. All maps but that of the services share their rows with earlier versions.
 #[derive(Debug, Clone)]
 pub(crate) struct Network {
     pub(crate) name: Box<[u8]>,
@@ -38,12 +38,12 @@ pub(crate) struct Network {
     pub(crate) internal: bool,
     endpoints: Endpoints,
     services: Services,
-    /// Who has a name. Keyed by [`Labels::key`], without the network's name.
+    /// The owners of each name. The key is [`Labels::key`], without the network's name.
     names: OrdMap<Arc<[u8]>, Arc<[Claim]>>,
     /// The serving endpoints of each service.
     instances: OrdMap<(ServiceId, WorkloadId), Arc<Instance>>,
     pointers: OrdMap<IpAddr, Name>,
-    /// The hosts of the endpoints. Collected when somebody asks for them.
+    /// The hosts of the endpoints, computed on first use.
     hosts: OnceLock<BTreeSet<IpAddr>>,
 }
 
@@ -53,7 +53,7 @@ struct Claim {
     of: Claimant,
 }
 
-/// Which kind of name takes precedence: the highest. Names of the same kind are merged.
+/// The kind of a name. The highest kind takes precedence, and names of the same kind are merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Standing {
     Alias,
@@ -104,7 +104,7 @@ impl<'z> Offer<'z> {
 }
 
 impl Network {
-    /// The names after a change of the assignment. `before`: the names of the same network.
+    /// The names after a change of the assignment. `before` has the previous names of the same network.
     pub(crate) fn after(
         before: Option<&Self>,
         network: &NetworkAssignment,
@@ -112,7 +112,7 @@ impl Network {
         services: Services,
     ) -> Self {
         let name = network.name.as_str().as_bytes();
-        // The pointers contain the network's name.
+        // Start over if the network was renamed, because the PTR records contain its name.
         let mut now = before.filter(|before| *before.name == *name).cloned().unwrap_or_else(|| Self {
             name: name.into(),
             subnets: Vec::new(),
@@ -137,7 +137,7 @@ impl Network {
         if !(upsert.is_empty() && remove.is_empty()) {
             self.hosts = OnceLock::new();
         }
-        // First all that is gone: another endpoint may have its address now.
+        // Remove before adding, because another endpoint may have taken over an address.
         for id in remove.iter().chain(upsert.keys()) {
             let Some(row) = before.get(id) else { continue };
             for (name, standing) in names_of(row) {
@@ -210,7 +210,7 @@ impl Network {
             .map(|(_, instance)| &**instance)
     }
 
-    /// The claims to a name that take precedence. `None` if nobody has the name.
+    /// The owners of a name that take precedence. `None` if the name has no owner.
     fn claims(&self, name: &[u8]) -> Option<impl Iterator<Item = &Claim>> {
         let claims = self.names.get(name)?;
         let standing = claims.iter().map(|claim| claim.standing).max()?;
@@ -253,7 +253,7 @@ fn vips(service: &ServiceAssignment) -> impl Iterator<Item = IpAddr> + use<> {
 fn names_of(row: &EndpointAssignment) -> Vec<(Labels, Standing)> {
     let mut names: Vec<(Labels, Standing)> =
         Labels::parse(&row.task_name).into_iter().map(|name| (name, Standing::Task)).collect();
-    // A task whose user has given it no hostname.
+    // A task without a hostname from its user gets the default one.
     let hostname = (row.service.is_some() && row.aliases.is_empty()).then(|| default_hostname(&row.task_name));
     for alias in row.aliases.iter().chain(&hostname).filter_map(|alias| Labels::parse(alias)) {
         if names.iter().all(|(name, _)| name.key() != alias.key()) {

@@ -1,4 +1,4 @@
-//! Single queries that find out whether a server answers, and counts of the queries of containers.
+//! Single queries that test whether a server answers, and the counters of containers' queries.
 
 use hickory_proto::{
     op::{Message, Query, ResponseCode},
@@ -16,11 +16,11 @@ use crate::upstream::{Exchange, Way};
 pub(crate) static QUERIES: AtomicU64 = AtomicU64::new(0);
 pub(crate) static FORWARDED: AtomicU64 = AtomicU64::new(0);
 
-/// Since this process began.
+/// The number of queries since this process started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
     pub queries: u64,
-    /// Those for upstream servers.
+    /// The queries that went to upstream servers.
     pub forwarded: u64,
 }
 
@@ -30,7 +30,8 @@ impl Counts {
     }
 }
 
-/// The addresses of one family that a server has for a name. `None`: it answers that it has failed. The caller limits the time.
+/// Asks a server for the addresses of a name, in one family. Returns `None` if it reports a failure. There is no
+/// timeout.
 pub async fn lookup(way: &dyn Way, server: SocketAddr, name: &str, is_v6: bool) -> io::Result<Option<Vec<IpAddr>>> {
     let mut name = Name::from_ascii(name).map_err(io::Error::other)?;
     name.set_fqdn(true);

@@ -22,9 +22,9 @@ pub(crate) struct Asked {
 /// What a datagram or frame contained.
 pub(crate) enum Parsed {
     Asked(Box<Asked>),
-    /// Gets an error reply. With the question, if it was readable.
+    /// A malformed query, which gets an error reply. It includes the question if that was readable.
     Wrong(Metadata, Option<Query>, ResponseCode),
-    /// Gets no reply: too short for a header, or itself a response.
+    /// A message that gets no reply, because it is too short for a header, or is a response itself.
     Noise,
 }
 

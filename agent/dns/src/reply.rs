@@ -96,7 +96,7 @@ pub(crate) fn start_of_authority(generation: Generation) -> SOA {
 pub(crate) struct Body<'a> {
     pub(crate) answers: Vec<Record<'a>>,
     pub(crate) authorities: Vec<Record<'a>>,
-    /// Left out if they do not fit.
+    /// Additional records, which are left out if they do not fit.
     pub(crate) additionals: Vec<Record<'a>>,
 }
 

@@ -36,7 +36,7 @@ impl ResolvConf {
         conf
     }
 
-    /// With the settings of a container. Its servers and its search list replace these, and its options are merged.
+    /// Applies the settings of a container. Its servers and its search list replace these, and its options are merged.
     pub fn with(mut self, own: &Dns) -> Self {
         if !own.servers.is_empty() {
             self.servers = own.servers.iter().map(IpAddr::to_string).collect();
@@ -48,10 +48,10 @@ impl ResolvConf {
         self
     }
 
-    /// For a container that asks our resolver, which asks the servers.
+    /// Replaces the servers with our resolver, which forwards to them.
     pub fn through_resolver(mut self) -> Self {
         self.servers = vec![RESOLVER_ADDRESS.to_string()];
-        // So that `web` is asked for as it is, before a domain of the search list can answer for it.
+        // `ndots:0` makes libc ask for `web` as it is, before a domain of the search list can answer for it.
         if !self.options.iter().any(|option| name_of(option) == "ndots") {
             self.set("ndots:0".to_owned());
         }

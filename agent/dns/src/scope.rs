@@ -9,18 +9,18 @@ use std::net::IpAddr;
 pub struct Scope {
     /// The container's task. The container can resolve its own name even before it serves.
     pub task: Option<WorkloadId>,
-    /// In the order that the user gave. If two networks have a name, the first one answers.
+    /// The container's networks, in the order that the user gave. If two have the same name, the first one answers.
     pub networks: Vec<NetworkId>,
     /// The container's own name servers, queried from its network namespace. If empty, the host's servers are used,
     /// from the host's namespace.
     pub servers: Vec<IpAddr>,
-    /// Refuse names that are not the cluster's: anybody on the host's network may ask.
+    /// Whether external names are refused. That is needed if anybody on the host's network may ask.
     #[serde(default)]
     pub only_ours: bool,
 }
 
 impl Scope {
-    /// For a server at an address of the host.
+    /// The scope of the server at an address of the host.
     pub fn of_host(networks: impl Iterator<Item = NetworkId>) -> Self {
         Self { networks: networks.collect(), only_ours: true, ..Self::default() }
     }

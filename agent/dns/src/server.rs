@@ -22,11 +22,11 @@ use crate::{
 /// The largest query that is read over UDP, in bytes. A query has one question and few options.
 const QUERY_BYTES: usize = 4096;
 
-/// Datagrams answered in a row before other containers get a turn.
+/// The most datagrams that are answered in a row before other containers get a turn.
 const BATCH: usize = 64;
 
-/// Forwarded UDP queries that one container may have in flight. Further ones are dropped, and the client retries. The
-/// limit is lower while other containers need the room: [`Share`].
+/// The most forwarded UDP queries that one container may have in flight. Further ones are dropped, and the client
+/// retries. The limit is lower while other containers compete ([`Share`]).
 const FORWARDS_PER_CONTAINER: usize = 128;
 
 /// The pause after a panic. Without it, a panic that repeats at once would use up a CPU.
@@ -123,7 +123,7 @@ fn answer_batch(socket: &Arc<UdpSocket>, responder: &Arc<Responder>, forwards: &
         let (length, client) = match socket.try_recv_from(&mut buffer) {
             Ok(received) => received,
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => return done,
-            // The error of an earlier reply (its client is gone). The socket itself still works.
+            // This is the error of an earlier reply, whose client is gone. The socket itself still works.
             Err(error) => {
                 tracing::debug!(%error, "a DNS reply did not arrive");
                 continue;

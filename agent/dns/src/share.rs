@@ -20,8 +20,9 @@ const ANSWERS_PER_SECOND: u32 = 20_000;
 /// The burst that one container may receive before the rate applies.
 const ANSWERS_AT_ONCE: u32 = 4_000;
 
-/// For how long a query counts as competition. It is longer than the pause after a batch, so a container that waits for its
-/// rate does not free the others from theirs. It is shorter than a burst, so a rare query slows nobody.
+/// How long after its last query a container counts as competing. It is longer than the pause after a batch, so a
+/// container that waits for its rate does not free the others from theirs. It is shorter than a burst, so a rare query
+/// slows nobody.
 const COMPETES_FOR: Duration = Duration::from_millis(50);
 
 /// What all containers of the host share.
@@ -37,7 +38,7 @@ pub(crate) struct Pool {
 #[derive(Debug, Default)]
 struct Recent {
     last: Option<(usize, Instant)>,
-    /// The last answer to any other container than that one.
+    /// When any other container was answered last.
     other: Option<Instant>,
 }
 
@@ -51,7 +52,7 @@ impl Recent {
     }
 }
 
-/// The part of one container.
+/// One container's share of the pool.
 #[derive(Debug)]
 pub(crate) struct Share {
     pool: Pool,

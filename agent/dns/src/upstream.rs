@@ -94,7 +94,7 @@ pub(crate) async fn forward(
     let (mut turns, mut attempts) = (servers.iter().cycle().take(ATTEMPTS), FuturesUnordered::new());
     let (end, mut poor) = (Instant::now() + TIMEOUT, None);
     while Instant::now() < end {
-        // If the only server has refused, asking it again would not help.
+        // Do not ask again if the only server has refused.
         if let Some(server) = turns.next().filter(|_| poor.is_none() || servers.len() > 1) {
             match share.forward() {
                 Some(permit) => attempts.push(exchange(*server, permit)),
@@ -120,7 +120,7 @@ fn is_ourselves(server: SocketAddr) -> bool {
     server.ip().to_canonical() == RESOLVER_ADDRESS
 }
 
-/// Whether another server could not give a better answer. libc draws the same line.
+/// Whether this reply is final, so that no other server is asked. libc decides the same way.
 fn is_final(code: ResponseCode) -> bool {
     !matches!(code, ResponseCode::ServFail | ResponseCode::NotImp | ResponseCode::Refused)
 }
@@ -150,7 +150,7 @@ impl<'a> Exchange<'a> {
         let socket = way.udp(SocketAddr::new(any, 0)).await?;
         socket.connect(server).await?;
         socket.send(&self.query).await?;
-        // Not zeroed, so that only the pages that the reply needs are touched.
+        // The buffer is not zeroed, so that only the pages that the reply needs are touched.
         let mut reply = Vec::with_capacity(DATAGRAM_BYTES);
         loop {
             reply.clear();

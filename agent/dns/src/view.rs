@@ -23,7 +23,7 @@ pub(crate) struct Viewed {
 }
 
 impl Viewed {
-    /// `None` if the name belongs to no view.
+    /// Looks a name up in the views. Returns `None` if it belongs to none.
     pub(crate) fn of(
         zone: &Zone,
         scope: &Scope,
@@ -52,7 +52,7 @@ impl Viewed {
         Some(Viewed { apex: 0, records: Some(Records { pointer: Some(target), ..Records::default() }) })
     }
 
-    /// `None` if the name does not exist. Empty if it has no record of this type.
+    /// The records of one type. `None` if the name does not exist, and empty if it has no record of this type.
     pub(crate) fn body(&self, wanted: RecordType) -> Option<Body<'_>> {
         Some(self.records.as_ref()?.body(wanted))
     }

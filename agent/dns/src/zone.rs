@@ -29,7 +29,7 @@ pub struct Zone {
     /// Aliases that only one container can resolve.
     links: BTreeMap<WorkloadId, Vec<Link>>,
     pub(crate) views: Views,
-    /// In the order of their node ids.
+    /// The managers' addresses, in the order of their node IDs.
     pub(crate) managers: Vec<SocketAddr>,
 }
 
@@ -37,7 +37,7 @@ pub struct Zone {
 #[derive(Debug, Clone)]
 struct Link {
     network: NetworkId,
-    /// Both are [`Labels::key`]s.
+    /// Both this and the next field are [`Labels::key`]s.
     alias: Box<[u8]>,
     target: Box<[u8]>,
 }
@@ -48,7 +48,7 @@ pub(crate) enum Found<'z> {
     Entry(Entry<'z>),
     /// A cluster name that does not exist.
     Nothing,
-    /// A name below that of a network here, which no container here has. It may be a public name, because networks are
+    /// An unknown name that ends in the name of one of our networks. It may be a public name, because networks are
     /// called `dev` and `app`, like top-level domains.
     Unclaimed,
     /// An external name.
@@ -68,7 +68,7 @@ impl Zone {
         Zone::default().after(assignment)
     }
 
-    /// The zone of a later assignment. Costs what differs.
+    /// The zone of a later assignment. The work is proportional to what has changed.
     #[must_use]
     pub fn after(&self, assignment: &Assignment) -> Zone {
         let none = Endpoints::new();
@@ -96,8 +96,8 @@ impl Zone {
         zone
     }
 
-    /// The same names, also in these views. Zones that follow this one ([`Zone::after`]) have the same views. A view adds
-    /// names and takes none away, but Kubernetes' changes the answers to reverse lookups.
+    /// Turns these views on, also for later zones ([`Zone::after`]). A view adds names and hides none, but that of
+    /// Kubernetes changes the answers to reverse lookups.
     #[must_use]
     pub fn with_views(self, views: Views) -> Zone {
         Zone { views, ..self }
@@ -178,7 +178,8 @@ impl Zone {
         match first {
             Some(entry) => Found::Entry(entry),
             None if has_our_shape(name, skip, end) => Found::Nothing,
-            // `web.1.blue` and `tasks.web.blue`. A single label before the network's name may be part of a public name.
+            // This covers `web.1.blue` and `tasks.web.blue`. A single label before the network's name may be part of a
+            // public name.
             None if within_ours && end - skip > 2 && has_our_shape(name, skip, end - 1) => Found::Nothing,
             None if within_ours => Found::Unclaimed,
             None => Found::Foreign,

@@ -13,7 +13,7 @@ pub(crate) struct Addresses {
 }
 
 impl Addresses {
-    /// Reads `ADDRESS[/LENGTH]`. The length is not used: the network's own one counts.
+    /// Reads `ADDRESS[/LENGTH]`. The length is ignored, because the network has its own.
     pub(crate) fn read<'a>(field: &str, texts: impl IntoIterator<Item = &'a str>) -> Result<Self, Invalid> {
         let mut addresses = Self::default();
         for text in texts.into_iter().map(str::trim).filter(|text| !text.is_empty()) {
@@ -29,7 +29,7 @@ impl Addresses {
         Ok(addresses)
     }
 
-    /// These addresses, and those of a family that is missing here.
+    /// These addresses, with any missing family taken from `others`.
     pub(crate) fn or(self, others: Self) -> Self {
         Self { v4: self.v4.or(others.v4), v6: self.v6.or(others.v6) }
     }

@@ -28,12 +28,12 @@ use crate::{
 pub enum Call {
     /// Calls with a fixed answer.
     Fixed(Answer),
-    /// `docker network create --ipam-opt network=NAME`.
+    /// Docker sends this for `docker network create --ipam-opt network=NAME`.
     RequestPool {
         pool: Pool,
         subnet: Option<String>,
     },
-    /// An address for a container, or that of the gateway.
+    /// Docker asks for the address of a container, or for that of the gateway.
     RequestAddress {
         pool: Pool,
         address: Option<IpAddr>,
@@ -43,11 +43,11 @@ pub enum Call {
         network: String,
         address: IpAddr,
     },
-    /// Docker repeats neither this nor the name after it was restarted.
+    /// Docker creates a network. It does not repeat this call, or the network's name, after it was restarted.
     CreateNetwork {
         id: String,
         network: String,
-        /// `--ipv6`
+        /// Whether the user gave `--ipv6`.
         has_v6: bool,
     },
     DeleteNetwork {
@@ -63,7 +63,7 @@ pub enum Call {
     },
 }
 
-/// Docker asks for the addresses of each family by themselves.
+/// An address pool. Docker has a separate one for each family.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pool {
     pub network: String,
@@ -71,7 +71,7 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// No network has a `/` in its name.
+    /// The suffix of an IPv6 pool's ID. It is unambiguous, because no network has a `/` in its name.
     const V6: &str = "/6";
 
     fn of(id: &str) -> Self {
@@ -98,11 +98,11 @@ pub struct Endpoint {
     pub ports: Vec<PortSpec>,
 }
 
-/// The option by which the user names Shoal's network, and a container.
+/// The options by which the user names Shoal's network, and a container.
 const NETWORK: &str = "network";
 const NAME: &str = "shoal.name";
 
-/// `None`: there is no such call. Docker goes on without some of them.
+/// Parses a call. Returns `None` for one that we do not implement; Docker goes on without some of them.
 pub fn read(path: &str, body: &[u8]) -> Result<Option<Call>, Invalid> {
     let map = fields::parse(body)?;
     let body = Fields::root(&map);
@@ -160,7 +160,7 @@ fn request_address(body: &Fields<'_>) -> Result<Call, Invalid> {
     })
 }
 
-/// With or without the length of a prefix.
+/// Reads an address, with or without the length of a prefix.
 fn address<A: FromStr>(body: &Fields<'_>, key: &str, expected: &str) -> Result<A, Invalid> {
     let text = body.required(key, expected)?;
     let ip = text.split_once('/').map_or(text, |(ip, _)| ip);
@@ -216,7 +216,7 @@ fn ports(options: &Fields<'_>) -> Result<Vec<PortSpec>, Invalid> {
     Ok(ports.into_values().collect())
 }
 
-/// Keeps the type of `Map` in one place.
+/// A JSON object.
 type Object = Map<String, Value>;
 
 #[cfg(test)]

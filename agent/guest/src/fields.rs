@@ -20,7 +20,7 @@ pub(crate) fn parse(stdin: &[u8]) -> Result<Map<String, Value>, Invalid> {
     })
 }
 
-/// A JSON object, and where it is. An absent object has no keys.
+/// A JSON object, with its path for error messages. An absent object has no keys.
 #[derive(Debug, Clone)]
 pub(crate) struct Fields<'a> {
     path: String,

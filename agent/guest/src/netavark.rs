@@ -22,7 +22,7 @@ use crate::{
 pub use answer::{failure, info, success};
 pub use creation::Creation;
 
-/// One start of the plugin.
+/// One invocation of the plugin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call {
     /// The network's option `socket`: where the host's daemon listens, if not at the usual place.
@@ -34,7 +34,7 @@ pub struct Call {
 pub enum Request {
     /// `info`: answer with [`info`].
     Info,
-    /// `create`: Podman is to know one of Shoal's networks.
+    /// `create`: Podman creates a network that stands for one of Shoal's.
     Create(Creation),
     /// `setup`: connect the container, and answer with [`success`].
     Setup(Box<Wish>),

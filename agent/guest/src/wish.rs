@@ -17,11 +17,11 @@ pub struct Wish {
     pub netns: String,
     /// The name of the pod or container, then its aliases, without repeats.
     pub names: Vec<Name>,
-    /// `None`: the next free address, if the network has any of this family.
+    /// The requested address. `None` takes the next free one, if the network has this family.
     pub v4: Option<Ipv4Addr>,
     pub v6: Option<Ipv6Addr>,
     pub mac: Option<MacAddr>,
     pub ports: Vec<PortSpec>,
-    /// Another plugin creates the link, and only asks for its addresses.
+    /// Whether another plugin creates the link, and only asks for its addresses.
     pub only_addresses: bool,
 }

@@ -1,4 +1,5 @@
-//! `tunnel tunnel …`: what `shoal` is with these words, for tests of this crate alone.
+//! Provides the hidden subcommand `tunnel` of `shoal`, so that the tests of this crate need not build the whole
+//! program.
 
 use std::process::ExitCode;
 

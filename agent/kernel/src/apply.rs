@@ -329,7 +329,8 @@ impl Run<'_> {
     fn delete_netns(&self, ns: Ns) -> Result<(), Cause> {
         if let Ok(Some(namespace)) = self.kernel.namespace(ns) {
             if let Ns::Guest(guest) = ns {
-                // The namespace may live on without us, and its runtime may use the name of our link again at once.
+                // Delete our link, because the namespace may live on, and its runtime may reuse the link's name at
+                // once.
                 let adopted = self.kernel.adopted().get(&guest).cloned();
                 let is_shared = self.kernel.adopted().iter().any(|(other, adopted_too)| {
                     *other != guest && adopted.as_ref().is_some_and(|ours| ours.inode == adopted_too.inode)

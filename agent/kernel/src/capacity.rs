@@ -16,7 +16,7 @@ const NEIGHBOUR_TABLES: [(&str, &str); 2] =
 pub(crate) fn read(kernel: &Namespaces) -> Result<Capacity, Error> {
     let read = kernel.host().enter(|| (neighbours(), sysctl::number(CONNTRACK_LIMIT)));
     let (mut capacity, limit) = read.map_err(|source| Error::Sysctl { ns: Ns::Host, source })?;
-    // Each namespace may have that many connections. Those to VIPs are tracked in sandboxes.
+    // The limit applies to each namespace separately. Connections to VIPs are tracked in sandboxes.
     for ns in kernel.list()?.into_iter().filter(|ns| matches!(ns, Ns::Host | Ns::Sandbox(_))) {
         let Some(namespace) = kernel.namespace(ns)? else { continue };
         let entries = conntrack::count(&mut namespace.filter());
@@ -29,11 +29,12 @@ pub(crate) fn read(kernel: &Namespaces) -> Result<Capacity, Error> {
     Ok(capacity)
 }
 
-/// In the namespace of the calling thread.
+/// Reads the neighbour tables, in the namespace of the calling thread.
 fn neighbours() -> Capacity {
     let limits = NEIGHBOUR_LIMITS.iter().filter_map(|(path, _)| Some((*path, sysctl::number(path)?))).collect();
     let fill = |(file, sysctl)| {
-        // A line of titles, then one for each processor. Each begins with the entries of the whole table.
+        // The file has a line of titles, then one for each processor. Each of those begins with the size of the whole
+        // table.
         let statistics = fs::read_to_string(format!("/proc/thread-self/net/stat/{file}")).ok()?;
         let entries = u64::from_str_radix(statistics.lines().nth(1)?.split_whitespace().next()?, 16).ok()?;
         Some(Fill { kind: TroubleKind::Neighbours, sysctl, entries, limit: sysctl::number(sysctl)? })

@@ -45,7 +45,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// The state changed while it was read. That is no fault, but nothing was learned: observe again.
+    /// Whether the state changed while it was read. That is no fault, and the caller should observe again.
     pub fn is_torn(&self) -> bool {
         match self {
             Error::Observe { source, .. } | Error::Underlay(underlay::Error::Read(source)) => source.is_torn(),

@@ -24,13 +24,13 @@ use crate::{
 
 /// How long to wait for another program that changes a legacy table.
 const LOCK_SECONDS: &str = "1";
-/// There are five tables: filter, nat, mangle, raw and security.
+/// This is enough for the names of all five tables: filter, nat, mangle, raw and security.
 const LIST_BYTES: usize = 128;
 
 /// The firewalls that refuse forwarded packets by default or have rules of ours.
 pub(crate) fn observe(ns: &Namespace) -> Result<BTreeMap<Firewall, FirewallAccess>, Refusal> {
     let mut found = BTreeMap::new();
-    // What matters is in chains that all forwarded packets pass. There may be thousands of others.
+    // Follow only the chains that all forwarded packets pass. There may be thousands of others.
     let for_all = |rule: &Rule| rule.tests.is_empty();
     for (firewall, family, table, chain) in [
         (Firewall::V4, nftables::IPV4, "filter", Firewall::CHAIN),
@@ -118,7 +118,7 @@ pub(crate) fn change(
         let mut command = Command::new(&program);
         command.args(&arguments).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut child = command.spawn()?;
-        // A program that ends early says why.
+        // If the program ends early, its own error is more useful than that of this write.
         let written = child.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(input.as_bytes()));
         child.wait_with_output().map(|ended| (ended, written))
     };

@@ -1,7 +1,8 @@
-//! Floating addresses in the kernel, and the packet sockets with which a host claims them.
+//! Floating addresses in the kernel, and the packet sockets with which a host probes and announces them.
 //!
-//! A floating address has a lifetime, so it goes when nobody renews it. It has no subnet and is deprecated, so the kernel
-//! does not choose it as a source. These properties also tell it from other addresses: `IFA_PROTO` needs Linux 5.18.
+//! A floating address has a lifetime, so it expires when nobody renews it. It has no subnet and is deprecated, so the
+//! kernel does not choose it as a source. We also recognise it by these properties, because `IFA_PROTO` needs Linux
+//! 5.18.
 
 use ipnet::IpNet;
 use nix::libc;
@@ -59,7 +60,7 @@ impl fmt::Debug for Addresses {
 }
 
 impl Addresses {
-    /// In the namespace of the calling thread.
+    /// Opens a socket in the namespace of the calling thread.
     pub fn open() -> io::Result<Self> {
         Socket::open(NETLINK_ROUTE).map(Self)
     }
@@ -100,7 +101,7 @@ impl Addresses {
         }))
     }
 
-    /// Those of all links.
+    /// The MAC addresses of all links.
     pub fn macs(&mut self) -> Result<BTreeSet<MacAddr>, Refusal> {
         Ok(route::links(&mut self.0)?.iter().filter_map(route::mac).collect())
     }
@@ -113,7 +114,7 @@ impl Addresses {
         message.header.family = if ip.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
         message.header.prefix_len = IpNet::from(ip).prefix_len();
         message.header.index = link;
-        // The caller has probed for it.
+        // Skip duplicate address detection, because the caller has already probed for the address.
         let no_dad = if ip.is_ipv6() { AddressFlags::Nodad } else { AddressFlags::empty() };
         message.attributes = vec![
             AddressAttribute::Local(ip),
@@ -136,7 +137,7 @@ pub(crate) fn release(socket: &mut Socket, ip: IpAddr, link: u32) -> Result<(), 
     }
 }
 
-/// [`Survey::held`].
+/// The floating addresses among `all`, each with the index of its link.
 pub(crate) fn held(all: &[AddressMessage]) -> BTreeSet<(IpAddr, u32)> {
     let floating = all.iter().filter(|message| is_floating(message));
     floating.filter_map(|message| Some((own_address(message)?, message.header.index))).collect()

@@ -27,7 +27,7 @@ fn known(namespace: &Namespace) -> MutexGuard<'_, Option<Known>> {
     namespace.flows.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// All flows that `matter` and that may disagree with the table, which has this digest. It is empty if the table is unknown.
+/// The flows that `matter` and that may disagree with the table. `digest` is the table's, or empty if that is unknown.
 pub(crate) fn observe(
     namespace: &Namespace,
     digest: &str,
@@ -68,7 +68,7 @@ pub(crate) fn forget(namespace: &Namespace, flows: &BTreeSet<Flow>) -> Result<us
     let among: BTreeSet<Among> = flows.iter().map(around).collect();
     let forgotten = conntrack::forget(&mut namespace.filter(), &among, flows)?;
     if let Some(kept) = known(namespace).as_mut() {
-        // The next observation shows whether these were all.
+        // The next observation checks that none is left.
         kept.stale.extend(among);
     }
     Ok(forgotten)

@@ -83,7 +83,7 @@ impl NetNs {
 
     /// The addresses of its TCP listeners, or of its UDP sockets that have no peer.
     pub async fn listening(&self, is_udp: bool) -> io::Result<Vec<SocketAddr>> {
-        // TCP_CLOSE and TCP_LISTEN.
+        // The states are `TCP_CLOSE` and `TCP_LISTEN`.
         let (tables, state) = if is_udp { (["udp", "udp6"], "07") } else { (["tcp", "tcp6"], "0A") };
         self.enter(move || {
             let mut found = Vec::new();
@@ -94,7 +94,8 @@ impl NetNs {
                     match row.split_whitespace().take(4).collect::<Vec<_>>()[..] {
                         [_, local, _, is] if is == state => found.extend(address(local)),
                         _ if is_udp => {}
-                        // Listeners come first, and a server may have a million connections.
+                        // Stop at the first connection: listeners come first, and a server may have a million
+                        // connections.
                         _ => break,
                     }
                 }
@@ -110,7 +111,7 @@ impl NetNs {
     }
 }
 
-/// As proc_net_tcp(5) prints it: words of 32 bits in the machine's order, and the port.
+/// Parses an address of proc_net_tcp(5): words of 32 bits in the machine's byte order, and the port.
 fn address(text: &str) -> Option<SocketAddr> {
     let (words, port) = text.split_once(':')?;
     let word = |at| Some(u32::from_str_radix(words.get(at..at + 8)?, 16).ok()?.to_ne_bytes());

@@ -44,7 +44,7 @@ pub struct KernelConfig {
 #[derive(Debug, Clone)]
 pub struct Kernel {
     inner: Arc<Namespaces>,
-    /// An advertised address that is on no link, and the local one behind it.
+    /// If the host is behind NAT, its advertised address and the local one that packets to it arrive at.
     translation: Arc<Mutex<Option<(IpAddr, IpAddr)>>>,
 }
 
@@ -56,7 +56,7 @@ impl Kernel {
         Ok(Self { inner: Arc::new(Namespaces::open(run_dir, host_ns, program)?), translation: Arc::default() })
     }
 
-    /// The host's namespace, every one that we created, also those of earlier processes, and those of guests.
+    /// Lists the host's namespace, those of guests, and all that we or an earlier daemon have created.
     pub fn namespaces(&self) -> Result<BTreeSet<Ns>, Error> {
         self.inner.list()
     }
@@ -81,7 +81,7 @@ impl Kernel {
         blocking(move || flows::of_backends(&inner, sandbox, &backends)).await
     }
 
-    /// Who has talked to whom on an overlay lately, on this host.
+    /// The connections that this host tracks on an overlay.
     pub async fn connections(&self, network: NetworkId) -> Result<Vec<Connection>, Error> {
         let inner = self.inner.clone();
         blocking(move || flows::connections(&inner, Ns::Sandbox(network))).await
@@ -93,7 +93,7 @@ impl Kernel {
         blocking(move || apply::all(&inner, &ops)).await
     }
 
-    /// Reports changes in the host's namespace and in each one that was observed. For one consumer.
+    /// Reports changes in the host's namespace and in each one that was observed. There may be only one consumer.
     pub fn changes(&self) -> Changes {
         self.inner.changes()
     }
@@ -152,8 +152,8 @@ impl Kernel {
         blocking(move || crate::nft::can(inner.host(), Family::Hops, &table.chains)).await
     }
 
-    /// Where packets to the advertised address arrive. `None`: a link has it. Otherwise `local`, if a router could translate
-    /// the one to the other.
+    /// Finds where packets to the advertised address arrive. Returns `None` if a link has that address, or else `local`
+    /// if a router could translate the one to the other.
     pub async fn locate(&self, advertise: IpAddr, local: Option<IpAddr>) -> Result<Option<IpAddr>, Error> {
         let inner = self.inner.clone();
         blocking(move || Ok(underlay::locate(&mut inner.host().route(), advertise, local, is_ours)?)).await

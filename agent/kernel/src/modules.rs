@@ -1,4 +1,4 @@
-//! The kernel loads most modules when they are first needed. This one it does not.
+//! Loads br_netfilter, the one module that the kernel does not load on demand.
 
 use std::{io, path::Path, process::Command};
 

@@ -37,7 +37,7 @@ use crate::{
 const ROUTE_GROUPS: [u32; 10] = [1, 3, 5, 7, 8, 9, 11, 19, 24, 25];
 /// NFNLGRP_NFTABLES of `linux/netfilter/nfnetlink.h`.
 const NFTABLES_GROUP: u32 = 7;
-/// Notifications have about 1.5 KiB. A larger one is not parsed and counts as a change.
+/// A notification has about 1.5 KiB. One that exceeds this buffer is not parsed, and counts as a change.
 const NOTIFICATION_BYTES: usize = 8 << 10;
 
 /// The namespaces to observe again.
@@ -201,7 +201,7 @@ fn route_matters(ns: Ns, kind: u16, payload: &[u8]) -> bool {
                 state & NUD_PERMANENT != 0 || told
             }
         }
-        // In the host's namespace we add none to the main table.
+        // We add no route to the main table of the host's namespace.
         RTM_NEWROUTE | RTM_DELROUTE if ns == Ns::Host => false,
         RTM_NEWROUTE | RTM_DELROUTE => {
             let (Some(&[table, protocol]), Some(flags)) = (payload.get(4..6), payload.get(8..12)) else { return true };
@@ -256,7 +256,7 @@ fn firewall_matters(kind: u16, attribute: impl Fn(u16) -> Option<String>) -> boo
         NFT_MSG_NEWRULE | NFT_MSG_DELRULE => attribute(NFTA_RULE_CHAIN),
         _ => None,
     };
-    // Also `filter_FORWARD_ZONES` of firewalld, and `ufw-reject-forward`.
+    // This also matches `filter_FORWARD_ZONES` of firewalld, and `ufw-reject-forward`.
     chain.is_some_and(|chain| chain.to_ascii_uppercase().contains(Firewall::CHAIN))
 }
 

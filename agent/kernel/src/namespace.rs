@@ -18,16 +18,16 @@ use crate::{
     sysctl, tables,
 };
 
-/// The lists of legacy tables in one namespace. An open file shows the tables of its namespace to any thread. To enter
-/// the namespace for each reading would take 2 ms.
+/// The open `/proc` files that list a namespace's legacy tables. Any thread can read them, which saves the 2 ms that it
+/// takes to enter the namespace.
 pub(crate) type Lists = BTreeMap<Firewall, fs::File>;
 
-/// What is known of a namespace's connections while its table has this digest.
+/// The cached flows of a namespace. They are valid while its table has this digest.
 #[derive(Debug)]
 pub(crate) struct Known {
     pub(crate) digest: String,
     pub(crate) flows: BTreeSet<Flow>,
-    /// These have to be read again.
+    /// The connections that have to be read again.
     pub(crate) stale: BTreeSet<Among>,
 }
 

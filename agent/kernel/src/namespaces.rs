@@ -113,7 +113,7 @@ impl Namespaces {
         self.adopted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The path of a guest's namespace may lead to another one by now.
+    /// Whether the namespace that was found is the expected one. A guest's path may lead to another one by now.
     fn is_it(&self, ns: Ns, found: &netns::Identity) -> bool {
         let Ns::Guest(guest) = ns else { return true };
         self.adopted().get(&guest).is_some_and(|adopted| adopted.inode == found.inode())
@@ -162,10 +162,10 @@ impl Namespaces {
 #[derive(Debug, Clone)]
 pub(crate) struct Adopted {
     pub(crate) path: PathBuf,
-    /// Tells it from a later namespace with the same path.
+    /// The inode distinguishes the namespace from a later one with the same path.
     pub(crate) inode: u64,
     pub(crate) link: LinkName,
-    /// Tells it from a link of the runtime with the same name.
+    /// The MAC address distinguishes our link from one of the runtime with the same name.
     pub(crate) mac: MacAddr,
 }
 

@@ -66,7 +66,7 @@ pub(crate) fn observe(ns: &Namespace) -> Result<BTreeMap<Key, Seen>, Refusal> {
     // The generation counts only if nothing changed while we compared.
     memory.generation = generation.filter(|g| all_same && nftables::generation(&mut socket).ok().flatten() == Some(*g));
     if !read.is_empty() {
-        // Otherwise somebody may have changed a table while it was read.
+        // Keep the fingerprint only if nobody else can have changed a table while it was read.
         let alone = memory.generation.is_some();
         memory.made.retain(|key, _| alone || !read.contains(key));
         memory.store();
@@ -87,7 +87,7 @@ pub(crate) fn replace(
     apply(ns, table::replace(key.0, family.table(), Some(chains)), Some((key, made)), true)
 }
 
-/// What turns a table into another one.
+/// An edit that turns one table into another.
 pub(crate) struct Change<'a> {
     pub(crate) gone: &'a [Shared<Chain>],
     pub(crate) come: &'a [Shared<Chain>],
@@ -138,8 +138,8 @@ pub(crate) fn can(ns: &Namespace, family: Family, chains: &[Shared<Chain>]) -> R
     ns.filter().transaction(table::attempt(number(family), "shoal_attempt", chains))
 }
 
-/// Runs one transaction. Then records the table that was `made`, and forgets tables that no longer exist. `look`: read
-/// the new table's fingerprint now, not in a later observation.
+/// Runs one transaction. Then records the table that was `made`, and forgets tables that no longer exist. With
+/// `fingerprint_now`, it reads the new table's fingerprint at once instead of in a later observation.
 fn apply(ns: &Namespace, transaction: Vec<Vec<u8>>, made: Option<(Key, Made)>, look: bool) -> Result<(), Refusal> {
     let mut memory = ns.tables.lock().unwrap_or_else(PoisonError::into_inner);
     let mut socket = ns.filter();
@@ -166,7 +166,8 @@ fn apply(ns: &Namespace, transaction: Vec<Vec<u8>>, made: Option<(Key, Made)>, l
     Ok(())
 }
 
-/// Runs a program that changes tables of others, in one transaction. Otherwise ours would have to be read again.
+/// Runs a program that changes a foreign table in one transaction, and accounts for it, so that ours need not be read
+/// again.
 pub(crate) fn beside<T>(ns: &Namespace, run: impl FnOnce() -> T) -> T {
     let mut memory = ns.tables.lock().unwrap_or_else(PoisonError::into_inner);
     let generation = || nftables::generation(&mut ns.filter()).ok().flatten();

@@ -52,7 +52,7 @@ struct Reading {
     seen: Seen,
     veths: BTreeMap<u32, Veth>,
     macvlans: Vec<Macvlan>,
-    /// VXLAN links, and the ID of the namespace that their socket is in. `None`: their own.
+    /// The VXLAN links, each with the ID of its socket's namespace. `None` stands for the link's own.
     vxlans: Vec<(LinkName, Option<i32>)>,
 }
 
@@ -112,7 +112,7 @@ impl Reading {
             }
         }
         for family in [AddressFamily::Inet, AddressFamily::Inet6] {
-            // We add none to the host's main table.
+            // We add no route to the host's main table, so there is none to read.
             for route in if named.is_empty() || ns == Ns::Host {
                 Vec::new()
             } else {

@@ -35,7 +35,7 @@ impl Memory {
             made.print.map(|print| format!("{family} {name} {print:x} {}\n", made.digest))
         };
         if let Err(error) = fs::write(&self.file, self.made.iter().filter_map(line).collect::<String>()) {
-            // Without the file, each table is replaced once after a restart.
+            // This is harmless: without the file, each table is replaced once after a restart.
             tracing::warn!(%error, file = %self.file.display(), "cannot write the record of our nftables tables");
         }
     }

@@ -31,8 +31,7 @@ pub struct HostFacts {
     pub own: Vec<IpAddr>,
     /// The subnets of the host's links, without loopback and our own links.
     pub subnets: BTreeSet<IpNet>,
-    /// Where else the host has routes to, in any table: a VPN, or the private network of its provider. At most
-    /// [`ROUTES`].
+    /// The other destinations that the host has routes to, in any table, such as a VPN. There are at most [`ROUTES`].
     pub routes: BTreeSet<IpNet>,
     /// The link of the default route, IPv4 first.
     pub way_out: Option<LinkName>,
@@ -64,11 +63,11 @@ struct Address {
     ip: IpAddr,
     net: Option<IpNet>,
     reaches_out: bool,
-    /// One of IPv6's privacy extensions (RFC 8981).
+    /// Whether it is a temporary address of IPv6's privacy extensions (RFC 8981).
     is_temporary: bool,
 }
 
-/// Without floating ones, which say nothing about this host.
+/// The host's addresses, without floating ones, which may move to another host.
 fn addresses(socket: &mut Socket) -> Result<Vec<Address>, Error> {
     let all = route::addresses(socket).map_err(Error::Read)?;
     Ok(all.iter().filter(|message| !is_floating(message)).filter_map(address).collect())
@@ -98,7 +97,7 @@ pub(crate) fn locate(
     if foreign().any(|a| a.ip == advertise) {
         return Ok(None);
     }
-    // No router is between this host and an address in one of its own subnets. Such an address is mistyped.
+    // An address in one of the host's own subnets cannot be translated by a router, so it must be mistyped.
     let is_near = addresses.iter().any(|a| a.net.is_some_and(|net| net.contains(&advertise)));
     let is_routed = !is_near && shoal_common::floating::address(&advertise.to_string()).is_ok();
     let there: BTreeSet<IpAddr> = foreign().filter(|a| a.reaches_out).map(|a| a.ip).collect();
@@ -172,7 +171,7 @@ fn destination(route: &RouteMessage) -> Option<(IpNet, Option<u32>)> {
     Some((IpNet::new(to.filter(|_| is_route)?, route.header.destination_prefix_length).ok()?, link))
 }
 
-/// [`HostFacts::routes`].
+/// Selects the routes to report as [`HostFacts::routes`].
 fn reported(destinations: Vec<IpNet>, subnets: &BTreeSet<IpNet>) -> BTreeSet<IpNet> {
     let widened = |to: IpNet| {
         let (lengths, is_local) = match to {

@@ -24,11 +24,11 @@ use crate::{
     wire::Seen,
 };
 
-/// Handshakes per second. Above that, a sender must first prove that it can receive.
+/// The most handshakes per second. Above that, a sender must first prove that it can receive.
 const HANDSHAKES: u64 = 1_000;
 /// The longest IP packet, with its padding.
 const MAX_PACKET_BYTES: usize = 1 << 16;
-/// Where the protocol hides the length of a packet: it is padded to a multiple of this.
+/// The protocol hides the length of a packet by padding it to a multiple of this.
 const PADDING: usize = 16;
 /// The first byte of a message that only says where to send the next handshake. It proves nothing about its sender.
 const COOKIE_REPLY: u8 = 3;
@@ -79,7 +79,7 @@ impl Tunnel {
             let mut state = peer.state();
             let is_new = std::mem::take(&mut state.is_new);
             let due = match state.tunn.update_timers(&mut buffer) {
-                // The protocol gives up after 90 s. A host that comes back must find us trying.
+                // The protocol gives up after 90 s. Start over, so that a host that comes back finds us trying.
                 TunnResult::Err(WireGuardError::ConnectionExpired) => {
                     state.tunn.format_handshake_initiation(&mut buffer, false)
                 }
@@ -120,7 +120,7 @@ impl Tunnel {
         let at = state.at;
         let written = match state.tunn.encapsulate(&packet[..padded], batch.room()) {
             TunnResult::WriteToNetwork(sent) => sent.len(),
-            // It waits for the end of a handshake.
+            // The packet is queued until a handshake is complete.
             _ => 0,
         };
         drop(state);
@@ -159,7 +159,7 @@ impl Tunnel {
                     state.at = from;
                 }
                 self.udp.send(answer, answer.len(), from);
-                // Packets that waited for this handshake.
+                // Send the packets that waited for this handshake.
                 while let TunnResult::WriteToNetwork(waiting) = state.tunn.decapsulate(None, &[], buffer) {
                     self.udp.send(waiting, waiting.len(), from);
                 }

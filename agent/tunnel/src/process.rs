@@ -65,7 +65,8 @@ impl Process {
         let link = link.parse().map_err(|_| usage())?;
         let port = port.parse().map_err(|_| usage())?;
         let mtu = mtu.parse::<u32>().ok().and_then(|mtu| mtu.try_into().ok()).ok_or_else(usage)?;
-        // So no signal to the daemon's group or terminal ends this process. It fails if somebody ran this from a shell.
+        // Start a session, so that no signal to the daemon's group or terminal ends this process. This fails if run
+        // from a shell.
         let _ = nix::unistd::setsid();
         let explain = |what: String| move |error: io::Error| io::Error::other(format!("cannot {what}: {error}"));
         let udp = Udp::bind(port).map_err(explain(format!("listen at UDP port {port}")))?;

@@ -41,9 +41,9 @@ pub(crate) fn create(name: &LinkName) -> io::Result<File> {
     Ok(file)
 }
 
-/// Has a thread of the kernel handle what is written to the link. While it is busy, packets wait, and it joins those of one
-/// stream (GRO). So what follows, such as VXLAN, bridges and filters, handles 64 KiB at a time. Between containers that
-/// carries three times as much.
+/// Has a kernel thread handle what is written to the link. While it is busy, packets queue up, and it merges those of
+/// one stream (GRO). So VXLAN, bridges and filters handle 64 KiB at a time, which triples the throughput between
+/// containers.
 ///
 /// The setting is a file in sysfs, which shows the links of the network namespace in which it was mounted. So this mounts
 /// another one, in a mount namespace that ends with its thread.

@@ -21,7 +21,7 @@ use std::{
 pub(crate) const MAX_PAYLOAD_BYTES: usize = 65_000;
 /// How many datagrams one call can send (UDP_MAX_SEGMENTS of kernels before 6.9).
 pub(crate) const MAX_SEGMENTS: usize = 64;
-/// Room for what arrives while this process has no processor.
+/// The socket's buffer, for what arrives while this process is not scheduled.
 const BUFFER_BYTES: usize = 8 << 20;
 /// How long the port of a link that was just deleted may stay taken.
 const PORT_TIMEOUT: Duration = Duration::from_secs(5);

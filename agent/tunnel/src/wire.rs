@@ -1,5 +1,5 @@
-//! What the daemon and the process say to each other. One connection carries one request and its answer, each until its
-//! sender closes its half.
+//! The protocol between the daemon and the process. One connection carries one request and its answer. Each ends when
+//! its sender closes its half.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use shoal_common::tunnel::PublicKey;
@@ -15,7 +15,7 @@ use std::{
 
 /// How long the process may take to answer, and the daemon to ask.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
-/// New peers in one request. Each costs the process about 0.2 ms, and no packet passes in the meantime.
+/// The most new peers in one request. Each costs the process about 0.2 ms, and no packet passes in the meantime.
 const AT_ONCE: usize = 200;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -24,7 +24,7 @@ pub(crate) enum Ask {
     Set { gone: Vec<PublicKey>, come: Vec<Peer> },
 }
 
-/// A WireGuard link as it is.
+/// The observed state of a WireGuard link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
     pub key: PublicKey,

@@ -67,7 +67,7 @@ fn brief(scope: &Scope, name: &str, wanted: RecordType) -> String {
 fn a_task_is_found_by_the_hostname_that_it_has() {
     let blue = scope(&[BLUE]);
     assert_eq!(brief(&blue, "web-2", RecordType::A), "10.0.1.12");
-    // The first one was given another.
+    // The first task has a hostname of its own, so it lacks the default one.
     assert_eq!(["frontend", "web-1"].map(|name| brief(&blue, name, RecordType::A) == "10.0.1.11"), [true, false]);
 }
 

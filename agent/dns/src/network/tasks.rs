@@ -42,16 +42,15 @@ impl Network {
         Some(Task { id, endpoint, service })
     }
 
-    /// The task that has an address. `None` if nobody has it, or a service as its virtual IP.
+    /// The task that has an address. `None` if the address is unused, or is a VIP.
     pub(crate) fn task_at(&self, ip: IpAddr) -> Option<Task<'_>> {
         let name = crate::labels::Labels::of(self.pointers.get(&ip)?);
-        // The pointer ends with the network's name.
+        // Strip the network's name, with which the PTR record ends.
         let mut tasks = self.tasks_called(name.wire(0..name.count() - 1));
         tasks.find(|task| task.endpoint.endpoint.addresses().any(|own| own == ip))
     }
 
-    /// The tasks that have this name themselves, not through their service. It may be less than they serve under: a
-    /// service can take precedence.
+    /// The tasks that own this name themselves, not through their service. A service of the same name may hide them.
     pub(crate) fn tasks_called(&self, name: &[u8]) -> impl Iterator<Item = Task<'_>> {
         self.names.get(name).into_iter().flat_map(|claims| claims.iter()).filter_map(|claim| match claim.of {
             Claimant::Endpoint(id) => self.task(id),

@@ -159,7 +159,7 @@ async fn the_forwarded_queries_of_a_container_are_limited() {
     for _ in 0..FORWARDS_PER_CONTAINER {
         timeout(DEADLINE, silent.recv(&mut buffer)).await.expect("a question").unwrap();
     }
-    // Well before the first query is retried.
+    // This is well before the first query is retried.
     assert!(timeout(Duration::from_millis(200), silent.recv(&mut buffer)).await.is_err(), "one more than the limit");
 }
 
@@ -176,7 +176,7 @@ async fn eight_containers_with_silent_servers_leave_room_for_a_ninth() {
             client.send(&query(1, "example.com.", RecordType::A)).await.unwrap();
         }
     }
-    // Until nothing more arrives: then they have all the queries in flight that they may have.
+    // Read until nothing more arrives. Then they have all the queries in flight that they may have.
     let mut buffer = [0; 512];
     while timeout(Duration::from_millis(200), silent.recv(&mut buffer)).await.is_ok() {}
     let ninth = Served::of(&resolver);

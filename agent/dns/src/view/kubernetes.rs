@@ -55,7 +55,8 @@ pub(super) fn find(
         [ref below @ .., namespace, b"svc"] => {
             let parent = [&[namespace, b"svc"], domain].concat();
             let found = |network| find_service(network, below, &parent, scope.task);
-            // As for cluster names: the first network that has the address family, else the first that has the name.
+            // As for cluster names, use the first network that has the address family, or else the first that has the
+            // name.
             let mut first = None;
             for records in networks(zone, scope, namespace).filter_map(found) {
                 if records.has_family(wanted) {
@@ -77,7 +78,7 @@ pub(super) fn pointer(zone: &Zone, scope: &Scope, domain: &Domain, ip: IpAddr) -
     match network.task_at(ip) {
         Some(task) if !task.endpoint.is_named() => None,
         Some(task) if task.endpoint.service.is_some() => target(&task, &parent),
-        // Virtual IPs and standalone containers: their cluster name is a single label and the network's name.
+        // The cluster name of a VIP or a standalone container is a single label and the network's name.
         Some(_) | None => Some(Labels::join([Labels::of(own).label(0)].into_iter().chain(parent))?.to_name()),
     }
 }
@@ -164,7 +165,7 @@ fn host(task: &Task<'_>) -> Option<String> {
     if Labels::parse(&made).is_some() {
         return Some(made);
     }
-    // Too long for a label.
+    // The name is too long for a label, so use the address.
     let ip = task.endpoint.endpoint.addresses().next()?;
     Some(ip.to_string().replace(['.', ':'], "-"))
 }

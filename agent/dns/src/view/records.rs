@@ -20,7 +20,7 @@ use crate::{
 pub(super) struct Records {
     pub(super) v4: Vec<Ipv4Addr>,
     pub(super) v6: Vec<Ipv6Addr>,
-    /// Ports, and who serves them.
+    /// The SRV records: each port with the endpoint that serves it.
     pub(super) services: Vec<(u16, Instance)>,
     pub(super) pointer: Option<Name>,
     pub(super) text: Option<&'static str>,
@@ -32,7 +32,7 @@ const TYPES: [RecordType; 6] =
     [RecordType::A, RecordType::AAAA, RecordType::SRV, RecordType::PTR, RecordType::TXT, RecordType::SOA];
 
 impl Records {
-    /// Those of a view's domain itself.
+    /// The records of a view's domain itself.
     pub(super) fn of_domain(generation: shoal_common::Generation) -> Self {
         Self { authority: Some(start_of_authority(generation)), ..Self::default() }
     }

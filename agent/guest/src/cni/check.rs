@@ -1,4 +1,4 @@
-//! CHECK: what the runtime remembers of the answer to ADD.
+//! The command CHECK, in which the runtime sends back our answer to ADD.
 
 use ipnet::IpNet;
 use serde_json::Value;

@@ -7,9 +7,9 @@ use super::Version;
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Conflist<'a> {
-    /// An old runtime reads only this one, and refuses a version that it does not know.
+    /// An old runtime reads only this field, and refuses a version that it does not know.
     cni_version: &'a str,
-    /// A newer one chooses the latest that it knows.
+    /// A newer runtime chooses the latest of these that it knows.
     cni_versions: [&'a str; 2],
     name: &'a str,
     plugins: [Plugin<'a>; 1],
@@ -30,7 +30,7 @@ struct Plugin<'a> {
 #[serde(rename_all = "camelCase")]
 struct Capabilities {
     aliases: bool,
-    /// Without it, a runtime would not say that there is a limit, which Shoal refuses.
+    /// Without this capability, a runtime would hide a bandwidth limit from us, and we could not refuse it.
     bandwidth: bool,
     ips: bool,
     mac: bool,

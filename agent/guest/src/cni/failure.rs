@@ -29,7 +29,7 @@ pub enum Code {
 
 /// A request that failed.
 ///
-/// The message is all that the user of a runtime sees, so it has to be the whole story.
+/// The user of a runtime sees only the message, so it has to explain everything.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {

@@ -13,7 +13,7 @@ use crate::{
     fields::{self, Fields},
 };
 
-/// One start of the plugin.
+/// One invocation of the plugin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call {
     /// The version of the answer, also if the request failed.
@@ -87,7 +87,7 @@ fn request(environment: &Environment, config: Result<&Fields<'_>, Failure>) -> R
     }
 }
 
-/// The configuration plays no role here: after an upgrade, or an edit, it may be one that ADD would refuse.
+/// Ignore the configuration. After an upgrade or an edit, it may be one that ADD would refuse.
 fn del(environment: &Environment) -> Result<Request, Failure> {
     let container = match environment.container() {
         Ok(container) => container,
@@ -100,7 +100,7 @@ fn del(environment: &Environment) -> Result<Request, Failure> {
 
 fn collect(config: &Fields<'_>) -> Result<Request, Failure> {
     let network = network(config)?;
-    // libcni 1.1 had the second key first. It writes an empty list as null.
+    // libcni 1.1 used the second key. It writes an empty list as null.
     let keys = ["cni.dev/valid-attachments", "cni.dev/attachments"];
     let Some(key) = keys.into_iter().find(|key| config.raw(key).is_some()) else { return Ok(Request::Nothing) };
     let mut valid = BTreeSet::new();
@@ -130,7 +130,7 @@ fn valid<'a, 'b>(config: &'a Fields<'b>, since: Version) -> Result<&'a Fields<'b
     Ok(config)
 }
 
-/// Mesos sends none, and then reads the answer as one of 0.1.0.
+/// The configuration's version. Mesos sends none, and then expects an answer of 0.1.0.
 fn version(config: &Fields<'_>) -> Result<Version, Invalid> {
     config.text("cniVersion")?.map_or(Ok(Version::V0_1_0), str::parse)
 }

@@ -10,13 +10,13 @@ use shoal_common::Invalid;
 pub enum Version {
     V0_1_0,
     V0_2_0,
-    /// The first with lists of links and addresses in the result.
+    /// The first version with lists of links and addresses in the result.
     V0_3_0,
     V0_3_1,
-    /// The first with CHECK.
+    /// The first version with CHECK.
     V0_4_0,
     V1_0_0,
-    /// The first with GC and STATUS.
+    /// The first version with GC and STATUS.
     V1_1_0,
 }
 
@@ -57,7 +57,7 @@ pub fn versions(version: Version) -> String {
     json!({"cniVersion": version.as_str(), "supportedVersions": Version::ALL.map(Version::as_str)}).to_string()
 }
 
-/// For a person who starts the plugin in a shell. It belongs on standard error.
+/// The text for a person who starts the plugin in a shell. It belongs on standard error.
 pub fn about() -> String {
     format!(
         "Shoal {} as a CNI plugin. Container runtimes start it, with CNI_COMMAND and other variables set.\n\

@@ -1,7 +1,7 @@
 //! ADD: what the configuration and the environment say about a container.
 //!
-//! There are three places for the same thing. `runtimeConfig` has what the runtime was asked to send, `args` what it
-//! adds by itself, and `CNI_ARGS` is the oldest form. The first one that has a value counts.
+//! A value can come from three places. `runtimeConfig` has what the runtime was asked to send, `args` what it adds by
+//! itself, and `CNI_ARGS` is the oldest form. The first one that has a value counts.
 
 use serde_json::Value;
 use shoal_common::Invalid;
@@ -34,7 +34,7 @@ pub(super) fn wish(environment: &Environment, config: &Fields<'_>) -> Result<Wis
         v4: addresses.v4,
         v6: addresses.v6,
         mac: runtime.mac("mac")?.or(args.mac("mac")?).or(environment.mac()?),
-        // With another plugin, ports are the matter of a third one.
+        // If another plugin creates the link, publishing ports is the job of a further plugin.
         ports: if only_addresses { Vec::new() } else { ports(&runtime, "portMappings")? },
         only_addresses,
     })

@@ -1,4 +1,4 @@
-//! What Docker reads.
+//! The answers to Docker's calls.
 
 use std::net::IpAddr;
 
@@ -11,7 +11,7 @@ use super::{Object, Pool};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     Activated,
-    /// Docker's `global` scope means its own Swarm, which refuses such plugins.
+    /// The scopes are local, because Docker's `global` scope means its own Swarm, which refuses such plugins.
     Scopes,
     Needs,
     Spaces,
@@ -33,7 +33,7 @@ pub enum Answer {
     /// Docker moves `link` into the container, and gives it its addresses there.
     Joined {
         link: String,
-        /// One for each family that has a way out.
+        /// One gateway for each family that has a default route.
         gateways: Vec<IpAddr>,
     },
 }
@@ -64,7 +64,7 @@ impl Answer {
                 for gateway in gateways {
                     joined[if gateway.is_ipv4() { "Gateway" } else { "GatewayIPv6" }] = gateway.to_string().into();
                 }
-                // Otherwise Docker would add a second link with a way out.
+                // Without an IPv4 gateway, Docker would add a second link with a default route.
                 if !gateways.iter().any(IpAddr::is_ipv4) {
                     joined["DisableGatewayService"] = true.into();
                 }

@@ -1,4 +1,4 @@
-//! What Docker 20.10.24 sends, after recordings with other values.
+//! The requests of Docker 20.10.24. They follow recordings, with other values.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

@@ -47,7 +47,7 @@ impl Creation {
         podman.insert("subnets".to_owned(), subnets.iter().map(subnet).collect());
         podman.insert("ipam_options".to_owned(), json!({"driver": "none"}));
         podman.insert("ipv6_enabled".to_owned(), subnets.iter().any(|subnet| subnet.gateway.is_ipv6()).into());
-        // This is about Podman's own resolver.
+        // This turns off Podman's own resolver.
         podman.insert("dns_enabled".to_owned(), false.into());
         Value::Object(podman).to_string()
     }

@@ -1,4 +1,4 @@
-//! Two laws for any input: nothing panics, and a container can always be disconnected.
+//! Two properties hold for any input: nothing panics, and a container can always be disconnected.
 
 use proptest::{collection, option, prelude::*, sample};
 use serde_json::{Value, json};

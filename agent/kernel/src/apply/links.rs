@@ -1,4 +1,4 @@
-//! Links that are created on others: VXLAN, macvlan and VLAN links.
+//! Links that depend on another link or namespace: VXLAN, macvlan and VLAN links.
 
 use nix::errno::Errno;
 use rtnetlink::packet_route::link::{LinkAttribute, LinkLayerType, LinkMessage};
@@ -44,7 +44,7 @@ impl Run<'_> {
             .expect("a prefix of 4 bytes and m are a link name");
         let index = self.parent(parent)?;
         let make = request::macvlan(&passing, index, *mode, *mac, *mtu);
-        // `on_parent` needs the socket again.
+        // Release the socket after this statement, because `on_parent` needs it again.
         let made = make_and_move(&mut self.kernel.host().route(), &passing, make, &namespace, link);
         match made {
             // These errnos come from macvlan_common_newlink() and macvlan_port_create() in drivers/net/macvlan.c.
@@ -65,7 +65,7 @@ impl Run<'_> {
     pub(super) fn add_vlan(&self, op: &Op) -> Result<(), Cause> {
         let Op::AddVlan { link, parent, id, mtu, .. } = op else { return Ok(()) };
         let index = self.parent(parent)?;
-        // Created and marked in one datagram, so that nobody sees the link without its mark.
+        // Create and mark the link in one datagram, so that nobody sees it without its mark.
         let answers = self.kernel.host().route().ask(vec![request::vlan(link, index, *id, *mtu), request::mark(link)]);
         match answers.into_iter().next() {
             Some(Err(refusal)) => Err(self.on_parent(refusal, parent, *mtu, NO_VLAN)),
@@ -122,7 +122,7 @@ fn make_and_move(
     move_on(socket, passing, namespace, link)
 }
 
-/// Creates a link under a passing name.
+/// Creates a link under a temporary name.
 pub(super) fn create(socket: &mut Socket, passing: &LinkName, make: Vec<u8>) -> Result<(), Refusal> {
     match socket.ask_one(make.clone()) {
         Err(refusal) if refusal.errno == Errno::EEXIST => {

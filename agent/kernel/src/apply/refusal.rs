@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, io};
 
 use crate::{error::Error, netlink::Refusal};
 
-/// One thing that could not be done.
+/// An operation that failed, and why.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot do: {op}")]
 pub struct OpError {

@@ -17,11 +17,11 @@ use super::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Connection {
     pub client: IpAddr,
-    /// 0 if its protocol has no ports.
+    /// The client's port, or 0 if the protocol has no ports.
     pub client_port: u16,
-    /// After the translation of a VIP.
+    /// The server's address, after the translation of a VIP.
     pub server: IpAddr,
-    /// `None`: its protocol has no ports.
+    /// The server's port, or `None` if the protocol has no ports.
     pub port: Option<ExposedPort>,
     pub is_answered: bool,
 }
@@ -79,7 +79,7 @@ fn is_opening(body: &[u8]) -> bool {
     state.and_then(<[u8]>::first) == Some(&TCP_CONNTRACK_SYN_SENT)
 }
 
-/// `None` for a protocol other than TCP, UDP and SCTP.
+/// Parses a tracked connection. Returns `None` for a protocol other than TCP, UDP and SCTP.
 fn flow(message: &Message<'_>) -> Option<Flow> {
     let body = inner(message);
     let (original, reply) = (attribute(body, CTA_TUPLE_ORIG)?, attribute(body, CTA_TUPLE_REPLY)?);
@@ -108,7 +108,7 @@ pub(super) fn is_empty(socket: &mut Socket) -> Result<bool, Refusal> {
     Ok(count(socket)? == Some(0))
 }
 
-/// Connections that the kernel can pick by itself.
+/// A selection of connections that the kernel can filter by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Among {
     All,
@@ -125,7 +125,7 @@ impl Among {
         }
     }
 
-    /// The bodies of dumps that have at least these connections. Linux before 5.8 ignores the filter.
+    /// The dump requests that return at least these connections. Linux before 5.8 ignores the filter.
     fn dumps(self) -> Vec<Vec<u8>> {
         const AF_INET: u8 = 2;
         const AF_INET6: u8 = 10;
@@ -171,8 +171,8 @@ fn visit(
     among: &BTreeSet<Among>,
     mut each: impl FnMut(Flow, &Message<'_>),
 ) -> Result<(), Refusal> {
-    /// The kernel has no index: each dump passes over the buckets of all namespaces, which takes as long as to copy about
-    /// this many connections.
+    /// The cost of one dump, in copied connections. The kernel has no index, so each dump walks the buckets of all
+    /// namespaces.
     const ONE_PASS: usize = 2_000;
     let tracked = if among.is_empty() { Some(0) } else { count(socket)? };
     if tracked == Some(0) {

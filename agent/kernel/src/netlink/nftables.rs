@@ -124,7 +124,7 @@ pub(super) fn elements(
     })
 }
 
-/// Another program may delete its tables at any time.
+/// Treats a missing table as empty, because another program may delete its tables at any time.
 pub(super) fn absent_is_empty(read: Result<(), Refusal>) -> Result<(), Refusal> {
     read.or_else(|refusal| if refusal.errno == Errno::ENOENT { Ok(()) } else { Err(refusal) })
 }

@@ -31,8 +31,8 @@ pub(crate) fn encode(message: &RouteNetlinkMessage, flags: u16) -> Vec<u8> {
     request(message.message_type(), flags, &body)
 }
 
-/// `None` if this version of `netlink-packet-route` cannot parse the message: then it comes from a newer kernel and is
-/// about something that is not ours.
+/// Parses a message. Returns `None` if this version of `netlink-packet-route` cannot: then it comes from a newer
+/// kernel, and is about something that is not ours.
 fn decode(message: Message<'_>) -> Option<RouteNetlinkMessage> {
     let mut header = NetlinkHeader::default();
     header.message_type = message.kind;
@@ -56,7 +56,8 @@ pub(crate) fn links(socket: &mut Socket) -> Result<Vec<LinkMessage>, Refusal> {
     Ok(links_and_roles(socket)?.0)
 }
 
-/// The settings of a link that decide whether the host is a router there. `None`: the link lacks the address family.
+/// The settings of a link that decide whether the host is a router there. A field is `None` if the link lacks its
+/// family.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Role {
     pub(crate) forwarding_v4: Option<i32>,
@@ -78,7 +79,7 @@ impl Role {
     }
 }
 
-/// [`links`], and the role of each.
+/// Like [`links`], but also returns the role of each link.
 pub(crate) fn links_and_roles(socket: &mut Socket) -> Result<(Vec<LinkMessage>, Vec<Role>), Refusal> {
     let mut ask = LinkMessage::default();
     ask.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));

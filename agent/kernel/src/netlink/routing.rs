@@ -27,7 +27,7 @@ const RTA_OIF: u16 = 4;
 const RTA_GATEWAY: u16 = 5;
 const RTA_METRICS: u16 = 8;
 const RTAX_MTU: u16 = 2;
-/// Also FRA_TABLE.
+/// `FRA_TABLE` has the same number.
 const RTA_TABLE: u16 = 15;
 const FRA_IIFNAME: u16 = 3;
 const FRA_PRIORITY: u16 = 6;
@@ -36,15 +36,15 @@ const FRA_FWMASK: u16 = 16;
 const FRA_PROTOCOL: u16 = 21;
 
 const RT_TABLE_MAIN: u32 = 254;
-/// systemd-networkd deletes the rules and routes of every other protocol that it did not add itself.
+/// We use this protocol, because systemd-networkd deletes foreign rules and routes of every other one.
 const RTPROT_KERNEL: u8 = 2;
 
-/// `kind`: RTN_UNICAST, which is also FR_ACT_TO_TBL, or 0 in a dump.
+/// The header of a route or a rule. `kind` is RTN_UNICAST, which equals FR_ACT_TO_TBL, or 0 in a dump.
 fn header(ip: Ip, protocol: u8, kind: u8) -> Vec<u8> {
     vec![if ip == Ip::V4 { 2 } else { 10 }, 0, 0, 0, 0, protocol, 0, kind, 0, 0, 0, 0]
 }
 
-/// The attributes by which a rule is ours.
+/// The attributes by which we recognise a rule as ours.
 fn rule(routing: Routing) -> Vec<(u16, Vec<u8>)> {
     let (priority, bit, table, link) = match routing {
         Routing::Arriving(_) => (Routing::ARRIVING, ARRIVES, RT_TABLE_MAIN, Some(mesh::link())),
@@ -55,7 +55,7 @@ fn rule(routing: Routing) -> Vec<(u16, Vec<u8>)> {
     numbers.into_iter().map(|(kind, value)| (kind, value.to_ne_bytes().into())).chain(link).collect()
 }
 
-/// The request that adds a part over the link with this index, or that deletes it.
+/// The request that adds a rule or route over the link with this index, or deletes it if there is no index.
 pub(crate) fn change(routing: Routing, over: Option<u32>) -> Vec<u8> {
     match routing {
         Routing::Gateway(via) | Routing::Narrow(via) => {
@@ -87,7 +87,7 @@ pub(crate) fn change(routing: Routing, over: Option<u32>) -> Vec<u8> {
     }
 }
 
-/// Of a host, whose routes may be others', or of a sandbox.
+/// Reads our rules and routes. In the host's namespace (`is_host`), the table may also have routes of other programs.
 pub(crate) fn observe(socket: &mut Socket, is_host: bool) -> Result<BTreeSet<Routing>, Refusal> {
     let mut found = BTreeSet::new();
     for ip in Ip::BOTH.into_iter().filter(|ip| is_host || *ip == Ip::V6) {
@@ -111,7 +111,7 @@ pub(crate) fn observe(socket: &mut Socket, is_host: bool) -> Result<BTreeSet<Rou
     Ok(found)
 }
 
-/// A table that was never used does not exist, and a kernel may lack IPv6 or policy routing.
+/// Runs a dump that may fail harmlessly: an unused table does not exist, and a kernel may lack IPv6 or policy routing.
 fn dump(socket: &mut Socket, kind: u16, body: &[u8], mut each: impl FnMut(&[u8])) -> Result<(), Refusal> {
     match socket.dump(&request(kind, 0, body), |message| each(message.payload.get(HEADER..).unwrap_or_default())) {
         Err(refusal) if matches!(refusal.errno, Errno::ENOENT | Errno::EAFNOSUPPORT | Errno::EOPNOTSUPP) => Ok(()),

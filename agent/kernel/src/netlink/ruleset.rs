@@ -45,7 +45,7 @@ pub(crate) fn filters(socket: &mut Socket, these: impl Fn(&str) -> bool) -> Resu
     Ok(rulesets)
 }
 
-/// One chain that the kernel enters, if it exists, and those that are reached by rules to `follow`.
+/// Reads one base chain, if it exists, and the chains that rules selected by `follow` lead to.
 pub(crate) fn from_chain(
     socket: &mut Socket,
     family: u8,

@@ -44,7 +44,7 @@ const SMALL_BYTES: usize = 64 << 10;
 const SEND_BUFFER_BYTES: usize = 32 << 20;
 /// In a dump, the kernel fills a datagram up to 32 KiB (`netlink_dump`).
 const DATAGRAM_BYTES: usize = 64 << 10;
-/// The kernel answers at once. After this long, the answer was lost.
+/// How long to wait for an answer. The kernel answers at once, so a later one was lost.
 const ANSWER_TIMEOUT_SECONDS: i64 = 10;
 /// How often a dump is attempted. If the table changes during a dump, even unchanged entries may be missing from it. If
 /// that happens every time, the read fails.
@@ -61,7 +61,7 @@ pub struct Refusal {
 const TORN: Errno = Errno::EINTR;
 
 impl Refusal {
-    /// The data changed while it was read, so it must be read again.
+    /// Whether the data changed while it was read, so that it must be read again.
     pub fn is_torn(&self) -> bool {
         self.errno == TORN
     }

@@ -83,7 +83,7 @@ impl Wireguard {
         use rand::TryRngCore as _;
         let mut key = [0; 32];
         rand::rngs::OsRng.try_fill_bytes(&mut key).map_err(io::Error::other)?;
-        // As RFC 7748 §5 asks for.
+        // Clamp the key, as RFC 7748 §5 requires.
         key[0] &= 248;
         key[31] = key[31] & 127 | 64;
         let request = self.request(WG_CMD_SET_DEVICE, link, |body| {
@@ -169,7 +169,7 @@ fn peer(peer: &Peer) -> Vec<u8> {
     body
 }
 
-/// A peer that is none of ours, because it has no endpoint or not exactly one address, gets unspecified ones.
+/// Parses a peer. A foreign one, without an endpoint or without exactly one address, gets unspecified addresses.
 fn peer_of(value: &[u8]) -> Option<Peer> {
     let none = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
     let allowed: Vec<_> = attribute(value, WGPEER_A_ALLOWEDIPS).into_iter().flat_map(attributes).collect();

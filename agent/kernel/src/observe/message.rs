@@ -57,7 +57,7 @@ pub(super) fn macvlan_mode(message: &LinkMessage) -> Option<MacvlanMode> {
 }
 
 pub(super) fn link_of(message: &LinkMessage, name: impl Fn(u32) -> Option<LinkName>) -> Link {
-    // For an MTU that `Mtu` cannot express. No link of ours is planned with this value.
+    // The fallback stands for an MTU that `Mtu` cannot express. No link of ours is planned with this value.
     let mut link = Link::new(LinkKind::Other("physical".to_owned()), Mtu::try_from(65_535).unwrap_or(Mtu::MIN));
     link.up = message.header.flags.contains(LinkFlags::Up);
     link.marked = route::is_marked(message);
@@ -75,7 +75,7 @@ pub(super) fn link_of(message: &LinkMessage, name: impl Fn(u32) -> Option<LinkNa
     link
 }
 
-/// `parent`: the lower link, if it is in the same namespace.
+/// Reads the kind of a link. `parent` is the lower link, if it is in the same namespace.
 pub(super) fn info(infos: &[LinkInfo], parent: Option<LinkName>, link: &mut Link) {
     for info in infos {
         match info {

@@ -96,7 +96,7 @@ async fn bridge_containers_reach_outside_hosts_but_not_the_reverse() {
     let (outside, here) = (IpAddr::from(OUTSIDE), IpAddr::from(HERE));
     assert_eq!(call(&a, task(31), (outside, PORT)).unwrap(), (outside, here));
     assert_eq!(call(&a, task(31), (outside6(), PORT)).unwrap(), (outside6(), "fd00:192::1".parse().unwrap()));
-    // Without masquerade, under the container's own address.
+    // Without masquerade, the server sees the container's own address.
     assert_eq!(call(&a, task(33), (outside, PORT)).unwrap(), (outside, v4_in(LAN, 33).into()));
     assert!(call(&a, task(35), (outside, PORT)).is_err());
     for (network, last) in [(BRIDGE, 31), (LAN, 33), (QUIET, 35)] {

@@ -85,7 +85,7 @@ async fn the_next_pass_repairs_whatever_somebody_changed() {
         let done = converge(&a, &assignment).await;
         assert!(!done.is_empty(), "not noticed: {line}");
     }
-    // A namespace that somebody else deleted.
+    // Somebody else deletes a namespace.
     let path = a.kernel.netns_path(task(12));
     a.run(Ns::Host, &format!("umount -l {}", path.display()));
     converge(&a, &assignment).await;

@@ -166,7 +166,7 @@ async fn a_leaving_backend_gets_no_new_connections_and_existing_ones_go_on() {
     converge(&a, &cluster.assignment(1)).await;
     let left = who(&a, task(11), v4(VIP).into(), v4(11).into());
     assert_eq!(left, [12, 22, 23].map(|l| v4(l).into()).into());
-    // Even the one to the backend that is leaving: it may finish its work.
+    // That includes the connection to the backend that is leaving, which may finish its work.
     for (server, stream) in &mut held {
         lives(stream).unwrap_or_else(|error| panic!("{server}: {error}"));
     }

@@ -98,7 +98,7 @@ async fn a_firewall_that_drops_by_default_lets_shoals_packets_pass_and_no_others
             assert!(call(&b, Ns::Host, (HERE, port)).is_ok(), "{version}: {port}");
         }
         assert!(call(&b, Ns::Host, (here6(), 8080)).is_ok(), "{version}");
-        // The service of the other host.
+        // The service of the other host is reachable.
         assert_eq!(call(&b, Ns::Host, (HERE, 8090)).unwrap(), (THERE.into(), HERE), "{version}");
         for last in [31, 33, 41] {
             assert!(call(&a, task(last), (THERE, PORT)).is_ok(), "{version}: {last}");
@@ -182,7 +182,7 @@ async fn a_firewall_that_cannot_be_changed_stops_nothing_else() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shoals_rules_come_after_the_operators_and_before_a_final_reject() {
-    // As Oracle Cloud's images have it, and as `ufw default reject routed` does.
+    // Oracle Cloud's images end the chain in the first way, and `ufw default reject routed` in the second.
     let endings = ["-A FORWARD -j REJECT\n", ":last -\n-A last -j REJECT\n-A FORWARD -j last\n"];
     for (version, ending) in VERSIONS.into_iter().flat_map(|version| endings.map(|ending| (version, ending))) {
         let [a, b] = hosts();
@@ -280,7 +280,8 @@ async fn firewalld_is_asked_to_trust_those_links_of_shoal_that_are_in_no_zone() 
     let [a, _b] = hosts();
     let assignment = cluster().assignment(1);
     converge(&a, &assignment).await;
-    // The outline of its table. The operations are not applied: they would reach the firewalld of this machine.
+    // This is an outline of firewalld's table. The operations are not applied: they would reach this machine's
+    // firewalld.
     let zones = r#"iifname "eth9" goto filter_FWD_trusted; iifname "shx*" goto filter_FWD_trusted;
         iifname "shoal0" goto filter_FWD_dmz; goto filter_FWD_public"#;
     let table = format!(

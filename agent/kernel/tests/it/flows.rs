@@ -22,7 +22,7 @@ use std::{
 
 const PORT: u16 = 80;
 const PUBLISHED: u16 = 8080;
-/// Below the ephemeral ports, of which another connection of the test could have taken any.
+/// A source port below the ephemeral range, so that no other connection of the test can have taken it.
 const SOURCE: u16 = 20_000;
 const HERE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 /// TCP repeats its first packet after 1 and 3 s. Conntrack would send it to the old backend for 120 s.

@@ -73,7 +73,7 @@ async fn shoal_connections_are_kept_for_days_and_the_hosts_own_follow_its_sysctl
     echo(&a, Ns::Host, (HERE, OTHER));
     echo(&b, Ns::Host, (THERE, PORT));
     let (vip, ..) = hold(&a, task(11), (v4(VIP), PORT)).unwrap();
-    // Enough connections to reach both tasks.
+    // Open enough connections to reach both tasks.
     let published: Vec<TcpStream> = (0..32).map(|_| hold(&b, Ns::Host, (HERE, PUBLISHED)).unwrap().0).collect();
     let (local, ..) = hold(&a, Ns::Host, (HERE, PUBLISHED)).unwrap();
     let (own, ..) = hold(&b, Ns::Host, (HERE, OTHER)).unwrap();
@@ -156,7 +156,7 @@ async fn half_closed(wait: Duration) {
     now.send(()).unwrap();
     assert_eq!(answer(&mut stream).unwrap(), b"late");
 
-    // Published here, served by another host.
+    // This port is published here, and served by another host.
     let elsewhere = ingress(only(11, BLUE), PUBLISHED, &[(2, THERE)]);
     let mut elsewhere = elsewhere;
     elsewhere.members.retain(|_, member| member.service != WEB);

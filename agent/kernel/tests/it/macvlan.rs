@@ -41,7 +41,7 @@ async fn macvlan_containers_are_on_the_lan_of_their_host() {
     echo(&b, Ns::Host, ([192, 0, 2, 2], PORT));
     echo(&b, Ns::Host, (v6_in(WIRE, 1), PORT));
     assert_eq!(call(&a, task(31), (v4_in(WIRE, 32), PORT)).unwrap().1, v4_in(WIRE, 31));
-    // Through the LAN's own router, under the container's own address.
+    // The connection goes through the LAN's own router, and keeps the container's address.
     assert_eq!(call(&a, task(31), ([192, 0, 2, 2], PORT)).unwrap().1, v4_in(WIRE, 31));
     assert_eq!(call(&a, task(31), (v6_in(WIRE, 1), PORT)).unwrap().1, v6_in(WIRE, 31));
     assert_eq!(call(&b, Ns::Host, (v4_in(WIRE, 32), PORT)).unwrap().0, v4_in(WIRE, 32));
@@ -91,14 +91,14 @@ async fn in_passthru_mode_a_container_has_the_parent_link_to_itself() {
     b.run(Ns::Host, &format!("ip addr add {}/24 dev wire0", v4_in(WIRE, 1)));
     echo(&b, Ns::Host, (v4_in(WIRE, 1), PORT));
     let assignment = with_mode(&Cluster::default().run(31, 1, &[WIRE]), MacvlanMode::Passthru);
-    // Not the link that has the host's own address.
+    // Passthru is refused on the link that has the host's own address.
     for _ in 0..2 {
         let said = failures(&a, &assignment).await;
         assert!(said[0].starts_with("link wire0 has addresses of this host (192.0.2.1), and macvlan_mode"), "{said:?}");
         assert_eq!(said.len(), 1);
     }
     a.run(Ns::Host, "ping -c 1 -W 2 192.0.2.2; ip addr flush dev wire0");
-    // Nor a link that has other macvlan links.
+    // It is also refused on a link that has other macvlan links.
     a.run(Ns::Host, "ip link add own0 link wire0 type macvlan mode bridge");
     let alone = "link wire0 has another macvlan link: one in macvlan_mode passthru must be the only one on its \
                  parent link";

@@ -64,7 +64,7 @@ async fn other_hosts_reach_a_published_port_and_the_container_sees_who_calls() {
         );
     }
     assert_eq!(call(&b, Ns::Host, (HERE, 8082)).unwrap(), (v4_in(BRIDGE, 32).into(), THERE));
-    // Only at the host address that was given.
+    // The port is reachable only at the host address that was given.
     a.run(Ns::Host, "ip addr add 192.0.2.9/24 dev wire0");
     let second: IpAddr = [192, 0, 2, 9].into();
     assert_eq!(call(&b, Ns::Host, (second, 8080)).unwrap(), (v4_in(BRIDGE, 31).into(), THERE));
@@ -100,7 +100,7 @@ async fn the_host_reaches_a_published_port_by_each_of_its_addresses() {
             "{port}"
         );
         assert_eq!(call(&a, Ns::Host, (loopback, port)).unwrap().0, to4, "{port}");
-        // Not translated, and so refused at once.
+        // `::1` is not translated, and so is refused at once.
         let refused = call(&a, Ns::Host, (std::net::Ipv6Addr::LOCALHOST, port)).unwrap_err();
         assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
     }
@@ -123,7 +123,7 @@ async fn containers_reach_published_ports_at_the_hosts_address_even_their_own() 
             }
         }
     }
-    // Whether or not bridged frames also pass the IP filters. Docker, for example, turns that on.
+    // This works whether or not bridged frames also pass the IP filters. Docker, for example, turns that on.
     for on in [0, 1] {
         let both = format!("net.bridge.bridge-nf-call-iptables={on} net.bridge.bridge-nf-call-ip6tables={on}");
         a.run(Ns::Host, &format!("sysctl -qw {both}"));
@@ -208,7 +208,7 @@ async fn a_published_udp_port_answers_neighbours_on_the_same_bridge() {
             let asked = |here| ask_at_length(&a, task(32), (here, 8053), bytes);
             assert_eq!(asked(HERE).unwrap(), (server4, v4_in(BRIDGE, 32).into()), "{bytes}, {on}");
             assert_eq!(asked(here6()).unwrap(), (server6, v6_in(BRIDGE, 32).into()), "{bytes}, {on}");
-            // And at the server's own address, whatever the source port.
+            // The server is also reachable at its own address, whatever the source port.
             for (from, to) in [(0, server4), (5060, server4), (0, server6), (5060, server6)] {
                 let answer = ask_from(&a, task(32), from, (to, 53), bytes);
                 assert_eq!(answer.unwrap().0, to, "{bytes} from {from}, {on}");
@@ -226,7 +226,7 @@ async fn a_udp_flow_does_not_stay_with_a_container_that_stopped() {
     }
     assert_eq!(ask(&b, Ns::Host, (HERE, 8053)).unwrap(), (v4_in(BRIDGE, 31).into(), THERE));
     assert_eq!(ask(&b, Ns::Host, (HERE, 9053)).unwrap(), (v4_in(BLUE, 41).into(), THERE));
-    // A translation that is not ours.
+    // Add a translation that is not ours.
     a.run(Ns::Host, "sysctl -qw net.ipv4.ip_forward=1");
     converge(&a, &cluster.assignment(1)).await;
     a.run(

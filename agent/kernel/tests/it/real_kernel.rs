@@ -348,7 +348,7 @@ async fn a_table_is_recognised_even_after_a_restart_until_somebody_changes_it() 
     assert_eq!(digest(&a.kernel).await.as_deref(), Some(made.as_str()));
     let restarted = a.reopened();
     assert_eq!(digest(&restarted).await.as_deref(), Some(made.as_str()));
-    // Changed while no daemon watched.
+    // The table is changed while no daemon watches.
     a.run(SANDBOX, "nft 'flush chain inet shoal svc1_4'");
     assert_eq!(digest(&restarted).await.as_deref(), Some(""));
     assert_eq!(digest(&a.reopened()).await.as_deref(), Some(""));
@@ -411,7 +411,7 @@ async fn namespaces_outlive_the_daemon_and_leftover_files_are_reused() {
         ],
     )
     .await;
-    // As after a crash between creating the file and mounting the namespace.
+    // A crash between creating the file and mounting the namespace leaves an empty file.
     std::fs::write(a.kernel.netns_path(two), "").unwrap();
     let next = a.reopened();
     assert_eq!(next.namespaces().unwrap(), [Ns::Host, one].into());
@@ -420,7 +420,7 @@ async fn namespaces_outlive_the_daemon_and_leftover_files_are_reused() {
     assert!(world.namespaces[&one].links.contains_key(&link("br0")));
     assert!(next.apply_all(&[Op::AddNetns { ns: two }, Op::LoopbackUp { ns: two }]).await.is_empty());
     assert!(observed(&a, two).await.loopback_up);
-    // Replaced by another process. The old namespace must not be taken for the new one.
+    // Another process replaces the namespace. The old one must not be taken for the new one.
     done(&a, vec![Op::DelNetns { ns: one }]).await;
     assert!(!a.kernel.netns_path(one).exists());
     assert!(next.apply_all(&[Op::AddNetns { ns: one }]).await.is_empty());

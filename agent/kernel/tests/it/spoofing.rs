@@ -128,7 +128,7 @@ async fn without_icc_containers_on_one_bridge_cannot_reach_each_other() {
     // Configure the neighbour's address, so that dropped ARP is not what stops the connection.
     a.run(task(31), &format!("ip neigh add {} lladdr {} dev eth0", v4_in(LAN, 32), MacAddr::of_v4(v4_in(LAN, 32))));
     assert!(call(&a, task(31), (v4_in(LAN, 32), 80)).is_err());
-    // Nor through the host, even if both sides add a route.
+    // They cannot reach each other through the host either, even if both sides add a route.
     for (last, other) in [(31, 32), (32, 31)] {
         let redirects = "net.ipv4.conf.all.accept_redirects=0 net.ipv4.conf.eth0.accept_redirects=0";
         let (to, via) = (v4_in(LAN, other), v4_in(LAN, 1));

@@ -66,7 +66,7 @@ async fn a_translated_address_stands_for_a_local_one_unless_it_is_in_a_subnet_of
 async fn floating_addresses_are_no_facts_of_the_host() {
     let [a, _b] = Host::pair();
     let facts = async || a.kernel.host_facts([192, 0, 2, 1].into()).await.unwrap();
-    // The first is as from a DHCP server of a cloud.
+    // The first address is like one from the DHCP server of a cloud.
     a.run(Ns::Host, "ip addr add 198.51.100.1/32 dev wire0 valid_lft 600 preferred_lft 600");
     a.run(Ns::Host, "ip link add shb7 up type bridge; ip addr add 172.30.0.1/16 dev shb7");
     let before = facts().await;

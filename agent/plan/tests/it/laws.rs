@@ -1,4 +1,4 @@
-//! The laws of plan and apply, on a model of the kernel and with random clusters.
+//! The properties of plan and apply, on a model of the kernel and with random clusters.
 
 use crate::fixture::{
     cluster::{
@@ -21,8 +21,8 @@ use std::{
     sync::Arc,
 };
 
-/// After so many rounds, any damage is repaired. In the first one, a change may remove something more that only the
-/// next observation shows: an address takes along the routes that need it.
+/// Any damage is repaired after this many rounds. In the first one, a change may remove more than was planned: deleting
+/// an address also deletes the routes that need it.
 const ROUNDS: usize = 2;
 
 fn member() -> impl Strategy<Value = Member> {

@@ -9,7 +9,7 @@ use shoal_common::{
 use shoal_plan::{Flow, Ns, World, mesh, nft::Family};
 use std::net::SocketAddr;
 
-/// Node 1 has no task, and node 2 has so many.
+/// The world of node 1, which has no task, while node 2 has `tasks`.
 fn ingress_node(tasks: u32, is_in_mesh: bool, encrypted: bool) -> World {
     let server = IngressHost { v4: Some([192, 0, 2, 2].into()), v6: None, tasks, mesh: None };
     let ports = vec![IngressPort { port: 8080, target: 80, protocol: Protocol::Tcp, binding: None }];

@@ -1,4 +1,4 @@
-//! The law of order: at no point of a plan does a table lead to a target that does not answer.
+//! At no point of a plan does a table lead to a target that does not answer.
 //!
 //! The test finds what answers from the model's links, entries and rules, not from what `plan` uses.
 

@@ -49,7 +49,7 @@ const SCHEMA: &[(&str, &str, RecordType, &str)] = &[
     ("2.4.2", "_pg._tcp.gone.blue.svc", SRV, "NXDOMAIN"),
     ("2.4.3 address of an endpoint", "21.1.0.10.in-addr.arpa.", PTR, "db-1.db.blue.svc.cluster.local."),
     ("2.4.3", "23.1.0.10.in-addr.arpa.", PTR, "primary.db.blue.svc.cluster.local."),
-    // What others expect beside the specification.
+    // These names are not in the specification, but clients expect them.
     ("pod", "10-0-1-11.blue.pod", A, "10.0.1.11"),
     ("pod", "10-0-1-11.blue.pod", AAAA, "NODATA"),
     ("pod", "fd00-1--11.blue.pod", AAAA, "fd00:1::11"),
@@ -75,7 +75,7 @@ const SCHEMA: &[(&str, &str, RecordType, &str)] = &[
     ("between", "default.svc", HTTPS, "NODATA"),
     ("the domain", "cluster.local.", NS, "NODATA"),
     ("the domain", "cluster.local.", RecordType::SOA, ". . 42 3600 600 86400 1"),
-    // What a resolver makes of outside names with `ndots:5`.
+    // A resolver with `ndots:5` turns external names into such questions.
     ("search list", "example.com.blue.svc", A, "NXDOMAIN"),
     ("search list", "example.com.svc", A, "NXDOMAIN"),
     ("search list", "example.com", A, "NXDOMAIN"),

@@ -16,10 +16,10 @@ const FIRST: u32 = 1;
 /// NFTA_DATA_VALUE.
 const VALUE: u16 = 1;
 
-/// What the first register has: a field, and a mask if one was applied. `None`: anything else.
+/// The content of the first register: a field, and a mask if one was applied. `None` stands for anything else.
 type Loaded = Option<(Field, Option<Vec<u8>>)>;
 
-/// One rule, or one for each element of its verdict map.
+/// Decodes a rule. One with a verdict map becomes a rule for each element.
 pub(super) fn decode(socket: &mut Socket, table: Table<'_>, nth: usize, bytes: &[u8]) -> Result<Vec<Rule>, Refusal> {
     const NFTA_RULE_EXPRESSIONS: u16 = 4;
     let mut rule = Rule { number: nth, tests: Vec::new(), verdict: Verdict::Continue, ours: firewall::matches(bytes) };
@@ -159,7 +159,7 @@ fn verdict(data: Option<&[u8]>) -> Verdict {
     }
 }
 
-/// `-m conntrack` or `-m state`, if it asks for the state.
+/// Decodes `-m conntrack` or `-m state`, if it tests the connection's state.
 fn extension(data: &[u8]) -> Option<Vec<Test>> {
     /// Offsets in `struct xt_conntrack_mtinfo3`.
     const MATCH_FLAGS: usize = 146;

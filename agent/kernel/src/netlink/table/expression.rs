@@ -121,7 +121,7 @@ impl Expressions<'_> {
         });
     }
 
-    /// `base`: the [`LINK_HEADER`], the network header (1) or the transport header (2).
+    /// Loads a part of a header. `base` is the [`LINK_HEADER`], the network header (1) or the transport header (2).
     pub(super) fn payload(&mut self, base: u32, offset: u32, length: u32, register: u32) {
         self.push("payload", |b| {
             number(b, 1, register);
@@ -131,7 +131,7 @@ impl Expressions<'_> {
         });
     }
 
-    /// Writes the first register into a header. `checksum`: where the header has its own.
+    /// Writes the first register into a header. `checksum` is the offset of the header's checksum, if it has one.
     pub(super) fn rewrite(&mut self, base: u32, offset: u32, length: u32, checksum: Option<u32>) {
         self.push("payload", |b| {
             number(b, 5, REG_1);
@@ -183,7 +183,7 @@ impl Expressions<'_> {
         }
     }
 
-    /// `found`: whether the key must be in the set.
+    /// Looks the key up in a set. The rule goes on only if the key's presence equals `found`.
     pub(super) fn lookup(&mut self, set: Set, found: bool, result: Option<u32>) {
         const NFT_LOOKUP_F_INV: u32 = 1;
         *self.sets += 1;

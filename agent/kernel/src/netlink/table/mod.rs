@@ -169,7 +169,7 @@ impl Table<'_> {
         })
     }
 
-    /// `sets`: how many sets the transaction has created so far.
+    /// Appends the messages for these edits. `sets` counts the sets that the transaction has created so far.
     fn edit(&self, edits: &[Edit<'_>], mut sets: u32, messages: &mut Vec<Vec<u8>>) {
         for edit in edits {
             match *edit {

@@ -21,13 +21,14 @@ const NFT_CT_DST_IP: u32 = 20;
 const NFT_CT_SRC_IP6: u32 = 21;
 const NFT_CT_DST_IP6: u32 = 22;
 
-/// IP_CT_DIR_*: that in which this end sends.
+/// The direction (`IP_CT_DIR_*`) in which this end sends.
 fn direction(end: End) -> u8 {
     (end == End::Server).into()
 }
 
 impl Expressions<'_> {
-    /// The rule ends here if the packet is not tracked, or if the key is of the other address family.
+    /// Loads a key of the tracked connection. The rule ends here if the packet is untracked, or of the other address
+    /// family.
     fn tracked(&mut self, key: u32, sent_by: Option<End>, register: u32) {
         self.push("ct", |b| {
             number(b, 2, key);
