@@ -57,8 +57,8 @@ pub fn answer(query: &[u8], transport: Transport, scope: &Scope, zone: &Zone, se
                 Some(body) => (ResponseCode::NoError, body),
             }
         }
-        Verdict::Foreign | Verdict::Unclaimed if zone.reaches_outside(scope) => return Outcome::Forward,
-        Verdict::Unclaimed => (ResponseCode::NXDomain, denial(enclosing(&question), zone)),
+        Verdict::Foreign | Verdict::Unowned if zone.reaches_outside(scope) => return Outcome::Forward,
+        Verdict::Unowned => (ResponseCode::NXDomain, denial(enclosing(&question), zone)),
         Verdict::Foreign | Verdict::OtherClass => (ResponseCode::Refused, Body::default()),
         Verdict::UnknownVersion => (ResponseCode::BADVERS, Body::default()),
     };
@@ -71,7 +71,7 @@ enum Verdict<'z> {
     NoData,
     NoSuchName,
     /// No container here has the name, but it may be a public name.
-    Unclaimed,
+    Unowned,
     Foreign,
     /// The name belongs to a view.
     Viewed(Box<Viewed>),
@@ -113,7 +113,7 @@ fn verdict<'z>(question: &Query, edns: Option<&Edns>, scope: &'z Scope, zone: &'
     let has_wanted = |entry: &Entry<'_>| underscored > 0 || has(entry, wanted);
     let own = match zone.find(scope, &name, underscored, has_wanted) {
         Found::Nothing => Verdict::NoSuchName,
-        Found::Unclaimed => Verdict::Unclaimed,
+        Found::Unowned => Verdict::Unowned,
         Found::Foreign => Verdict::Foreign,
         Found::Entry(entry) => match underscored {
             0 => return addresses(wanted, entry.v4, entry.v6, &mut chance),
@@ -123,7 +123,7 @@ fn verdict<'z>(question: &Query, edns: Option<&Edns>, scope: &'z Scope, zone: &'
     };
     match own {
         // The names of containers take precedence, so that turning on a view hides none of them.
-        Verdict::NoSuchName | Verdict::Unclaimed | Verdict::Foreign => {
+        Verdict::NoSuchName | Verdict::Unowned | Verdict::Foreign => {
             Viewed::of(zone, scope, &name, wanted, &mut chance).map_or(own, |viewed| Verdict::Viewed(Box::new(viewed)))
         }
         Verdict::Records(_) | Verdict::NoData | Verdict::Viewed(_) | Verdict::OtherClass | Verdict::UnknownVersion => {

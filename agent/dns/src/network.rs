@@ -39,7 +39,7 @@ pub(crate) struct Network {
     endpoints: Endpoints,
     services: Services,
     /// The owners of each name. The key is [`Labels::key`], without the network's name.
-    names: OrdMap<Arc<[u8]>, Arc<[Claim]>>,
+    names: OrdMap<Arc<[u8]>, Arc<[NameOwner]>>,
     /// The serving endpoints of each service.
     instances: OrdMap<(ServiceId, WorkloadId), Arc<Instance>>,
     pointers: OrdMap<IpAddr, Name>,
@@ -48,21 +48,21 @@ pub(crate) struct Network {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Claim {
-    standing: Standing,
-    of: Claimant,
+struct NameOwner {
+    precedence: Precedence,
+    of: OwnerId,
 }
 
 /// The kind of a name. The highest kind takes precedence, and names of the same kind are merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Standing {
+enum Precedence {
     Alias,
     Task,
     Service,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Claimant {
+enum OwnerId {
     Endpoint(WorkloadId),
     Service(ServiceId),
     /// All serving endpoints of a service, in either mode: `tasks.web`.
@@ -140,8 +140,8 @@ impl Network {
         // Remove before adding, because another endpoint may have taken over an address.
         for id in remove.iter().chain(upsert.keys()) {
             let Some(row) = before.get(id) else { continue };
-            for (name, standing) in names_of(row) {
-                self.release(&name, Claim { standing, of: Claimant::Endpoint(*id) });
+            for (name, precedence) in names_of(row) {
+                self.remove_owner(&name, NameOwner { precedence, of: OwnerId::Endpoint(*id) });
             }
             self.unpoint(row.endpoint.addresses());
             if let Some(service) = row.service {
@@ -149,8 +149,8 @@ impl Network {
             }
         }
         for (id, row) in upsert {
-            for (name, standing) in names_of(&row) {
-                self.claim(&name, Claim { standing, of: Claimant::Endpoint(id) });
+            for (name, precedence) in names_of(&row) {
+                self.add_owner(&name, NameOwner { precedence, of: OwnerId::Endpoint(id) });
             }
             let Some(task_name) = Labels::parse(&row.task_name) else { continue };
             self.point(row.endpoint.addresses(), &task_name);
@@ -166,27 +166,27 @@ impl Network {
         let MapDelta { upsert, remove } = MapDelta::between(&before, &now);
         for id in remove.iter().chain(upsert.keys()) {
             let Some(service) = before.get(id) else { continue };
-            claims_of(*id, service).iter().for_each(|(name, claim)| self.release(name, *claim));
+            names_of_service(*id, service).iter().for_each(|(name, owner)| self.remove_owner(name, *owner));
             self.unpoint(vips(service));
         }
         for (id, service) in upsert {
-            claims_of(id, &service).iter().for_each(|(name, claim)| self.claim(name, *claim));
+            names_of_service(id, &service).iter().for_each(|(name, owner)| self.add_owner(name, *owner));
             if let Some(name) = Labels::parse(service.name.as_str()) {
                 self.point(vips(&service), &name);
             }
         }
     }
 
-    fn claim(&mut self, name: &Labels, claim: Claim) {
+    fn add_owner(&mut self, name: &Labels, owner: NameOwner) {
         let key = name.wire(0..name.count());
-        let claims = self.names.get(key).into_iter().flat_map(|claims| claims.iter().copied()).chain([claim]).collect();
-        self.names.insert(key.into(), claims);
+        let owners = self.names.get(key).into_iter().flat_map(|owners| owners.iter().copied()).chain([owner]).collect();
+        self.names.insert(key.into(), owners);
     }
 
-    fn release(&mut self, name: &Labels, claim: Claim) {
+    fn remove_owner(&mut self, name: &Labels, owner: NameOwner) {
         let key = name.wire(0..name.count());
-        let claims = self.names.get(key).into_iter().flat_map(|claims| claims.iter().copied());
-        let left: Arc<[Claim]> = claims.filter(|other| *other != claim).collect();
+        let owners = self.names.get(key).into_iter().flat_map(|owners| owners.iter().copied());
+        let left: Arc<[NameOwner]> = owners.filter(|other| *other != owner).collect();
         if left.is_empty() {
             self.names.remove(key);
         } else {
@@ -211,24 +211,24 @@ impl Network {
     }
 
     /// The owners of a name that take precedence. `None` if the name has no owner.
-    fn claims(&self, name: &[u8]) -> Option<impl Iterator<Item = &Claim>> {
-        let claims = self.names.get(name)?;
-        let standing = claims.iter().map(|claim| claim.standing).max()?;
-        Some(claims.iter().filter(move |claim| claim.standing == standing))
+    fn owners(&self, name: &[u8]) -> Option<impl Iterator<Item = &NameOwner>> {
+        let owners = self.names.get(name)?;
+        let precedence = owners.iter().map(|owner| owner.precedence).max()?;
+        Some(owners.iter().filter(move |owner| owner.precedence == precedence))
     }
 
     /// What this name stands for, if somebody has it. A container's own endpoint counts before it serves.
     pub(crate) fn entry(&self, name: &[u8], asks: Option<WorkloadId>) -> Option<Entry<'_>> {
         let mut entry = Entry::default();
-        for claim in self.claims(name)? {
-            match claim.of {
-                Claimant::Endpoint(id) => {
+        for owner in self.owners(name)? {
+            match owner.of {
+                OwnerId::Endpoint(id) => {
                     let row = self.endpoints.get(&id).filter(|row| row.is_named() || asks == Some(id));
                     row.into_iter().for_each(|row| entry.add(row.endpoint.v4, row.endpoint.v6));
                 }
-                Claimant::Service(id) | Claimant::Tasks(id) => {
+                OwnerId::Service(id) | OwnerId::Tasks(id) => {
                     let service = self.services.get(&id)?;
-                    if claim.of == Claimant::Service(id) && service.mode == EndpointMode::Vip {
+                    if owner.of == OwnerId::Service(id) && service.mode == EndpointMode::Vip {
                         entry.add(service.vip4, service.vip6);
                     } else {
                         self.instances(id).for_each(|instance| entry.add(instance.v4, instance.v6));
@@ -250,31 +250,31 @@ fn vips(service: &ServiceAssignment) -> impl Iterator<Item = IpAddr> + use<> {
 }
 
 /// An alias is free text. Those that are not domain names are left out, because no query can contain them.
-fn names_of(row: &EndpointAssignment) -> Vec<(Labels, Standing)> {
-    let mut names: Vec<(Labels, Standing)> =
-        Labels::parse(&row.task_name).into_iter().map(|name| (name, Standing::Task)).collect();
+fn names_of(row: &EndpointAssignment) -> Vec<(Labels, Precedence)> {
+    let mut names: Vec<(Labels, Precedence)> =
+        Labels::parse(&row.task_name).into_iter().map(|name| (name, Precedence::Task)).collect();
     // A task without a hostname from its user gets the default one.
     let hostname = (row.service.is_some() && row.aliases.is_empty()).then(|| default_hostname(&row.task_name));
     for alias in row.aliases.iter().chain(&hostname).filter_map(|alias| Labels::parse(alias)) {
         if names.iter().all(|(name, _)| name.key() != alias.key()) {
-            names.push((alias, Standing::Alias));
+            names.push((alias, Precedence::Alias));
         }
     }
     names
 }
 
-fn claims_of(id: ServiceId, service: &ServiceAssignment) -> Vec<(Labels, Claim)> {
+fn names_of_service(id: ServiceId, service: &ServiceAssignment) -> Vec<(Labels, NameOwner)> {
     let own = service.name.as_str();
     let aliases: BTreeSet<&str> =
         service.aliases.iter().map(|alias| alias.as_str()).filter(|alias| *alias != own).collect();
-    let names = aliases.into_iter().map(|alias| (alias, Standing::Alias)).chain([(own, Standing::Service)]);
-    let mut claims = Vec::new();
-    for (name, standing) in names {
+    let names = aliases.into_iter().map(|alias| (alias, Precedence::Alias)).chain([(own, Precedence::Service)]);
+    let mut owners = Vec::new();
+    for (name, precedence) in names {
         let tasks = Labels::parse(&format!("{TASKS}.{name}"));
-        let both = [(Labels::parse(name), Claimant::Service(id)), (tasks, Claimant::Tasks(id))];
-        claims.extend(both.into_iter().filter_map(|(name, of)| Some((name?, Claim { standing, of }))));
+        let both = [(Labels::parse(name), OwnerId::Service(id)), (tasks, OwnerId::Tasks(id))];
+        owners.extend(both.into_iter().filter_map(|(name, of)| Some((name?, NameOwner { precedence, of }))));
     }
-    claims
+    owners
 }
 
 /// The prefix of the name for all endpoints of a service.

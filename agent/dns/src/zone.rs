@@ -50,7 +50,7 @@ pub(crate) enum Found<'z> {
     Nothing,
     /// An unknown name that ends in the name of one of our networks. It may be a public name, because networks are
     /// called `dev` and `app`, like top-level domains.
-    Unclaimed,
+    Unowned,
     /// An external name.
     Foreign,
 }
@@ -181,7 +181,7 @@ impl Zone {
             // This covers `web.1.blue` and `tasks.web.blue`. A single label before the network's name may be part of a
             // public name.
             None if within_ours && end - skip > 2 && has_our_shape(name, skip, end - 1) => Found::Nothing,
-            None if within_ours => Found::Unclaimed,
+            None if within_ours => Found::Unowned,
             None => Found::Foreign,
         }
     }

@@ -15,7 +15,7 @@ use std::{
 
 use crate::{
     error::Error,
-    namespace::{Known, Namespace},
+    namespace::{FlowCache, Namespace},
     namespaces::Namespaces,
     netlink::{
         Refusal,
@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-fn known(namespace: &Namespace) -> MutexGuard<'_, Option<Known>> {
+fn known(namespace: &Namespace) -> MutexGuard<'_, Option<FlowCache>> {
     namespace.flows.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn observe(
     matter: impl Fn(&Flow) -> bool,
 ) -> Result<BTreeSet<Flow>, Refusal> {
     let mut kept = known(namespace);
-    let nothing = || Known { digest: digest.to_owned(), flows: BTreeSet::new(), stale: [Among::All].into() };
+    let nothing = || FlowCache { digest: digest.to_owned(), flows: BTreeSet::new(), stale: [Among::All].into() };
     let mut now = kept.take().filter(|kept| kept.digest == digest).unwrap_or_else(nothing);
     let stale = mem::take(&mut now.stale);
     now.flows.retain(|flow| !stale.iter().any(|among| among.holds(flow)));

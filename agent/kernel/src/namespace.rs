@@ -24,7 +24,7 @@ pub(crate) type Lists = BTreeMap<Firewall, fs::File>;
 
 /// The cached flows of a namespace. They are valid while its table has this digest.
 #[derive(Debug)]
-pub(crate) struct Known {
+pub(crate) struct FlowCache {
     pub(crate) digest: String,
     pub(crate) flows: BTreeSet<Flow>,
     /// The connections that have to be read again.
@@ -39,9 +39,9 @@ pub(crate) struct Namespace {
     fd: OwnedFd,
     route: Mutex<Socket>,
     filter: Mutex<Socket>,
-    pub(crate) tables: Mutex<tables::Memory>,
+    pub(crate) tables: Mutex<tables::TableRecords>,
     pub(crate) sysctls: Mutex<sysctl::Open>,
-    pub(crate) flows: Mutex<Option<Known>>,
+    pub(crate) flows: Mutex<Option<FlowCache>>,
     pub(crate) firewalls: Mutex<Lists>,
     _monitor: Monitor,
 }
@@ -69,7 +69,7 @@ impl Namespace {
             fd,
             route: Mutex::new(route),
             filter: Mutex::new(filter),
-            tables: Mutex::new(tables::Memory::load(memory)),
+            tables: Mutex::new(tables::TableRecords::load(memory)),
             sysctls: Mutex::default(),
             flows: Mutex::new(None),
             firewalls: Mutex::default(),

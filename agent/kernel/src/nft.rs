@@ -25,13 +25,13 @@ const AT_REST: Duration = Duration::from_secs(5);
 
 /// What we know about a table. Empty if somebody else changed it.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct ObservedTable {
     pub(crate) digest: Option<String>,
     pub(crate) leads: Option<Set<Backend>>,
 }
 
 /// Our tables in a namespace.
-pub(crate) fn observe(ns: &Namespace) -> Result<BTreeMap<Key, Seen>, Refusal> {
+pub(crate) fn observe(ns: &Namespace) -> Result<BTreeMap<Key, ObservedTable>, Refusal> {
     let mut memory = ns.tables.lock().unwrap_or_else(PoisonError::into_inner);
     let mut socket = ns.filter();
     let generation = nftables::generation(&mut socket)?;
@@ -60,7 +60,7 @@ pub(crate) fn observe(ns: &Namespace) -> Result<BTreeMap<Key, Seen>, Refusal> {
             memory.made.remove(&key);
         }
         let known = memory.made.get(&key);
-        let seen = known.map(|made| Seen { digest: Some(made.digest.clone()), leads: made.leads.clone() });
+        let seen = known.map(|made| ObservedTable { digest: Some(made.digest.clone()), leads: made.leads.clone() });
         tables.insert(key, seen.unwrap_or_default());
     }
     // The generation counts only if nothing changed while we compared.
@@ -140,13 +140,18 @@ pub(crate) fn can(ns: &Namespace, family: Family, chains: &[Shared<Chain>]) -> R
 
 /// Runs one transaction. Then records the table that was `made`, and forgets tables that no longer exist. With
 /// `fingerprint_now`, it reads the new table's fingerprint at once instead of in a later observation.
-fn apply(ns: &Namespace, transaction: Vec<Vec<u8>>, made: Option<(Key, Made)>, look: bool) -> Result<(), Refusal> {
+fn apply(
+    ns: &Namespace,
+    transaction: Vec<Vec<u8>>,
+    made: Option<(Key, Made)>,
+    fingerprint_now: bool,
+) -> Result<(), Refusal> {
     let mut memory = ns.tables.lock().unwrap_or_else(PoisonError::into_inner);
     let mut socket = ns.filter();
     let before = nftables::generation(&mut socket).ok().flatten();
     socket.transaction(transaction)?;
     let key = made.map(|(key, mut made)| {
-        made.print = look.then(|| nftables::fingerprint(&mut socket, key.0, &key.1).ok()).flatten();
+        made.print = fingerprint_now.then(|| nftables::fingerprint(&mut socket, key.0, &key.1).ok()).flatten();
         memory.made.insert(key.clone(), made);
         key
     });
@@ -157,10 +162,10 @@ fn apply(ns: &Namespace, transaction: Vec<Vec<u8>>, made: Option<(Key, Made)>, l
     let alone = before.zip(after).is_some_and(|(before, after)| before.wrapping_add(1) == after);
     let kept = memory.generation == before && before.is_some();
     // In a new namespace, the first table is all there is.
-    let is_first = look && memory.made.keys().all(|of| Some(of) == key.as_ref());
+    let is_first = fingerprint_now && memory.made.keys().all(|of| Some(of) == key.as_ref());
     memory.generation = after.filter(|_| alone && (kept || is_first));
     // Somebody else may have changed our table: during this call, or before a change that kept the rest of the table.
-    let is_known = |made: &Made| alone && (made.print.is_some() || (!look && kept));
+    let is_known = |made: &Made| alone && (made.print.is_some() || (!fingerprint_now && kept));
     memory.made.retain(|of, made| key.as_ref() != Some(of) || is_known(made));
     memory.store();
     Ok(())

@@ -8,7 +8,7 @@ use rtnetlink::packet_route::{
     link::{InfoKind, LinkFlags, LinkMessage},
 };
 use shoal_common::{LinkName, network::MacvlanMode};
-use shoal_plan::{Flow, Flows, Link, LinkKind, Namespace as Seen, Ns, Table, World, names, nft::Family};
+use shoal_plan::{Flow, Flows, Link, LinkKind, Namespace as NamespaceState, Ns, Table, World, names, nft::Family};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
@@ -49,7 +49,7 @@ pub(crate) fn world(kernel: &Namespaces, namespaces: &BTreeSet<Ns>) -> Result<Wo
 /// One namespace. Its veth links do not know their other ends yet.
 struct Reading {
     namespace: Arc<Namespace>,
-    seen: Seen,
+    seen: NamespaceState,
     veths: BTreeMap<u32, Veth>,
     macvlans: Vec<Macvlan>,
     /// The VXLAN links, each with the ID of its socket's namespace. `None` stands for the link's own.
@@ -78,7 +78,7 @@ impl Reading {
         let failed = |what| move |source: Refusal| Error::Observe { ns, what, source };
         let mut reading = Self {
             namespace: namespace.clone(),
-            seen: Seen::default(),
+            seen: NamespaceState::default(),
             veths: BTreeMap::new(),
             macvlans: Vec::new(),
             vxlans: Vec::new(),
@@ -260,9 +260,9 @@ impl Reading {
                     if wireguard.is_none() {
                         wireguard = Some(self.namespace.enter(Wireguard::open)??);
                     }
-                    wireguard.as_mut().map(|wireguard| wireguard.look(name)).transpose()?
+                    wireguard.as_mut().map(|wireguard| wireguard.observe(name)).transpose()?
                 }
-                LinkKind::Other(kind) if *kind == in_process => shoal_tunnel::look(&kernel.tunnel(name))
+                LinkKind::Other(kind) if *kind == in_process => shoal_tunnel::observe(&kernel.tunnel(name))
                     .inspect_err(|error| tracing::warn!(link = %name, %error, "a WireGuard process does not answer"))
                     .ok(),
                 _ => None,
@@ -318,7 +318,7 @@ impl Reading {
     }
 
     /// The namespace. Each veth link gets its other end, if that is in one of `all`.
-    fn seen(&self, all: &BTreeMap<Ns, Reading>) -> Seen {
+    fn seen(&self, all: &BTreeMap<Ns, Reading>) -> NamespaceState {
         let mut seen = self.seen.clone();
         for (index, veth) in &self.veths {
             let other = all.iter().find_map(|(ns, reading)| {

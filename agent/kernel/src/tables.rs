@@ -9,14 +9,14 @@ pub(crate) type Key = (u8, String);
 /// Our tables in one namespace, as they were right after we wrote them. Also stored in the run directory, for the next
 /// daemon. A reboot empties that directory, as it empties the kernel.
 #[derive(Debug, Default)]
-pub(crate) struct Memory {
+pub(crate) struct TableRecords {
     file: PathBuf,
     pub(crate) made: BTreeMap<Key, Made>,
     /// The generation of the rule set at which all tables in `made` were unchanged.
     pub(crate) generation: Option<u32>,
 }
 
-impl Memory {
+impl TableRecords {
     /// Loads the stored records. An unreadable one is skipped, and its table is written again.
     pub(crate) fn load(file: PathBuf) -> Self {
         let text = fs::read_to_string(&file).unwrap_or_default();

@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_announcement_claims_its_address_and_neither_a_probe_nor_a_part_of_a_frame_does() {
+    fn an_announcement_names_its_address_and_neither_a_probe_nor_a_part_of_a_frame_does() {
         let own = MacAddr([2, 0, 0, 0, 0, 7]);
         for ip in ["192.0.2.50", "2001:db8::50"].map(|ip| ip.parse().unwrap()) {
             let frame = announcement(own, ip);

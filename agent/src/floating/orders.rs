@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_keeper_reads_only_the_duties_of_its_own_build() {
+    fn an_agent_reads_only_the_duties_of_its_own_build() {
         let dir = tempfile::tempdir().unwrap();
         let (dir, duties) = (dir.path(), Duties::from([([192, 0, 2, 50].into(), Duty::Hold)]));
         write(dir, &duties).unwrap();

@@ -21,7 +21,7 @@ use std::{
 use crate::{
     peers::{self, Peers},
     udp::{Batch, Udp},
-    wire::Seen,
+    wire::LinkState,
 };
 
 /// The most handshakes per second. Above that, a sender must first prove that it can receive.
@@ -57,9 +57,9 @@ impl Tunnel {
         Ok(Self { secret, key, limiter, link, udp, port, mtu, peers: RwLock::default() })
     }
 
-    pub(crate) fn seen(&self) -> Seen {
+    pub(crate) fn seen(&self) -> LinkState {
         let (peers, answering) = self.read(Peers::seen);
-        Seen { key: PublicKey(self.key.to_bytes()), port: self.port, peers, answering }
+        LinkState { key: PublicKey(self.key.to_bytes()), port: self.port, peers, answering }
     }
 
     pub(crate) fn set(&self, gone: &[PublicKey], come: &[Peer]) {
@@ -118,7 +118,7 @@ impl Tunnel {
         packet[length..padded].fill(0);
         let mut state = peer.state();
         let at = state.at;
-        let written = match state.tunn.encapsulate(&packet[..padded], batch.room()) {
+        let written = match state.tunn.encapsulate(&packet[..padded], batch.next_buffer()) {
             TunnResult::WriteToNetwork(sent) => sent.len(),
             // The packet is queued until a handshake is complete.
             _ => 0,

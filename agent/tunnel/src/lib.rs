@@ -5,7 +5,7 @@
 //!
 //! - [`start()`] starts the process (`PROGRAM tunnel …`, [`main()`]). It creates the link in its own network namespace,
 //!   from where the daemon moves the link to another one. The UDP socket stays.
-//! - [`look`] and [`set`] talk to the process over a socket in the host's private directory.
+//! - [`observe`] and [`set`] talk to the process over a socket in the host's private directory.
 //!
 //! The process outlives the daemon, and ends when its link is deleted. If the process ends, the kernel deletes its link.
 //! So a link that exists works, and the private key exists only in the memory of this process.
@@ -22,7 +22,7 @@ mod wire;
 
 pub use process::main;
 pub use start::start;
-pub use wire::{Seen, look, set};
+pub use wire::{LinkState, observe, set};
 
 /// The internal command that runs this crate's process.
 pub const VERB: &str = "tunnel";

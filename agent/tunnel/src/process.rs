@@ -120,7 +120,7 @@ impl Process {
     fn answer(&self, mut client: UnixStream) -> io::Result<bool> {
         wire::limit(&client)?;
         match wire::hear(&mut client)? {
-            Ask::Look => wire::say(&mut client, &self.tunnel.seen()).map(|()| false),
+            Ask::Observe => wire::say(&mut client, &self.tunnel.seen()).map(|()| false),
             Ask::Set { gone, come } => {
                 self.tunnel.set(&gone, &come);
                 wire::say(&mut client, &()).map(|()| true)

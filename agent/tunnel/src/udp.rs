@@ -124,11 +124,11 @@ impl<'a> Batch<'a> {
     }
 
     /// Where to write the next datagram, which [`Batch::add`] then takes.
-    pub(crate) fn room(&mut self) -> &mut [u8] {
+    pub(crate) fn next_buffer(&mut self) -> &mut [u8] {
         &mut self.bytes[self.used..]
     }
 
-    /// Adds the datagram of this length that was written to [`Batch::room`]. First sends the waiting ones if it cannot
+    /// Adds the datagram of this length that was written to [`Batch::next_buffer`]. First sends the waiting ones if it cannot
     /// go with them.
     pub(crate) fn add(&mut self, length: usize, to: SocketAddr) {
         if length == 0 {

@@ -20,13 +20,18 @@ const AT_ONCE: usize = 200;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Ask {
-    Look,
-    Set { gone: Vec<PublicKey>, come: Vec<Peer> },
+    /// A process of an earlier release knows only the old name.
+    #[serde(rename = "Look")]
+    Observe,
+    Set {
+        gone: Vec<PublicKey>,
+        come: Vec<Peer>,
+    },
 }
 
 /// The observed state of a WireGuard link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seen {
+pub struct LinkState {
     pub key: PublicKey,
     pub port: u16,
     pub peers: Vec<Peer>,
@@ -35,8 +40,8 @@ pub struct Seen {
 }
 
 /// Reads the state of the link whose process listens at this socket. Blocks.
-pub fn look(socket: &Path) -> io::Result<Seen> {
-    exchange(socket, &Ask::Look)
+pub fn observe(socket: &Path) -> io::Result<LinkState> {
+    exchange(socket, &Ask::Observe)
 }
 
 /// Removes peers, then adds or changes others. Blocks.

@@ -41,7 +41,7 @@ fn an_address_stays_without_daemons_and_moves_when_its_host_is_lost_or_drained()
         // Neither a daemon nor a manager is needed to keep it, or to move it.
         lab.lab(["kill", "w2", "m1"])?.success()?;
         let renewals = || lab.exec("w2", ["timeout", "3", "ip", "-4", "monitor", "address"]);
-        eventually("the keeper renews it", SETTLE_TIMEOUT, || {
+        eventually("the failover agent renews it", SETTLE_TIMEOUT, || {
             ensure!(renewals()?.stdout.contains(V4));
             Ok(())
         })?;
@@ -71,9 +71,9 @@ fn an_address_stays_without_daemons_and_moves_when_its_host_is_lost_or_drained()
         listed(lab, "w1", "w2")?;
         held_by(lab, &["w1"])?;
 
-        // Its daemon replaces a keeper that has ended.
-        let keeper = keepers(lab, "w2")?;
-        lab.exec("w2", ["sh", "-c", &format!("kill -9 {keeper}")])?.success()?;
+        // Its daemon replaces a failover agent that has ended.
+        let agent = failover_agents(lab, "w2")?;
+        lab.exec("w2", ["sh", "-c", &format!("kill -9 {agent}")])?.success()?;
         shoal(lab, "node update --availability drain w1")?;
         served_by(lab, "w2")?;
         held_by(lab, &["w2"])?;
@@ -95,9 +95,9 @@ fn an_address_stays_without_daemons_and_moves_when_its_host_is_lost_or_drained()
         shoal(lab, &format!("address rm {V4} {V6} {}", TAKEN.join(" ")))?;
         held_by(lab, &[])?;
         ensure!(shoal(lab, "address ls -q")?.is_empty());
-        eventually("the keepers end", SETTLE_TIMEOUT, || {
+        eventually("the failover agents end", SETTLE_TIMEOUT, || {
             lab.hosts().try_for_each(|host| {
-                ensure!(keepers(lab, host)?.is_empty(), "on {host}");
+                ensure!(failover_agents(lab, host)?.is_empty(), "on {host}");
                 Ok(())
             })
         })
@@ -180,6 +180,6 @@ fn served_by(lab: &Lab, host: &str) -> anyhow::Result<()> {
 }
 
 /// The process ids on this host.
-fn keepers(lab: &Lab, host: &str) -> anyhow::Result<String> {
+fn failover_agents(lab: &Lab, host: &str) -> anyhow::Result<String> {
     Ok(lab.exec(host, ["pgrep", "-f", "^shoal float"])?.stdout.trim().to_owned())
 }

@@ -6,7 +6,7 @@ use shoal_common::{
 };
 use std::{collections::BTreeSet, net::IpAddr};
 
-use super::{Claimant, Network, Offer};
+use super::{Network, Offer, OwnerId};
 
 /// A task of a service, or a standalone container.
 #[derive(Debug, Clone, Copy)]
@@ -52,18 +52,18 @@ impl Network {
 
     /// The tasks that own this name themselves, not through their service. A service of the same name may hide them.
     pub(crate) fn tasks_called(&self, name: &[u8]) -> impl Iterator<Item = Task<'_>> {
-        self.names.get(name).into_iter().flat_map(|claims| claims.iter()).filter_map(|claim| match claim.of {
-            Claimant::Endpoint(id) => self.task(id),
-            Claimant::Service(_) | Claimant::Tasks(_) => None,
+        self.names.get(name).into_iter().flat_map(|owners| owners.iter()).filter_map(|owner| match owner.of {
+            OwnerId::Endpoint(id) => self.task(id),
+            OwnerId::Service(_) | OwnerId::Tasks(_) => None,
         })
     }
 
     /// The tasks that serve under a name: those of a service in either mode, or a container.
     pub(crate) fn tasks_behind(&self, name: &[u8]) -> impl Iterator<Item = Task<'_>> {
-        self.claims(name).into_iter().flatten().flat_map(|claim| {
-            let (one, service) = match claim.of {
-                Claimant::Endpoint(id) => (self.task(id).filter(|task| task.endpoint.is_named()), None),
-                Claimant::Service(id) | Claimant::Tasks(id) => (None, Some(id)),
+        self.owners(name).into_iter().flatten().flat_map(|owner| {
+            let (one, service) = match owner.of {
+                OwnerId::Endpoint(id) => (self.task(id).filter(|task| task.endpoint.is_named()), None),
+                OwnerId::Service(id) | OwnerId::Tasks(id) => (None, Some(id)),
             };
             one.into_iter().chain(service.into_iter().flat_map(|id| self.tasks_of(id)))
         })

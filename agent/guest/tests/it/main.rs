@@ -3,5 +3,5 @@
 #![allow(clippy::unwrap_used, reason = "in tests a panic is the report")]
 
 mod cni;
-mod laws;
 mod netavark;
+mod properties;

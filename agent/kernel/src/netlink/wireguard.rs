@@ -4,7 +4,7 @@ use nix::errno::Errno;
 use rtnetlink::sys::protocols::NETLINK_GENERIC;
 use shoal_common::{LinkName, tunnel::PublicKey};
 use shoal_plan::Peer;
-use shoal_tunnel::{KEEPALIVE_SECONDS, SESSION_SECONDS, Seen};
+use shoal_tunnel::{KEEPALIVE_SECONDS, LinkState, SESSION_SECONDS};
 use std::{
     collections::BTreeSet,
     io,
@@ -107,8 +107,8 @@ impl Wireguard {
         self.socket.ask(requests).into_iter().collect()
     }
 
-    pub(crate) fn look(&mut self, link: &LinkName) -> Result<Seen, Refusal> {
-        let mut seen = Seen { key: PublicKey([0; 32]), port: 0, peers: Vec::new(), answering: BTreeSet::new() };
+    pub(crate) fn observe(&mut self, link: &LinkName) -> Result<LinkState, Refusal> {
+        let mut seen = LinkState { key: PublicKey([0; 32]), port: 0, peers: Vec::new(), answering: BTreeSet::new() };
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let request = self.request(WG_CMD_GET_DEVICE, link, |_| {});
         self.socket.dump(&request, |message| {

@@ -3,7 +3,7 @@
 
 use crate::fixture::{
     Host,
-    cluster::{BLUE, BRIDGE, CLIENT, Cluster, LAN, QUIET, converge, look, task, v4_in, v6_in},
+    cluster::{BLUE, BRIDGE, CLIENT, Cluster, LAN, QUIET, converge, next_plan, task, v4_in, v6_in},
     eventually,
     traffic::{ask, call, echo, echo_datagrams},
 };
@@ -150,7 +150,7 @@ async fn a_foreign_bridge_with_the_same_name_is_left_alone() {
     let before = a.run(Ns::Host, "ip -o link show br-lan; ip -4 addr show br-lan");
     let assignment = cluster().assignment(1);
     for _ in 0..2 {
-        let ops = look(&a, &assignment).await;
+        let ops = next_plan(&a, &assignment).await;
         let failed = a.kernel.apply_all(&ops).await;
         let said = failed.iter().map(|(_, e)| format!("{}", std::error::Error::source(e).unwrap())).collect::<Vec<_>>();
         assert_eq!(

@@ -3,7 +3,7 @@
 
 use crate::fixture::{
     Host,
-    cluster::{BLUE, CLIENT, Cluster, DB, RED, WEB, converge, lines, look, task, wanted},
+    cluster::{BLUE, CLIENT, Cluster, DB, RED, WEB, converge, lines, next_plan, task, wanted},
 };
 use shoal_common::assignment::Assignment;
 use shoal_plan::Ns;
@@ -26,10 +26,10 @@ fn cluster() -> Cluster {
 async fn one_pass_applies_an_assignment_and_the_next_finds_nothing_to_do() {
     let [a, _b] = Host::pair();
     let assignment = cluster().assignment(1);
-    let ops = look(&a, &assignment).await;
+    let ops = next_plan(&a, &assignment).await;
     let failed = a.kernel.apply_all(&ops).await;
     assert!(failed.is_empty(), "{failed:#?}");
-    let left = look(&a, &assignment).await;
+    let left = next_plan(&a, &assignment).await;
     assert!(left.is_empty(), "{:#?}", lines(&left));
     // A daemon that starts afterwards finds nothing to do either.
     let world = wanted(&assignment);
@@ -95,8 +95,8 @@ async fn the_next_pass_repairs_whatever_somebody_changed() {
 async fn assignment_changes_are_applied_and_an_empty_assignment_leaves_nothing() {
     let [a, _b] = Host::pair();
     // The host's own link-local address may stay tentative for a while.
-    let look = "ip -o link; ip addr | sed 's/ tentative//'; nft list ruleset";
-    let before = a.run(Ns::Host, look);
+    let dump = "ip -o link; ip addr | sed 's/ tentative//'; nft list ruleset";
+    let before = a.run(Ns::Host, dump);
     let mut cluster = cluster();
     converge(&a, &cluster.assignment(1)).await;
     cluster.members.get_mut(&21).unwrap().node = 3;
@@ -111,7 +111,7 @@ async fn assignment_changes_are_applied_and_an_empty_assignment_leaves_nothing()
     let empty = Assignment { node: cluster.assignment(1).node, ..Assignment::default() };
     converge(&a, &empty).await;
     assert_eq!(a.kernel.namespaces().unwrap(), [Ns::Host].into());
-    assert_eq!(a.run(Ns::Host, look), before);
+    assert_eq!(a.run(Ns::Host, dump), before);
     assert_eq!(std::fs::read_dir(a.run_dir().join("netns")).unwrap().count(), 0);
     assert_eq!(std::fs::read_dir(a.run_dir().join("nft")).unwrap().count(), 1, "the record of the host's tables");
     // A node that left the cluster has an empty assignment, without a node ID.

@@ -5,7 +5,7 @@
 
 use crate::fixture::{
     Host,
-    cluster::{BLUE, Cluster, Member, WEB, converge, look, wanted},
+    cluster::{BLUE, Cluster, Member, WEB, converge, next_plan, wanted},
 };
 use nix::sys::resource::{UsageWho, getrusage};
 use shoal_common::assignment::Assignment;
@@ -72,9 +72,9 @@ async fn a_round_with_a_hundred_tasks_and_a_thousand_endpoints() {
     spent.tell("all at once, per local task", LOCAL.into());
     let spent = Spent::now();
     for _ in 0..10 {
-        assert!(look(&a, &assignment).await.is_empty());
+        assert!(next_plan(&a, &assignment).await.is_empty());
     }
-    spent.tell("a whole look (desired, observe, plan)", 10);
+    spent.tell("a whole pass (desired, observe, plan)", 10);
     let all: BTreeSet<Ns> = a.kernel.namespaces().unwrap();
     let spent = Spent::now();
     for _ in 0..10 {

@@ -2,7 +2,7 @@
 
 use crate::fixture::{
     Host,
-    cluster::{BLUE, BRIDGE, CLIENT, Cluster, LAN, QUIET, WEB, converge, look, published, task, v4_in, v6_in},
+    cluster::{BLUE, BRIDGE, CLIENT, Cluster, LAN, QUIET, WEB, converge, next_plan, published, task, v4_in, v6_in},
     eventually,
     traffic::{call, echo},
 };
@@ -143,7 +143,7 @@ async fn other_hosts_are_left_alone() {
     for version in VERSIONS {
         a.run(Ns::Host, &format!("iptables-{version} -A FORWARD -i wire0 -j ACCEPT"));
         let before = saved(&a, version);
-        assert_eq!(changes(&look(&a, &cluster().assignment(1)).await), []);
+        assert_eq!(changes(&next_plan(&a, &cluster().assignment(1)).await), []);
         assert_eq!(saved(&a, version), before);
     }
 }
@@ -170,13 +170,13 @@ async fn a_firewall_that_cannot_be_changed_stops_nothing_else() {
     let chain = "chain FORWARD { type filter hook forward priority 10; policy drop; };";
     a.run(Ns::Host, &format!("nft 'table ip filter {{ {chain} }};'"));
     let assignment = cluster().assignment(1);
-    let failed = a.kernel.apply_all(&look(&a, &assignment).await).await;
+    let failed = a.kernel.apply_all(&next_plan(&a, &assignment).await).await;
     let [(_, error)] = &failed[..] else { panic!("{failed:#?}") };
     assert!(matches!(error.op, Op::SetFirewall { firewall: Firewall::V4, .. }));
     assert!(error.op.concerns(&crate::fixture::cluster::wanted(&assignment)).is_empty());
     let why = std::error::Error::source(&error.cause).unwrap().to_string();
     assert!(why.starts_with("iptables-nft-restore: ") && why.len() > 40, "{why}");
-    assert_eq!(look(&a, &assignment).await.len(), 1);
+    assert_eq!(next_plan(&a, &assignment).await.len(), 1);
     assert!(trouble(&a, &assignment).await.starts_with("the policy of chain FORWARD in table ip filter refuses"));
 }
 
@@ -291,7 +291,7 @@ async fn firewalld_is_asked_to_trust_those_links_of_shoal_that_are_in_no_zone() 
     );
     a.run(Ns::Host, &format!("nft 'table inet firewalld {{ {table} }}'"));
     let asked = async |assignment: &Assignment| {
-        let mut lines = crate::fixture::cluster::lines(&look(&a, assignment).await);
+        let mut lines = crate::fixture::cluster::lines(&next_plan(&a, assignment).await);
         lines.retain(|line| line.starts_with("firewall-cmd"));
         lines
     };

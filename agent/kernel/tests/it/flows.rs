@@ -3,7 +3,7 @@
 
 use crate::fixture::{
     Host,
-    cluster::{BLUE, BRIDGE, CLIENT, Cluster, VIP, WEB, converge, look, task, v4, v4_in},
+    cluster::{BLUE, BRIDGE, CLIENT, Cluster, VIP, WEB, converge, next_plan, task, v4, v4_in},
     eventually,
     traffic::{echo, hold, lives},
 };
@@ -93,7 +93,7 @@ async fn a_connection_to_a_vip_whose_backend_died_is_led_to_another() {
     let reset = lives(&mut established).unwrap_err();
     assert_eq!(reset.kind(), io::ErrorKind::ConnectionReset);
     assert!(!tracked(&a, Ns::Sandbox(BLUE), "--dst-nat").contains(&format!("src={} ", v4(21))));
-    assert!(look(&a, &after.assignment(1)).await.is_empty());
+    assert!(next_plan(&a, &after.assignment(1)).await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

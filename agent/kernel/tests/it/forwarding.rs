@@ -2,7 +2,7 @@
 
 use crate::fixture::{
     Host,
-    cluster::{BLUE, BRIDGE, Cluster, converge, look, published, task, wanted},
+    cluster::{BLUE, BRIDGE, Cluster, converge, next_plan, published, task, wanted},
     eventually,
     traffic::{call, echo},
 };
@@ -153,7 +153,7 @@ async fn frames_that_cross_a_bridge_of_another_program_pass() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forwarding_stays_off_if_its_table_cannot_be_written() {
     let [a, _b] = pair();
-    let mut ops = look(&a, &containers()).await;
+    let mut ops = next_plan(&a, &containers()).await;
     ops.retain(Op::has_needs);
     let [Op::ReplaceTable { family: Family::Forward, chains, .. }, _, _] = &mut ops[..] else { panic!("{ops:#?}") };
     // The kernel refuses a chain whose name is this long.

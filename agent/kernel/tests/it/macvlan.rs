@@ -2,7 +2,7 @@
 
 use crate::fixture::{
     Host,
-    cluster::{Cluster, TAGGED, WIRE, converge, look, task, v4_in, v6_in},
+    cluster::{Cluster, TAGGED, WIRE, converge, next_plan, task, v4_in, v6_in},
     traffic::{call, echo},
 };
 use shoal_common::{
@@ -23,7 +23,7 @@ fn with_mode(cluster: &Cluster, mode: MacvlanMode) -> Assignment {
 
 /// The errors of one reconcile pass.
 async fn failures(host: &Host, assignment: &Assignment) -> Vec<String> {
-    let failed = host.kernel.apply_all(&look(host, assignment).await).await;
+    let failed = host.kernel.apply_all(&next_plan(host, assignment).await).await;
     failed.iter().map(|(_, e)| e.source().unwrap().to_string()).collect()
 }
 
@@ -52,7 +52,7 @@ async fn macvlan_containers_are_on_the_lan_of_their_host() {
 
     // Another mode needs a new link. In private mode, containers on one host cannot reach each other.
     let private = with_mode(&cluster, MacvlanMode::Private);
-    assert!(!look(&a, &private).await.is_empty());
+    assert!(!next_plan(&a, &private).await.is_empty());
     converge(&a, &private).await;
     assert!(a.run(task(31), "ip -d link show eth0").contains("macvlan mode private"));
     assert!(call(&a, task(31), (v4_in(WIRE, 32), PORT)).is_err());

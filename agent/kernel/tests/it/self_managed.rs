@@ -2,7 +2,7 @@
 
 use crate::fixture::{
     Host,
-    cluster::{BLUE, BRIDGE, Cluster, LAN, WIRE, converge, look, task, v4_in, wanted},
+    cluster::{BLUE, BRIDGE, Cluster, LAN, WIRE, converge, next_plan, task, v4_in, wanted},
     traffic::{call, echo},
 };
 use shoal_common::{NetworkId, WorkloadId, assignment::Assignment, service::ContainerSpec};
@@ -46,8 +46,8 @@ async fn what_a_container_with_net_admin_does_stays_also_under_a_new_daemon() {
             let all = kernel.namespaces().unwrap();
             assert_eq!(plan(&wanted(&admin(&[network])), &kernel.observe(&all).await.unwrap(), &all), [], "{change}");
         }
-        // The container that had the capability may have been a guest in this namespace.
-        assert_eq!(look(&a, &with(&[network], |_| {})).await, []);
+        // The container with the capability may have left the namespace since.
+        assert_eq!(next_plan(&a, &with(&[network], |_| {})).await, []);
     }
 }
 
@@ -60,7 +60,7 @@ async fn its_networks_still_come_and_go_and_it_sends_from_no_other_address() {
     let mut both = admin(&[BRIDGE, LAN]);
     converge(&a, &both).await;
     assert!(a.run(task(31), "ip addr show eth1").contains(&v4_in(LAN, 31).to_string()));
-    // As with --gw-priority.
+    // Reorder the networks, as `--gw-priority` does.
     let mut turned = both.clone();
     Arc::make_mut(turned.containers.get_mut(&WorkloadId(31)).unwrap()).endpoints.reverse();
     converge(&a, &turned).await;
@@ -110,7 +110,7 @@ async fn an_accepted_sysctl_stays_and_the_others_are_repaired() {
         let a = Host::new();
         let assignment = with(&[BRIDGE], |spec| spec.tuning.sysctls = [(name.to_owned(), value.to_owned())].into());
         converge(&a, &assignment).await;
-        // The first as the runtime does at the start.
+        // The runtime sets the first sysctl like this when the container starts.
         a.run(task(31), &format!("sysctl -qw {name}={value} net.ipv6.conf.all.accept_dad=1"));
         converge(&a, &assignment).await;
         assert_eq!(a.run(task(31), &format!("sysctl -n {name} net.ipv6.conf.all.accept_dad")), format!("{value}\n0\n"));

@@ -5,8 +5,8 @@
 mod fixture;
 mod golden;
 mod guests;
-mod laws;
 mod listen;
 mod mesh;
 mod order;
 mod policy;
+mod properties;

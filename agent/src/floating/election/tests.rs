@@ -117,7 +117,7 @@ fn the_holder_takes_the_address_in_2_s_and_the_standby_5_s_after_the_holder_is_l
 }
 
 #[test]
-fn the_standby_waits_until_the_kernel_of_a_dead_keeper_has_dropped_the_address() {
+fn the_standby_waits_until_the_kernel_of_a_dead_agent_has_dropped_the_address() {
     for seed in 0..SEEDS {
         let mut lan = Lan::new(seed, &[Some(Hold), Some(StandBy)]);
         lan.run(20);
@@ -128,7 +128,7 @@ fn the_standby_waits_until_the_kernel_of_a_dead_keeper_has_dropped_the_address()
 }
 
 #[test]
-fn a_new_keeper_keeps_the_address_that_it_finds() {
+fn a_new_agent_keeps_the_address_that_it_finds() {
     let mut lan = Lan::new(1, &[Some(Hold), Some(StandBy)]);
     lan.run(20);
     for _ in 0..100 {
@@ -182,7 +182,7 @@ fn the_loss_of_one_frame_in_twenty_moves_nothing() {
 }
 
 #[test]
-fn a_machine_without_a_keeper_keeps_its_address_and_gets_it_back_within_12_s() {
+fn a_machine_without_an_agent_keeps_its_address_and_gets_it_back_within_12_s() {
     for seed in 0..SEEDS {
         let mut lan = Lan::new(seed, &[Some(Hold), Some(StandBy), None]);
         lan.machines[2].lifetime = 100;
