@@ -12,7 +12,7 @@ use shoal_common::{
 use shoal_rt::durable;
 use shoal_rt::msgpack;
 use std::{
-    fs::File,
+    fs::{File, TryLockError},
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
     thread,
@@ -54,15 +54,10 @@ pub(super) struct Rows {
 impl Rows {
     pub(super) fn open(dir: &Path) -> Result<Self, Error> {
         durable::create_dir(dir).map_err(Error::File)?;
-        let begin = Instant::now();
-        let db = loop {
-            let config = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None);
-            match guarded(dir, || config.open()) {
-                Err(error) if is_locked(&error) && begin.elapsed() < LOCK_TIMEOUT => thread::sleep(LOCK_PAUSE),
-                opened => break opened?,
-            }
-        };
         let path = dir.join("db");
+        wait_until_unlocked(&path);
+        let config = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None);
+        let db = guarded(dir, || config.open())?;
         let file = File::open(&path).map_err(|source| Error::Write { path: path.clone(), source })?;
         Ok(Self { db, file, path, specs: Specs::default() })
     }
@@ -102,9 +97,16 @@ impl Rows {
     }
 }
 
-/// Whether another process has it open. Then nothing is wrong with it.
-pub(super) fn is_locked(error: &Error) -> bool {
-    matches!(error, Error::Write { source, .. } if source.to_string().contains("lock"))
+/// Waits for at most [`LOCK_TIMEOUT`] until nobody holds sled's lock on this file. sled reports a held lock only as text,
+/// so this tries the lock itself. Any error is left for sled to report.
+fn wait_until_unlocked(path: &Path) {
+    let Ok(file) = File::open(path) else { return };
+    let deadline = Instant::now() + LOCK_TIMEOUT;
+    while matches!(file.try_lock(), Err(TryLockError::WouldBlock)) && Instant::now() < deadline {
+        thread::sleep(LOCK_PAUSE);
+    }
+    // Closing the file is not enough: a child that is being started may still have a copy of the descriptor.
+    let _ = file.unlock();
 }
 
 /// Runs `work`. An error or a panic of sled means that its files are damaged, except for an I/O error.
@@ -257,5 +259,17 @@ mod tests {
         let golden: Vec<_> = golden.lines().map(|l| l.split_once(' ').unwrap()).collect();
         let golden: Vec<_> = golden.into_iter().map(|(key, value)| (bytes(key), bytes(value))).collect();
         assert_eq!(read(&golden), Ok(Some(whole)));
+    }
+
+    #[test]
+    fn opening_waits_until_an_earlier_owner_has_closed_the_database() {
+        let dir = tempfile::tempdir().unwrap();
+        let earlier = Rows::open(dir.path()).unwrap();
+        assert!(matches!(File::open(&earlier.path).unwrap().try_lock(), Err(TryLockError::WouldBlock)));
+        thread::scope(|scope| {
+            let opening = scope.spawn(|| Rows::open(dir.path()));
+            drop(earlier);
+            opening.join().unwrap().unwrap();
+        });
     }
 }
