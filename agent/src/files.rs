@@ -91,7 +91,7 @@ impl Files {
                 match self.fetch(id, of, facts).await? {
                     Some(fetched) => break fetched,
                     None if wanted() => sleep(RETRY).await,
-                    None => return Err("it is no longer wanted".to_owned()),
+                    None => return Err("it was stopped while it waited for its secrets and configs".to_owned()),
                 }
             };
             store(&self.dir, &dir, &of.files, &versions, &contents)
@@ -118,7 +118,7 @@ impl Files {
         let (versions, contents) = self.fetch(id, of, facts).await?.ok_or("no manager has answered")?;
         let held = self.held().get(&id).cloned().unwrap_or_default();
         if held == versions {
-            return Err("the manager does not have them yet".to_owned());
+            return Err("the manager does not have the new versions of its secrets and configs yet".to_owned());
         }
         let mut signals = BTreeSet::new();
         for (n, (file, content)) in of.files.iter().zip(&contents).enumerate() {

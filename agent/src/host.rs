@@ -94,9 +94,9 @@ pub enum Error {
     Hostname(#[source] Invalid),
     #[error("cannot delete the stored assignment")]
     Forget(#[from] store::Error),
-    #[error("not everything could be removed from this host: {}", .0.join("; "))]
+    #[error("cannot remove all of shoal's state from this host: {}", .0.join("; "))]
     NotCleared(Vec<String>),
-    #[error("not every container could be stopped: {}", .0.join("; "))]
+    #[error("cannot stop all containers: {}", .0.join("; "))]
     NotStopped(Vec<String>),
 }
 

@@ -44,7 +44,7 @@ fn newest(known: &Known, registry: &str, answer: Option<pb::GetLoginReply>) -> p
         Some(reply) if reply == pb::GetLoginReply::default() => drop(known.remove(registry)),
         Some(reply) => drop(known.insert(registry.to_owned(), reply)),
         None if known.contains_key(registry) => {
-            tracing::warn!(registry, "no manager answers; pulling as the last time")
+            tracing::warn!(registry, "no manager answers; pulling with the last known login and settings")
         }
         None => tracing::warn!(registry, "no manager answers; pulling without the cluster's login and settings"),
     }

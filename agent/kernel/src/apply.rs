@@ -169,8 +169,7 @@ impl Run<'_> {
             Err(cause) => {
                 self.fail(first, cause);
                 for at in first + 1..first + count {
-                    let same =
-                        || Cause::Sysctl(io::Error::other("the namespace cannot be entered, as for the one before"));
+                    let same = || Cause::Sysctl(io::Error::other("cannot enter the namespace; see the previous error"));
                     self.fail(at, self.namespace(&self.ops[at]).err().unwrap_or_else(same));
                 }
             }

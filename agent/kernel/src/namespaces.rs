@@ -139,7 +139,10 @@ impl Namespaces {
     /// Creates a namespace unless it exists.
     pub(crate) fn create(&self, ns: Ns) -> io::Result<()> {
         if matches!(ns, Ns::Guest(_)) {
-            return Err(io::Error::new(io::ErrorKind::NotFound, "its runtime has deleted the network namespace"));
+            return Err(io::Error::new(
+                io::ErrorKind::NotFound,
+                "the container's runtime has deleted its network namespace",
+            ));
         }
         netns::create(&self.path(ns))
     }

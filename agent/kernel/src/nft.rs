@@ -104,7 +104,10 @@ pub(crate) fn change(ns: &Namespace, family: Family, change: &Change<'_>) -> Res
     let memory = || ns.tables.lock().unwrap_or_else(PoisonError::into_inner);
     let Some(led) = memory().made.get(&key).filter(|made| made.digest == change.before).map(|made| made.leads.clone())
     else {
-        return Err(Refusal { errno: Errno::ESTALE, message: Some("the table is not as expected".to_owned()) });
+        return Err(Refusal {
+            errno: Errno::ESTALE,
+            message: Some("the nftables table was changed by another program".to_owned()),
+        });
     };
     let made = Made::now(change.digest, change.leads.clone());
     let transaction = table::change(key.0, family.table(), change.gone, change.come);

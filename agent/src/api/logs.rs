@@ -98,7 +98,7 @@ fn read_now(host: &Host, asked: pb::TaskLogsRequest) -> Result<Lines, Status> {
 fn managers_only<T>(request: &Request<T>) -> Result<(), Status> {
     match request.extensions().get::<Peer>().and_then(|p| p.identity) {
         Some(peer) if peer.role == Role::Manager => Ok(()),
-        Some(peer) => Err(Status::permission_denied(format!("{} is no manager", peer.node))),
+        Some(peer) => Err(Status::permission_denied(format!("{} is not a manager", peer.node))),
         None => Err(Status::unauthenticated("the certificate of a manager is required")),
     }
 }

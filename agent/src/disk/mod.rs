@@ -138,7 +138,7 @@ impl Disk {
             needed.extend(
                 answer
                     .and_then(identity)
-                    .map_err(|why| Status::unavailable(format!("it is not known which images services need: {why}")))?,
+                    .map_err(|why| Status::unavailable(format!("cannot find out which images services need: {why}")))?,
             );
         }
         Ok(needed)
@@ -151,7 +151,7 @@ impl Disk {
         match client.find_needed_images(pb::FindNeededImagesRequest { images }).await {
             Ok(reply) => Ok(reply.into_inner().ids),
             Err(status) if status.code() == Code::Unimplemented => {
-                Err("the manager of this host is too old to say: upgrade it".to_owned())
+                Err("the manager runs a release that cannot answer this; upgrade it".to_owned())
             }
             Err(status) => Err(format!("no manager answers: {}", status.message())),
         }

@@ -23,8 +23,9 @@ pub(super) fn filled(
             contents.push(file.content.clone());
             continue;
         }
-        let failed = |why: String| format!("the template {} {} has no value: {why}", mount.kind, mount.name);
-        let facts = facts.as_ref().ok_or_else(|| failed("only the task's own container can have it".to_owned()))?;
+        let failed = |why: String| format!("cannot fill in the template of {} {}: {why}", mount.kind, mount.name);
+        let facts =
+            facts.as_ref().ok_or_else(|| failed("only the main container of a task can use templates".to_owned()))?;
         let values = values.get_or_insert_with(|| with_files(facts, files, &sent, env));
         let text = str::from_utf8(&file.content).map_err(|error| failed(error.to_string()))?;
         let text =
@@ -79,12 +80,12 @@ mod tests {
         let found = filled(&files, sent(text), &facts, &env).unwrap();
         assert_eq!(found, [b"w1 3 {{hunter2 {{hunter2 ".to_vec(), b"{{hunter2".to_vec()]);
         for (text, why) in [
-            (r#"{{secret "key"}}"#, "the template config app.ini has no value: secret: there is no key"),
-            ("{{.Task.Name}}", "the template config app.ini has no value: there is no field Task: "),
+            (r#"{{secret "key"}}"#, "cannot fill in the template of config app.ini: secret: there is no key"),
+            ("{{.Task.Name}}", "cannot fill in the template of config app.ini: there is no field Task: "),
         ] {
             let wrong = filled(&files, sent(text), &facts, &env).unwrap_err();
             assert!(wrong.starts_with(why), "{wrong}");
         }
-        assert!(filled(&files, sent("{{.}}"), &None, &env).unwrap_err().contains("only the task's own container"));
+        assert!(filled(&files, sent("{{.}}"), &None, &env).unwrap_err().contains("only the main container"));
     }
 }

@@ -127,7 +127,7 @@ impl FailoverAgent {
                 Op::Release => {
                     self.kernel.release(ip, link.index).map_err(io::Error::other)?;
                     let to = rival.map(tracing::field::display);
-                    tracing::warn!(%ip, to, "gave a floating address up: another machine has it too");
+                    tracing::warn!(%ip, to, "released a floating address, because another machine has it too");
                 }
                 Op::Announce => drop(socket.send(&frame::announcement(link.mac, ip))?),
                 Op::Probe => drop(socket.send(&frame::probe(link.mac, ip))?),

@@ -153,8 +153,7 @@ impl Reconciler {
             self.facts.keeps_idle = true;
         }
         let rewrites = self.kernel.rewrites().await;
-        let no =
-            |why: &_| tracing::info!(%why, "rules cannot change packets: the way out of an overlay costs two hops");
+        let no = |why: &_| tracing::info!(%why, "nftables rules cannot change packets here, so leaving an overlay lowers a packet's TTL by 2");
         self.facts.rewrites = rewrites.inspect_err(no).is_ok();
         // Subscribe before the first pass, so that no change is missed.
         let mut kernel = self.kernel.changes();

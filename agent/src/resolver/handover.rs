@@ -92,7 +92,7 @@ impl Handover {
         let mut left = self.0.subscribe();
         if timeout(FINISH_TIMEOUT, left.wait_for(Pending::is_empty)).await.is_err() {
             tracing::warn!(
-                "the new resolver of this host does not have all containers and ports; the next daemon goes on"
+                "the new resolver does not serve all containers and ports yet; the next daemon will finish the handover"
             );
         }
     }

@@ -36,7 +36,7 @@ pub fn resolve(run_dir: &Path, resolv_conf: &Path) -> ExitCode {
     match server::run(run_dir, resolv_conf) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!(error = format!("{error}"), "the resolver of this host ends");
+            tracing::error!(error = format!("{error}"), "the resolver of this host has failed");
             ExitCode::FAILURE
         }
     }

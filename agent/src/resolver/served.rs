@@ -92,7 +92,7 @@ impl Way for TaskWay {
 
 #[derive(Debug, thiserror::Error)]
 enum Refusal {
-    #[error("the resolver does not have the names of this host yet")]
+    #[error("the resolver has not received this host's assignment yet")]
     NoAssignment,
     #[error("the sockets of {task}'s resolver did not arrive: the resolver has too many open files")]
     Lost { task: WorkloadId },
@@ -312,6 +312,6 @@ mod tests {
         else {
             panic!()
         };
-        assert!(why.contains("does not have the names"), "{why}");
+        assert!(why.contains("has not received"), "{why}");
     }
 }

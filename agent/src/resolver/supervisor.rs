@@ -46,11 +46,11 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) enum Error {
     #[error("cannot start the resolver of this host")]
     Start(#[source] io::Error),
-    #[error("the resolver of this host ended at its start: {0}; the daemon's log says why")]
+    #[error("the resolver of this host exited while starting: {0}; the daemon's log says why")]
     Ended(ExitStatus),
     #[error("the resolver of this host does not answer {} s after its start", START_TIMEOUT.as_secs())]
     Late,
-    #[error("cannot tell which process is the resolver of this host")]
+    #[error("cannot find the process of this host's resolver")]
     Who(#[source] io::Error),
     #[error("cannot end the resolver of this host ({0})")]
     Kill(Process, #[source] io::Error),

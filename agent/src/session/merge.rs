@@ -24,7 +24,7 @@ pub(super) fn merged(
             delta
         }
         Kind::Incremental(delta) => {
-            let invalid = |e| format!("its change of the assignment is invalid: {e}");
+            let invalid = |e| format!("it sent an invalid change of the assignment: {e}");
             let mut delta = AssignmentDelta::try_from(delta).map_err(invalid)?;
             before.share_specs_with(&mut delta);
             next.fold(delta.clone()).map_err(|e| e.to_string())?;

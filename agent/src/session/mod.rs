@@ -416,7 +416,7 @@ impl Session {
             match deadline(DEPARTURE_TIMEOUT, client.await_departure(request)).await {
                 Ok(_) => self.departures.confirm(generation),
                 Err(status) => {
-                    tracing::debug!(error = status.message(), "a manager does not say whether a task may end");
+                    tracing::debug!(error = status.message(), "cannot ask a manager whether a task has been drained");
                     sleep(RETRY_FIRST).await;
                 }
             }

@@ -18,7 +18,8 @@ impl Stall {
         self.failures += 1;
         // Keep the first reason, because each change of a condition costs an entry of the Raft log.
         if self.failures == FAILURES {
-            let message = format!("this host follows no change, because it gets no assignment from any manager: {why}");
+            let message =
+                format!("this host applies no changes, because it gets no assignment from any manager: {why}");
             self.condition = Condition::new(Condition::STALLED, &message, Effect::Avoid).ok();
         }
     }

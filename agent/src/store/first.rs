@@ -27,7 +27,7 @@ struct First {
 }
 
 pub(super) fn read(bytes: &[u8]) -> Result<Assignment, String> {
-    let encoded = bytes.strip_prefix(&FORMAT).ok_or("no release has written its format")?;
+    let encoded = bytes.strip_prefix(&FORMAT).ok_or("its format is unknown")?;
     let First { generation, node, networks, endpoints, services, tasks, containers, ingress } =
         shoal_rt::msgpack::from_slice(encoded).map_err(|error| error.to_string())?;
     let mut found =

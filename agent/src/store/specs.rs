@@ -87,7 +87,8 @@ impl Specs {
             return Ok(());
         }
         let (number, task): (u64, TaskAssignment) = Deserialize::deserialize(row)?;
-        let container = self.by_number.get(&number).cloned().ok_or_else(|| D::Error::custom("it is missing"))?;
+        let container =
+            self.by_number.get(&number).cloned().ok_or_else(|| D::Error::custom("the spec of a task is missing"))?;
         self.of_task.insert(WorkloadId(id), number);
         into.tasks.insert(WorkloadId(id), Arc::new(TaskAssignment { container, ..task }));
         Ok(())

@@ -24,7 +24,7 @@ pub(crate) fn images(here: &Images, links: &[LinkAssignment]) -> BTreeMap<String
         Ok(image) => Some((link.image.clone(), image.config.config)),
         Err(error) => {
             let why = chain(&error);
-            tracing::warn!(alias = %link.alias, "a link lacks what its image defines: {why}");
+            tracing::warn!(alias = %link.alias, "cannot read the linked container's image, so its variables are missing: {why}");
             None
         }
     });

@@ -177,7 +177,7 @@ fn a_host_that_is_away_stops_no_other_and_keeps_its_images(lab: &Lab) -> anyhow:
     lab.lab(["start", "w1"])?.success()?;
     let before = lab.shoal("w1", ["image", "ls", "-q"])?.success()?;
     let refused = lab.shoal("w1", ["image", "prune", "-af"])?.failure(7)?;
-    ensure!(refused.contains("it is not known which images services need"), "{refused}");
+    ensure!(refused.contains("cannot find out which images services need"), "{refused}");
     ensure!(lab.shoal("w1", ["image", "ls", "-q"])?.success()? == before);
     Ok(())
 }

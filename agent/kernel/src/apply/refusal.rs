@@ -24,13 +24,13 @@ pub enum Cause {
     Netns(#[source] io::Error),
     #[error("cannot write the sysctl")]
     Sysctl(#[source] io::Error),
-    #[error("an operation that must come first has failed")]
+    #[error("skipped, because an earlier operation that it depends on has failed")]
     Premature,
     #[error("{0}")]
     Impossible(Obstacle),
     #[error("this host has no link {parent}; its links are {}", list(there))]
     NoParent { parent: LinkName, there: BTreeSet<String> },
-    #[error("link {0} has another macvlan link: one in macvlan_mode passthru must be the only one on its parent link")]
+    #[error("link {0} has another macvlan link, and macvlan_mode passthru needs a parent link of its own")]
     NotAlone(LinkName),
     #[error("link {0} is not an Ethernet link: use another parent link")]
     NotEthernet(LinkName),
@@ -42,7 +42,7 @@ pub enum Cause {
         "this kernel does not support {kind} links: it was built without {option}, or the module {module} is missing"
     )]
     NoSuchKind { kind: &'static str, option: &'static str, module: &'static str },
-    #[error("this kernel has no WireGuard, and the process that replaces it failed")]
+    #[error("this kernel has no WireGuard, and the user-space implementation has failed")]
     Tunnel(#[source] io::Error),
     #[error("cannot change the firewall of this host")]
     Firewall(#[source] io::Error),

@@ -268,7 +268,10 @@ fn whole(mut attempt: impl FnMut(&mut Vec<u8>) -> Result<bool, Refusal>) -> Resu
             return Ok(kept);
         }
     }
-    Err(Refusal { errno: TORN, message: Some(format!("it changed during each of {INTERRUPTED_DUMPS} reads")) })
+    Err(Refusal {
+        errno: TORN,
+        message: Some(format!("the table changed while it was read, {INTERRUPTED_DUMPS} times in a row")),
+    })
 }
 
 fn messages_of(datagram: &[u8], first: u32, count: u32) -> impl Iterator<Item = Message<'_>> {

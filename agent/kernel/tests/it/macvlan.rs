@@ -100,8 +100,7 @@ async fn in_passthru_mode_a_container_has_the_parent_link_to_itself() {
     a.run(Ns::Host, "ping -c 1 -W 2 192.0.2.2; ip addr flush dev wire0");
     // It is also refused on a link that has other macvlan links.
     a.run(Ns::Host, "ip link add own0 link wire0 type macvlan mode bridge");
-    let alone = "link wire0 has another macvlan link: one in macvlan_mode passthru must be the only one on its \
-                 parent link";
+    let alone = "link wire0 has another macvlan link, and macvlan_mode passthru needs a parent link of its own";
     assert_eq!(failures(&a, &assignment).await[0], alone);
     a.run(Ns::Host, "ip link del own0");
     let before =

@@ -48,7 +48,7 @@ impl Sessions {
         match (self.access, request.extensions().get::<Peer>().and_then(|p| p.identity)) {
             (Access::Local, _) => Ok(()),
             (Access::Managers, Some(peer)) if peer.role == Role::Manager => Ok(()),
-            (Access::Managers, Some(peer)) => Err(Status::permission_denied(format!("{} is no manager", peer.node))),
+            (Access::Managers, Some(peer)) => Err(Status::permission_denied(format!("{} is not a manager", peer.node))),
             (Access::Managers, None) => Err(Status::unauthenticated("the certificate of a manager is required")),
         }
     }
