@@ -8,7 +8,6 @@ pub mod bounded;
 pub mod env;
 pub mod health;
 pub mod mounts;
-pub mod name;
 pub mod network;
 pub mod networking;
 pub mod ports;

@@ -5,12 +5,13 @@ use shoal_common::{
     container::{Kind, RestartMode},
     service::{ContainerSpec, Dns, HostAddress},
 };
+use shoal_docker::host::name;
 use shoal_proto::{convert::run_spec, pb};
 
 use crate::Usage;
 use crate::{
     args::{container::Networking, network::Connect, pod},
-    map, name, ports,
+    map, ports,
 };
 
 /// The network stack that a container or pod is to have.

@@ -6,6 +6,7 @@ use shoal_common::{
     port::Protocol,
     service::{ContainerSpec, Privileges, Terminal},
 };
+use shoal_docker::host::name;
 use shoal_proto::pb;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -13,7 +14,7 @@ use std::path::Path;
 use crate::Usage;
 use crate::{
     args::container::Create,
-    env, map, mounts, name,
+    env, map, mounts,
     networking::{Joined, check, joined, link, published, resolving},
     ports,
 };

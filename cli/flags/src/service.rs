@@ -6,13 +6,14 @@ use shoal_common::{
     port::{NamedPort, Publish},
     service::{ContainerSpec, Dns, Mode, NetworkAttachment, Placement, ServiceSpec, generic::Need},
 };
+use shoal_docker::host::name;
 use shoal_proto::convert::checked_service;
 use std::collections::BTreeSet;
 
 use crate::{
     Usage,
     args::service::{Create, Rebalancing, Settings, Update},
-    env, map, mounts, name,
+    env, map, mounts,
     networking::extra_host,
     ports, remove, secret, set,
     sidecar::sidecar,

@@ -3,11 +3,12 @@
 use futures::future::join_all;
 use shoal_client::{Client, containers::phase};
 use shoal_common::TaskId;
+use shoal_docker::host::keys::Keys;
 use shoal_flags::args::container::Exec;
 use shoal_proto::pb;
 use std::{collections::BTreeMap, process::ExitCode};
 
-use super::{CONTAINER, of_type, one, part, session, terminal};
+use super::{CONTAINER, of_type, one, part, session};
 use crate::{
     command::told,
     failure::{Exit, Failure},
@@ -35,7 +36,7 @@ pub(super) async fn run(client: &Client, a: &Exec) -> Result<ExitCode, Failure> 
     let input = session::Input {
         stdin: a.interactive && !a.detach,
         tty: a.tty && !a.detach,
-        detach: terminal::Keys::parse(&a.detach_keys)?,
+        detach: Keys::parse(&a.detach_keys)?,
         redraw: false,
     };
     let start = start(a, &found, env)?;

@@ -14,6 +14,7 @@ use shoal_client::{
     containers::{correct_phases, phase},
     request_id,
 };
+use shoal_docker::host::keys::Keys;
 use shoal_flags::args::container::{Container, Inspect, Kill, Named, One, Port, Ps, Rename, Rm, Start, Stats, Stop};
 use shoal_proto::pb;
 use std::{process::ExitCode, sync::Once, time::Duration};
@@ -60,7 +61,7 @@ pub(super) async fn run(daemon: &Connection, verb: &Container) -> Result<ExitCod
                 return Err(Failure::new(Exit::Conflict, message));
             }
             let tty = found.spec.clone().and_then(|s| s.container).is_some_and(|c| c.tty);
-            let detach = terminal::Keys::parse(&a.detach_keys)?;
+            let detach = Keys::parse(&a.detach_keys)?;
             let input = session::Input { stdin: !a.no_stdin, tty, detach, redraw: true };
             let attached = async {
                 let session = session::attach(&client, &found, input).await?;
@@ -196,7 +197,7 @@ async fn start(client: &Client, a: &Start) -> Result<ExitCode, Failure> {
         };
         let found = of_type(client, name, node, CONTAINER).await?;
         let tty = found.spec.clone().and_then(|s| s.container).is_some_and(|c| c.tty);
-        let detach = terminal::Keys::parse(&a.detach_keys)?;
+        let detach = Keys::parse(&a.detach_keys)?;
         let input = session::Input { stdin: a.interactive, tty, detach, redraw: false };
         let session = session::attach(client, &found, input).await?;
         let start = started(client, name, node, false).await?;

@@ -3,6 +3,7 @@
 use futures::future::{Either, select};
 use shoal_client::{Client, containers::descriptions, request_id};
 use shoal_common::Platform;
+use shoal_docker::host::keys::Keys;
 use shoal_flags::{
     args::container::{Create, Run},
     run::{
@@ -17,9 +18,7 @@ use tonic::{Code, Status};
 use super::{
     CONTAINER, could_start, ending, of_type, one, reference,
     session::{self, Over, Session, Signals},
-    settled,
-    terminal::Keys,
-    until,
+    settled, until,
 };
 use crate::{
     connection::Connection,

@@ -2,6 +2,7 @@
 
 use futures::StreamExt as _;
 use shoal_client::Client;
+use shoal_docker::host::keys::{Keys, Pressed};
 use shoal_proto::pb;
 use std::{
     io::{self, IsTerminal as _},
@@ -18,7 +19,7 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use super::terminal::{Keys, Pressed, Raw, size, sizes};
+use super::terminal::{Raw, size, sizes};
 use crate::{
     failure::{Exit, Failure},
     out,

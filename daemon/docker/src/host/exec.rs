@@ -76,7 +76,7 @@ impl Exec {
             start,
             stdout: fields.take("AttachStdout")?,
             stderr: fields.take("AttachStderr")?,
-            detach_keys: Keys::parse(&fields.take::<String>("DetachKeys")?)?,
+            detach_keys: Keys::parse_or_default(&fields.take::<String>("DetachKeys")?)?,
             size: window(fields.take("ConsoleSize")?),
         };
         // Clients repeat the container of the path, and what they will say at the start.

@@ -25,11 +25,8 @@ impl Default for Keys {
 }
 
 impl Keys {
-    /// Parses `ctrl-p,ctrl-q` or single characters such as `a,b`. An empty text means the default.
+    /// Parses `ctrl-p,ctrl-q` or single characters such as `a,b`.
     pub fn parse(text: &str) -> Result<Self, Invalid> {
-        if text.is_empty() {
-            return Ok(Self::default());
-        }
         let key = |word: &str| match (word.strip_prefix("ctrl-").map(str::as_bytes), word.as_bytes()) {
             (Some([key @ (b'a'..=b'z' | b'@' | b'['..=b'_')]), _) => Some(key & 0x1f),
             (None, [key]) => Some(*key),
@@ -39,6 +36,11 @@ impl Keys {
         let keys =
             keys.ok_or_else(|| Invalid::new("detach-keys", text, "expected keys such as ctrl-p,ctrl-q or a,b"))?;
         Ok(Self { keys, pressed: 0 })
+    }
+
+    /// In Docker's API, an empty text selects the default keys.
+    pub fn parse_or_default(text: &str) -> Result<Self, Invalid> {
+        if text.is_empty() { Ok(Self::default()) } else { Self::parse(text) }
     }
 
     /// Splits typed bytes into input for the process and the detach keys. Holds back the beginning of the detach keys
@@ -73,14 +75,15 @@ mod tests {
         let mut keys = Keys::default();
         assert_eq!(keys.press(b"ls\n\x10"), Pressed::Through(b"ls\n".to_vec()));
         assert_eq!(keys.press(b"x"), Pressed::Through(b"\x10x".to_vec()));
-        assert_eq!(keys.press(b"\x10\x10\x11rest"), Pressed::Leave(b"\x10".to_vec()));
+        assert_eq!(keys.press(b"a\x10"), Pressed::Through(b"a".to_vec()));
+        assert_eq!(keys.press(b"\x10\x11rest"), Pressed::Leave(b"\x10".to_vec()));
     }
 
     #[test]
     fn keys_are_letters_with_or_without_ctrl() {
-        assert_eq!(Keys::parse("ctrl-p,ctrl-q"), Keys::parse(""));
+        assert_eq!(Keys::parse("ctrl-p,ctrl-q"), Keys::parse_or_default(""));
         assert_eq!(Keys::parse("a,ctrl-],ctrl-@").unwrap().keys, [b'a', 29, 0]);
-        for bad in ["ctrl-", "ctrl-pp", "ab", "a,,b", "ä"] {
+        for bad in ["", "ctrl-", "ctrl-pp", "ab", "a,,b", "ä"] {
             assert!(Keys::parse(bad).is_err(), "{bad}");
         }
     }

@@ -1,11 +1,11 @@
 //! Generates names for services and containers without one.
 
-const HOW: [&str; 32] = [
+const ADJECTIVES: [&str; 32] = [
     "agile", "amber", "bold", "brave", "bright", "brisk", "calm", "clear", "clever", "coral", "deep", "eager", "early",
     "fleet", "gentle", "golden", "keen", "kind", "lively", "lucid", "merry", "nimble", "proud", "quick", "quiet",
     "silver", "steady", "still", "swift", "tidal", "vivid", "wise",
 ];
-const WHO: [&str; 32] = [
+const FISH: [&str; 32] = [
     "anchovy", "barbel", "bream", "capelin", "char", "cod", "dace", "dorado", "eel", "flounder", "goby", "grayling",
     "haddock", "hake", "halibut", "herring", "ide", "lamprey", "ling", "mackerel", "minnow", "mullet", "perch", "pike",
     "pilchard", "plaice", "roach", "salmon", "smelt", "sprat", "tench", "turbot",
@@ -14,7 +14,7 @@ const WHO: [&str; 32] = [
 /// Turns any number into a DNS label; there are about a million.
 pub fn name(random: u64) -> String {
     let pick = |list: &[&'static str; 32], shift: u32| list[usize::from((random >> shift) as u8 % 32)];
-    format!("{}-{}-{}", pick(&HOW, 0), pick(&WHO, 8), (random >> 16) % 1000)
+    format!("{}-{}-{}", pick(&ADJECTIVES, 0), pick(&FISH, 8), (random >> 16) % 1000)
 }
 
 #[cfg(test)]

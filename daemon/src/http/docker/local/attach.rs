@@ -34,7 +34,7 @@ struct Attached {
 impl Engine {
     /// The host knows of the client before it gets its answer, so it misses nothing of a start that it requests then.
     pub(super) async fn attach(&self, name: &str, query: &Query, caller: Caller) -> Answer<Response> {
-        let keys = Keys::parse(query.text("detachKeys"))?;
+        let keys = Keys::parse_or_default(query.text("detachKeys"))?;
         let container = self.one_container(name).await?;
         let spec = container.spec.clone().and_then(|spec| spec.container).unwrap_or_default();
         let (sent, (input, queued)) = (Sent::of(&spec), stream::input());

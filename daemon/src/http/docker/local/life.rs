@@ -25,7 +25,7 @@ const WAIT_PAUSE: Duration = Duration::from_secs(1);
 
 impl Engine {
     pub(super) async fn start(&self, name: &str, query: &Query) -> Answer<StatusCode> {
-        Keys::parse(query.text("detachKeys"))?;
+        Keys::parse_or_default(query.text("detachKeys"))?;
         refuse(query, "checkpoint")?;
         let found = self.one_container(name).await?;
         if runs(&found) {
