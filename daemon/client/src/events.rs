@@ -1,7 +1,7 @@
 //! Events of the cluster, for `shoal events` and for Docker's clients.
 
 use futures::{Stream, stream};
-use shoal_docker::host::sent;
+use shoal_docker::container::client_config;
 use shoal_proto::pb;
 use std::{error::Error as _, time::Duration};
 use tokio::time::sleep;
@@ -50,7 +50,7 @@ impl Follow {
             };
             match next {
                 Ok(Some(mut message)) => {
-                    message.events.iter_mut().for_each(|event| drop(event.attributes.remove(sent::LABEL)));
+                    message.events.iter_mut().for_each(|event| drop(event.attributes.remove(client_config::LABEL)));
                     self.asked.after = message.index;
                     return Ok(Some(message));
                 }

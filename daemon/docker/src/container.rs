@@ -1,6 +1,7 @@
 //! Standalone containers, in Docker's shape.
 
 mod api;
+pub mod client_config;
 mod inspect;
 mod summary;
 
@@ -9,7 +10,6 @@ use shoal_proto::pb;
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
-    host::sent,
     merged::Merged,
     text::{approximately, listed, some_id, time},
 };
@@ -49,7 +49,7 @@ pub fn row(c: &pb::Container, described: Option<&pb::Description>, now_ms: u64) 
     let spec = c.spec.clone().unwrap_or_default();
     let container = spec.container.unwrap_or_default();
     let mut merged = Merged::of(&container, described.and_then(|d| d.image.as_ref()));
-    merged.labels.remove(sent::LABEL);
+    merged.labels.remove(client_config::LABEL);
     let ago = |ms: u64| approximately(Duration::from_millis(now_ms.saturating_sub(ms)));
     let paused = described.is_some_and(|described| described.paused);
     let words: Vec<&str> = merged.command().map(String::as_str).collect();

@@ -1,5 +1,7 @@
 //! Mounts, as Docker's API shows them in a service's spec.
 
+pub(crate) mod parse;
+
 use serde::Serialize;
 use shoal_proto::pb;
 use std::collections::BTreeMap;

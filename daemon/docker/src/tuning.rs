@@ -1,7 +1,10 @@
 //! Less common options of a container: in `HostConfig`, and in a service's spec.
 
 use serde::Serialize;
-use shoal_common::service;
+use shoal_common::{
+    Invalid,
+    service::{self, Tuning},
+};
 use shoal_proto::pb;
 use std::collections::BTreeMap;
 
@@ -143,4 +146,10 @@ impl From<&pb::ContainerSpec> for ServiceTuning {
             log_config: Some(all.log_config).filter(|_| !c.log_driver.is_empty() || !c.log_options.is_empty()),
         }
     }
+}
+
+pub(crate) fn parse_security_options(options: &[String]) -> Result<Tuning, Invalid> {
+    let mut tuning = Tuning::default();
+    options.iter().try_for_each(|option| tuning.secure(option)).map_err(|e| e.at("HostConfig.SecurityOpt"))?;
+    Ok(tuning)
 }

@@ -1,16 +1,16 @@
 //! The output of `inspect` for a container.
 
+mod respell;
+
 use ipnet::IpNet;
 use serde::Serialize;
 use shoal_common::{network::BridgeOptions, service::Propagation};
 use shoal_proto::pb;
 use std::{collections::BTreeMap, net::IpAddr};
 
-use super::{health, network_mode};
+use super::{client_config::ClientConfig, health, network_mode};
 use crate::{
-    Empty, Labels,
-    host::sent::Sent,
-    is_default,
+    Empty, Labels, is_default,
     merged::Merged,
     mount::Mount,
     set_of,
@@ -317,7 +317,7 @@ pub fn inspected(
         },
         sidecars: c.sidecars.iter().map(|s| SidecarRef { id: some_id("task", s.id), name: s.name.clone() }).collect(),
     };
-    Sent::of(&container).show(&container, &mut shown);
+    ClientConfig::of(&container).show(&container, &mut shown);
     shown
 }
 

@@ -8,7 +8,8 @@ use shoal_common::{
 use shoal_proto::pb;
 use std::collections::BTreeMap;
 
-use super::{fields::Fields, mounts, network, sent::Sent, tuning};
+use super::{fields::Fields, mounts, network, tuning};
+use crate::container::client_config::ClientConfig;
 
 /// Docker's -1 means "wait forever" before SIGKILL. This is a year.
 const MAX_GRACE_MS: u64 = 365 * 24 * 3_600_000;
@@ -17,7 +18,7 @@ const MAX_GRACE_MS: u64 = 365 * 24 * 3_600_000;
 #[derive(Debug)]
 pub struct Creation {
     spec: pb::RunSpec,
-    sent: Sent,
+    sent: ClientConfig,
     /// The entrypoint is an empty list: it drops the image's entrypoint, and keeps its command.
     keeps_command: bool,
 }
@@ -31,7 +32,7 @@ pub struct Completed {
 
 impl Creation {
     pub fn parse(body: &[u8]) -> Result<Self, Invalid> {
-        let (mut config, mut sent) = (Fields::parse(body)?, Sent::default());
+        let (mut config, mut sent) = (Fields::parse(body)?, ClientConfig::default());
         let mut host = config.object("HostConfig")?;
         let mut container = process(&mut config, &mut sent)?;
         let keeps_command = container.has_entrypoint && container.entrypoint.is_empty();
@@ -119,7 +120,7 @@ pub fn grace_ms(seconds: i64) -> u64 {
     u64::try_from(seconds).map_or(MAX_GRACE_MS, |seconds| seconds.saturating_mul(1000).min(MAX_GRACE_MS))
 }
 
-fn process(config: &mut Fields, sent: &mut Sent) -> Result<pb::ContainerSpec, Invalid> {
+fn process(config: &mut Fields, sent: &mut ClientConfig) -> Result<pb::ContainerSpec, Invalid> {
     let image = config.text("Image")?.ok_or_else(|| config.invalid("Image", "", "the name or id of an image"))?;
     let env;
     (env, sent.unset_env) = environment(config)?;

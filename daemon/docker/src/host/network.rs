@@ -4,8 +4,8 @@ use shoal_common::{Invalid, network::BridgeOptions, port::ExposedPort};
 use shoal_proto::pb;
 use std::collections::BTreeSet;
 
-use super::{fields::Fields, sent::Sent};
-use crate::id;
+use super::fields::Fields;
+use crate::{container::client_config::ClientConfig, id};
 
 /// What `inspect` shows of an endpoint. Clients that copy a container send it back, and Docker ignores it too.
 const ASSIGNED: [&str; 10] = [
@@ -22,7 +22,7 @@ const ASSIGNED: [&str; 10] = [
 ];
 
 /// The parts of a spec that are about its network.
-pub(super) fn read(config: &mut Fields, host: &mut Fields, sent: &mut Sent) -> Result<pb::RunSpec, Invalid> {
+pub(super) fn read(config: &mut Fields, host: &mut Fields, sent: &mut ClientConfig) -> Result<pb::RunSpec, Invalid> {
     sent.network_mode = host.take("NetworkMode")?;
     sent.publish_all_ports = host.take("PublishAllPorts")?;
     let mode = if config.take("NetworkDisabled")? { "none" } else { &sent.network_mode };

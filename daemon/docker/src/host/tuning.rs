@@ -1,12 +1,10 @@
 //! The limits and privileges in `HostConfig`.
 
-use shoal_common::{
-    Invalid,
-    service::{HostNamespaces, Tuning},
-};
+use shoal_common::{Invalid, service::HostNamespaces};
 use shoal_proto::pb;
 
-use super::{fields::Fields, sent::Sent};
+use super::fields::Fields;
+use crate::{container::client_config::ClientConfig, tuning::parse_security_options};
 
 pub(super) fn resources(host: &mut Fields) -> Result<pb::Resources, Invalid> {
     Ok(pb::Resources {
@@ -17,7 +15,7 @@ pub(super) fn resources(host: &mut Fields) -> Result<pb::Resources, Invalid> {
     })
 }
 
-pub(super) fn read(host: &mut Fields, to: &mut pb::ContainerSpec, sent: &mut Sent) -> Result<(), Invalid> {
+pub(super) fn read(host: &mut Fields, to: &mut pb::ContainerSpec, sent: &mut ClientConfig) -> Result<(), Invalid> {
     to.privileged = host.take("Privileged")?;
     to.read_only = host.take("ReadonlyRootfs")?;
     to.init = host.take("Init")?;
@@ -35,9 +33,9 @@ pub(super) fn read(host: &mut Fields, to: &mut pb::ContainerSpec, sent: &mut Sen
     sent.cap_drop = host.words("CapDrop")?.unwrap_or_default();
     (to.cap_add, to.cap_drop) = (sent.cap_add.clone(), sent.cap_drop.clone());
     sent.security_opt = host.take("SecurityOpt")?;
-    let secured = secured(&sent.security_opt)?;
-    (to.no_new_privileges, to.unconfined) = (secured.no_new_privileges, secured.unconfined);
-    to.apparmor = secured.apparmor.unwrap_or_default();
+    let security = parse_security_options(&sent.security_opt)?;
+    (to.no_new_privileges, to.unconfined) = (security.no_new_privileges, security.unconfined);
+    to.apparmor = security.apparmor.unwrap_or_default();
 
     let mut log = host.object("LogConfig")?;
     (sent.log_driver, sent.log_options) = (log.take("Type")?, log.take("Config")?);
@@ -68,12 +66,6 @@ fn refuse_zeros(host: &mut Fields, privileged: bool) -> Result<(), Invalid> {
         }
     }
     Ok(())
-}
-
-pub(super) fn secured(options: &[String]) -> Result<Tuning, Invalid> {
-    let mut tuning = Tuning::default();
-    options.iter().try_for_each(|option| tuning.secure(option)).map_err(|e| e.at("HostConfig.SecurityOpt"))?;
-    Ok(tuning)
 }
 
 fn ulimit(mut limit: Fields) -> Result<String, Invalid> {

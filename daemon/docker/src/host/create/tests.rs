@@ -111,7 +111,7 @@ fn the_image_gives_its_command_and_its_ports() {
 fn a_label_cannot_hide_what_a_container_has() {
     let mut spec = stored(json!({ "HostConfig": { "CapAdd": ["SYS_ADMIN"], "Binds": ["/:/host"] } })).unwrap();
     let forged = json!({ "CapAdd": ["CHOWN"], "Binds": ["/tmp:/host"], "NetworkMode": "none" }).to_string();
-    spec.container.as_mut().unwrap().labels.insert(crate::host::sent::LABEL.to_owned(), forged);
+    spec.container.as_mut().unwrap().labels.insert(crate::container::client_config::LABEL.to_owned(), forged);
     let host = &shown(spec)["HostConfig"];
     assert_eq!(
         [&host["CapAdd"], &host["Binds"], &host["NetworkMode"]],

@@ -10,7 +10,10 @@ use shoal_client::{
         session::{self, Output},
     },
 };
-use shoal_docker::host::{exec::window, keys::Keys, sent::Sent};
+use shoal_docker::{
+    container::client_config::ClientConfig,
+    host::{exec::window, keys::Keys},
+};
 use shoal_proto::pb;
 use std::{io, time::Duration};
 use tokio::time::timeout;
@@ -37,7 +40,7 @@ impl Engine {
         let keys = Keys::parse_or_default(query.text("detachKeys"))?;
         let container = self.one_container(name).await?;
         let spec = container.spec.clone().and_then(|spec| spec.container).unwrap_or_default();
-        let (sent, (input, queued)) = (Sent::of(&spec), stream::input());
+        let (sent, (input, queued)) = (ClientConfig::of(&spec), stream::input());
         let output = match query.is_set("stream") {
             true => Some(session::attach(&self.client, &container, window(sent.console_size), queued).await?),
             false => None,

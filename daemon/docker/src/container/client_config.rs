@@ -1,0 +1,60 @@
+//! What a client has sent for a container and its spec does not hold, or holds in other words.
+//!
+//! Clients compare `inspect` with what they would send, and replace a container that differs. So this is kept in a label,
+//! which listings and events leave out. It has no values of the environment and no options of volumes. Anybody can set a
+//! label, so a spelling is shown only while it means what the spec says.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use shoal_proto::pb;
+use std::collections::BTreeMap;
+
+use crate::Labels;
+
+pub const LABEL: &str = "shoal.docker.sent";
+
+/// It is stored, so fields may be added but never change.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ClientConfig {
+    /// The end of an attached client's input is the end of the container's.
+    pub stdin_once: bool,
+    /// Rows and columns.
+    pub console_size: [u32; 2],
+    pub(crate) attach_stdin: bool,
+    pub(crate) attach_stdout: bool,
+    pub(crate) attach_stderr: bool,
+    pub(crate) unset_env: Vec<String>,
+    pub(crate) volumes: Vec<String>,
+    pub(crate) binds: Vec<String>,
+    /// The targets of `Mounts`.
+    pub(crate) mounts: Vec<String>,
+    pub(crate) tmpfs: BTreeMap<String, String>,
+    pub(crate) volumes_from: Vec<String>,
+    pub(crate) network_mode: String,
+    pub(crate) publish_all_ports: bool,
+    pub(crate) cap_add: Vec<String>,
+    pub(crate) cap_drop: Vec<String>,
+    pub(crate) security_opt: Vec<String>,
+    pub(crate) log_driver: String,
+    pub(crate) log_options: BTreeMap<String, String>,
+    pub(crate) ipc_mode: String,
+    pub(crate) cgroupns_mode: String,
+    pub(crate) isolation: String,
+    pub(crate) runtime: String,
+}
+
+impl ClientConfig {
+    /// Empty for a container that was not created through the API.
+    pub fn of(container: &pb::ContainerSpec) -> Self {
+        container.labels.get(LABEL).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+    }
+
+    pub(crate) fn store(&self, labels: &mut Labels) {
+        labels.remove(LABEL);
+        if let [Ok(Value::Object(mut own)), Ok(usual)] = [self, &Self::default()].map(serde_json::to_value) {
+            own.retain(|name, value| usual.get(name) != Some(&*value));
+            labels.extend((!own.is_empty()).then(|| (LABEL.to_owned(), Value::Object(own).to_string())));
+        }
+    }
+}
