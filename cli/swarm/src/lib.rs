@@ -1,11 +1,11 @@
 //! From what a Docker Swarm answers to stack files, and a report of what would not move.
 //!
-//! This crate is pure. It takes each field that it translates out of Docker's JSON, and reports what is left. So a field
+//! This crate is pure. It reports each field of a service that it has not translated. So a field
 //! that it does not know is never dropped silently.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod fields;
+mod convert;
 mod objects;
 mod report;
 mod service;
@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 use shoal_common::{Name, file::FileName};
 use std::collections::{BTreeMap, BTreeSet};
 
-use fields::{put, text, with_doubled_dollars};
-use objects::{Objects, Uses};
+use convert::{put, text, with_doubled_dollars};
+use objects::{LeftOut, Objects, Uses};
 
 const NAMESPACE: &str = "com.docker.stack.namespace";
 /// The stack of the services that have none.
@@ -78,7 +78,7 @@ pub fn export(swarm: &Swarm) -> Export {
                 put(file, &["services", key.as_str()], translated);
                 export.problems.extend(left.iter().map(|field| format!("service {name}: {field} does not move")));
             }
-            Err(why) => export.problems.push(format!("service {name} is left out: {why}")),
+            Err(LeftOut(why)) => export.problems.push(format!("service {name} is left out: {why}")),
         }
     }
     files.retain(|_, file| file.get("services").is_some());

@@ -1,30 +1,40 @@
 //! The networks, volumes, secrets and configs that the services of one stack refer to. All keep their full names.
 
 use serde_json::{Value, json};
-use shoal_common::Name;
+use shoal_common::{Invalid, Name};
+use shoal_json::Object;
 use std::collections::BTreeSet;
 
 use crate::{
     Swarm,
-    fields::{
+    convert::{
         Field,
         Unit::{Labels, Same},
-        carried, carry, items, pairs, push, put, take, text,
+        converted, copy_fields, pairs, push, put, text,
     },
     lower_case, stack_of,
 };
 
 const MOUNT: &[Field] = &[
-    ("/Type", "type", Same),
-    ("/Source", "source", Same),
-    ("/Target", "target", Same),
-    ("/ReadOnly", "read_only", Same),
-    ("/BindOptions/Propagation", "bind.propagation", Same),
-    ("/BindOptions/CreateMountpoint", "bind.create_host_path", Same),
-    ("/VolumeOptions/NoCopy", "volume.nocopy", Same),
-    ("/VolumeOptions/Subpath", "volume.subpath", Same),
-    ("/TmpfsOptions/SizeBytes", "tmpfs.size", Same),
+    ("Type", "type", Same),
+    ("Source", "source", Same),
+    ("Target", "target", Same),
+    ("ReadOnly", "read_only", Same),
+    ("BindOptions.Propagation", "bind.propagation", Same),
+    ("BindOptions.CreateMountpoint", "bind.create_host_path", Same),
+    ("VolumeOptions.NoCopy", "volume.nocopy", Same),
+    ("VolumeOptions.Subpath", "volume.subpath", Same),
+    ("TmpfsOptions.SizeBytes", "tmpfs.size", Same),
 ];
+
+/// The reason why a service cannot run on Shoal at all.
+pub(crate) struct LeftOut(pub(crate) String);
+
+impl From<Invalid> for LeftOut {
+    fn from(invalid: Invalid) -> Self {
+        Self(invalid.to_string())
+    }
+}
 
 /// What a stack uses, by name.
 #[derive(Debug, Default)]
@@ -42,68 +52,68 @@ pub(crate) struct Objects<'a> {
 }
 
 impl Objects<'_> {
-    pub(crate) fn attach(&mut self, attachment: &mut Value, service: &Name, to: &mut Value) -> Result<(), String> {
-        let target = take(attachment, "/Target");
+    pub(crate) fn attach(&mut self, attachment: &Object, service: &Name, to: &mut Value) -> Result<(), LeftOut> {
+        let target: String = attachment.get("Target")?;
         let network = self.swarm.networks.iter().find(|network| network["Id"] == target || network["Name"] == target);
-        let network = network.ok_or_else(|| format!("Docker does not know its network {target}"))?;
+        let network = network.ok_or_else(|| LeftOut(format!("Docker does not know its network {target:?}")))?;
         let name = text(network, "/Name");
-        let definition = if self.owns(network) { definition(network) } else { json!({"external": true}) };
+        let definition = if self.owns(network) { definition(network)? } else { json!({"external": true}) };
         let key = self.declare("networks", name, definition);
         self.uses.networks.extend((network["Driver"] != "host").then(|| name.to_owned()));
         put(to, &["networks", &key], Value::Null);
         // A deploy adds this one.
-        let aliases = items(attachment, "/Aliases").map(Value::take).filter(|alias| alias != service.as_str());
-        aliases.for_each(|alias| push(to, &["networks", &key, "aliases"], alias));
+        let aliases = attachment.get::<Vec<String>>("Aliases")?.into_iter().filter(|alias| alias != service.as_str());
+        aliases.for_each(|alias| push(to, &["networks", &key, "aliases"], alias.into()));
         Ok(())
     }
 
-    pub(crate) fn mount(&mut self, mount: &mut Value) -> Result<Value, String> {
-        let mut to = carried(mount, MOUNT);
-        take(mount, "/Consistency");
-        if let Some(mode) = take(mount, "/TmpfsOptions/Mode").as_u64().filter(|mode| *mode != 0) {
+    pub(crate) fn mount(&mut self, mount: &Object) -> Result<Value, LeftOut> {
+        let mut to = converted(mount, MOUNT)?;
+        mount.ignore(&["Consistency"]);
+        if let Some(mode) = mount.object("TmpfsOptions")?.optional::<u64>("Mode")?.filter(|mode| *mode != 0) {
             put(&mut to, &["tmpfs", "mode"], format!("0{mode:o}").into());
         }
         let name = text(&to, "/source").to_owned();
         match text(&to, "/type") {
             "bind" | "tmpfs" => {}
             "volume" => {
-                let driver = take(mount, "/VolumeOptions/DriverConfig/Name");
-                if !matches!(text(&driver, ""), "" | "local") {
-                    return Err(format!("volume {name} needs the plugin {driver}, and Shoal has no volume plugins"));
+                let driver = mount.object("VolumeOptions")?.object("DriverConfig")?.text_or("Name", "local")?;
+                if driver != "local" {
+                    let why = format!("volume {name} needs the plugin {driver:?}, and Shoal has no volume plugins");
+                    return Err(LeftOut(why));
                 }
                 let fields = [
-                    ("/VolumeOptions/Labels", "labels", Labels),
-                    ("/VolumeOptions/DriverConfig/Options", "driver_opts", Same),
+                    ("VolumeOptions.Labels", "labels", Labels),
+                    ("VolumeOptions.DriverConfig.Options", "driver_opts", Same),
                 ];
-                let definition = carried(mount, &fields);
+                let definition = converted(mount, &fields)?;
                 if !name.is_empty() {
                     to["source"] = self.declare("volumes", &name, definition).into();
                 }
             }
-            other => return Err(format!("Shoal has no mounts of type {other:?}")),
+            other => return Err(LeftOut(format!("Shoal has no mounts of type {other:?}"))),
         }
         Ok(to)
     }
 
     /// A file never has the content of a secret.
-    pub(crate) fn secret(&mut self, reference: &mut Value) -> Value {
-        let name = take(reference, "/SecretName");
-        take(reference, "/SecretID");
-        granted(reference, self.declare("secrets", text(&name, ""), json!({"external": true})))
+    pub(crate) fn secret(&mut self, reference: &Object) -> Result<Value, Invalid> {
+        let name: String = reference.get("SecretName")?;
+        reference.ignore(&["SecretID"]);
+        granted(reference, self.declare("secrets", &name, json!({"external": true})))
     }
 
-    pub(crate) fn config(&mut self, reference: &mut Value) -> Value {
-        let (name, id) = (take(reference, "/ConfigName"), take(reference, "/ConfigID"));
-        let name = text(&name, "");
+    pub(crate) fn config(&mut self, reference: &Object) -> Result<Value, Invalid> {
+        let (name, id): (String, String) = (reference.get("ConfigName")?, reference.get("ConfigID")?);
         let config = self.swarm.configs.iter().find(|config| config["ID"] == id).map(|config| &config["Spec"]);
-        let definition = config.filter(|config| self.owns(config)).map_or(json!({"external": true}), |config| {
-            let mut definition = json!({"file": format!("configs/{name}")});
-            let fields = [("/Labels", "labels", Labels), ("/Templating/Name", "template_driver", Same)];
-            carry(&mut config.clone(), &mut definition, &fields);
-            definition
-        });
-        self.uses.configs.insert(name.to_owned());
-        granted(reference, self.declare("configs", name, definition))
+        let mut definition = json!({"external": true});
+        if let Some(config) = config.filter(|config| self.owns(config)) {
+            definition = json!({"file": format!("configs/{name}")});
+            let fields = [("Labels", "labels", Labels), ("Templating.Name", "template_driver", Same)];
+            copy_fields(&Object::new(config), &mut definition, &fields)?;
+        }
+        self.uses.configs.insert(name.clone());
+        granted(reference, self.declare("configs", &name, definition))
     }
 
     fn owns(&self, object: &Value) -> bool {
@@ -124,31 +134,31 @@ impl Objects<'_> {
     }
 }
 
-fn granted(reference: &mut Value, source: String) -> Value {
+fn granted(reference: &Object, source: String) -> Result<Value, Invalid> {
     let mut to = json!({"source": source});
-    carry(
+    copy_fields(
         reference,
         &mut to,
-        &[("/File/Name", "target", Same), ("/File/UID", "uid", Same), ("/File/GID", "gid", Same)],
-    );
-    if let Some(mode) = take(reference, "/File/Mode").as_u64() {
+        &[("File.Name", "target", Same), ("File.UID", "uid", Same), ("File.GID", "gid", Same)],
+    )?;
+    if let Some(mode) = reference.object("File")?.optional::<u64>("Mode")? {
         to["mode"] = format!("0{mode:o}").into();
     }
-    to
+    Ok(to)
 }
 
 /// Without subnets: Docker does not tell those that a user has named from those that it has chosen.
-fn definition(network: &Value) -> Value {
+fn definition(network: &Value) -> Result<Value, Invalid> {
     let fields = [
-        ("/Driver", "driver", Same),
-        ("/Attachable", "attachable", Same),
-        ("/Internal", "internal", Same),
-        ("/EnableIPv6", "enable_ipv6", Same),
-        ("/Labels", "labels", Labels),
+        ("Driver", "driver", Same),
+        ("Attachable", "attachable", Same),
+        ("Internal", "internal", Same),
+        ("EnableIPv6", "enable_ipv6", Same),
+        ("Labels", "labels", Labels),
     ];
-    let mut definition = carried(&mut network.clone(), &fields);
+    let mut definition = converted(&Object::new(network), &fields)?;
     options(network).for_each(|(key, value)| put(&mut definition, &["driver_opts", key], value.into()));
-    definition
+    Ok(definition)
 }
 
 /// Those that its user has set.

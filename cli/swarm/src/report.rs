@@ -4,7 +4,7 @@ use serde_json::Value;
 use shoal_common::Name;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Swarm, fields::text, objects::Uses, sorted};
+use crate::{Swarm, convert::text, objects::Uses, sorted};
 
 pub(crate) fn problems(swarm: &Swarm) -> Vec<String> {
     let of_plugins = swarm.secrets.iter().filter(|secret| !text(secret, "/Spec/Driver/Name").is_empty());

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     Swarm,
-    fields::{pairs, text},
+    convert::{pairs, text},
     lower_case,
     objects::{Uses, options},
     sorted, stack_of,

@@ -70,6 +70,9 @@ pub struct TmpfsOptions {
     pub uid: u32,
     #[serde(rename = "GID", skip_serializing_if = "is_default")]
     pub gid: u32,
+    /// Only the API fills it in, for services.
+    #[serde(skip_serializing_if = "is_default")]
+    pub options: Vec<[&'static str; 1]>,
 }
 
 impl From<pb::Mount> for Mount {
@@ -97,6 +100,7 @@ impl From<pb::Mount> for Mount {
                 exec: m.tmpfs_exec,
                 uid: m.tmpfs_uid.unwrap_or(0),
                 gid: m.tmpfs_gid.unwrap_or(0),
+                options: Vec::new(),
             },
         }
     }

@@ -61,18 +61,22 @@ pub fn row(s: &pb::Service) -> Row {
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Service {
+pub struct Service<S = ServiceSpec> {
     #[serde(rename = "ID")]
     pub id: String,
     pub version: Version,
     pub created_at: String,
     pub updated_at: String,
-    pub spec: ServiceSpec,
+    pub spec: S,
     pub endpoint: Endpoint,
     pub update_status: Option<UpdateStatus>,
-    /// Only in lists, for clients that ask for it.
+    // Only the API fills in these fields.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service_status: Option<ServiceStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previous_spec: Option<S>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job_status: Option<JobStatus>,
     // Shoal's own fields.
     /// Changes only with what tasks are created from. A change of ports needs no new tasks.
     pub spec_version: Version,
@@ -100,9 +104,10 @@ pub struct VirtualIp {
     pub network_id: String,
     pub addr: String,
     // Shoal's own fields.
-    pub network: String,
-    #[serde(rename = "IPv6")]
-    pub ipv6: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub network: Option<String>,
+    #[serde(rename = "IPv6", skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -126,6 +131,12 @@ pub struct ServiceStatus {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
+pub struct JobStatus {
+    pub job_iteration: Version,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
 pub struct Sidecar {
     pub name: String,
     pub container_spec: ContainerSpec,
@@ -143,12 +154,17 @@ pub struct Earlier {
 }
 
 pub fn inspected(s: &pb::Service) -> Service {
+    with_spec(s, s.spec.clone().unwrap_or_default().into())
+}
+
+/// As [`inspected`], with the caller's form of the spec.
+pub(crate) fn with_spec<S>(s: &pb::Service, shown: S) -> Service<S> {
     let spec = s.spec.clone().unwrap_or_default();
     let vip = |v: &pb::Vip| VirtualIp {
         network_id: some_id("net", v.network),
         addr: v.v4.clone(),
-        network: v.network_name.clone(),
-        ipv6: v.v6.clone(),
+        network: Some(v.network_name.clone()),
+        ipv6: Some(v.v6.clone()),
     };
     let sidecar = |s: pb::Sidecar| Sidecar {
         name: s.name,
@@ -161,20 +177,21 @@ pub fn inspected(s: &pb::Service) -> Service {
         failed: e.failed,
         container_spec: e.spec.and_then(|spec| spec.container).unwrap_or_default().into(),
     };
-    let shown = ServiceSpec::from(spec.clone());
     Service {
         id: some_id("svc", s.id),
         version: Version { index: s.version },
         created_at: time(s.created_ms),
         updated_at: time(s.updated_ms),
         endpoint: Endpoint {
-            spec: shown.endpoint_spec.clone(),
+            spec: EndpointSpec::from(&spec),
             ports: s.ports.iter().cloned().map(Into::into).collect(),
             virtual_ips: s.vips.iter().map(vip).collect(),
         },
         spec: shown,
         update_status: s.update.as_ref().map(update_status),
         service_status: None,
+        previous_spec: None,
+        job_status: None,
         spec_version: Version { index: s.spec_version },
         sidecars: spec.sidecars.into_iter().map(sidecar).collect(),
         earlier: s.earlier.iter().cloned().map(earlier).collect(),

@@ -153,3 +153,9 @@ pub(crate) fn parse_security_options(options: &[String]) -> Result<Tuning, Inval
     options.iter().try_for_each(|option| tuning.secure(option)).map_err(|e| e.at("HostConfig.SecurityOpt"))?;
     Ok(tuning)
 }
+
+/// Spells a capability as Shoal stores it: in upper case, and without `CAP_`.
+pub(crate) fn capability(name: &str) -> String {
+    let upper = name.to_ascii_uppercase();
+    upper.strip_prefix("CAP_").unwrap_or(&upper).to_owned()
+}

@@ -31,7 +31,8 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("shoal-dns", &["shoal-common"]),
     ("shoal-guest", &["shoal-common"]),
     ("shoal-compose", &["shoal-common"]),
-    ("shoal-swarm", &["shoal-common"]),
+    ("shoal-json", &["shoal-common"]),
+    ("shoal-swarm", &["shoal-common", "shoal-json"]),
     ("shoal-template", &["shoal-common"]),
     (
         "shoal-agent",
@@ -49,7 +50,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "shoal-template",
         ],
     ),
-    ("shoal-docker", &["shoal-common", "shoal-proto"]),
+    ("shoal-docker", &["shoal-common", "shoal-json", "shoal-proto"]),
     // rt for the files of contexts, and the task that attends to ssh.
     ("shoal-client", &["shoal-common", "shoal-rt", "shoal-proto", "shoal-docker"]),
     (
@@ -104,6 +105,7 @@ const PURE: &[&str] = &[
     "shoal-plan",
     "shoal-guest",
     "shoal-compose",
+    "shoal-json",
     "shoal-swarm",
     "shoal-template",
 ];

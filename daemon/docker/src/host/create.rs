@@ -5,10 +5,11 @@ use shoal_common::{
     container::{Kind, RestartMode},
     service::ContainerSpec,
 };
+use shoal_json::Object;
 use shoal_proto::pb;
 use std::collections::BTreeMap;
 
-use super::{fields::Fields, mounts, network, tuning};
+use super::{mounts, network, tuning};
 use crate::container::client_config::ClientConfig;
 
 /// Docker's -1 means "wait forever" before SIGKILL. This is a year.
@@ -32,26 +33,30 @@ pub struct Completed {
 
 impl Creation {
     pub fn parse(body: &[u8]) -> Result<Self, Invalid> {
-        let (mut config, mut sent) = (Fields::parse(body)?, ClientConfig::default());
-        let mut host = config.object("HostConfig")?;
-        let mut container = process(&mut config, &mut sent)?;
+        let (config, mut sent) = (Object::parse_optional(body)?, ClientConfig::default());
+        let host = config.object("HostConfig")?;
+        let mut container = process(&config, &mut sent)?;
         let keeps_command = container.has_entrypoint && container.entrypoint.is_empty();
         if container.entrypoint == [""] {
             container.entrypoint.clear();
         }
-        container.mounts = mounts::read(&mut config, &mut host, &mut sent)?;
-        tuning::read(&mut host, &mut container, &mut sent)?;
-        network::resolving(&mut host, &mut container)?;
+        container.mounts = mounts::read(&config, &host, &mut sent)?;
+        tuning::read(&host, &mut container, &mut sent)?;
+        network::resolving(&host, &mut container)?;
         let spec = pb::RunSpec {
             container: Some(container),
-            resources: Some(tuning::resources(&mut host)?),
-            restart: restart(host.object("RestartPolicy")?)?.to_string(),
-            auto_remove: host.take("AutoRemove")?,
+            resources: Some(tuning::resources(&host)?),
+            restart: restart(&host.object("RestartPolicy")?)?.to_string(),
+            auto_remove: host.get("AutoRemove")?,
             kind: Kind::Container.to_string(),
-            ..network::read(&mut config, &mut host, &mut sent)?
+            ..network::read(&config, &host, &mut sent)?
         };
         if spec.auto_remove && spec.restart != RestartMode::No.to_string() {
-            return Err(host.invalid("RestartPolicy", spec.restart, "no policy for a container with AutoRemove"));
+            return Err(Invalid::new(
+                host.path_of("RestartPolicy"),
+                spec.restart,
+                "no policy for a container with AutoRemove",
+            ));
         }
         // Python's client sends it here, where Docker does not read it.
         config.one_of("Runtime", &["runc"])?;
@@ -59,8 +64,7 @@ impl Creation {
         host.ignore(&["ContainerIDFile"]);
         // Portainer repeats the name of the query, and only Windows reads the other.
         config.ignore(&["Name", "ArgsEscaped"]);
-        host.finish()?;
-        config.finish()?;
+        config.refuse_unread()?;
         Ok(Self { spec, sent, keeps_command })
     }
 
@@ -120,14 +124,14 @@ pub fn grace_ms(seconds: i64) -> u64 {
     u64::try_from(seconds).map_or(MAX_GRACE_MS, |seconds| seconds.saturating_mul(1000).min(MAX_GRACE_MS))
 }
 
-fn process(config: &mut Fields, sent: &mut ClientConfig) -> Result<pb::ContainerSpec, Invalid> {
-    let image = config.text("Image")?.ok_or_else(|| config.invalid("Image", "", "the name or id of an image"))?;
+fn process(config: &Object, sent: &mut ClientConfig) -> Result<pb::ContainerSpec, Invalid> {
+    let image = config.text("Image")?.ok_or_else(|| config.invalid("Image", "the name or id of an image"))?;
     let env;
     (env, sent.unset_env) = environment(config)?;
-    sent.attach_stdin = config.take("AttachStdin")?;
-    sent.attach_stdout = config.take("AttachStdout")?;
-    sent.attach_stderr = config.take("AttachStderr")?;
-    sent.stdin_once = config.take("StdinOnce")?;
+    sent.attach_stdin = config.get("AttachStdin")?;
+    sent.attach_stdout = config.get("AttachStdout")?;
+    sent.attach_stderr = config.get("AttachStderr")?;
+    sent.stdin_once = config.get("StdinOnce")?;
     let entrypoint = config.words("Entrypoint")?;
     let usual_grace = ContainerSpec::DEFAULT_STOP_GRACE.as_secs().cast_signed();
     Ok(pb::ContainerSpec {
@@ -139,20 +143,20 @@ fn process(config: &mut Fields, sent: &mut ClientConfig) -> Result<pb::Container
         hostname: config.text("Hostname")?,
         workdir: config.text("WorkingDir")?,
         user: config.text("User")?,
-        labels: config.take("Labels")?,
-        tty: config.take("Tty")?,
-        stdin: config.take("OpenStdin")?,
-        stop_signal: config.take("StopSignal")?,
-        stop_grace_ms: grace_ms(config.take::<Option<i64>>("StopTimeout")?.unwrap_or(usual_grace)),
-        health: health(config.object("Healthcheck")?)?,
+        labels: config.get("Labels")?,
+        tty: config.get("Tty")?,
+        stdin: config.get("OpenStdin")?,
+        stop_signal: config.get("StopSignal")?,
+        stop_grace_ms: grace_ms(config.optional("StopTimeout")?.unwrap_or(usual_grace)),
+        health: health(&config.object("Healthcheck")?)?,
         ..Default::default()
     })
 }
 
 /// The variables of `Env`, and the names without a value, which Docker unsets.
-pub(super) fn environment(of: &mut Fields) -> Result<(BTreeMap<String, String>, Vec<String>), Invalid> {
+pub(super) fn environment(of: &Object) -> Result<(BTreeMap<String, String>, Vec<String>), Invalid> {
     let (mut set, mut unset) = (BTreeMap::new(), Vec::new());
-    for entry in of.take::<Vec<String>>("Env")? {
+    for entry in of.get::<Vec<String>>("Env")? {
         match entry.split_once('=') {
             Some((name, value)) => drop(set.insert(name.to_owned(), value.to_owned())),
             None => {
@@ -174,28 +178,26 @@ pub(super) fn refuse_unset(names: &[String], inherited: &[String]) -> Result<(),
     }
 }
 
-fn health(mut check: Fields) -> Result<Option<pb::HealthCheck>, Invalid> {
-    let mut millis = |name| check.take::<u64>(name).map(|nanos| nanos.div_ceil(1_000_000));
+fn health(check: &Object) -> Result<Option<pb::HealthCheck>, Invalid> {
+    let millis = |name| check.get::<u64>(name).map(|nanos| nanos.div_ceil(1_000_000));
     let read = pb::HealthCheck {
         interval_ms: millis("Interval")?,
         timeout_ms: millis("Timeout")?,
         start_period_ms: millis("StartPeriod")?,
         start_interval_ms: millis("StartInterval")?,
-        test: check.take("Test")?,
-        retries: check.take("Retries")?,
+        test: check.get("Test")?,
+        retries: check.get("Retries")?,
     };
-    check.finish()?;
     Ok(Some(read).filter(|read| *read != pb::HealthCheck::default()))
 }
 
-fn restart(mut policy: Fields) -> Result<RestartMode, Invalid> {
+fn restart(policy: &Object) -> Result<RestartMode, Invalid> {
     let name = policy.one_of("Name", &["no", "always", "unless-stopped", "on-failure"])?;
-    let mode = match (name.parse()?, policy.take("MaximumRetryCount")?) {
-        (RestartMode::OnFailure { .. }, most) => RestartMode::OnFailure { most },
-        (mode, 0) => mode,
-        (_, most) => return Err(policy.invalid("MaximumRetryCount", most, "0, unless the policy is on-failure")),
-    };
-    policy.finish().map(|()| mode)
+    match (name.parse()?, policy.get("MaximumRetryCount")?) {
+        (RestartMode::OnFailure { .. }, most) => Ok(RestartMode::OnFailure { most }),
+        (mode, 0) => Ok(mode),
+        (_, _) => Err(policy.invalid("MaximumRetryCount", "0, unless the policy is on-failure")),
+    }
 }
 
 #[cfg(test)]

@@ -2,11 +2,11 @@
 
 use serde::Serialize;
 use shoal_common::Invalid;
+use shoal_json::Object;
 use shoal_proto::pb;
 
 use super::{
     create::{environment, refuse_unset},
-    fields::Fields,
     keys::Keys,
 };
 
@@ -57,31 +57,31 @@ pub struct ProcessConfig {
 impl Exec {
     /// `inherited` is the environment of the container.
     pub fn parse(container: u64, inherited: &[String], body: &[u8]) -> Result<Self, Invalid> {
-        let mut fields = Fields::parse(body)?;
+        let fields = Object::parse_optional(body)?;
         let args = fields.words("Cmd")?.filter(|args| !args.is_empty());
-        let (env, unset) = environment(&mut fields)?;
+        let (env, unset) = environment(&fields)?;
         refuse_unset(&unset, inherited)?;
         let start = pb::ExecStart {
             container,
-            args: args.ok_or_else(|| fields.invalid("Cmd", "", "a command"))?,
+            args: args.ok_or_else(|| fields.invalid("Cmd", "a command"))?,
             env,
             workdir: fields.text("WorkingDir")?,
             user: fields.text("User")?,
-            tty: fields.take("Tty")?,
-            stdin: fields.take("AttachStdin")?,
-            privileged: fields.take("Privileged")?,
+            tty: fields.get("Tty")?,
+            stdin: fields.get("AttachStdin")?,
+            privileged: fields.get("Privileged")?,
             detached: false,
         };
         let exec = Self {
             start,
-            stdout: fields.take("AttachStdout")?,
-            stderr: fields.take("AttachStderr")?,
-            detach_keys: Keys::parse_or_default(&fields.take::<String>("DetachKeys")?)?,
-            size: window(fields.take("ConsoleSize")?),
+            stdout: fields.get("AttachStdout")?,
+            stderr: fields.get("AttachStderr")?,
+            detach_keys: Keys::parse_or_default(&fields.get::<String>("DetachKeys")?)?,
+            size: window(fields.get("ConsoleSize")?),
         };
         // Clients repeat the container of the path, and what they will say at the start.
         fields.ignore(&["Container", "Id", "Detach"]);
-        fields.finish().map(|()| exec)
+        fields.refuse_unread().map(|()| exec)
     }
 
     pub fn inspected(&self, id: &str, running: bool, exit_code: Option<i32>) -> Inspected {
@@ -103,9 +103,9 @@ impl Exec {
 
 impl Start {
     pub fn parse(body: &[u8]) -> Result<Self, Invalid> {
-        let mut fields = Fields::parse(body)?;
+        let fields = Object::parse_optional(body)?;
         // Some libraries add their own options to this body, so the rest is not refused. None of it is about the process.
-        Ok(Self { detach: fields.take("Detach")?, tty: fields.take("Tty")?, size: window(fields.take("ConsoleSize")?) })
+        Ok(Self { detach: fields.get("Detach")?, tty: fields.get("Tty")?, size: window(fields.get("ConsoleSize")?) })
     }
 }
 

@@ -5,7 +5,6 @@
 pub mod archive;
 pub mod create;
 pub mod exec;
-mod fields;
 pub mod keys;
 mod mounts;
 pub mod name;

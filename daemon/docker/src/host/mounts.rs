@@ -1,22 +1,22 @@
 //! Docker's four ways to ask for a mount: `Binds`, `Mounts`, `Tmpfs` and `Volumes`.
 
 use shoal_common::Invalid;
+use shoal_json::Object;
 use shoal_proto::pb;
-use std::{collections::BTreeMap, path::Path};
+use std::path::Path;
 
-use super::fields::Fields;
 use crate::{
     container::client_config::ClientConfig,
     mount::parse::{bind, new, tmpfs},
 };
 
-pub(super) fn read(config: &mut Fields, host: &mut Fields, sent: &mut ClientConfig) -> Result<Vec<pb::Mount>, Invalid> {
-    sent.binds = host.take("Binds")?;
-    sent.tmpfs = host.take("Tmpfs")?;
-    sent.volumes_from = host.take("VolumesFrom")?;
-    sent.volumes = config.keys("Volumes")?;
+pub(super) fn read(config: &Object, host: &Object, sent: &mut ClientConfig) -> Result<Vec<pb::Mount>, Invalid> {
+    sent.binds = host.get("Binds")?;
+    sent.tmpfs = host.get("Tmpfs")?;
+    sent.volumes_from = host.get("VolumesFrom")?;
+    sent.volumes = config.set("Volumes")?;
     host.one_of("VolumeDriver", &["local"])?;
-    let mut all = host.list("Mounts")?.into_iter().map(mount).collect::<Result<Vec<_>, _>>()?;
+    let mut all = host.each("Mounts", mount)?;
     sent.mounts = all.iter().map(|mount| mount.target.clone()).collect();
     for text in &sent.binds {
         all.push(bind(text)?);
@@ -60,27 +60,26 @@ fn is_mounted(mounts: &[pb::Mount], path: &str) -> bool {
     mounts.iter().any(|mount| Path::new(&mount.target) == Path::new("/").join(path))
 }
 
-fn mount(mut fields: Fields) -> Result<pb::Mount, Invalid> {
+fn mount(fields: &Object) -> Result<pb::Mount, Invalid> {
     let kind = fields.one_of("Type", &["bind", "volume", "tmpfs"])?;
-    let plain = new(&kind, fields.take("Source")?, fields.take("Target")?);
-    let (mut bind, mut tmpfs) = (fields.object("BindOptions")?, fields.object("TmpfsOptions")?);
-    let mut volume = fields.object("VolumeOptions")?;
-    let mut driver = volume.object("DriverConfig")?;
+    let plain = new(&kind, fields.get("Source")?, fields.get("Target")?);
+    let (bind, tmpfs) = (fields.object("BindOptions")?, fields.object("TmpfsOptions")?);
+    let volume = fields.object("VolumeOptions")?;
+    let driver = volume.object("DriverConfig")?;
     driver.one_of("Name", &["local"])?;
-    let mount = pb::Mount {
-        read_only: fields.take("ReadOnly")?,
-        propagation: bind.text("Propagation")?.unwrap_or_else(|| plain.propagation.clone()),
-        create_source: bind.take("CreateMountpoint")?,
-        not_recursive: bind.take("NonRecursive")?,
-        volume_options: driver.take::<BTreeMap<_, _>>("Options")?,
-        volume_labels: volume.take("Labels")?,
-        no_copy: volume.take("NoCopy")?,
-        subpath: volume.take("Subpath")?,
-        tmpfs_size_bytes: tmpfs.take("SizeBytes")?,
-        tmpfs_mode: Some(tmpfs.take("Mode")?).filter(|mode| *mode != 0),
-        ..plain
-    };
-    // For other systems than Linux.
+    // This field has an effect only on macOS.
     fields.ignore(&["Consistency"]);
-    [bind, tmpfs, driver, volume, fields].into_iter().try_for_each(Fields::finish).map(|()| mount)
+    Ok(pb::Mount {
+        read_only: fields.get("ReadOnly")?,
+        propagation: bind.text("Propagation")?.unwrap_or_else(|| plain.propagation.clone()),
+        create_source: bind.get("CreateMountpoint")?,
+        not_recursive: bind.get("NonRecursive")?,
+        volume_options: driver.get("Options")?,
+        volume_labels: volume.get("Labels")?,
+        no_copy: volume.get("NoCopy")?,
+        subpath: volume.get("Subpath")?,
+        tmpfs_size_bytes: tmpfs.get("SizeBytes")?,
+        tmpfs_mode: Some(tmpfs.get("Mode")?).filter(|mode| *mode != 0),
+        ..plain
+    })
 }

@@ -1,10 +1,10 @@
 //! The networks, ports and names of a new container.
 
 use shoal_common::{Invalid, network::BridgeOptions, port::ExposedPort};
+use shoal_json::Object;
 use shoal_proto::pb;
 use std::collections::BTreeSet;
 
-use super::fields::Fields;
 use crate::{container::client_config::ClientConfig, id};
 
 /// What `inspect` shows of an endpoint. Clients that copy a container send it back, and Docker ignores it too.
@@ -22,10 +22,10 @@ const ASSIGNED: [&str; 10] = [
 ];
 
 /// The parts of a spec that are about its network.
-pub(super) fn read(config: &mut Fields, host: &mut Fields, sent: &mut ClientConfig) -> Result<pb::RunSpec, Invalid> {
-    sent.network_mode = host.take("NetworkMode")?;
-    sent.publish_all_ports = host.take("PublishAllPorts")?;
-    let mode = if config.take("NetworkDisabled")? { "none" } else { &sent.network_mode };
+pub(super) fn read(config: &Object, host: &Object, sent: &mut ClientConfig) -> Result<pb::RunSpec, Invalid> {
+    sent.network_mode = host.get("NetworkMode")?;
+    sent.publish_all_ports = host.get("PublishAllPorts")?;
+    let mode = if config.get("NetworkDisabled")? { "none" } else { &sent.network_mode };
     let mut networks = attachments(config, mode)?;
     let (stack, stack_of) = match (mode, mode.strip_prefix("container:")) {
         ("host" | "none", _) => (mode, String::new()),
@@ -43,20 +43,20 @@ pub(super) fn read(config: &mut Fields, host: &mut Fields, sent: &mut ClientConf
         stack: stack.to_owned(),
         stack_of,
         networks,
-        ports: ports(host.object("PortBindings")?)?,
-        exposed: config.keys("ExposedPorts")?,
+        ports: ports(&host.object("PortBindings")?)?,
+        exposed: config.set("ExposedPorts")?,
         links: links(host)?,
         ..Default::default()
     })
 }
 
-pub(super) fn resolving(host: &mut Fields, to: &mut pb::ContainerSpec) -> Result<(), Invalid> {
-    to.dns_servers = host.take("Dns")?;
-    to.dns_search = host.take("DnsSearch")?;
-    to.dns_options = host.take("DnsOptions")?;
-    for text in host.take::<Vec<String>>("ExtraHosts")? {
+pub(super) fn resolving(host: &Object, to: &mut pb::ContainerSpec) -> Result<(), Invalid> {
+    to.dns_servers = host.get("Dns")?;
+    to.dns_search = host.get("DnsSearch")?;
+    to.dns_options = host.get("DnsOptions")?;
+    for text in host.get::<Vec<String>>("ExtraHosts")? {
         let parts = text.split_once('=').or_else(|| text.split_once(':'));
-        let (name, address) = parts.ok_or_else(|| host.invalid("ExtraHosts", &text, "NAME:ADDRESS"))?;
+        let (name, address) = parts.ok_or_else(|| Invalid::new(host.path_of("ExtraHosts"), &text, "NAME:ADDRESS"))?;
         let address = address.trim_matches(['[', ']']).to_owned();
         to.extra_hosts.push(pb::ExtraHost { name: name.to_owned(), address });
     }
@@ -80,13 +80,11 @@ fn plain(network: &str) -> pb::Attachment {
 }
 
 /// As in Docker, the mode names a network only if no endpoint does. Its network comes first.
-fn attachments(config: &mut Fields, mode: &str) -> Result<Vec<pb::Attachment>, Invalid> {
-    let mut networking = config.object("NetworkingConfig")?;
+fn attachments(config: &Object, mode: &str) -> Result<Vec<pb::Attachment>, Invalid> {
     let mut all = Vec::new();
-    for (network, mut field) in networking.object("EndpointsConfig")?.each() {
-        all.push(attachment(&network, field.object(&network)?)?);
+    for (network, entry) in config.object("NetworkingConfig")?.object("EndpointsConfig")?.entries() {
+        all.push(attachment(network, &entry.object(network)?)?);
     }
-    networking.finish()?;
     let first = plain(mode);
     all.sort_by_key(|wish| wish.network != first.network);
     if all.is_empty() {
@@ -98,53 +96,48 @@ fn attachments(config: &mut Fields, mode: &str) -> Result<Vec<pb::Attachment>, I
     Ok(all)
 }
 
-fn attachment(network: &str, mut endpoint: Fields) -> Result<pb::Attachment, Invalid> {
-    let mut addresses = endpoint.object("IPAMConfig")?;
-    let wish = pb::Attachment {
-        aliases: endpoint.take("Aliases")?,
-        v4: addresses.take("IPv4Address")?,
-        v6: addresses.take("IPv6Address")?,
-        mac: endpoint.take("MacAddress")?,
-        gw_priority: endpoint.take("GwPriority")?,
-        links: links(&mut endpoint)?,
-        ..plain(network)
-    };
+fn attachment(network: &str, endpoint: &Object) -> Result<pb::Attachment, Invalid> {
+    let addresses = endpoint.object("IPAMConfig")?;
     endpoint.ignore(&ASSIGNED);
-    addresses.finish().and(endpoint.finish()).map(|()| wish)
+    Ok(pb::Attachment {
+        aliases: endpoint.get("Aliases")?,
+        v4: addresses.get("IPv4Address")?,
+        v6: addresses.get("IPv6Address")?,
+        mac: endpoint.get("MacAddress")?,
+        gw_priority: endpoint.get("GwPriority")?,
+        links: links(endpoint)?,
+        ..plain(network)
+    })
 }
 
 /// `CONTAINER[:ALIAS]`, or as `inspect` shows it: `/CONTAINER:/OWNER/ALIAS`.
-fn links(of: &mut Fields) -> Result<Vec<pb::ContainerLink>, Invalid> {
+fn links(of: &Object) -> Result<Vec<pb::ContainerLink>, Invalid> {
     let link = |text: &String| {
         let (container, alias) = text.split_once(':').unwrap_or((text, text));
         let last = |path: &str| path.rsplit('/').next().unwrap_or(path).to_owned();
         pb::ContainerLink { container: id::own(&last(container)), alias: last(alias) }
     };
-    Ok(of.take::<Vec<String>>("Links")?.iter().map(link).collect())
+    Ok(of.get::<Vec<String>>("Links")?.iter().map(link).collect())
 }
 
-fn ports(bindings: Fields) -> Result<Vec<pb::PortSpec>, Invalid> {
+fn ports(bindings: &Object) -> Result<Vec<pb::PortSpec>, Invalid> {
     let mut all = Vec::new();
-    for (port, mut field) in bindings.each() {
+    for (port, entry) in bindings.entries() {
         let exposed: ExposedPort = port.parse().map_err(|e: Invalid| e.at("HostConfig.PortBindings"))?;
-        for mut binding in field.list(&port)? {
-            let range: String = binding.take("HostPort")?;
-            let (first, last) = range.split_once('-').unwrap_or((&range, ""));
-            let number = |text: &str| match text {
-                "" => Ok(0),
-                _ => text.parse::<u16>().map_err(|_| binding.invalid("HostPort", &range, "a port, or FIRST-LAST")),
-            };
-            let (host_port, host_port_last) = (number(first)?.into(), number(last)?.into());
-            all.push(pb::PortSpec {
-                host_ip: binding.take("HostIp")?,
-                host_port,
-                host_port_last,
-                ..on_a_free_port(exposed)
-            });
-            binding.finish()?;
-        }
+        all.extend(entry.each(port, |binding| port_binding(binding, exposed))?);
     }
     Ok(all)
+}
+
+fn port_binding(binding: &Object, exposed: ExposedPort) -> Result<pb::PortSpec, Invalid> {
+    let range: String = binding.get("HostPort")?;
+    let (first, last) = range.split_once('-').unwrap_or((&range, ""));
+    let number = |text: &str| match text {
+        "" => Ok(0),
+        _ => text.parse::<u16>().map_err(|_| binding.invalid("HostPort", "a port, or FIRST-LAST")),
+    };
+    let (host_port, host_port_last) = (number(first)?.into(), number(last)?.into());
+    Ok(pb::PortSpec { host_ip: binding.get("HostIp")?, host_port, host_port_last, ..on_a_free_port(exposed) })
 }
 
 fn on_a_free_port(port: ExposedPort) -> pb::PortSpec {

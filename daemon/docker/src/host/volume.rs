@@ -1,9 +1,10 @@
 //! Requests about volumes.
 
 use shoal_common::Invalid;
+use shoal_json::Object;
 use shoal_proto::pb;
 
-use super::{fields::Fields, prune::flag};
+use super::prune::flag;
 use crate::filters::Filters;
 
 /// By this label, a host knows a volume that its user has not named.
@@ -20,18 +21,18 @@ pub struct Creation {
 impl Creation {
     /// `random` names a volume without a name.
     pub fn parse(body: &[u8], random: u128) -> Result<Self, Invalid> {
-        let mut fields = Fields::parse(body)?;
+        let fields = Object::parse_optional(body)?;
         let mut request = pb::CreateVolumeRequest {
-            name: fields.take("Name")?,
-            options: fields.take("DriverOpts")?,
-            labels: fields.take("Labels")?,
+            name: fields.get("Name")?,
+            options: fields.get("DriverOpts")?,
+            labels: fields.get("Labels")?,
         };
         if request.name.is_empty() {
             request.name = format!("{random:032x}");
             request.labels.insert(ANONYMOUS.to_owned(), String::new());
         }
         let plugin = fields.text("Driver")?.filter(|driver| driver != "local");
-        fields.finish().map(|()| Self { request, plugin })
+        fields.refuse_unread().map(|()| Self { request, plugin })
     }
 }
 

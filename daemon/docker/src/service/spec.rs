@@ -3,7 +3,7 @@
 use serde::Serialize;
 use shoal_common::service::UpdatePolicy;
 use shoal_proto::pb::{self, service_spec};
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use crate::{Labels, Platform, container::HealthConfig, is_default, mount::Mount, text::nanos, tuning::ServiceTuning};
 
@@ -40,6 +40,20 @@ pub struct TaskSpec {
     pub restart_policy: RestartPolicy,
     pub placement: Placement,
     pub networks: Vec<NetworkAttachment>,
+    // Only the API fills in these fields.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub force_update: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub runtime: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub log_driver: Option<LogDriver>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct LogDriver {
+    pub name: String,
+    pub options: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -88,8 +102,32 @@ pub struct ContainerSpec {
     pub healthcheck: Option<HealthConfig>,
     #[serde(flatten)]
     pub tuning: ServiceTuning,
+    // Only the API fills in these fields.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub isolation: Option<&'static str>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub open_stdin: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub privileges: Privileges,
     // Shoal's own fields.
     pub service_ports: Vec<ServicePort>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Privileges {
+    #[serde(skip_serializing_if = "is_default")]
+    pub no_new_privileges: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seccomp: Option<SecurityMode>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub app_armor: Option<SecurityMode>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct SecurityMode {
+    pub mode: &'static str,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -109,6 +147,11 @@ pub struct FileReference {
     #[serde(skip_serializing_if = "is_default")]
     pub config_name: String,
     pub file: FileTarget,
+    // Only the API fills in these fields.
+    #[serde(rename = "SecretID", skip_serializing_if = "is_default")]
+    pub secret_id: String,
+    #[serde(rename = "ConfigID", skip_serializing_if = "is_default")]
+    pub config_id: String,
     // Shoal's own fields.
     pub version: u64,
     pub on_change: String,
@@ -157,6 +200,15 @@ pub struct Reservations {
     #[serde(rename = "NanoCPUs")]
     pub nano_cpus: u64,
     pub memory_bytes: u64,
+    /// Only the API fills it in.
+    #[serde(skip_serializing_if = "is_default")]
+    pub generic_resources: Vec<GenericResource>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all_fields = "PascalCase")]
+pub enum GenericResource {
+    DiscreteResourceSpec { kind: String, value: u32 },
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -215,6 +267,9 @@ pub struct PortConfig {
     /// 0 means any free port.
     pub published_port: u32,
     pub publish_mode: String,
+    /// Only the API fills it in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     // Shoal's own fields.
     #[serde(skip_serializing_if = "is_default")]
     pub host_ip: String,
@@ -229,6 +284,7 @@ impl From<pb::ServiceSpec> for ServiceSpec {
             Some(service_spec::Mode::Replicas(replicas)) => Some(replicas),
             None => Some(0),
         };
+        let endpoint_spec = EndpointSpec::from(&spec);
         let restart = spec.restart.unwrap_or_default();
         let network = |n: pb::NetworkAttachment| NetworkAttachment { target: n.network, aliases: n.aliases };
         Self {
@@ -245,6 +301,7 @@ impl From<pb::ServiceSpec> for ServiceSpec {
                 },
                 placement: spec.placement.unwrap_or_default().into(),
                 networks: spec.networks.into_iter().map(network).collect(),
+                ..TaskSpec::default()
             },
             mode: match (replicas, spec.job) {
                 (None, None) => Mode::Global {},
@@ -256,14 +313,17 @@ impl From<pb::ServiceSpec> for ServiceSpec {
             },
             update_config: update_config(spec.update),
             rollback_config: update_config(spec.rollback),
-            endpoint_spec: EndpointSpec {
-                mode: spec.endpoint_mode,
-                ports: spec.publish.into_iter().map(Into::into).collect(),
-            },
+            endpoint_spec,
             allow_from: spec.allow_from,
             allow_to: spec.allow_to,
             resolve_early: spec.resolve_early,
         }
+    }
+}
+
+impl From<&pb::ServiceSpec> for EndpointSpec {
+    fn from(spec: &pb::ServiceSpec) -> Self {
+        Self { mode: spec.endpoint_mode.clone(), ports: spec.publish.iter().cloned().map(Into::into).collect() }
     }
 }
 
@@ -290,6 +350,7 @@ impl From<pb::Publish> for PortConfig {
             target_port: p.target,
             published_port: p.published,
             publish_mode: p.mode,
+            name: None,
             host_ip: p.host_ip,
             relay_port,
         }
@@ -328,6 +389,7 @@ impl From<pb::ContainerSpec> for ContainerSpec {
                 .into_iter()
                 .map(|p| ServicePort { name: p.name, port: p.port, protocol: p.protocol })
                 .collect(),
+            ..Self::default()
         }
     }
 }
@@ -337,7 +399,7 @@ impl From<pb::FileMount> for FileReference {
         let (secret_name, config_name) =
             if f.kind == "secret" { (f.name, String::new()) } else { (String::new(), f.name) };
         let file = FileTarget { name: f.target, uid: f.uid.to_string(), gid: f.gid.to_string(), mode: f.mode };
-        Self { secret_name, config_name, file, version: f.version, on_change: f.on_change }
+        Self { secret_name, config_name, file, version: f.version, on_change: f.on_change, ..Self::default() }
     }
 }
 
@@ -350,7 +412,11 @@ impl From<pb::Resources> for Resources {
                 memory_bytes: limits.memory_bytes,
                 pids: i64::try_from(r.pids_limit).unwrap_or(-1),
             },
-            reservations: Reservations { nano_cpus: reservations.nano_cpus, memory_bytes: reservations.memory_bytes },
+            reservations: Reservations {
+                nano_cpus: reservations.nano_cpus,
+                memory_bytes: reservations.memory_bytes,
+                generic_resources: Vec::new(),
+            },
         }
     }
 }

@@ -5,13 +5,13 @@
 
 use serde::Serialize;
 use serde_json::Value;
+use shoal_json::Object;
 use shoal_proto::pb;
 
 use super::{
     Refused, check_version,
     objects::{EncryptionConfig, Orchestration, SwarmSpec, value},
     removed,
-    sent::{self, Body},
 };
 use crate::{
     Labels, Version,
@@ -58,21 +58,20 @@ pub fn node(found: &pb::Node) -> Node {
 }
 
 pub fn updated_node(body: &[u8], sent_version: &str, present: &pb::Node) -> Result<pb::UpdateNodeRequest, Refused> {
-    let body = Body::new(sent::parse(body)?);
-    let sent = body.top();
-    let role = match sent.word("Role", &["worker", "manager"])?.as_str() {
+    let sent = &Object::parse(body)?;
+    let role = match sent.one_of("Role", &["worker", "manager"])?.as_str() {
         "worker" => pb::Role::Worker,
         "manager" => pb::Role::Manager,
         _ => present.role(),
     };
-    let availability = match sent.word("Availability", &["active", "pause", "drain"])?.as_str() {
+    let availability = match sent.one_of("Availability", &["active", "pause", "drain"])?.as_str() {
         "active" => pb::Availability::Active,
         "pause" => pb::Availability::Pause,
         "drain" => pb::Availability::Drain,
         _ => present.availability(),
     };
     let mut labels: Labels = sent.get("Labels")?;
-    body.check_rest(&Value::Null)?;
+    sent.refuse_unread()?;
     check_version(sent_version, node(present).version.index)?;
     let labels_remove = removed(&present.labels, &labels);
     labels.retain(|key, value| present.labels.get(key) != Some(value));
@@ -118,14 +117,14 @@ pub fn updated_swarm(
     sent_version: &str,
     present: &pb::GetClusterReply,
 ) -> Result<pb::UpdateClusterRequest, Refused> {
-    let (body, shown) = (Body::new(sent::parse(body)?), spec(present));
-    let limit = body.top().at("Orchestration")?.given("TaskHistoryRetentionLimit")?;
+    let (sent, shown) = (Object::parse(body)?, spec(present));
+    let limit = sent.object("Orchestration")?.optional("TaskHistoryRetentionLimit")?;
     let request = pb::UpdateClusterRequest {
         task_history_limit: limit.filter(|limit| *limit != present.task_history_limit),
-        autolock: body.top().at("EncryptionConfig")?.given("AutoLockManagers")?.filter(|it| *it != present.autolock),
+        autolock: sent.object("EncryptionConfig")?.optional("AutoLockManagers")?.filter(|it| *it != present.autolock),
         ..Default::default()
     };
-    body.check_rest(&shown)?;
+    sent.refuse_unread_except(&shown)?;
     check_version(sent_version, version(&shown).index).map(|()| request)
 }
 

@@ -1,14 +1,11 @@
 //! Secrets and configs.
 
 use data_encoding::BASE64;
-use serde_json::Value;
 use shoal_common::{Invalid, file::FileKind};
+use shoal_json::Object;
 use shoal_proto::pb;
 
-use super::{
-    Refused, check_version, removed,
-    sent::{self, Body},
-};
+use super::{Refused, check_version, removed};
 use crate::{
     id,
     secret::{SecretOrConfig, inspected},
@@ -19,8 +16,7 @@ pub fn shown(kind: FileKind, file: &pb::File) -> SecretOrConfig {
 }
 
 pub fn created(kind: FileKind, body: &[u8]) -> Result<pb::CreateFileRequest, Invalid> {
-    let body = Body::new(sent::parse(body)?);
-    let sent = body.top();
+    let sent = &Object::parse(body)?;
     // No error may repeat a secret.
     let data = sent.get::<String>("Data").ok().and_then(|data| BASE64.decode(data.as_bytes()).ok());
     let request = pb::CreateFileRequest {
@@ -28,10 +24,10 @@ pub fn created(kind: FileKind, body: &[u8]) -> Result<pb::CreateFileRequest, Inv
         name: sent.get("Name")?,
         labels: sent.get("Labels")?,
         content: data.ok_or_else(|| Invalid::new("Data", "…", "text in base 64"))?,
-        template: !sent.at("Templating")?.word("Name", &["golang"])?.is_empty(),
+        template: !sent.object("Templating")?.one_of("Name", &["golang"])?.is_empty(),
         request_id: String::new(),
     };
-    body.check_rest(&Value::Null).map(|()| request)
+    sent.refuse_unread().map(|()| request)
 }
 
 /// Unlike in Docker, the content may change: it becomes a new version.

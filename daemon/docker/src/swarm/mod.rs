@@ -2,7 +2,7 @@
 //!
 //! The answers begin with what `inspect` shows, and have [long ids](crate::id). Three rules hold for requests:
 //!
-//! - A field that is set and that Shoal cannot honour is refused by its name (`sent`).
+//! - A field that is set and that Shoal cannot honour is refused by its name ([`shoal_json`]).
 //! - An update keeps what the client cannot express (`service::read`).
 //! - What was sent comes back, however Shoal itself spells it (`spelling`).
 
@@ -11,7 +11,6 @@ pub mod file;
 pub mod network;
 pub mod objects;
 pub mod registry;
-mod sent;
 pub mod service;
 mod spelling;
 pub mod task;

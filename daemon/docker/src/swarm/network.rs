@@ -1,14 +1,11 @@
 //! Networks, and the containers that join them.
 
-use serde_json::Value;
 use shoal_common::Invalid;
+use shoal_json::Object;
 use shoal_proto::pb;
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{
-    sent::{self, Body, Sent},
-    spelling,
-};
+use super::spelling;
 use crate::{
     Labels, id,
     network::{DriverOptions, Heard, Network, inspected, with_length},
@@ -78,19 +75,19 @@ fn spelled_options(spec: &pb::NetworkSpec) -> Option<Labels> {
 }
 
 pub fn created(body: &[u8]) -> Result<pb::NetworkSpec, Invalid> {
-    let body = Body::new(sent::parse(body)?);
-    let (sent, ipam) = (body.top(), body.top().at("IPAM")?);
+    let sent = &Object::parse(body)?;
+    let ipam = sent.object("IPAM")?;
     let driver = sent.text_or("Driver", "bridge")?;
     // Names are always unique.
     sent.get::<bool>("CheckDuplicate")?;
-    ipam.word("Driver", &["default"])?;
+    ipam.one_of("Driver", &["default"])?;
     match driver.as_str() {
-        "bridge" => sent.word("Scope", &["local"])?,
-        "overlay" => sent.word("Scope", &["swarm", "global"])?,
-        _ => sent.word("Scope", &["swarm", "local"])?,
+        "bridge" => sent.one_of("Scope", &["local"])?,
+        "overlay" => sent.one_of("Scope", &["swarm", "global"])?,
+        _ => sent.one_of("Scope", &["swarm", "local"])?,
     };
-    if sent.given("EnableIPv4")? == Some(false) {
-        return Err(sent.refuse("EnableIPv4", "true"));
+    if sent.optional("EnableIPv4")? == Some(false) {
+        return Err(sent.invalid("EnableIPv4", "true"));
     }
     let (mut labels, options): (Labels, Labels) = (sent.get("Labels")?, sent.get("Options")?);
     let DriverOptions { mtu, encrypted, bridge, macvlan } = DriverOptions::read(&driver, "", &options)
@@ -114,10 +111,10 @@ pub fn created(body: &[u8]) -> Result<pb::NetworkSpec, Invalid> {
         macvlan,
         encrypted,
     };
-    body.check_rest(&Value::Null).map(|()| spec)
+    sent.refuse_unread().map(|()| spec)
 }
 
-fn subnet(sent: Sent) -> Result<pb::SubnetSpec, Invalid> {
+fn subnet(sent: &Object) -> Result<pb::SubnetSpec, Invalid> {
     Ok(pb::SubnetSpec {
         subnet: sent.get("Subnet")?,
         gateway: sent.get("Gateway")?,
@@ -128,9 +125,9 @@ fn subnet(sent: Sent) -> Result<pb::SubnetSpec, Invalid> {
 
 /// The body of `connect`.
 pub fn connected(body: &[u8], network: &str) -> Result<pb::ConnectContainerRequest, Invalid> {
-    let body = Body::new(sent::parse(body)?);
-    let endpoint = body.top().at("EndpointConfig")?;
-    let addresses = endpoint.at("IPAMConfig")?;
+    let sent = &Object::parse(body)?;
+    let endpoint = sent.object("EndpointConfig")?;
+    let addresses = endpoint.object("IPAMConfig")?;
     let link = |link: &String| {
         let (container, alias) = link.split_once(':').unwrap_or((link, link));
         pb::ContainerLink { container: id::own(container), alias: alias.to_owned() }
@@ -144,23 +141,23 @@ pub fn connected(body: &[u8], network: &str) -> Result<pb::ConnectContainerReque
         gw_priority: endpoint.get("GwPriority")?,
         links: endpoint.get::<Vec<String>>("Links")?.iter().map(link).collect(),
     };
-    let container = Some(container(body.top())?);
-    body.check_rest(&Value::Null)?;
+    let container = Some(container(sent)?);
+    sent.refuse_unread()?;
     Ok(pb::ConnectContainerRequest { container, attachment: Some(attachment), ..Default::default() })
 }
 
 /// The body of `disconnect`.
 pub fn disconnected(body: &[u8], network: &str) -> Result<pb::DisconnectContainerRequest, Invalid> {
-    let body = Body::new(sent::parse(body)?);
+    let sent = &Object::parse(body)?;
     // It is for endpoints that have outlived their containers, and Shoal has none.
-    body.top().get::<bool>("Force")?;
-    let container = Some(container(body.top())?);
-    body.check_rest(&Value::Null)?;
+    sent.get::<bool>("Force")?;
+    let container = Some(container(sent)?);
+    sent.refuse_unread()?;
     Ok(pb::DisconnectContainerRequest { container, network: id::own(network), ..Default::default() })
 }
 
-fn container(sent: Sent) -> Result<pb::ContainerRef, Invalid> {
-    let name = sent.text("Container")?.ok_or_else(|| sent.refuse("Container", "the name or id of a container"))?;
+fn container(sent: &Object) -> Result<pb::ContainerRef, Invalid> {
+    let name = sent.text("Container")?.ok_or_else(|| sent.invalid("Container", "the name or id of a container"))?;
     Ok(pb::ContainerRef { container: id::own(name.trim_start_matches('/')), node: String::new() })
 }
 

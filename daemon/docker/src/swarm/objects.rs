@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::{Labels, Version};
+use crate::{Empty, Labels};
 
 /// A spec is compared with what a client has sent, and patched, as JSON.
 pub fn value(object: impl Serialize) -> Value {
@@ -63,9 +63,6 @@ pub(super) struct SwarmSpec {
 }
 
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Empty {}
-
-#[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Orchestration {
     pub(super) task_history_retention_limit: u32,
@@ -88,31 +85,4 @@ pub(super) struct ImageOnly<'a> {
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Image<'a> {
     pub(super) image: &'a str,
-}
-
-#[derive(Debug, Serialize)]
-pub(super) struct VirtualIp {
-    #[serde(rename = "NetworkID")]
-    pub(super) network_id: &'static str,
-    #[serde(rename = "Addr")]
-    pub(super) addr: String,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct JobStatus {
-    pub(super) job_iteration: Version,
-}
-
-#[derive(Debug, Serialize)]
-pub(super) enum GenericResource<'a> {
-    #[serde(rename_all = "PascalCase")]
-    DiscreteResourceSpec { kind: &'a str, value: u64 },
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct LogDriver<'a> {
-    pub(super) name: &'a Value,
-    pub(super) options: &'a Value,
 }

@@ -8,8 +8,8 @@ use shoal_common::Invalid;
 use shoal_docker::{
     filters::Filters,
     id,
-    service::ServiceStatus,
-    swarm::{Refused, Written, check_version, objects::value, service},
+    service::{Service, ServiceStatus},
+    swarm::{Refused, Written, check_version, service},
     text::host,
 };
 use shoal_proto::pb;
@@ -21,7 +21,7 @@ use super::{Answer, Engine, query::Query, refusal::Refusal, route::Version};
 pub(super) const LOOKUPS_MAX: usize = 32;
 
 impl Engine {
-    pub(super) async fn services(&self, query: &Query) -> Answer<Vec<Value>> {
+    pub(super) async fn services(&self, query: &Query) -> Answer<Vec<Service<Value>>> {
         let filters = Filters::parse(query.text("filters"))?;
         // Docker's command tries each name as an id first.
         let ids: Vec<&str> = filters.values("id").filter(|text| id::may_begin("svc-", text)).collect();
@@ -37,7 +37,7 @@ impl Engine {
         filters.services(&mut found)?;
         let mut shown = self.shown(&found, false).await?;
         for (shown, found) in shown.iter_mut().zip(&found).filter(|_| query.is_set("status")) {
-            shown["ServiceStatus"] = value(ServiceStatus {
+            shown.service_status = Some(ServiceStatus {
                 running_tasks: found.running,
                 desired_tasks: found.wanted,
                 completed_tasks: found.completed,
@@ -46,14 +46,14 @@ impl Engine {
         Ok(shown)
     }
 
-    pub(super) async fn service(&self, name: &str, query: &Query) -> Answer<Value> {
+    pub(super) async fn service(&self, name: &str, query: &Query) -> Answer<Service<Value>> {
         let found = [self.one_service(name).await?];
-        Ok(self.shown(&found, query.is_set("insertDefaults")).await?.pop().unwrap_or_default())
+        self.shown(&found, query.is_set("insertDefaults")).await?.pop().ok_or_else(|| Refusal::missing("service", name))
     }
 
     pub(super) async fn create_service(&self, headers: &HeaderMap, body: &[u8]) -> Answer<Written> {
         let request_id = request_id();
-        let spec = service::created(body, format!("service-{}", &request_id[..8]))?;
+        let spec = service::parse_create(body, &format!("service-{}", &request_id[..8]))?;
         let login = self.unused_login(headers, &spec).await;
         let reply =
             self.client.control().create_service(pb::CreateServiceRequest { spec: Some(spec), request_id }).await;
@@ -75,7 +75,7 @@ impl Engine {
         let mut spec = present.spec.unwrap_or_default();
         let rollback = query.text("rollback") == "previous";
         match query.text("rollback") {
-            "" | "none" => spec = service::updated(body, &spec, minor)?,
+            "" | "none" => spec = service::parse_update(body, &spec, minor)?,
             "previous" => services::roll_back(&mut spec, &present.earlier, None)?,
             other => return Err(Invalid::new("rollback", other, "previous or none").into()),
         }
@@ -118,7 +118,7 @@ impl Engine {
         Ok(found)
     }
 
-    async fn shown(&self, found: &[pb::Service], with_defaults: bool) -> Answer<Vec<Value>> {
+    async fn shown(&self, found: &[pb::Service], with_defaults: bool) -> Answer<Vec<Service<Value>>> {
         let networks = found.iter().flat_map(|service| &service.vips).map(|vip| vip.network).collect();
         let networks = self.networks_of(networks).await?;
         let host = match found.iter().any(|service| service.vips.is_empty() && !service.ports.is_empty()) {

@@ -9,7 +9,7 @@ use crate::{
     id,
     mount::parse,
     set_of,
-    tuning::parse_security_options,
+    tuning::{capability, parse_security_options},
 };
 
 impl ClientConfig {
@@ -31,7 +31,7 @@ impl ClientConfig {
         let is_id = own(&self.network_mode) == own(first.filter(|id| !id.is_empty()).unwrap_or(&host.network_mode));
         prefer(&mut host.network_mode, is_default || is_id, self.network_mode);
 
-        let bare = |all: &[String]| Vec::from_iter(all.iter().map(|cap| cap.to_uppercase().replacen("CAP_", "", 1)));
+        let bare = |all: &[String]| Vec::from_iter(all.iter().map(|cap| capability(cap)));
         prefer(&mut host.cap_add, bare(&self.cap_add) == bare(&spec.cap_add), self.cap_add);
         prefer(&mut host.cap_drop, bare(&self.cap_drop) == bare(&spec.cap_drop), self.cap_drop);
         let tuning = &mut host.tuning;

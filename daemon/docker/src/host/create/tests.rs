@@ -71,7 +71,7 @@ fn a_field_that_cannot_be_honoured_is_refused_by_its_name() {
         (json!({ "Tty": "yes" }), "Tty"),
         (json!({ "NetworkDisabled": true, "MacAddress": "02:00:00:00:00:01" }), "NetworkingConfig.EndpointsConfig"),
         (host(json!({ "CpuQuota": 5 })), "HostConfig.CpuQuota"),
-        (host(json!({ "OfTomorrow": { "A": 1 } })), "HostConfig.OfTomorrow"),
+        (host(json!({ "OfTomorrow": { "A": 1 } })), "HostConfig.OfTomorrow.A"),
         (host(json!({ "Memory": -5 })), "HostConfig.Memory"),
         (host(json!({ "MemorySwappiness": 0 })), "HostConfig.MemorySwappiness"),
         (host(json!({ "MaskedPaths": [] })), "HostConfig.MaskedPaths"),
@@ -81,7 +81,7 @@ fn a_field_that_cannot_be_honoured_is_refused_by_its_name() {
         (host(json!({ "Mounts": [{ "Type": "image" }] })), "HostConfig.Mounts[0].Type"),
         (host(json!({ "PortBindings": { "80": [{ "HostPort": "x" }] } })), "HostConfig.PortBindings.80[0].HostPort"),
         (host(json!({ "AutoRemove": true, "RestartPolicy": { "Name": "always" } })), "HostConfig.RestartPolicy"),
-        (endpoint(json!({ "DriverOpts": { "a": "b" } })), "NetworkingConfig.EndpointsConfig.blue.DriverOpts"),
+        (endpoint(json!({ "DriverOpts": { "a": "b" } })), "NetworkingConfig.EndpointsConfig.blue.DriverOpts.a"),
     ] {
         assert_eq!(stored(body.clone()).map_err(|e| e.field), Err(field.to_owned()), "{body}");
     }

@@ -1,18 +1,22 @@
-//! Services.
+//! Converts services from and to the JSON of Docker's API.
 
 mod container;
+mod number;
+mod plain;
 mod read;
 mod show;
+mod spelled;
 
 use serde_json::Value;
-use shoal_common::Invalid;
+use shoal_common::{Invalid, service::Mode};
+use shoal_json::Object;
 use shoal_proto::pb;
 
-use super::{sent, spelling};
+use super::spelling;
+use container::LATEST_MINOR;
+use plain::plain;
+use read::{STACK_IMAGE_LABEL, Spec};
 pub use show::{job_iteration, shown, template};
-
-/// Only `docker stack deploy` and `shoal stack deploy` set it: the image as the file names it.
-const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
 
 /// The fields that Docker's API has got since version 1.29, with the minor version. An older client drops them when it reads
 /// a spec. Those of versions after 1.44 count as 1.44, which is the newest that a client can speak here.
@@ -34,65 +38,33 @@ const ADDED: [(u16, &str, &str); 14] = [
 ];
 const CONTAINER: &str = "/TaskTemplate/ContainerSpec";
 const PRIVILEGES: &str = "/TaskTemplate/ContainerSpec/Privileges";
-/// The minor version from which a client knows all fields.
-const KNOWS_ALL: u16 = 44;
 
-/// The spec of a new service. `name` is for one that has none.
-pub fn created(body: &[u8], name: String) -> Result<pb::ServiceSpec, Invalid> {
-    translated(sent::parse(body)?, &pb::ServiceSpec { name, ..Default::default() }, KNOWS_ALL)
+/// Reads the spec of a new service. It gets `name` if the body has none.
+pub fn parse_create(body: &[u8], name: &str) -> Result<pb::ServiceSpec, Invalid> {
+    let defaults = Spec::new(name.parse()?, String::new(), Mode::Replicated { replicas: 1 }, false);
+    translate(&Object::parse(body)?, &defaults, LATEST_MINOR)
 }
 
-/// The next spec of a service. `minor` is that of the client's version of the API.
-pub fn updated(body: &[u8], present: &pb::ServiceSpec, minor: u16) -> Result<pb::ServiceSpec, Invalid> {
-    let (mut sent, shown) = (sent::parse(body)?, show::plain(present));
+/// Reads the next spec of a service. `minor` is that of the client's API version.
+pub fn parse_update(body: &[u8], present: &pb::ServiceSpec, minor: u16) -> Result<pb::ServiceSpec, Invalid> {
+    let (mut sent, shown) = (shoal_json::parse(body)?, plain(present));
     for (_, parent, key) in ADDED.into_iter().filter(|(since, ..)| minor < *since) {
         let value = shown.pointer(parent).and_then(|parent| parent.get(key));
         if let Some((parent, value)) = sent.pointer_mut(parent).and_then(Value::as_object_mut).zip(value) {
             parent.entry(key).or_insert_with(|| value.clone());
         }
     }
-    translated(sent, present, minor)
+    translate(&Object::new(&sent), &present.clone().try_into()?, minor)
 }
 
-fn translated(sent: Value, present: &pb::ServiceSpec, minor: u16) -> Result<pb::ServiceSpec, Invalid> {
-    let body = sent::Body::new(sent);
-    let mut spec = read::spec(body.top(), present, minor)?;
-    let shown = show::plain(&spec);
-    body.check_rest(&shown)?;
-    // A deploy compares nothing, and its specs are to be those of `shoal stack deploy`.
-    let spelling = difference(&shown, &body);
-    let spelling = spelling.filter(|_| !spec.labels.contains_key(STACK_IMAGE_LABEL));
-    spec.labels.extend(spelling.map(|patch| (spelling::LABEL.to_owned(), patch.to_string())));
+fn translate(body: &Object, present: &Spec, minor: u16) -> Result<pb::ServiceSpec, Invalid> {
+    let mut spec = pb::ServiceSpec::from(read::spec(body, present, minor)?);
+    let shown = plain(&spec);
+    body.refuse_unread_except(&shown)?;
+    // `docker stack deploy` compares no spellings, and its specs must equal those of `shoal stack deploy`.
+    let patch = spelled::difference(&shown, body).filter(|_| !spec.labels.contains_key(STACK_IMAGE_LABEL));
+    spec.labels.extend(patch.map(|patch| (spelling::LABEL.to_owned(), patch.to_string())));
     Ok(spec)
-}
-
-fn difference(shown: &Value, body: &sent::Body) -> Option<Value> {
-    let mut sent = body.understood();
-    // Networks come back as Shoal has them, by id. `understood` has no `Target`, so a list from there would lack it.
-    let networks = shown["TaskTemplate"]["Networks"].as_array()?;
-    if sent["TaskTemplate"]["Networks"].as_array().is_some_and(|sent| sent.len() != networks.len()) {
-        sent["TaskTemplate"].as_object_mut()?.remove("Networks");
-    }
-    if let Some(beside) = sent.get_mut("Networks").and_then(Value::as_array_mut).filter(|beside| !beside.is_empty()) {
-        beside.clone_from(networks);
-        beside
-            .iter_mut()
-            .filter_map(Value::as_object_mut)
-            .for_each(|it| it.retain(|_, value| !value.as_array().is_some_and(Vec::is_empty)));
-    }
-    spelling::difference(shown, &sent)
-}
-
-/// Gives `shown` the spelling of the client that wrote the spec last, if that still means the same.
-fn respell(shown: &mut Value, spec: &pb::ServiceSpec, keeps_defaults: bool) -> Option<()> {
-    let (patch, mut spelled) = (serde_json::from_str(spec.labels.get(spelling::LABEL)?).ok()?, shown.clone());
-    spelling::apply(&mut spelled, &patch, false);
-    let body = sent::Body::new(spelled);
-    let mut meant = read::spec(body.top(), spec, KNOWS_ALL).ok()?;
-    meant.labels.insert(spelling::LABEL.to_owned(), spec.labels.get(spelling::LABEL)?.clone());
-    let checked = difference(shown, &body).filter(|_| meant == *spec)?;
-    spelling::apply(shown, &checked, keeps_defaults);
-    Some(())
 }
 
 #[cfg(test)]

@@ -1,77 +1,90 @@
-//! From Docker's spec of a service to Shoal's.
+//! Reads Docker's spec of a service into Shoal's.
 //!
-//! Each message begins as a copy of the present one, and gets all fields that Docker has. So what Docker cannot express
-//! stays: sidecars, a schedule, devices, and fields that Shoal gets later.
+//! Each part begins as a copy of the present one, and gets all fields that Docker has. So an update keeps what Docker cannot
+//! express: sidecars, a schedule, devices, and fields that Shoal gets later. The managers check the result.
 
 use shoal_common::{
     Invalid, Reference,
-    service::{HOST_NETWORK, RestartPolicy, ServiceSpec},
+    port::{NamedPort, Publish},
+    service::{
+        Amount, Constraint, ConstraintKey, HOST_NETWORK, Job, Mode, NetworkAttachment, Placement, Resources,
+        RestartCondition, RestartPolicy, ServiceSpec, UpdatePolicy, generic::Need,
+    },
 };
-use shoal_proto::pb::{self, service_spec::Mode};
+use shoal_json::Object;
+use std::time::Duration;
 
-use super::{STACK_IMAGE_LABEL, container};
-use crate::{
-    Labels, id,
-    swarm::{sent::Sent, spelling},
+use super::{
+    container,
+    number::{duration, unsigned},
 };
+use crate::{Labels, id, swarm::spelling};
 
-/// The spec as managers would store it. `present` is empty but for its name if the service is new.
-pub(super) fn spec(sent: Sent, present: &pb::ServiceSpec, minor: u16) -> Result<pb::ServiceSpec, Invalid> {
-    let (task, endpoint) = (sent.at("TaskTemplate")?, sent.at("EndpointSpec")?);
-    task.word("Runtime", &["container"])?;
-    let mut labels: Labels = sent.consume("Labels")?;
+/// Its networks are names or ids.
+pub(super) type Spec = ServiceSpec<String>;
+
+/// The image as the stack file names it. Only `docker stack deploy` and `shoal stack deploy` set this label.
+pub(super) const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
+
+/// For a new service, `present` has the defaults. `minor` is that of the client's API version.
+pub(super) fn spec(sent: &Object, present: &Spec, minor: u16) -> Result<Spec, Invalid> {
+    let (task, endpoint) = (&sent.object("TaskTemplate")?, &sent.object("EndpointSpec")?);
+    task.one_of("Runtime", &["container"])?;
+    let name = sent.text_or("Name", present.name.as_str())?.parse()?;
+    let mut labels: Labels = sent.get_unrecorded("Labels")?;
     labels.remove(spelling::LABEL);
-    let (mode, job) = mode(sent.at("Mode")?, present)?;
-    let before = present.container.clone().unwrap_or_default();
-    let mut container = container::spec(task, &before, minor)?;
-    container.image = image(container.image, &before.image, &labels);
-    let (publish, names) = ports(endpoint, present)?;
-    container.ports = names;
-    let placement = placement(task.at("Placement")?, present, container.image == before.image)?;
-    let spec = pb::ServiceSpec {
-        name: sent.text_or("Name", &present.name)?,
+    let (mode, job) = mode(&sent.object("Mode")?, present)?;
+    let defaults = Spec::new(name, String::new(), mode, job.is_some());
+    let mut container = container::spec(task, &present.container, minor)?;
+    container.image = image(container.image, &present.container.image, &labels);
+    let publish;
+    (publish, container.ports) = ports(endpoint, present)?;
+    let is_same_image = container.image == present.container.image;
+    let mut spec = Spec {
+        name: defaults.name,
         labels,
-        mode: Some(mode),
-        endpoint_mode: endpoint.word("Mode", &["vip", "dnsrr"])?,
-        networks: networks(task, sent)?,
-        container: Some(container),
-        resources: Some(resources(task.at("Resources")?)?),
-        generic: generic(task.at("Resources")?.at("Reservations")?)?,
-        restart: Some(restart(task.at("RestartPolicy")?, job.is_some())?),
-        placement: Some(placement),
-        update: Some(policy(sent.at("UpdateConfig")?, present.update.as_ref())?),
-        rollback: Some(policy(sent.at("RollbackConfig")?, present.rollback.as_ref())?),
+        mode,
+        endpoint_mode: endpoint.parsed("Mode")?.unwrap_or_default(),
+        networks: Vec::new(),
+        container,
+        resources: resources(&task.object("Resources")?)?,
+        generic: generic(&task.object("Resources")?.object("Reservations")?)?,
+        restart: restart(&task.object("RestartPolicy")?, defaults.restart)?,
+        placement: placement(&task.object("Placement")?, &present.placement, is_same_image)?,
+        update: policy(&sent.object("UpdateConfig")?, present.update)?,
+        rollback: policy(&sent.object("RollbackConfig")?, present.rollback)?,
         publish,
         forced: task.get("ForceUpdate")?,
         job,
         ..present.clone()
     };
-    Ok(ServiceSpec::<String>::try_from(spec)?.into())
+    spec.leave(HOST_NETWORK);
+    networks(task, sent)?.into_iter().for_each(|attachment| spec.join(attachment));
+    Ok(spec)
 }
 
-fn mode(sent: Sent, present: &pb::ServiceSpec) -> Result<(Mode, Option<pb::Job>), Invalid> {
-    let kinds = ["Replicated", "Global", "ReplicatedJob", "GlobalJob"];
+fn mode(sent: &Object, present: &Spec) -> Result<(Mode, Option<Job>), Invalid> {
     let mut given = Vec::new();
-    for kind in kinds {
-        given.extend(Some((kind, sent.at(kind)?)).filter(|(_, settings)| settings.is_there()));
+    for kind in ["Replicated", "Global", "ReplicatedJob", "GlobalJob"] {
+        given.extend(Some((kind, sent.object(kind)?)).filter(|(_, settings)| settings.exists()));
     }
     let job = present.job.clone().unwrap_or_default();
-    Ok(match given[..] {
-        [] => (Mode::Replicas(1), None),
-        [("Global", _)] => (Mode::Global(true), None),
-        [("GlobalJob", _)] => (Mode::Global(true), Some(job)),
+    Ok(match &given[..] {
+        [] => (Mode::Replicated { replicas: 1 }, None),
+        [("Global", _)] => (Mode::Global, None),
+        [("GlobalJob", _)] => (Mode::Global, Some(job)),
         [("ReplicatedJob", settings)] => {
-            let at_once = settings.given("MaxConcurrent")?.unwrap_or(1);
-            let total = settings.given("TotalCompletions")?.unwrap_or(at_once);
-            let max_concurrent = if at_once == total && at_once != job.max_concurrent { 0 } else { at_once };
-            (Mode::Replicas(total), Some(pb::Job { max_concurrent, ..job }))
+            let at_once = settings.optional("MaxConcurrent")?.unwrap_or(1);
+            let replicas = settings.optional("TotalCompletions")?.unwrap_or(at_once);
+            let max_concurrent = if at_once == replicas && at_once != job.max_concurrent { 0 } else { at_once };
+            (Mode::Replicated { replicas }, Some(Job { max_concurrent, ..job }))
         }
-        [(_, settings)] => (Mode::Replicas(settings.given("Replicas")?.unwrap_or(1)), None),
-        [_, (second, _), ..] => return Err(sent.refuse(second, "one mode only")),
+        [(_, settings)] => (Mode::Replicated { replicas: settings.optional("Replicas")?.unwrap_or(1) }, None),
+        [_, (second, _), ..] => return Err(sent.invalid(second, "only one mode")),
     })
 }
 
-/// Docker's clients turn `nginx` into `nginx:latest`. A new spelling would replace all tasks.
+/// Keeps the known spelling of an image. Docker's clients turn `nginx` into `nginx:latest`, which would replace all tasks.
 fn image(sent: String, present: &str, labels: &Labels) -> String {
     let parts = |image: &str| {
         let (name, digest) = image.split_at(image.find('@').unwrap_or(image.len()));
@@ -83,14 +96,14 @@ fn image(sent: String, present: &str, labels: &Labels) -> String {
     known.find(|known| parts(known).as_ref() == Some(&meant)).unwrap_or(sent)
 }
 
-/// Before version 1.44, the networks may also be beside the template.
-fn networks(task: Sent, service: Sent) -> Result<Vec<pb::NetworkAttachment>, Invalid> {
-    let attachment = |sent: Sent| {
-        let (network, aliases) = (id::own(&sent.consume::<String>("Target")?), sent.get::<Vec<String>>("Aliases")?);
+/// Before API version 1.44, a client may also put the networks beside the task template.
+fn networks(task: &Object, service: &Object) -> Result<Vec<NetworkAttachment<String>>, Invalid> {
+    let attachment = |sent: &Object| {
+        let (network, aliases) = (id::own(&sent.get_unrecorded::<String>("Target")?), sent.parsed_list("Aliases")?);
         if network == HOST_NETWORK && !aliases.is_empty() {
-            return Err(sent.refuse("Aliases", "none on the network of the host"));
+            return Err(sent.invalid("Aliases", "no aliases on the host's network"));
         }
-        Ok(pb::NetworkAttachment { network, aliases: aliases.iter().map(|alias| alias.to_lowercase()).collect() })
+        Ok(NetworkAttachment { network, aliases })
     };
     let (own, beside) = (task.each("Networks", attachment)?, service.each("Networks", attachment)?);
     let mut all = if own.is_empty() { beside } else { own };
@@ -101,24 +114,25 @@ fn networks(task: Sent, service: Sent) -> Result<Vec<pb::NetworkAttachment>, Inv
     Ok(all)
 }
 
-/// The published ports, and the named ones.
-fn ports(endpoint: Sent, present: &pb::ServiceSpec) -> Result<(Vec<pb::Publish>, Vec<pb::NamedPort>), Invalid> {
+/// Returns the published ports and the named ports.
+fn ports(endpoint: &Object, present: &Spec) -> Result<(Vec<Publish>, Vec<NamedPort>), Invalid> {
     let (mut before, mut names) = (present.publish.clone(), Vec::new());
     let publish = endpoint.each("Ports", |sent| {
-        let (published, target) = (sent.get("PublishedPort")?, sent.get("TargetPort")?);
-        let protocol = sent.text_or("Protocol", "tcp")?.to_lowercase();
-        names.extend(sent.text("Name")?.map(|name| pb::NamedPort { name, port: target, protocol: protocol.clone() }));
-        // Each is used once: two ports may differ in nothing but their addresses.
-        let is_same = |it: &pb::Publish| it.published == published && it.protocol == protocol;
+        let (published, target) = (sent.optional("PublishedPort")?.filter(|port| *port > 0), sent.get("TargetPort")?);
+        let protocol = sent.parsed("Protocol")?.unwrap_or_default();
+        names.extend(sent.parsed("Name")?.map(|name| NamedPort { name, port: target, protocol }));
+        // Docker has no host address here. Each present port is matched once: two may differ only in that address.
+        let is_same = |it: &Publish| it.published == published && it.protocol == protocol;
         let same = before.iter().position(|it| is_same(it) && it.target == target);
-        let same = same.or_else(|| before.iter().position(|it| is_same(it) && published != 0));
-        let same = same.map(|n| before.remove(n)).unwrap_or_default();
-        Ok(pb::Publish { published, target, protocol, mode: sent.get("PublishMode")?, ..same })
+        let same = same.or_else(|| before.iter().position(|it| is_same(it) && published.is_some()));
+        let host_ip = same.and_then(|n| before.remove(n).host_ip);
+        Ok(Publish { published, target, protocol, mode: sent.parsed("PublishMode")?.unwrap_or_default(), host_ip })
     })?;
-    // Docker's clients see one name of each published port.
-    let was_shown = |name| present.publish.iter().any(|port| name_of(present, port).is_some_and(|it| it == name));
-    let known = present.container.iter().flat_map(|container| &container.ports);
-    let mut all: Vec<_> = known.filter(|name| names.contains(name) || !was_shown(*name)).cloned().collect();
+    // Docker's clients see only the first name of each published port, so they cannot remove another one.
+    let known = &present.container.ports;
+    let shown_name = |port: &Publish| known.iter().find(|it| (it.port, it.protocol) == (port.target, port.protocol));
+    let was_shown = |name: &NamedPort| present.publish.iter().any(|port| shown_name(port) == Some(name));
+    let mut all: Vec<_> = known.iter().filter(|name| names.contains(name) || !was_shown(name)).cloned().collect();
     for name in names {
         if !all.contains(&name) {
             all.push(name);
@@ -127,90 +141,82 @@ fn ports(endpoint: Sent, present: &pb::ServiceSpec) -> Result<(Vec<pb::Publish>,
     Ok((publish, all))
 }
 
-pub(super) fn name_of<'a>(spec: &'a pb::ServiceSpec, port: &pb::Publish) -> Option<&'a pb::NamedPort> {
-    spec.container.as_ref()?.ports.iter().find(|name| name.port == port.target && name.protocol == port.protocol)
-}
-
-fn resources(sent: Sent) -> Result<pb::Resources, Invalid> {
-    let amount = |sent: Sent| {
-        let (nano_cpus, memory_bytes) = (sent.number("NanoCPUs")?, sent.number("MemoryBytes")?);
-        Ok::<_, Invalid>(pb::Amount { nano_cpus: nano_cpus.unwrap_or(0), memory_bytes: memory_bytes.unwrap_or(0) })
+fn resources(sent: &Object) -> Result<Resources, Invalid> {
+    let amount = |sent: &Object| {
+        let (nano_cpus, memory_bytes) = (unsigned(sent, "NanoCPUs")?, unsigned(sent, "MemoryBytes")?);
+        Ok::<_, Invalid>(Amount { nano_cpus: nano_cpus.unwrap_or(0), memory_bytes: memory_bytes.unwrap_or(0) })
     };
-    // 0 is a setting here.
+    // In these two fields, 0 is a setting too.
     for key in ["SwapBytes", "MemorySwappiness"] {
-        if sent.given::<i64>(key)?.is_some() {
-            return Err(sent.refuse(key, "nothing: 'shoal service update --memory-swap' limits swap"));
+        if let Some(value) = sent.optional::<i64>(key)? {
+            let reason = "Shoal does not support this field: limit swap with 'shoal service update --memory-swap'";
+            return Err(Invalid::new(sent.path_of(key), value, reason));
         }
     }
-    let limits = sent.at("Limits")?;
-    Ok(pb::Resources {
-        limits: Some(amount(limits)?),
-        reservations: Some(amount(sent.at("Reservations")?)?),
-        pids_limit: u64::try_from(limits.get::<i64>("Pids")?).unwrap_or(u64::MAX),
+    let limits = sent.object("Limits")?;
+    Ok(Resources {
+        limits: amount(&limits)?,
+        reservations: amount(&sent.object("Reservations")?)?,
+        pids_limit: limits.get::<i64>("Pids")?.try_into().unwrap_or(Resources::PIDS_UNLIMITED),
     })
 }
 
-fn generic(reservations: Sent) -> Result<String, Invalid> {
-    let wanted = reservations.each("GenericResources", |sent| {
-        let counted = sent.at("DiscreteResourceSpec")?;
-        if !counted.is_there() {
-            return Err(sent.refuse("NamedResourceSpec", "a DiscreteResourceSpec: the scheduler chooses the things"));
+fn generic(reservations: &Object) -> Result<Need, Invalid> {
+    let needs = reservations.each("GenericResources", |sent| {
+        let counted = sent.object("DiscreteResourceSpec")?;
+        if !counted.exists() {
+            return Err(sent.invalid("NamedResourceSpec", "a DiscreteResourceSpec: the scheduler picks the resources"));
         }
-        Ok(format!("{}={}", counted.get::<String>("Kind")?, counted.get::<u32>("Value")?))
+        let (kind, count): (String, u32) = (counted.get("Kind")?, counted.get("Value")?);
+        sent.parse_as::<Need>("DiscreteResourceSpec", &format!("{kind}={count}"))
     })?;
-    Ok(wanted.join(","))
+    Ok(Need(needs.into_iter().flat_map(|need| need.0).collect()))
 }
 
-fn restart(sent: Sent, is_job: bool) -> Result<pb::RestartPolicy, Invalid> {
-    let usual = pb::RestartPolicy::from(RestartPolicy::default());
-    let condition = sent.text_or("Condition", &usual.condition)?;
-    Ok(pb::RestartPolicy {
-        // As in Docker, a job never starts a complete task again.
-        condition: if is_job && condition == "any" { "on-failure".to_owned() } else { condition },
-        delay_ms: sent.millis("Delay")?.unwrap_or(usual.delay_ms),
+fn restart(sent: &Object, default: RestartPolicy) -> Result<RestartPolicy, Invalid> {
+    Ok(RestartPolicy {
+        // Docker's clients send "any" when their user has not chosen, even for a job.
+        condition: sent.parsed("Condition")?.filter(|it| *it != RestartCondition::Any).unwrap_or(default.condition),
+        delay: duration(sent, "Delay")?.unwrap_or(default.delay),
         max_attempts: sent.get("MaxAttempts")?,
-        window_ms: sent.millis("Window")?.unwrap_or(usual.window_ms),
+        window: duration(sent, "Window")?.unwrap_or(default.window),
     })
 }
 
-fn placement(sent: Sent, present: &pb::ServiceSpec, is_same_image: bool) -> Result<pb::Placement, Invalid> {
-    let present = present.placement.clone().unwrap_or_default();
-    let spread = |sent: Sent| Ok(format!("spread={}", sent.at("Spread")?.get::<String>("SpreadDescriptor")?));
+fn placement(sent: &Object, present: &Placement, is_same_image: bool) -> Result<Placement, Invalid> {
+    let preference = |sent: &Object| {
+        let key: String = sent.object("Spread")?.get("SpreadDescriptor")?;
+        sent.parse_as("Spread", &format!("spread={key}"))
+    };
     // Docker's clients leave out the architecture of 32-bit ARM.
     let platform =
-        |sent: Sent| Ok(format!("{}/{}", sent.text_or("OS", "linux")?, sent.text_or("Architecture", "arm")?));
-    let platforms = sent.each("Platforms", platform)?;
-    let constraints: Vec<String> = sent.get("Constraints")?;
-    Ok(pb::Placement {
-        constraints: constraints.iter().map(|constraint| with_node_id(constraint, id::own)).collect(),
+        |sent: &Object| Ok(format!("{}/{}", sent.text_or("OS", "linux")?, sent.text_or("Architecture", "arm")?));
+    let platforms = sent.each("Platforms", platform)?.into_iter().map(|text| sent.parse_as("Platforms", &text));
+    let mut constraints: Vec<Constraint> = sent.parsed_list("Constraints")?;
+    for constraint in constraints.iter_mut().filter(|it| it.key == ConstraintKey::NodeId) {
+        constraint.value = id::own(&constraint.value);
+    }
+    Ok(Placement {
+        constraints,
         max_replicas_per_node: sent.get("MaxReplicas")?,
-        preferences: sent.each("Preferences", spread)?,
-        // The managers keep those of an image.
-        platforms: if is_same_image { present.platforms.clone() } else { platforms },
-        ..present
+        preferences: sent.each("Preferences", preference)?,
+        // The platforms belong to the image, and the managers keep them while it stays the same.
+        platforms: if is_same_image { present.platforms.clone() } else { platforms.collect::<Result<_, _>>()? },
+        ..*present
     })
 }
 
-/// Converts the id in `node.id==ID` or `node.id!=ID`.
-pub(super) fn with_node_id(constraint: &str, convert: fn(&str) -> String) -> String {
-    match constraint.rsplit_once('=') {
-        Some((test, id)) if test.trim_end_matches(['=', '!']).trim() == "node.id" => {
-            format!("{test}={}", convert(id.trim()))
-        }
-        Some(_) | None => constraint.to_owned(),
-    }
-}
-
-fn policy(sent: Sent, present: Option<&pb::UpdatePolicy>) -> Result<pb::UpdatePolicy, Invalid> {
-    let present = present.cloned().unwrap_or_default();
-    Ok(pb::UpdatePolicy {
-        parallelism: if sent.is_there() { sent.get("Parallelism")? } else { 1 },
-        delay_ms: sent.millis("Delay")?.unwrap_or(0),
-        order: sent.get("Order")?,
-        // For Docker, 0 is the usual time, and its clients leave it out.
-        monitor_ms: sent.millis("Monitor")?.filter(|ms| *ms > 0).or(present.monitor_ms.filter(|ms| *ms == 0)),
-        failure_action: sent.get("FailureAction")?,
-        max_failure_ratio: sent.get::<f64>("MaxFailureRatio")?.to_string(),
+fn policy(sent: &Object, present: UpdatePolicy) -> Result<UpdatePolicy, Invalid> {
+    let default = UpdatePolicy::default();
+    // For Docker, 0 means the default, and its clients leave it out. So they cannot repeat a monitor time of 0.
+    let unless_sent = if present.monitor.is_zero() { Duration::ZERO } else { default.monitor };
+    Ok(UpdatePolicy {
+        parallelism: if sent.exists() { sent.get("Parallelism")? } else { default.parallelism },
+        delay: duration(sent, "Delay")?.unwrap_or(default.delay),
+        order: sent.parsed("Order")?.unwrap_or_default(),
+        monitor: duration(sent, "Monitor")?.filter(|time| !time.is_zero()).unwrap_or(unless_sent),
+        failure_action: sent.parsed("FailureAction")?.unwrap_or_default(),
+        max_failure_ratio: sent.parse_as("MaxFailureRatio", &sent.get::<f64>("MaxFailureRatio")?.to_string())?,
         ..present
     })
 }

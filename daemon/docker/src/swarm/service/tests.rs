@@ -4,13 +4,13 @@ use shoal_common::service::ServiceSpec;
 use super::*;
 use crate::swarm::network::Networks;
 
-fn seen(spec: &pb::ServiceSpec) -> Value {
+fn shown_spec(spec: &pb::ServiceSpec) -> Value {
     let service = pb::Service { spec: Some(spec.clone()), ..Default::default() };
-    shown(&service, &Networks::default(), None, false)["Spec"].take()
+    shown(&service, &Networks::default(), None, false).spec
 }
 
 fn create(sent: &Value) -> Result<pb::ServiceSpec, Invalid> {
-    created(sent.to_string().as_bytes(), "web".into())
+    parse_create(sent.to_string().as_bytes(), "web")
 }
 
 fn unspelled(mut spec: pb::ServiceSpec) -> pb::ServiceSpec {
@@ -62,24 +62,24 @@ fn unusual() -> Value {
 #[test]
 fn what_was_sent_comes_back_and_changes_nothing_when_it_is_sent_again() {
     let spec = create(&unusual()).unwrap();
-    let shown = seen(&spec);
+    let shown = shown_spec(&spec);
     assert!(has(&shown, &unusual()), "{shown:#}");
     assert_eq!((shown.get("RollbackConfig"), shown["TaskTemplate"].get("RestartPolicy")), (None, None));
     assert_eq!(spec.placement.as_ref().unwrap().constraints, ["node.role==manager", "node.id!=node-2"]);
-    assert_eq!(updated(unusual().to_string().as_bytes(), &spec, KNOWS_ALL), Ok(spec.clone()));
-    assert_eq!(updated(shown.to_string().as_bytes(), &spec, KNOWS_ALL).map(unspelled), Ok(unspelled(spec)));
+    assert_eq!(parse_update(unusual().to_string().as_bytes(), &spec, LATEST_MINOR), Ok(spec.clone()));
+    assert_eq!(parse_update(shown.to_string().as_bytes(), &spec, LATEST_MINOR).map(unspelled), Ok(unspelled(spec)));
 }
 
 #[test]
 fn a_spelling_that_means_something_else_is_ignored() {
     let mut spec = create(&unusual()).unwrap();
     spec.rollback.as_mut().unwrap().parallelism = 7;
-    assert_eq!(seen(&spec), show::plain(&spec));
+    assert_eq!(shown_spec(&spec), plain(&spec));
     // The next client that writes back what it has read would add the mount.
     let mount = json!({ "Mounts": [{ "Type": "bind", "Source": "/", "Target": "/host" }] });
     for patch in [json!({ "TaskTemplate": { "ContainerSpec": mount } }), json!({ "Mode": 0, "X": 0 }), json!(0)] {
         spec.labels.insert(spelling::LABEL.into(), patch.to_string());
-        assert_eq!(seen(&spec), show::plain(&spec));
+        assert_eq!(shown_spec(&spec), plain(&spec));
     }
 }
 
@@ -117,12 +117,12 @@ fn an_update_keeps_what_its_client_cannot_express() {
         .as_object_mut()
         .unwrap()
         .retain(|key, _| !key.starts_with(['O']) && key != "CapabilityAdd");
-    for (sent, minor) in [(seen(&own), KNOWS_ALL), (old, 40)] {
-        assert_eq!(updated(sent.to_string().as_bytes(), &own, minor).map(unspelled), Ok(own.clone()));
+    for (sent, minor) in [(shown_spec(&own), LATEST_MINOR), (old, 40)] {
+        assert_eq!(parse_update(sent.to_string().as_bytes(), &own, minor).map(unspelled), Ok(own.clone()));
     }
-    let mut edited = seen(&own);
+    let mut edited = shown_spec(&own);
     edited["TaskTemplate"]["ContainerSpec"]["ShmSize"] = 1.into();
-    let refused = updated(edited.to_string().as_bytes(), &own, KNOWS_ALL).unwrap_err();
+    let refused = parse_update(edited.to_string().as_bytes(), &own, LATEST_MINOR).unwrap_err();
     assert_eq!(refused.field, "TaskTemplate.ContainerSpec.ShmSize");
 }
 
@@ -161,11 +161,11 @@ fn a_service_of_a_stack_has_the_image_as_its_file_names_it_and_no_spelling() {
 
 #[test]
 fn an_update_keeps_rules_whether_or_not_its_client_sends_them_back() {
-    let plain = create(&json!({ "TaskTemplate": { "ContainerSpec": { "Image": "web" } } })).unwrap();
+    let basic = create(&json!({ "TaskTemplate": { "ContainerSpec": { "Image": "web" } } })).unwrap();
     let (allow_from, allow_to) = (vec!["web:5432".to_owned()], vec!["192.0.2.0/24".to_owned()]);
-    let present = unspelled(pb::ServiceSpec { allow_from, allow_to, resolve_early: true, ..plain });
-    let update = |sent: &Value| updated(sent.to_string().as_bytes(), &present, KNOWS_ALL).map(unspelled);
-    let mut sent = seen(&present);
+    let present = unspelled(pb::ServiceSpec { allow_from, allow_to, resolve_early: true, ..basic });
+    let update = |sent: &Value| parse_update(sent.to_string().as_bytes(), &present, LATEST_MINOR).map(unspelled);
+    let mut sent = shown_spec(&present);
     assert_eq!((&sent["AllowFrom"], update(&sent)), (&json!(["web:5432"]), Ok(present.clone())));
     sent["AllowFrom"][0] = "other".into();
     assert!(update(&sent).is_err());

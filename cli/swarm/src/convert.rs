@@ -1,6 +1,8 @@
-//! Moves fields from Docker's JSON to a Compose file.
+//! Copies fields from Docker's JSON into a Compose file, by tables.
 
 use serde_json::{Map, Value, json};
+use shoal_common::Invalid;
+use shoal_json::{Object, is_set};
 
 /// How a value is written in a Compose file.
 #[derive(Debug, Clone, Copy)]
@@ -14,13 +16,14 @@ pub(crate) enum Unit {
     Labels,
 }
 
-/// A JSON pointer, the keys in the Compose file with dots between them, and the unit.
+/// The path in Docker's JSON, the path in the Compose file, and the unit. Dots separate the keys of a path.
 pub(crate) type Field = (&'static str, &'static str, Unit);
 
-/// Takes the fields out of `from`, and puts those that are set into `to`.
-pub(crate) fn carry(from: &mut Value, to: &mut Value, fields: &[Field]) {
-    for (pointer, keys, unit) in fields {
-        let value = match (take(from, pointer), unit) {
+/// Reads the fields of `from`, and puts those that are set into `to`.
+pub(crate) fn copy_fields(from: &Object, to: &mut Value, fields: &[Field]) -> Result<(), Invalid> {
+    for (path, keys, unit) in fields {
+        let (parent, key) = parent_of(from, path)?;
+        let value = match (parent.get(key)?, unit) {
             (Value::Null, _) => continue,
             (value, Unit::Count) => value,
             (Value::Number(nanos), Unit::Nanoseconds) => duration(nanos.as_u64().unwrap_or_default()).into(),
@@ -28,28 +31,33 @@ pub(crate) fn carry(from: &mut Value, to: &mut Value, fields: &[Field]) {
                 labels.retain(|key, _| !key.starts_with("com.docker.stack."));
                 if labels.is_empty() { continue } else { labels.into() }
             }
-            (value, _) if is_unset(&value) => continue,
+            (value, _) if !is_set(&value) => continue,
             (Value::Number(nanos), Unit::NanoCpus) => (nanos.as_f64().unwrap_or_default() / 1e9).to_string().into(),
             (value, _) => value,
         };
         put(to, &keys.split('.').collect::<Vec<_>>(), value);
     }
+    Ok(())
 }
 
-/// A new object of these fields.
-pub(crate) fn carried(from: &mut Value, fields: &[Field]) -> Value {
+/// As [`copy_fields`], into a new object.
+pub(crate) fn converted(from: &Object, fields: &[Field]) -> Result<Value, Invalid> {
     let mut to = json!({});
-    carry(from, &mut to, fields);
-    to
+    copy_fields(from, &mut to, fields).map(|()| to)
 }
 
-pub(crate) fn take(from: &mut Value, pointer: &str) -> Value {
-    from.pointer_mut(pointer).map(Value::take).unwrap_or_default()
+/// Returns the object that has the last key of the path, and that key.
+pub(crate) fn parent_of<'p>(from: &Object, path: &'p str) -> Result<(Object, &'p str), Invalid> {
+    match path.split_once('.') {
+        Some((key, rest)) => parent_of(&from.object(key)?, rest),
+        None => Ok((from.clone(), path)),
+    }
 }
 
-/// The items of a list, which stay where they are, so that what is left of them is reported.
-pub(crate) fn items<'v>(from: &'v mut Value, pointer: &str) -> impl Iterator<Item = &'v mut Value> + use<'v> {
-    from.pointer_mut(pointer).and_then(Value::as_array_mut).into_iter().flatten()
+/// The objects of a list, whose fields are still unread.
+pub(crate) fn items(from: &Object, path: &str) -> Result<Vec<Object>, Invalid> {
+    let (parent, key) = parent_of(from, path)?;
+    parent.each(key, |item| Ok(item.clone()))
 }
 
 pub(crate) fn text<'v>(of: &'v Value, pointer: &str) -> &'v str {
@@ -73,19 +81,6 @@ pub(crate) fn push(to: &mut Value, keys: &[&str], value: Value) {
     }
 }
 
-/// The paths of the fields that are still set, without their values: those may be secret.
-pub(crate) fn left(value: &Value, path: &str) -> Vec<String> {
-    match value {
-        Value::Object(fields) => {
-            let below = |key: &String| if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
-            fields.iter().flat_map(|(key, value)| left(value, &below(key))).collect()
-        }
-        Value::Array(items) => items.iter().flat_map(|item| left(item, path)).collect(),
-        _ if is_unset(value) => Vec::new(),
-        _ => vec![path.to_owned()],
-    }
-}
-
 /// A Compose file would take `$` for a variable.
 pub(crate) fn with_doubled_dollars(value: Value) -> Value {
     match value {
@@ -95,18 +90,6 @@ pub(crate) fn with_doubled_dollars(value: Value) -> Value {
             fields.into_iter().map(|(key, value)| (key, with_doubled_dollars(value))).collect::<Map<_, _>>().into()
         }
         other => other,
-    }
-}
-
-/// Go's zero values.
-fn is_unset(value: &Value) -> bool {
-    match value {
-        Value::Null => true,
-        Value::Bool(set) => !set,
-        Value::Number(number) => number.as_f64() == Some(0.0),
-        Value::String(text) => text.is_empty(),
-        Value::Array(items) => items.is_empty(),
-        Value::Object(fields) => fields.is_empty(),
     }
 }
 
