@@ -39,7 +39,7 @@ pub(crate) fn expand(
         rest: text,
         variables,
         unset: BTreeSet::new(),
-        room: budget.text_bytes().saturating_sub(text.len()),
+        free_bytes: budget.text_bytes().saturating_sub(text.len()),
     };
     let expanded = template.text(None, true, 0);
     for name in template.unset {
@@ -60,7 +60,7 @@ struct Template<'a> {
     variables: &'a Variables,
     unset: BTreeSet<&'a str>,
     /// Bytes that values may still add.
-    room: usize,
+    free_bytes: usize,
 }
 
 /// The problem, and what to do.
@@ -165,7 +165,7 @@ impl<'a> Template<'a> {
     }
 
     fn put(&mut self, value: &str, out: &mut String) -> Result<(), Wrong> {
-        self.room = self.room.checked_sub(value.len()).ok_or_else(|| {
+        self.free_bytes = self.free_bytes.checked_sub(value.len()).ok_or_else(|| {
             let advice = format!("the files may have {} MiB of text; use them less often", MAX_TEXT_BYTES >> 20);
             ("the values of the variables are too long".to_owned(), advice)
         })?;

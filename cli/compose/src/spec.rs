@@ -61,13 +61,13 @@ impl Stack {
             restart.window = given.window.unwrap_or(restart.window);
         }
         join(&mut spec, service, &mut report)?;
-        let held = service.ports.iter().find(|port| port.mode == PublishMode::Host && port.published.is_some());
-        let held = held.map(|port| &port.at).filter(|_| !spec.publish.is_empty());
+        let host_port = service.ports.iter().find(|port| port.mode == PublishMode::Host && port.published.is_some());
+        let host_port = host_port.map(|port| &port.at).filter(|_| !spec.publish.is_empty());
         for (policy, config) in
             [(&mut spec.update, &deploy.update_config), (&mut spec.rollback, &deploy.rollback_config)]
         {
             if let Some(config) = config {
-                *policy = rolling(config, *policy, held, &mut report);
+                *policy = rolling(config, *policy, host_port, &mut report);
             }
         }
         Ok((spec, report.finish()))
@@ -98,16 +98,21 @@ fn join(spec: &mut ServiceSpec<String>, service: &Service, report: &mut Report) 
     Ok(())
 }
 
-/// `held`: a port of the host. Its task has to end before a successor can start; Docker would wait for ever.
-fn rolling(config: &UpdateConfig, usual: UpdatePolicy, held: Option<&Position>, report: &mut Report) -> UpdatePolicy {
-    if let Some(port) = held.filter(|_| config.order == UpdateOrder::StartFirst) {
+/// `host_port`: a port of the host. Its task has to end before a successor can start; Docker would wait for ever.
+fn rolling(
+    config: &UpdateConfig,
+    usual: UpdatePolicy,
+    host_port: Option<&Position>,
+    report: &mut Report,
+) -> UpdatePolicy {
+    if let Some(port) = host_port.filter(|_| config.order == UpdateOrder::StartFirst) {
         let why = "this port of the host is free only when the old task has ended, so updates stop it first";
         report.note(port, why, "write `order: stop-first`");
     }
     UpdatePolicy {
         parallelism: config.parallelism.unwrap_or(usual.parallelism),
         delay: config.delay.unwrap_or(usual.delay),
-        order: if held.is_some() { UpdateOrder::StopFirst } else { config.order },
+        order: if host_port.is_some() { UpdateOrder::StopFirst } else { config.order },
         monitor: config.monitor.unwrap_or(usual.monitor),
         failure_action: config.failure_action,
         max_failure_ratio: config.max_failure_ratio,

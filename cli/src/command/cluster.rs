@@ -183,7 +183,7 @@ pub(super) async fn leave(client: &Client, a: &Leave) -> Result<(), Failure> {
 }
 
 pub(super) async fn info(client: &Client, format: &Format) -> Result<(), Failure> {
-    let host = shoal_docker::cluster::Host::from(client.local().status(pb::StatusRequest {}).await?.into_inner());
+    let host = shoal_docker::cluster::HostStatus::from(client.local().status(pb::StatusRequest {}).await?.into_inner());
     let mut has_quorum = true;
     let cluster = if host.role == "manager" && host.message.is_empty() {
         match client.control().get_cluster(pb::GetClusterRequest {}).await {

@@ -7,7 +7,7 @@ use shoal_client::{
 };
 use shoal_docker::{
     filters::network::{fits, has_label, is_predefined, truth},
-    network::{Heard, PREDEFINED, inspected as shown, predefined, row},
+    network::{NetworkChecks, PREDEFINED, inspected as shown, predefined, row},
 };
 use shoal_flags::{
     args::{
@@ -98,7 +98,7 @@ pub(super) async fn run(daemon: &Connection, verb: &Network) -> Result<(), Failu
 
 pub(super) async fn inspected(client: &Client, name: &str, on: &On) -> Result<Vec<serde_json::Value>, Failure> {
     if let Some((name, driver)) = PREDEFINED.iter().find(|(known, _)| *known == name) {
-        return Ok(vec![value(&shown(&predefined(name, driver), &Heard::new()))]);
+        return Ok(vec![value(&shown(&predefined(name, driver), &NetworkChecks::new()))]);
     }
     let mut all = Vec::new();
     for network in list(client, &[name.to_owned()], &on.node).await? {

@@ -50,12 +50,12 @@ impl Condition {
 
 /// One host of a lab.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Host<'a> {
+pub(super) struct LabHost<'a> {
     pub(super) layout: &'a Layout,
     pub(super) name: HostName,
 }
 
-impl Host<'_> {
+impl LabHost<'_> {
     pub(super) fn condition(&self) -> Result<Condition, Failure> {
         Ok(if self.init()?.is_none() {
             Condition::Off

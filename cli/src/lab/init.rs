@@ -24,7 +24,7 @@ use std::{
     process::{Command, ExitCode, Stdio},
 };
 
-use super::{furnish, layout::init_pid, process::Process};
+use super::{layout::init_pid, prepare, process::Process};
 
 /// The command word for which `main` calls [`main`].
 pub(crate) const VERB: &str = "lab-host-init";
@@ -142,8 +142,8 @@ fn proper(dir: &Path, kind: Kind) -> io::Result<()> {
     io::stdin().read_exact(&mut go)?;
     let name = dir.file_name().unwrap_or_default();
     let ready = match kind {
-        Kind::Host => furnish::with_cgroups(name),
-        Kind::HostWithoutCgroups => furnish::without_cgroups(name),
+        Kind::Host => prepare::with_cgroups(name),
+        Kind::HostWithoutCgroups => prepare::without_cgroups(name),
         Kind::Switch => Ok(()),
     };
     let mut answer = io::stdout();

@@ -4,7 +4,7 @@ use serde::Serialize;
 use shoal_flags::args::Format;
 
 use super::{
-    host::Host,
+    host::LabHost,
     layout::Layout,
     state::{MAIN_BRIDGE, State},
 };
@@ -43,7 +43,7 @@ pub(super) fn ls(labs: &[Layout], format: &Format) -> Result<(), Failure> {
                 host: name.to_string(),
                 role: name.role().to_string(),
                 address: state.address(*name).to_string(),
-                state: Host { layout, name: *name }.condition()?.word().to_owned(),
+                state: LabHost { layout, name: *name }.condition()?.word().to_owned(),
                 partition: port.bridge,
                 socket: layout.socket(*name).display().to_string(),
                 data: layout.data(*name).display().to_string(),

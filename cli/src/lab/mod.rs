@@ -18,13 +18,13 @@ mod cgroup;
 mod cluster;
 mod down;
 pub(crate) mod enter;
-mod furnish;
 mod host;
 pub(crate) mod init;
 mod layout;
 mod ls;
 pub(crate) mod name;
 mod network;
+mod prepare;
 mod privilege;
 mod process;
 mod state;
@@ -33,7 +33,7 @@ mod up;
 use std::{path::Path, process::ExitCode, thread};
 
 use self::{
-    host::{Condition, Host},
+    host::{Condition, LabHost},
     layout::Layout,
     name::HostName,
     state::{Lock, State, no_lab},
@@ -97,11 +97,11 @@ fn exec(layout: &Layout, exec: &crate::args::lab::Exec) -> Result<ExitCode, Fail
 fn on(
     layout: &Layout,
     names: &[String],
-    act: impl Fn(Host<'_>, &State) -> Result<(), Failure> + Sync,
+    act: impl Fn(LabHost<'_>, &State) -> Result<(), Failure> + Sync,
 ) -> Result<(), Failure> {
     let _lock = lock(layout)?;
     let state = State::load(layout)?;
-    each(state.find(names)?, |name| act(Host { layout, name }, &state))
+    each(state.find(names)?, |name| act(LabHost { layout, name }, &state))
 }
 
 /// Sets the program that these hosts run as their daemon when they are next started.
@@ -115,7 +115,7 @@ fn install(layout: &Layout, names: &[String], program: &Path) -> Result<(), Fail
     state.save(layout)
 }
 
-fn start(host: Host<'_>, state: &State) -> Result<(), Failure> {
+fn start(host: LabHost<'_>, state: &State) -> Result<(), Failure> {
     match host.condition()? {
         Condition::Off => {
             host.power_on(state)?;
@@ -149,7 +149,7 @@ fn heal(layout: &Layout) -> Result<(), Failure> {
 fn plugged(layout: &Layout, hosts: impl IntoIterator<Item = HostName>) -> Result<Vec<HostName>, Failure> {
     let mut plugged = Vec::new();
     for name in hosts {
-        if (Host { layout, name }).init()?.is_some() {
+        if (LabHost { layout, name }).init()?.is_some() {
             plugged.push(name);
         }
     }

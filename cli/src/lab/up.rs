@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     cluster, down,
-    host::{self, Host},
+    host::{self, LabHost},
     layout::{Layout, cannot},
     name::HostName,
     network,
@@ -63,7 +63,7 @@ fn build(layout: &Layout, state: &State, no_cluster: bool) -> Result<(), Failure
     state.save(layout)?;
     host::power_on_switch(layout)?;
     super::each(state.hosts.keys().copied(), |name| {
-        let host = Host { layout, name };
+        let host = LabHost { layout, name };
         host.power_on(state)?;
         host.start_daemon(state)
     })?;

@@ -57,7 +57,7 @@ pub fn export(swarm: &Swarm) -> Export {
     let (mut renamed, mut without_network) = (Vec::new(), Vec::new());
     for service in &swarm.services {
         let name = text(service, "/Spec/Name");
-        let Some((stack, key)) = place(service) else {
+        let Some((stack, key)) = stack_and_key(service) else {
             export.problems.push(format!("service {name:?} is left out: Shoal's names have only a-z, 0-9, - and _"));
             continue;
         };
@@ -98,7 +98,7 @@ pub fn export(swarm: &Swarm) -> Export {
 }
 
 /// The stack of a service, and its key there, in lower case. DNS ignores case, so its clients still find it.
-fn place(service: &Value) -> Option<(Name, Name)> {
+fn stack_and_key(service: &Value) -> Option<(Name, Name)> {
     let name = text(service, "/Spec/Name");
     let own = stack_of(&service["Spec"]).and_then(|stack| Some((stack, name.strip_prefix(stack)?.strip_prefix('_')?)));
     let (stack, key) = own.unwrap_or((UNGROUPED, name));

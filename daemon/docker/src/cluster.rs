@@ -11,13 +11,13 @@ use crate::{
 
 #[derive(Debug)]
 pub struct Info {
-    pub host: Host,
+    pub host: HostStatus,
     /// `None` on a host that is not a manager.
     pub cluster: Option<Cluster>,
 }
 
 #[derive(Debug)]
-pub struct Host {
+pub struct HostStatus {
     pub version: String,
     pub hostname: String,
     /// inactive, joining, active or error.
@@ -180,7 +180,7 @@ impl Cluster {
     }
 }
 
-impl From<pb::StatusReply> for Host {
+impl From<pb::StatusReply> for HostStatus {
     fn from(s: pb::StatusReply) -> Self {
         Self {
             version: s.version,

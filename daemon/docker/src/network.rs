@@ -68,7 +68,7 @@ pub fn predefined(name: &str, driver: &str) -> pb::Network {
 }
 
 /// By host name: whether the host's kernel is configured as the network needs it, or why the host did not answer.
-pub type Heard = BTreeMap<String, Result<pb::CheckNetworkReply, String>>;
+pub type NetworkChecks = BTreeMap<String, Result<pb::CheckNetworkReply, String>>;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -178,8 +178,8 @@ pub struct VirtualIps {
     pub v6: String,
 }
 
-fn host_check(heard: Result<pb::CheckNetworkReply, String>) -> HostCheck {
-    match heard {
+fn host_check(reply: Result<pb::CheckNetworkReply, String>) -> HostCheck {
+    match reply {
         Ok(checked) => HostCheck {
             kernel_agrees: Some(checked.differences.is_empty()),
             differences: Some(checked.differences),
@@ -190,7 +190,7 @@ fn host_check(heard: Result<pb::CheckNetworkReply, String>) -> HostCheck {
     }
 }
 
-pub fn inspected(n: &pb::Network, heard: &Heard) -> Network {
+pub fn inspected(n: &pb::Network, checks: &NetworkChecks) -> Network {
     let spec = n.spec.clone().unwrap_or_default();
     let has_v4 = n.subnets.iter().any(|s| s.subnet.parse::<IpNet>().is_ok_and(|net| net.addr().is_ipv4()));
     let vips = n.users.iter().filter(|u| u.kind == "vip");
@@ -218,7 +218,7 @@ pub fn inspected(n: &pb::Network, heard: &Heard) -> Network {
         mtu: n.mtu,
         allow_overlap: spec.allow_overlap,
         policy: n.policy.clone(),
-        hosts: heard.iter().map(|(name, heard)| (name.clone(), host_check(heard.clone()))).collect(),
+        hosts: checks.iter().map(|(name, reply)| (name.clone(), host_check(reply.clone()))).collect(),
         leases: leases.map(|u| (u.name.clone(), Lease { ipv4: u.v4.clone(), ipv6: u.v6.clone() })).collect(),
         services: vips.map(|u| (u.name.clone(), VirtualIps { v4: u.v4.clone(), v6: u.v6.clone() })).collect(),
     }
@@ -292,8 +292,8 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    fn inspected(n: &pb::Network, heard: &Heard) -> Value {
-        json!(super::inspected(n, heard))
+    fn inspected(n: &pb::Network, checks: &NetworkChecks) -> Value {
+        json!(super::inspected(n, checks))
     }
 
     fn blue() -> pb::Network {
@@ -352,7 +352,7 @@ mod tests {
     #[test]
     fn inspect_has_dockers_shape_and_our_own_fields() {
         let lacks = pb::CheckNetworkReply { generation: 7, differences: vec!["ip netns add net-4".to_owned()] };
-        let heard = Heard::from([
+        let checks = NetworkChecks::from([
             ("m1".to_owned(), Ok(pb::CheckNetworkReply { generation: 7, differences: Vec::new() })),
             ("w1".to_owned(), Ok(lacks)),
             ("w2".to_owned(), Err("no answer".to_owned())),
@@ -384,13 +384,13 @@ mod tests {
                 "w2": { "KernelAgrees": null, "Error": "no answer" },
             },
         });
-        assert_eq!(inspected(&blue(), &heard), want);
+        assert_eq!(inspected(&blue(), &checks), want);
     }
 
     #[test]
     fn predefined_networks_are_shown_without_an_id() {
         let none = predefined("none", "null");
         assert_eq!((row(&none).id, row(&none).scope), (String::new(), "local".to_owned()));
-        assert_eq!(inspected(&none, &Heard::new())["IPAM"]["Config"], json!([]));
+        assert_eq!(inspected(&none, &NetworkChecks::new())["IPAM"]["Config"], json!([]));
     }
 }

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     Labels, Version,
-    cluster::{Cluster, ClusterInfo, Host, Info, SystemInfo},
+    cluster::{Cluster, ClusterInfo, HostStatus, Info, SystemInfo},
     id, node,
 };
 
@@ -57,7 +57,11 @@ pub fn node(found: &pb::Node) -> Node {
     Node { version: version(&inspected.spec), updated_at, inspected }
 }
 
-pub fn updated_node(body: &[u8], sent_version: &str, present: &pb::Node) -> Result<pb::UpdateNodeRequest, Refused> {
+pub fn parse_node_update(
+    body: &[u8],
+    sent_version: &str,
+    present: &pb::Node,
+) -> Result<pb::UpdateNodeRequest, Refused> {
     let sent = &Object::parse(body)?;
     let role = match sent.one_of("Role", &["worker", "manager"])?.as_str() {
         "worker" => pb::Role::Worker,
@@ -92,7 +96,7 @@ pub fn swarm(found: pb::GetClusterReply, join_tokens: JoinTokens) -> Swarm {
 
 /// The answer to `/info`. Only a manager knows its cluster.
 pub fn info(host: pb::StatusReply, cluster: Option<pb::GetClusterReply>) -> SystemInfo {
-    let mut host = Host::from(host);
+    let mut host = HostStatus::from(host);
     host.node = id::long(&host.node);
     let mut shown = Info { host, cluster: cluster.clone().map(Cluster::from) }.shown();
     shown.swarm.cluster = cluster.map(described);
@@ -112,7 +116,7 @@ fn spec(cluster: &pb::GetClusterReply) -> Value {
     })
 }
 
-pub fn updated_swarm(
+pub fn parse_swarm_update(
     body: &[u8],
     sent_version: &str,
     present: &pb::GetClusterReply,
@@ -146,8 +150,8 @@ mod tests {
             labels_remove: vec!["gone".into()],
             ..Default::default()
         };
-        assert_eq!(updated_node(body, &read, &w1), Ok(wanted));
+        assert_eq!(parse_node_update(body, &read, &w1), Ok(wanted));
         w1.labels.clear();
-        assert_eq!(updated_node(body, &read, &w1), Err(Refused::OutOfSequence));
+        assert_eq!(parse_node_update(body, &read, &w1), Err(Refused::OutOfSequence));
     }
 }

@@ -15,7 +15,7 @@ pub fn shown(kind: FileKind, file: &pb::File) -> SecretOrConfig {
     SecretOrConfig { id: id::of_file(kind, &file.name), ..inspected(file) }
 }
 
-pub fn created(kind: FileKind, body: &[u8]) -> Result<pb::CreateFileRequest, Invalid> {
+pub fn parse_create(kind: FileKind, body: &[u8]) -> Result<pb::CreateFileRequest, Invalid> {
     let sent = &Object::parse(body)?;
     // No error may repeat a secret.
     let data = sent.get::<String>("Data").ok().and_then(|data| BASE64.decode(data.as_bytes()).ok());
@@ -31,13 +31,13 @@ pub fn created(kind: FileKind, body: &[u8]) -> Result<pb::CreateFileRequest, Inv
 }
 
 /// Unlike in Docker, the content may change: it becomes a new version.
-pub fn updated(
+pub fn parse_update(
     kind: FileKind,
     body: &[u8],
     version: &str,
     present: &pb::File,
 ) -> Result<pb::UpdateFileRequest, Refused> {
-    let (sent, shown) = (created(kind, body)?, inspected(present));
+    let (sent, shown) = (parse_create(kind, body)?, inspected(present));
     check_version(version, shown.version.index)?;
     if !sent.name.is_empty() && sent.name != present.name {
         return Err(Invalid::new("Name", sent.name, format!("{}: a {kind} keeps its name", present.name)).into());
@@ -64,7 +64,7 @@ mod tests {
         let versions = vec![pb::FileVersion { number: 2, ..Default::default() }];
         let labels = [("old".to_owned(), String::new())].into();
         let key = pb::File { name: "key".into(), labels, versions, ..Default::default() };
-        let update = |body: &str, version| updated(FileKind::Secret, body.as_bytes(), version, &key);
+        let update = |body: &str, version| parse_update(FileKind::Secret, body.as_bytes(), version, &key);
         let request = update(r#"{"Name":"key","Labels":{"new":""}}"#, "2").unwrap();
         assert_eq!((request.labels_remove, request.labels_add.len(), request.content), (vec!["old".into()], 1, None));
         assert_eq!(update("{}", "1"), Err(Refused::OutOfSequence));

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::spelling;
 use crate::{
     Labels, id,
-    network::{DriverOptions, Heard, Network, inspected, with_length},
+    network::{DriverOptions, Network, NetworkChecks, inspected, with_length},
     text::NEVER,
 };
 
@@ -42,7 +42,7 @@ impl Networks {
 }
 
 pub fn shown(network: &pb::Network) -> Network {
-    let mut shown = inspected(network, &Heard::new());
+    let mut shown = inspected(network, &NetworkChecks::new());
     shown.id = id::long(&shown.id);
     shown.containers = shown.containers.into_iter().map(|(id, member)| (id::long(&id), member)).collect();
     // Docker's clients need an id and a time, also of `host` and `none`.
@@ -74,7 +74,7 @@ fn spelled_options(spec: &pb::NetworkSpec) -> Option<Labels> {
     is_same.then_some(sent)
 }
 
-pub fn created(body: &[u8]) -> Result<pb::NetworkSpec, Invalid> {
+pub fn parse_create(body: &[u8]) -> Result<pb::NetworkSpec, Invalid> {
     let sent = &Object::parse(body)?;
     let ipam = sent.object("IPAM")?;
     let driver = sent.text_or("Driver", "bridge")?;
@@ -124,7 +124,7 @@ fn subnet(sent: &Object) -> Result<pb::SubnetSpec, Invalid> {
 }
 
 /// The body of `connect`.
-pub fn connected(body: &[u8], network: &str) -> Result<pb::ConnectContainerRequest, Invalid> {
+pub fn parse_connect(body: &[u8], network: &str) -> Result<pb::ConnectContainerRequest, Invalid> {
     let sent = &Object::parse(body)?;
     let endpoint = sent.object("EndpointConfig")?;
     let addresses = endpoint.object("IPAMConfig")?;
@@ -147,7 +147,7 @@ pub fn connected(body: &[u8], network: &str) -> Result<pb::ConnectContainerReque
 }
 
 /// The body of `disconnect`.
-pub fn disconnected(body: &[u8], network: &str) -> Result<pb::DisconnectContainerRequest, Invalid> {
+pub fn parse_disconnect(body: &[u8], network: &str) -> Result<pb::DisconnectContainerRequest, Invalid> {
     let sent = &Object::parse(body)?;
     // It is for endpoints that have outlived their containers, and Shoal has none.
     sent.get::<bool>("Force")?;
@@ -170,7 +170,7 @@ mod tests {
     fn options_come_back_as_they_were_sent() {
         let options = json!({ "encrypted": "", "mtu": "1400" });
         let sent = json!({ "Name": "blue", "Driver": "overlay", "Options": options, "Labels": { "a": "b" } });
-        let mut spec = created(sent.to_string().as_bytes()).unwrap();
+        let mut spec = parse_create(sent.to_string().as_bytes()).unwrap();
         assert_eq!((spec.encrypted, spec.mtu), (Some(true), 1400));
         let seen = |spec: &pb::NetworkSpec| json!(shown(&pb::Network { spec: Some(spec.clone()), ..<_>::default() }));
         assert_eq!((&seen(&spec)["Options"], &seen(&spec)["Labels"]), (&options, &sent["Labels"]));
@@ -190,7 +190,7 @@ mod tests {
             (json!({ "Scope": "swarm" }), "Scope"),
             (json!({ "EnableIPv4": false }), "EnableIPv4"),
         ] {
-            assert_eq!(created(sent.to_string().as_bytes()).unwrap_err().field, field);
+            assert_eq!(parse_create(sent.to_string().as_bytes()).unwrap_err().field, field);
         }
     }
 }

@@ -30,7 +30,7 @@ impl Engine {
     }
 
     pub(super) async fn update_node(&self, name: &str, query: &Query, body: &[u8]) -> Answer<()> {
-        let request = cluster::updated_node(body, query.text("version"), &self.one_node(name).await?)?;
+        let request = cluster::parse_node_update(body, query.text("version"), &self.one_node(name).await?)?;
         let request = pb::UpdateNodeRequest { request_id: request_id(), ..request };
         Ok(self.client.control().update_node(request).await.map(drop)?)
     }
@@ -56,7 +56,7 @@ impl Engine {
     }
 
     pub(super) async fn update_swarm(&self, query: &Query, body: &[u8]) -> Answer<()> {
-        let request = cluster::updated_swarm(body, query.text("version"), &self.cluster().await?)?;
+        let request = cluster::parse_swarm_update(body, query.text("version"), &self.cluster().await?)?;
         if request != pb::UpdateClusterRequest::default() {
             self.client.control().update_cluster(request).await?;
         }

@@ -29,14 +29,14 @@ impl Engine {
     }
 
     pub(super) async fn create_file(&self, kind: FileKind, body: &[u8]) -> Answer<Written> {
-        let request = pb::CreateFileRequest { request_id: request_id(), ..file::created(kind, body)? };
+        let request = pb::CreateFileRequest { request_id: request_id(), ..file::parse_create(kind, body)? };
         let id = id::of_file(kind, &request.name);
         self.client.control().create_file(request).await?;
         Ok(Written { id, warnings: Vec::new() })
     }
 
     pub(super) async fn update_file(&self, kind: FileKind, name: &str, query: &Query, body: &[u8]) -> Answer<()> {
-        let request = file::updated(kind, body, query.text("version"), &self.one_file(kind, name).await?)?;
+        let request = file::parse_update(kind, body, query.text("version"), &self.one_file(kind, name).await?)?;
         let request = pb::UpdateFileRequest { request_id: request_id(), ..request };
         Ok(self.client.control().update_file(request).await.map(drop)?)
     }

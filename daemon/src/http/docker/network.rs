@@ -95,7 +95,7 @@ impl Engine {
     }
 
     pub(super) async fn create_network(&self, body: &[u8]) -> Answer<NetworkCreated> {
-        let request = pb::CreateNetworkRequest { spec: Some(network::created(body)?), request_id: request_id() };
+        let request = pb::CreateNetworkRequest { spec: Some(network::parse_create(body)?), request_id: request_id() };
         let id = self.client.hosts().create_host_network(request).await?.into_inner().id;
         Ok(NetworkCreated { id: id::long(&format!("net-{id}")), warning: String::new() })
     }
@@ -130,12 +130,13 @@ impl Engine {
     }
 
     pub(super) async fn connect(&self, name: &str, body: &[u8]) -> Answer<()> {
-        let request = pb::ConnectContainerRequest { request_id: request_id(), ..network::connected(body, name)? };
+        let request = pb::ConnectContainerRequest { request_id: request_id(), ..network::parse_connect(body, name)? };
         Ok(self.client.hosts().connect_container(request).await.map(drop)?)
     }
 
     pub(super) async fn disconnect(&self, name: &str, body: &[u8]) -> Answer<()> {
-        let request = pb::DisconnectContainerRequest { request_id: request_id(), ..network::disconnected(body, name)? };
+        let request =
+            pb::DisconnectContainerRequest { request_id: request_id(), ..network::parse_disconnect(body, name)? };
         Ok(self.client.hosts().disconnect_container(request).await.map(drop)?)
     }
 }
