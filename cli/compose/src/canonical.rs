@@ -1,4 +1,4 @@
-//! Short forms to long forms, and relative paths to absolute ones. The later passes know only the long forms.
+//! Expands short forms to long forms, and makes relative paths absolute. The later passes know only the long forms.
 
 use shoal_common::Invalid;
 
@@ -11,7 +11,7 @@ use crate::{
     tree::{Map, Node, Size, Value},
 };
 
-/// Where the relative paths of a file start.
+/// The directory against which a file's relative paths are resolved.
 #[derive(Debug, Clone)]
 pub(crate) struct Directory {
     pub(crate) path: String,
@@ -42,7 +42,7 @@ impl Directory {
 
 pub(crate) struct Canonical<'a> {
     pub(crate) directory: &'a Directory,
-    /// Whether variables are replaced. If not, text with variables cannot be split, and stays as it is.
+    /// Whether variables have been replaced. If not, a text that contains one cannot be split, and stays as it is.
     pub(crate) interpolated: bool,
     pub(crate) budget: &'a mut Budget,
     pub(crate) report: &'a mut Report,
@@ -141,7 +141,7 @@ impl Canonical<'_> {
         Node::new(Value::Null, &node.at)
     }
 
-    /// An item of a list of text. Empty items remain of variables that are not set.
+    /// Checks an item of a list of strings. It drops an empty item, which an unset variable leaves behind.
     fn item(&mut self, rule: &Rule, node: Node) -> Option<Node> {
         let keeps_empty = matches!(rule.shape, Shape::Command | Shape::Test);
         let node = self.text_only(rule, node);
@@ -168,7 +168,7 @@ impl Canonical<'_> {
         map
     }
 
-    /// An item in its long form, with absolute paths.
+    /// Returns the long form of an item, with absolute paths.
     fn expanded(&mut self, rule: &Rule, long: Long, item: Node) -> Vec<Node> {
         if !self.interpolated && item.as_text().is_some_and(|text| text.contains('$')) {
             return vec![item];
@@ -203,7 +203,7 @@ impl Canonical<'_> {
         out
     }
 
-    /// `external: {name: NAME}`, which version 3.4 replaced.
+    /// Converts `external: {name: NAME}`, the form that was used before version 3.4.
     fn external(&mut self, rule: &Rule, map: &mut Map) {
         let Some(external) = map.get_mut("external").filter(|node| node.as_map().is_some()) else { return };
         let name = external.take("name");
@@ -217,13 +217,13 @@ impl Canonical<'_> {
     }
 }
 
-/// [`hosts`] repeats a name for each of its addresses.
+/// The bytes that [`hosts`] will add, because it repeats a name for each of its addresses.
 fn repeated_bytes(value: &Value) -> usize {
     let Value::Map(map) = value else { return 0 };
     map.iter().map(|(name, addresses)| name.len() * (addresses.size().values - 1)).sum()
 }
 
-/// `NAME=ADDRESS` for each address.
+/// Returns one `NAME=ADDRESS` for each address.
 fn hosts(value: Value, at: &Position) -> Vec<Node> {
     let line = |name: &str, address: &str, at| {
         Node::text(format!("{}={}", name.trim(), address.trim().trim_matches(['[', ']'])), at)

@@ -1,4 +1,4 @@
-//! What the table of keys says about a tree. Afterwards the tree has only keys that have an effect.
+//! Checks a tree against the table of keys. Afterwards the tree has only keys that have an effect.
 
 use crate::{
     Verdict,
@@ -17,7 +17,7 @@ pub(crate) fn check(rule: &Rule, node: &mut Node, report: &mut Report) {
         Value::List(items) => items.iter_mut().for_each(|item| check(rule, item, report)),
         Value::Map(map) => map.retain(|key, node| match rule.below(key) {
             Some(below) => stays(below, key, node, report),
-            // Extensions, and the keys of free maps such as `labels`.
+            // Accept extensions, and any key of a free-form map such as `labels`.
             None if key.starts_with("x-") || rule.names().next().is_none() => true,
             None => {
                 let by_similarity = |name: &&str| (strsim::jaro_winkler(name, key) * 1000.0) as u32;
@@ -34,11 +34,11 @@ pub(crate) fn check(rule: &Rule, node: &mut Node, report: &mut Report) {
 }
 
 fn stays(rule: &Rule, key: &str, node: &mut Node, report: &mut Report) -> bool {
-    // A key without a value says nothing; but a name without one stands for an object with defaults.
+    // A key without a value sets nothing. But a name without a value declares an object with default settings.
     if node.is_nothing() && !rule.is_named {
         return false;
     }
-    // `ipam: {driver: default}` is common, and asks for nothing.
+    // `ipam: {driver: default}` is common and changes nothing, so it gets no note.
     if matches!(rule.verdict, Verdict::Ignored(_)) && node.as_text() == Some("default") {
         return false;
     }

@@ -1,11 +1,11 @@
-//! What two parts of a stack both want, and no cluster could give to both.
+//! Finds published ports and subnets that two parts of a stack both claim.
 
 use shoal_common::{parse, port::PublishMode, service::HOST_NETWORK};
 use std::collections::BTreeMap;
 
 use crate::{Project, diagnostic::Report};
 
-/// The project has the names of the cluster, and only the networks that it uses.
+/// `project` must already have the names that its objects get in the cluster, and only the networks that it uses.
 pub(crate) fn check(project: &Project, report: &mut Report) {
     ports(project, report);
     subnets(project, report);
@@ -18,7 +18,7 @@ fn ports(project: &Project, report: &mut Report) {
             let Some(number) = port.published else { continue };
             let address = port.host_ip.as_ref().map(|ip| ip.value).filter(|ip| !ip.is_unspecified());
             let Some((holder, other)) = taken.insert((number, port.protocol, address), (name, port)) else { continue };
-            // Tasks of two services can be on different hosts.
+            // Two services may publish the same port in host mode, because their tasks can be on different hosts.
             if holder == name || [port.mode, other.mode].contains(&PublishMode::Ingress) {
                 let problem = format!("port {number}/{} is published twice", port.protocol);
                 report.error(&port.at, problem, format!("{} has it too; change one of them", other.at));
@@ -31,7 +31,7 @@ fn subnets(project: &Project, report: &mut Report) {
     let pools = project.networks.values().filter(|network| !network.external).flat_map(|network| &network.ipam.config);
     let given = pools.filter_map(|pool| pool.subnet.as_ref());
     let mut subnets: Vec<_> = given.filter_map(|text| Some((parse::subnet(text).ok()?.trunc(), &text.at))).collect();
-    // In this order, a subnet that contains others is followed by one of them.
+    // After sorting, a subnet that contains others is directly followed by one of them.
     subnets.sort();
     for ((outer, other), (inner, at)) in subnets.iter().zip(subnets.iter().skip(1)) {
         if outer.contains(inner) {

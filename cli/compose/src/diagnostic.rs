@@ -1,4 +1,4 @@
-//! What is wrong with a file, and where.
+//! Errors and notes about a file, with their positions.
 
 use shoal_common::{Invalid, text};
 use std::{collections::BTreeSet, fmt, ops::Deref, sync::Arc};
@@ -17,7 +17,7 @@ impl fmt::Display for Position {
     }
 }
 
-/// A value and where it was read, so that a later refusal can say it. Comparisons ignore the position.
+/// A value with its position in a file, so that a later error can point to it. Comparisons ignore the position.
 #[derive(Clone)]
 pub struct Spanned<T> {
     pub value: T,
@@ -59,7 +59,7 @@ pub struct Diagnostic {
     pub problem: String,
     /// What to do, or what happens instead.
     pub advice: String,
-    /// The number of further places with the same note.
+    /// The number of other positions that have the same note.
     pub more: usize,
 }
 
@@ -74,18 +74,18 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// Errors that one load reports, and as many notes. Further ones are dropped.
+/// One load reports at most this many errors, and as many notes. The rest are dropped.
 const MAX_DIAGNOSTICS: usize = 1_000;
-/// The longest problem or advice. They repeat names and values, which may have any length.
+/// The maximum length of a problem or an advice. Both quote names and values, which may have any length.
 const MAX_SENTENCE_BYTES: usize = 1_000;
-/// How much of a value an error repeats.
+/// An error quotes at most this much of a value.
 const MAX_SHOWN_BYTES: usize = 100;
 
 /// Collects diagnostics, so that one run reports all mistakes.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     errors: BTreeSet<Diagnostic>,
-    /// Apart from the errors, so that many notes cannot hide one.
+    /// Notes are kept apart from errors, so that many notes cannot push out an error.
     notes: BTreeSet<Diagnostic>,
 }
 
@@ -116,7 +116,7 @@ impl Report {
         !self.errors.is_empty()
     }
 
-    /// The diagnostics in the order of their positions. A note that several places deserve is there once.
+    /// Returns the diagnostics, sorted by position. A note that applies to several positions appears once.
     pub(crate) fn finish(&mut self) -> Vec<Diagnostic> {
         let mut out: Vec<Diagnostic> = Vec::new();
         let Self { mut errors, mut notes } = std::mem::take(self);

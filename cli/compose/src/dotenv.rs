@@ -13,9 +13,9 @@ use crate::{
 /// How values are read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Format {
-    /// As Docker Compose does: without quotes and comments, and with variables replaced.
+    /// As in Docker Compose: quotes and comments are removed, and variables are replaced.
     Compose,
-    /// As they are, which is how `docker stack deploy` reads `env_file`.
+    /// Values stay as they are. This is how `docker stack deploy` reads `env_file`.
     Raw,
 }
 
@@ -23,10 +23,10 @@ pub(crate) enum Format {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) name: String,
-    /// `None`: a name alone, which takes its value from the environment.
+    /// It is `None` for a name alone, which takes its value from the environment.
     pub(crate) value: Option<String>,
     pub(crate) at: Position,
-    /// Whether the other format gives another value.
+    /// Whether the value would differ in the other [`Format`].
     pub(crate) depends_on_format: bool,
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn entries(
             break;
         }
         let statement = statement.strip_prefix("export ").map_or(statement, str::trim_start);
-        // `NAME: value` is Compose's, and `Section:Key=value` is how .NET names its settings.
+        // A colon has two meanings: Compose accepts `NAME: value`, and .NET names its settings `Section:Key=value`.
         let has_colons =
             statement.split_once('=').is_some_and(|(name, _)| !name.trim_end().contains(char::is_whitespace));
         let separators: &[char] = if format == Format::Raw || has_colons { &['='] } else { &['=', ':'] };
@@ -91,8 +91,8 @@ pub(crate) fn entries(
     entries
 }
 
-/// A value without quotation marks and comments, and whether it may contain variables. In quotation marks it may go on
-/// in further lines. `None`: the closing one is missing.
+/// Returns the value without quotes and comments, and whether it may contain variables. A quoted value may continue on
+/// the next lines. Returns `None` if the closing quote is missing.
 fn unquoted<'a>(raw: &str, lines: &mut impl Iterator<Item = (usize, &'a str)>) -> Option<(String, bool)> {
     let first = raw.trim_start();
     let Some(quote) = first.chars().next().filter(|c| matches!(c, '"' | '\'')) else {

@@ -1,11 +1,11 @@
-//! Trees to YAML that this loader, and Docker's, read as the same.
+//! Writes a tree as YAML from which both this loader and Docker's read the same tree.
 
 use crate::tree::{Node, Value};
 
-/// What becomes of dollar signs.
+/// How dollar signs are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dollars {
-    /// `$$`, because the variables have been replaced.
+    /// They are written as `$$`, because the variables have been replaced already.
     Doubled,
     AsTheyAre,
 }
@@ -69,7 +69,7 @@ fn below(node: &Node, indent: usize, dollars: Dollars, out: &mut String) {
     }
 }
 
-/// Whether text is written line by line, as files in configs usually are.
+/// Whether the text is written as a YAML block, line by line. That suits the content of a config.
 fn is_block(text: &str) -> bool {
     text.contains('\n')
         && !text.starts_with([' ', '\t', '\n'])
@@ -88,7 +88,7 @@ fn scalar(text: &str, plain: bool) -> String {
         && !text.ends_with(' ');
     let lower = text.to_ascii_lowercase();
     let is_boolean = ["true", "false", "yes", "no", "on", "off", "y", "n"].contains(&lower.as_str());
-    // Text such as 0440 or 1e3 is a number to some readers, and 2026-01-31 a date.
+    // Some parsers read 0440 or 1e3 as a number, and 2026-01-31 as a date, so such text needs quotes.
     let is_number = text.starts_with(|c: char| c.is_ascii_digit() || c == '.');
     let keeps_meaning = if plain { text == lower || !is_boolean } else { !is_boolean && !is_number };
     if is_simple && keeps_meaning && lower != "null" {
@@ -132,7 +132,7 @@ mod tests {
         })
     }
 
-    /// Whether scalars are in quotes does not matter here.
+    /// Compares two trees, and ignores whether their scalars are quoted.
     fn same(a: &Node, b: &Node) -> bool {
         match (&a.value, &b.value) {
             (Value::Null, Value::Null) => true,

@@ -1,4 +1,4 @@
-//! The short forms of list items, and what the items are about.
+//! Expands the short forms of list items, and says which items replace each other when files are merged.
 
 use shoal_common::Invalid;
 
@@ -10,12 +10,12 @@ use crate::{
 
 type Fields = Vec<(&'static str, String)>;
 
-/// An item without a short form.
+/// Accepts an item that has no short form.
 pub(crate) fn map(node: Node, _: &mut Report) -> Result<Vec<Node>, Invalid> {
     Ok(vec![node])
 }
 
-/// The long form of one text; a map is in it already.
+/// Expands a string to its long form with `read`. A map is a long form already.
 fn long(node: Node, read: impl FnOnce(&str) -> Result<Fields, Invalid>) -> Result<Node, Invalid> {
     match node.as_text() {
         Some(text) => Ok(Node::map(read(text)?, &node.at)),
@@ -39,7 +39,7 @@ pub(crate) fn extends(node: Node, _: &mut Report) -> Result<Vec<Node>, Invalid> 
     under(node, "service")
 }
 
-/// A secret or config of a service.
+/// Expands a service's reference to a secret or a config.
 pub(crate) fn grant(node: Node, _: &mut Report) -> Result<Vec<Node>, Invalid> {
     under(node, "source")
 }
@@ -48,7 +48,7 @@ pub(crate) fn ulimit(node: Node, _: &mut Report) -> Result<Vec<Node>, Invalid> {
     Ok(vec![long(node, |text| Ok(vec![("soft", text.to_owned()), ("hard", text.to_owned())]))?])
 }
 
-/// `SOURCE[:TARGET][:PERMISSIONS]`.
+/// Expands `SOURCE[:TARGET][:PERMISSIONS]`.
 pub(crate) fn device(node: Node, _: &mut Report) -> Result<Vec<Node>, Invalid> {
     let read = |text: &str| {
         let parts: Vec<&str> = text.split(':').collect();
@@ -64,7 +64,7 @@ pub(crate) fn device(node: Node, _: &mut Report) -> Result<Vec<Node>, Invalid> {
     Ok(vec![long(node, read)?])
 }
 
-/// `[SOURCE:]TARGET[:OPTIONS]`.
+/// Expands `[SOURCE:]TARGET[:OPTIONS]`.
 pub(crate) fn mount(node: Node, report: &mut Report) -> Result<Vec<Node>, Invalid> {
     let at = node.at.clone();
     let read = |text: &str| {
@@ -104,12 +104,12 @@ pub(crate) fn mount(node: Node, report: &mut Report) -> Result<Vec<Node>, Invali
     Ok(vec![long(node, read)?])
 }
 
-/// Docker ignores such options, and files have them.
+/// Reports an unknown option only as a note, because Docker ignores it and real files have such options.
 fn no_option(option: &str, expected: &str, at: &Position, report: &mut Report) {
     report.note(at, format!("the option {option:?} has no effect"), format!("expected {expected}"));
 }
 
-/// `PATH[:OPTIONS]` of `tmpfs`, as an item of `volumes`.
+/// Converts `PATH[:OPTIONS]` of the key `tmpfs` to an item of `volumes`.
 pub(crate) fn tmpfs(node: &Node, report: &mut Report) -> Node {
     let text = node.as_text().unwrap_or_default();
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
@@ -122,7 +122,7 @@ pub(crate) fn tmpfs(node: &Node, report: &mut Report) -> Node {
             Some(("gid", gid)) => fields.push(("tmpfs.x-shoal-gid", gid.into())),
             _ if option == "exec" => fields.push(("tmpfs.x-shoal-exec", "true".into())),
             _ if option == "ro" => fields.push(("read_only", "true".into())),
-            // The mounts of Docker have these options anyway.
+            // Docker's tmpfs mounts have these options by default.
             _ if ["rw", "nosuid", "nodev", "noexec"].contains(&option) => {}
             _ => no_option(option, "size=BYTES, mode=OCTAL, uid=UID, gid=GID, exec, ro or rw", &node.at, report),
         }
@@ -130,7 +130,7 @@ pub(crate) fn tmpfs(node: &Node, report: &mut Report) -> Node {
     Node::map(fields, &node.at)
 }
 
-/// `[[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]`, where both ports can be ranges.
+/// Expands `[[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]`, where both ports can be ranges.
 pub(crate) fn port(node: Node, _: &mut Report) -> Result<Vec<Node>, Invalid> {
     let node = long(node, |text| {
         let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
@@ -147,7 +147,7 @@ pub(crate) fn port(node: Node, _: &mut Report) -> Result<Vec<Node>, Invalid> {
     })?;
     let text = |key| node.get(key).and_then(Node::as_text).unwrap_or_default();
     if text("published") == "0" {
-        // Any free port.
+        // As in Docker, 0 means any free port.
         let mut node = node;
         node.take("published");
         return Ok(vec![node]);
@@ -158,7 +158,7 @@ pub(crate) fn port(node: Node, _: &mut Report) -> Result<Vec<Node>, Invalid> {
     let (targets, published) = (range(text("target"))?, range(text("published"))?);
     let pairs: Vec<(u16, Option<u16>)> = match (targets.len(), published.len()) {
         (_, 0) => targets.into_iter().map(|target| (target, None)).collect(),
-        // Docker's services publish all of these ports for the one target.
+        // As in Docker, all ports of the range are published for the one target.
         (1, _) => published.into_iter().map(|port| (targets[0], Some(port))).collect(),
         (a, b) if a == b => targets.into_iter().zip(published.into_iter().map(Some)).collect(),
         (a, _) => {
@@ -192,7 +192,7 @@ fn text_of<'a>(map: &'a Map, key: &str) -> &'a str {
     map.get(key).and_then(Node::as_text).unwrap_or_default()
 }
 
-/// For items that never replace each other.
+/// Returns no identity, so these items never replace each other.
 pub(crate) fn unlike(_: &Map) -> Vec<String> {
     Vec::new()
 }

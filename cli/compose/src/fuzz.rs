@@ -1,4 +1,4 @@
-//! Any text as a stack file, and as a file with variables.
+//! Fuzzes the loader with arbitrary text as a stack file, and as a file of variables.
 
 use crate::{
     Severity, Source, Surroundings,
@@ -23,11 +23,12 @@ fn environment() -> Variables {
         .into()
 }
 
-/// An input has up to three parts with NUL between them: the stack file, each other YAML file, and each further file.
+/// An input has up to three parts, separated by NUL: the stack file, the content of every other YAML file, and the
+/// content of every remaining file.
 #[test]
 fn compose() {
     let mut seeds = shoal_fuzz::files(STACKS);
-    // Its ports take seconds.
+    // Skip this seed, because expanding its ports takes seconds.
     seeds.retain(|seed| !seed.starts_with(b"# Each port counts"));
     seeds.push(include_bytes!("../testdata/keys.yaml").to_vec());
     for seed in &mut seeds {
@@ -50,7 +51,7 @@ fn compose() {
         let written = loaded.to_yaml();
         match load(&[source("written.yaml", &written)], &Surroundings::default(), &read) {
             Ok(again) => assert_eq!(again.project, loaded.project, "{written}"),
-            // The long forms have more values than the short ones.
+            // The long forms have more values than the short ones, so they may exceed a limit.
             Err(all) if all.iter().any(|d| d.problem.starts_with("the file")) => {}
             Err(all) => panic!("{written}\n{all:#?}"),
         }

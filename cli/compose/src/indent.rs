@@ -1,13 +1,16 @@
-//! YAML wants the further lines of `[…]`, `{…}` and quoted text to be indented more than their key. Docker's parsers do not,
-//! so many files close a bracket in the column of its key. Blanks mean nothing there, so such lines get more of them.
+//! Repairs indentation that Docker accepts and YAML does not.
+//!
+//! YAML requires the continuation lines of `[…]`, `{…}` and quoted text to be indented more than their key. Docker's
+//! parsers do not, so many files close a bracket in the column of its key. Leading spaces mean nothing in such lines,
+//! so this module adds some.
 
 use saphyr_parser::{Parser, ScanError};
 use std::{borrow::Cow, ops::Range};
 
-/// Each line that is mended costs a pass over the text. This limits all passes together.
+/// Each repair costs a pass over the text. This limits all passes together.
 const SCANNED_MAX_BYTES: usize = 32 << 20;
 
-/// The text with those lines indented. If that does not make it YAML, the text as it is: a bracket may never be closed.
+/// Returns the text with those lines indented. If it is still not valid YAML, returns the original text.
 pub(crate) fn mended(text: &str) -> Cow<'_, str> {
     let margin = |line: &str| line.len() - line.trim_start_matches([' ', '-']).len();
     let blanks = " ".repeat(1 + text.lines().map(margin).max().unwrap_or_default());
@@ -26,7 +29,8 @@ pub(crate) fn mended(text: &str) -> Cow<'_, str> {
     now
 }
 
-/// The lines that the error is about, from 0. `None` for an error of another kind.
+/// Returns the lines, counted from 0, that need more indentation. Returns `None` for any other error. The parser's
+/// errors have no kind, so only their text tells them apart.
 fn too_far_left(text: &str, wrong: &ScanError) -> Option<Range<usize>> {
     let line = wrong.marker().line().checked_sub(1)?;
     match wrong.info() {
@@ -39,7 +43,7 @@ fn too_far_left(text: &str, wrong: &ScanError) -> Option<Range<usize>> {
     }
 }
 
-/// Those within the quoted text with which `chars` begins.
+/// Counts the line breaks in the quoted string with which `chars` begins.
 fn line_breaks(chars: impl Iterator<Item = char>) -> Option<usize> {
     let mut chars = chars.peekable();
     let (quote, mut breaks) = (chars.next()?, 0);

@@ -27,7 +27,7 @@ pub(crate) fn interpolate(node: &mut Node, variables: &Variables, budget: &mut B
     }
 }
 
-/// The text with its variables replaced. `None`: the report says why not.
+/// Returns the text with its variables replaced. On failure, it adds the reason to the report and returns `None`.
 pub(crate) fn expand(
     text: &str,
     variables: &Variables,
@@ -59,7 +59,7 @@ struct Template<'a> {
     rest: &'a str,
     variables: &'a Variables,
     unset: BTreeSet<&'a str>,
-    /// Bytes that values may still add.
+    /// The number of bytes that the values of variables may still add.
     free_bytes: usize,
 }
 
@@ -67,8 +67,8 @@ struct Template<'a> {
 type Wrong = (String, String);
 
 impl<'a> Template<'a> {
-    /// Reads to the end, or to the brace that closes `within`. A text that is not `live` is skipped: nothing in it can
-    /// fail.
+    /// Reads to the end, or to the brace that closes `within`. Unless `live` is set, the text is only skipped, so a
+    /// missing variable in it is no error.
     fn text(&mut self, within: Option<&str>, live: bool, depth: usize) -> Result<String, Wrong> {
         if depth > MAX_DEPTH {
             return Err(("variables are nested too deeply".to_owned(), format!("at most {MAX_DEPTH} levels are read")));
@@ -95,7 +95,7 @@ impl<'a> Template<'a> {
         }
     }
 
-    /// What follows a dollar sign.
+    /// Reads what follows a dollar sign.
     fn variable(&mut self, out: &mut String, live: bool, depth: usize) -> Result<(), Wrong> {
         let braced = match self.rest.chars().next() {
             Some('$') => {
@@ -121,7 +121,7 @@ impl<'a> Template<'a> {
             }
             return Ok(());
         };
-        // With a colon, an empty value counts as none.
+        // With a colon, an empty variable counts as unset.
         let value = value.filter(|value| !(colon && value.is_empty()));
         let uses_word = live && value.is_some() == (operator == '+');
         let word = self.text(Some(name), uses_word, depth + 1)?;
@@ -150,7 +150,8 @@ impl<'a> Template<'a> {
         Ok(name)
     }
 
-    /// What follows a name in braces: an operator and whether it has a colon, or the end.
+    /// Reads what follows a name in braces. Returns the operator and whether it has a colon, or `None` at the closing
+    /// brace.
     fn operator(&mut self, name: &str) -> Result<Option<(char, bool)>, Wrong> {
         let first = self.next();
         let colon = first == Some(':');

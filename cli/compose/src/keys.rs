@@ -1,9 +1,9 @@
 //! Every key of the Compose Specification and of version 3, and what happens to it. The loader works from this table.
 //!
-//! A `*` stands for a name that the user chooses. Lists have no part of the path: `ports.target` belongs to each port.
-//! A key that restricts a container is honoured or refused, and never without effect.
-//! A key that is refused or has no effect covers all keys below it. Keys that begin with `x-` are allowed everywhere.
-//! `include`, `extends` and `profiles` have had their effect before the verdicts are read, so theirs cannot change.
+//! A `*` stands for a name that the user chooses. A list adds nothing to a path: `ports.target` belongs to each port. A
+//! key that restricts a container is either honoured or refused, and never ignored. If a key is refused or ignored, so
+//! are all keys below it. Keys that begin with `x-` are allowed everywhere. `include`, `extends` and `profiles` are
+//! applied before this table is consulted, so changing their verdicts has no effect.
 
 use std::sync::LazyLock;
 
@@ -33,7 +33,7 @@ const HOOKS: &str = "run the command from the entrypoint";
 const ADDRESSES: &str = "Shoal assigns MAC and link-local addresses";
 const OWN_NAMESPACE: &str = "each container has its own namespace";
 
-/// Values with which a refused key restricts nothing.
+/// A refused key is accepted with these values, because it then restricts nothing.
 pub(crate) const UNRESTRICTED: [(&str, &str); 1] = [("userns_mode", "host")];
 
 pub const KEYS: &[Key] = &[

@@ -66,7 +66,7 @@ pub struct Source {
     pub text: String,
 }
 
-/// What surrounds the files.
+/// The context in which stack files are loaded: directory, environment and profiles.
 #[derive(Debug, Clone, Default)]
 pub struct Surroundings {
     /// The directory of the first file. Relative paths of all files start here. It should be absolute.
@@ -85,7 +85,7 @@ pub type ReadFile<'a> = dyn Fn(&str) -> io::Result<Vec<u8>> + 'a;
 #[derive(Debug)]
 pub struct Loaded {
     pub project: Project,
-    /// What works differently, or not at all. Each thing is said once.
+    /// Notes on what works differently than the file says, or not at all. Each note appears once.
     pub notes: Vec<Diagnostic>,
     tree: Node,
 }
@@ -96,7 +96,7 @@ impl Loaded {
         emit::yaml(&self.tree, emit::Dollars::Doubled)
     }
 
-    /// The refusal of a service's spec, at the line of the value if the file has it.
+    /// Turns the error for a service's spec into a diagnostic. It points to the refused value if the file contains it.
     pub fn refusal(&self, service: &Spanned<Service>, invalid: Invalid) -> Diagnostic {
         let services = self.tree.get("services").and_then(Node::as_map).into_iter().flatten();
         let node = services.map(|(_, node)| node).find(|node| node.at == service.at);
@@ -108,7 +108,7 @@ impl Loaded {
 pub fn load(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Result<Loaded, Vec<Diagnostic>> {
     let mut loader = Loader::new(around, read, true);
     let mut tree = loader.merged(files);
-    // The tree lacks what did not fit, so further diagnostics would mislead.
+    // After a limit was exceeded, the tree is incomplete, so further diagnostics would mislead.
     if let Err(excess) = loader.budget.check() {
         loader.report.add(excess);
         return Err(loader.report.finish());
@@ -128,7 +128,7 @@ pub fn load(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Res
     }
 }
 
-/// The merged files as YAML, with their variables as they are: `stack config --skip-interpolation`.
+/// Merges the files into YAML without replacing their variables, for `stack config --skip-interpolation`.
 pub fn merge(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Result<String, Vec<Diagnostic>> {
     let mut loader = Loader::new(around, read, false);
     let tree = loader.merged(files);

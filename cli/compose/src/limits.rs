@@ -6,14 +6,15 @@ use crate::{
     tree::{Node, Size},
 };
 
-/// The longest file: room for 3,000 services. Docker's loader has no limit; the longest public stack file has 60 kB.
+/// The maximum size of a file, enough for 3,000 services. Docker's loader has no limit. The longest public stack file
+/// has 60 kB.
 pub const MAX_FILE_BYTES: usize = 4 << 20;
 /// The deepest nesting. The deepest key of the format is at level 9. All passes recurse, so this also limits the stack.
 pub(crate) const MAX_DEPTH: usize = 64;
-/// Values of all files together, after aliases, `extends`, `env_file` and ranges of ports have been expanded. An ordinary
-/// service has about 50.
+/// The maximum number of values in all files together, after aliases, `extends`, `env_file` and port ranges have been
+/// expanded. An ordinary service has about 50.
 const MAX_VALUES: usize = 250_000;
-/// The files themselves, and their keys and text after variables and aliases have been replaced.
+/// The maximum size of all files, plus their keys and text after variables and aliases have been replaced.
 pub(crate) const MAX_TEXT_BYTES: usize = 16 << 20;
 
 /// What one load may still use.
@@ -21,7 +22,7 @@ pub(crate) const MAX_TEXT_BYTES: usize = 16 << 20;
 pub(crate) struct Budget {
     values: usize,
     text_bytes: usize,
-    /// The first refusal. All later requests get the same one, so it is reported once.
+    /// The first error. All later requests get the same one, so it is reported once.
     excess: Option<Diagnostic>,
 }
 
@@ -36,7 +37,7 @@ impl Budget {
         self.text_bytes
     }
 
-    /// Fails if an earlier request did not fit.
+    /// Fails if an earlier request has exceeded a limit.
     pub(crate) fn check(&self) -> Result<(), Diagnostic> {
         self.excess.clone().map_or(Ok(()), Err)
     }
@@ -75,9 +76,9 @@ impl Budget {
         Ok(())
     }
 
-    /// A copy of a node, which costs as much as if the file had it twice.
+    /// Copies a node, and counts it as if the file contained it twice.
     pub(crate) fn copy(&mut self, node: &Node, at: &Position) -> Result<Node, Diagnostic> {
-        // Measuring takes time too.
+        // Check before measuring the node, because that takes time too.
         self.check()?;
         self.spend(node.size(), at)?;
         Ok(node.clone())

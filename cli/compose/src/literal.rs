@@ -1,4 +1,4 @@
-//! Shoal keeps values as they are typed. These notes say where Docker does not.
+//! Shoal keeps scalars as the user has typed them. This module adds a note where Docker would read another value.
 
 use crate::{
     diagnostic::Report,

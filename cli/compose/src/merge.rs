@@ -1,7 +1,8 @@
-//! How a later file changes an earlier one, and a service the one that it extends.
+//! Merges a later file into an earlier one, and a service into the service that it extends.
 //!
-//! Maps are merged by key. Lists grow; but a port replaces one that is published at the same port, a mount one at the
-//! same target, a secret or config one with the same source or target. Commands and health checks are replaced.
+//! Maps are merged by key, and lists are appended. But a port replaces one with the same published port, a mount
+//! replaces one with the same target, and a secret or config replaces one with the same source or target. Commands and
+//! health checks are replaced whole.
 
 use std::collections::BTreeSet;
 

@@ -39,12 +39,12 @@ keys! {
         /// Replaces the image's command, also if it is empty.
         pub command: Option<Vec<String>>,
         pub entrypoint: Option<Vec<String>>,
-        /// With the variables of `env_file`.
+        /// It includes the variables of `env_file`.
         pub environment: BTreeMap<String, Spanned<String>>,
         /// Labels of the containers. Those of the service are in `deploy`.
         pub labels: BTreeMap<String, String>,
         pub deploy: Deploy,
-        /// Services that have to be there before this one starts.
+        /// The services that must be ready before this one starts.
         pub depends_on: BTreeMap<String, Spanned<Dependency>>,
 
         pub networks: BTreeMap<String, Spanned<Attachment>>,
@@ -60,7 +60,7 @@ keys! {
         pub allow_to: Vec<Spanned<String>> as "x-shoal-allow-to",
         pub resolve_early: bool as "x-shoal-resolve-early",
 
-        /// With those of `tmpfs`.
+        /// It includes the mounts of `tmpfs`.
         pub volumes: Vec<Spanned<Mount>>,
         pub secrets: Vec<Spanned<Grant>>,
         pub configs: Vec<Spanned<Grant>>,
@@ -91,13 +91,13 @@ keys! {
         pub cpuset: Option<Spanned<String>>,
         pub cpu_shares: Option<u32>,
         pub memswap_limit: Option<ByteLimit>,
-        /// What a mount of Docker's socket gives.
+        /// How much of Docker's API the container gets if it mounts Docker's socket.
         pub docker_api: Option<Spanned<String>> as "x-shoal-docker-api",
     }
 
     pub struct Dependency {
         pub condition: Condition,
-        /// Whether the other service has to be there at all; `None` means yes.
+        /// Whether the other service must exist. `None` means yes.
         pub required: Option<bool>,
     }
 
@@ -107,7 +107,7 @@ keys! {
 
     pub struct Port {
         pub target: u16,
-        /// `None`: a free port.
+        /// `None` means any free port.
         pub published: Option<u16>,
         pub protocol: Protocol,
         pub mode: PublishMode,
@@ -134,7 +134,7 @@ keys! {
     pub struct Device {
         pub source: String,
         pub target: Option<String>,
-        /// Of `r`, `w` and `m`.
+        /// Any of `r`, `w` and `m`.
         pub permissions: Option<String>,
     }
 

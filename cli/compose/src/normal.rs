@@ -1,4 +1,4 @@
-//! One way to say each thing: profiles, files with variables, and keys that mean the same as others.
+//! Normalizes a project: applies profiles and files of variables, and replaces keys that have a synonym.
 
 use shoal_common::Invalid;
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ const SAME: [(&str, &str); 5] = [
     ("mem_reservation", "deploy.resources.reservations.memory"),
 ];
 
-/// Removes the services that no active profile has.
+/// Removes the services that belong to no active profile.
 pub(crate) fn activate(tree: &mut Node, around: &Surroundings, loader: &mut Loader<'_>) {
     let list = tree.slot("services");
     let at = list.at.clone();
@@ -125,7 +125,7 @@ fn tmpfs(service: &mut Node, loader: &mut Loader<'_>) {
     }
 }
 
-/// The name of the network that the mode stands for.
+/// Replaces `network_mode` with the network that it stands for, and returns the name of that network.
 fn network_mode(service: &mut Node, loader: &mut Loader<'_>) -> Option<String> {
     let node = service.take("network_mode")?;
     match node.as_text().unwrap_or_default() {
@@ -142,7 +142,7 @@ fn network_mode(service: &mut Node, loader: &mut Loader<'_>) -> Option<String> {
     }
 }
 
-/// `env_file` and `environment`. A name without a value takes that of the caller's environment.
+/// Merges `env_file` into `environment`. A name without a value gets its value from the caller's environment.
 fn environment(service: &mut Node, loader: &mut Loader<'_>) {
     let mut from_files = Map::new();
     for file in service.take("env_file").iter_mut().flat_map(|list| std::mem::take(list.items())) {
@@ -203,7 +203,7 @@ fn variables_of(path: &str, required: bool, format: Format, at: &Position, loade
     })
 }
 
-/// A file is read once, and each use of it counts as a copy.
+/// Reads a file of variables only once, but counts each use of it against the budget.
 fn copy_of_file(
     path: &str,
     required: bool,
@@ -235,7 +235,7 @@ fn variables_in(source: &Source, format: Format, loader: &mut Loader<'_>) -> Map
     entries.into_iter().map(|entry| (entry.name, node(entry.value, &entry.at))).collect()
 }
 
-/// `SERVICE[:ALIAS]`.
+/// Turns each link, `SERVICE[:ALIAS]`, into an alias of that service.
 fn links(services: &mut Map, loader: &mut Loader<'_>) {
     let links = services.values_mut().filter_map(|service| service.take("links"));
     for link in links.collect::<Vec<_>>().iter_mut().flat_map(|list| std::mem::take(list.items())) {
@@ -252,7 +252,8 @@ fn links(services: &mut Map, loader: &mut Loader<'_>) {
     }
 }
 
-/// Removes the rules that name these services. They would get no prefix, and so admit a service outside of the stack.
+/// Removes the allow rules that name these services. Such a name would get no stack prefix, and so would admit a
+/// service outside of the stack.
 fn forget_clients(services: &mut Map, gone: &BTreeSet<String>) {
     for rules in services.values_mut().filter_map(|service| service.keys().get_mut("x-shoal-allow-from")) {
         if let Value::List(rules) = &mut rules.value {
@@ -261,7 +262,7 @@ fn forget_clients(services: &mut Map, gone: &BTreeSet<String>) {
     }
 }
 
-/// Removes dependencies on services that are not there. Swarm ignores `depends_on`, so its files can have such.
+/// Removes dependencies on services that do not exist. Swarm ignores `depends_on`, so files for Swarm may have them.
 fn dependencies(services: &mut Map, loader: &mut Loader<'_>) {
     let names: BTreeSet<String> = services.keys().cloned().collect();
     for dependencies in services.values_mut().filter_map(|service| service.keys().get_mut("depends_on")) {
@@ -279,8 +280,8 @@ fn dependencies(services: &mut Map, loader: &mut Loader<'_>) {
     }
 }
 
-/// Docker Compose does not restart a service that has ended, so others can wait for its completion. Here, that takes a
-/// job.
+/// Makes a service a job if others wait for its completion. Docker Compose does not restart a service that has ended,
+/// but Shoal restarts everything except a job.
 fn jobs(services: &mut Map, loader: &mut Loader<'_>) {
     let awaited = services.values().filter_map(|service| service.get("depends_on")?.as_map()).flatten();
     let is_completed =

@@ -1,4 +1,4 @@
-//! YAML to trees: anchors, `<<` and limits.
+//! Parses YAML into trees. It resolves anchors and `<<`, and enforces the limits.
 
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle, StrInput};
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
@@ -136,7 +136,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// `<<` (<https://yaml.org/type/merge.html>): the keys of other maps, unless the map has them itself.
+/// Applies `<<` (<https://yaml.org/type/merge.html>): adds the keys of other maps, unless the map has them already.
 fn merge(map: &mut Map, node: Node) -> Result<(), Diagnostic> {
     match node.value {
         Value::Null => Ok(()),
@@ -155,7 +155,7 @@ fn scalar(text: String, style: ScalarStyle, tag: &YamlTag<'_>) -> Value {
     let plain = style == ScalarStyle::Plain && !tag.as_ref().is_some_and(|t| t.is_yaml_core_schema());
     match text.as_str() {
         "" | "~" | "null" | "Null" | "NULL" if plain => Value::Null,
-        // Programs get booleans in lower case from Docker, whatever the file says.
+        // Docker passes booleans to programs in lower case, however the file spells them.
         "True" | "TRUE" | "False" | "FALSE" if plain => Value::Text { text: text.to_lowercase(), plain },
         _ => Value::Text { text, plain },
     }

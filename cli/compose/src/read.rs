@@ -1,4 +1,4 @@
-//! Trees to typed values. A mistake is reported, and the rest is read nevertheless.
+//! Converts trees to typed values. After a mistake it goes on, so that one run reports all of them.
 
 use shoal_common::{
     Invalid, parse,
@@ -14,10 +14,10 @@ use crate::{
 };
 
 pub(crate) trait Read: Sized {
-    /// `key` is the name of the value in errors. `None`: the report says why.
+    /// `key` names the value in errors. On failure, it adds the reason to the report and returns `None`.
     fn read(node: Node, key: &str, report: &mut Report) -> Option<Self>;
 
-    /// The value of a key that is missing in the map at this position. `None`: it has to be there.
+    /// The value for a key that the map at this position lacks. `None` means that the key is required.
     fn absent(_: &Position) -> Option<Self> {
         None
     }
@@ -79,7 +79,7 @@ macro_rules! keys {
 }
 pub(crate) use keys;
 
-/// A key that the table accepts, and that no field takes, would be dropped silently.
+/// Reports the keys that the table accepts but no field has taken. Otherwise they would be dropped silently.
 pub(crate) fn nothing_left(keys: &Map, report: &mut Report) {
     for (key, node) in keys.iter().filter(|(key, _)| !key.starts_with("x-")) {
         report.error(&node.at, format!("`{key}` is not read"), "this is a mistake in Shoal; remove the key");
@@ -162,7 +162,7 @@ pub(crate) fn text<'a>(node: &'a Node, key: &str, report: &mut Report) -> Option
     text
 }
 
-/// Reads numbers and the like: the type, what is expected, the value of a missing key, and a parser.
+/// Implements reading for scalars. Each row has the type, what an error says is expected, the default, and a parser.
 macro_rules! scalars {
     ($($type:ty, $expected:literal, $absent:expr, $parse:expr;)*) => {$(
         impl Read for $type {

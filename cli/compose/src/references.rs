@@ -1,4 +1,4 @@
-//! What a project mentions has to be in it.
+//! Checks that everything to which a project refers is declared in it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

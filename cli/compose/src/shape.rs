@@ -1,4 +1,4 @@
-//! How a key's value can be written. Its canonical form and the merging of files follow from that.
+//! The forms in which a key's value can be written. They determine its canonical form, and how files are merged.
 
 use std::collections::BTreeMap;
 
@@ -18,13 +18,13 @@ pub struct Key {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Works as the specification says.
+    /// The key works as the specification says.
     Done,
-    /// Has an effect, but another one. A note says which.
+    /// The key has another effect than in Docker. A note explains it.
     Differs(&'static str),
-    /// Has no effect. A note says why that does no harm.
+    /// The key has no effect. A note says why that does no harm.
     Ignored(&'static str),
-    /// Has no effect anywhere, so nothing is said at run time.
+    /// The key has no effect anywhere, so it gets no note.
     Silent(&'static str),
     /// The file cannot be deployed. The error says what to do instead.
     Refused(&'static str),
@@ -32,17 +32,17 @@ pub enum Verdict {
 
 /// Turns a short form into its long one. One entry can stand for several: `8000-8002:80`.
 pub(crate) type Long = fn(Node, &mut Report) -> Result<Vec<Node>, Invalid>;
-/// What an item is about. An item of a later file replaces those that share one of these.
+/// Returns the identities of an item. An item of a later file replaces each earlier item that shares one of them.
 pub(crate) type Topics = fn(&Map) -> Vec<String>;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Shape {
     Text,
-    /// Relative to the directory of the first file.
+    /// A path, relative to the directory of the first file.
     Path,
     /// One path or a list.
     Paths,
-    /// One text or a list.
+    /// A string, or a list of strings.
     List,
     /// A list, or text that is split as a shell would.
     Command,
@@ -52,32 +52,32 @@ pub(crate) enum Shape {
     Pairs,
     /// A list of `NAME:ADDRESS`, or a map of such.
     Hosts,
-    /// The keys of the table.
+    /// A map with the keys that the table lists.
     Map,
-    /// The same, where `external: {name: NAME}` is an old form of `external` and `name`.
+    /// As `Map`. It also accepts `external: {name: NAME}`, an old form of `external` and `name`.
     Object,
-    /// The same, where the other keys belong to the `driver`.
+    /// As `Map`. Its other keys belong to its `driver`.
     Driver,
-    /// Names that the user chooses.
+    /// A map whose keys are names that the user chooses.
     Named,
-    /// The same, or a list of names.
+    /// As `Named`, or a list of names.
     Names,
-    /// The keys of the table, or a short form.
+    /// A map with the keys that the table lists, or a short form of it.
     Item(Long),
-    /// A list of those. One text stands for a list of one.
+    /// A list of `Item`s. A single string stands for a list of one.
     Items(Long, Topics),
-    /// Not read.
+    /// Any value. It is not read.
     Any,
 }
 
 /// A row of the table, with the rows below it.
 #[derive(Debug)]
 pub(crate) struct Rule {
-    /// The last part of the path that is no `*`.
+    /// The last part of the path other than `*`.
     pub(crate) name: &'static str,
     pub(crate) shape: Shape,
     pub(crate) verdict: Verdict,
-    /// Whether it describes what the user named, not a key of the format.
+    /// Whether the key is a name that the user has chosen, and not a key of the format.
     pub(crate) is_named: bool,
     below: BTreeMap<&'static str, Rule>,
 }

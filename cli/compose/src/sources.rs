@@ -1,4 +1,4 @@
-//! Several files to one tree: `-c`, `include` and `extends`.
+//! Merges several files into one tree: `-c`, `include` and `extends`.
 
 use std::{collections::BTreeMap, io, rc::Rc};
 
@@ -30,7 +30,7 @@ pub(crate) struct Loader<'a> {
     pub(crate) report: Report,
 }
 
-/// What the relative paths and the variables of a file refer to.
+/// The directory and the variables against which a file is resolved.
 struct Scope {
     directory: Directory,
     variables: Rc<Variables>,
@@ -50,7 +50,7 @@ impl<'a> Loader<'a> {
         loader
     }
 
-    /// Counts files that the caller has read. Returns none of them if one does not fit.
+    /// Counts files that the caller has read against the budget. Returns none of them if one exceeds it.
     fn admitted<'f>(&mut self, files: &'f [Source]) -> &'f [Source] {
         for file in files {
             let start = Position { file: file.name.as_str().into(), line: 1, column: 1 };
@@ -62,7 +62,7 @@ impl<'a> Loader<'a> {
         files
     }
 
-    /// The variables, and those of the files that are not among them. Later files take precedence.
+    /// Adds the variables of the files to `variables`, which take precedence. Among the files, later ones do.
     fn with_files(&mut self, variables: Variables, files: &[Source]) -> Variables {
         let mut added = BTreeMap::new();
         for file in files {
@@ -91,7 +91,7 @@ impl<'a> Loader<'a> {
         tree
     }
 
-    /// `open` has the files that include these.
+    /// `open` lists the files that include these, so that a cycle is detected.
     fn files(&mut self, files: &[Source], scope: &Scope, open: &mut Vec<String>) -> Option<Node> {
         let mut merged: Option<Node> = None;
         for file in files {
@@ -146,7 +146,7 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// The service with what it extends. `chain` has the `extends` that led to it.
+    /// Merges the service into the one that it extends. `chain` lists the `extends` that led here.
     fn extended(
         &mut self,
         name: &str,
@@ -205,7 +205,7 @@ impl<'a> Loader<'a> {
         }
         let file = self.source(path, at)?;
         let document = self.documents(&file, scope).into_iter().next();
-        // If the file did not fit, its services are not missing.
+        // If the file exceeded the budget, report that, and not that its services are missing.
         self.budget.check()?;
         let services = document.and_then(|mut document| document.take("services"));
         let services = Rc::new(services.map(|mut services| std::mem::take(services.keys())).unwrap_or_default());
@@ -213,7 +213,7 @@ impl<'a> Loader<'a> {
         Ok(services)
     }
 
-    /// Puts the included files below a document, whose own values take precedence.
+    /// Merges the included files into a document, whose own values take precedence.
     fn include(&mut self, mut document: Node, scope: &Scope, open: &mut Vec<String>) -> Node {
         let Some(mut list) = document.take("include") else { return document };
         if let Some(rule) = keys::root().below("include") {
@@ -285,7 +285,7 @@ impl<'a> Loader<'a> {
         self.decoded(path, bytes, at)
     }
 
-    /// The same; `None` if there is no such file.
+    /// As [`Self::source`], but returns `None` if the file does not exist.
     pub(crate) fn source_if_there(&mut self, path: &str, at: &Position) -> Result<Option<Source>, Diagnostic> {
         match self.bytes(path, at)? {
             Ok(bytes) => self.decoded(path, bytes, at).map(Some),

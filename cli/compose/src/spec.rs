@@ -1,4 +1,4 @@
-//! A service of a stack as the spec that flags build too.
+//! Converts a service of a stack to a `ServiceSpec`, the same type that flags build.
 
 mod container;
 
@@ -19,8 +19,8 @@ use crate::{
 };
 
 impl Stack {
-    /// The spec of one of its services, and what works differently than the file says. Whether its settings go together is
-    /// not checked yet.
+    /// Returns the spec of one service, and notes on what works differently than the file says. The caller still has to
+    /// check that its settings are compatible.
     pub fn spec(
         &self,
         name: &str,
@@ -98,7 +98,8 @@ fn join(spec: &mut ServiceSpec<String>, service: &Service, report: &mut Report) 
     Ok(())
 }
 
-/// `host_port`: a port of the host. Its task has to end before a successor can start; Docker would wait for ever.
+/// With a `host_port`, the old task must end before the new one can start, so this forces `stop-first`. Docker would
+/// wait forever.
 fn rolling(
     config: &UpdateConfig,
     usual: UpdatePolicy,

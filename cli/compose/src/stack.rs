@@ -9,9 +9,9 @@ use crate::{
     model::{MountSource, Object, Project},
 };
 
-/// On everything that belongs to a stack. Its value is the stack's name.
+/// Every object of a stack has this label. Its value is the stack's name.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
-/// On services: the image as the file names it.
+/// This label of a service has the image as the file names it.
 pub const IMAGE_LABEL: &str = "com.docker.stack.image";
 /// Networks that every host has. Containers have no aliases there.
 const PREDEFINED: [&str; 3] = ["host", "none", "bridge"];
@@ -101,7 +101,7 @@ pub(crate) fn client_of(rule: &str) -> String {
     rule.split_once(':').map_or(rule, |(service, _)| service).to_lowercase()
 }
 
-/// The name of a service or a network, which is a DNS label in lower case.
+/// Checks the name of a service or a network, which must be a DNS label in lower case.
 fn named(name: String, at: &Position, report: &mut Report) -> String {
     let lower = name.to_lowercase();
     if lower != name {
@@ -123,7 +123,7 @@ fn final_name(names: &BTreeMap<String, String>, key: &str) -> String {
 
 type Renamed<T> = (BTreeMap<String, String>, BTreeMap<String, Spanned<T>>);
 
-/// The names in the cluster by key, and the objects by name.
+/// Renames the objects. Returns the new name for each key, and the objects by their new names.
 fn renamed<T: Object>(
     objects: BTreeMap<String, Spanned<T>>,
     stack: &str,

@@ -1,4 +1,4 @@
-//! The table of keys, and what the loader makes of all of it.
+//! Tests the table of keys, and how the loader treats each key.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

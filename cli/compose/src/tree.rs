@@ -23,7 +23,7 @@ pub(crate) enum Value {
     Null,
     Text {
         text: String,
-        /// Not in quotes.
+        /// Whether the scalar has no quotes.
         plain: bool,
     },
     List(Vec<Node>),
@@ -55,7 +55,7 @@ impl Node {
         Self::new(Value::Text { text: text.into(), plain: true }, at)
     }
 
-    /// A map of text. A key such as `bind.propagation` is in a map below.
+    /// Builds a map of strings. A key with dots, such as `bind.propagation`, creates a nested map.
     pub(crate) fn map<'a>(fields: impl IntoIterator<Item = (&'a str, String)>, at: &Position) -> Self {
         let mut node = Self::new(Value::Map(Map::new()), at);
         for (path, text) in fields {
@@ -71,7 +71,8 @@ impl Node {
         }
     }
 
-    /// Where a text or key below this node is `wanted`; or else a size is, or a text contains it.
+    /// Finds the position of `wanted` below this node. It tries an equal text or key, then an equal size in another
+    /// unit, then a text that contains it.
     pub(crate) fn place_of(&self, wanted: &str) -> Option<&Position> {
         let is_size = |text: &str| shoal_common::parse::bytes(text).is_ok_and(|bytes| bytes.to_string() == wanted);
         let found = self.find(&|text| text.eq_ignore_ascii_case(wanted)).or_else(|| self.find(&is_size));
@@ -96,7 +97,7 @@ impl Node {
         }
     }
 
-    /// Empty text counts as nothing, because an unset variable leaves it behind.
+    /// An empty text counts as nothing, because an unset variable expands to it.
     pub(crate) fn is_nothing(&self) -> bool {
         matches!(self.value, Value::Null) || self.as_text() == Some("")
     }
@@ -106,7 +107,7 @@ impl Node {
         path.split('.').try_fold(self, |node, key| node.as_map()?.get(key)).filter(|node| !node.is_nothing())
     }
 
-    /// The keys of this node, which becomes a map if it is none.
+    /// Returns the keys of this node. A node that is not a map becomes one.
     pub(crate) fn keys(&mut self) -> &mut Map {
         if !matches!(self.value, Value::Map(_)) {
             self.value = Value::Map(Map::new());
@@ -117,7 +118,7 @@ impl Node {
         }
     }
 
-    /// The items of this node, which becomes a list if it is none.
+    /// Returns the items of this node. A node that is not a list becomes one.
     pub(crate) fn items(&mut self) -> &mut Vec<Node> {
         if !matches!(self.value, Value::List(_)) {
             self.value = Value::List(Vec::new());
@@ -128,7 +129,7 @@ impl Node {
         }
     }
 
-    /// The place below a path, created if nothing is there.
+    /// Returns the node at a path, and creates it if it is missing.
     pub(crate) fn slot(&mut self, path: &str) -> &mut Node {
         let at = self.at.clone();
         path.split('.')
@@ -163,7 +164,7 @@ impl Node {
         Size { values: sum.values + 1, depth: sum.depth + 1, ..sum }
     }
 
-    /// What the node is, for an error.
+    /// Names the node's type for an error message.
     pub(crate) fn kind(&self) -> &'static str {
         match self.value {
             Value::Null => "nothing",

@@ -13,7 +13,7 @@ pub fn read_at_most(from: impl Read, max_bytes: usize) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The same for text.
+/// As [`read_at_most`], for text.
 pub fn text_at_most(from: impl Read, max_bytes: usize) -> io::Result<String> {
     shoal_common::encoding::text(read_at_most(from, max_bytes)?)
 }

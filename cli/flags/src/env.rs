@@ -34,7 +34,7 @@ pub fn labels(files: &[PathBuf]) -> Result<BTreeMap<String, String>, Usage> {
     Ok(out)
 }
 
-/// Without comments and empty lines.
+/// Returns the lines of a file, without comments and empty lines.
 fn lines(path: &Path, flag: &str) -> Result<Vec<String>, Usage> {
     let text = File::open(path)
         .and_then(|file| text_at_most(file, MAX_FILE_BYTES))

@@ -44,7 +44,7 @@ fn set<T>(field: &mut T, value: Option<T>) {
     }
 }
 
-/// Removes what fits. Fails if nothing does, and says that the service has no `what`.
+/// Removes the items that `fits` selects. If there are none, the error says that the service has no `what`.
 fn remove<T>(list: &mut Vec<T>, fits: impl Fn(&T) -> bool, flag: &str, what: impl ToString) -> Result<(), Usage> {
     let before = list.len();
     list.retain(|item| !fits(item));

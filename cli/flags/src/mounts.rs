@@ -28,7 +28,7 @@ fn source(kind: &str, name: &str) -> Result<MountSource, Usage> {
     }
 }
 
-/// `-v [SOURCE:]TARGET[:OPTION,…]`
+/// Parses `-v [SOURCE:]TARGET[:OPTION,…]`.
 fn volume(text: &str) -> Result<Mount, Usage> {
     let bad = || {
         let expected =
@@ -49,7 +49,7 @@ fn volume(text: &str) -> Result<Mount, Usage> {
     let mut mount = Mount::new(self::source(kind, source)?, target);
     for option in options.iter().flat_map(|options| options.split(',')) {
         match option {
-            // Labels of SELinux, and the consistency of files on other systems than Linux.
+            // These have no effect: Shoal sets no SELinux labels, and consistency matters only on macOS.
             "rw" | "z" | "Z" | "consistent" | "cached" | "delegated" => {}
             "ro" => mount.read_only = true,
             "nocopy" => mount.volume.no_copy = true,
@@ -62,7 +62,7 @@ fn volume(text: &str) -> Result<Mount, Usage> {
     Ok(mount)
 }
 
-/// `--mount KEY=VALUE,…`
+/// Parses `--mount KEY=VALUE,…`.
 fn mount(text: &str) -> Result<Mount, Usage> {
     let bad = |why: &str| Usage::new(format!("mount: {text:?} is not accepted: {why}"));
     let mut mount = Mount::new(MountSource::Tmpfs, "");
@@ -79,7 +79,7 @@ fn mount(text: &str) -> Result<Mount, Usage> {
             "source" | "src" => value.clone_into(&mut name),
             "target" | "dst" | "destination" => value.clone_into(&mut mount.target),
             "readonly" | "ro" => mount.read_only = flag()?,
-            // For other systems than Linux.
+            // This key has an effect only on macOS.
             "consistency" => {}
             "bind-propagation" => mount.bind.propagation = value.parse()?,
             "bind-create-src" => mount.bind.create_source = flag()?,
@@ -118,7 +118,7 @@ fn mount(text: &str) -> Result<Mount, Usage> {
     Ok(Mount { source: source(&kind, &name)?, ..mount })
 }
 
-/// `--tmpfs TARGET[:OPTION,…]`
+/// Parses `--tmpfs TARGET[:OPTION,…]`.
 fn in_memory(text: &str) -> Result<Mount, Usage> {
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
     let mut mount = Mount::new(MountSource::Tmpfs, target);

@@ -70,7 +70,7 @@ fn check_scope(driver: &str, scope: &str) -> Result<(), Usage> {
         ("overlay", _) => {
             "an overlay belongs to the whole cluster (swarm); for a network of one host add --driver bridge"
         }
-        // Docker's scripts say `local`, because Docker's macvlan networks belong to one host.
+        // Scripts for Docker pass `local`, because a macvlan network in Docker belongs to one host.
         _ => return Ok(()),
     };
     Err(Usage::new(format!("scope: {scope:?} is not accepted for driver {driver}: {why}")))

@@ -1,4 +1,4 @@
-//! The network of a container or pod: where it is, at which ports, and which names it knows.
+//! The network settings of a container or pod: its networks, its published ports and its DNS settings.
 
 use shoal_common::{
     Invalid, NetworkId, WorkloadId,
@@ -17,7 +17,7 @@ use crate::{
 /// The network stack that a container or pod is to have.
 pub(super) struct Joined {
     pub(super) stack: &'static str,
-    /// The container whose stack that is, if it is that of another one.
+    /// The container whose network stack it shares, if any.
     pub(super) of: String,
     pub(super) networks: Vec<pb::Attachment>,
 }

@@ -24,7 +24,7 @@ pub struct Rolling {
     /// If too many new tasks fail: pause, continue or rollback (default: pause)
     #[arg(long)]
     pub update_failure_action: Option<FailureAction>,
-    /// The part of the tasks that may fail, from 0 to 1 (default: 0)
+    /// The fraction of the tasks that may fail, from 0 to 1 (default: 0)
     #[arg(long)]
     pub update_max_failure_ratio: Option<FailureRatio>,
     /// A new task that does not run after this time has failed; 0: no limit (default: 10m)

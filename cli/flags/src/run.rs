@@ -26,7 +26,7 @@ pub struct Asked {
     pub notes: Vec<String>,
 }
 
-/// `exposed`: the ports that the image exposes, such as `80/tcp`. Only --publish-all uses them.
+/// `exposed` lists the ports that the image exposes, such as `80/tcp`. Only `--publish-all` uses them.
 pub fn run(c: &Create, exposed: &[String], random: u64) -> Result<Asked, Usage> {
     let mut notes = Vec::new();
     let Joined { stack, of, networks } = match &c.pod {
@@ -118,7 +118,7 @@ pub fn container(c: &Create) -> Result<ContainerSpec, Usage> {
     Ok(spec)
 }
 
-/// Parses `CONTAINER[:ro|rw]`. `rw` makes no mount writable that is not.
+/// Parses `CONTAINER[:ro|rw]`. `rw` does not make a read-only mount writable.
 pub fn volumes_from(text: &str) -> Result<(&str, bool), Usage> {
     match text.split_once(':') {
         None => Ok((text, false)),
@@ -132,14 +132,14 @@ pub fn mount_volumes_of(spec: &mut pb::RunSpec, other: pb::RunSpec, read_only: b
     let own = &mut spec.container.get_or_insert_default().mounts;
     for mount in other.container.into_iter().flat_map(|other| other.mounts).filter(|mount| mount.r#type != "tmpfs") {
         if own.iter().all(|own| own.target != mount.target) {
-            // An anonymous volume is removed with the container that it was created for.
+            // The shared mount is not anonymous, or removing this container would remove the other one's volume.
             own.push(pb::Mount { anonymous: false, read_only: read_only || mount.read_only, ..mount });
         }
     }
 }
 
-/// Fails if the other container has data that [`mount_volumes_of`] has not added: a volume that only its image declares
-/// belongs to that container alone. A backup of the path would be empty.
+/// Fails if the other container has a volume that only its image declares. [`mount_volumes_of`] cannot share such a
+/// volume, so a backup of its path would be empty.
 pub fn refuse_image_volumes(spec: &pb::RunSpec, other: &str, image: &pb::InspectImageReply) -> Result<(), Usage> {
     let mounts = || spec.container.iter().flat_map(|container| &container.mounts);
     let is_mounted = |path: &String| mounts().any(|mount| Path::new(&mount.target) == Path::new("/").join(path));

@@ -32,13 +32,13 @@ pub fn mount(kind: FileKind, text: &str) -> Result<FileMount, Usage> {
     Ok(FileMount { uid, gid, mode, on_change, ..FileMount::new(kind, name, target) })
 }
 
-/// Refuses content that is no template.
+/// Refuses content that is not a valid template.
 pub fn template(content: &[u8]) -> Result<(), String> {
     let text = str::from_utf8(content).map_err(|_| "a template has to be text in UTF-8")?;
     Template::parse(text).map(drop)
 }
 
-/// Removes files from a service by name, and adds others. A new file at the place of an old one replaces it.
+/// Removes files from a service by name, and adds others. A new file replaces an old one with the same target.
 pub(crate) fn update(files: &mut Vec<FileMount>, kind: FileKind, gone: &[String], new: &[String]) -> Result<(), Usage> {
     for name in gone {
         let is_it = |file: &FileMount| file.kind == kind && file.name.as_str() == name;

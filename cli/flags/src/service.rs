@@ -112,7 +112,7 @@ fn update_container(container: &mut ContainerSpec, u: &Update) -> Result<(), Usa
         remove(&mut container.ports, |port| port.name.as_str() == name, "service-port-rm", name)?;
     }
     container.ports.extend(u.service_port_add.iter().map(port).collect::<Result<Vec<_>, _>>()?);
-    // One that is added again goes to the end.
+    // An entry that is added again moves to the end.
     container.dns.servers.retain(|old| !u.dns_add.contains(old) || u.dns_rm.contains(old));
     container.dns.search.retain(|old| !u.dns_search_add.contains(old) || u.dns_search_rm.contains(old));
     change(&mut container.dns.servers, "dns-rm", &u.dns_rm, &u.dns_add)?;
@@ -258,7 +258,7 @@ fn settle_container(container: &mut ContainerSpec, s: &Settings) -> Result<(), U
     set(&mut container.terminal.tty, s.tty);
     let privileges = &mut container.privileges;
     set(&mut privileges.read_only, s.read_only);
-    // The last word about a capability counts.
+    // A capability that these flags name loses its earlier setting.
     for caps in [&mut privileges.cap_add, &mut privileges.cap_drop] {
         caps.retain(|cap| !s.cap_add.contains(cap) && !s.cap_drop.contains(cap));
     }

@@ -1,4 +1,4 @@
-//! `--sidecar`: the arguments of `shoal run` for a further container of each task.
+//! `--sidecar`: the arguments of `shoal run` for an additional container in each task.
 
 use shoal_common::service::Sidecar;
 use shoal_proto::pb;
@@ -8,14 +8,14 @@ use crate::{Usage, args::container::Create, run, units::Words};
 pub(super) fn sidecar(Words(words): &Words) -> Result<Sidecar, Usage> {
     let bad = |why: &str| Usage::new(format!("sidecar: {:?} is not accepted: {why}", words.join(" ")));
     let create: Create = crate::parse(words).map_err(|error| {
-        // What follows the first empty line is about `create`.
+        // Drop what follows the first empty line, because it is the usage of `create`.
         let text = error.to_string();
         let why: Vec<&str> = text.lines().take_while(|line| !line.is_empty()).map(str::trim).collect();
         bad(why.join(" ").trim_start_matches("error: "))
     })?;
     let name = create.name.clone().ok_or_else(|| bad("its name is missing: begin with --name NAME"))?;
     let spec = run::run(&create, &[], 0)?.spec;
-    // What a container can have by itself.
+    // A sidecar may set only what belongs to its own container.
     let plain = pb::RunSpec {
         name: spec.name.clone(),
         container: spec.container.clone(),

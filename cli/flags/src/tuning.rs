@@ -30,7 +30,7 @@ pub struct Tuning {
 /// Options with one value. `service update` has them too.
 #[derive(Debug, Default, Args)]
 pub struct Single {
-    /// Run a small init as first process, which passes on signals and collects ended children
+    /// Run a small init as the first process, which forwards signals and reaps child processes
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub init: Option<bool>,
     /// Size of /dev/shm, such as 256m [default: 64m]
@@ -87,10 +87,10 @@ pub struct Changes {
     /// Device to remove, by its path in the containers; repeatable
     #[arg(long, value_name = "TARGET")]
     pub device_rm: Vec<String>,
-    /// Further group of the user to add, by name or number; repeatable
+    /// Additional group of the user to add, by name or number; repeatable
     #[arg(long)]
     pub group_add: Vec<String>,
-    /// Further group of the user to remove; repeatable
+    /// Additional group of the user to remove; repeatable
     #[arg(long)]
     pub group_rm: Vec<String>,
     #[command(flatten)]

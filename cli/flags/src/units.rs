@@ -27,7 +27,7 @@ pub fn key_value(s: &str) -> Result<KeyValue, String> {
     Ok(KeyValue { key: key.to_owned(), value: value.to_owned() })
 }
 
-/// As [`key_value`], where a key alone means nothing.
+/// As [`key_value`], but refuses a key without a value.
 pub fn setting(s: &str) -> Result<KeyValue, String> {
     if s.contains('=') { key_value(s) } else { Err("expected NAME=VALUE".to_owned()) }
 }
@@ -137,7 +137,7 @@ impl Since {
     }
 }
 
-/// As in Docker, an architecture alone is one of Linux.
+/// As in Docker, an architecture without an operating system means Linux.
 pub fn platform(s: &str) -> Result<shoal_common::Platform, shoal_common::Invalid> {
     if s.contains('/') || s == "linux" { s.parse() } else { shoal_common::Platform::new("linux", s, "") }
 }

@@ -1,4 +1,4 @@
-//! Any text as a command line, and as the value of a flag. No command runs, and no file is read.
+//! Fuzzes the command line and the values of flags with arbitrary text. No command runs, and no file is read.
 
 use clap::{CommandFactory as _, FromArgMatches as _};
 use shoal_common::file::FileKind;
@@ -41,7 +41,7 @@ const VALUES: [&str; 25] = [
     "sh -c 'echo \"a\\ b\"'",
 ];
 
-/// The commands of the guides, and each flag of the commands that become specs, with a value that the parser takes.
+/// Returns the seeds: the commands in the guides, and a valid use of each flag of the commands that build specs.
 fn command_lines(command: &mut clap::Command) -> Vec<String> {
     let guides: String =
         shoal_fuzz::files(GUIDES).into_iter().filter_map(|file| String::from_utf8(file).ok()).collect();
@@ -61,7 +61,7 @@ fn command_lines(command: &mut clap::Command) -> Vec<String> {
     lines
 }
 
-/// As `main` does.
+/// Parses a line as `main` does.
 fn parse(command: &mut clap::Command, line: &str) -> Option<Cli> {
     let Words(words) = units::words(&format!("shoal {line}")).ok()?;
     match command.try_get_matches_from_mut(&words).and_then(|matches| Cli::from_arg_matches(&matches)) {

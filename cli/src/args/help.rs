@@ -25,7 +25,8 @@ Start here:
   shoal doctor                            what is wrong, and what to do
   shoal help COMMAND                      more about a command";
 
-/// The headings of long lists of flags, each with the words that its flags begin with. The first that fits counts.
+/// The headings in long lists of flags, each with the prefixes of its flags. A flag goes under the first heading that
+/// matches.
 const SECTIONS: [(&str, &str); 7] = [
     ("Health", "health no-healthcheck"),
     ("Updates", "update rollback force"),
@@ -45,7 +46,7 @@ const LONG_LIST: usize = 30;
 /// Lines that begin with `shoal` are commands, and a test parses them.
 const EXAMPLES: &str = include_str!("examples.txt");
 
-/// `path`: the words of the command, without `shoal`.
+/// Adds groups, sections and examples to the help. `path` has the words of the command, without `shoal`.
 fn explained(mut command: Command, path: &str) -> Command {
     let heading = *command.get_styles().get_header();
     let mut blocks = EXAMPLES.split("\n\n").filter_map(|block| block.split_once(":\n"));

@@ -1,5 +1,5 @@
-//! Flags whose meaning depends on their side of the image. Docker gives all after it to the program. Shoal takes its own
-//! also there, as its releases do, and says so.
+//! Flags that follow the image. Docker passes every word after the image to the container's program. Shoal accepts its
+//! own flags there too, as earlier releases did, and warns about it.
 
 use clap::{
     ArgMatches,
@@ -8,7 +8,7 @@ use clap::{
 };
 use std::ffi::OsString;
 
-/// The line with `--cpu-shares` for the `-c` that clap has refused, which is one before the image.
+/// Replaces a `-c` before the image, which clap has refused, with `--cpu-shares`.
 pub(crate) fn with_cpu_shares(error: &clap::Error, line: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut line: Vec<OsString> = line.collect();
     let verb = super::unbuilt::verb(line.iter().map(|word| word.to_string_lossy().into_owned()));
@@ -24,7 +24,7 @@ pub(crate) fn with_cpu_shares(error: &clap::Error, line: impl Iterator<Item = Os
     line
 }
 
-/// `None` if there is no such flag.
+/// Returns a warning if one of Shoal's flags follows the image.
 pub(crate) fn warning(matches: &ArgMatches) -> Option<String> {
     let (verb, mut matches) = matches.subcommand()?;
     let mut last = verb;
@@ -41,7 +41,7 @@ pub(crate) fn warning(matches: &ArgMatches) -> Option<String> {
         matches.value_source(id) == Some(ValueSource::CommandLine)
             && matches.indices_of(id).is_some_and(|mut indices| indices.any(|index| index > at))
     };
-    // The index of the global `--host` may be that in another command's words.
+    // Skip the global `--host`: its index may refer to the words of another subcommand.
     matches.ids().map(clap::Id::as_str).filter(|id| !["command", "host"].contains(id)).find(is_late).map(|_| {
         format!("a flag after the {subject} is taken as Shoal's: put it before the {subject}, or after -- if it is for the program")
     })

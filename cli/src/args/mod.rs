@@ -82,14 +82,14 @@ pub(crate) enum Command {
     /// Manage tokens for pipelines, and the other keys of users
     #[command(subcommand)]
     Token(user::Token),
-    /// Show who changed what, from where, and who was refused
+    /// Show the audit log: who changed what, from where, and who was refused
     Audit(user::Audit),
     /// Manage the cluster's certificate authority
     #[command(subcommand)]
     Ca(user::Ca),
     /// Send a real packet, and name the first hop that it does not pass
     Trace(diagnosis::Trace),
-    /// Show all that is wrong or about to be, on all hosts, with remedies
+    /// Check all hosts for current and imminent faults, and show remedies
     Doctor(diagnosis::Doctor),
     /// Explain a code of 'doctor' or 'trace'
     Explain(diagnosis::Explain),
@@ -110,10 +110,10 @@ pub(crate) enum Command {
     /// Reserve addresses of networks for containers and machines that are not Shoal's
     #[command(subcommand)]
     Ipam(ipam::Ipam),
-    /// Manage floating addresses, which move to another host when theirs is lost
+    /// Manage floating addresses, which fail over to another host when theirs is lost
     #[command(subcommand)]
     Address(address::Address),
-    /// Get the rules for who may connect to whom on a network
+    /// Derive a network's allow rules from the connections that it has observed
     #[command(subcommand)]
     Policy(policy::Policy),
     /// Manage services
@@ -123,7 +123,7 @@ pub(crate) enum Command {
     Login(login::Login),
     /// Forget the login for a registry
     Logout(login::Logout),
-    /// Say how all hosts reach registries: plain HTTP, certificates, mirrors
+    /// Configure how all hosts reach registries: plain HTTP, certificates, mirrors
     #[command(subcommand)]
     Registry(registry::Registry),
     /// Deploy stacks: services, networks, secrets and configs that a Compose file describes
@@ -171,7 +171,7 @@ pub(crate) enum Command {
     Rename(container::Rename),
     /// Freeze all processes of containers
     Pause(container::Named),
-    /// Let the processes of paused containers go on
+    /// Resume the processes of paused containers
     Unpause(container::Named),
     /// Copy files between a container and this machine
     Cp(container::Cp),
@@ -197,7 +197,7 @@ pub(crate) enum Command {
     Load(image::Load),
     /// Create an image from a tar archive of a root file system; or stack files from a Docker Swarm
     Import(import::Import),
-    /// Give an image a further name
+    /// Give an image an additional name
     Tag(image::Tag),
     /// Write images to an archive, as 'docker save' does
     Save(image::Save),

@@ -120,7 +120,7 @@ const FLAGS_OF: &[(&str, &[(&str, &str)])] = &[
 
 /// Docker's commands that Shoal does not support yet.
 const VERBS: &[(&str, &str)] = &[
-    // Of images.
+    // These are commands for images.
     ("push", "pushing images is not supported yet"),
     ("build", "building images is not supported yet: build elsewhere, then pull the image or use 'shoal image load'"),
     (
@@ -171,7 +171,7 @@ fn flags(verb: &str) -> Vec<(&'static str, &'static str)> {
     own.chain(FLAGS).copied().collect()
 }
 
-/// The unknown word and its sentence, if clap rejected a word that Docker knows.
+/// Returns the word that clap has rejected and an explanation, if Docker knows that word.
 pub(crate) fn sentence(e: &clap::Error, verb: Option<&str>) -> Option<String> {
     let (kind, table) = match e.kind() {
         ErrorKind::UnknownArgument => (ContextKind::InvalidArg, flags(verb.unwrap_or_default())),

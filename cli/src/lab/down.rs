@@ -38,7 +38,7 @@ pub(super) fn down(layout: &Layout) -> Result<(), Failure> {
 pub(super) fn remove(layout: &Layout, lock: Lock) -> Result<(), Failure> {
     let hosts = layout.hosts();
     let names = layout::names(&hosts)?;
-    // Hold these until the end, so that an interrupted `lab up` that still runs cannot start another process.
+    // Keep these locks until the end, so that an interrupted `lab up` that still runs cannot start another process.
     let dirs = names.iter().map(|name| hosts.join(name)).chain([layout.switch()]);
     let held: Result<Vec<_>, Failure> = dirs.filter(|dir| dir.exists()).map(|dir| Ok(init::hold(&dir)?)).collect();
     let _held = held?;

@@ -84,7 +84,7 @@ impl LabHost<'_> {
         let kind = if self.layout.cgroup(name).is_some() { Kind::Host } else { Kind::HostWithoutCgroups };
         let init = init::start(&dir, kind).map_err(failed)?;
         let switch = switch(self.layout)?;
-        // Remove the cable from before a recent power-off.
+        // A recent power-off may have left the old cable behind.
         network::unplug(&switch, name)?;
         network::plug(&switch, name, &init, state)
     }

@@ -30,7 +30,7 @@ use super::{layout::init_pid, prepare, process::Process};
 pub(crate) const VERB: &str = "lab-host-init";
 
 const READY: &str = "ready";
-/// Marks the second step.
+/// The argument that selects the second step.
 const PROPER: &str = "proper";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

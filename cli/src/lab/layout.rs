@@ -107,7 +107,8 @@ impl Layout {
         self.root.join(self.lab.to_string())
     }
 
-    /// Beside the lab's directory, so that it can be locked while the directory is created or removed.
+    /// The lock file lies beside the lab's directory, so that it can be locked while the directory is created or
+    /// removed.
     pub(super) fn lock(&self) -> PathBuf {
         self.root.join(format!(".{}.lock", self.lab))
     }
@@ -173,7 +174,7 @@ impl Layout {
     }
 }
 
-/// The record of the init of a host's or the switch's directory.
+/// The file that identifies the init process of a host or of the switch.
 pub(super) fn init_pid(dir: &Path) -> PathBuf {
     dir.join("init.pid")
 }

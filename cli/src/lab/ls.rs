@@ -31,7 +31,7 @@ pub(super) fn ls(labs: &[Layout], format: &Format) -> Result<(), Failure> {
     for layout in labs {
         let state = match State::load(layout) {
             Ok(state) => state,
-            // Still show the other labs.
+            // Report the error, and still show the other labs.
             Err(f) => {
                 failures.push(f);
                 continue;

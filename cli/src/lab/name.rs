@@ -12,9 +12,9 @@ use std::{
 /// A lab's name is part of paths and cgroup names.
 const MAX_NAME_BYTES: usize = 32;
 
-/// Addresses .11 to .60. More voters are not useful.
+/// Managers get the addresses .11 to .60. More voters are not useful.
 pub(crate) const MAX_MANAGERS: i64 = 50;
-/// Addresses .101 to .250.
+/// Workers get the addresses .101 to .250.
 pub(crate) const MAX_WORKERS: i64 = 150;
 
 const FIRST_MANAGER: u8 = 11;
@@ -48,7 +48,7 @@ impl fmt::Display for LabName {
 #[serde(into = "String", try_from = "String")]
 pub(super) struct HostName {
     role: Role,
-    /// From 1.
+    /// Hosts are numbered from 1.
     number: u8,
 }
 
@@ -79,13 +79,13 @@ impl HostName {
         Ipv6Addr::new(0xfd5a, 0x10ab, 0, 0, 0, 0, 0, self.last_byte().into())
     }
 
-    /// Constant over power-off and start, like a real network card's, because other hosts may have it cached.
+    /// The MAC address survives a power-off, like that of a real network card, because other hosts may have cached it.
     pub(super) fn mac(self) -> String {
         format!("02:5a:ac:1f:00:{:02x}", self.last_byte())
     }
 }
 
-/// Managers first.
+/// Sorts managers before workers.
 impl Ord for HostName {
     fn cmp(&self, other: &Self) -> Ordering {
         self.last_byte().cmp(&other.last_byte())

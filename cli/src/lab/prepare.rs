@@ -12,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Holds the machine's cgroups while the new /sys is mounted.
+/// The machine's cgroups are mounted here while /sys is replaced.
 const ASIDE: &str = "/run/cgroup";
 /// Where the host's new root is built. Hosts do not see the machine's files there.
 const NEW_ROOT: &str = "/run";
@@ -22,7 +22,7 @@ const OWN: [&str; 3] = ["proc", "run", "sys"];
 const NONE: Option<&str> = None;
 const HARDENED: MsFlags = MsFlags::MS_NOSUID.union(MsFlags::MS_NODEV).union(MsFlags::MS_NOEXEC);
 
-/// For a host that uses the machine's cgroups and sees all of its files.
+/// Prepares a host that uses the machine's cgroups and sees all of its files.
 pub(super) fn with_cgroups(name: &OsStr) -> io::Result<()> {
     begin(name)?;
     mount_run(Path::new("/run"))?;
@@ -43,9 +43,9 @@ pub(super) fn with_cgroups(name: &OsStr) -> io::Result<()> {
     chdir("/").map_err(doing("change to /"))
 }
 
-/// For a host without cgroups, because its root may not create any. A user namespace cannot unmount the machine's /sys,
-/// and container runtimes would use the machine's cgroups as long as the mount table lists them. So the host gets a new
-/// root with everything from the machine's root except [`OWN`].
+/// Prepares a host without cgroups, for a user who may not create any. A user namespace cannot unmount the machine's
+/// /sys, and container runtimes would use the machine's cgroups as long as the mount table lists them. So the host gets
+/// a new root with everything from the machine's root except [`OWN`].
 pub(super) fn without_cgroups(name: &OsStr) -> io::Result<()> {
     let at = |name: &str| PathBuf::from(NEW_ROOT).join(name);
     begin(name)?;
@@ -72,7 +72,7 @@ pub(super) fn without_cgroups(name: &OsStr) -> io::Result<()> {
             e => doing(&format!("mount /{place}"))(e),
         })?;
     }
-    // Empty, which looks like cgroup version 1 without controllers. Programs that need a controller then say so.
+    // An empty directory looks like cgroup version 1 without controllers. Programs that need a controller then say so.
     mount(Some("tmpfs"), &at("sys/fs/cgroup"), Some("tmpfs"), HARDENED | MsFlags::MS_RDONLY, Some("mode=755"))
         .map_err(doing("mount /sys/fs/cgroup"))?;
     chdir(NEW_ROOT).map_err(doing("change to the new root"))?;

@@ -56,7 +56,7 @@ pub(super) fn become_root(layout: &Layout) -> Result<(), Failure> {
     }
 }
 
-/// A process in the lab's namespace.
+/// Finds a running process in the lab's user namespace.
 fn member(layout: &Layout) -> Result<Option<Process>, Failure> {
     let hosts = layout::names(&layout.hosts())?.into_iter().map(|name| layout.hosts().join(name));
     for dir in [layout.switch()].into_iter().chain(hosts) {
@@ -83,7 +83,7 @@ fn make() -> io::Result<()> {
     fs::write("/proc/self/gid_map", format!("0 {group} 1\n"))
 }
 
-/// The kernel's error, its likely cause, and what would help.
+/// Explains the kernel's error, with its likely cause and a remedy.
 fn refused(e: &io::Error) -> Failure {
     let read = |name: &str| fs::read_to_string(Path::new("/proc/sys").join(name.replace('.', "/"))).ok();
     Failure::new(Exit::NotAllowed, refusal(e, read))

@@ -76,7 +76,7 @@ impl Process {
         }
     }
 
-    /// The process with pid `inner` in this process's own PID namespace, if it still exists.
+    /// Finds the process whose pid is `inner` in the PID namespace of `self`, if it still exists.
     pub(super) fn neighbour(&self, inner: i32) -> io::Result<Option<Self>> {
         let namespace = |pid: &str| fs::read_link(format!("/proc/{pid}/ns/pid"));
         let ours = namespace(&self.pid.to_string())?;

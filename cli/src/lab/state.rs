@@ -1,4 +1,4 @@
-//! What a lab's commands remember: its hosts, and the bridge of the switch that each host is connected to.
+//! The stored state of a lab: its hosts, and the bridge of the switch to which each host is connected.
 
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,7 @@ pub(super) struct State {
     pub(super) hosts: BTreeMap<HostName, Port>,
     /// The program that the hosts run as their daemon.
     pub(super) daemon: PathBuf,
-    /// The programs of hosts that run another one (`lab start --daemon`).
+    /// The hosts that run another program as their daemon (`lab start --daemon`).
     #[serde(default)]
     pub(super) daemons: BTreeMap<HostName, PathBuf>,
     /// The hosts have no IPv4 addresses.

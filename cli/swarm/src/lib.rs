@@ -1,4 +1,4 @@
-//! From what a Docker Swarm answers to stack files, and a report of what would not move.
+//! Converts the objects of a Docker Swarm to stack files, and reports what cannot be migrated.
 //!
 //! This crate is pure. It reports each field of a service that it has not translated. So a field
 //! that it does not know is never dropped silently.
@@ -21,7 +21,7 @@ use convert::{put, text, with_doubled_dollars};
 use objects::{LeftOut, Objects, Uses};
 
 const NAMESPACE: &str = "com.docker.stack.namespace";
-/// The stack of the services that have none.
+/// The name of the stack for services that belong to none.
 const UNGROUPED: &str = "ungrouped";
 /// The heading of the advice that lists the secrets.
 pub const SECRETS: &str = "These secrets have to exist before the deploy. Only --secrets copies them";
@@ -45,7 +45,7 @@ pub struct Export {
     pub configs: BTreeMap<FileName, Vec<u8>>,
     /// A shell script that creates what belongs to no stack.
     pub setup: String,
-    /// What would not move, or not as it is. Each is a sentence.
+    /// One sentence for each thing that cannot be migrated, or only with a change.
     pub problems: Vec<String>,
     /// What the user has to know or do: headings, each with its lines.
     pub advice: Vec<(&'static str, Vec<String>)>,
@@ -97,7 +97,8 @@ pub fn export(swarm: &Swarm) -> Export {
     export
 }
 
-/// The stack of a service, and its key there, in lower case. DNS ignores case, so its clients still find it.
+/// Returns a service's stack, and its key in the stack file, both in lower case. DNS ignores case, so clients still
+/// find it.
 fn stack_and_key(service: &Value) -> Option<(Name, Name)> {
     let name = text(service, "/Spec/Name");
     let own = stack_of(&service["Spec"]).and_then(|stack| Some((stack, name.strip_prefix(stack)?.strip_prefix('_')?)));
@@ -109,7 +110,7 @@ fn lower_case(name: &str) -> Option<Name> {
     name.to_ascii_lowercase().parse().ok()
 }
 
-/// Of anything with `Labels`, as Swarm spells it.
+/// Returns the stack of any object that has `Labels`, as Swarm spells its name.
 fn stack_of(object: &Value) -> Option<&str> {
     object["Labels"][NAMESPACE].as_str()
 }

@@ -61,7 +61,7 @@ impl Objects<'_> {
         let key = self.declare("networks", name, definition);
         self.uses.networks.extend((network["Driver"] != "host").then(|| name.to_owned()));
         put(to, &["networks", &key], Value::Null);
-        // A deploy adds this one.
+        // A deploy adds the service's own name as an alias.
         let aliases = attachment.get::<Vec<String>>("Aliases")?.into_iter().filter(|alias| alias != service.as_str());
         aliases.for_each(|alias| push(to, &["networks", &key, "aliases"], alias.into()));
         Ok(())
@@ -96,7 +96,7 @@ impl Objects<'_> {
         Ok(to)
     }
 
-    /// A file never has the content of a secret.
+    /// A stack file never has the content of a secret, so every secret is external.
     pub(crate) fn secret(&mut self, reference: &Object) -> Result<Value, Invalid> {
         let name: String = reference.get("SecretName")?;
         reference.ignore(&["SecretID"]);
@@ -147,7 +147,7 @@ fn granted(reference: &Object, source: String) -> Result<Value, Invalid> {
     Ok(to)
 }
 
-/// Without subnets: Docker does not tell those that a user has named from those that it has chosen.
+/// Defines a network without its subnets, because Docker does not say whether the user or Docker chose them.
 fn definition(network: &Value) -> Result<Value, Invalid> {
     let fields = [
         ("Driver", "driver", Same),
@@ -161,7 +161,7 @@ fn definition(network: &Value) -> Result<Value, Invalid> {
     Ok(definition)
 }
 
-/// Those that its user has set.
+/// Returns the driver options that the user has set, without the one that Docker adds.
 pub(crate) fn options(network: &Value) -> impl Iterator<Item = (&str, &str)> {
     pairs(&network["Options"]).filter(|(key, _)| *key != "com.docker.network.driver.overlay.vxlanid_list")
 }

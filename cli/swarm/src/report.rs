@@ -1,4 +1,4 @@
-//! What the files cannot say.
+//! The problems and the advice that stack files cannot express.
 
 use serde_json::Value;
 use shoal_common::Name;
@@ -25,7 +25,8 @@ pub(crate) fn problems(swarm: &Swarm) -> Vec<String> {
     sorted(secrets.chain(networks).chain(nodes))
 }
 
-/// The overlays of the two systems do not connect.
+/// Groups the stacks that share networks. They must migrate together, because Swarm's overlays do not connect to
+/// Shoal's.
 pub(crate) fn groups(uses: &BTreeMap<Name, Uses>) -> Vec<String> {
     let mut groups: Vec<(BTreeSet<&str>, BTreeSet<&String>)> = Vec::new();
     for (stack, uses) in uses {
@@ -43,7 +44,7 @@ pub(crate) fn groups(uses: &BTreeMap<Name, Uses>) -> Vec<String> {
     )
 }
 
-/// A volume is on each host that has run a task with it, as far as Swarm remembers.
+/// Lists each named volume with the hosts that have run a task with it, as far as Swarm remembers.
 pub(crate) fn volumes(swarm: &Swarm) -> Vec<String> {
     let hosts: BTreeMap<&str, &str> =
         swarm.nodes.iter().map(|node| (text(node, "/ID"), text(node, "/Description/Hostname"))).collect();
@@ -63,7 +64,7 @@ pub(crate) fn volumes(swarm: &Swarm) -> Vec<String> {
     volumes.into_iter().map(line).collect()
 }
 
-/// Without those whose data is on another file system, such as NFS.
+/// Leaves out the volumes whose data is on another file system, such as NFS.
 fn named_volumes(task: &Value) -> impl Iterator<Item = &str> {
     let mounts = task["ContainerSpec"]["Mounts"].as_array().into_iter().flatten();
     let local = mounts.filter(|mount| {

@@ -1,4 +1,4 @@
-//! One service of Swarm as one of a Compose file.
+//! Translates one service of Swarm into a service of a Compose file.
 
 use serde_json::{Value, json};
 use shoal_common::{Invalid, Name};
@@ -136,7 +136,7 @@ fn mode(from: &Object, to: &mut Value) -> Result<(), Invalid> {
         let Some(from) = Some(from.object(key)?).filter(Object::exists) else { continue };
         put(to, &["deploy", "mode"], mode.into());
         if !replicas.is_empty() {
-            // A stack file has one number for both.
+            // A stack file has one number for both, so `MaxConcurrent` is lost only if it differs.
             if from.peek("MaxConcurrent") == from.peek("TotalCompletions") {
                 from.ignore(&["MaxConcurrent"]);
             }

@@ -1,4 +1,5 @@
-//! What has to exist before the stacks: networks and configs of no stack, and the labels of nodes.
+//! Writes what must exist before the stacks are deployed: the networks and configs outside of stacks, and the labels of
+//! nodes.
 
 use data_encoding::BASE64;
 use serde_json::Value;
@@ -45,7 +46,7 @@ fn network(network: &Value) -> String {
     let switches = [("Attachable", "--attachable"), ("Internal", "--internal"), ("EnableIPv6", "--ipv6")];
     let switches = switches.into_iter().filter(|(key, _)| network[key] == true).map(|(_, flag)| flag.to_owned());
     let settings = flags("--opt", options(network)).chain(flags("--label", pairs(&network["Labels"])));
-    // A deploy looks for it in lower case.
+    // A deploy looks for the network by its name in lower case.
     let name = text(network, "/Name").to_ascii_lowercase();
     line("network create --driver overlay", switches.chain(settings), &[&name])
 }
@@ -71,7 +72,7 @@ fn flags<'v>(flag: &str, pairs: impl Iterator<Item = (&'v str, &'v str)>) -> imp
     pairs.map(move |(key, value)| format!("{flag}={key}={value}"))
 }
 
-/// Whatever the swarm's users have typed stays one word.
+/// Builds a shell command. Each argument is quoted, so a name or label from the swarm stays one word.
 fn line(command: &str, flags: impl Iterator<Item = String>, operands: &[&str]) -> String {
     let words = flags.chain(["--".to_owned()]).chain(operands.iter().map(|word| (*word).to_owned()));
     let quoted = words.map(|word| shlex::try_quote(&word.replace('\0', "")).map(String::from).unwrap_or_default());

@@ -1,15 +1,17 @@
-//! Limits what templates may take. Daemons evaluate the templates of users, and a short one can double a text without end.
+//! Limits the memory and time of templates. Daemons evaluate users' templates, and a short one can double a text many
+//! times.
 
 use serde_json::Value;
 
-/// The output, and each value on the way. A config has 500 KiB at most, and the JSON of a large network some MiB.
+/// The maximum size of the output, and of each intermediate value. A config has at most 500 KiB, and the JSON of a
+/// large network a few MiB.
 pub(super) const VALUE_MAX_BYTES: usize = 16 << 20;
-/// What a value takes besides its text.
+/// The bytes that a value counts for, besides its text.
 pub(super) const NODE_BYTES: usize = 32;
 const STEP_BYTES: usize = 256;
 
-/// The bytes of all values that are computed, copied or written. It bounds the time too, because each step counts as a small
-/// value. Templates that one user input can multiply share one.
+/// Limits the bytes of all values that are computed, copied or written. This bounds the time too, because each step
+/// counts as a small value. If one request can contain many templates, they share one budget.
 #[derive(Debug)]
 pub struct Budget {
     limit: usize,
@@ -18,22 +20,23 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// For one `--format`.
+    /// The budget for one `--format`.
     pub fn of_output() -> Self {
         Self { limit: 256 << 20, spent: 0, of: "a template" }
     }
 
-    /// For all secrets and configs of a container.
+    /// The budget for all secrets and configs of a container.
     pub fn of_files() -> Self {
         Self { limit: 64 << 20, spent: 0, of: "all files of a container" }
     }
 
-    /// For all settings of a container.
+    /// The budget for all settings of a container.
     pub fn of_settings() -> Self {
         Self { limit: 8 << 20, spent: 0, of: "all settings of a container" }
     }
 
-    /// For a hostname, or the name of a volume. The leader computes these for each slot of a service.
+    /// The budget for a host name or a volume name. It is small, because the leader computes these for each slot of a
+    /// service.
     pub fn of_name() -> Self {
         Self { limit: 128 << 10, spent: 0, of: "a name" }
     }

@@ -3,7 +3,7 @@
 use serde_json::{Number, Value};
 use std::cmp::Ordering;
 
-/// Stands for the value in an error.
+/// Names the value's type, which an error shows instead of the value.
 pub(super) fn kind(value: &Value) -> &'static str {
     match value {
         Value::Null => "no value",

@@ -9,7 +9,7 @@ use shoal_common::{
 
 use crate::{Budget, TaskFacts, Template};
 
-/// Of a template, in an error.
+/// An error quotes at most this much of a template.
 const SHOWN_BYTES: usize = 200;
 
 /// Gives all templates their values. An error names the template.
@@ -18,10 +18,10 @@ pub fn fill_templates(container: &mut ContainerSpec, facts: &Value) -> Result<()
     fill(container, facts, |_| true)
 }
 
-/// Replaces the templates that are `wanted`.
+/// Replaces the templates that `is_wanted` selects.
 ///
-/// Swarm has none in commands and labels, so programs such as Traefik find their own there. These stay as they are: they have no
-/// value here, and name nothing that Shoal has.
+/// Swarm expands no templates in commands and labels, so programs such as Traefik put their own there. Such a template
+/// stays as it is if it fails here and mentions none of `.Node`, `.Service` and `.Task`.
 fn fill(container: &mut ContainerSpec, facts: &Value, is_wanted: impl Fn(&str) -> bool) -> Result<(), Invalid> {
     let mut budget = Budget::of_settings();
     for (text, is_for_program) in
@@ -36,7 +36,8 @@ fn fill(container: &mut ContainerSpec, facts: &Value, is_wanted: impl Fn(&str) -
     Ok(())
 }
 
-/// The templates that the leader fills in too. A task must not run with a name that is too costly for the leader to know.
+/// The host name and the volume names, which the leader expands too. A task must not run with a name that exceeds the
+/// leader's budget.
 fn names(container: &ContainerSpec) -> impl Iterator<Item = &String> {
     let volumes = container.mounts.iter().filter_map(|mount| match &mount.source {
         MountSource::Template(name) => Some(name),

@@ -1,4 +1,4 @@
-//! What the templates in the spec of a service may refer to. The names are Swarm's, and `Node.Labels`.
+//! The values to which the templates in a service's spec may refer. They are those of Swarm, plus `Node.Labels`.
 
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 pub struct TaskFacts {
     pub service: Named,
     pub node: Named,
-    /// Of the node, as `uname -m` says.
+    /// The node's architecture, as `uname -m` prints it.
     pub architecture: String,
     pub id: String,
     pub name: String,

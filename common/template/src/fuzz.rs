@@ -1,4 +1,4 @@
-//! Any text as a template.
+//! Fuzzes the parser and the evaluation with arbitrary text.
 
 use crate::{Template, budget::VALUE_MAX_BYTES, tests::value};
 

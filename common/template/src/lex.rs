@@ -7,7 +7,7 @@ pub(super) enum Token {
     Dot,
     /// `.Name`.
     Field(String),
-    /// `.Name` directly after the value that has this field.
+    /// `.Name` that directly follows a value, and selects its field.
     Sub(String),
     /// `$name`. Empty for `$`, the value that the template was given.
     Variable(String),
@@ -64,7 +64,7 @@ fn push_text(pieces: &mut Vec<Piece>, text: &str, trim_start: bool, trim_end: bo
     let text = if trim_start { text.trim_start() } else { text };
     let text = if trim_end { text.trim_end() } else { text };
     if !text.is_empty() {
-        // Users type these in single quotes, where the shell does not replace them.
+        // Replace `\t` and `\n`, because users type them in single quotes, where the shell does not.
         pieces.push(Piece::Text(text.replace("\\t", "\t").replace("\\n", "\n")));
     }
 }

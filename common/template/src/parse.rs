@@ -23,11 +23,11 @@ pub(super) enum Node {
 /// `$k, $v := first | second`.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Pipeline {
-    /// At most one, or two for `range`.
+    /// A pipeline has at most one variable, or two in `range`.
     pub(super) variables: Vec<String>,
     /// True for `=`, which sets existing variables; false for `:=`.
     pub(super) assigns: bool,
-    /// At least one.
+    /// There is at least one command.
     pub(super) commands: Vec<Command>,
 }
 
@@ -62,11 +62,11 @@ struct Blocks {
     depth: usize,
 }
 
-/// What a block ended with.
+/// The action that ends a block.
 enum Ender {
     Text,
     End,
-    /// With the tokens after `else`, such as `if .X`.
+    /// It carries the tokens after `else`, such as `if .X`.
     Else(Vec<Token>),
 }
 

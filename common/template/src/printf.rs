@@ -27,7 +27,7 @@ fn within(value: &Value) -> String {
     if value.is_null() { "<nil>".to_owned() } else { text(value) }
 }
 
-/// Joins the values, with a space between two values that are both no text.
+/// Joins the values. As in Go, it puts a space between two values if neither is a string.
 pub(super) fn sprint(values: &[Value]) -> String {
     let mut out = String::new();
     for (n, value) in values.iter().enumerate() {

@@ -96,7 +96,7 @@ pub struct ClusterInfo {
     pub default_addr_pool: Vec<String>,
     pub subnet_size: u32,
     pub data_path_port: u32,
-    /// Only in the API.
+    /// Only the API fills it in.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spec: Option<serde_json::Value>,
     // Shoal's own fields.
@@ -132,7 +132,7 @@ impl Info {
             swarm: SwarmInfo {
                 node_id: h.node.clone(),
                 node_addr: host(&h.advertise_addr).to_owned(),
-                // Docker calls it pending.
+                // Docker's name for the state `joining` is `pending`.
                 local_node_state: if h.state == "joining" { "pending" } else { &h.state }.to_owned(),
                 control_available: c.is_some(),
                 error: h.message.clone(),
@@ -218,19 +218,19 @@ pub struct Cluster {
     pub nodes: u32,
     pub managers: u32,
     pub voters: Vec<String>,
-    /// The feature level; `None` if the managers are too old to say it.
+    /// The feature level. It is `None` if the managers are too old to report one.
     pub level: Option<u32>,
     pub address_pools: Vec<String>,
     pub subnet_prefix_len: u32,
     pub ula_prefix: String,
     pub data_path_port: u32,
     pub ca_sha256: String,
-    /// Whether overlays are encrypted if their users do not say.
+    /// Whether overlay networks are encrypted by default.
     pub encrypted: bool,
     pub key_life_ms: u64,
     /// Empty if no overlay was ever encrypted.
     pub keys_since: String,
-    /// Other schemas in which resolvers show names.
+    /// The additional naming schemes that the resolvers answer.
     pub names: String,
     /// Whether managers need an unlock key after each start.
     pub autolock: bool,

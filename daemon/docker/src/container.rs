@@ -44,7 +44,7 @@ fn in_a_row<S: serde::Serializer>(labels: &BTreeMap<String, String>, to: S) -> R
     to.serialize_str(&listed(labels))
 }
 
-/// `described`: what only the container's host knows.
+/// `described` has the details that only the container's host knows.
 pub fn row(c: &pb::Container, described: Option<&pb::Description>, now_ms: u64) -> Row {
     let spec = c.spec.clone().unwrap_or_default();
     let container = spec.container.unwrap_or_default();
@@ -58,7 +58,7 @@ pub fn row(c: &pb::Container, described: Option<&pb::Description>, now_ms: u64) 
         image: container.image,
         command: words.join(" "),
         created_at: time(c.created_ms),
-        // 0: the host answers alone, and does not know when this task was created.
+        // The time is 0 if the host answers without a manager, because only managers know when a task was created.
         running_for: if c.created_ms == 0 { "N/A".to_owned() } else { format!("{} ago", ago(c.created_ms)) },
         status: status(c, ago) + if paused { " (Paused)" } else { "" },
         state: if paused { "paused".to_owned() } else { c.status.clone().unwrap_or_default().phase },
@@ -98,7 +98,7 @@ fn status(c: &pb::Container, ago: impl Fn(u64) -> String) -> String {
     }
 }
 
-/// `0.0.0.0:8000->80/tcp`, and the same for IPv6 if the port has no address of its own.
+/// Formats each port as `0.0.0.0:8000->80/tcp`. A port that is bound to no address gets a second line for IPv6.
 pub fn ports(ports: &[pb::PortSpec]) -> Vec<String> {
     ports
         .iter()

@@ -27,7 +27,7 @@ pub struct Event {
     #[serde(flatten)]
     pub legacy: Option<Legacy>,
     // Shoal's own fields.
-    /// The entry of the log.
+    /// The index of the Raft log entry that caused the event.
     pub index: u64,
 }
 
@@ -39,7 +39,7 @@ pub struct Actor {
     pub attributes: Labels,
 }
 
-/// For clients that are older than `Actor`. Only the events of containers have it.
+/// The fields that clients read before Docker added `Actor`. Only container events have them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Legacy {
     pub status: String,
@@ -62,17 +62,17 @@ pub fn shown(event: &pb::Event) -> Event {
     }
 }
 
-/// The id of its object on Docker's API.
+/// The id of the event's object, in the form of Docker's API.
 pub fn long_id(event: &pb::Event) -> String {
     event.kind.parse().map_or_else(|_| id::long(&event.id), |kind| id::of_file(kind, &event.name))
 }
 
-/// Docker calls the cluster's scope swarm.
+/// Docker's name for the cluster's scope is `swarm`.
 pub fn scope(event: &pb::Event) -> &'static str {
     if event.node != 0 && event.kind != "task" { "local" } else { "swarm" }
 }
 
-/// `2026-01-31T13:00:00.000Z container start task-7 (image=page, name=web)`
+/// Formats an event as `2026-01-31T13:00:00.000Z container start task-7 (image=page, name=web)`.
 pub fn line(event: &pb::Event) -> String {
     let attributes = attributes(event).into_iter().map(|(key, value)| format!("{key}={value}"));
     let attributes = attributes.collect::<Vec<_>>().join(", ");

@@ -1,22 +1,24 @@
-//! Ids on Docker's API. Docker's clients cut an id to 12 letters, some without a look at its length, and send that back.
+//! Ids in Docker's API. Docker's clients cut an id to 12 characters, some without checking its length, and send that
+//! back.
 //!
-//! So `task-73` is `ca0000000049000…` there: two letters for the kind, ten hex digits of the number, its six higher
-//! digits, and zeros up to Docker's length. Nothing is stored or searched. Numbers need the higher digits after 200 years
-//! of epochs (`shoal_common::version`), so the first 12 letters are unique.
+//! So the API shows `task-73` as `ca0000000049000…`: two letters for the kind, the ten lower hex digits of the number,
+//! its six higher digits, and zeros up to Docker's length. The mapping is computed, so nothing is stored. The higher
+//! digits stay 0 for 200 years of epochs (`shoal_common::version`), so the first 12 characters are unique.
 
 use shoal_common::file::FileKind;
 
-/// What Docker's clients keep of an id.
+/// The length to which Docker's clients cut an id.
 pub const SHORT_LETTERS: usize = 12;
 const LOW_BITS: u32 = 40;
-/// The letters that hold the kind and the whole number.
+/// The number of characters that encode the kind and the whole number.
 const MEANT_LETTERS: usize = 18;
 
-/// Shoal's prefix, the first two letters here, and the length. A letter comes first, so that YAML reads no number.
+/// For each kind: Shoal's prefix, the first two letters of the long id, and its length. A long id begins with a letter,
+/// so that YAML does not read it as a number.
 const KINDS: [(&str, &str, usize); 4] =
     [("node-", "da", 25), ("svc-", "ac", 25), ("net-", "be", 64), ("task-", "ca", 64)];
 
-/// The id for Docker's clients of `node-1`, `svc-2`, `net-3` or `task-4`. Any other text stays as it is.
+/// Converts `node-1`, `svc-2`, `net-3` or `task-4` to its long id. Any other text stays as it is.
 pub fn long(id: &str) -> String {
     let of_kind = |(prefix, mark, letters): &(&str, &str, usize)| {
         let number: u64 = id.strip_prefix(prefix)?.parse().ok()?;
@@ -26,7 +28,7 @@ pub fn long(id: &str) -> String {
     KINDS.iter().find_map(of_kind).unwrap_or_else(|| id.to_owned())
 }
 
-/// Shoal's id for a long one, or for at least 12 letters of it. Any other text is a name or Shoal's id, and stays as it is.
+/// Converts a long id, or at least its first 12 characters, to Shoal's id. Any other text stays as it is.
 pub fn own(text: &str) -> String {
     let of_kind = |(prefix, mark, _): &(&str, &str, usize)| {
         let digits = |range| u64::from_str_radix(text.get(range)?, 16).ok();
@@ -54,17 +56,17 @@ pub fn of_file(kind: FileKind, name: &str) -> String {
     format!("f{:011x}-{name}", hash(&format!("{name}/{kind}")) >> 20)
 }
 
-/// Whether the text may be at least 12 letters of the id of a secret or a config.
+/// Whether the text may be the first 12 or more characters of the id of a secret or a config.
 pub fn may_begin_file(text: &str) -> bool {
     text.get(..SHORT_LETTERS).is_some_and(|hash| hash.starts_with('f') && hash.bytes().all(|it| it.is_ascii_hexdigit()))
 }
 
-/// FNV-1a. Clients store ids, so it must never change.
+/// The hash FNV-1a. It must never change, because clients store the ids that are derived from it.
 pub(crate) fn hash(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3))
 }
 
-/// The name in the whole id of a secret or a config. Any other text stays as it is.
+/// Extracts the name from the full id of a secret or a config. Any other text stays as it is.
 pub fn file_name(kind: FileKind, text: &str) -> &str {
     text.get(SHORT_LETTERS + 1..).filter(|name| of_file(kind, name) == text).unwrap_or(text)
 }

@@ -28,7 +28,7 @@ pub struct Row {
 }
 
 pub const NONE: &str = "<none>";
-/// The digits of an id that Docker's clients show.
+/// The number of digits of an id that Docker's clients show.
 const SHORT: usize = 12;
 
 /// Ids are cut to twelve digits unless `is_whole` is set.
@@ -55,13 +55,13 @@ pub fn rows(i: &pb::Image, is_whole: bool, now_ms: u64) -> Vec<Row> {
     names.into_iter().map(row).collect()
 }
 
-/// The digits of an id, whole or shortened. `None` if the text cannot be one.
+/// Returns the hex digits of a full or shortened id, or `None` if the text is no id.
 pub fn digits(text: &str) -> Option<&str> {
     let digits = text.strip_prefix("sha256:").unwrap_or(text);
     (digits.len() >= SHORT && digits.bytes().all(|b| b.is_ascii_hexdigit())).then_some(digits)
 }
 
-/// Repository, tag and digest. A colon before the last slash belongs to the registry's port.
+/// Splits a reference into repository, tag and digest. A colon before the last slash belongs to the registry's port.
 fn split(reference: &str) -> (&str, &str, &str) {
     if let Some((repository, digest)) = reference.split_once('@') {
         return (repository, NONE, digest);
@@ -82,7 +82,7 @@ pub struct Named {
 }
 
 impl Named {
-    /// A host lists each name of an image by itself.
+    /// Groups the entries by image, because a host lists each name of an image separately.
     pub fn all(listed: Vec<pb::Image>) -> Vec<Self> {
         let mut all = BTreeMap::new();
         for pb::Image { id, references, size_bytes, created_ms } in listed {
@@ -101,12 +101,12 @@ impl Named {
         digits(&self.id).zip(digits(text)).is_some_and(|(own, given)| own.starts_with(given))
     }
 
-    /// Docker removes such an image by its id only with force.
+    /// If so, Docker removes the image by its id only with `--force`.
     pub fn is_in_several_repositories(&self) -> bool {
         self.references.iter().any(|name| split(name).0 != split(self.reference()).0)
     }
 
-    /// Names with a tag, and those with a digest.
+    /// Returns the names that have a tag, and the names that have a digest.
     fn names(&self, settings: &pb::InspectImageReply) -> [Vec<String>; 2] {
         let pulled = Some(&settings.repo_digest).filter(|name| !name.is_empty() && !self.references.contains(name));
         let names = self.references.iter().chain(pulled).map(|r| split(r));
@@ -129,7 +129,7 @@ pub struct Summary {
     pub repo_digests: Vec<String>,
     pub created: u64,
     pub size: u64,
-    /// -1, as in Docker: this and the next are not computed.
+    /// This field and the next are not computed. As in Docker, they are then -1.
     pub shared_size: i64,
     pub containers: i64,
     pub labels: Labels,

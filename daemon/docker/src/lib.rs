@@ -52,16 +52,16 @@ pub struct Platform {
     pub os: String,
 }
 
-/// `{}`
+/// Serializes as `{}`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Empty {}
 
-/// A set, as Go writes it.
+/// Builds a set as Go writes it: an object whose values are `{}`.
 fn set_of(names: &[String]) -> BTreeMap<String, Empty> {
     names.iter().map(|name| (name.clone(), Empty {})).collect()
 }
 
-/// Go leaves such fields out.
+/// Selects the fields that Go's `omitempty` leaves out.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 pub(crate) struct Merged {
     pub(crate) entrypoint: Vec<String>,
     pub(crate) cmd: Vec<String>,
-    /// `KEY=VALUE`; the user's come first.
+    /// Entries of the form `KEY=VALUE`. The user's entries come first.
     pub(crate) env: Vec<String>,
     pub(crate) user: String,
     pub(crate) workdir: String,

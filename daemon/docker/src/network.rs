@@ -52,13 +52,13 @@ pub fn row(n: &pb::Network) -> Row {
     }
 }
 
-/// Docker calls the cluster's scope swarm.
+/// Docker's name for the cluster's scope is `swarm`.
 fn scope(n: &pb::Network) -> &str {
     if n.scope == "cluster" { "swarm" } else { &n.scope }
 }
 
-/// The networks besides the default bridge that every host has: name and driver. Managers do not know them, because
-/// they have no addresses.
+/// The name and driver of the networks that every host has besides the default bridge. Managers do not know them,
+/// because they have no addresses.
 pub const PREDEFINED: [(&str, &str); 2] = [("host", "host"), ("none", "null")];
 
 /// A network that exists on every host and has no addresses.
@@ -150,7 +150,7 @@ pub struct Member {
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct HostCheck {
-    /// `None`: the host did not answer.
+    /// It is `None` if the host did not answer.
     pub kernel_agrees: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub differences: Option<Vec<String>>,

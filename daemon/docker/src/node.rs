@@ -36,7 +36,7 @@ pub struct Row {
     /// leader, voter, learner, or empty.
     pub raft: String,
     pub tasks: u32,
-    /// Their codes, separated by commas.
+    /// The codes of the node's conditions, separated by commas.
     #[serde(default)]
     pub conditions: String,
 }
@@ -135,7 +135,7 @@ pub struct Resources {
     pub generic_resources: Vec<GenericResource>,
 }
 
-/// A thing of a host, such as a GPU.
+/// A resource that a host offers to tasks, such as a GPU.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all_fields = "PascalCase")]
 pub enum GenericResource {

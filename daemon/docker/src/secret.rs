@@ -17,12 +17,12 @@ pub struct Row {
     #[serde(rename = "ID")]
     id: String,
     pub name: String,
-    /// The number of the newest one.
+    /// The number of the newest version.
     pub version: String,
     pub created_at: String,
     pub updated_at: String,
     labels: String,
-    /// Those that use it.
+    /// The services that use it.
     pub services: String,
 }
 
@@ -59,7 +59,7 @@ pub struct SecretOrConfig {
 pub struct Spec {
     pub name: String,
     pub labels: Labels,
-    /// In base 64. Only configs have it.
+    /// The content in base 64. Only configs show it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

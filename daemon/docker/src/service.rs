@@ -21,10 +21,10 @@ pub struct Row {
     pub name: String,
     /// replicated, global, replicated-job or global-job.
     pub mode: String,
-    /// Running and wanted tasks: `3/3`. Of a job: `2/2 (3/5 completed)`.
+    /// Running and wanted tasks, such as `3/3`. A job shows `2/2 (3/5 completed)`.
     pub replicas: String,
     pub image: String,
-    /// What all tasks run, wherever the tag leads by now.
+    /// The digest of the image that all tasks run, even if the tag has moved since.
     digest: String,
     /// The ports that every host publishes: `*:8080->80/tcp`.
     pub ports: String,
@@ -78,7 +78,7 @@ pub struct Service<S = ServiceSpec> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job_status: Option<JobStatus>,
     // Shoal's own fields.
-    /// Changes only with what tasks are created from. A change of ports needs no new tasks.
+    /// It changes only when the tasks have to be replaced. For example, a change of ports does not change it.
     pub spec_version: Version,
     pub sidecars: Vec<Sidecar>,
     pub earlier: Vec<Earlier>,
@@ -143,7 +143,7 @@ pub struct Sidecar {
     pub resources: Resources,
 }
 
-/// A version for `service rollback --to`.
+/// An earlier version, which `service rollback --to` can restore.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Earlier {
@@ -214,7 +214,7 @@ fn update_status(update: &pb::UpdateStatus) -> UpdateStatus {
     }
 }
 
-/// Why an update does not go on, or was undone, and when a job runs next, for people.
+/// A note for the user: why an update waits, is paused or was rolled back, or when a job runs next.
 pub fn update_note(s: &pb::Service) -> Option<String> {
     let name = s.spec.as_ref().map_or("", |spec| &spec.name);
     if !s.waits_for.is_empty() {

@@ -1,4 +1,4 @@
-//! What only the API says: its version, the facts of the host, and errors.
+//! The answers that only the API gives: its version, facts about the host, and errors.
 
 use serde::Serialize;
 
@@ -75,7 +75,7 @@ pub struct ErrorResponse {
     pub message: String,
 }
 
-/// In Go's words.
+/// The architecture of this program, as Go names it: `amd64`.
 pub fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",

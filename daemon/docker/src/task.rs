@@ -34,7 +34,7 @@ pub struct Row {
     /// The full reason for that state.
     pub message: String,
     pub exit_code: Option<i32>,
-    /// Of a task that has failed: how many of its slot have in a row, itself included.
+    /// For a failed task: the number of consecutive failures in its slot, including its own.
     pub failures: u32,
     pub endpoints: Vec<Endpoint>,
     #[serde(rename = "NodeID")]
@@ -102,7 +102,7 @@ pub(crate) fn error(t: &pb::Task) -> String {
 
 pub(crate) fn desired(t: &pb::Task) -> String {
     let state = t.status.clone().unwrap_or_default().state;
-    // Show Shutdown for an ended task: it never runs again, another task replaces it.
+    // An ended task shows Shutdown, because it never runs again: another task replaces it.
     if enumerated::<pb::TaskState, TaskState>("state", state).is_ok_and(TaskState::is_terminal) {
         return DesiredState::Shutdown.to_string().to_lowercase();
     }
@@ -159,7 +159,7 @@ pub struct Status {
     pub timestamp: String,
     pub state: String,
     pub message: String,
-    /// Only in the API.
+    /// Only the API fills it in.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub err: Option<String>,
     pub container_status: ContainerStatus,
@@ -193,7 +193,7 @@ pub struct Attachment {
 pub struct Network {
     #[serde(rename = "ID")]
     pub id: String,
-    /// Only in the API.
+    /// Only the API fills it in.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spec: Option<NetworkSpec>,
 }

@@ -26,7 +26,7 @@ pub fn host(address: &str) -> &str {
     address.rsplit_once(':').map_or("", |(host, _)| host.trim_matches(['[', ']']))
 }
 
-/// Docker's unit for durations.
+/// Converts milliseconds to nanoseconds, Docker's unit for durations.
 pub fn nanos(ms: u64) -> u64 {
     ms.saturating_mul(1_000_000)
 }
@@ -41,19 +41,19 @@ pub fn listed(labels: &BTreeMap<String, String>) -> String {
     labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
 }
 
-/// Docker's tables capitalize these words.
+/// Capitalizes a word, as Docker's tables do.
 pub fn capital(word: &str) -> String {
     let mut chars = word.chars();
     chars.next().map(|c| c.to_uppercase().chain(chars).collect()).unwrap_or_default()
 }
 
-/// `5 minutes ago`.
+/// Formats a past time as `5 minutes ago`.
 pub fn ago(epoch_ms: u64, now_ms: u64) -> String {
     let passed = Duration::from_millis(now_ms.saturating_sub(epoch_ms));
     format!("{} ago", approximately(passed))
 }
 
-/// `*:8080->80/tcp`, or with the only address that has the port: `127.0.0.1:8080->80/tcp`.
+/// Formats a port as `*:8080->80/tcp`, or as `127.0.0.1:8080->80/tcp` if it is bound to one address.
 pub fn published(host_ip: &str, port: u32, target: u32, protocol: &str) -> String {
     match host_ip {
         "" => format!("*:{port}->{target}/{protocol}"),

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use crate::is_default;
 
-/// A container shows all of them.
+/// The options in a container's `HostConfig`, which always shows all of them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct HostTuning {
@@ -30,7 +30,7 @@ pub struct HostTuning {
     pub ipc_mode: String,
 }
 
-/// A service shows those that are set.
+/// The options in a service's spec, which shows only those that are set.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ServiceTuning {
@@ -44,7 +44,7 @@ pub struct ServiceTuning {
     pub groups: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub oom_score_adj: i32,
-    // Docker has the others only for single containers.
+    // Docker has the remaining fields only for standalone containers.
     #[serde(skip_serializing_if = "is_default")]
     pub cpuset_cpus: String,
     #[serde(skip_serializing_if = "is_default")]

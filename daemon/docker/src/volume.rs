@@ -19,9 +19,9 @@ pub struct Row {
     pub scope: String,
     pub mountpoint: String,
     pub labels: String,
-    /// Its host.
+    /// The host that has the volume.
     pub node: String,
-    /// Containers and tasks.
+    /// The containers and tasks that use it.
     pub users: String,
 }
 
@@ -85,7 +85,7 @@ pub struct Claim {
     pub copy: String,
     /// `present`, `moving` or `missing`.
     pub state: String,
-    /// Its service exists, and mounts the volume.
+    /// Whether the claim's service exists and mounts the volume.
     pub used: bool,
 }
 

@@ -1,5 +1,5 @@
-//! Large projects: what is refused names its limit, and the rest loads. No test has a clock. Those with long lists would
-//! run for minutes if a pass compared each item with each other one.
+//! Large projects either load, or get an error that names the limit. No test measures time, but those with long lists
+//! would run for minutes if a pass were quadratic.
 
 use proptest::prelude::*;
 use std::{cell::Cell, collections::BTreeSet, io};

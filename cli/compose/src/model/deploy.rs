@@ -46,17 +46,17 @@ keys! {
     }
 
     pub struct Limits {
-        /// Cores.
+        /// The number of cores.
         pub cpus: Option<Spanned<Billionths>>,
         pub memory: Option<Spanned<Bytes>>,
         pub pids: Option<Spanned<Pids>>,
     }
 
     pub struct Reservations {
-        /// Cores.
+        /// The number of cores.
         pub cpus: Option<Spanned<Billionths>>,
         pub memory: Option<Spanned<Bytes>>,
-        /// Things of a host that each task needs for itself.
+        /// Resources of a host, such as GPUs, that each task needs for itself.
         pub generic_resources: Vec<Spanned<GenericResource>>,
     }
 
@@ -76,9 +76,9 @@ keys! {
         pub window: Option<Duration>,
     }
 
-    /// Of an update, or of a rollback.
+    /// The settings of an update or of a rollback.
     pub struct UpdateConfig {
-        /// 0 means all tasks at once; `None` one at a time.
+        /// 0 means all tasks at once, and `None` means one at a time.
         pub parallelism: Option<u32>,
         pub delay: Option<Duration>,
         pub failure_action: FailureAction,

@@ -1,4 +1,4 @@
-//! What a service finds in its file system beside its image.
+//! The mounts, secrets and configs in a service's containers.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +55,7 @@ keys! {
         pub gid: Option<u32> as "x-shoal-gid",
     }
 
-    /// As the file has it: one set of options for each type.
+    /// A mount as the file writes it, with one set of options for each type.
     struct MountKeys {
         kind: MountKind as "type",
         source: Option<Spanned<String>>,
@@ -69,13 +69,13 @@ keys! {
     /// A secret or config of a service.
     pub struct Grant {
         pub source: Spanned<String>,
-        /// The file's path in the container. Secrets are below `/run/secrets`, and configs below `/`, unless it is
-        /// absolute. Default: the source's name.
+        /// The file's path in the container. A relative path starts at `/run/secrets` for a secret, and at `/` for a
+        /// config. The default is the source's name.
         pub target: Option<Spanned<String>>,
         pub uid: Option<u32>,
         pub gid: Option<u32>,
         pub mode: Option<FileMode>,
-        /// What a new version means for running containers.
+        /// What happens to running containers when the file gets a new version.
         pub on_change: Option<Spanned<OnChange>> as "x-shoal-on-change",
     }
 }

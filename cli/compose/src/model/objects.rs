@@ -50,11 +50,11 @@ keys! {
         pub name: Option<Spanned<String>>,
         pub external: bool,
         pub file: Option<Spanned<String>>,
-        /// The variable that has the content.
+        /// The environment variable that has the content.
         pub environment: Option<Spanned<String>>,
         pub content: Option<Spanned<String>>,
         pub labels: BTreeMap<String, String>,
-        /// With any, the content is a template.
+        /// If it is set, the content is a template.
         pub template_driver: Option<Spanned<TemplateDriver>>,
     }
 }
@@ -64,7 +64,7 @@ words! {
 }
 
 impl Payload {
-    /// The content. `at` is where the secret or config is declared.
+    /// Reads the content. `at` is the position at which the secret or config is declared.
     pub fn read(
         &self,
         at: &Position,
@@ -85,7 +85,7 @@ impl Payload {
     }
 }
 
-/// What the stack's name becomes a part of.
+/// A network, volume, secret or config, whose name gets the stack's name as a prefix.
 pub(crate) trait Object: PartialEq {
     fn name(&self) -> Option<&str>;
     fn is_external(&self) -> bool;

@@ -1,4 +1,4 @@
-//! The container of a service of a stack.
+//! Converts the container settings of a stack's service.
 
 use shoal_common::{
     docker_socket::{self, DockerSocket},
@@ -100,7 +100,8 @@ fn tuning(service: &Service, report: &mut Report) -> Result<Tuning, Diagnostic> 
     Ok(tuning)
 }
 
-/// Swarm ignores both keys, so a stack works without the namespace of another container.
+/// Whether `pid` or `ipc` selects the host's namespace. Another container's namespace gets only a note, because Swarm
+/// ignores both keys.
 fn is_hosts(namespace: &Option<Spanned<String>>, report: &mut Report) -> bool {
     let Some(namespace) = namespace else { return false };
     HostNamespaces::is_hosts(namespace).unwrap_or_else(|invalid| {
@@ -114,7 +115,7 @@ fn device(device: &Spanned<Device>) -> Result<service::Device, Diagnostic> {
     parsed(&format!("{}:{target}:{}", device.source, device.permissions.as_deref().unwrap_or("rwm")), &device.at)
 }
 
-/// A stack works without the drivers and options that Shoal lacks.
+/// A log driver or option that Shoal lacks gets only a note, because the stack works without it.
 fn log(logging: &Spanned<Logging>, report: &mut Report) -> Result<LogPolicy, Diagnostic> {
     let advice = "hosts keep the output, and 'shoal service logs' shows it";
     let driver = logging.driver.as_ref().map_or("json-file", |driver| driver.value.as_str());

@@ -73,7 +73,7 @@ fn every_stack_file_loads_or_is_refused_as_it_says() {
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
 }
 
-/// All that is said about a project on the way to the cluster.
+/// Returns all diagnostics of loading a project and converting it to specs.
 fn outcome(files: &[Source]) -> Vec<Diagnostic> {
     let around = surroundings();
     let read = |path: &str| fs::read(path);
@@ -93,7 +93,7 @@ fn outcome(files: &[Source]) -> Vec<Diagnostic> {
     loaded.notes.into_iter().chain(in_stack).collect()
 }
 
-/// What 481 public stack files use, keys and other text.
+/// The keys and other text that 481 public stack files use.
 const COUNTED: &[&str] = &[
     "image:",
     "deploy:",

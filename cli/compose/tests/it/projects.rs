@@ -1,4 +1,4 @@
-//! What projects are made of, after all passes.
+//! Tests the projects that result from all passes.
 
 use proptest::prelude::*;
 use shoal_common::{

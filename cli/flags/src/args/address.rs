@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 #[derive(Debug, Subcommand)]
 pub enum Address {
-    /// Let one host have an address, and another one take it when that host is lost
+    /// Create a floating address: one host has it, and another takes over when that host fails
     Create(Create),
     /// List floating addresses and their hosts
     #[command(visible_alias = "list")]

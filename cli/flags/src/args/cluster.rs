@@ -30,7 +30,7 @@ pub enum Swarm {
 
 #[derive(Debug, Subcommand)]
 pub enum Cluster {
-    /// Show which host to upgrade next, and whether that may happen now
+    /// Show which host to upgrade next, and whether it can be upgraded now
     Upgrade(Upgrade),
     /// Change settings of the whole cluster
     Update(Update),
@@ -39,14 +39,14 @@ pub enum Cluster {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub struct Update {
-    /// Also answer DNS queries in the schema of kubernetes, mesos or both, each with its domain if it is not the usual
-    /// one: kubernetes=cluster.local,mesos=mesos. '' turns them off
+    /// Also answer DNS queries in the naming schema of kubernetes, mesos or both, each with an optional domain:
+    /// kubernetes=cluster.local,mesos=mesos. '' turns them off
     #[arg(long, value_name = "SCHEMA[=DOMAIN],…", value_parser = views)]
     pub names: Option<Views>,
     /// Lock managers: each needs an unlock key after its daemon has started
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     pub autolock: Option<bool>,
-    /// Ended tasks that are kept for each slot, up to 100; the last one always stays [default: 5]
+    /// Number of ended tasks to keep for each slot, up to 100; the last one is always kept [default: 5]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(..=100))]
     pub task_history_limit: Option<u32>,
 }
@@ -88,7 +88,7 @@ pub struct Init {
     /// UDP port that VXLAN uses on every host
     #[arg(long, value_name = "PORT", default_value_t = 4789, value_parser = clap::value_parser!(u32).range(1024..=49151))]
     pub data_path_port: u32,
-    /// Encrypt what hosts send one another on overlays, except on those created with --opt encrypted=false
+    /// Encrypt the traffic between hosts on overlay networks, except on those created with --opt encrypted=false
     #[arg(long)]
     pub encrypted: bool,
     /// How long hosts use a key for encrypted overlays, such as 12h; at least 30s
@@ -97,14 +97,14 @@ pub struct Init {
     /// Lock managers: each needs an unlock key after its daemon has started
     #[arg(long)]
     pub autolock: bool,
-    /// Ended tasks that are kept for each slot, up to 100; the last one always stays [default: 5]
+    /// Number of ended tasks to keep for each slot, up to 100; the last one is always kept [default: 5]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(..=100))]
     pub task_history_limit: Option<u32>,
     /// Whether this host takes tasks: active, pause or drain
     #[arg(long, default_value_t = Availability::Active)]
     pub availability: Availability,
-    /// Continue this manager's cluster without the other managers, if most of them are lost for good. Run it on one
-    /// manager only. Containers run on
+    /// Recover this manager's cluster without the other managers, after most of them are permanently lost. Run it on
+    /// one manager only. Containers keep running
     #[arg(
         long,
         conflicts_with_all = [
@@ -117,7 +117,7 @@ pub struct Init {
 
 #[derive(Debug, Args)]
 pub struct Backup {
-    /// The file to create, or - for stdout. Keep it secret: who has it can take over the cluster
+    /// The file to create, or - for stdout. Keep it secret: anyone who has it can take over the cluster
     #[arg(short, long, value_name = "FILE")]
     pub output: PathBuf,
 }

@@ -55,7 +55,7 @@ pub enum Container {
     Rename(Rename),
     /// Freeze all processes of containers
     Pause(Named),
-    /// Let the processes of paused containers go on
+    /// Resume the processes of paused containers
     Unpause(Named),
     /// Copy files between a container and this machine
     Cp(Cp),
@@ -180,7 +180,7 @@ pub struct Create {
     pub read_only: bool,
     #[command(flatten)]
     pub tuning: Tuning,
-    /// Further group of the user, by name or number; repeatable
+    /// Additional group of the user, by name or number; repeatable
     #[arg(long)]
     pub group_add: Vec<String>,
     #[command(flatten)]
@@ -194,7 +194,7 @@ pub struct Create {
     /// When to pull the image: missing, always or never
     #[arg(long, default_value = "missing", value_parser = ["missing", "always", "never"])]
     pub pull: String,
-    /// Say nothing about the pull
+    /// Show no progress of the pull
     #[arg(short, long)]
     pub quiet: bool,
     /// Create the container on this host, by name or id (default: the host of the daemon)
@@ -469,7 +469,7 @@ pub struct Cp {
     /// Keep the owners of the files, and their set-user-ID bits
     #[arg(short, long)]
     pub archive: bool,
-    /// If SOURCE is a symbolic link, copy what it leads to
+    /// If SOURCE is a symbolic link, copy its target
     #[arg(short = 'L', long)]
     pub follow_link: bool,
     /// Accepted for compatibility with Docker: a copy prints nothing
@@ -477,8 +477,8 @@ pub struct Cp {
     pub quiet: bool,
     #[command(flatten)]
     pub on: On,
-    /// CONTAINER:PATH, a path here, or - for a tar archive on stdin. With /. at the end, the content of a directory
+    /// CONTAINER:PATH, a local path, or - for a tar archive on stdin. End it with /. to copy only a directory's content
     pub source: String,
-    /// CONTAINER:PATH, a path here, or - for a tar archive on stdout
+    /// CONTAINER:PATH, a local path, or - for a tar archive on stdout
     pub destination: String,
 }

@@ -6,7 +6,7 @@ use shoal_common::Name;
 
 #[derive(Debug, Subcommand)]
 pub enum Context {
-    /// Remember a cluster and how to reach its managers; one of them has to answer
+    /// Save a cluster and the addresses of its managers as a context; one manager must be reachable
     Create(Create),
     /// Send later commands to this cluster; 'default' is the daemon of this machine
     Use {
@@ -31,7 +31,8 @@ pub struct Create {
     /// Managers, in the order in which commands try them: ssh://USER@HOST:PORT or tls://HOST:PORT, where user and port are optional
     #[arg(required = true, value_name = "ENDPOINT")]
     pub endpoints: Vec<String>,
-    /// What 'shoal user create' has printed. It becomes a key that stays on this machine, for tls:// endpoints
+    /// The invitation that 'shoal user create' has printed, for tls:// endpoints. It is exchanged for a key that stays
+    /// on this machine
     #[arg(long)]
     pub invitation: Option<String>,
 }

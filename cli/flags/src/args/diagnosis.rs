@@ -13,7 +13,7 @@ pub struct Trace {
     /// A name, an address, or node:NAME; then :PORT, and /udp if it is not TCP
     #[arg(value_name = "TO[:PORT][/udp]")]
     pub to: String,
-    /// Show for every hop what should be, what is, and what the packet saw
+    /// Show for every hop the expected state, the actual state, and what happened to the packet
     #[arg(short, long)]
     pub verbose: bool,
     /// Output format: json, or a template such as '{{.Code}}'
@@ -33,7 +33,7 @@ pub struct Doctor {
 
 #[derive(Debug, Clone, Args)]
 pub struct Explain {
-    /// Without one, all codes are listed
+    /// The code to explain; without one, all codes are listed
     pub code: Option<Code>,
 }
 

@@ -15,7 +15,7 @@ pub struct Events {
     /// End at this time
     #[arg(long, value_name = "TIME", value_parser = since)]
     pub until: Option<Since>,
-    /// Continue behind the last event that you have: the field Index of '--format json'. Every manager knows it
+    /// Resume after the last event that you have: its field Index in '--format json'. This works on any manager
     #[arg(long, value_name = "INDEX", conflicts_with = "since")]
     pub after: Option<u64>,
     /// Output format: json, or a template such as '{{.Action}} {{.Actor.ID}}'

@@ -10,7 +10,7 @@ pub enum Form {
     Json,
     /// The same output as without `--format`.
     Table,
-    /// Of `inspect`: indented lines for people.
+    /// Indented text for people. Only `inspect` has it.
     Pretty,
     Template(Template),
 }

@@ -21,7 +21,7 @@ pub enum Image {
     Ls(Ls),
     /// Show all details of images
     Inspect(Inspect),
-    /// Give an image a further name
+    /// Give an image an additional name
     Tag(Tag),
     /// Write images to an archive, as 'docker save' does
     Save(Save),

@@ -15,7 +15,7 @@ pub struct Import {
 
 #[derive(Debug, Subcommand)]
 pub enum Other {
-    /// Read a Docker Swarm, and write stack files and a report of what would not move
+    /// Read a Docker Swarm, and write stack files and a report of what cannot be migrated
     Swarm(Swarm),
 }
 
@@ -27,7 +27,8 @@ pub struct Swarm {
     /// A new or empty directory for the files
     #[arg(short, long, value_name = "DIR")]
     pub output: PathBuf,
-    /// Also copy the secrets into Shoal, by a brief task in the swarm. Without this, nothing is changed in either
+    /// Also copy the secrets into Shoal, using a short-lived task in the swarm. Without this flag, neither cluster is
+    /// changed
     #[arg(long)]
     pub secrets: bool,
     /// The image of that task; it needs sleep and cat

@@ -15,7 +15,7 @@ pub struct Login {
     /// Read the password from standard input
     #[arg(long)]
     pub password_stdin: bool,
-    /// Each host asks its program docker-credential-HELPER for the login, for example ecr-login
+    /// Let each host get the login from its program docker-credential-HELPER, for example ecr-login
     #[arg(long, conflicts_with_all = ["username", "password", "password_stdin"])]
     pub helper: Option<String>,
     /// The registry, such as registry.example.com:5000

@@ -15,13 +15,13 @@ pub enum Network {
     /// List the networks of the cluster and of this host
     #[command(visible_alias = "list")]
     Ls(Ls),
-    /// Change what an overlay does with the rules of its services
+    /// Set whether an overlay network enforces the allow rules of its services
     Update(Update),
-    /// Connect a container to a network; the container may run
+    /// Connect a running or stopped container to a network
     Connect(Connect),
-    /// Disconnect a container from a network; the container may run
+    /// Disconnect a running or stopped container from a network
     Disconnect(Disconnect),
-    /// Show how another container runtime of this host gets the network
+    /// Show the configuration with which another container runtime on this host can use the network
     Export(Export),
     /// Remove all unused networks
     Prune(Prune),
@@ -52,10 +52,10 @@ pub struct Create {
     /// Add an IPv6 subnet
     #[arg(long)]
     pub ipv6: bool,
-    /// Standalone containers may join
+    /// Allow standalone containers to join
     #[arg(long)]
     pub attachable: bool,
-    /// No connections to the outside
+    /// Allow no connections to the outside
     #[arg(long)]
     pub internal: bool,
     /// Allow the subnet to overlap another network's; no container can be on both networks
@@ -69,10 +69,10 @@ pub struct Create {
     /// .host_binding_ipv4; repeatable
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub opt: Vec<KeyValue>,
-    /// Of an overlay: open (the default), learn or enforce, as in 'network update'
+    /// Network policy of an overlay: open (the default), learn or enforce, as in 'network update'
     #[arg(long, value_name = "MODE")]
     pub policy: Option<shoal_common::policy::PolicyMode>,
-    /// The driver determines the scope
+    /// Must match the scope of the driver
     #[arg(long, value_parser = ["swarm", "global", "cluster", "local"], hide = true)]
     pub scope: Option<String>,
     /// Host of a bridge, by name or id (default: the host of the daemon)
@@ -140,8 +140,8 @@ pub struct Rm {
 /// `network update`.
 #[derive(Debug, Args)]
 pub struct Update {
-    /// open (everybody reaches everybody), learn (the same, and record it for 'policy suggest'), or enforce (drop what no
-    /// --allow-from or --allow-to of a service allows)
+    /// open (allow all connections), learn (allow all, and record them for 'policy suggest'), or enforce (drop all that
+    /// no service allows with --allow-from or --allow-to)
     #[arg(long, value_name = "MODE")]
     pub policy: shoal_common::policy::PolicyMode,
     /// Name or id

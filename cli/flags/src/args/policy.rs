@@ -22,7 +22,7 @@ pub struct Suggest {
     pub network: String,
 }
 
-/// Those of `service create`.
+/// The allow rules among the flags of `service create`.
 #[derive(Debug, Default, Args)]
 pub struct Rules {
     /// Service whose tasks may connect to this one, on networks that enforce their policy; repeatable
@@ -33,7 +33,7 @@ pub struct Rules {
     pub allow_to: Vec<AllowTo>,
 }
 
-/// Those of `service update`.
+/// The allow rules among the flags of `service update`.
 #[derive(Debug, Default, Args)]
 pub struct RuleChanges {
     /// Service whose tasks may connect to this one too, on networks that enforce their policy; repeatable

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub enum Registry {
-    /// Say how all hosts reach a registry; this replaces its earlier settings
+    /// Set how all hosts reach a registry; this replaces its earlier settings
     Set(Set),
     /// List the registries that have settings or a login
     #[command(visible_alias = "list")]
@@ -18,22 +18,22 @@ pub enum Registry {
 
 #[derive(Debug, Args)]
 pub struct Set {
-    /// The registry, as the names of its images begin: registry.example.com:5000, or docker.io
+    /// The registry, as it appears in image names: registry.example.com:5000, or docker.io
     #[arg(value_name = "HOST[:PORT]")]
     pub registry: String,
-    /// Use plain HTTP; everybody on the path can read the login and change images that have no digest
+    /// Use plain HTTP; anyone on the network path can read the login, and alter images that are not pinned to a digest
     #[arg(long, conflicts_with_all = ["ca", "cert"])]
     pub http: bool,
     /// Trust these certificates (PEM): a CA, or the registry's own self-signed one
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// Show this client certificate (PEM)
+    /// Authenticate with this client certificate (PEM)
     #[arg(long, value_name = "FILE", requires = "key")]
     pub cert: Option<PathBuf>,
     /// The key of the client certificate (PEM)
     #[arg(long, value_name = "FILE", requires = "cert")]
     pub key: Option<PathBuf>,
-    /// Ask the mirror at this URL first; may be repeated
+    /// Try the mirror at this URL first; repeatable
     #[arg(long, value_name = "URL")]
     pub mirror: Vec<String>,
 }

@@ -13,7 +13,7 @@ pub enum File {
     /// List them
     #[command(visible_alias = "list")]
     Ls(Rows),
-    /// Show all details; of a config also its content
+    /// Show all details, and the content of a config
     Inspect(Inspect),
     /// Change the content or the labels; services that use it get the new content
     Update(Update),
@@ -24,7 +24,7 @@ pub enum File {
     Prune(Prune),
 }
 
-/// Docker's word for files of services, and Shoal's for the daemon's settings.
+/// `config` has two meanings: Docker's files for services, and the settings of Shoal's daemon.
 #[derive(Debug, Subcommand)]
 pub enum Config {
     #[command(flatten)]
@@ -80,7 +80,7 @@ pub struct Rm {
 
 #[derive(Debug, Args)]
 pub struct Prune {
-    /// Accepted for Docker's sake: Shoal does not ask
+    /// Accepted for compatibility with Docker: Shoal does not ask for confirmation
     #[arg(short, long)]
     pub force: bool,
 }

@@ -56,13 +56,14 @@ pub struct Settings {
     /// Do not ask the registry for the image's digest: hosts may then run different versions of one tag
     #[arg(long)]
     pub no_resolve_image: bool,
-    /// Accepted for Docker's sake: 'shoal login' gives all hosts the login
+    /// Accepted for compatibility with Docker: 'shoal login' gives all hosts the login
     #[arg(long, hide = true)]
     pub with_registry_auth: bool,
     /// What the service's name resolves to: vip (one virtual address) or dnsrr (the tasks' addresses)
     #[arg(long)]
     pub endpoint_mode: Option<EndpointMode>,
-    /// Let names lead to tasks that are not healthy yet, so that the members of a cluster find each other
+    /// Resolve the service's names to tasks that are not healthy yet, so that the members of a cluster can find each
+    /// other
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub resolve_early: Option<bool>,
     /// When to replace a task that ended: none, on-failure or any
@@ -197,10 +198,10 @@ pub struct Create {
     pub mount: Vec<String>,
     #[command(flatten)]
     pub tuning: Tuning,
-    /// Further group of the user, by name or number; repeatable
+    /// Additional group of the user, by name or number; repeatable
     #[arg(long)]
     pub group: Vec<String>,
-    /// Things of the host that each task needs for itself: KIND=NUMBER, such as gpu=1; repeatable
+    /// Host resources that each task needs exclusively: KIND=NUMBER, such as gpu=1; repeatable
     #[arg(long, value_name = "KIND=NUMBER")]
     pub generic_resource: Vec<Need>,
     /// Restrict the hosts, as in node.labels.disk==ssd; repeatable
@@ -307,10 +308,10 @@ pub struct Update {
     pub mount_rm: Vec<String>,
     #[command(flatten)]
     pub tuning: Changes,
-    /// Things of the host that each task needs for itself: KIND=NUMBER, such as gpu=1; repeatable
+    /// Host resources that each task needs exclusively: KIND=NUMBER, such as gpu=1; repeatable
     #[arg(long, value_name = "KIND=NUMBER")]
     pub generic_resource_add: Vec<Need>,
-    /// Kind of things that tasks need no more; repeatable
+    /// Kind of host resource that tasks no longer need; repeatable
     #[arg(long, value_name = "KIND")]
     pub generic_resource_rm: Vec<String>,
     /// Constraint to add, such as node.labels.disk==ssd; repeatable
@@ -448,7 +449,7 @@ pub struct Lines {
     /// Accepted for compatibility with Docker: nothing is shortened
     #[arg(long, hide = true)]
     pub no_trunc: bool,
-    /// Accepted for compatibility with Docker: lines have the names of tasks
+    /// Accepted for compatibility with Docker: lines are prefixed with task names
     #[arg(long, hide = true)]
     pub no_task_ids: bool,
 }
@@ -465,7 +466,7 @@ pub struct Logs {
     pub service: String,
 }
 
-/// `None`: all lines.
+/// `None` means all lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tail(pub Option<u32>);
 

@@ -7,14 +7,14 @@ use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub enum Stack {
-    /// Create or change all services, networks, secrets and configs of a stack at once, or none
+    /// Create or update all services, networks, secrets and configs of a stack in one atomic change
     #[command(visible_alias = "up")]
     Deploy(Box<Deploy>),
     /// Show what 'deploy' would change; exits with 0 if nothing would, with 2 if something would
     Diff(Box<Wanted>),
     /// Carry out a plan that 'deploy --plan' has written
     Apply(Apply),
-    /// Go back to the last earlier deploy that has not failed: services, networks, secrets and configs at once
+    /// Roll back services, networks, secrets and configs at once, to the last earlier deploy that did not fail
     Rollback(Rollback),
     /// List stacks
     #[command(visible_alias = "list")]
@@ -32,7 +32,7 @@ pub enum Stack {
     Rm(Rm),
 }
 
-/// Which files, and what surrounds them.
+/// The stack files, and the variables and profiles with which they are loaded.
 #[derive(Debug, Clone, Args)]
 pub struct Files {
     /// Stack file, or - for standard input; repeatable: later files change earlier ones
@@ -44,20 +44,20 @@ pub struct Files {
     /// Also deploy the services with this profile; repeatable
     #[arg(long, value_name = "NAME")]
     pub profile: Vec<String>,
-    /// Fail if anything in the file is ignored or works differently than there
+    /// Fail if anything in the file is ignored, or works differently than the file says
     #[arg(long)]
     pub strict: bool,
 }
 
-/// What a stack is to be.
+/// The flags that describe the desired state of a stack.
 #[derive(Debug, Args)]
 pub struct Wanted {
     #[command(flatten)]
     pub files: Files,
-    /// Remove what the stack has and the file does not
+    /// Remove the stack's objects that the file no longer has
     #[arg(long)]
     pub prune: bool,
-    /// Accepted for Docker's sake: 'shoal login' gives all hosts the login
+    /// Accepted for compatibility with Docker: 'shoal login' gives all hosts the login
     #[arg(long, hide = true)]
     pub with_registry_auth: bool,
     /// Whether to ask registries for the digests of images: always, changed (only of new images) or never
@@ -74,7 +74,7 @@ pub struct Deploy {
     /// Show what would change, and change nothing; exits with 0 if nothing would, with 2 if something would
     #[arg(long)]
     pub dry_run: bool,
-    /// The same, and write the plan to a file for 'stack apply'
+    /// Like --dry-run, and write the plan to a file for 'stack apply'
     #[arg(long, value_name = "FILE", conflicts_with = "dry_run")]
     pub plan: Option<PathBuf>,
     #[command(flatten)]

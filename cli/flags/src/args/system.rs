@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
 pub enum System {
-    /// Show what takes the disk of hosts
+    /// Show the disk usage of hosts
     Df(Df),
     /// Remove stopped containers, unused networks and unused images
     Prune(Prune),
@@ -48,7 +48,7 @@ pub struct Prune {
     pub volumes: bool,
 }
 
-/// What `image prune` and `system prune` have in common.
+/// The flags that `image prune` and `system prune` share.
 #[derive(Debug, Args)]
 pub struct Pruning {
     /// Also remove unused images that have a tag. Loaded images stay, and so do those that a service or its rollback needs
@@ -58,7 +58,7 @@ pub struct Pruning {
     pub choice: Choice,
 }
 
-/// What they have in common with `container prune`.
+/// The flags that `image prune`, `system prune` and `container prune` share.
 #[derive(Debug, Args)]
 pub struct Choice {
     /// Do not ask for confirmation

@@ -10,7 +10,7 @@ use std::time::Duration;
 pub enum User {
     /// Create a user, and print an invitation that works once
     Create(Create),
-    /// Print another invitation, for a further machine of a user
+    /// Print another invitation, for an additional machine of a user
     Invite(Invite),
     /// Add and remove grants
     Update(Update),
@@ -23,14 +23,14 @@ pub enum User {
         #[arg(value_name = "USER", required = true)]
         users: Vec<String>,
     },
-    /// Show who the managers take you for, and your grants
+    /// Show the user as which the managers know you, and your grants
     Whoami(Format),
 }
 
 #[derive(Debug, Args)]
 pub struct Create {
-    /// ROLE:STACKS, such as deploy:shop, 'view:*', 'deploy:team-*' or admin; repeatable. A way out of a stack needs a
-    /// grant of its own: use, mounts, devices, capabilities, host, docker-api, images
+    /// ROLE:STACKS, such as deploy:shop, 'view:*', 'deploy:team-*' or admin; repeatable. Access beyond a stack needs
+    /// its own grant: use, mounts, devices, capabilities, host, docker-api, images
     #[arg(long, required = true)]
     pub grant: Vec<Grant>,
     /// Print no invitation: for a pipeline, which gets tokens
@@ -83,19 +83,19 @@ pub enum Token {
 
 #[derive(Debug, Args)]
 pub struct Audit {
-    /// From this time on: 24h, 2026-01-31T13:00:00Z, or seconds since 1970
+    /// Show records from this time on: 24h, 2026-01-31T13:00:00Z, or seconds since 1970
     #[arg(long, value_name = "TIME", value_parser = since)]
     pub since: Option<Since>,
-    /// Up to this time
+    /// Show records up to this time
     #[arg(long, value_name = "TIME", value_parser = since)]
     pub until: Option<Since>,
-    /// Only what this user did
+    /// Show only what this user did
     #[arg(long)]
     pub user: Option<String>,
-    /// Only refusals
+    /// Show only refused calls
     #[arg(long)]
     pub refused: bool,
-    /// Show so many of the newest records, at most 10000
+    /// Number of newest records to show, at most 10000
     #[arg(short = 'n', long, value_name = "NUMBER", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
     pub tail: u32,
     /// Output format: json, or a template such as '{{.User}} {{.Action}}'
@@ -107,7 +107,7 @@ pub struct Audit {
 pub enum Ca {
     /// Replace the cluster's CA, the certificates of all hosts, and the join tokens
     Rotate(Rotate),
-    /// Show the CA, and how far a rotation has come
+    /// Show the CA, and the progress of a rotation
     Status(Format),
 }
 
@@ -116,7 +116,7 @@ pub struct Rotate {
     /// Do not wait for hosts that are down. They then have to leave and join again
     #[arg(long)]
     pub force: bool,
-    /// Return at once; the managers go on
+    /// Return at once; the managers continue the rotation
     #[arg(short, long)]
     pub detach: bool,
 }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub enum Volume {
-    /// Create a volume on one host; --volume and --mount do so too
+    /// Create a volume on one host; --volume and --mount also create missing volumes
     Create(Create),
     /// List the volumes of a host
     #[command(visible_alias = "list")]
@@ -23,9 +23,9 @@ pub enum Volume {
     Export(Export),
     /// Create a volume from a tar archive
     Import(Import),
-    /// Move volumes to another host; their tasks stop meanwhile, and start there
+    /// Move volumes to another host; their tasks stop during the move, and then start there
     Move(Move),
-    /// List the data that tasks return to
+    /// List the volume claims: the host and volume to which each task returns
     Claims(Claims),
     /// Let a task start without its data; deletes nothing
     Abandon(Abandon),
@@ -36,7 +36,7 @@ pub struct Create {
     /// Only 'local' exists
     #[arg(short, long, default_value = "local", value_parser = ["local"])]
     pub driver: String,
-    /// type=TYPE, device=DEVICE or o=OPTIONS, as for mount(8): for a file system of its own; repeatable
+    /// type=TYPE, device=DEVICE or o=OPTIONS, as for mount(8), to back the volume with its own file system; repeatable
     #[arg(short, long, value_parser = key_value)]
     pub opt: Vec<KeyValue>,
     /// Label: KEY or KEY=VALUE; repeatable
@@ -71,7 +71,7 @@ pub struct Inspect {
 
 #[derive(Debug, Args)]
 pub struct Rm {
-    /// A volume that does not exist is no error
+    /// Ignore volumes that do not exist
     #[arg(short, long)]
     pub force: bool,
     #[command(flatten)]
@@ -100,7 +100,7 @@ pub struct Export {
     /// The archive (default: stdout)
     #[arg(short, long)]
     pub output: Option<PathBuf>,
-    /// Also while containers run with it; the files may not fit together then
+    /// Export even while containers use the volume; the archive may then be inconsistent
     #[arg(short, long)]
     pub force: bool,
     #[command(flatten)]
@@ -117,7 +117,7 @@ pub struct Import {
     pub on: On,
     /// The name of the new volume
     pub volume: String,
-    /// The archive, also with gzip or zstd; - for stdin
+    /// The archive, which may be compressed with gzip or zstd; - for stdin
     #[arg(default_value = "-")]
     pub file: PathBuf,
 }
@@ -127,7 +127,7 @@ pub struct Move {
     /// The host that gets them, by name or id
     #[arg(long, value_name = "NODE")]
     pub to: String,
-    /// The host that has them (default: the one whose copy a service uses, or else the host of the daemon)
+    /// The host that has them (default: the one whose volume instance a service uses, or else the host of the daemon)
     #[arg(long)]
     pub node: Option<String>,
     #[arg(required = true, value_name = "VOLUME")]
@@ -145,7 +145,7 @@ pub struct Claims {
 
 #[derive(Debug, Args)]
 pub struct Abandon {
-    /// Such as db.1
+    /// The task's name, such as db.1
     pub task: String,
     /// Default: all its volumes
     pub volume: Option<String>,

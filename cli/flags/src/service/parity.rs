@@ -1,4 +1,4 @@
-//! The same service by flags and by a stack file is the same spec, or is refused by both.
+//! Tests that flags and a stack file give the same spec for the same service, or that both refuse it.
 
 use proptest::{
     prelude::*,
@@ -64,7 +64,7 @@ const TEXTS: &[&str] = &["", "b c", "{{upstreams 80}}"];
 const TIMES: &[&str] = &["0s", "1m30s", "1.5s"];
 const CONSTRAINTS: &[&str] = &["node.labels.site != New York", "node.role==manager", "engine.labels.os == debian"];
 
-/// What a stack gives each of its services.
+/// The flags for the labels and the network that a stack adds to each of its services.
 const OF_STACK: [&str; 5] = [
     "--name=s_app",
     "--network=name=s_default,alias=app",

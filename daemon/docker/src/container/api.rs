@@ -1,4 +1,4 @@
-//! Where a container in Docker's API differs from what `shoal inspect` prints.
+//! Adapts what `shoal inspect` prints for a container to Docker's API.
 
 use shoal_common::WorkloadId;
 use shoal_proto::pb;
@@ -14,12 +14,12 @@ pub fn long_id(container: u64) -> String {
     id::long(&WorkloadId(container).to_string())
 }
 
-/// Gives the ids in a task's labels the length that they have in the API.
+/// Replaces the ids in a task's labels with the long ids of the API.
 pub fn lengthen_ids(labels: &mut Labels) {
     labels.iter_mut().filter(|(key, _)| ID_LABELS.contains(&key.as_str())).for_each(|(_, id)| *id = id::long(id));
 }
 
-/// The arguments are those of [`inspected`].
+/// Shows a container as the API does. It takes the same arguments as [`inspected`].
 pub fn for_api(
     c: &pb::Container,
     described: Option<&pb::Description>,
@@ -33,7 +33,7 @@ pub fn for_api(
     if let Some(other) = shown.host_config.network_mode.strip_prefix("container:") {
         shown.host_config.network_mode = format!("container:{}", id::long(other));
     }
-    // Docker has the reference in `Config`, and the id here.
+    // Docker shows the image's id here, and its reference in `Config`.
     if let Some(image) = described.and_then(|described| described.image.as_ref()?.image.as_ref()) {
         shown.image.clone_from(&image.id);
     }

@@ -1,8 +1,8 @@
-//! What a client has sent for a container and its spec does not hold, or holds in other words.
+//! The settings that a client sent for a container and that its spec lacks, or spells differently.
 //!
-//! Clients compare `inspect` with what they would send, and replace a container that differs. So this is kept in a label,
-//! which listings and events leave out. It has no values of the environment and no options of volumes. Anybody can set a
-//! label, so a spelling is shown only while it means what the spec says.
+//! Clients compare `inspect` with what they would send, and replace a container that differs. So Shoal keeps these
+//! settings in a label, which listings and events leave out. The label has no values of environment variables and no
+//! volume options. Anybody can set a label, so `inspect` shows a spelling only if it means the same as the spec.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -13,11 +13,11 @@ use crate::Labels;
 
 pub const LABEL: &str = "shoal.docker.sent";
 
-/// It is stored, so fields may be added but never change.
+/// It is stored in a label, so fields may be added but must never change.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ClientConfig {
-    /// The end of an attached client's input is the end of the container's.
+    /// Whether the container's stdin closes when an attached client closes its own.
     pub stdin_once: bool,
     /// Rows and columns.
     pub console_size: [u32; 2],

@@ -18,7 +18,7 @@ use crate::{
     tuning::HostTuning,
 };
 
-/// A field never comes and goes. What a host that is down cannot tell is empty, as for a container that has never run.
+/// Every field is always present. If the host is down, the fields that only it knows are empty.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Container {
@@ -68,7 +68,7 @@ pub struct State {
     pub error: String,
     pub started_at: String,
     pub finished_at: String,
-    /// Only the API leaves it out, for a container without a check.
+    /// It is `None` only in the API, for a container without a health check.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
     // Shoal's own fields.
@@ -145,7 +145,7 @@ pub struct HostConfig {
     pub memory: u64,
     pub pids_limit: u64,
     pub links: Vec<String>,
-    /// This and the next seven are empty unless a client of the API has sent them.
+    /// This field and the next seven are empty unless a client of the API has sent them.
     pub mounts: Vec<Mount>,
     pub tmpfs: BTreeMap<String, String>,
     pub volumes_from: Vec<String>,
@@ -165,7 +165,7 @@ pub struct RestartPolicy {
     pub maximum_retry_count: u32,
 }
 
-/// By the port of the container: `80/tcp`.
+/// The key is a port of the container, such as `80/tcp`.
 pub type PortMap = BTreeMap<String, Vec<PortBinding>>;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -179,11 +179,11 @@ pub struct PortBinding {
 #[serde(rename_all = "PascalCase")]
 pub struct MountPoint {
     pub r#type: String,
-    /// Of a volume.
+    /// Only a volume has a name.
     pub name: String,
     pub source: String,
     pub destination: String,
-    /// Of a bind.
+    /// Only a bind mount has a propagation.
     pub propagation: String,
     #[serde(rename = "RW")]
     pub rw: bool,
@@ -196,7 +196,7 @@ pub struct NetworkSettings {
     /// A port without bindings is exposed, and not published.
     #[serde(serialize_with = "null_if_unpublished")]
     pub ports: PortMap,
-    /// This and the next three are those of the default bridge.
+    /// This field and the next three describe the endpoint on the default bridge.
     #[serde(rename = "IPAddress")]
     pub ip_address: String,
     pub gateway: String,
@@ -241,7 +241,7 @@ pub struct EndpointAddresses {
     pub v6: String,
 }
 
-/// `described`: what only the container's host knows; `running`: its current process.
+/// `described` has the details that only the container's host knows. `running` describes its current process.
 pub fn inspected(
     c: &pb::Container,
     described: Option<&pb::Description>,
@@ -323,7 +323,7 @@ pub fn inspected(
 
 fn state(status: &pb::RunStatus, described: Option<&pb::Description>, running: Option<&pb::ContainerStats>) -> State {
     let (started_ms, finished_ms) = match status.phase.as_str() {
-        // Also after a restart: the end of the previous run is no longer known.
+        // After a restart, the end of the previous run is no longer known.
         "running" => (status.since_ms, 0),
         "created" => (0, 0),
         _ => (described.map_or(0, |described| described.started_at_ms), status.since_ms),

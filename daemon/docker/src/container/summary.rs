@@ -41,7 +41,7 @@ pub struct SummaryNetworks {
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Port {
-    /// This and the public port are left out for a port that is only exposed.
+    /// A port that is exposed but not published has neither this field nor a public port.
     #[serde(rename = "IP", skip_serializing_if = "is_default")]
     pub ip: String,
     pub private_port: u32,
@@ -50,7 +50,7 @@ pub struct Port {
     pub r#type: String,
 }
 
-/// `described`: what only the container's host knows.
+/// `described` has the details that only the container's host knows.
 pub fn summary(c: &pb::Container, described: Option<&pb::Description>, now_ms: u64) -> Summary {
     let row = row(c, described, now_ms);
     let whole = for_api(c, described, None);
@@ -72,7 +72,7 @@ pub fn summary(c: &pb::Container, described: Option<&pb::Description>, now_ms: u
     }
 }
 
-/// One for each address of the host.
+/// Returns one entry for each host address to which the port is bound.
 fn ports((port, bindings): (String, Vec<PortBinding>)) -> Vec<Port> {
     let (number, protocol) = port.split_once('/').unwrap_or((&port, "tcp"));
     let at = |binding: PortBinding| Port {

@@ -6,7 +6,7 @@ use shoal_proto::pb;
 use super::Filters;
 use crate::event::{long_id, scope};
 
-/// Those of Docker that Shoal's events can have, and `pod` and `task`.
+/// Docker's filter keys that apply to Shoal's events, and Shoal's own keys `pod` and `task`.
 const KEYS: [&str; 13] = [
     "config",
     "container",
@@ -30,7 +30,7 @@ pub fn check(filters: &Filters) -> Result<(), Invalid> {
 pub fn is_wanted(filters: &Filters, event: &pb::Event) -> bool {
     let image = event.attributes.get("image").map_or("", String::as_str);
     let long = long_id(event);
-    // A key with the name of a type selects one object, and so that type. A service has its tasks too.
+    // A key such as `service` selects the events of one object of that type. A service includes its tasks.
     let is_object = |kind: &str| {
         let own = [&event.id, &long, &event.name].into_iter().filter(|_| event.kind == kind);
         let service = event.attributes.get("service").filter(|_| kind == "service");

@@ -26,14 +26,14 @@ impl Filters {
                 && since.iter().all(|time| image.created_ms > *time)
                 && self.labels("label", &settings.labels)
                 && self.any("reference", |pattern| image.references.iter().any(|r| fits(pattern, r)))
-                // Every image of Shoal has a name.
+                // Every image in Shoal has a name, so none is dangling.
                 && self.is("dangling", &["false", "0"])
         });
         Ok(())
     }
 }
 
-/// Docker's patterns: `*` and `?` stand for what is between slashes. Without a tag, all tags fit.
+/// Matches Docker's patterns, in which `*` and `?` never match a slash. A pattern without a tag matches every tag.
 fn fits(pattern: &str, reference: &str) -> bool {
     let parts = regex::escape(pattern).replace(r"\*", "[^/]*").replace(r"\?", "[^/]");
     Regex::new(&format!("^{parts}(:[^/]*)?$")).is_ok_and(|pattern| pattern.is_match(reference))

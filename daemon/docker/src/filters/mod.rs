@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Filters(BTreeMap<String, BTreeSet<String>>);
 
-/// `{"name":{"web":true}}`, or the older `{"name":["web"]}`.
+/// A client sends `{"name":{"web":true}}`, or the older form `{"name":["web"]}`.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Values {
@@ -37,7 +37,7 @@ impl Filters {
         Ok(Self(read.into_iter().map(|(key, given)| (key, values(given))).collect()))
     }
 
-    /// Refuses keys that a listing does not have. Otherwise it would show more than was asked for.
+    /// Refuses the keys that are not `known`. If a listing ignored them, it would show more than the user asked for.
     pub fn allow(&self, known: &[&str]) -> Result<&Self, Invalid> {
         match self.0.keys().find(|key| !known.contains(&key.as_str())) {
             Some(other) => Err(Invalid::new("filters", other, format!("one of {}", known.join(", ")))),
@@ -49,12 +49,12 @@ impl Filters {
         self.0.contains_key(key)
     }
 
-    /// Whether a value of this key fits, or there is none.
+    /// Whether `fits` accepts one of the key's values. A key without values accepts everything.
     pub fn any(&self, key: &str, mut fits: impl FnMut(&str) -> bool) -> bool {
         self.0.get(key).is_none_or(|values| values.is_empty() || values.iter().any(|value| fits(value)))
     }
 
-    /// Whether an object passes all keys. `fits` tries one key with one value.
+    /// Whether an object passes the filters of all keys. `fits` tests one key with one value.
     pub fn pass(&self, fits: impl Fn(&str, &str) -> bool) -> bool {
         self.0.iter().all(|(key, values)| match key.as_str() {
             "label" => values.iter().all(|value| fits(key, value)),
@@ -76,17 +76,17 @@ impl Filters {
         self.any(key, |pattern| is_match(pattern, name))
     }
 
-    /// Whether one of the texts begins with a value.
+    /// Whether one of the texts begins with one of the key's values.
     pub fn begins(&self, key: &str, texts: &[&str]) -> bool {
         self.any(key, |start| texts.iter().any(|text| text.starts_with(start)))
     }
 
-    /// Whether a value is the beginning of this id, in either of its forms.
+    /// Whether one of the key's values is a prefix of this id, in its short or long form.
     pub fn begins_id(&self, key: &str, id: &str) -> bool {
         self.any(key, |start| crate::id::begins(id, start))
     }
 
-    /// Whether a value is this name, or this id in either of its forms.
+    /// Whether one of the key's values is this name, or this id in its short or long form.
     pub fn names(&self, key: &str, name: &str, id: &str) -> bool {
         self.any(key, |value| value == name || crate::id::own(value) == id)
     }
@@ -95,7 +95,7 @@ impl Filters {
         self.0.get(key).into_iter().flatten().map(String::as_str)
     }
 
-    /// Whether one of the texts is a value.
+    /// Whether one of the texts is among the key's values.
     pub fn is(&self, key: &str, texts: &[&str]) -> bool {
         self.any(key, |value| texts.contains(&value))
     }

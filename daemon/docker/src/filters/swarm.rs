@@ -17,7 +17,7 @@ impl Filters {
                 && self.is("role", &[&row.role])
                 && self.is("membership", &["accepted"])
                 && self.labels("node.label", &found.labels)
-                // These are labels of Docker Engine.
+                // For nodes, `label` means the labels of Docker Engine, and a Shoal host has none.
                 && self.labels("label", &BTreeMap::new())
         });
         Ok(())
@@ -36,7 +36,7 @@ impl Filters {
         Ok(())
     }
 
-    /// A task has the labels of its service, so these are needed for `label` and `_up-to-date`.
+    /// The filters `label` and `_up-to-date` need `services`, because they look at a task's service.
     pub fn tasks(&self, found: &mut Vec<pb::Task>, services: &[pb::Service]) -> Result<(), Invalid> {
         self.allow(&["_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service"])?;
         let services: BTreeMap<u64, &pb::Service> = services.iter().map(|service| (service.id, service)).collect();

@@ -1,18 +1,18 @@
-//! What Docker's clients want to know about a path before they copy it.
+//! The file status that Docker's clients request before they copy a path.
 
 use data_encoding::BASE64;
 use serde::Serialize;
 
 use crate::text::rfc3339;
 
-/// The header of answers about archives.
+/// The response header that carries the status of a path.
 pub const HEADER: &str = "x-docker-container-path-stat";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PathStat {
     pub name: String,
     pub size_bytes: u64,
-    /// As in stat(2), without the kind.
+    /// The mode as in stat(2), without the file type.
     pub mode: u32,
     pub modified_ms: u64,
     pub is_directory: bool,
@@ -39,7 +39,7 @@ impl PathStat {
         BASE64.encode(&serde_json::to_vec(&shown).unwrap_or_default())
     }
 
-    /// Go's `fs.FileMode`.
+    /// Converts the mode to the bits of Go's `fs.FileMode`.
     fn go_mode(&self) -> u32 {
         let has = |bit: u32| self.mode & bit != 0;
         let is_link = !self.link_target.is_empty();

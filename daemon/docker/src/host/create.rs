@@ -1,4 +1,4 @@
-//! From the body of `POST /containers/create` to the spec of a container.
+//! Converts the body of `POST /containers/create` to the spec of a container.
 
 use shoal_common::{
     Invalid,
@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use super::{mounts, network, tuning};
 use crate::container::client_config::ClientConfig;
 
-/// Docker's -1 means "wait forever" before SIGKILL. This is a year.
+/// One year. It stands for Docker's stop timeout of -1, which means that SIGKILL is never sent.
 const MAX_GRACE_MS: u64 = 365 * 24 * 3_600_000;
 
-/// A request that has been read. What it lacks for a spec is on the host: its image, and other containers.
+/// A parsed request. To become a spec, it still needs its image and the containers that it refers to.
 #[derive(Debug)]
 pub struct Creation {
     spec: pb::RunSpec,
@@ -58,11 +58,11 @@ impl Creation {
                 "no policy for a container with AutoRemove",
             ));
         }
-        // Python's client sends it here, where Docker does not read it.
+        // Python's client sends `Runtime` outside of `HostConfig` too, where Docker ignores it.
         config.one_of("Runtime", &["runc"])?;
         // The client writes this file itself.
         host.ignore(&["ContainerIDFile"]);
-        // Portainer repeats the name of the query, and only Windows reads the other.
+        // Portainer repeats the query's `name` in the body. Only Windows uses `ArgsEscaped`.
         config.ignore(&["Name", "ArgsEscaped"]);
         config.refuse_unread()?;
         Ok(Self { spec, sent, keeps_command })
@@ -72,7 +72,7 @@ impl Creation {
         self.spec.container.as_ref().map_or("", |container| &container.image)
     }
 
-    /// The containers whose volumes it wants, each with whether it may only read them.
+    /// Returns the containers in `VolumesFrom`, each with whether its volumes are mounted read-only.
     pub fn volumes_from(&self) -> Result<Vec<(String, bool)>, Invalid> {
         let read = |text: &String| match text.split_once(':') {
             None => Ok((text.clone(), false)),
@@ -82,7 +82,7 @@ impl Creation {
         self.sent.volumes_from.iter().map(read).collect()
     }
 
-    /// Adds the volumes of one of [`Self::volumes_from`]. `image` is that of the other container.
+    /// Adds the volumes of one container of [`Self::volumes_from`]. `image` is that container's image.
     pub fn mount_volumes_of(
         &mut self,
         other: pb::RunSpec,
@@ -92,7 +92,7 @@ impl Creation {
         mounts::share(&mut self.spec.container.get_or_insert_default().mounts, other, image, read_only)
     }
 
-    /// `random` names the anonymous volumes.
+    /// Completes the spec with the settings of its image. The names of anonymous volumes are derived from `random`.
     pub fn complete(self, image: &pb::InspectImageReply, random: u64) -> Result<Completed, Invalid> {
         let Self { mut spec, sent, keeps_command } = self;
         let container = spec.container.get_or_insert_default();
@@ -119,7 +119,7 @@ impl Creation {
     }
 }
 
-/// The milliseconds of Docker's time between the stop signal and SIGKILL.
+/// Converts Docker's stop timeout, the time between the stop signal and SIGKILL, to milliseconds.
 pub fn grace_ms(seconds: i64) -> u64 {
     u64::try_from(seconds).map_or(MAX_GRACE_MS, |seconds| seconds.saturating_mul(1000).min(MAX_GRACE_MS))
 }
@@ -168,7 +168,8 @@ pub(super) fn environment(of: &Object) -> Result<(BTreeMap<String, String>, Vec<
     Ok((set, unset))
 }
 
-/// Docker's command sends a name alone for `-e NAME` if its own environment lacks it. Mostly there is nothing to unset.
+/// Refuses a name without a value if the container would inherit that variable. `docker run -e NAME` sends such a name
+/// whenever the user's shell lacks the variable, so the other cases have to be accepted.
 pub(super) fn refuse_unset(names: &[String], inherited: &[String]) -> Result<(), Invalid> {
     match inherited.iter().filter_map(|entry| entry.split_once('=')).find(|(name, _)| names.iter().any(|n| n == name)) {
         Some((name, _)) => {

@@ -1,4 +1,4 @@
-//! A further process in a container. Docker's clients create it, start it, and then ask for its exit code.
+//! Exec: an additional process in a container. Docker's clients create it, start it, and then ask for its exit code.
 
 use serde::Serialize;
 use shoal_common::Invalid;
@@ -24,7 +24,7 @@ pub struct Exec {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Start {
     pub detach: bool,
-    /// The client reads the output without frames.
+    /// Whether the client expects raw output, without the frames that separate stdout and stderr.
     pub tty: bool,
     pub size: Option<pb::WindowSize>,
 }
@@ -79,7 +79,7 @@ impl Exec {
             detach_keys: Keys::parse_or_default(&fields.get::<String>("DetachKeys")?)?,
             size: window(fields.get("ConsoleSize")?),
         };
-        // Clients repeat the container of the path, and what they will say at the start.
+        // Some clients repeat here the container from the URL, and `Detach` from the later request to start.
         fields.ignore(&["Container", "Id", "Detach"]);
         fields.refuse_unread().map(|()| exec)
     }
@@ -104,12 +104,12 @@ impl Exec {
 impl Start {
     pub fn parse(body: &[u8]) -> Result<Self, Invalid> {
         let fields = Object::parse_optional(body)?;
-        // Some libraries add their own options to this body, so the rest is not refused. None of it is about the process.
+        // Unread fields are accepted, because some libraries add their own options. None of them affects the process.
         Ok(Self { detach: fields.get("Detach")?, tty: fields.get("Tty")?, size: window(fields.get("ConsoleSize")?) })
     }
 }
 
-/// `None` for Docker's size of no terminal.
+/// Returns `None` for a size of 0, which Docker's clients send when there is no terminal.
 pub fn window([rows, columns]: [u32; 2]) -> Option<pb::WindowSize> {
     (rows > 0 && columns > 0).then_some(pb::WindowSize { rows, columns })
 }

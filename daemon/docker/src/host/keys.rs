@@ -1,4 +1,4 @@
-//! The keys with which a user leaves a terminal and lets its process run on.
+//! The keys with which a user detaches from a terminal while its process keeps running.
 
 use shoal_common::Invalid;
 

@@ -1,6 +1,7 @@
-//! What clients send about the containers, images and volumes of one host, and the answers that only the API gives.
+//! Docker's requests about the containers, images and volumes of one host, and the answers that only the API gives.
 //!
-//! A request becomes one of Shoal's own. A field that is set and that Shoal cannot honour is refused by its name.
+//! Each request is converted to one of Shoal's own. If it sets a field that Shoal does not support, the error names the
+//! field.
 
 pub mod archive;
 pub mod create;

@@ -32,7 +32,7 @@ pub(super) fn read(config: &Object, host: &Object, sent: &mut ClientConfig) -> R
     Ok(all)
 }
 
-/// Adds the volumes and binds of another container, where `own` has nothing but an anonymous volume.
+/// Adds the volumes and binds of another container to `own`. They replace only anonymous volumes at the same path.
 pub(super) fn share(
     own: &mut Vec<pb::Mount>,
     other: pb::RunSpec,
@@ -42,11 +42,11 @@ pub(super) fn share(
     for mount in other.container.into_iter().flat_map(|other| other.mounts).filter(|mount| mount.r#type != "tmpfs") {
         own.retain(|own| !(own.anonymous && own.target == mount.target));
         if !is_mounted(own, &mount.target) {
-            // An anonymous volume is removed with the container that it was created for.
+            // The shared mount is not anonymous, or removing this container would remove the other one's volume.
             own.push(pb::Mount { anonymous: false, read_only: read_only || mount.read_only, ..mount });
         }
     }
-    // A backup of such a path would be empty.
+    // A volume that only the image declares cannot be shared. Refuse it, or a backup of that path would be empty.
     match image.volumes.iter().find(|path| !is_mounted(own, path)) {
         Some(path) => {
             let expected = format!("its volume at {path} is declared only by its image, and cannot be shared");

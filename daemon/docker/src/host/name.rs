@@ -11,7 +11,7 @@ const FISH: [&str; 32] = [
     "pilchard", "plaice", "roach", "salmon", "smelt", "sprat", "tench", "turbot",
 ];
 
-/// Turns any number into a DNS label; there are about a million.
+/// Turns any number into a DNS label. There are about a million different results.
 pub fn name(random: u64) -> String {
     let pick = |list: &[&'static str; 32], shift: u32| list[usize::from((random >> shift) as u8 % 32)];
     format!("{}-{}-{}", pick(&ADJECTIVES, 0), pick(&FISH, 8), (random >> 16) % 1000)

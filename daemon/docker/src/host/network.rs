@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use crate::{container::client_config::ClientConfig, id};
 
-/// What `inspect` shows of an endpoint. Clients that copy a container send it back, and Docker ignores it too.
+/// The fields of an endpoint that the daemon assigns. Clients that copy a container send them back. Docker ignores them
+/// too.
 const ASSIGNED: [&str; 10] = [
     "NetworkID",
     "EndpointID",
@@ -21,7 +22,7 @@ const ASSIGNED: [&str; 10] = [
     "Link",
 ];
 
-/// The parts of a spec that are about its network.
+/// Reads the network settings, and returns a spec that has only those.
 pub(super) fn read(config: &Object, host: &Object, sent: &mut ClientConfig) -> Result<pb::RunSpec, Invalid> {
     sent.network_mode = host.get("NetworkMode")?;
     sent.publish_all_ports = host.get("PublishAllPorts")?;
@@ -63,7 +64,7 @@ pub(super) fn resolving(host: &Object, to: &mut pb::ContainerSpec) -> Result<(),
     Ok(())
 }
 
-/// Publishes each exposed port that is not published yet on a free one.
+/// Publishes each exposed port on a free host port, unless it is published already.
 pub(super) fn publish_all(spec: &mut pb::RunSpec, image: &pb::InspectImageReply) -> Result<(), Invalid> {
     let exposed = spec.exposed.iter().chain(&image.exposed_ports).map(|text| text.parse());
     for port in exposed.collect::<Result<BTreeSet<ExposedPort>, _>>()?.into_iter().map(on_a_free_port) {
@@ -79,7 +80,8 @@ fn plain(network: &str) -> pb::Attachment {
     pb::Attachment { network: id::own(network), ..Default::default() }
 }
 
-/// As in Docker, the mode names a network only if no endpoint does. Its network comes first.
+/// As in Docker, `NetworkMode` adds a network only if there are no endpoints. Otherwise its network is moved to the
+/// front.
 fn attachments(config: &Object, mode: &str) -> Result<Vec<pb::Attachment>, Invalid> {
     let mut all = Vec::new();
     for (network, entry) in config.object("NetworkingConfig")?.object("EndpointsConfig")?.entries() {
@@ -110,7 +112,7 @@ fn attachment(network: &str, endpoint: &Object) -> Result<pb::Attachment, Invali
     })
 }
 
-/// `CONTAINER[:ALIAS]`, or as `inspect` shows it: `/CONTAINER:/OWNER/ALIAS`.
+/// Reads links of the form `CONTAINER[:ALIAS]`, or `/CONTAINER:/OWNER/ALIAS` as `inspect` shows them.
 fn links(of: &Object) -> Result<Vec<pb::ContainerLink>, Invalid> {
     let link = |text: &String| {
         let (container, alias) = text.split_once(':').unwrap_or((text, text));

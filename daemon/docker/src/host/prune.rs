@@ -1,4 +1,4 @@
-//! Which containers, images and volumes a prune removes.
+//! Decides which containers, images and volumes a prune removes.
 
 use shoal_common::Invalid;
 use shoal_proto::pb;

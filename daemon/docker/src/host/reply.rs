@@ -28,12 +28,12 @@ pub struct ExitError {
 }
 
 impl Exit {
-    /// 128 and SIGKILL.
+    /// 128 plus the number of SIGKILL.
     const KILLED: i32 = 137;
-    /// What Docker's command ends with if the daemon has failed.
+    /// The exit status of `docker run` when the daemon has failed.
     const UNKNOWN: i32 = 125;
 
-    /// `last`: the container as the managers knew it when the wait was over.
+    /// `last` is the container as the managers knew it at the end of the wait.
     pub fn of(last: Option<&pb::Container>) -> Self {
         let Some((status, wanted)) = last.and_then(|last| Some((last.status.as_ref()?, last.wanted.as_str()))) else {
             return Self::failed("the container was removed, and its exit code is not known");
@@ -42,7 +42,7 @@ impl Exit {
             (Some(code), _, _) => code,
             (None, "running", "removed") => Self::KILLED,
             (None, "running", _) => return Self::failed("the container runs again, and its exit code is not known"),
-            // It never had a process.
+            // The container has never had a process.
             (None, _, _) => 0,
         };
         Self { status_code, error: None }
@@ -93,7 +93,7 @@ pub enum ImageRemoval {
     Deleted(String),
 }
 
-/// A line of the answer to a pull, an import or a load.
+/// One line in the streamed answer to a pull, an import or a load.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(untagged, rename_all_fields = "camelCase")]
 pub enum Progress {

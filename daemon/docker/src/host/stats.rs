@@ -13,10 +13,10 @@ use crate::{
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Sample {
     pub at_ms: u64,
-    /// Of its host's monotonic clock.
+    /// The time on the host's monotonic clock.
     pub at_nanos: u64,
     pub usage: pb::ContainerStats,
-    /// Its `/proc/net/dev`; empty if that is on another host.
+    /// The text of the container's `/proc/net/dev`. It is empty if the container is on another host.
     pub links: String,
 }
 
@@ -26,7 +26,7 @@ pub struct Subject {
     pub id: String,
     pub name: String,
     pub cpus: u64,
-    /// The limit of a container without one.
+    /// The host's memory, which is shown as the limit of a container that has none.
     pub host_memory_bytes: u64,
 }
 
@@ -47,7 +47,7 @@ pub struct Stats {
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 struct Cpu {
     cpu_usage: CpuUsage,
-    /// The time that all cores together had.
+    /// The CPU time that was available on all cores together.
     system_cpu_usage: u64,
     online_cpus: u64,
 }
@@ -59,7 +59,7 @@ struct CpuUsage {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 struct Memory {
-    /// Clients subtract the file cache that they find in `stats`. The host has done that already.
+    /// The usage without the file cache. Clients subtract the cache that `stats` lists, so `stats` lists none.
     usage: u64,
     limit: u64,
     stats: Empty,
@@ -70,7 +70,7 @@ struct Pids {
     current: u64,
 }
 
-/// Hosts do not measure it.
+/// It is always empty, because hosts do not measure block I/O.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 struct BlockIo {
     io_service_bytes_recursive: [Empty; 0],
@@ -117,7 +117,7 @@ impl Subject {
     }
 }
 
-/// A line of `/proc/net/dev`, if it is about one of the container's networks.
+/// Parses a line of `/proc/net/dev`. Returns `None` unless the link belongs to one of the container's networks.
 fn link(line: &str) -> Option<(String, Link)> {
     let (name, counters) = line.trim_start().split_once(':').filter(|(name, _)| name.starts_with("eth"))?;
     let counters: Vec<u64> = counters.split_whitespace().map_while(|counter| counter.parse().ok()).collect();

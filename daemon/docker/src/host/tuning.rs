@@ -10,7 +10,7 @@ pub(super) fn resources(host: &Object) -> Result<pb::Resources, Invalid> {
     Ok(pb::Resources {
         limits: Some(pb::Amount { nano_cpus: host.get("NanoCpus")?, memory_bytes: host.get("Memory")? }),
         reservations: None,
-        // -1 means no limit, too.
+        // Both 0 and -1 mean no limit.
         pids_limit: host.get::<i64>("PidsLimit")?.try_into().unwrap_or(0),
     })
 }
@@ -46,14 +46,14 @@ pub(super) fn read(host: &Object, to: &mut pb::ContainerSpec, sent: &mut ClientC
     to.host_pid = HostNamespaces::is_hosts(&host.get::<String>("PidMode")?).map_err(|e| e.at("HostConfig.PidMode"))?;
     sent.cgroupns_mode = host.one_of("CgroupnsMode", &["private"])?;
     sent.isolation = host.one_of("Isolation", &["default"])?;
-    // Docker's name for the runtime that a host has anyway.
+    // Docker calls its default runtime `runc`, so that name selects Shoal's only runtime.
     sent.runtime = host.one_of("Runtime", &["runc"])?;
     let size = host.get("ConsoleSize")?;
     sent.console_size = if to.tty { size } else { [0, 0] };
     refuse_zeros(host, to.privileged)
 }
 
-/// For these fields, 0 or an empty list asks for something.
+/// Refuses the unsupported fields in which 0 or an empty list is a setting too.
 fn refuse_zeros(host: &Object, privileged: bool) -> Result<(), Invalid> {
     if host.optional::<i64>("MemorySwappiness")?.is_some_and(|swappiness| swappiness != -1) {
         return Err(host.unsupported("MemorySwappiness"));

@@ -7,19 +7,19 @@ use shoal_proto::pb;
 use super::prune::flag;
 use crate::filters::Filters;
 
-/// By this label, a host knows a volume that its user has not named.
+/// This label marks an anonymous volume.
 const ANONYMOUS: &str = "shoal.volume.anonymous";
 
 /// The body of `POST /volumes/create`.
 #[derive(Debug)]
 pub struct Creation {
     pub request: pb::CreateVolumeRequest,
-    /// The driver, unless it is Shoal's only one.
+    /// The volume driver, if it is not `local`.
     pub plugin: Option<String>,
 }
 
 impl Creation {
-    /// `random` names a volume without a name.
+    /// A volume without a name gets one that is derived from `random`.
     pub fn parse(body: &[u8], random: u128) -> Result<Self, Invalid> {
         let fields = Object::parse_optional(body)?;
         let mut request = pb::CreateVolumeRequest {

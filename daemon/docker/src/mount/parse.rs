@@ -9,7 +9,8 @@ const BUSY_PATHS: [&str; 3] = ["/run/shoal", "/var/run/shoal", "/var/lib/shoal"]
 
 /// A mount with Docker's defaults. A volume without a `source` is anonymous.
 pub(crate) fn new(kind: &str, source: String, target: String) -> pb::Mount {
-    // Docker's default, except where a private copy would keep the mounts of other containers busy.
+    // Docker's default is `rprivate`. But a private bind that contains a path of `BUSY_PATHS` would keep the mounts of
+    // other containers busy.
     let is_private = kind == "bind" && !BUSY_PATHS.iter().any(|busy| Path::new(busy).starts_with(&source));
     pb::Mount {
         r#type: kind.to_owned(),
@@ -21,7 +22,7 @@ pub(crate) fn new(kind: &str, source: String, target: String) -> pb::Mount {
     }
 }
 
-/// `[SOURCE:]TARGET[:OPTION,…]`
+/// Parses `[SOURCE:]TARGET[:OPTION,…]`.
 pub(crate) fn bind(text: &str) -> Result<pb::Mount, Invalid> {
     let bad =
         || Invalid::new("HostConfig.Binds", text, "SOURCE:TARGET[:OPTION,…], with ro, rw, nocopy or a propagation");
@@ -36,7 +37,7 @@ pub(crate) fn bind(text: &str) -> Result<pb::Mount, Invalid> {
     mount.create_source = is_path;
     for option in options.split(',') {
         match option {
-            // Labels of SELinux, and the consistency of files on other systems than Linux.
+            // These have no effect: Shoal sets no SELinux labels, and consistency matters only on macOS.
             "" | "rw" | "z" | "Z" | "consistent" | "cached" | "delegated" => {}
             "ro" => mount.read_only = true,
             "nocopy" => mount.no_copy = true,
@@ -47,7 +48,7 @@ pub(crate) fn bind(text: &str) -> Result<pb::Mount, Invalid> {
     Ok(mount)
 }
 
-/// `options` are those of mount(8).
+/// `options` has the syntax of mount(8).
 pub(crate) fn tmpfs(target: &str, options: &str) -> Result<pb::Mount, Invalid> {
     let mut mount = new("tmpfs", String::new(), target.to_owned());
     for option in options.split(',') {

@@ -16,7 +16,7 @@ pub struct DriverOptions {
 impl DriverOptions {
     pub(crate) const MTU: &str = "com.docker.network.driver.mtu";
 
-    /// `node`: the host of a bridge. The field of an error is the option's key.
+    /// `node` is the host of a bridge. An error names the option's key as its field.
     pub fn read<'a>(
         driver: &str,
         node: &str,
@@ -31,7 +31,7 @@ impl DriverOptions {
         for (key, value) in options {
             let bad = |expected: &str| Invalid::new(key, value, expected);
             let yes = || match value.as_str() {
-                // `--opt encrypted`, as in Docker.
+                // As in Docker, `--opt encrypted` needs no value.
                 "" if key == "encrypted" => Ok(true),
                 "true" | "1" => Ok(true),
                 "false" | "0" => Ok(false),

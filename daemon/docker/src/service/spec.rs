@@ -328,7 +328,7 @@ impl From<&pb::ServiceSpec> for EndpointSpec {
 }
 
 fn update_config(wire: Option<pb::UpdatePolicy>) -> UpdateConfig {
-    // The managers have checked it.
+    // The managers have checked the policy, so the conversion does not fail.
     let policy = wire.and_then(|policy| UpdatePolicy::try_from(policy).ok()).unwrap_or_default();
     let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
     UpdateConfig {

@@ -1,7 +1,7 @@
 //! Nodes, and the cluster itself.
 //!
-//! Managers count no versions of these. So the version is a hash of the spec, and an update names only what it changes: two
-//! that cross keep each other's changes.
+//! Managers keep no version numbers for these objects, so the API uses a hash of the spec as the version. An update
+//! names only what it changes, so two concurrent updates keep each other's changes.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -45,7 +45,7 @@ pub struct JoinTokens {
     pub manager: String,
 }
 
-/// Above 0, and exact in a client that reads numbers as floats.
+/// The result is above 0, and small enough for a client that reads numbers as floats.
 fn version(spec: &impl Serialize) -> Version {
     Version { index: 1 + (id::hash(&value(spec).to_string()) >> 32) }
 }

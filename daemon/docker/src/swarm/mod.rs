@@ -1,4 +1,4 @@
-//! The cluster's objects on Docker's API: from what clients send to requests, and from answers to what clients expect.
+//! The cluster's objects in Docker's API. This module converts the requests of clients, and the answers to them.
 //!
 //! The answers begin with what `inspect` shows, and have [long ids](crate::id). Three rules hold for requests:
 //!
@@ -18,7 +18,7 @@ pub mod task;
 use serde::Serialize;
 use shoal_common::Invalid;
 
-/// Why a change is refused.
+/// The reason why a change is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refused {
     Invalid(Invalid),

@@ -14,7 +14,7 @@ use crate::{
 
 const STACK_LABEL: &str = "com.docker.stack.namespace";
 
-/// What never changes about some networks, by id.
+/// The immutable parts of networks, their specs and subnets, by network id.
 #[derive(Debug, Clone, Default)]
 pub struct Networks(pub BTreeMap<u64, Arc<pb::Network>>);
 
@@ -26,7 +26,7 @@ impl FromIterator<pb::Network> for Networks {
 }
 
 impl Networks {
-    /// `10.0.1.3/24`. Docker's clients refuse a whole list for one address without a length.
+    /// Adds the prefix length: `10.0.1.3/24`. Docker's clients refuse a whole list if one address lacks it.
     pub(super) fn with_prefix(&self, network: u64, address: &str) -> String {
         let shown = self.0.get(&network).map_or_else(|| address.to_owned(), |network| with_length(network, address));
         shown.parse::<std::net::IpAddr>().map_or(shown, |alone| ipnet::IpNet::from(alone).to_string())
@@ -45,7 +45,7 @@ pub fn shown(network: &pb::Network) -> Network {
     let mut shown = inspected(network, &NetworkChecks::new());
     shown.id = id::long(&shown.id);
     shown.containers = shown.containers.into_iter().map(|(id, member)| (id::long(&id), member)).collect();
-    // Docker's clients need an id and a time, also of `host` and `none`.
+    // Docker's clients need an id and a creation time even for the networks `host` and `none`.
     if network.id == 0 {
         (shown.id, shown.created) = (shown.name.clone(), NEVER.to_owned());
     }
@@ -61,7 +61,7 @@ pub(super) fn labels(spec: &pb::NetworkSpec) -> Labels {
     spec.labels.iter().filter(|(key, _)| *key != spelling::LABEL).map(|(k, v)| (k.clone(), v.clone())).collect()
 }
 
-/// The options as they were sent, if they mean what the network has.
+/// Returns the options as the client sent them, if they still describe the network.
 fn spelled_options(spec: &pb::NetworkSpec) -> Option<Labels> {
     let sent: Labels = serde_json::from_str(spec.labels.get(spelling::LABEL)?).ok()?;
     let node = spec.bridge.as_ref().map_or("", |bridge| &bridge.node);
@@ -78,7 +78,7 @@ pub fn parse_create(body: &[u8]) -> Result<pb::NetworkSpec, Invalid> {
     let sent = &Object::parse(body)?;
     let ipam = sent.object("IPAM")?;
     let driver = sent.text_or("Driver", "bridge")?;
-    // Names are always unique.
+    // Shoal always refuses a duplicate name, so this field changes nothing.
     sent.get::<bool>("CheckDuplicate")?;
     ipam.one_of("Driver", &["default"])?;
     match driver.as_str() {
@@ -93,7 +93,7 @@ pub fn parse_create(body: &[u8]) -> Result<pb::NetworkSpec, Invalid> {
     let DriverOptions { mtu, encrypted, bridge, macvlan } = DriverOptions::read(&driver, "", &options)
         .map_err(|invalid| invalid.clone().at(format!("Options.{}", invalid.field)))?;
     labels.remove(spelling::LABEL);
-    // `shoal stack deploy` would create a network again for another label.
+    // A stack's network gets no such label, or `shoal stack deploy` would see a difference and create it again.
     if !options.is_empty() && !labels.contains_key(STACK_LABEL) {
         labels.insert(spelling::LABEL.to_owned(), super::objects::value(&options).to_string());
     }
@@ -123,7 +123,7 @@ fn subnet(sent: &Object) -> Result<pb::SubnetSpec, Invalid> {
     })
 }
 
-/// The body of `connect`.
+/// Parses the body of `POST /networks/ID/connect`.
 pub fn parse_connect(body: &[u8], network: &str) -> Result<pb::ConnectContainerRequest, Invalid> {
     let sent = &Object::parse(body)?;
     let endpoint = sent.object("EndpointConfig")?;
@@ -146,10 +146,10 @@ pub fn parse_connect(body: &[u8], network: &str) -> Result<pb::ConnectContainerR
     Ok(pb::ConnectContainerRequest { container, attachment: Some(attachment), ..Default::default() })
 }
 
-/// The body of `disconnect`.
+/// Parses the body of `POST /networks/ID/disconnect`.
 pub fn parse_disconnect(body: &[u8], network: &str) -> Result<pb::DisconnectContainerRequest, Invalid> {
     let sent = &Object::parse(body)?;
-    // It is for endpoints that have outlived their containers, and Shoal has none.
+    // `Force` removes an endpoint that has outlived its container, and Shoal has no such endpoints.
     sent.get::<bool>("Force")?;
     let container = Some(container(sent)?);
     sent.refuse_unread()?;

@@ -1,11 +1,11 @@
-//! Small objects that only Docker's API has, and `inspect` lacks.
+//! Small objects that Docker's API has and `inspect` lacks.
 
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::{Empty, Labels};
 
-/// A spec is compared with what a client has sent, and patched, as JSON.
+/// Converts to untyped JSON, in which a spec is compared with what a client has sent.
 pub fn value(object: impl Serialize) -> Value {
     serde_json::to_value(object).expect("Docker's objects have only text as keys")
 }
@@ -47,7 +47,7 @@ pub(super) struct Platform {
     pub(super) architecture: String,
 }
 
-/// The empty parts are there because clients look into them.
+/// The empty objects are present because clients read their fields without checking for null.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct SwarmSpec {
@@ -74,7 +74,7 @@ pub(super) struct EncryptionConfig {
     pub(super) auto_lock_managers: bool,
 }
 
-/// The spec of a task of which nothing else is known.
+/// The spec of a task of which only the image is known.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct ImageOnly<'a> {

@@ -1,15 +1,15 @@
-//! How a client has spelled a spec: `10m` for `10485760`, or no `UpdateConfig` for the usual one.
+//! Keeps how a client has spelled a spec: `10m` instead of `10485760`, or no `UpdateConfig` instead of the default one.
 //!
-//! Shoal stores one spelling of each value. Ansible and Terraform compare texts, and would report a change at every run. So
-//! the difference between what they sent and what Shoal shows is kept in a label, which this API hides. It is a JSON merge
-//! patch (RFC 7396) that also enters lists, by index. Anybody may write a label, so its users check that it changes no
-//! meaning.
+//! Shoal stores one spelling of each value. Ansible and Terraform compare texts, and would report a change at every
+//! run. So the difference between what they sent and what Shoal shows is kept in a label, which this API hides. It is a
+//! JSON merge patch (RFC 7396) that also patches list items, by index. Anybody may write a label, so callers must check
+//! that the patch does not change the meaning of the spec.
 
 use serde_json::{Map, Value};
 
 pub(super) const LABEL: &str = "shoal.docker.spelling";
 
-/// What Docker leaves out of an answer if it was left out of the request. It fills in all other defaults.
+/// The keys that Docker leaves out of an answer if the request left them out. Docker fills in all other defaults.
 const OPTIONAL: &str = "
     Aliases Constraints Delay Interval Limits MaxReplicas MemoryBytes Monitor NanoCPUs OnChange Pids Placement Preferences
     Reservations Resources RestartPolicy Retries RollbackConfig StartInterval StartPeriod StopGracePeriod Timeout
@@ -37,7 +37,7 @@ pub(super) fn difference(shown: &Value, sent: &Value) -> Option<Value> {
     (!patch.is_empty()).then_some(Value::Object(patch))
 }
 
-/// `keeps_defaults`: the patch removes nothing.
+/// Applies a patch. With `keeps_defaults`, it removes no key.
 pub(super) fn apply(shown: &mut Value, patch: &Value, keeps_defaults: bool) {
     match (shown, patch) {
         (Value::Object(shown), Value::Object(patch)) => {

@@ -30,12 +30,12 @@ pub struct Task<'a> {
 pub struct Tasks<'a> {
     tasks: &'a [pb::Task],
     services: BTreeMap<u64, &'a pb::Service>,
-    /// By service and version.
+    /// The key is the service's id and the version of its spec.
     templates: BTreeMap<(u64, u64), Value>,
 }
 
 impl<'a> Tasks<'a> {
-    /// A task has only its image if its version is not among those of `services`.
+    /// If `services` lacks the version of a task's spec, the task's `Spec` has only the image.
     pub fn new(tasks: &'a [pb::Task], services: &'a [pb::Service]) -> Self {
         let services: BTreeMap<_, _> = services.iter().map(|service| (service.id, service)).collect();
         let mut templates = BTreeMap::new();
@@ -84,7 +84,8 @@ impl<'a> Tasks<'a> {
     }
 }
 
-/// An earlier spec was in force until after the task's version, and the oldest such is the task's own.
+/// Finds the spec from which the task was created: the current one, or else the oldest one that was replaced after the
+/// task's version.
 fn spec_of<'a>(task: &pb::Task, service: &'a pb::Service) -> Option<&'a pb::ServiceSpec> {
     let earlier = service.earlier.iter().rfind(|earlier| earlier.version >= task.spec_version);
     let spec = match earlier {
@@ -95,7 +96,7 @@ fn spec_of<'a>(task: &pb::Task, service: &'a pb::Service) -> Option<&'a pb::Serv
     spec.filter(|spec| spec.container.as_ref().is_some_and(|container| container.image == task.image))
 }
 
-/// Why the task has failed, or has no host.
+/// The reason why the task has failed, or has no host.
 fn error(task: &pb::Task) -> Option<String> {
     let state = task.status.as_ref()?.state();
     let is_wrong = matches!(

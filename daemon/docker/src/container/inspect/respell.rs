@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl ClientConfig {
-    /// Puts it into what `inspect` shows of this spec.
+    /// Writes these settings into `shown`, the output of `inspect` for `spec`.
     pub(super) fn show(self, spec: &pb::ContainerSpec, shown: &mut Container) {
         self.show_mounts(spec, shown);
         let (config, host) = (&mut shown.config, &mut shown.host_config);
@@ -55,7 +55,7 @@ impl ClientConfig {
             let is_named = |text: &String| {
                 parse::bind(text).is_ok_and(|own| targets.contains(&own.target) || self.mounts.contains(&own.target))
             };
-            // The rest is that of other containers.
+            // With `VolumesFrom`, the remaining binds come from other containers, and Docker does not list those.
             host.binds.retain(|text| !is_named(text) && self.volumes_from.is_empty());
             host.binds.splice(..0, self.binds.iter().cloned());
         }

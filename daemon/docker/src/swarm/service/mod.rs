@@ -18,8 +18,9 @@ use plain::plain;
 use read::{STACK_IMAGE_LABEL, Spec};
 pub use show::{job_iteration, shown, template};
 
-/// The fields that Docker's API has got since version 1.29, with the minor version. An older client drops them when it reads
-/// a spec. Those of versions after 1.44 count as 1.44, which is the newest that a client can speak here.
+/// The fields that were added to Docker's API after version 1.29: the minor version, the parent and the key. An older
+/// client drops them when it reads a spec. Fields that came after 1.44 are listed as 1.44, the newest version that
+/// Shoal serves.
 const ADDED: [(u16, &str, &str); 14] = [
     (30, CONTAINER, "Configs"),
     (32, "/TaskTemplate/Resources/Reservations", "GenericResources"),

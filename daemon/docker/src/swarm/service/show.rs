@@ -49,7 +49,8 @@ fn ingress_address(service: &pb::Service, host: Option<IpAddr>) -> Option<IpAddr
     port.filter(|_| service.vips.is_empty()).and_then(|port| port.host_ip.parse().ok().or(host))
 }
 
-/// Docker's command waits for the tasks that have this number. For a job with a schedule, any run will do.
+/// `docker service create` waits for the tasks with this iteration number. For a scheduled job, all runs have the same
+/// one.
 pub fn job_iteration(service: &pb::Service) -> u64 {
     let job = service.spec.as_ref().and_then(|spec| spec.job.as_ref());
     if job.is_some_and(|job| !job.schedule.is_empty()) { service.version } else { service.spec_version }
