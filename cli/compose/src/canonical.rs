@@ -212,7 +212,7 @@ impl Canonical<'_> {
             && let Some(other) = map.insert("name".to_owned(), name)
         {
             let advice = format!("use only `name` of {}", rule.name);
-            self.report.error(&other.at, "`external.name` and `name` are both there", advice);
+            self.report.error(&other.at, "both `external.name` and `name` are set", advice);
         }
     }
 }

@@ -38,7 +38,7 @@ fn subnets(project: &Project, report: &mut Report) {
             report.error(
                 at,
                 format!("subnet {inner} overlaps {outer}"),
-                format!("that is at {other}; change one of them"),
+                format!("the other one is at {other}; change one of them"),
             );
         }
     }

@@ -13,7 +13,9 @@ pub(crate) fn note(rule: &Rule, node: &Node, report: &mut Report) {
                 if let Value::Text { text, plain: true } = &node.value
                     && let Some(number) = as_number(text).filter(|number| number != text)
                 {
-                    let advice = format!("Docker reads a number, and gives {number}; quotation marks keep it in both");
+                    let advice = format!(
+                        "Docker reads a number, and gives {number}; with quotation marks, both Shoal and Docker keep it as typed"
+                    );
                     report.note(&node.at, format!("{text} stays as it is typed"), advice);
                 }
             }

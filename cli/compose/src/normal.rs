@@ -174,7 +174,7 @@ fn environment(service: &mut Node, loader: &mut Loader<'_>) {
             true
         }
         (Value::Null, None) => {
-            let advice = format!("containers get it from the image, if at all; write {name}=VALUE");
+            let advice = format!("containers get it only if their image sets it; write {name}=VALUE");
             loader.report.note(&node.at, format!("the variable {name} is not set"), advice);
             false
         }

@@ -82,7 +82,7 @@ pub(crate) use keys;
 /// Reports the keys that the table accepts but no field has taken. Otherwise they would be dropped silently.
 pub(crate) fn nothing_left(keys: &Map, report: &mut Report) {
     for (key, node) in keys.iter().filter(|(key, _)| !key.starts_with("x-")) {
-        report.error(&node.at, format!("`{key}` is not read"), "this is a mistake in Shoal; remove the key");
+        report.error(&node.at, format!("`{key}` is not read"), "this is a bug in Shoal; remove the key");
     }
 }
 

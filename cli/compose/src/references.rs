@@ -28,7 +28,7 @@ pub(crate) fn check(project: &Project, report: &mut Report) {
         mode(service, report);
     }
     for name in in_circles(&project.services) {
-        let advice = "remove one `depends_on` of the circle";
+        let advice = "remove one `depends_on` of the cycle";
         report.error(&project.services[name].at, format!("the service {name} depends on itself"), advice);
     }
     payloads(&project.secrets, report);

@@ -85,7 +85,7 @@ fn join(spec: &mut ServiceSpec<String>, service: &Service, report: &mut Report) 
             continue;
         }
         if matches!(network.as_str(), "none" | "bridge") {
-            let advice = "use an overlay network; with `internal: true` it leads nowhere else";
+            let advice = "use an overlay network; `internal: true` cuts it off from the outside";
             return Err(error(&attachment.at, format!("a service cannot use network {network} here"), advice));
         }
         let aliases = attachment.aliases.iter().map(|alias| parsed(alias, &alias.at)).collect::<Result<_, _>>()?;

@@ -82,7 +82,7 @@ impl Project {
                 report.error(
                     &at,
                     format!("another service is named {key} too"),
-                    "names differ in more than their case",
+                    "names must differ in more than their case",
                 );
             }
         }

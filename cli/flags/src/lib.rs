@@ -30,7 +30,9 @@ pub use usage::{Usage, of_a_flag};
 /// public host.
 pub fn hides_a_public_name(hostname: Option<&str>) -> Option<String> {
     let name = hostname.filter(|name| name.contains('.') && !ContainerSpec::is_template(name))?;
-    Some(format!("hostname {name} resolves to this container on its networks: nobody there reaches a public {name}"))
+    Some(format!(
+        "hostname {name} resolves to this container on its networks: containers there cannot reach the public {name}"
+    ))
 }
 
 pub fn map(pairs: &[KeyValue]) -> BTreeMap<String, String> {

@@ -24,7 +24,7 @@ fn source(kind: &str, name: &str) -> Result<MountSource, Usage> {
         ("volume", "") => Ok(MountSource::of_each_task()),
         ("volume", name) => Ok(MountSource::volume(name).map_err(|wrong| wrong.at("mounts.source"))?),
         ("tmpfs", _) => Ok(MountSource::Tmpfs),
-        _ => Err(Usage::new(format!("mount type: {kind:?} is not accepted: bind, volume or tmpfs"))),
+        _ => Err(Usage::new(format!("mount type: {kind:?} is not accepted; expected bind, volume or tmpfs"))),
     }
 }
 
@@ -33,7 +33,7 @@ fn volume(text: &str) -> Result<Mount, Usage> {
     let bad = || {
         let expected =
             "SOURCE:TARGET[:ro], where SOURCE is an absolute path on the host or a volume's name, or TARGET alone";
-        Usage::new(format!("volume: {text:?} is not accepted: {expected}"))
+        Usage::new(format!("volume: {text:?} is not accepted; expected {expected}"))
     };
     let mut parts = text.split(':');
     let (source, target, options) = match (parts.next(), parts.next(), parts.next(), parts.next()) {
@@ -72,7 +72,7 @@ fn mount(text: &str) -> Result<Mount, Usage> {
         let flag = || match value {
             "true" | "1" => Ok(true),
             "false" | "0" => Ok(false),
-            _ => Err(bad(&format!("{key} is true or false"))),
+            _ => Err(bad(&format!("{key} must be true or false"))),
         };
         match key {
             "type" => value.clone_into(&mut kind),
@@ -87,7 +87,7 @@ fn mount(text: &str) -> Result<Mount, Usage> {
             "bind-recursive" => match value {
                 "enabled" | "readonly" => {}
                 "disabled" => mount.bind.not_recursive = true,
-                _ => return Err(bad("bind-recursive is enabled, disabled or readonly")),
+                _ => return Err(bad("bind-recursive must be enabled, disabled or readonly")),
             },
             "volume-driver" if matches!(value, "" | "local") => {}
             "volume-driver" => {
@@ -102,7 +102,9 @@ fn mount(text: &str) -> Result<Mount, Usage> {
             "volume-subpath" => value.clone_into(&mut mount.volume.subpath),
             "volume-anywhere" => mount.volume.anywhere = flag()?,
             "tmpfs-size" => mount.tmpfs.size_bytes = size(value).map_err(|why| bad(&format!("tmpfs-size: {why}")))?,
-            "tmpfs-mode" => mount.tmpfs.mode = Some(octal(value).ok_or_else(|| bad("tmpfs-mode is octal: 1770"))?),
+            "tmpfs-mode" => {
+                mount.tmpfs.mode = Some(octal(value).ok_or_else(|| bad("tmpfs-mode must be octal, such as 1770"))?)
+            }
             _ => {
                 return Err(bad(&format!(
                     "it has no {key}: expected type, source, target, readonly, or an option that begins with bind-, \
@@ -125,7 +127,7 @@ fn in_memory(text: &str) -> Result<Mount, Usage> {
     for option in options.split(',').filter(|option| !option.is_empty()) {
         let bad = || {
             let expected = "TARGET[:OPTION,…], with size=64m, mode=1770, uid=…, gid=…, exec or ro";
-            Usage::new(format!("tmpfs: {text:?} is not accepted: {expected}"))
+            Usage::new(format!("tmpfs: {text:?} is not accepted; expected {expected}"))
         };
         match option.split_once('=').unwrap_or((option, "")) {
             ("rw" | "nosuid" | "nodev" | "noexec", "") => {}

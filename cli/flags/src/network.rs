@@ -10,7 +10,7 @@ use crate::{args::network::Create, map, units::KeyValue};
 
 pub fn spec(c: &Create) -> Result<pb::NetworkSpec, Usage> {
     if c.policy.is_some() && c.driver != "overlay" {
-        return Err(Usage::new("policy: only an overlay has one: add --driver overlay"));
+        return Err(Usage::new("policy: only an overlay network has a policy: add --driver overlay"));
     }
     let mut subnets: Vec<(IpNet, pb::SubnetSpec)> =
         c.subnet.iter().map(|net| (*net, pb::SubnetSpec { subnet: net.to_string(), ..Default::default() })).collect();
@@ -32,7 +32,7 @@ pub fn spec(c: &Create) -> Result<pb::NetworkSpec, Usage> {
     for KeyValue { key, value } in &c.aux_address {
         let ip: std::net::IpAddr = value.parse().map_err(|_| {
             let given = if value.is_empty() { key.clone() } else { format!("{key}={value}") };
-            Usage::new(format!("aux-address: {given:?} is not accepted: NAME=ADDRESS, such as nas=10.0.1.9"))
+            Usage::new(format!("aux-address: {given:?} is not accepted; expected NAME=ADDRESS, such as nas=10.0.1.9"))
         })?;
         let subnet = owner(&mut subnets, "aux-address", &ip, |net| net.contains(&ip))?;
         subnet.aux_addresses.insert(key.clone(), ip.to_string());

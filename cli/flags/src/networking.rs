@@ -167,7 +167,7 @@ pub fn link(text: &str) -> pb::ContainerLink {
 }
 
 pub fn extra_host(text: &str) -> Result<(String, HostAddress), Usage> {
-    let bad = || Usage::new(format!("add-host: {text:?} is not accepted: NAME:ADDRESS, or NAME:host-gateway"));
+    let bad = || Usage::new(format!("add-host: {text:?} is not accepted; expected NAME:ADDRESS, or NAME:host-gateway"));
     let (name, address) = text.split_once('=').or_else(|| text.split_once(':')).ok_or_else(bad)?;
     let address: HostAddress = ports::unbracketed(address).and_then(|a| a.parse().ok()).ok_or_else(bad)?;
     Ok((name.to_owned(), address))

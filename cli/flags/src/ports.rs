@@ -6,12 +6,11 @@ use std::{net::IpAddr, ops::RangeInclusive};
 
 use crate::Usage;
 
-const EXPECTED: &str =
-    "[IP:][HOST:]CONTAINER[/tcp|udp|sctp], such as 8000:80, 127.0.0.1:8000:80/udp, 9000-9002:80-82 or 9000-9002:80";
+const EXPECTED: &str = "expected [IP:][HOST:]CONTAINER[/tcp|udp|sctp], such as 8000:80, 127.0.0.1:8000:80/udp, 9000-9002:80-82 or 9000-9002:80";
 
 const LONG: &str = "published=PORT,target=PORT[,protocol=tcp|udp|sctp][,mode=ingress|host][,host_ip=IP]";
 
-const OF_SERVICE: &str = "[IP:][PUBLISHED:]TARGET[/tcp|udp|sctp], such as 8080:80, 5353:53/udp or 9000-9002:80-82, or \
+const OF_SERVICE: &str = "expected [IP:][PUBLISHED:]TARGET[/tcp|udp|sctp], such as 8080:80, 5353:53/udp or 9000-9002:80-82, or \
                           published=PORT,target=PORT[,protocol=tcp|udp|sctp][,mode=ingress|host][,host_ip=IP]";
 
 /// Parses a container's `--publish`: one spec for each port.
@@ -86,7 +85,7 @@ pub fn of_service(text: &str) -> Result<Vec<Publish>, Usage> {
 
 /// Parses `published=8080,target=80,protocol=tcp,mode=ingress`. `mode` applies if the text has none.
 fn long(text: &str, mode: PublishMode) -> Result<Publish, Usage> {
-    let bad = || Usage::new(format!("publish: {text:?} is not accepted: {LONG}"));
+    let bad = || Usage::new(format!("publish: {text:?} is not accepted; expected {LONG}"));
     let port = |text: &str| text.parse::<u16>().map_err(|_| bad());
     let mut publish = Publish { published: None, target: 0, protocol: Protocol::default(), mode, host_ip: None };
     for part in text.split(',') {
@@ -105,7 +104,7 @@ fn long(text: &str, mode: PublishMode) -> Result<Publish, Usage> {
 /// Parses `80/tcp` or `80-82`; each port is published on a free one.
 pub fn exposed(text: &str) -> Result<Vec<pb::PortSpec>, Usage> {
     let expected = "PORT[/tcp|udp|sctp] or a range of ports";
-    let bad = || Usage::new(format!("expose: {text:?} is not accepted: {expected}"));
+    let bad = || Usage::new(format!("expose: {text:?} is not accepted; expected {expected}"));
     if text.contains([':', '=']) { Err(bad()) } else { published(text).map_err(|_| bad()) }
 }
 

@@ -123,7 +123,7 @@ pub fn volumes_from(text: &str) -> Result<(&str, bool), Usage> {
     match text.split_once(':') {
         None => Ok((text, false)),
         Some((name, mode @ ("ro" | "rw"))) => Ok((name, mode == "ro")),
-        Some(_) => Err(Usage::new(format!("volumes-from: {text:?} is not accepted: CONTAINER[:ro|rw]"))),
+        Some(_) => Err(Usage::new(format!("volumes-from: {text:?} is not accepted; expected CONTAINER[:ro|rw]"))),
     }
 }
 
@@ -192,7 +192,7 @@ pub fn refuse_without_command(c: &Create, image: &pb::InspectImageReply) -> Resu
 /// Parses `80/tcp`, or 80 alone.
 pub fn port_and_protocol(text: &str) -> Result<(u32, String), Usage> {
     let (port, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-    let bad = || Usage::new(format!("port: {text:?} is not accepted: PORT[/tcp|udp|sctp]"));
+    let bad = || Usage::new(format!("port: {text:?} is not accepted; expected PORT[/tcp|udp|sctp]"));
     let protocol: Protocol = protocol.parse().map_err(|_| bad())?;
     Ok((port.parse().map_err(|_| bad())?, protocol.to_string()))
 }
@@ -211,7 +211,7 @@ mod tests {
             asked("--name test-container -it --hostname=test-con.example.com --dns=8.8.8.8 ubuntu /bin/bash").unwrap();
         let c = a.spec.container.unwrap();
         assert_eq!((c.hostname.as_deref(), c.dns_servers[0].as_str()), (Some("test-con.example.com"), "8.8.8.8"));
-        assert!(a.notes[0].contains("nobody there reaches a public test-con.example.com"), "{:?}", a.notes);
+        assert!(a.notes[0].contains("containers there cannot reach the public test-con.example.com"), "{:?}", a.notes);
         assert!(asked("--hostname box busybox").unwrap().notes.is_empty());
         assert!(asked("--hostname a.b --net none busybox").unwrap().notes.is_empty());
         assert!(c.tty && c.stdin && c.args == ["/bin/bash"]);

@@ -234,7 +234,8 @@ fn settle(spec: &mut Spec, s: &Settings) -> Result<(), Usage> {
     set(&mut spec.restart.window, s.restart_window);
     set(&mut spec.placement.max_replicas_per_node, s.replicas_max_per_node);
     set(&mut spec.placement.rebalances, s.rebalance.map(|how| how == Rebalancing::Auto));
-    let refused = |option: &str| Usage::new(format!("{option}: only a job has it (--mode replicated-job)"));
+    let refused =
+        |option: &str| Usage::new(format!("{option}: only a job has this setting: use --mode replicated-job"));
     if let Some(max_concurrent) = s.max_concurrent {
         spec.job.as_mut().ok_or_else(|| refused("max-concurrent"))?.max_concurrent = max_concurrent;
     }

@@ -40,8 +40,8 @@ pub(super) fn remove(layout: &Layout, lock: Lock) -> Result<(), Failure> {
     let names = layout::names(&hosts)?;
     // Keep these locks until the end, so that an interrupted `lab up` that still runs cannot start another process.
     let dirs = names.iter().map(|name| hosts.join(name)).chain([layout.switch()]);
-    let held: Result<Vec<_>, Failure> = dirs.filter(|dir| dir.exists()).map(|dir| Ok(init::hold(&dir)?)).collect();
-    let _held = held?;
+    let locks: Result<Vec<_>, Failure> = dirs.filter(|dir| dir.exists()).map(|dir| Ok(init::lock_dir(&dir)?)).collect();
+    let _locks = locks?;
     let ended = super::each(names, |name| end(&init_pid(&hosts.join(&name)), Signal::KILL, KILL_TIMEOUT, &name));
     let switch = end(&init_pid(&layout.switch()), Signal::KILL, KILL_TIMEOUT, "the switch");
     ended.and(switch)?;

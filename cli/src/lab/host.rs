@@ -95,7 +95,7 @@ impl LabHost<'_> {
             network::unplug(&switch, self.name)?;
         }
         let dir = self.layout.host(self.name);
-        let _held = init::hold(&dir)?;
+        let _lock = init::lock_dir(&dir)?;
         end(&init_pid(&dir), Signal::KILL, KILL_TIMEOUT, self.name)?;
         self.layout.cgroup(self.name).map_or(Ok(()), |cgroup| cgroup::remove(&cgroup))
     }

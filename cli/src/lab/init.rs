@@ -68,7 +68,7 @@ pub(super) fn start(dir: &Path, kind: Kind) -> io::Result<Process> {
 }
 
 /// Locks the directory, so that nobody else starts or ends an init there.
-pub(super) fn hold(dir: &Path) -> io::Result<Flock<fs::File>> {
+pub(super) fn lock_dir(dir: &Path) -> io::Result<Flock<fs::File>> {
     Ok(Flock::lock(fs::File::open(dir)?, FlockArg::LockExclusive).map_err(|(_, e)| e)?)
 }
 
@@ -103,7 +103,7 @@ fn doing(what: &str) -> impl Fn(Errno) -> io::Error {
 fn launch(dir: &Path, kind: Kind) -> io::Result<()> {
     // Get the path now: /proc may belong to another namespace later.
     let exe = env::current_exe()?;
-    let _held = hold(dir)?;
+    let _lock = lock_dir(dir)?;
     if Process::read(&init_pid(dir))?.map_or(Ok(false), |other| other.alive())? {
         return Err(io::Error::other("it is already on"));
     }

@@ -53,7 +53,7 @@ pub(super) fn ls(labs: &[Layout], format: &Format) -> Result<(), Failure> {
     if !rows.is_empty() || failures.is_empty() {
         listed(&rows, format)?;
     }
-    super::told(failures)
+    super::first_failure(failures)
 }
 
 fn listed(rows: &[Row], format: &Format) -> Result<(), Failure> {

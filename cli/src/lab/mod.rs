@@ -87,7 +87,7 @@ pub(crate) fn run(lab: &Lab) -> Result<ExitCode, Failure> {
 /// Takes no lock, because the command may run for any time.
 fn exec(layout: &Layout, exec: &crate::args::lab::Exec) -> Result<ExitCode, Failure> {
     let hosts = State::load(layout)?.find(std::slice::from_ref(&exec.host))?;
-    let host = hosts.first().copied().expect("who is found is one of them");
+    let host = hosts.first().copied().expect("a name that was found is a host of the lab");
     let off = || Failure::new(Exit::Conflict, format!("host {host} is off: 'shoal lab start {host}' switches it on"));
     let failed = |e| Failure::new(Exit::General, format!("cannot enter host {host}: {e}"));
     enter::run(&layout.host(host), &layout.socket(host), &exec.command).map_err(failed)?.ok_or_else(off)
@@ -175,11 +175,11 @@ fn each<T: Send>(
         };
         started.into_iter().map(end).collect()
     });
-    told(done.into_iter().filter_map(Result::err))
+    first_failure(done.into_iter().filter_map(Result::err))
 }
 
 /// Prints all failures but the first, and returns the first.
-fn told(failures: impl IntoIterator<Item = Failure>) -> Result<(), Failure> {
+fn first_failure(failures: impl IntoIterator<Item = Failure>) -> Result<(), Failure> {
     let mut failures = failures.into_iter();
     let Some(first) = failures.next() else { return Ok(()) };
     for other in failures {

@@ -8,7 +8,9 @@ use crate::{Swarm, convert::text, objects::Uses, sorted};
 
 pub(crate) fn problems(swarm: &Swarm) -> Vec<String> {
     let of_plugins = swarm.secrets.iter().filter(|secret| !text(secret, "/Spec/Driver/Name").is_empty());
-    let secrets = of_plugins.map(|secret| format!("secret {} comes from a plugin", text(secret, "/Spec/Name")));
+    let secrets = of_plugins.map(|secret| {
+        format!("secret {} comes from a plugin, and Shoal has no plugins for secrets", text(secret, "/Spec/Name"))
+    });
     let others = swarm
         .networks
         .iter()
@@ -57,9 +59,9 @@ pub(crate) fn volumes(swarm: &Swarm) -> Vec<String> {
         named_volumes(&task["Spec"]).for_each(|name| volumes.entry(name).or_default().extend(host));
     }
     let line = |(name, hosts): (&str, BTreeSet<&str>)| match Vec::from_iter(hosts).as_slice() {
-        [] => format!("{name}: no task says where it is; ask each host with 'docker volume ls'"),
+        [] => format!("{name}: no task shows which host has it; ask each host with 'docker volume ls'"),
         [host] => format!("{name} on {host}"),
-        hosts => format!("{name} on {}. Each has other data: decide which you need", hosts.join(", ")),
+        hosts => format!("{name} on {}. Each host has its own data: decide which one you need", hosts.join(", ")),
     };
     volumes.into_iter().map(line).collect()
 }

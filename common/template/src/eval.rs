@@ -129,7 +129,7 @@ impl Scope<'_> {
                 let found = self.variable("")?.get(function.to_string()).and_then(|all| all.get(text(name))).cloned();
                 let found = found.ok_or_else(|| match &arguments[..] {
                     [Term::Literal(name)] => format!("{function}: there is no {}", text(name)),
-                    _ => format!("{function}: there is none with the computed name"),
+                    _ => format!("{function}: there is no file or variable with the computed name"),
                 })?;
                 self.budget.count(found)
             }

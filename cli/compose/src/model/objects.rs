@@ -80,7 +80,11 @@ impl Payload {
                 None => Err(error(&name.at, format!("the variable {} is not set", name.value), "set it")),
             },
             (None, None, Some(content)) => Ok(content.value.clone().into_bytes()),
-            _ => Err(error(at, "there is not exactly one source", "expected `file`, `environment` or `content`")),
+            _ => Err(error(
+                at,
+                "this needs exactly one source of content",
+                "expected `file`, `environment` or `content`",
+            )),
         }
     }
 }
