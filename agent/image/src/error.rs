@@ -22,7 +22,7 @@ pub enum Error {
     #[error(transparent)]
     Reference(#[from] shoal_common::Invalid),
     #[error("image {image} could not be pulled: {reason}")]
-    Pull { image: String, reason: String, is_transient: bool },
+    Pull { image: String, reason: String, is_transient: bool, http_status: Option<u16> },
     #[error("{0}")]
     RegistrySettings(String),
     #[error("image {0} is not on this host")]

@@ -172,5 +172,10 @@ async fn pull(
 }
 
 fn failed(image: String, failure: &Failure) -> Error {
-    Error::Pull { image, reason: failure.to_string(), is_transient: failure.is_transient() }
+    Error::Pull {
+        image,
+        reason: failure.to_string(),
+        is_transient: failure.is_transient(),
+        http_status: failure.status.map(u16::from),
+    }
 }

@@ -16,6 +16,7 @@ pub mod incoming;
 pub mod json;
 pub mod msgpack;
 pub mod mutex;
+pub mod not_a_manager;
 pub mod paced;
 pub mod peer;
 pub mod removed;

@@ -18,7 +18,7 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{identity::Identity, peer::PeerIdentity};
 
-pub use pinned::{WRONG_CA, joiner, successor_name};
+pub use pinned::{WrongPeer, joiner, successor_name};
 
 /// What a connection is for. The client says so in the handshake (ALPN, RFC 7301), and the server divides its
 /// connections by it.

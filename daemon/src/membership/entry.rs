@@ -2,7 +2,7 @@
 
 use shoal_common::node::{Availability, NodeDescription, Role};
 use shoal_proto::pb::{self, certificate_authority_client::CertificateAuthorityClient};
-use shoal_rt::{Credentials, Identity, JoinToken, connect::root_cause, token::CaDigest};
+use shoal_rt::{Credentials, Identity, JoinToken, connect::root_cause, tls::WrongPeer, token::CaDigest};
 use std::net::IpAddr;
 use tonic::Status;
 
@@ -41,11 +41,9 @@ impl Cluster {
         let refuses = |status: Status| Status::new(status.code(), format!("{remote} refuses: {}", status.message()));
         let asked = async {
             let channel = shoal_rt::connect::connect_joiner(manager, token.ca).await.map_err(|e| {
-                let why = root_cause(&e);
-                Status::unavailable(if why.contains(shoal_rt::tls::WRONG_CA) {
-                    format!("{remote} is not a manager of the token's cluster: {}", shoal_rt::tls::WRONG_CA)
-                } else {
-                    format!("cannot reach a manager at {}: {why}", understood(remote, manager))
+                Status::unavailable(match WrongPeer::in_error(&e) {
+                    Some(wrong) => format!("{remote} is not a manager of the token's cluster: {wrong}"),
+                    None => format!("cannot reach a manager at {}: {}", understood(remote, manager), root_cause(&e)),
                 })
             })?;
             CertificateAuthorityClient::new(channel).join(request).await.map_err(refuses)

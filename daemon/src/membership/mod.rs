@@ -19,6 +19,7 @@ use shoal_common::{
 };
 use shoal_manager::{Encryption, Fault, Heard, Level, Manager, ManagerHandle, NO_CLUSTER, membership::bootstrap};
 use shoal_proto::pb::{self};
+use shoal_rt::not_a_manager;
 use shoal_rt::{
     Credentials, Fatal, Identity, JoinToken,
     apart::{self, Threads},
@@ -259,7 +260,7 @@ impl Cluster {
             let active = self.active.lock().await;
             let Some(present) = active.as_ref() else {
                 return match self.handle.fault() {
-                    None => Err(Status::failed_precondition("this host is in no cluster")),
+                    None => Err(not_a_manager::status("this host is in no cluster")),
                     Some(fault) if !force => Err(Status::failed_precondition(fault.why)),
                     Some(_) => self.give_up().await,
                 };
@@ -367,10 +368,10 @@ impl Cluster {
         let (credentials, managers) = {
             let active = self.active.lock().await;
             let Some(active) = active.as_ref() else {
-                return Err(Status::failed_precondition(NO_CLUSTER));
+                return Err(not_a_manager::status(NO_CLUSTER));
             };
             if active.agent.status().removed {
-                return Err(Status::failed_precondition(REMOVED));
+                return Err(not_a_manager::status(REMOVED));
             }
             (active.credentials.clone(), active.agent.managers())
         };
@@ -403,7 +404,7 @@ impl Cluster {
     /// The containers of other runtimes on this host.
     pub(crate) async fn guests(&self) -> Result<Guests, Status> {
         let active = self.active.lock().await;
-        active.as_ref().map(|active| active.agent.guests()).ok_or_else(|| Status::failed_precondition(NO_CLUSTER))
+        active.as_ref().map(|active| active.agent.guests()).ok_or_else(|| not_a_manager::status(NO_CLUSTER))
     }
 
     /// The containers of this host, from its own records.

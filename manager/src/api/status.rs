@@ -80,7 +80,10 @@ impl Refusal {
 
 impl From<Refusal> for Status {
     fn from(refusal: Refusal) -> Self {
-        Status::new(refusal.code(), refusal.to_string())
+        match refusal {
+            Refusal::Unanswered(ProposeError::NotInitialised) => shoal_rt::not_a_manager::status(refusal.to_string()),
+            _ => Status::new(refusal.code(), refusal.to_string()),
+        }
     }
 }
 

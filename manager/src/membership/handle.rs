@@ -3,7 +3,7 @@
 use shoal_common::{NodeId, UnlockKey};
 use shoal_proto::pb::raft_server::RaftServer;
 use shoal_raft::Consensus;
-use shoal_rt::{Boxed, Credentials};
+use shoal_rt::{Boxed, Credentials, not_a_manager};
 use std::{
     sync::{
         Arc,
@@ -164,12 +164,12 @@ impl ManagerHandle {
 
     pub fn manager(&self) -> Result<Manager, Status> {
         self.manager.borrow().clone().ok_or_else(|| match self.fault() {
-            Some(fault) => Status::failed_precondition(format!("this host is not a manager at the moment: {}", fault.why)),
-            None if !self.is_member.load(Ordering::Relaxed) => Status::failed_precondition(NO_CLUSTER),
-            None if self.is_opening.load(Ordering::Relaxed) => Status::failed_precondition(
+            Some(fault) => not_a_manager::status(format!("this host is not a manager at the moment: {}", fault.why)),
+            None if !self.is_member.load(Ordering::Relaxed) => not_a_manager::status(NO_CLUSTER),
+            None if self.is_opening.load(Ordering::Relaxed) => not_a_manager::status(
                 "this host is not a manager yet, because it is still reading its log: try again in a moment",
             ),
-            None => Status::failed_precondition(
+            None => not_a_manager::status(
                 "this host is not a manager (see shoal info), and only managers answer this: run the command on one, or have \
                  this host promoted there (shoal node promote)",
             ),

@@ -20,7 +20,7 @@ const SECRET_MIN_BYTES: usize = 8;
 pub(crate) struct Failure {
     pub(super) kind: Kind,
     /// Of the answer, if there was one.
-    pub(super) status: Option<StatusCode>,
+    pub(crate) status: Option<StatusCode>,
     reason: String,
     remedy: Option<String>,
 }

@@ -1,7 +1,8 @@
 //! Recognizes a cluster by the digest of its CA, or of one that the CA has replaced.
 
 use rustls::{
-    ClientConfig, ConfigBuilder, DigitallySignedStruct, Error as TlsError, SignatureScheme,
+    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error as TlsError, OtherError,
+    SignatureScheme,
     client::{
         WantsClientCert, WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -10,13 +11,38 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use shoal_common::trust::Trust;
-use std::sync::Arc;
+use std::{error::Error, io, sync::Arc};
 
 use super::{Purpose, SetupError, provider, roots, setup};
 use crate::{peer::server_name, token::CaDigest};
 
-/// The error if the other side belongs to another cluster, or is an impostor.
-pub const WRONG_CA: &str = "the manager's CA is not the one in the join token";
+/// Why a handshake with a pinned CA has refused the server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum WrongPeer {
+    /// The server belongs to another cluster, or is an impostor.
+    #[error("the manager's CA is not the one in the join token")]
+    OtherCa,
+    /// The server belongs to the cluster, but is no manager.
+    #[error("the host's certificate is not a manager's")]
+    OtherName,
+}
+
+impl WrongPeer {
+    /// Searches an error and its causes.
+    pub fn in_error(error: &(dyn Error + 'static)) -> Option<Self> {
+        match error.downcast_ref() {
+            Some(TlsError::Other(OtherError(own))) => own.downcast_ref().copied(),
+            Some(TlsError::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) => Some(Self::OtherName),
+            // The source of an `io::Error` skips the error that it wraps.
+            Some(_) | None => match error.downcast_ref().and_then(io::Error::get_ref) {
+                Some(wrapped) => Self::in_error(wrapped),
+                None => Self::in_error(error.source()?),
+            },
+        }
+    }
+}
 
 /// A server sends its own certificate, two roots and the lineage. Checking a longer chain would only cost time.
 const CHAIN: usize = 2 + 2 * Trust::ROTATIONS;
@@ -81,7 +107,7 @@ impl ServerCertVerifier for PinnedCa {
     ) -> Result<ServerCertVerified, TlsError> {
         let sent = &intermediates[..intermediates.len().min(CHAIN)];
         let pinned = sent.iter().find(|c| CaDigest::of(c) == self.ca);
-        let mut ca = pinned.ok_or_else(|| TlsError::General(WRONG_CA.to_owned()))?;
+        let mut ca = pinned.ok_or_else(|| TlsError::Other(OtherError(Arc::new(WrongPeer::OtherCa))))?;
         let verify = |ca| self.under(&[ca])?.verify_server_cert(end_entity, &[], server_name, ocsp, now);
         for _ in 0..Trust::ROTATIONS {
             let Err(refusal) = verify(ca) else { return Ok(ServerCertVerified::assertion()) };

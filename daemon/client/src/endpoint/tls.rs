@@ -1,6 +1,6 @@
 //! A manager's own port, for a user with a key.
 
-use shoal_rt::{UserKey, connect::root_cause, tls::WRONG_CA};
+use shoal_rt::{UserKey, connect::root_cause, tls::WrongPeer};
 use std::{fmt, io, net::Ipv6Addr, str::FromStr, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
 
@@ -42,10 +42,10 @@ impl Address {
                 timeout(CONNECT_TIMEOUT, shaken).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
             }
         };
-        Client::over(dial).await.map_err(|error| match root_cause(&error) {
-            why if why.contains(WRONG_CA) => Error::OtherCluster,
-            why if why.contains(shoal_rt::peer::MANAGER_NAME) => Error::NoManager,
-            why => Error::Connect(why),
+        Client::over(dial).await.map_err(|error| match WrongPeer::in_error(&error) {
+            Some(WrongPeer::OtherCa) => Error::OtherCluster,
+            Some(WrongPeer::OtherName) => Error::NoManager,
+            None => Error::Connect(root_cause(&error)),
         })
     }
 }
