@@ -1,11 +1,13 @@
 //! The errors of commands: a sentence for people, and an exit status for scripts.
 
 use shoal_client::{
+    containers,
     context::{self, store},
     endpoint,
 };
-use shoal_common::Invalid;
+use shoal_common::{Invalid, WorkloadId};
 use shoal_flags::{Usage, of_a_flag};
+use shoal_rt::connect::root_cause;
 use std::{error::Error as _, fmt};
 use tonic::{Code, Status};
 
@@ -38,7 +40,7 @@ pub(crate) enum Exit {
 
 impl Exit {
     /// The exit status for a process that could not be started, by the exit code that the runtime reported.
-    pub(crate) fn of_unstarted(code: Option<i32>) -> Self {
+    fn of_unstarted(code: Option<i32>) -> Self {
         match code {
             Some(126) => Exit::NotExecutable,
             Some(127) => Exit::NoProgram,
@@ -68,7 +70,10 @@ impl Failure {
 
     /// Replaces the container's id, which the host reports, by the name that the user typed.
     pub(crate) fn calling(self, id: u64, name: &str) -> Self {
-        Self { message: self.message.replace(&format!("container task-{id}"), &format!("container {name}")), ..self }
+        Self {
+            message: self.message.replace(&format!("container {}", WorkloadId(id)), &format!("container {name}")),
+            ..self
+        }
     }
 
     pub(crate) fn usage(message: impl Into<String>) -> Self {
@@ -140,16 +145,22 @@ impl From<store::Error> for Failure {
     }
 }
 
+impl From<containers::Error> for Failure {
+    fn from(e: containers::Error) -> Self {
+        match e {
+            containers::Error::Call(status) => status.into(),
+            containers::Error::Unstarted { why, exit_code } => Self::new(Exit::of_unstarted(exit_code), why),
+        }
+    }
+}
+
 impl From<Status> for Failure {
     fn from(s: Status) -> Self {
         // An error has a source if the call reached no server or its connection broke. A server's own answer has none.
         if s.source().is_some() {
-            let why = match innermost(&s) {
-                why if why.contains("close_notify") => {
-                    "the manager has closed it: it stops or has no leader, or your key or one of your grants was revoked"
-                        .to_owned()
-                }
-                why => why,
+            let why = match shoal_client::is_cut_off(&s) {
+                true => "the manager has closed it: it stops or has no leader, or your key or one of your grants was revoked".to_owned(),
+                false => root_cause(&s),
             };
             return Self::new(Exit::NoManager, format!("the connection to the shoal daemon broke: {why}"));
         }
@@ -179,14 +190,6 @@ impl From<Status> for Failure {
         let message = if s.message().is_empty() { unexplained } else { s.message() };
         Self::new(exit, if exit == Exit::Usage { of_a_flag(message) } else { message.to_owned() })
     }
-}
-
-fn innermost(e: &dyn std::error::Error) -> String {
-    let mut at = e;
-    while let Some(next) = at.source() {
-        at = next;
-    }
-    at.to_string()
 }
 
 #[cfg(test)]
@@ -260,5 +263,7 @@ mod tests {
             (f.exit, f.message.as_str()),
             (Exit::NoManager, "the connection to the shoal daemon broke: broken pipe")
         );
+        let cut_off = Status::from_error(Box::new(std::io::Error::from(std::io::ErrorKind::UnexpectedEof)));
+        assert!(Failure::from(cut_off).message.contains("revoked"));
     }
 }

@@ -303,5 +303,9 @@ pub(super) fn refused(error: impl Into<Error>) -> Status {
         Error::Copy { source, .. } if source.kind() == io::ErrorKind::NotFound => Code::NotFound,
         _ => Code::FailedPrecondition,
     };
-    Status::new(code, format!("{:#}", anyhow::Error::new(error)))
+    let mut metadata = tonic::metadata::MetadataMap::new();
+    if let Error::Image(shoal_image::Error::Pull { http_status: Some(answered), .. }) = error {
+        metadata.insert(shoal_client::images::REGISTRY_STATUS, answered.into());
+    }
+    Status::with_metadata(code, format!("{:#}", anyhow::Error::new(error)), metadata)
 }

@@ -1,18 +1,12 @@
 //! `address …`: floating addresses.
 
 use serde::Serialize;
-use shoal_client::{Client, request_id};
+use shoal_client::{Client, request_id, wait};
 use shoal_flags::args::address::{Address, Create};
 use shoal_proto::pb;
-use std::time::Duration;
-use tokio::time::{Instant, sleep};
 
 use super::{each, show};
 use crate::{failure::Failure, out};
-
-/// How long `create` waits for a holder. That takes about two seconds.
-const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
-const ASK_EVERY: Duration = Duration::from_millis(200);
 
 /// A row of `address ls`.
 #[derive(Debug, Serialize)]
@@ -65,16 +59,10 @@ async fn create(client: &Client, a: &Create) -> Result<(), Failure> {
     };
     client.control().create_address(request).await?;
     out::line(&address)?;
-    if a.detach {
-        return Ok(());
-    }
-    let end = Instant::now() + HOLDER_TIMEOUT;
-    while let Some(row) = list(client).await?.into_iter().find(|row| row.address == address && row.holder.is_empty()) {
-        if Instant::now() >= end {
-            out::note(format!("warning: no host has {address} yet: {}", row.problem));
-            break;
-        }
-        sleep(ASK_EVERY).await;
+    if !a.detach
+        && let Some(problem) = wait::address_held(client, &address).await?
+    {
+        out::note(format!("warning: no host has {address} yet: {problem}"));
     }
     Ok(())
 }

@@ -101,7 +101,7 @@ pub(super) async fn restore(daemon: &Connection, a: &cluster::Restore) -> Result
     let pieces = tokio_stream::StreamExt::map_while(pieces, Result::ok);
     let pieces = pieces.map(|data| pb::RestoreRequest { data: data.into(), ..Default::default() });
     let r = client.local().restore(stream::iter([first]).chain(pieces)).await?.into_inner();
-    out::line(format!("Cluster restored: this host (node-{}) is its only manager.", r.node))?;
+    out::line(format!("Cluster restored: this host ({}) is its only manager.", shoal_common::NodeId(r.node)))?;
     out::line(
         "The hosts of the backup are removed. On each that is left, run 'shoal leave --force', and join it again.",
     )?;

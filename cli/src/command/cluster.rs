@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use shoal_client::Client;
-use shoal_common::node::Role;
+use shoal_common::{NodeId, node::Role};
 use shoal_flags::args::{
     Format,
     cluster::{Init, Join, JoinToken, Leave, UnlockKey, Update},
@@ -32,7 +32,7 @@ pub(super) async fn init(client: &Client, a: &Init) -> Result<(), Failure> {
         key_life_ms: u64::try_from(a.key_life.as_millis()).unwrap_or(u64::MAX),
     };
     let r = client.local().init(request).await?.into_inner();
-    out::line(format!("Cluster initialized: this host (node-{}) is now a manager.", r.node))?;
+    out::line(format!("Cluster initialized: this host ({}) is now a manager.", NodeId(r.node)))?;
     invite(&r)?;
     warn_of_translation(client).await;
     if a.task_history_limit.is_some() {
@@ -73,7 +73,7 @@ async fn continue_alone(client: &Client, a: &Init) -> Result<(), Failure> {
     let request = pb::ContinueAloneRequest { advertise_addr: a.advertise_addr.clone() };
     let r = client.local().continue_alone(request).await?.into_inner();
     let manager = r.manager.unwrap_or_default();
-    out::line(format!("This host (node-{}) continues the cluster as its only manager.", manager.node))?;
+    out::line(format!("This host ({}) continues the cluster as its only manager.", NodeId(manager.node)))?;
     if !r.workers.is_empty() {
         out::line(format!("Workers now: {}", r.workers.join(", ")))?;
     }
@@ -95,7 +95,7 @@ pub(super) async fn join(client: &Client, a: &Join) -> Result<(), Failure> {
     };
     let r = client.local().join_cluster(request).await?.into_inner();
     let role: Role = enumerated::<pb::Role, _>("role", r.role)?;
-    out::line(format!("This host joined the cluster as a {role} (node-{}).", r.node))?;
+    out::line(format!("This host joined the cluster as a {role} ({}).", NodeId(r.node)))?;
     r.warnings.iter().for_each(|warning| out::note(format!("warning: {warning}")));
     if role == Role::Manager {
         warn_of_two_managers(client).await;
@@ -183,9 +183,11 @@ pub(super) async fn leave(client: &Client, a: &Leave) -> Result<(), Failure> {
 }
 
 pub(super) async fn info(client: &Client, format: &Format) -> Result<(), Failure> {
-    let host = shoal_docker::cluster::HostStatus::from(client.local().status(pb::StatusRequest {}).await?.into_inner());
+    let status = client.local().status(pb::StatusRequest {}).await?.into_inner();
+    let is_manager = status.role() == pb::Role::Manager;
+    let host = shoal_docker::cluster::HostStatus::from(status);
     let mut has_quorum = true;
-    let cluster = if host.role == "manager" && host.message.is_empty() {
+    let cluster = if is_manager && host.message.is_empty() {
         match client.control().get_cluster(pb::GetClusterRequest {}).await {
             Ok(reply) => Some(shoal_docker::cluster::Cluster::from(reply.into_inner())),
             Err(status) => {
@@ -314,15 +316,4 @@ pub(super) async fn version(daemon: &Connection, format: &Format) -> Result<(), 
         versions.server.as_ref().map_or(Ok(()), |s| out::line(format!("Daemon: {s}")))
     })?;
     failed.map_or(Ok(()), Err)
-}
-
-/// Resolves `self` here, because managers do not know which host sends the request. Returns other names unchanged.
-pub(super) async fn resolve_self(client: &Client, node: &str) -> Result<String, Failure> {
-    if node != "self" {
-        return Ok(node.to_owned());
-    }
-    match client.local().status(pb::StatusRequest {}).await?.into_inner().node {
-        0 => Err(Failure::new(Exit::NotFound, "this host is in no cluster: see 'shoal init' and 'shoal join'")),
-        n => Ok(format!("node-{n}")),
-    }
 }

@@ -41,7 +41,9 @@ pub(super) async fn run(client: &Client, verb: &Image) -> Result<(), Failure> {
         Image::Pull(p) => {
             let image =
                 pull(client, &p.reference, p.platform.as_ref(), if p.quiet { Shown::Nothing } else { Shown::InPlace })
-                    .await?;
+                    .await?
+                    .image
+                    .unwrap_or_default();
             if p.quiet { out::line(image.id) } else { out::line(format!("{} is {}", p.reference, image.id)) }
         }
         Image::Load(l) => load(client, l).await,

@@ -1,8 +1,8 @@
 //! `service logs`: each container's stdout goes to stdout and its stderr to stderr, with the task's name before each
 //! line.
 
-use shoal_client::Client;
-use shoal_common::{NodeId, WorkloadId};
+use shoal_client::{Client, state::TaskExt as _};
+use shoal_common::{NodeId, WorkloadId, task::TaskState};
 use shoal_docker::{task::row, text::rfc3339};
 use shoal_flags::args::service::{Lines, Logs};
 use shoal_proto::pb;
@@ -69,10 +69,10 @@ async fn note_waiting(client: &Client, service: &str) {
 /// A line for each task that has not run yet, with the reason.
 fn waiting(tasks: &[pb::Task]) -> Vec<String> {
     let now = now().0;
-    let rows = tasks.iter().map(|task| row(task, now));
-    let before_running = ["pending", "assigned", "preparing", "starting"];
-    let waits = rows.filter(|t| t.desired_state == "Running" && before_running.contains(&t.state.as_str()));
+    let waits =
+        tasks.iter().filter(|task| task.is_wanted() && task.state().is_some_and(|state| state < TaskState::Running));
     waits
+        .map(|task| row(task, now))
         .map(|t| {
             let why = if t.error.is_empty() { String::new() } else { format!(": {}", t.error) };
             format!("shoal: {} has no logs yet, it is {}{why}", t.name, t.state)

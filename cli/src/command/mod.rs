@@ -54,10 +54,7 @@ use crate::{args::Command, connection::Connection, failure::Failure, out};
 use futures::{StreamExt as _, stream};
 use serde::Serialize;
 use shoal_common::file::FileKind;
-use std::{
-    io::{IsTerminal as _, Write as _},
-    process::ExitCode,
-};
+use std::process::ExitCode;
 
 /// How many containers one command changes at the same time. More would only wait for each other on the host.
 const AT_ONCE: usize = 16;
@@ -210,21 +207,6 @@ where
         failures.insert(0, f);
     }
     told(failures)
-}
-
-/// Asks the user before `prune` removes `what`, unless `force` is set.
-fn confirmed(force: bool, what: &str) -> Result<bool, Failure> {
-    if force {
-        return Ok(true);
-    }
-    if !std::io::stdin().is_terminal() {
-        return Err(Failure::usage(format!("prune removes {what}: pass --force to confirm")));
-    }
-    out::note(format!("This removes {what}. Continue? [y/N]"));
-    std::io::stderr().flush()?;
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
-    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }
 
 fn told(failures: Vec<Failure>) -> Result<(), Failure> {

@@ -2,24 +2,25 @@
 
 use shoal_client::{
     Client,
-    networks::{checked, list},
+    networks::{checked, list, remove},
     request_id,
 };
+use shoal_common::NetworkId;
 use shoal_docker::{
-    filters::network::{fits, has_label, is_predefined, truth},
+    filters::network::{fits, truth},
     network::{NetworkChecks, PREDEFINED, inspected as shown, predefined, row},
 };
 use shoal_flags::{
     args::{
         container::On,
-        network::{Connect, Disconnect, Ls, Network, Prune},
+        network::{Connect, Disconnect, Ls, Network},
     },
     units::KeyValue,
 };
 use shoal_proto::pb;
 use std::time::Duration;
 
-use super::{confirmed, each, inspect_each, show, told};
+use super::{each, inspect_each, prune, show};
 use crate::{connection::Connection, failure::Failure, out, table::value};
 
 /// After this time, `network rm` says what it is waiting for.
@@ -39,7 +40,7 @@ pub(super) async fn run(daemon: &Connection, verb: &Network) -> Result<(), Failu
         Network::Create(c) => {
             let request = pb::CreateNetworkRequest { spec: created, request_id: request_id() };
             let id = client.hosts().create_host_network(request).await?.into_inner().id;
-            let network = format!("net-{id}");
+            let network = NetworkId(id).to_string();
             out::line(&network)?;
             if let Some(policy) = c.policy.filter(|policy| !policy.is_open()) {
                 let request =
@@ -69,8 +70,6 @@ pub(super) async fn run(daemon: &Connection, verb: &Network) -> Result<(), Failu
         }
         Network::Rm(rm) => {
             each(&rm.networks, |name| async move {
-                let request = pb::RemoveNetworkRequest { network: name.clone(), node: rm.on.node.clone() };
-                let mut hosts = client.hosts();
                 let waiting = async {
                     tokio::time::sleep(SILENT).await;
                     out::note(format!(
@@ -79,11 +78,11 @@ pub(super) async fn run(daemon: &Connection, verb: &Network) -> Result<(), Failu
                     std::future::pending().await
                 };
                 let removed = tokio::select! {
-                    removed = hosts.remove_host_network(request) => removed,
+                    removed = remove(client, &name, &rm.on.node) => removed,
                     never = waiting => never,
                 };
                 match removed {
-                    Ok(_) => Ok(name),
+                    Ok(()) => Ok(name),
                     Err(s) if rm.force && s.code() == tonic::Code::NotFound => Ok(name),
                     Err(s) => Err(s.into()),
                 }
@@ -92,7 +91,7 @@ pub(super) async fn run(daemon: &Connection, verb: &Network) -> Result<(), Failu
         }
         Network::Connect(c) => connect(client, c, connected).await,
         Network::Disconnect(d) => disconnect(client, d).await,
-        Network::Prune(p) => prune(client, p).await,
+        Network::Prune(p) => prune::networks(client, p).await,
     }
 }
 
@@ -160,41 +159,6 @@ async fn disconnect(client: &Client, d: &Disconnect) -> Result<(), Failure> {
     };
     client.hosts().disconnect_container(request).await?;
     Ok(())
-}
-
-async fn prune(client: &Client, p: &Prune) -> Result<(), Failure> {
-    for filter in &p.filter {
-        if filter.key != "label" {
-            return Err(Failure::usage(format!("filter: {:?} is not accepted: expected label", filter.key)));
-        }
-    }
-    if !confirmed(p.force, "all unused networks")? {
-        return Ok(());
-    }
-    let (mut failures, mut removed) = (Vec::new(), 0_usize);
-    for network in list(client, &[], "").await? {
-        let spec = network.spec.clone().unwrap_or_default();
-        let labelled = p.filter.iter().all(|f| has_label(&spec.labels, &f.value));
-        if is_predefined(&network) || !network.users.is_empty() || !labelled {
-            continue;
-        }
-        let request = pb::RemoveNetworkRequest { network: format!("net-{}", network.id), node: String::new() };
-        match client.hosts().remove_host_network(request).await {
-            Ok(_) => {
-                if removed == 0 {
-                    out::line("Deleted Networks:")?;
-                }
-                removed += 1;
-                out::line(&spec.name)?;
-            }
-            // A service without tasks still uses it.
-            Err(s) if s.code() == tonic::Code::FailedPrecondition => {}
-            // Only a manager can remove a network of the cluster.
-            Err(s) if s.code() == tonic::Code::PermissionDenied => {}
-            Err(s) => failures.push(Failure::from(s)),
-        }
-    }
-    told(failures)
 }
 
 #[cfg(test)]

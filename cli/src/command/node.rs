@@ -1,7 +1,13 @@
 //! `node …`.
 
-use shoal_client::{Client, request_id};
-use shoal_common::node::Availability;
+use shoal_client::{
+    Client,
+    nodes::{SELF, list, resolve_self},
+    request_id,
+    volumes::replica_claims,
+    wait,
+};
+use shoal_common::{NodeId, node::Availability};
 use shoal_docker::{
     node::{inspected, row as node_row},
     task::row,
@@ -11,11 +17,10 @@ use shoal_flags::args::{
     node::{Node, Update},
 };
 use shoal_proto::pb;
-use std::collections::{BTreeMap, BTreeSet};
-use tokio::time::sleep;
+use std::collections::BTreeMap;
 
 use super::{
-    cluster::{resolve_self, warn_of_two_managers},
+    cluster::warn_of_two_managers,
     each, inspect_each, show, tasks,
     volume::{claims, moving},
 };
@@ -37,7 +42,7 @@ pub(super) async fn run(daemon: &Connection, verb: &Node) -> Result<(), Failure>
         Node::Rm(rm) => {
             each(&rm.names.nodes, |name| async move {
                 let node = resolve_self(client, &name).await?;
-                let held = claims::held_by(client, &node).await?;
+                let held = replica_claims(client, &node).await?;
                 client
                     .control()
                     .remove_node(pb::RemoveNodeRequest { node, force: rm.force, request_id: request_id() })
@@ -48,7 +53,7 @@ pub(super) async fn run(daemon: &Connection, verb: &Node) -> Result<(), Failure>
             .await
         }
         Node::Ps(ps) => {
-            let own = vec!["self".to_owned()];
+            let own = vec![SELF.to_owned()];
             let mut all = Vec::new();
             for node in if ps.nodes.is_empty() { &own } else { &ps.nodes } {
                 let node = resolve_self(client, node).await?;
@@ -58,14 +63,6 @@ pub(super) async fn run(daemon: &Connection, verb: &Node) -> Result<(), Failure>
             tasks::print(all, &ps.rows)
         }
     }
-}
-
-async fn list(client: &Client, names: &[String]) -> Result<Vec<pb::Node>, Failure> {
-    let mut nodes = Vec::new();
-    for name in names {
-        nodes.push(resolve_self(client, name).await?);
-    }
-    Ok(client.control().list_nodes(pb::ListNodesRequest { nodes, ..Default::default() }).await?.into_inner().nodes)
 }
 
 async fn ls(client: &Client, wanted: &Rows) -> Result<(), Failure> {
@@ -107,7 +104,7 @@ async fn set_role(client: &Client, names: &[String], role: pb::Role) -> Result<(
 /// Puts this host last: once it is demoted, it cannot answer the calls for the other nodes.
 async fn own_last(client: &Client, names: &[String]) -> Result<Vec<String>, Failure> {
     let own = client.local().status(pb::StatusRequest {}).await?.into_inner();
-    let own = ["self".to_owned(), own.hostname, format!("node-{}", own.node)];
+    let own = [SELF.to_owned(), own.hostname, NodeId(own.node).to_string()];
     let (last, mut names): (Vec<_>, Vec<_>) = names.iter().cloned().partition(|name| own.contains(name));
     names.extend(last);
     Ok(names)
@@ -133,7 +130,7 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
         return Err(Failure::usage("move-data: it belongs to --availability drain"));
     }
     let node = request.node.clone();
-    let held = if drains { claims::held_by(client, &node).await? } else { Vec::new() };
+    let held = if drains { replica_claims(client, &node).await? } else { Vec::new() };
     for pb::Claim { slot, volume, host, .. } in held.iter().filter(|_| !u.move_data) {
         out::note(format!("{slot} will wait for {host}, which has its volume {volume}; --move-data takes that along"));
     }
@@ -146,32 +143,14 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
     if u.role.is_some() {
         warn_of_two_managers(client).await;
     }
-    if u.wait { super::interrupt::unless_interrupted(is_empty(client, node)).await } else { Ok(()) }
+    if u.wait { super::interrupt::unless_interrupted(drained(client, &node)).await } else { Ok(()) }
 }
 
-/// Waits until no task is on the node any more. Then says which of them wait for another one.
-async fn is_empty(client: &Client, node: String) -> Result<(), Failure> {
-    let (mut services, mut left) = (BTreeSet::new(), None);
-    while left != Some(0) {
-        if left.is_some() {
-            sleep(tasks::LOOK_EVERY).await;
-        }
-        let request = pb::ListTasksRequest { node: node.clone(), ..Default::default() };
-        let mut tasks = client.control().list_tasks(request).await?.into_inner().tasks;
-        tasks.retain(tasks::is_up);
-        if left != Some(tasks.len()) {
-            out::note(format!("{} tasks are left", tasks.len()));
-        }
-        left = Some(tasks.len());
-        services.extend(tasks.into_iter().map(|task| task.service));
-    }
-    for service in services {
-        let request = pb::ListTasksRequest { service: format!("svc-{service}"), ..Default::default() };
-        // The service may have been removed meanwhile.
-        let Ok(reply) = client.control().list_tasks(request).await else { continue };
-        for task in reply.into_inner().tasks.iter().map(|task| row(task, 0)).filter(|task| task.state == "pending") {
-            out::note(format!("{} is pending: {}", task.name, task.error));
-        }
+/// Waits until the node has no tasks. Then says which tasks wait for another node.
+async fn drained(client: &Client, node: &str) -> Result<(), Failure> {
+    let pending = wait::drained(client, node, |left| out::note(format!("{left} tasks are left"))).await?;
+    for task in pending.iter().map(|task| row(task, 0)) {
+        out::note(format!("{} is pending: {}", task.name, task.error));
     }
     Ok(())
 }

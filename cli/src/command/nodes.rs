@@ -1,11 +1,11 @@
 //! Commands that run on several hosts. One that fails does not stop the others.
 
 use futures::{StreamExt as _, stream};
-use shoal_client::Client;
+use shoal_client::{Client, nodes};
 use shoal_flags::args::system::Nodes;
 use shoal_proto::pb;
 
-use super::{cluster::resolve_self, told};
+use super::told;
 use crate::{
     failure::{Exit, Failure},
     out,
@@ -25,11 +25,6 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// For the field `node` of a request.
-    pub(super) fn reference(&self) -> String {
-        self.id.map(|id| format!("node-{id}")).unwrap_or_default()
-    }
-
     /// The text with the name of the host before it, if the user has named hosts.
     pub(super) fn says(&self, text: impl std::fmt::Display) -> String {
         if self.id.is_some() { format!("{}: {text}", self.name) } else { text.to_string() }
@@ -48,17 +43,12 @@ pub(super) async fn targets(client: &Client, wanted: &Nodes) -> Result<Vec<Targe
     if !wanted.all_nodes && wanted.node.is_empty() {
         return Ok(vec![Target::default()]);
     }
-    let mut nodes = Vec::new();
-    for name in &wanted.node {
-        nodes.push(resolve_self(client, name).await?);
-    }
-    let found = client.control().list_nodes(pb::ListNodesRequest { nodes, ..Default::default() }).await?;
     let target = |node: pb::Node| Target {
         id: Some(node.id),
         is_down: node.liveness() == pb::Liveness::Down,
         name: node.description.unwrap_or_default().hostname,
     };
-    let mut targets: Vec<Target> = found.into_inner().nodes.into_iter().map(target).collect();
+    let mut targets: Vec<Target> = nodes::list(client, &wanted.node).await?.into_iter().map(target).collect();
     targets.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
     targets.dedup_by_key(|target| target.id);
     Ok(targets)

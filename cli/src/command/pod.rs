@@ -1,7 +1,11 @@
 //! `pod …`: containers that share one network stack.
 
-use futures::future::try_join_all;
-use shoal_client::{Client, request_id};
+use shoal_client::{
+    Client,
+    containers::{life, members},
+    state::ContainerExt as _,
+};
+use shoal_common::container::Kind;
 use shoal_docker::pod::{Row, inspected, row};
 use shoal_flags::{
     args::{container::On, pod::Pod},
@@ -9,9 +13,10 @@ use shoal_flags::{
 };
 use shoal_proto::pb;
 use shoal_rt::clock::now;
+use std::time::Duration;
 
 use super::{
-    container::{could_start, listed, logs, of_type, reference, until},
+    container::{listed, logs, of_type},
     each_at_once, inspect_each, show,
 };
 use crate::{
@@ -19,21 +24,16 @@ use crate::{
     out,
 };
 
-const KIND: &str = "pod";
-
 pub(super) async fn run(client: &Client, verb: &Pod) -> Result<(), Failure> {
     match verb {
         Pod::Create(a) => {
-            let spec = Some(stack::pod(a, rand::random())?);
-            let request = pb::CreateContainerRequest { node: a.on.node.clone(), spec, request_id: request_id() };
-            let created = client.hosts().create_container(request).await?.into_inner();
-            out::line(format!("task-{}", created.id))
+            out::line(life::create(client, &a.on.node, stack::pod(a, rand::random())?).await?.to_string())
         }
         Pod::Ls(a) => {
             let node = a.on.node.clone();
             let request = pb::ListContainersRequest { containers: Vec::new(), node, all_nodes: a.all_nodes };
             let all = listed(client, request).await?;
-            let pods = all.iter().rev().filter(|c| c.spec.as_ref().is_some_and(|spec| spec.kind == KIND));
+            let pods = all.iter().rev().filter(|c| c.is_pod());
             let rows: Vec<Row> = pods.map(|pod| row(pod, &members(pod, &all), now().0)).collect();
             if a.listing.quiet {
                 return rows.iter().try_for_each(|row| out::line(&row.id));
@@ -57,45 +57,30 @@ pub(super) async fn run(client: &Client, verb: &Pod) -> Result<(), Failure> {
         }
         Pod::Start(a) => {
             each_at_once(&a.pods, |name| async move {
-                let (pod, members) = find(client, &name, &a.on).await?;
-                let container = reference(&id(&pod), &a.on.node);
-                let request = pb::StartContainerRequest { container, again: false, request_id: request_id() };
-                let started = client.hosts().start_container(request).await?.into_inner();
-                // Those that did not run get their next start.
-                let next = |c: &pb::Container| c.start + u64::from(c.wanted != "running");
-                let members = members.iter().map(|c| pb::ContainerReply { id: c.id, start: next(c) });
-                let all: Vec<_> = members.chain([started]).collect();
-                let running = try_join_all(all.iter().map(|one| until(client, one, "running"))).await?;
-                running.iter().flatten().try_for_each(could_start).map(|()| name)
+                life::start(client, &of_type(client, &name, &a.on.node, Kind::Pod).await?).await?;
+                Ok(name)
             })
             .await
         }
         Pod::Stop(a) => {
             each_at_once(&a.named.pods, |name| async move {
-                let (pod, _) = find(client, &name, &a.named.on).await?;
-                let container = reference(&id(&pod), &a.named.on.node);
-                let grace_ms = a.time.map(|seconds| seconds.saturating_mul(1000));
-                let request = pb::StopContainerRequest { container, grace_ms, request_id: request_id() };
-                let reply = client.hosts().stop_container(request).await?.into_inner();
-                until(client, &reply, "ended").await.map(|_| name)
+                let pod = of_type(client, &name, &a.named.on.node, Kind::Pod).await?;
+                life::stop(client, &pod, a.time.map(Duration::from_secs)).await?;
+                Ok(name)
             })
             .await
         }
         Pod::Rm(a) => {
             each_at_once(&a.named.pods, |name| async move {
-                let (pod, members) = find(client, &name, &a.named.on).await?;
-                let (container, request_id) = (reference(&id(&pod), &a.named.on.node), request_id());
-                let request = pb::RemoveContainerRequest { container, force: a.force, volumes: a.volumes, request_id };
-                let reply = client.hosts().remove_container(request).await?.into_inner();
-                let all = members.iter().map(|c| pb::ContainerReply { id: c.id, start: c.start }).chain([reply]);
-                let all: Vec<_> = all.collect();
-                try_join_all(all.iter().map(|one| until(client, one, "gone"))).await.map(|_| name)
+                let pod = of_type(client, &name, &a.named.on.node, Kind::Pod).await?;
+                life::remove(client, &pod, a.force, a.volumes).await?;
+                Ok(name)
             })
             .await
         }
         Pod::Logs(a) => {
             let (pod, mut members) = find(client, &a.pod, &a.on).await?;
-            let name = |c: &pb::Container| c.spec.as_ref().map(|spec| spec.name.clone()).unwrap_or_default();
+            let name = |c: &pb::Container| c.name().to_owned();
             if let Some(other) = a.container.iter().find(|wanted| !members.iter().any(|c| name(c) == **wanted)) {
                 let message = format!("pod {} has no container {other}", name(&pod));
                 return Err(Failure::new(Exit::NotFound, message));
@@ -107,22 +92,10 @@ pub(super) async fn run(client: &Client, verb: &Pod) -> Result<(), Failure> {
     }
 }
 
-fn id(pod: &pb::Container) -> String {
-    format!("task-{}", pod.id)
-}
-
-/// The containers of a pod, oldest first.
-fn members(pod: &pb::Container, all: &[pb::Container]) -> Vec<pb::Container> {
-    let is_in = |c: &&pb::Container| c.spec.as_ref().is_some_and(|spec| spec.stack_of == id(pod));
-    let mut members: Vec<pb::Container> = all.iter().filter(is_in).cloned().collect();
-    members.sort_by_key(|c| c.id);
-    members
-}
-
 /// A pod with its containers.
 async fn find(client: &Client, name: &str, on: &On) -> Result<(pb::Container, Vec<pb::Container>), Failure> {
-    let pod = of_type(client, name, &on.node, KIND).await?;
-    let node = format!("node-{}", pod.node);
+    let pod = of_type(client, name, &on.node, Kind::Pod).await?;
+    let node = pod.node().to_string();
     let request = pb::ListContainersRequest { containers: Vec::new(), node, all_nodes: false };
     let all = listed(client, request).await?;
     let members = members(&pod, &all);

@@ -6,7 +6,7 @@ use shoal_client::{
     request_id,
     services::{self, list},
 };
-use shoal_common::service::HOST_NETWORK;
+use shoal_common::{NetworkId, ServiceId, service::HOST_NETWORK};
 use shoal_docker::service::{inspected, row, update_note};
 use shoal_flags::{
     args::{
@@ -81,7 +81,7 @@ async fn create(daemon: &Connection, c: &Create) -> Result<(), Failure> {
     if publishes {
         clear_ports::warn(client, vec![name.clone()]).await;
     }
-    out::line(format!("svc-{}", r.id))?;
+    out::line(ServiceId(r.id).to_string())?;
     wait_for(client, &name, r.id, r.version, &c.wait).await
 }
 
@@ -148,8 +148,9 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
     let (mut networks_gone, named): (Vec<_>, Vec<_>) =
         u.network_rm.iter().cloned().partition(|name| name == HOST_NETWORK);
     if !named.is_empty() {
-        networks_gone
-            .extend(shoal_client::networks::list(client, &named, "").await?.iter().map(|n| format!("net-{}", n.id)));
+        networks_gone.extend(
+            shoal_client::networks::list(client, &named, "").await?.iter().map(|n| NetworkId(n.id).to_string()),
+        );
     }
     let image = match &u.image {
         Some(image) if !u.settings.no_resolve_image => {

@@ -9,6 +9,8 @@ use shoal_client::{
     Client,
     pin::{Pinned, same},
     request_id,
+    state::Outcome,
+    wait::tasks_ended,
 };
 use shoal_common::Name;
 use shoal_flags::args::{
@@ -90,7 +92,7 @@ pub(super) async fn run(daemon: &Connection, verb: &Stack) -> Result<ExitCode, F
                 let services = reply.changes.into_iter().filter(|change| change.kind == "service");
                 removed.extend(services.map(|change| change.name));
             }
-            if a.detach { Ok(()) } else { tasks::ended(client, &removed).await }
+            if a.detach { Ok(()) } else { Ok(tasks_ended(client, &removed).await?) }
         }
     }
     .map(|()| ExitCode::SUCCESS)
@@ -138,7 +140,7 @@ async fn diff(client: &Client, request: pb::DeployStackRequest, plan: Option<&Pa
     let pb::StackReply { changes, warnings, .. } = client.control().deploy_stack(dry).await?.into_inner();
     out::warnings(&warnings);
     said(&changes)?;
-    let is_change = |change: &pb::StackChange| !["kept", "left"].contains(&change.did.as_str());
+    let is_change = |change: &pb::StackChange| !matches!(Outcome::of(change), Some(Outcome::Kept | Outcome::Left));
     let code = if changes.iter().any(is_change) { ExitCode::from(CHANGES) } else { ExitCode::SUCCESS };
     if let Some(file) = plan {
         if request.files.iter().any(|file| file.kind == "secret") {
@@ -198,11 +200,13 @@ async fn converge(client: &Client, reply: pb::StackReply, wait: &Wait) -> Result
     let pb::StackReply { changes, warnings, dependencies } = reply;
     out::warnings(&warnings);
     said(&changes)?;
-    let services = |did: &[&str]| -> BTreeSet<String> {
-        let those = changes.iter().filter(|change| change.kind == "service" && did.contains(&change.did.as_str()));
+    let services = |outcomes: &[Outcome]| -> BTreeSet<String> {
+        let those = changes.iter().filter(|change| {
+            change.kind == "service" && Outcome::of(change).is_some_and(|did| outcomes.contains(&did))
+        });
         those.map(|change| change.name.clone()).collect()
     };
-    let (changed, kept) = (services(&["created", "changed"]), services(&["kept"]));
+    let (changed, kept) = (services(&[Outcome::Created, Outcome::Changed]), services(&[Outcome::Kept]));
     super::clear_ports::warn(client, in_order(changed.clone(), &dependencies)).await;
     let names = in_order(&changed | &kept, &dependencies);
     if wait.detach || names.is_empty() {
@@ -249,10 +253,10 @@ fn in_order(mut names: BTreeSet<String>, dependencies: &[pb::Dependency]) -> Vec
 }
 
 fn said(changes: &[pb::StackChange]) -> Result<(), Failure> {
-    for change in changes.iter().filter(|change| change.did != "kept") {
-        let more = match &*change.did {
-            "left" => ", though it is not in the file: remove it with --prune",
-            "leaving" => ": it is removed once the others run",
+    for change in changes.iter().filter(|change| Outcome::of(change) != Some(Outcome::Kept)) {
+        let more = match Outcome::of(change) {
+            Some(Outcome::Left) => ", though it is not in the file: remove it with --prune",
+            Some(Outcome::Leaving) => ": it is removed once the others run",
             _ => "",
         };
         out::line(format!("{} {} {}{more}", change.kind, change.name, change.did))?;

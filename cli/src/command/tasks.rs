@@ -1,19 +1,15 @@
 //! The task list of `service ps` and `node ps`: sorted by slot, each slot's newest task first, its earlier ones below.
 
-use shoal_client::Client;
+use shoal_client::state::TaskExt as _;
 use shoal_common::{NodeId, ServiceId};
 use shoal_docker::task::{Row, row};
 use shoal_flags::args::TaskRows;
 use shoal_proto::pb;
 use shoal_rt::clock::now;
-use std::{collections::BTreeSet, time::Duration};
-use tokio::time::sleep;
+use std::cmp::Reverse;
 
 use super::show;
 use crate::{failure::Failure, out};
-
-/// The pause between two looks at tasks that end.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(300);
 
 pub(super) fn print(mut tasks: Vec<pb::Task>, TaskRows { no_resolve, rows }: &TaskRows) -> Result<(), Failure> {
     let (filters, listing) = (rows.filters(), &rows.listing);
@@ -32,32 +28,12 @@ pub(super) fn print(mut tasks: Vec<pb::Task>, TaskRows { no_resolve, rows }: &Ta
     })
 }
 
-/// Whether a container of the task may still be there.
-pub(super) fn is_up(task: &pb::Task) -> bool {
-    ["running", "starting", "preparing", "assigned"].contains(&row(task, 0).state.as_str())
-}
-
-/// Waits until all tasks of the removed services have ended.
-pub(super) async fn ended(client: &Client, services: &BTreeSet<String>) -> Result<(), Failure> {
-    loop {
-        let all = client.control().list_tasks(pb::ListTasksRequest::default()).await?.into_inner().tasks;
-        if !all.iter().any(|task| services.contains(&task.service_name) && is_up(task)) {
-            return Ok(());
-        }
-        sleep(LOOK_EVERY).await;
-    }
-}
-
 fn ordered(tasks: &[pb::Task]) -> Vec<Row> {
     let now = now().0;
-    let mut tasks: Vec<Row> = tasks.iter().map(|t| row(t, now)).collect();
-    let wanted_last = |t: &Row| t.desired_state != "Running";
-    tasks.sort_by(|a, b| {
-        let key = |t: &Row| (t.service.clone(), t.order, wanted_last(t));
-        key(a).cmp(&key(b)).then(b.number.cmp(&a.number))
-    });
-    tasks.dedup_by_key(|t| t.number);
-    tasks
+    let mut rows: Vec<(Row, bool)> = tasks.iter().map(|task| (row(task, now), task.is_wanted())).collect();
+    rows.sort_by_cached_key(|(row, is_wanted)| (row.service.clone(), row.order, !is_wanted, Reverse(row.number)));
+    rows.dedup_by_key(|(row, _)| row.number);
+    rows.into_iter().map(|(row, _)| row).collect()
 }
 
 fn cells(tasks: &[Row]) -> Vec<Vec<String>> {

@@ -38,7 +38,7 @@ fn words(check: &Check) -> Result<(), Failure> {
             (problem, _) => problem.to_owned(),
         };
         let (version, level) = (host.engine_version.clone(), host.level.to_string());
-        vec![host.hostname.clone(), host.role.clone(), version, level, state]
+        vec![host.hostname.clone(), host.role.as_str().to_owned(), version, level, state]
     });
     out::table(&["HOSTNAME", "ROLE", "VERSION", "LEVEL", "STATE"], cells.collect())?;
     out::line("")?;

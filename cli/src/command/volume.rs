@@ -5,12 +5,20 @@ pub(super) mod moving;
 mod transfer;
 
 use futures::future::join_all;
-use shoal_client::Client;
-use shoal_docker::volume::{Row, inspected, row};
+use shoal_client::{
+    Client,
+    nodes::{self, NamedNode},
+    volumes::{list, remove},
+};
+use shoal_common::NodeId;
+use shoal_docker::{
+    filters::network::has_label,
+    volume::{Row, inspected, row},
+};
 use shoal_flags::{
     args::{
         container::On,
-        volume::{Create, Ls, Prune, Volume},
+        volume::{Create, Ls, Volume},
     },
     units::KeyValue,
 };
@@ -19,11 +27,8 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tonic::Code;
 
-use super::{cluster::resolve_self, confirmed, each, inspect_each, show, told};
-use crate::{
-    failure::{Exit, Failure},
-    out,
-};
+use super::{each, inspect_each, prune, show};
+use crate::{failure::Failure, out};
 
 /// How long to wait for one host if all are asked.
 const HOST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,7 +40,7 @@ pub(super) async fn run(client: &Client, verb: &Volume) -> Result<(), Failure> {
         Volume::Inspect(i) => {
             let node = node(client, &i.on).await?;
             inspect_each(i.format.format.as_ref(), &i.volumes, |volume| async move {
-                Ok(list(client, node, vec![volume]).await?.iter().map(inspected).collect())
+                Ok(list(client, node, &[volume]).await?.iter().map(inspected).collect())
             })
             .await
         }
@@ -43,13 +48,13 @@ pub(super) async fn run(client: &Client, verb: &Volume) -> Result<(), Failure> {
             let node = node(client, &rm.on).await?;
             each(&rm.volumes, |name| async move {
                 match remove(client, node, &name).await {
-                    Err(f) if rm.force && f.exit == Exit::NotFound => Ok(name),
-                    removed => removed.map(|()| name),
+                    Err(status) if rm.force && status.code() == Code::NotFound => Ok(name),
+                    removed => Ok(removed.map(|()| name)?),
                 }
             })
             .await
         }
-        Volume::Prune(p) => prune(client, p).await,
+        Volume::Prune(p) => prune::volumes(client, node(client, &p.on).await?, p).await,
         Volume::Export(e) => transfer::export(client, node(client, &e.on).await?, e).await,
         Volume::Import(i) => transfer::import(client, node(client, &i.on).await?, i).await,
         Volume::Move(m) => moving::run(client, m).await,
@@ -58,31 +63,16 @@ pub(super) async fn run(client: &Client, verb: &Volume) -> Result<(), Failure> {
     }
 }
 
-/// The number of the named host. `None`: the daemon's own, which answers without managers too.
-async fn node(client: &Client, on: &On) -> Result<Option<u64>, Failure> {
-    if on.node.is_empty() {
-        return Ok(None);
-    }
-    let request = pb::ListNodesRequest { nodes: vec![resolve_self(client, &on.node).await?], ..Default::default() };
-    let found = client.control().list_nodes(request).await?.into_inner().nodes;
-    let none = || Failure::new(Exit::NotFound, format!("there is no node {}", on.node));
-    found.first().map(|node| Some(node.id)).ok_or_else(none)
-}
-
-async fn list(client: &Client, node: Option<u64>, volumes: Vec<String>) -> Result<Vec<pb::HostVolume>, Failure> {
-    Ok(client.containers(node).list_volumes(pb::ListVolumesRequest { volumes }).await?.into_inner().volumes)
-}
-
-async fn remove(client: &Client, node: Option<u64>, name: &str) -> Result<(), Failure> {
-    client.containers(node).remove_volume(pb::RemoveVolumeRequest { name: name.to_owned(), is_moved: false }).await?;
-    Ok(())
+/// The host that `--node` names. `None` is the daemon's own, which answers without managers too.
+async fn node(client: &Client, on: &On) -> Result<Option<NodeId>, Failure> {
+    Ok(if on.node.is_empty() { None } else { Some(nodes::one(client, &on.node).await?.id) })
 }
 
 async fn create(client: &Client, c: &Create) -> Result<(), Failure> {
     let map = |pairs: &[KeyValue]| pairs.iter().map(|p| (p.key.clone(), p.value.clone())).collect();
     let name = c.name.clone().unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
     let request = pb::CreateVolumeRequest { name: name.clone(), options: map(&c.opt), labels: map(&c.label) };
-    client.containers(node(client, &c.on).await?).create_volume(request).await?;
+    client.containers(node(client, &c.on).await?.map(|node| node.0)).create_volume(request).await?;
     out::line(name)
 }
 
@@ -90,18 +80,17 @@ async fn list_all(client: &Client, ls: &Ls) -> Result<(), Failure> {
     ls.rows.filter.iter().try_for_each(check)?;
     let mut found: Vec<(pb::HostVolume, String)> = Vec::new();
     if ls.all_nodes {
-        let nodes = client.control().list_nodes(pb::ListNodesRequest::default()).await?.into_inner().nodes;
-        let asked = nodes.iter().map(|node| timeout(HOST_TIMEOUT, list(client, Some(node.id), Vec::new())));
-        for (node, said) in nodes.iter().zip(join_all(asked).await) {
-            let name = node.description.as_ref().map_or_else(String::new, |d| d.hostname.clone());
+        let nodes: Vec<NamedNode> = nodes::list(client, &[]).await?.into_iter().map(Into::into).collect();
+        let asked = nodes.iter().map(|node| timeout(HOST_TIMEOUT, list(client, Some(node.id), &[])));
+        for (NamedNode { name, .. }, said) in nodes.iter().zip(join_all(asked).await) {
             match said {
                 Ok(Ok(volumes)) => found.extend(volumes.into_iter().map(|volume| (volume, name.clone()))),
-                Ok(Err(f)) => out::note(format!("without the volumes of {name}: {f}")),
+                Ok(Err(why)) => out::note(format!("without the volumes of {name}: {}", Failure::from(why))),
                 Err(_) => out::note(format!("without the volumes of {name}: it did not answer in time")),
             }
         }
     } else {
-        let volumes = list(client, node(client, &ls.on).await?, Vec::new()).await?;
+        let volumes = list(client, node(client, &ls.on).await?, &[]).await?;
         found.extend(volumes.into_iter().map(|volume| (volume, ls.on.node.clone())));
     }
     let filters = ls.rows.filters();
@@ -140,51 +129,8 @@ fn fits(v: &pb::HostVolume, key: &str, value: &str) -> bool {
         "name" => v.name.contains(value),
         "driver" => value == "local",
         "dangling" => v.users.is_empty() == matches!(value, "true" | "1"),
-        _ => match value.split_once('=') {
-            Some((key, value)) => v.labels.get(key).is_some_and(|v| v == value),
-            None => v.labels.contains_key(value),
-        },
+        _ => has_label(&v.labels, value),
     }
-}
-
-async fn prune(client: &Client, p: &Prune) -> Result<(), Failure> {
-    if let Some(other) = p.filter.iter().find(|filter| filter.key != "label") {
-        return Err(Failure::usage(format!("filter: {:?} is not accepted: expected label", other.key)));
-    }
-    let what = if p.all { "all unused volumes and their data" } else { "all unused anonymous volumes and their data" };
-    if !confirmed(p.force, what)? {
-        return Ok(());
-    }
-    let node = node(client, &p.on).await?;
-    let (mut failures, mut removed) = (Vec::new(), 0_usize);
-    let missed = if p.all { claims::missed(client).await } else { Vec::new() };
-    for volume in list(client, node, Vec::new()).await? {
-        let is_wanted = (p.all || volume.anonymous) && p.filter.iter().all(|f| fits(&volume, &f.key, &f.value));
-        if !is_wanted || !volume.users.is_empty() {
-            continue;
-        }
-        if let Some(pb::Claim { slot, volume, .. }) = missed.iter().find(|claim| claim.volume == volume.name) {
-            out::note(format!("{volume} is kept: {slot} waits for a volume of this name"));
-            continue;
-        }
-        match client
-            .containers(node)
-            .remove_volume(pb::RemoveVolumeRequest { name: volume.name.clone(), is_moved: false })
-            .await
-        {
-            Ok(_) => {
-                if removed == 0 {
-                    out::line("Deleted Volumes:")?;
-                }
-                removed += 1;
-                out::line(&volume.name)?;
-            }
-            // Somebody uses it by now, or has removed it.
-            Err(s) if matches!(s.code(), Code::FailedPrecondition | Code::NotFound) => {}
-            Err(s) => failures.push(Failure::from(s)),
-        }
-    }
-    told(failures)
 }
 
 #[cfg(test)]

@@ -2,19 +2,15 @@
 
 use shoal_client::{
     Client,
-    convergence::{Verdict, Watch},
+    convergence::{Summary, Verdict, Watch},
 };
+use shoal_common::ServiceId;
 use shoal_flags::args::service::Wait;
 use shoal_proto::pb;
 use shoal_rt::clock::now;
-use std::time::Duration;
 
 use super::show::Show;
 use crate::failure::{Exit, Failure};
-
-/// How often to reopen a stream that the manager ended, because it stepped down or its daemon restarted.
-const MAX_RECONNECTS: u32 = 20;
-const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 
 /// `version` is the service's version after the change to wait for.
 pub(crate) async fn follow(client: &Client, name: &str, id: u64, version: u64, wait: &Wait) -> Result<(), Failure> {
@@ -31,10 +27,14 @@ pub(crate) async fn follow_kept(
     watched(client, name, service.id, Watch::new(service.version, wait.timeout, now()).kept(), wait).await
 }
 
-async fn watched(client: &Client, name: &str, id: u64, mut watch: Watch, wait: &Wait) -> Result<(), Failure> {
+async fn watched(client: &Client, name: &str, id: u64, watch: Watch, wait: &Wait) -> Result<(), Failure> {
     let mut show = Show::new(wait.quiet);
+    let progress = |summary: &Summary, warnings: &[String]| {
+        warnings.iter().for_each(|warning| show.warn(warning));
+        show.update(summary, now());
+    };
     tokio::select! {
-        ended = converge(client, id, &mut watch, &mut show) => ended_as(name, ended, &mut show),
+        ended = shoal_client::wait::service(client, ServiceId(id), watch, progress) => ended_as(name, ended?, &mut show),
         signal = tokio::signal::ctrl_c() => {
             signal?;
             show.end(None);
@@ -44,49 +44,9 @@ async fn watched(client: &Client, name: &str, id: u64, mut watch: Watch, wait: &
     }
 }
 
-async fn converge(client: &Client, id: u64, watch: &mut Watch, show: &mut Show) -> Result<Verdict, Failure> {
-    let request = pb::WatchServiceRequest { service: format!("svc-{id}") };
-    let mut reconnects = 0;
-    let mut warned = std::collections::BTreeSet::new();
-    loop {
-        let mut stream = match client.control().watch_service(request.clone()).await {
-            Ok(reply) => reply.into_inner(),
-            Err(s) if s.code() == tonic::Code::Unavailable && reconnects < MAX_RECONNECTS => {
-                reconnects += 1;
-                tokio::time::sleep(RECONNECT_PAUSE).await;
-                continue;
-            }
-            Err(s) if s.code() == tonic::Code::NotFound && reconnects > 0 => return Ok(Verdict::Removed),
-            Err(s) => return Err(s.into()),
-        };
-        loop {
-            let again = match watch.verdict(now()) {
-                Verdict::Waiting { again } => again,
-                verdict => return Ok(verdict),
-            };
-            match tokio::time::timeout(again, stream.message()).await {
-                // The verdict may change as time passes.
-                Err(_) => continue,
-                Ok(Ok(Some(said))) => {
-                    watch.observe(&said, now());
-                    for warning in said.warnings.iter().filter(|warning| warned.insert(String::clone(warning))) {
-                        show.warn(warning);
-                    }
-                    show.update(watch.summary(), now());
-                }
-                Ok(Ok(None) | Err(_)) if reconnects < MAX_RECONNECTS => break,
-                Ok(Ok(None)) => return Err(Failure::new(Exit::NoManager, "the manager ended the watch")),
-                Ok(Err(s)) => return Err(s.into()),
-            }
-        }
-        reconnects += 1;
-        tokio::time::sleep(RECONNECT_PAUSE).await;
-    }
-}
-
-fn ended_as(name: &str, ended: Result<Verdict, Failure>, show: &mut Show) -> Result<(), Failure> {
+fn ended_as(name: &str, ended: Verdict, show: &mut Show) -> Result<(), Failure> {
     let look = format!("see 'shoal service ps {name}'");
-    let (exit, message) = match ended? {
+    let (exit, message) = match ended {
         Verdict::Converged => {
             show.end(Some(&format!("{name} has converged")));
             return Ok(());
@@ -139,9 +99,9 @@ mod tests {
             (Verdict::TimedOut, 5),
             (Verdict::Removed, 3),
         ] {
-            let f = ended_as("web", Ok(verdict.clone()), &mut Show::Nothing).expect_err("it ended badly");
+            let f = ended_as("web", verdict.clone(), &mut Show::Nothing).expect_err("it ended badly");
             assert_eq!(f.exit as i32, number, "{verdict:?}");
         }
-        assert_eq!(ended_as("web", Ok(Verdict::Converged), &mut Show::Nothing), Ok(()));
+        assert_eq!(ended_as("web", Verdict::Converged, &mut Show::Nothing), Ok(()));
     }
 }

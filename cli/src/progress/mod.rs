@@ -1,8 +1,29 @@
-//! Waits until a service has converged, or cannot converge.
-//!
-//! [`Watch`](shoal_client::convergence::Watch) decides from the managers' messages and the time, without I/O; [`show`] draws; [`follow`] connects the
-//! two. [`pull`] shows the progress of an image instead.
+//! Shows the progress of work that takes a while: [`follow`] that of a service, [`pull`] that of an image, and
+//! [`ByteNotes`] that of an archive. All of it goes to stderr.
 
 pub(crate) mod follow;
 pub(crate) mod pull;
 mod show;
+
+use std::time::{Duration, Instant};
+
+use crate::out;
+
+/// The time between two lines of progress that do not replace each other.
+const NOTE_EVERY: Duration = Duration::from_secs(3);
+
+/// Prints every few seconds how many bytes have been transferred.
+pub(crate) struct ByteNotes(Instant);
+
+impl ByteNotes {
+    pub(crate) fn new() -> Self {
+        Self(Instant::now())
+    }
+
+    pub(crate) fn note(&mut self, verb: &str, what: &str, bytes: u64) {
+        if self.0.elapsed() >= NOTE_EVERY {
+            out::note(format!("{verb} {what}: {} so far", shoal_docker::text::size(bytes)));
+            self.0 = Instant::now();
+        }
+    }
+}

@@ -1,20 +1,27 @@
 //! Pulls an image and shows how many bytes have arrived. Writes to stderr.
 
+use futures::TryStreamExt as _;
 use indicatif::{ProgressBar, ProgressStyle};
-use shoal_client::Client;
+use shoal_client::{
+    Client,
+    images::{self, Pull},
+};
 use shoal_common::Platform;
 use shoal_proto::pb;
 use std::{
-    convert::Infallible,
     io::{IsTerminal as _, stderr},
-    time::{Duration, Instant},
+    pin::pin,
+    time::Duration,
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, interval_at};
 
-use crate::{failure::Failure, inert, out};
+use super::NOTE_EVERY;
+use crate::{
+    failure::{Exit, Failure},
+    inert, out,
+};
 
 const REDRAW_EVERY: Duration = Duration::from_millis(200);
-const NOTE_EVERY: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Shown {
@@ -30,33 +37,24 @@ pub(crate) async fn pull(
     reference: &str,
     platform: Option<&Platform>,
     shown: Shown,
-) -> Result<pb::Image, Failure> {
-    let mut local = client.local();
-    let platform = platform.map(ToString::to_string).unwrap_or_default();
-    let pulled = local.pull_image(pb::PullImageRequest { reference: reference.to_owned(), platform });
-    tokio::select! {
-        pulled = pulled => Ok(pulled?.into_inner().image.unwrap_or_default()),
-        never = show(client, reference, shown), if shown != Shown::Nothing => match never {},
-    }
-}
-
-async fn show(client: &Client, reference: &str, shown: Shown) -> Infallible {
+) -> Result<pb::InspectImageReply, Failure> {
     let style = ProgressStyle::with_template("{wide_msg}").expect("the template is valid");
     // Dropping it clears the line.
     let bar = (shown == Shown::InPlace && stderr().is_terminal()).then(|| ProgressBar::new_spinner().with_style(style));
-    let begun = Instant::now();
+    let (begun, period) = (Instant::now(), if bar.is_some() { REDRAW_EVERY } else { NOTE_EVERY });
+    let (mut ticks, mut progress) = (interval_at(begun + period, period), pb::PullProgress::default());
+    let mut steps = pin!(images::pull(client, reference, &platform.map(ToString::to_string).unwrap_or_default()));
     loop {
-        sleep(if bar.is_some() { REDRAW_EVERY } else { NOTE_EVERY }).await;
-        let asked = client
-            .local()
-            .get_pull_progress(pb::PullImageRequest { reference: reference.to_owned(), ..Default::default() })
-            .await;
-        // An older daemon does not know the call.
-        let progress = asked.map(tonic::Response::into_inner).unwrap_or_default();
-        let text = line(reference, progress, begun.elapsed());
-        match &bar {
-            Some(bar) => bar.set_message(inert::text(&text)),
-            None => out::note(text),
+        tokio::select! {
+            step = steps.try_next() => match step? {
+                Some(Pull::Going(bytes)) => progress = bytes,
+                Some(Pull::Done(image)) => return Ok(*image),
+                None => return Err(Failure::new(Exit::General, format!("the pull of {reference} ended without an image"))),
+            },
+            _ = ticks.tick(), if shown != Shown::Nothing => match (&bar, line(reference, progress, begun.elapsed())) {
+                (Some(bar), text) => bar.set_message(inert::text(&text)),
+                (None, text) => out::note(text),
+            },
         }
     }
 }

@@ -5,8 +5,8 @@
 //! assignments: they have no new field before every host knows the new feature level.
 
 use serde::Serialize;
-use shoal_common::node::Role;
-use shoal_docker::text::{some_id, word};
+use shoal_client::state::NodeExt as _;
+use shoal_docker::text::some_id;
 use shoal_proto::pb;
 
 /// A manager that lacks more entries of the log than this is still catching up.
@@ -28,6 +28,25 @@ pub(crate) struct Check {
     pub(crate) nodes: Vec<Host>,
 }
 
+/// The roles of hosts, in the order in which they are upgraded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Turn {
+    Manager,
+    Leader,
+    Worker,
+}
+
+impl Turn {
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Manager => "manager",
+            Self::Leader => "leader",
+            Self::Worker => "worker",
+        }
+    }
+}
+
 /// A host, in the order of the upgrade.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -35,8 +54,7 @@ pub(crate) struct Host {
     #[serde(rename = "ID")]
     pub(crate) id: String,
     pub(crate) hostname: String,
-    /// leader, manager or worker.
-    pub(crate) role: String,
+    pub(crate) role: Turn,
     pub(crate) engine_version: String,
     /// The feature level that this version knows.
     pub(crate) level: u32,
@@ -49,7 +67,6 @@ pub(crate) struct Host {
 impl Host {
     fn of(n: &pb::Node, furthest: u64, cluster: u32) -> Self {
         let description = n.description.clone().unwrap_or_default();
-        let (role, leads) = (word::<pb::Role, Role>(n.role), n.raft == "leader");
         // 0: the leader is older than this program, and does not say it.
         let behind = if n.log_index == 0 { 0 } else { furthest.saturating_sub(n.log_index) };
         let problem = match n.liveness() {
@@ -58,16 +75,18 @@ impl Host {
             // A newer version is what it lacks, so nothing has to be waited for.
             pb::Liveness::Ready if description.level < cluster => String::new(),
             pb::Liveness::Ready if !n.raft_fault.is_empty() => format!("does not take part: {}", n.raft_fault),
-            pb::Liveness::Ready if n.role() == pb::Role::Manager && !matches!(n.raft.as_str(), "leader" | "voter") => {
-                "does not vote yet".to_owned()
-            }
+            pb::Liveness::Ready if n.role() == pb::Role::Manager && !n.is_voter() => "does not vote yet".to_owned(),
             pb::Liveness::Ready if behind > BEHIND => format!("still lacks {behind} entries of the log"),
             pb::Liveness::Ready => String::new(),
         };
         Self {
             id: some_id("node", n.id),
             hostname: description.hostname,
-            role: if leads { "leader".to_owned() } else { role },
+            role: match n.role() {
+                _ if n.is_leader() => Turn::Leader,
+                pb::Role::Worker => Turn::Worker,
+                pb::Role::Manager | pb::Role::Unspecified => Turn::Manager,
+            },
             engine_version: description.version,
             level: description.level,
             newest: false,
@@ -76,7 +95,7 @@ impl Host {
     }
 
     fn is_manager(&self) -> bool {
-        self.role != "worker"
+        self.role != Turn::Worker
     }
 
     /// Later versions compare as greater.
@@ -92,8 +111,7 @@ pub(crate) fn check(nodes: &[pb::Node], level: Option<u32>) -> Check {
     let lowest = || nodes.iter().map(|n| n.description.as_ref().map_or(0, |d| d.level)).min().unwrap_or_default();
     let level = level.unwrap_or_else(lowest);
     let mut hosts: Vec<Host> = nodes.iter().map(|n| Host::of(n, furthest, level)).collect();
-    let turn = |host: &Host| ["manager", "leader", "worker"].iter().position(|role| *role == host.role);
-    hosts.sort_by_key(turn);
+    hosts.sort_by_key(|host| host.role);
     let newest = hosts.iter().map(Host::age).max().map(|(level, numbers, text)| (level, numbers, text.to_owned()));
     let Some((known, _, version)) = newest else {
         return Check { ready: false, next: String::new(), reasons: vec![], notes: vec![], level: 0, nodes: vec![] };

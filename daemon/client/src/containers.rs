@@ -5,17 +5,32 @@
 
 pub mod life;
 pub mod session;
+pub mod wait;
 
 use futures::future::join_all;
-use shoal_common::service::ContainerSpec;
+use shoal_common::{
+    container::{Phase, Wanted},
+    service::ContainerSpec,
+};
 use shoal_proto::pb;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::timeout;
+use tonic::Status;
 
-use crate::Client;
+use crate::{Client, state::ContainerExt as _};
 
 /// How long to wait for one host's details. Its containers are then listed without them.
 const HOST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a container, or another process in one, does not run.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("{}", .0.message())]
+    Call(#[from] Status),
+    /// The host could not start the process. The exit code is the one that a shell would report.
+    #[error("{why}")]
+    Unstarted { why: String, exit_code: Option<i32> },
+}
 
 /// Asks all reachable hosts at once, and corrects the tasks among the containers.
 pub async fn descriptions(client: &Client, of: &mut [pb::Container]) -> BTreeMap<u64, pb::Description> {
@@ -41,8 +56,19 @@ pub async fn descriptions(client: &Client, of: &mut [pb::Container]) -> BTreeMap
     described
 }
 
-pub fn phase(container: &pb::Container) -> &str {
-    container.status.as_ref().map_or("", |status| status.phase.as_str())
+/// The settings of the image that a container was created from. They are empty if its host does not answer.
+pub async fn image_of(client: &Client, container: &mut pb::Container) -> pb::InspectImageReply {
+    let described = descriptions(client, std::slice::from_mut(container)).await;
+    described.into_values().find_map(|described| described.image).unwrap_or_default()
+}
+
+/// The containers of a pod among `all`, oldest first. Those that are being removed are left out.
+pub fn members(pod: &pb::Container, all: &[pb::Container]) -> Vec<pb::Container> {
+    let is_in = |c: &&pb::Container| c.spec.as_ref().is_some_and(|spec| spec.stack_of.parse() == Ok(pod.id()));
+    let mut members: Vec<_> =
+        all.iter().filter(is_in).filter(|c| c.wanted() != Some(Wanted::Removed)).cloned().collect();
+    members.sort_by_key(|member| member.id);
+    members
 }
 
 /// What only its host knows of a container, and its present process.
@@ -58,7 +84,7 @@ pub async fn details(
 
 /// Asks the host for the processes and memory of a running container.
 async fn running(client: &Client, found: &pb::Container) -> Option<pb::ContainerStats> {
-    if phase(found) != "running" || found.host_down {
+    if found.phase() != Some(Phase::Running) || found.host_down {
         return None;
     }
     let request = pb::StatsRequest { containers: vec![found.id] };
@@ -68,7 +94,10 @@ async fn running(client: &Client, found: &pb::Container) -> Option<pb::Container
 
 /// Corrects the phases of tasks. It asks no host unless one of them is starting.
 pub async fn correct_phases(client: &Client, of: &mut [pb::Container]) {
-    if of.iter().any(|container| container.service != 0 && container.node != 0 && phase(container) == "created") {
+    if of
+        .iter()
+        .any(|container| container.service != 0 && container.node != 0 && container.phase() == Some(Phase::Created))
+    {
         descriptions(client, of).await;
     }
 }
@@ -83,10 +112,11 @@ fn has_templates(spec: &pb::ContainerSpec) -> bool {
 }
 
 fn correct(task: &mut pb::Container, described: &pb::Description) {
-    if let Some(status) = task.status.as_mut().filter(|status| described.running && status.phase != "exited") {
-        if status.phase == "created" {
+    let phase = task.phase();
+    if let Some(status) = task.status.as_mut().filter(|_| described.running && phase != Some(Phase::Exited)) {
+        if phase == Some(Phase::Created) {
             // The message says what the task waits for, and would be shown as the output of a failed check.
-            (status.phase, status.message) = ("running".to_owned(), String::new());
+            (status.phase, status.message) = (Phase::Running.to_string(), String::new());
         }
         status.since_ms = described.started_at_ms;
         if status.health.is_empty() {

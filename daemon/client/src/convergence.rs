@@ -7,14 +7,16 @@
 
 use shoal_common::{
     Timestamp,
-    service::{UpdatePolicy, UpdateState},
+    service::{RestartCondition, UpdatePolicy, UpdateState},
     task::TaskState,
 };
-use shoal_proto::{convert::enumerated, pb};
+use shoal_proto::pb;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
+
+use crate::state::TaskExt as _;
 
 /// How long a service must stay whole if it has no new tasks, or if the managers have watched them.
 pub const SETTLE: Duration = Duration::from_secs(1);
@@ -181,7 +183,7 @@ impl Watch {
                 *newest = t;
             }
         }
-        let ends_well = restart(service) != "any";
+        let ends_well = restart(service) != RestartCondition::Any;
         let is_job = service.spec.as_ref().is_some_and(|spec| spec.job.is_some());
         let done = latest.values().filter(|t| match t.state {
             TaskState::Running => !is_job,
@@ -275,9 +277,9 @@ impl Watch {
     /// Counts failures here, because the managers forget ended tasks after a while.
     fn note_failures(&mut self, service: &pb::Service, tasks: &[Seen<'_>]) {
         let policy = service.spec.as_ref().and_then(|s| s.restart.as_ref());
-        let (condition, attempts) = policy.map_or(("any", 0), |p| (p.condition.as_str(), p.max_attempts));
+        let (condition, attempts) = (restart(service), policy.map_or(0, |policy| policy.max_attempts));
         self.enough_failures = match (condition, attempts) {
-            ("none", _) => 1,
+            (RestartCondition::None, _) => 1,
             (_, 0) => FAILURES,
             (_, n) => FAILURES.min(usize::try_from(n).unwrap_or(FAILURES).saturating_add(1)),
         };
@@ -295,7 +297,7 @@ impl Watch {
                 continue;
             }
             // The policy may have given the slot up, and then no new failure will come.
-            let may_be_final = (condition == "none" || attempts > 0) && !busy.contains(&t.slot);
+            let may_be_final = (condition == RestartCondition::None || attempts > 0) && !busy.contains(&t.slot);
             if self.fingerprint.is_none() && !is_fresh && !self.is_kept && !may_be_final {
                 self.old_failures.insert(t.task.id);
             } else if !self.old_failures.contains(&t.task.id) {
@@ -382,8 +384,7 @@ impl<'a> Seen<'a> {
             pb::slot::Slot::Replica(n) => Slot::Replica(n),
             pb::slot::Slot::Node(n) => Slot::Node(n),
         };
-        let state = enumerated::<pb::TaskState, _>("state", task.status.as_ref()?.state).ok()?;
-        Some(Self { task, slot, state, wanted: task.desired == i32::from(pb::DesiredState::Running) })
+        Some(Self { task, slot, state: task.state()?, wanted: task.is_wanted() })
     }
 
     fn message(&self) -> &'a str {
@@ -403,8 +404,9 @@ impl<'a> Seen<'a> {
     }
 }
 
-fn restart(service: &pb::Service) -> &str {
-    service.spec.as_ref().and_then(|s| s.restart.as_ref()).map_or("any", |r| &r.condition)
+fn restart(service: &pb::Service) -> RestartCondition {
+    let policy = service.spec.as_ref().and_then(|spec| spec.restart.as_ref());
+    policy.and_then(|policy| policy.condition.parse().ok()).unwrap_or(RestartCondition::Any)
 }
 
 fn state_number(t: &pb::Task) -> i32 {

@@ -7,15 +7,16 @@ use serde_json::{Value, json};
 use std::{error::Error as StdError, path::PathBuf, time::Duration};
 use tokio::{
     net::UnixStream,
-    time::{Instant, sleep, timeout},
+    time::{Instant, timeout},
 };
+
+use crate::wait;
 
 /// The largest answer. A task takes about 2 KiB.
 const ANSWER_BYTES: usize = 512 << 20;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Swarm may have to pull the image.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
-const LOOK: Duration = Duration::from_millis(250);
 /// The task that has the secrets ends by itself after this, also if nobody removes its service.
 const READER_LIFE_S: &str = "600";
 
@@ -82,7 +83,7 @@ impl Engine {
                         self.failed("the task that reads the secrets", format!("{state}: {}", text(&status["Err"])))
                     );
                 }
-                _ => sleep(LOOK).await,
+                _ => wait::pause().await,
             }
         }
     }
@@ -97,7 +98,7 @@ impl Engine {
         // The output may end before Docker has the exit code.
         let code = loop {
             match self.get(&format!("{path}/json")).await?["ExitCode"].as_i64() {
-                None if begun.elapsed() < ANSWER_TIMEOUT => sleep(LOOK).await,
+                None if begun.elapsed() < ANSWER_TIMEOUT => wait::pause().await,
                 code => break code,
             }
         };

@@ -3,14 +3,11 @@
 use futures::{Stream, stream};
 use shoal_docker::container::client_config;
 use shoal_proto::pb;
-use std::{error::Error as _, time::Duration};
+use std::error::Error as _;
 use tokio::time::sleep;
 use tonic::{Code, Status, Streaming};
 
-use crate::Client;
-
-/// Between the end of a connection and the next one.
-const AGAIN: Duration = Duration::from_secs(1);
+use crate::{Client, wait::RECONNECT_PAUSE};
 
 struct Follow {
     client: Client,
@@ -38,7 +35,7 @@ impl Follow {
             let next = match &mut self.messages {
                 Some(messages) => messages.message().await,
                 None => {
-                    sleep(AGAIN).await;
+                    sleep(RECONNECT_PAUSE).await;
                     match self.client.hosts().watch_events(self.asked).await {
                         Ok(reply) => {
                             self.messages = Some(reply.into_inner());

@@ -3,14 +3,13 @@
 use futures::{FutureExt as _, Stream, future::join_all, stream};
 use shoal_docker::image::Named;
 use shoal_proto::pb;
-use std::time::Duration;
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::Client;
+use crate::{Client, wait::POLL_INTERVAL};
 
-/// How often a pull is asked how far it is.
-const PROGRESS_EVERY: Duration = Duration::from_millis(250);
+/// The metadata key under which a failed pull carries the HTTP status of the registry's answer.
+pub const REGISTRY_STATUS: &str = "shoal-registry-status";
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Pull {
@@ -35,7 +34,12 @@ pub async fn one(client: &Client, name: &str) -> Result<(Named, pb::InspectImage
 }
 
 /// Pulls an image. Reports nothing before its size is known, and ends with the image or an error.
-pub fn pull(client: &Client, request: pb::PullImageRequest) -> impl Stream<Item = Result<Pull, Status>> + Send + use<> {
+pub fn pull(
+    client: &Client,
+    reference: &str,
+    platform: &str,
+) -> impl Stream<Item = Result<Pull, Status>> + Send + use<> {
+    let request = pb::PullImageRequest { reference: reference.to_owned(), platform: platform.to_owned() };
     let pulled = {
         let (client, request) = (client.clone(), request.clone());
         async move {
@@ -46,7 +50,7 @@ pub fn pull(client: &Client, request: pb::PullImageRequest) -> impl Stream<Item 
     stream::unfold(Some((pulled.boxed(), client.clone(), request)), |going| async move {
         let (mut pulled, client, request) = going?;
         loop {
-            if let Ok(end) = timeout(PROGRESS_EVERY, &mut pulled).await {
+            if let Ok(end) = timeout(POLL_INTERVAL, &mut pulled).await {
                 return Some((end, None));
             }
             let progress = client.local().get_pull_progress(request.clone()).await.map(tonic::Response::into_inner);
@@ -55,6 +59,11 @@ pub fn pull(client: &Client, request: pb::PullImageRequest) -> impl Stream<Item 
             }
         }
     })
+}
+
+/// The HTTP status with which the registry refused a pull, if it did.
+pub fn registry_status(failed: &Status) -> Option<u16> {
+    failed.metadata().get(REGISTRY_STATUS)?.to_str().ok()?.parse().ok()
 }
 
 async fn named(client: &Client) -> Result<Vec<Named>, Status> {

@@ -9,8 +9,13 @@ pub mod engine;
 pub mod events;
 pub mod images;
 pub mod networks;
+pub mod nodes;
 pub mod pin;
+pub mod prune;
 pub mod services;
+pub mod state;
+pub mod volumes;
+pub mod wait;
 
 use futures::TryFutureExt as _;
 use hyper_util::rt::TokioIo;
@@ -23,7 +28,8 @@ use shoal_proto::{
     },
 };
 use std::{
-    io,
+    error::Error as _,
+    io, iter,
     path::{Path, PathBuf},
 };
 use tokio::{
@@ -161,6 +167,14 @@ impl Interceptor for OnNode {
         }
         Ok(request)
     }
+}
+
+/// Whether a call failed because the other side closed its TLS connection without announcing that.
+pub fn is_cut_off(status: &Status) -> bool {
+    iter::successors(status.source(), |cause| (*cause).source()).any(|cause| {
+        let io = cause.downcast_ref::<io::Error>().or_else(|| cause.downcast_ref::<h2::Error>()?.get_io());
+        io.is_some_and(|io| io.kind() == io::ErrorKind::UnexpectedEof)
+    })
 }
 
 /// Created once for each user request, so that the managers recognize a retry.

@@ -32,3 +32,9 @@ pub async fn list(client: &Client, names: &[String], node: &str) -> Result<Vec<p
     let request = pb::ListNetworksRequest { networks: names.to_vec(), node: node.to_owned() };
     Ok(client.hosts().list_host_networks(request).await?.into_inner().networks)
 }
+
+/// Removes a network of the cluster or of one host. An empty `node` is the daemon's own.
+pub async fn remove(client: &Client, network: &str, node: &str) -> Result<(), Status> {
+    let request = pb::RemoveNetworkRequest { network: network.to_owned(), node: node.to_owned() };
+    client.hosts().remove_host_network(request).await.map(drop)
+}

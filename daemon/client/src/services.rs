@@ -1,5 +1,6 @@
 //! Reads and changes services.
 
+use shoal_common::ServiceId;
 use shoal_proto::pb;
 use tonic::{Code, Status};
 
@@ -34,7 +35,7 @@ pub async fn change<E: From<Status>>(
         alter(&mut spec, &found)?;
         let name = spec.name.clone();
         let request = pb::UpdateServiceRequest {
-            service: format!("svc-{}", found.id),
+            service: ServiceId(found.id).to_string(),
             version: found.version,
             spec: Some(spec),
             request_id: request_id(),

@@ -120,7 +120,7 @@ pub struct Prune {
     /// Do not ask for confirmation
     #[arg(short, long)]
     pub force: bool,
-    /// Remove only networks with this label: label=KEY[=VALUE]; repeatable
+    /// Remove only what matches: until=24h (created before), label=KEY[=VALUE] or label!=KEY[=VALUE]; repeatable
     #[arg(long, value_parser = key_value)]
     pub filter: Vec<KeyValue>,
 }

@@ -2,6 +2,7 @@
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use shoal_client::Client;
+use shoal_common::container::Kind;
 use shoal_flags::args::container::Cp;
 use shoal_proto::pb;
 use shoal_rt::copy::{Unpack, pack};
@@ -13,7 +14,7 @@ use std::{
 use tokio::{io::AsyncWriteExt as _, task::spawn_blocking};
 use tokio_util::io::{ReaderStream, SyncIoBridge};
 
-use super::{CONTAINER, of_type};
+use super::of_type;
 use crate::{
     command::{archive, image::PIECE_BYTES},
     connection::Connection,
@@ -27,7 +28,7 @@ pub(super) async fn run(daemon: &Connection, a: &Cp) -> Result<(), Failure> {
         _ => return Err(Failure::usage("exactly one of SOURCE and DESTINATION has to be CONTAINER:PATH")),
     };
     let client = daemon.client().await?;
-    let found = of_type(&client, name, &a.on.node, CONTAINER).await?;
+    let found = of_type(&client, name, &a.on.node, Kind::Container).await?;
     let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
     let done = if is_source { fetch(&client, &found, path, a).await } else { send(&client, &found, path, a).await };
     done.map_err(|failure| failure.calling(found.id, name))

@@ -1,14 +1,20 @@
 //! `exec`: runs a command in a container, in one task of a service, or in all of them.
 
 use futures::future::join_all;
-use shoal_client::{Client, containers::phase};
-use shoal_common::TaskId;
+use shoal_client::{
+    Client,
+    state::{ContainerExt as _, TaskExt as _},
+};
+use shoal_common::{
+    container::{Kind, Phase},
+    task::TaskState,
+};
 use shoal_docker::host::keys::Keys;
 use shoal_flags::args::container::Exec;
 use shoal_proto::pb;
 use std::{collections::BTreeMap, process::ExitCode};
 
-use super::{CONTAINER, of_type, one, part, session};
+use super::{of_type, one, part, session};
 use crate::{
     command::told,
     failure::{Exit, Failure},
@@ -20,17 +26,17 @@ pub(super) async fn run(client: &Client, a: &Exec) -> Result<ExitCode, Failure> 
     if a.all {
         return everywhere(client, a, env).await;
     }
-    let found = match of_type(client, &a.container, &a.on.node, CONTAINER).await {
+    let found = match of_type(client, &a.container, &a.on.node, Kind::Container).await {
         Err(missing) if missing.exit == Exit::NotFound && a.on.node.is_empty() => {
             let Ok(tasks) = tasks(client, &a.container).await else { return Err(missing) };
             let task = tasks.first().ok_or_else(|| none_runs(a))?;
             out::note(format!("shoal: in {} on {}", task.name, task.node_name));
-            of_type(client, &TaskId(task.id).to_string(), "", CONTAINER).await?
+            of_type(client, &task.id().to_string(), "", Kind::Container).await?
         }
         found => found?,
     };
     // A sidecar runs before its task does.
-    if phase(&found) == "created" && a.sidecar.is_none() {
+    if found.phase() == Some(Phase::Created) && a.sidecar.is_none() {
         return Err(Failure::new(Exit::Conflict, format!("container {} does not run: start it first", a.container)));
     }
     let input = session::Input {
@@ -65,15 +71,11 @@ fn start(a: &Exec, of: &pb::Container, env: BTreeMap<String, String>) -> Result<
 async fn tasks(client: &Client, service: &str) -> Result<Vec<pb::Task>, Failure> {
     let request = pb::ListTasksRequest { service: service.to_owned(), ..Default::default() };
     let mut tasks = client.control().list_tasks(request).await?.into_inner().tasks;
-    let state = |task: &pb::Task| task.status.as_ref().map(pb::TaskStatus::state);
-    tasks.retain(|task| {
-        let may_run = matches!(state(task), Some(pb::TaskState::Running | pb::TaskState::Starting));
-        task.desired() == pb::DesiredState::Running && may_run
-    });
-    tasks.sort_by_key(|task| state(task) != Some(pb::TaskState::Running));
+    tasks.retain(|task| task.is_wanted() && matches!(task.state(), Some(TaskState::Running | TaskState::Starting)));
+    tasks.sort_by_key(|task| task.state() != Some(TaskState::Running));
     let runs = async |task: &pb::Task| {
-        state(task) == Some(pb::TaskState::Running)
-            || one(client, &TaskId(task.id).to_string(), "").await.is_ok_and(|found| phase(&found) == "running")
+        task.state() == Some(TaskState::Running)
+            || one(client, &task.id().to_string(), "").await.is_ok_and(|found| found.phase() == Some(Phase::Running))
     };
     let running = join_all(tasks.iter().map(runs)).await;
     Ok(tasks.into_iter().zip(running).filter_map(|(task, runs)| runs.then_some(task)).collect())
@@ -91,7 +93,7 @@ async fn everywhere(client: &Client, a: &Exec, env: BTreeMap<String, String>) ->
     }
     let width = tasks.iter().map(|task| task.name.len() + task.node_name.len() + 1).max().unwrap_or_default();
     let each = tasks.iter().map(|task| async {
-        let of = of_type(client, &TaskId(task.id).to_string(), "", CONTAINER).await?;
+        let of = of_type(client, &task.id().to_string(), "", Kind::Container).await?;
         let start = start(a, &of, env.clone())?;
         let session = session::exec(client, of.node, start, session::Input::default()).await?;
         if a.detach {

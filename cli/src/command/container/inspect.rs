@@ -1,7 +1,11 @@
 //! `inspect`: shows the object that has the name, whatever its kind.
 
 use serde_json::Value;
-use shoal_client::{Client, containers::details};
+use shoal_client::{
+    Client,
+    containers::details,
+    state::{ContainerExt as _, TaskExt as _},
+};
 use shoal_flags::args::container::Inspect;
 use shoal_proto::pb;
 use std::time::Duration;
@@ -52,7 +56,7 @@ async fn as_task(client: &Client, a: &Inspect, found: &pb::Container) -> Option<
     if a.kind.is_some() || found.service == 0 {
         return None;
     }
-    let request = pb::ListTasksRequest { node: format!("node-{}", found.node), ..Default::default() };
+    let request = pb::ListTasksRequest { node: found.node().to_string(), ..Default::default() };
     let tasks = timeout(TASK_TIMEOUT, client.control().list_tasks(request)).await.ok()?.ok()?.into_inner().tasks;
     tasks.iter().find(|task| task.id == found.id).map(|found| value(&shoal_docker::task::inspected(found)))
 }
@@ -88,7 +92,7 @@ async fn of_kind(client: &Client, a: &Inspect, kind: &str, name: &str) -> Result
         }
         _ => {
             let found = client.control().list_tasks(pb::ListTasksRequest::default()).await?.into_inner().tasks;
-            let task = found.iter().find(|t| t.name == name || format!("task-{}", t.id) == name);
+            let task = found.iter().find(|t| t.name == name || t.id().to_string() == name);
             task.map(|found| value(&shoal_docker::task::inspected(found))).ok_or_else(none)
         }
     }

@@ -4,7 +4,9 @@ use serde_json::{Value, json};
 use shoal_client::{
     Client,
     containers::{correct_phases, descriptions},
+    state::ContainerExt as _,
 };
+use shoal_common::container::Phase;
 use shoal_docker::{
     container::{Row, row},
     filters::{is_match, network::has_label},
@@ -23,7 +25,7 @@ pub(super) async fn ps(client: &Client, a: &Ps) -> Result<(), Failure> {
     a.rows.filter.iter().try_for_each(check)?;
     let request = pb::ListContainersRequest { containers: Vec::new(), node: a.on.node.clone(), all_nodes: a.all_nodes };
     let mut found = listed(client, request).await?;
-    found.retain(|c| c.spec.as_ref().is_none_or(|spec| spec.kind != "pod"));
+    found.retain(|c| !c.is_pod());
     let described = descriptions(client, &mut found).await;
     // Newest first, as in Docker.
     found.sort_by_key(|c| std::cmp::Reverse(c.id));
@@ -33,8 +35,7 @@ pub(super) async fn ps(client: &Client, a: &Ps) -> Result<(), Failure> {
     let mut shown = Vec::new();
     for container in &found {
         let row = row(container, described.get(&container.id), now);
-        let is_up = matches!(row.state.as_str(), "running" | "restarting" | "paused");
-        let wanted = a.all || last.is_some() || filters.has("status") || is_up;
+        let wanted = a.all || last.is_some() || filters.has("status") || container.runs();
         if wanted && filters.pass(|key, value| fits(&row, key, value)) {
             shown.push(row);
         }
@@ -115,7 +116,7 @@ pub(super) async fn of_host(
     let request = pb::ListContainersRequest { containers: names.to_vec(), node: node.to_owned(), all_nodes: false };
     let mut found = listed(client, request).await?;
     correct_phases(client, &mut found).await;
-    let runs = |c: &pb::Container| c.status.as_ref().is_some_and(|s| s.phase == "running");
+    let runs = |c: &pb::Container| c.phase() == Some(Phase::Running);
     Ok(found.into_iter().map(|c| (c.clone(), runs(&c))).filter(|(_, runs)| *runs || !names.is_empty()).collect())
 }
 
@@ -137,8 +138,8 @@ pub(super) fn show_stats(
             bytes => mebibytes(bytes),
         };
         json!({
-            "ID": format!("task-{}", c.id),
-            "Name": c.spec.clone().unwrap_or_default().name,
+            "ID": c.id().to_string(),
+            "Name": c.name(),
             "CPUPerc": format!("{:.2}%", percent(busy, elapsed)),
             "MemUsage": format!("{} / {limit}", mebibytes(stats.memory_bytes)),
             "MemPerc": format!("{:.2}%", percent(stats.memory_bytes, stats.memory_limit_bytes)),

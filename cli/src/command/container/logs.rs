@@ -1,7 +1,8 @@
 //! `logs`, and `pod logs`.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream, stream::BoxStream};
-use shoal_client::{Client, containers::phase};
+use shoal_client::{Client, state::ContainerExt as _};
+use shoal_common::container::{Kind, Phase};
 use shoal_docker::text::rfc3339;
 use shoal_flags::{args::container::Logs, units::Since};
 use shoal_proto::pb;
@@ -10,7 +11,7 @@ use std::{future::ready, time::Duration};
 use tokio::time::sleep;
 use tonic::Status;
 
-use super::{CONTAINER, of_type, part};
+use super::{of_type, part};
 use crate::{
     command::log_output::{Line, LogOutput},
     failure::{Exit, Failure},
@@ -34,7 +35,7 @@ impl Wanted {
     }
 
     async fn lines(&self, client: &Client, of: &pb::Container) -> Result<Lines, Failure> {
-        if phase(of) == "created" && !self.follow {
+        if of.phase() == Some(Phase::Created) && !self.follow {
             // It has never run, so there is no output.
             return Ok(stream::empty().boxed());
         }
@@ -60,7 +61,7 @@ pub(super) async fn run(client: &Client, a: &Logs) -> Result<(), Failure> {
     let until_ms = a.until.map(|until| until.epoch_ms(now()));
     let follow = a.follow && until_ms.is_none_or(|until_ms| until_ms > now().0);
     let wanted = Wanted::new(follow, a.tail.0, a.since, a.timestamps);
-    let found = of_type(client, &a.container, &a.on.node, CONTAINER).await?;
+    let found = of_type(client, &a.container, &a.on.node, Kind::Container).await?;
     // A sidecar runs before its task does.
     let status = found.status.clone().filter(|_| a.sidecar.is_none());
     let of = pb::Container { id: part(&found, a.sidecar.as_ref())?, status, ..found };

@@ -11,11 +11,15 @@ mod terminal;
 
 use shoal_client::{
     Client,
-    containers::{correct_phases, phase},
-    request_id,
+    containers::{
+        correct_phases, life,
+        wait::{self, Until},
+    },
+    state::ContainerExt as _,
 };
+use shoal_common::container::{Kind, Phase};
 use shoal_docker::host::keys::Keys;
-use shoal_flags::args::container::{Container, Inspect, Kill, Named, One, Port, Ps, Rename, Rm, Start, Stats, Stop};
+use shoal_flags::args::container::{Container, Inspect, Kill, Named, One, Port, Ps, Rm, Start, Stats, Stop};
 use shoal_proto::pb;
 use std::{process::ExitCode, sync::Once, time::Duration};
 use tokio::time::sleep;
@@ -29,10 +33,6 @@ use crate::{
 
 pub(super) use inspect::run as inspect_any;
 
-/// How long to wait for a `--rm` container to disappear, so that its name and ports are free when the command returns.
-const SETTLE_TIMEOUT_MS: u64 = 10_000;
-/// For [`of_type`].
-const CONTAINER: &str = "container";
 /// Time between two measurements of `stats`.
 const STATS_EVERY: Duration = Duration::from_secs(1);
 
@@ -55,8 +55,8 @@ pub(super) async fn run(daemon: &Connection, verb: &Container) -> Result<ExitCod
         Container::Exec(a) => return exec::run(&client().await?, a).await,
         Container::Attach(a) => {
             let client = client().await?;
-            let found = of_type(&client, &a.container, &a.on.node, CONTAINER).await?;
-            if !matches!(phase(&found), "running" | "restarting") {
+            let found = of_type(&client, &a.container, &a.on.node, Kind::Container).await?;
+            if !found.runs() {
                 let message = format!("container {} does not run: start it first, or use 'start -a'", a.container);
                 return Err(Failure::new(Exit::Conflict, message));
             }
@@ -80,13 +80,12 @@ pub(super) async fn run(daemon: &Connection, verb: &Container) -> Result<ExitCod
         Container::Unpause(a) => pause(&client().await?, a, false).await?,
         Container::Cp(a) => copy::run(daemon, a).await?,
         Container::Prune(a) => super::prune::containers(&client().await?, a).await?,
-        Container::Rename(a) => rename(&client().await?, a).await?,
+        Container::Rename(a) => {
+            let client = client().await?;
+            life::rename(&client, &one(&client, &a.container, &a.on.node).await?, a.name.as_str()).await?;
+        }
     }
     Ok(ExitCode::SUCCESS)
-}
-
-pub(super) fn reference(container: &str, node: &str) -> Option<pb::ContainerRef> {
-    Some(pb::ContainerRef { container: container.to_owned(), node: node.to_owned() })
 }
 
 /// The containers as the managers know them. If no manager answers, the host answers from its own records, and a
@@ -112,21 +111,20 @@ pub(super) async fn one(client: &Client, name: &str, node: &str) -> Result<pb::C
 }
 
 /// Returns a container, for a command that a pod does not have; or a pod, if `kind` says so.
-pub(super) async fn of_type(client: &Client, name: &str, node: &str, kind: &str) -> Result<pb::Container, Failure> {
+pub(super) async fn of_type(client: &Client, name: &str, node: &str, kind: Kind) -> Result<pb::Container, Failure> {
     let found = one(client, name, node).await.map_err(|failure| match failure.exit {
-        Exit::NotFound if kind == "pod" => {
+        Exit::NotFound if kind == Kind::Pod => {
             let message = format!("there is no pod {name} on this host: name another host with --node");
             Failure { message, ..failure }
         }
         _ => failure,
     })?;
-    let is = found.spec.as_ref().map_or("", |spec| if spec.kind.is_empty() { "container" } else { &spec.kind });
-    match (kind, is) {
-        ("container", "pod") => Err(Failure::new(
+    match (kind, found.is_pod()) {
+        (Kind::Container, true) => Err(Failure::new(
             Exit::Conflict,
             format!("{name} is a pod and runs no program: name one of its containers"),
         )),
-        ("pod", "container") => Err(Failure::new(Exit::NotFound, format!("{name} is a container, not a pod"))),
+        (Kind::Pod, false) => Err(Failure::new(Exit::NotFound, format!("{name} is a container, not a pod"))),
         _ => Ok(found),
     }
 }
@@ -137,56 +135,8 @@ fn part(of: &pb::Container, sidecar: Option<&String>) -> Result<u64, Failure> {
     of.sidecars.iter().find(|s| s.name == *name).map(|s| s.id).ok_or_else(|| {
         let names: Vec<&str> = of.sidecars.iter().map(|s| s.name.as_str()).collect();
         let has = if names.is_empty() { "it has none".to_owned() } else { format!("it has {}", names.join(", ")) };
-        let of = of.spec.as_ref().map_or("", |spec| spec.name.as_str());
-        Failure::new(Exit::NotFound, format!("{of} has no sidecar {name}: {has}"))
+        Failure::new(Exit::NotFound, format!("{} has no sidecar {name}: {has}", of.name()))
     })
-}
-
-pub(super) async fn until(
-    client: &Client,
-    of: &pb::ContainerReply,
-    until: &str,
-) -> Result<Option<pb::Container>, Failure> {
-    let request = pb::AwaitContainerRequest { id: of.id, start: of.start, until: until.to_owned(), limit_ms: 0 };
-    Ok(client.hosts().await_container(request).await?.into_inner().container)
-}
-
-/// What becomes of a container whose process has ended. One that its restart policy starts again runs.
-fn ending(container: &pb::Container) -> &'static str {
-    match &container.spec {
-        Some(spec) if spec.auto_remove => "gone",
-        Some(spec) if spec.restart == "no" => "ended",
-        Some(_) | None => "running",
-    }
-}
-
-/// Waits for a while until the managers know that the container is `running`, has `ended` or is `gone`. The next command then finds it
-/// so. An error is ignored: the result of this command does not depend on it.
-async fn settled(client: &Client, id: u64, start: u64, until: &str) {
-    let request = pb::AwaitContainerRequest { id, start, until: until.to_owned(), limit_ms: SETTLE_TIMEOUT_MS };
-    let _ = client.hosts().await_container(request).await;
-}
-
-/// Starts a container and waits until it runs.
-async fn started(client: &Client, name: &str, node: &str, again: bool) -> Result<pb::ContainerReply, Failure> {
-    let request = pb::StartContainerRequest { container: reference(name, node), again, request_id: request_id() };
-    let reply = client.hosts().start_container(request).await?.into_inner();
-    match until(client, &reply, "running").await? {
-        Some(found) => could_start(&found).map(|()| reply),
-        // A `--rm` container that has already ended and been removed.
-        None => Ok(reply),
-    }
-}
-
-pub(super) fn could_start(container: &pb::Container) -> Result<(), Failure> {
-    let status = container.status.clone().unwrap_or_default();
-    // The error is reported even if the restart policy will try again.
-    if status.unstarted {
-        let name = container.spec.clone().unwrap_or_default().name;
-        let message = format!("container {name} could not be started: {}", status.message);
-        return Err(Failure::new(Exit::of_unstarted(status.exit_code), message));
-    }
-    Ok(())
 }
 
 async fn start(client: &Client, a: &Start) -> Result<ExitCode, Failure> {
@@ -195,17 +145,17 @@ async fn start(client: &Client, a: &Start) -> Result<ExitCode, Failure> {
         let [name] = names.as_slice() else {
             return Err(Failure::usage("--attach and --interactive take exactly one container"));
         };
-        let found = of_type(client, name, node, CONTAINER).await?;
+        let found = of_type(client, name, node, Kind::Container).await?;
         let tty = found.spec.clone().and_then(|s| s.container).is_some_and(|c| c.tty);
         let detach = Keys::parse(&a.detach_keys)?;
         let input = session::Input { stdin: a.interactive, tty, detach, redraw: false };
         let session = session::attach(client, &found, input).await?;
-        let start = started(client, name, node, false).await?;
+        let start = life::start(client, &found).await?;
         let signals = (a.sig_proxy && !tty).then(session::Signals::listen).transpose()?;
         let mut following = session.follow_in_background();
         let over = session::pass_signals(client, &found, &mut following, signals).await?;
         if over.has_ended {
-            settled(client, start.id, start.start, ending(&found)).await;
+            life::settle_exit(client, &found, start).await;
         }
         return Ok(over.code);
     }
@@ -214,21 +164,17 @@ async fn start(client: &Client, a: &Start) -> Result<ExitCode, Failure> {
         Exit::NotRun | Exit::NotExecutable | Exit::NoProgram => Failure { exit: Exit::NotConverged, ..f },
         _ => f,
     };
-    each_at_once(names, |name| async move { started(client, &name, node, false).await.map(|_| name).map_err(apart) })
-        .await?;
+    each_at_once(names, |name| async move {
+        life::start(client, &one(client, &name, node).await?).await.map_err(|error| apart(error.into()))?;
+        Ok(name)
+    })
+    .await?;
     Ok(ExitCode::SUCCESS)
 }
 
 async fn stop(client: &Client, a: &Stop) -> Result<(), Failure> {
     each_at_once(&a.named.containers, |name| async move {
-        let grace_ms = a.time.map(|seconds| seconds.saturating_mul(1000));
-        let request = pb::StopContainerRequest {
-            container: reference(&name, &a.named.on.node),
-            grace_ms,
-            request_id: request_id(),
-        };
-        let reply = client.hosts().stop_container(request).await?.into_inner();
-        until(client, &reply, "ended").await?;
+        life::stop(client, &one(client, &name, &a.named.on.node).await?, a.time.map(Duration::from_secs)).await?;
         Ok(name)
     })
     .await
@@ -236,41 +182,16 @@ async fn stop(client: &Client, a: &Stop) -> Result<(), Failure> {
 
 async fn restart(client: &Client, a: &Stop) -> Result<(), Failure> {
     each_at_once(&a.named.containers, |name| async move {
-        if let Some(seconds) = a.time {
-            let grace_ms = Some(seconds.saturating_mul(1000));
-            let request = pb::StopContainerRequest {
-                container: reference(&name, &a.named.on.node),
-                grace_ms,
-                request_id: request_id(),
-            };
-            let reply = client.hosts().stop_container(request).await?.into_inner();
-            until(client, &reply, "ended").await?;
-        }
-        started(client, &name, &a.named.on.node, true).await?;
+        life::restart(client, &one(client, &name, &a.named.on.node).await?, a.time.map(Duration::from_secs)).await?;
         Ok(name)
     })
     .await
 }
 
 async fn kill(client: &Client, a: &Kill) -> Result<(), Failure> {
-    let is_kill = matches!(a.signal.to_ascii_uppercase().as_str(), "KILL" | "SIGKILL" | "9");
     each_at_once(&a.named.containers, |name| async move {
-        let found = of_type(client, &name, &a.named.on.node, CONTAINER).await?;
-        if !matches!(found.status.clone().unwrap_or_default().phase.as_str(), "running" | "restarting") {
-            return Err(Failure::new(Exit::Conflict, format!("container {name} does not run")));
-        }
-        if is_kill && found.service == 0 {
-            // Stop it in the managers' state first, so that its restart policy does not start it again.
-            let container = reference(&name, &a.named.on.node);
-            let request = pb::StopContainerRequest { container, grace_ms: Some(0), request_id: request_id() };
-            client.hosts().stop_container(request).await?;
-        }
-        let request = pb::SignalRequest { container: found.id, signal: a.signal.clone() };
-        let sent = client.containers(Some(found.node)).signal(request).await;
-        sent.map_err(|status| Failure::from(status).calling(found.id, &name))?;
-        if is_kill && found.service == 0 {
-            settled(client, found.id, found.start, "ended").await;
-        }
+        let found = of_type(client, &name, &a.named.on.node, Kind::Container).await?;
+        life::kill(client, &found, &a.signal).await.map_err(|status| Failure::from(status).calling(found.id, &name))?;
         Ok(name)
     })
     .await
@@ -278,8 +199,8 @@ async fn kill(client: &Client, a: &Kill) -> Result<(), Failure> {
 
 async fn pause(client: &Client, a: &Named, paused: bool) -> Result<(), Failure> {
     each_at_once(&a.containers, |name| async move {
-        let found = of_type(client, &name, &a.on.node, CONTAINER).await?;
-        let done = client.containers(Some(found.node)).pause(pb::PauseRequest { container: found.id, paused }).await;
+        let found = of_type(client, &name, &a.on.node, Kind::Container).await?;
+        let done = life::set_paused(client, &found, paused).await;
         done.map_err(|status| Failure::from(status).calling(found.id, &name))?;
         Ok(name)
     })
@@ -288,11 +209,7 @@ async fn pause(client: &Client, a: &Named, paused: bool) -> Result<(), Failure> 
 
 async fn rm(client: &Client, a: &Rm) -> Result<(), Failure> {
     each_at_once(&a.named.containers, |name| async move {
-        let container = reference(&name, &a.named.on.node);
-        let request =
-            pb::RemoveContainerRequest { container, force: a.force, volumes: a.volumes, request_id: request_id() };
-        let reply = client.hosts().remove_container(request).await?.into_inner();
-        until(client, &reply, "gone").await?;
+        life::remove(client, &one(client, &name, &a.named.on.node).await?, a.force, a.volumes).await?;
         Ok(name)
     })
     .await
@@ -301,12 +218,11 @@ async fn rm(client: &Client, a: &Rm) -> Result<(), Failure> {
 async fn wait(client: &Client, a: &Named) -> Result<(), Failure> {
     each_at_once(&a.containers, |name| async move {
         let found = one(client, &name, &a.on.node).await?;
-        let of = pb::ContainerReply { id: found.id, start: found.start };
-        let ended = until(client, &of, "ended").await?;
-        let why = match ended.map(|c| c.status.unwrap_or_default()) {
-            Some(pb::RunStatus { exit_code: Some(code), .. }) => return Ok(code.to_string()),
-            Some(status) if status.phase == "created" => format!("container {name} has not been started yet"),
-            Some(status) => format!("container {name} ended without an exit status: {}", status.message),
+        let ended = wait::until(client, wait::Start::latest(&found), Until::Ended).await?;
+        let why = match ended.map(|ended| (ended.phase(), ended.status.unwrap_or_default())) {
+            Some((_, pb::RunStatus { exit_code: Some(code), .. })) => return Ok(code.to_string()),
+            Some((Some(Phase::Created), _)) => format!("container {name} has not been started yet"),
+            Some((_, status)) => format!("container {name} ended without an exit status: {}", status.message),
             None => format!("container {name} was removed when it ended, so its exit status is not known"),
         };
         Err(Failure::new(Exit::General, why))
@@ -339,15 +255,8 @@ async fn port(client: &Client, a: &Port) -> Result<(), Failure> {
     }
 }
 
-async fn rename(client: &Client, a: &Rename) -> Result<(), Failure> {
-    let container = reference(&a.container, &a.on.node);
-    let request = pb::RenameContainerRequest { container, name: a.name.to_string(), request_id: request_id() };
-    client.hosts().rename_container(request).await?;
-    Ok(())
-}
-
 async fn top(client: &Client, a: &One) -> Result<(), Failure> {
-    let found = of_type(client, &a.container, &a.on.node, CONTAINER).await?;
+    let found = of_type(client, &a.container, &a.on.node, Kind::Container).await?;
     let request = pb::StatsRequest { containers: vec![found.id] };
     let stats = client.containers(Some(found.node)).stats(request).await?.into_inner();
     let Some(of) = stats.containers.into_iter().next() else {

@@ -1,7 +1,10 @@
 //! Connects this terminal to a process in a container: forwards input, prints output, and returns the exit code.
 
-use futures::StreamExt as _;
-use shoal_client::Client;
+use shoal_client::{
+    Client,
+    containers::{life, session},
+    state::ContainerExt as _,
+};
 use shoal_docker::host::keys::{Keys, Pressed};
 use shoal_proto::pb;
 use std::{
@@ -17,7 +20,6 @@ use tokio::{
     time::timeout,
 };
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
 
 use super::terminal::{Raw, size, sizes};
 use crate::{
@@ -52,7 +54,7 @@ pub(super) struct Over {
 }
 
 pub(super) struct Session {
-    output: Streaming<pb::ProcessOutput>,
+    output: session::Output,
     input: Input,
     typed: mpsc::Sender<pb::AttachInput>,
 }
@@ -61,26 +63,15 @@ pub(super) struct Session {
 pub(super) async fn attach(client: &Client, of: &pb::Container, input: Input) -> Result<Session, Failure> {
     input.check()?;
     let (typed, messages) = mpsc::channel(UNSENT);
-    let first = pb::AttachInput { container: of.id, resize: input.size(), ..Default::default() };
-    let all = tokio_stream::once(first).chain(ReceiverStream::new(messages));
-    let output = client.containers(Some(of.node)).attach(all).await?.into_inner();
-    Session { output, input, typed }.ready().await
+    let output = session::attach(client, of, input.size(), ReceiverStream::new(messages)).await?;
+    Ok(Session { output, input, typed })
 }
 
 pub(super) async fn exec(client: &Client, node: u64, start: pb::ExecStart, input: Input) -> Result<Session, Failure> {
     input.check()?;
     let (typed, messages) = mpsc::channel(UNSENT);
-    let first = pb::ExecInput { start: Some(start), resize: input.size(), ..Default::default() };
-    let as_exec = |i: pb::AttachInput| pb::ExecInput {
-        start: None,
-        stdin: i.stdin,
-        stdin_closed: i.stdin_closed,
-        resize: i.resize,
-        leave: i.leave,
-    };
-    let all = tokio_stream::once(first).chain(ReceiverStream::new(messages).map(as_exec));
-    let output = client.containers(Some(node)).exec(all.boxed()).await?.into_inner();
-    Session { output, input, typed }.ready().await
+    let output = session::exec(client, node, start, input.size(), ReceiverStream::new(messages)).await?;
+    Ok(Session { output, input, typed })
 }
 
 impl Input {
@@ -100,16 +91,6 @@ impl Input {
 }
 
 impl Session {
-    async fn ready(mut self) -> Result<Self, Failure> {
-        match self.output.message().await? {
-            Some(first) if first.ready => Ok(self),
-            Some(pb::ProcessOutput { exit_code, unstarted, .. }) if !unstarted.is_empty() => {
-                Err(Failure::new(Exit::of_unstarted(exit_code), unstarted))
-            }
-            Some(_) | None => Err(Failure::new(Exit::General, "the daemon did not confirm the session")),
-        }
-    }
-
     /// Runs until the process ends or the user presses the detach keys.
     pub(super) async fn follow(self) -> Result<Over, Failure> {
         let left_alone = |code| Ok(Over { code, has_ended: false });
@@ -217,13 +198,12 @@ pub(super) async fn pass_signals(
         refused += u32::from(matches!(number, nix::libc::SIGINT | nix::libc::SIGTERM));
         if refused == MAX_INTERRUPTS {
             following.abort();
-            let named = &of.spec.clone().unwrap_or_default().name;
+            let named = of.name();
             out::note(format!("container {named} ignores the signals and keeps running: shoal stop {named} ends it"));
             return Ok(Over { code: ExitCode::FAILURE, has_ended: false });
         }
-        let request = pb::SignalRequest { container: of.id, signal: number.to_string() };
         // The process may have ended in the meantime.
-        let _ = client.containers(Some(of.node)).signal(request).await;
+        let _ = life::send_signal(client, of, &number.to_string()).await;
     }
 }
 

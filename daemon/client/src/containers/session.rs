@@ -6,22 +6,13 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
+use super::Error;
 use crate::Client;
 
 /// How long a host may take to confirm a new size.
 const RESIZE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub type Output = Streaming<pb::ProcessOutput>;
-
-/// Why there is no session.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    #[error("{}", .0.message())]
-    Call(#[from] Status),
-    /// The exit code is the one that a shell has for the reason.
-    #[error("{why}")]
-    Unstarted { why: String, exit_code: Option<i32> },
-}
 
 /// Attaches to a container's first process. If it does not run, the session begins with its next start.
 pub async fn attach(

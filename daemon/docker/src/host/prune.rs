@@ -1,7 +1,6 @@
 //! Decides which containers, images and volumes a prune removes.
 
 use shoal_common::Invalid;
-use shoal_proto::pb;
 use std::time::{Duration, UNIX_EPOCH};
 
 use crate::{
@@ -37,12 +36,6 @@ impl Choice {
             && self.labels.iter().all(|label| has_label(labels, label))
             && !self.without_labels.iter().any(|label| has_label(labels, label))
     }
-
-    /// `all`: also images with a tag.
-    pub fn of_images(self, all: bool) -> pb::PruneImagesRequest {
-        let Self { created_before_ms, labels, without_labels } = self;
-        pb::PruneImagesRequest { all, dry_run: false, created_before_ms, labels, without_labels }
-    }
 }
 
 /// The value of a filter that is true or false.
@@ -52,13 +45,6 @@ pub fn flag(filters: &Filters, key: &str) -> Result<Option<bool>, Invalid> {
         [one] if truth(one).is_some() => Ok(truth(one)),
         other => Err(Invalid::new(format!("filters.{key}"), other.join(","), "true or false")),
     }
-}
-
-/// Whether it is a standalone container that does not run, and is not about to. The host removes those of tasks.
-pub fn is_stopped(container: &pb::Container) -> bool {
-    let has_ended = container.status.as_ref().is_some_and(|s| s.phase == "exited" && s.start == container.start);
-    let is_pod = container.spec.as_ref().is_some_and(|spec| spec.kind == "pod");
-    container.service == 0 && !is_pod && (has_ended || container.wanted == "created")
 }
 
 fn values(filters: &Filters, key: &str) -> Vec<String> {

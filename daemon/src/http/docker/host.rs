@@ -1,6 +1,7 @@
 //! This host: what a client asks first.
 
 use axum::response::{IntoResponse as _, Response};
+use shoal_client::state::Membership;
 use shoal_docker::{
     system::{Component, Details, HostInfo, Named, Plugins, SystemVersion, architecture},
     text::rfc3339,
@@ -70,12 +71,12 @@ impl Engine {
 
 /// The part of this host in its cluster, as Docker's command reads it.
 fn swarm(status: &pb::StatusReply) -> &'static str {
-    match (status.state.as_str(), status.role()) {
-        ("active", pb::Role::Manager) => "active/manager",
-        ("active", _) => "active/worker",
-        ("joining", _) => "pending",
-        ("error", _) => "error",
-        (_, _) => "inactive",
+    match Membership::of(status) {
+        Some(Membership::Active) if status.role() == pb::Role::Manager => "active/manager",
+        Some(Membership::Active) => "active/worker",
+        Some(Membership::Joining) => "pending",
+        Some(Membership::Failed) => "error",
+        Some(Membership::Inactive) | None => "inactive",
     }
 }
 

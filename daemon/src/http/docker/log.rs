@@ -2,7 +2,8 @@
 
 use axum::{http::StatusCode, response::Response};
 use futures::{Stream, StreamExt as _, future::ready, stream, stream::BoxStream};
-use shoal_common::Invalid;
+use shoal_client::state::ContainerExt as _;
+use shoal_common::{Invalid, NodeId, ServiceId, WorkloadId, container::Phase};
 use shoal_docker::{id, text::rfc3339};
 use shoal_proto::pb;
 use tonic::{Status, codegen::Bytes};
@@ -126,7 +127,7 @@ impl Engine {
         let found = self.one_container(name).await?;
         let tty = found.spec.as_ref().and_then(|spec| spec.container.as_ref()).is_some_and(|c| c.tty);
         let wanted = Wanted::of(query, tty)?;
-        let has_run = found.status.as_ref().is_some_and(|status| status.phase != "created");
+        let has_run = found.phase() != Some(Phase::Created);
         if !has_run && !wanted.follow {
             return Ok(wanted.reply(stream::empty(), version));
         }
@@ -144,7 +145,7 @@ impl Engine {
     }
 
     pub(super) async fn task_logs(&self, name: &str, query: &Query, version: Version) -> Answer<Response> {
-        self.service_logs(&format!("svc-{}", self.one_task(name).await?.service), name, query, version).await
+        self.service_logs(&ServiceId(self.one_task(name).await?.service).to_string(), name, query, version).await
     }
 
     /// `name` is the service again, or one of its tasks.
@@ -168,9 +169,9 @@ impl Engine {
                 // Docker's command asks for these, and replaces them by names.
                 details: format!(
                     "com.docker.swarm.node.id={},com.docker.swarm.service.id={},com.docker.swarm.task.id={}",
-                    id::long(&format!("node-{}", reply.node_id)),
-                    id::long(&format!("svc-{}", service.id)),
-                    id::long(&format!("task-{}", reply.task_id))
+                    id::long(&NodeId(reply.node_id).to_string()),
+                    id::long(&ServiceId(service.id).to_string()),
+                    id::long(&WorkloadId(reply.task_id).to_string())
                 ),
                 time_ms: reply.time_ms,
                 stderr: reply.stderr || is_gap,

@@ -2,16 +2,14 @@
 
 use futures::future::join_all;
 use shoal_client::{networks, request_id};
+use shoal_common::NetworkId;
 use shoal_docker::{
-    filters::{
-        Filters,
-        network::{fits, has_label, is_predefined},
-    },
+    filters::{Filters, network::fits},
     id,
     network::{Network, PREDEFINED, predefined},
     swarm::{
         network::{self, Networks},
-        objects::{NetworkCreated, NetworksPruned},
+        objects::NetworkCreated,
     },
 };
 use shoal_proto::pb;
@@ -21,7 +19,7 @@ use std::{
 };
 use tonic::{Code, Status};
 
-use super::{Answer, Engine, log::time, query::Query, refusal::Refusal};
+use super::{Answer, Engine, query::Query, refusal::Refusal};
 
 /// Networks that [`Cache`] holds before it begins again: more than one for each host of the largest cluster.
 const CACHED_MAX: usize = 1 << 15;
@@ -54,7 +52,8 @@ impl Engine {
     /// Leaves out those that were removed.
     pub(super) async fn networks_of(&self, ids: BTreeSet<u64>) -> Answer<Networks> {
         let mut known = self.networks.some(&ids);
-        let missing: Vec<_> = ids.iter().filter(|id| !known.0.contains_key(id)).map(|id| format!("net-{id}")).collect();
+        let missing: Vec<_> =
+            ids.iter().filter(|id| !known.0.contains_key(id)).map(|id| NetworkId(*id).to_string()).collect();
         if missing.is_empty() {
             return Ok(known);
         }
@@ -97,36 +96,11 @@ impl Engine {
     pub(super) async fn create_network(&self, body: &[u8]) -> Answer<NetworkCreated> {
         let request = pb::CreateNetworkRequest { spec: Some(network::parse_create(body)?), request_id: request_id() };
         let id = self.client.hosts().create_host_network(request).await?.into_inner().id;
-        Ok(NetworkCreated { id: id::long(&format!("net-{id}")), warning: String::new() })
+        Ok(NetworkCreated { id: id::long(&NetworkId(id).to_string()), warning: String::new() })
     }
 
     pub(super) async fn remove_network(&self, name: &str) -> Answer<()> {
-        let request = pb::RemoveNetworkRequest { network: id::own(name), node: String::new() };
-        self.client.hosts().remove_host_network(request).await.map(drop).map_err(about(name))
-    }
-
-    pub(super) async fn prune_networks(&self, query: &Query) -> Answer<NetworksPruned> {
-        let filters = Filters::parse(query.text("filters"))?;
-        filters.allow(&["label", "label!", "until"])?;
-        let until = filters.values("until").map(until_ms).collect::<Answer<Vec<_>>>()?.into_iter().min();
-        let mut removed = Vec::new();
-        for network in networks::list(&self.client, &[], "").await? {
-            let Some(spec) = &network.spec else { continue };
-            let is_wanted = filters.labels("label", &spec.labels)
-                && !filters.values("label!").any(|label| has_label(&spec.labels, label))
-                && until.is_none_or(|until| network.created_ms < until);
-            if !is_wanted || is_predefined(&network) || !network.users.is_empty() {
-                continue;
-            }
-            let request = pb::RemoveNetworkRequest { network: format!("net-{}", network.id), node: String::new() };
-            match self.client.hosts().remove_host_network(request).await {
-                Ok(_) => removed.push(spec.name.clone()),
-                // A service without tasks uses it, or this host is no manager, or somebody else was faster.
-                Err(s) if matches!(s.code(), Code::FailedPrecondition | Code::PermissionDenied | Code::NotFound) => {}
-                Err(status) => return Err(status.into()),
-            }
-        }
-        Ok(NetworksPruned { networks_deleted: removed })
+        networks::remove(&self.client, &id::own(name), "").await.map_err(about(name))
     }
 
     pub(super) async fn connect(&self, name: &str, body: &[u8]) -> Answer<()> {
@@ -150,11 +124,6 @@ fn missing(name: &str) -> Refusal {
 
 fn about(name: &str) -> impl Fn(Status) -> Refusal {
     move |status| if status.code() == Code::NotFound { missing(name) } else { status.into() }
-}
-
-/// Seconds since 1970.
-fn until_ms(text: &str) -> Answer<u64> {
-    Ok(time("until", text)?)
 }
 
 fn is_wanted(filters: &Filters, network: &pb::Network) -> bool {

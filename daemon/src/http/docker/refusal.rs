@@ -4,8 +4,10 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
+use shoal_client::containers;
 use shoal_common::Invalid;
 use shoal_docker::{swarm::Refused, system::ErrorResponse};
+use shoal_rt::not_a_manager;
 use tonic::{Code, Status};
 
 use crate::http;
@@ -64,7 +66,7 @@ impl From<Status> for Refusal {
             Code::InvalidArgument => Self::new(StatusCode::BAD_REQUEST, message),
             Code::PermissionDenied => Self::new(StatusCode::FORBIDDEN, message),
             // Clients look for Docker's first sentence.
-            Code::FailedPrecondition if is_about_the_host(message) => Self::new(
+            Code::FailedPrecondition if not_a_manager::is_in(&status) => Self::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 format!("This node is not a swarm manager. Shoal says: {message}"),
             ),
@@ -75,9 +77,11 @@ impl From<Status> for Refusal {
     }
 }
 
-/// Whether the host cannot answer because it is no manager, or in no cluster. Other preconditions are about an object.
-fn is_about_the_host(message: &str) -> bool {
-    ["this host is not a manager", "this host is in no cluster", "this host was removed", "this manager has no cluster"]
-        .iter()
-        .any(|beginning| message.starts_with(beginning))
+impl From<containers::Error> for Refusal {
+    fn from(error: containers::Error) -> Self {
+        match error {
+            containers::Error::Call(status) => status.into(),
+            containers::Error::Unstarted { why, .. } => Self::new(StatusCode::BAD_REQUEST, why),
+        }
+    }
 }

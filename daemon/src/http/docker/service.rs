@@ -4,7 +4,7 @@ use axum::http::HeaderMap;
 use futures::future::try_join_all;
 use serde_json::Value;
 use shoal_client::{request_id, services};
-use shoal_common::Invalid;
+use shoal_common::{Invalid, ServiceId};
 use shoal_docker::{
     filters::Filters,
     id,
@@ -59,7 +59,7 @@ impl Engine {
             self.client.control().create_service(pb::CreateServiceRequest { spec: Some(spec), request_id }).await;
         let pb::CreateServiceReply { id, mut warnings, .. } = reply?.into_inner();
         warnings.extend(login);
-        Ok(Written { id: id::long(&format!("svc-{id}")), warnings })
+        Ok(Written { id: id::long(&ServiceId(id).to_string()), warnings })
     }
 
     pub(super) async fn update_service(
@@ -81,7 +81,7 @@ impl Engine {
         }
         let login = self.unused_login(headers, &spec).await;
         let request = pb::UpdateServiceRequest {
-            service: format!("svc-{}", present.id),
+            service: ServiceId(present.id).to_string(),
             version: present.version,
             spec: Some(spec),
             request_id: request_id(),

@@ -2,7 +2,8 @@
 
 use axum::response::Response;
 use futures::future::try_join_all;
-use shoal_client::services;
+use shoal_client::{services, state::TaskExt as _};
+use shoal_common::{ServiceId, task::TaskState};
 use shoal_docker::{filters::Filters, id, swarm::task::Tasks};
 use shoal_proto::pb;
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +47,7 @@ impl Engine {
 
     pub(super) async fn task(&self, id: &str) -> Answer<Response> {
         let found = [self.one_task(id).await?];
-        let service = self.some_services([format!("svc-{}", found[0].service)]).await?;
+        let service = self.some_services([ServiceId(found[0].service).to_string()]).await?;
         let networks = self.networks_of(networks(&found)).await?;
         Ok(json(Ok(Tasks::new(&found, &service).shown(&networks).pop())))
     }
@@ -78,7 +79,7 @@ impl Engine {
 }
 
 fn of_service(id: u64) -> pb::ListTasksRequest {
-    pb::ListTasksRequest { service: format!("svc-{id}"), node: String::new() }
+    pb::ListTasksRequest { service: ServiceId(id).to_string(), node: String::new() }
 }
 
 fn networks(tasks: &[pb::Task]) -> BTreeSet<u64> {
@@ -88,7 +89,7 @@ fn networks(tasks: &[pb::Task]) -> BTreeSet<u64> {
 /// The services that have running tasks of an earlier version.
 fn updating(tasks: &[pb::Task], services: &[pb::Service]) -> BTreeSet<String> {
     let versions: BTreeMap<u64, u64> = services.iter().map(|service| (service.id, service.spec_version)).collect();
-    let runs = |task: &&pb::Task| task.status.as_ref().is_some_and(|status| status.state() == pb::TaskState::Running);
+    let runs = |task: &&pb::Task| task.state() == Some(TaskState::Running);
     let is_old = |task: &&pb::Task| versions.get(&task.service).is_some_and(|newest| *newest != task.spec_version);
-    tasks.iter().filter(runs).filter(is_old).map(|task| format!("svc-{}", task.service)).collect()
+    tasks.iter().filter(runs).filter(is_old).map(|task| ServiceId(task.service).to_string()).collect()
 }

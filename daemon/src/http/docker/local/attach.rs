@@ -5,11 +5,12 @@ use futures::future::pending;
 use shoal_client::{
     Client,
     containers::{
-        life::{Until, coming_start, runs, until},
-        phase,
         session::{self, Output},
+        wait::{Start, Until, until},
     },
+    state::ContainerExt as _,
 };
+use shoal_common::container::Phase;
 use shoal_docker::{
     container::client_config::ClientConfig,
     host::{exec::window, keys::Keys},
@@ -45,7 +46,7 @@ impl Engine {
             true => Some(session::attach(&self.client, &container, window(sent.console_size), queued).await?),
             false => None,
         };
-        let with_logs = query.is_set("logs") && phase(&container) != "created";
+        let with_logs = query.is_set("logs") && container.phase() != Some(Phase::Created);
         let attached = Attached {
             client: self.client.clone(),
             container,
@@ -110,12 +111,12 @@ impl Attached {
 
     /// Waits until the container runs. False if it fails to start, or is removed before.
     async fn starts(&self) -> bool {
-        if runs(&self.container) {
+        if self.container.runs() {
             return true;
         }
-        let start = coming_start(&self.container);
+        let start = Start::coming(&self.container);
         match until(&self.client, start, Until::Started).await {
-            Ok(Some(pb::Container { status: Some(status), .. })) => status.start >= start.start && !status.unstarted,
+            Ok(Some(pb::Container { status: Some(status), .. })) => status.start >= start.number && !status.unstarted,
             // The session does not depend on managers.
             Ok(_) | Err(_) => true,
         }

@@ -1,6 +1,10 @@
 //! The containers of this host, with those of its tasks.
 
-use shoal_client::containers::{correct_phases, descriptions, details};
+use shoal_client::{
+    containers::{correct_phases, descriptions, details},
+    state::ContainerExt as _,
+};
+use shoal_common::{NetworkId, container::Phase};
 use shoal_docker::{
     container::{self, Row, for_api, long_id, summary},
     filters::Filters,
@@ -22,18 +26,17 @@ impl Engine {
         filters.allow(&FILTERS)?;
         let found = self.client.hosts().list_containers(pb::ListContainersRequest::default()).await?;
         let mut found = found.into_inner().containers;
-        found.retain(|container| !is_pod(container));
+        found.retain(|container| !container.is_pod());
         found.sort_by_key(|container| Reverse(container.id));
         let described = descriptions(&self.client, &mut found).await;
         let limit = query.text("limit").parse().ok().filter(|limit| *limit > 0);
         let all = query.is_set("all") || limit.is_some() || filters.has("status");
         let now = now().0;
-        let called =
-            |name: &str| found.iter().find(|c| name_of(c) == name || format!("task-{}", c.id) == id::own(name));
+        let called = |name: &str| found.iter().find(|c| c.name() == name || c.id().to_string() == id::own(name));
         let wanted = found.iter().filter(|container| {
             let mut row = container::row(container, described.get(&container.id), now);
             container::lengthen_ids(&mut row.labels);
-            (all || matches!(row.state.as_str(), "running" | "restarting" | "paused"))
+            (all || container.runs())
                 && is_wanted(&filters, container, &row)
                 && filters.any("before", |name| called(name).is_some_and(|other| container.id < other.id))
                 && filters.any("since", |name| called(name).is_some_and(|other| container.id > other.id))
@@ -55,16 +58,8 @@ impl Engine {
         let found = self.client.hosts().list_containers(request).await;
         let mut found = found.map_err(|status| Refusal::from(status).about("container", name))?.into_inner().containers;
         correct_phases(&self.client, &mut found).await;
-        found.into_iter().find(|found| !is_pod(found)).ok_or_else(|| Refusal::missing("container", name))
+        found.into_iter().find(|found| !found.is_pod()).ok_or_else(|| Refusal::missing("container", name))
     }
-}
-
-fn name_of(container: &pb::Container) -> &str {
-    container.spec.as_ref().map_or("", |spec| &spec.name)
-}
-
-fn is_pod(container: &pb::Container) -> bool {
-    container.spec.as_ref().is_some_and(|spec| spec.kind == "pod")
 }
 
 fn is_wanted(filters: &Filters, container: &pb::Container, row: &Row) -> bool {
@@ -72,11 +67,11 @@ fn is_wanted(filters: &Filters, container: &pb::Container, row: &Row) -> bool {
     let repository = image.split('@').next().unwrap_or(image);
     let repository = repository.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(repository, |(r, _)| r);
     let networks: Vec<String> =
-        container.endpoints.iter().map(|endpoint| format!("net-{}", endpoint.network)).collect();
+        container.endpoints.iter().map(|endpoint| NetworkId(endpoint.network).to_string()).collect();
     let networks: Vec<&str> = row.networks.split(',').chain(networks.iter().map(String::as_str)).collect();
     let mounts = container.spec.iter().filter_map(|spec| spec.container.as_ref()).flat_map(|c| &c.mounts);
     let mounts: Vec<&str> = mounts.flat_map(|mount| [mount.source.as_str(), mount.target.as_str()]).collect();
-    let ended = container.status.as_ref().filter(|status| status.phase == "exited");
+    let ended = container.status.as_ref().filter(|_| container.phase() == Some(Phase::Exited));
     let code = ended.and_then(|status| status.exit_code).map(|code| code.to_string());
     filters.begins("id", &[&row.id, &long_id(container.id)])
         // Docker's names begin with a slash, and patterns may have it or not.

@@ -11,7 +11,7 @@ use futures::future::pending;
 use shoal_client::{
     Client,
     containers::{
-        details,
+        Error, details,
         session::{self, Output},
     },
 };
@@ -162,8 +162,8 @@ impl Process {
     async fn start(&mut self, client: &Client, input: ReceiverStream<pb::AttachInput>) -> Result<Output, String> {
         session::exec(client, self.node, self.exec.start.clone(), self.exec.size, input).await.map_err(|error| {
             self.exit_code = match error {
-                session::Error::Unstarted { exit_code, .. } => exit_code.or(Some(NOT_STARTED)),
-                session::Error::Call(_) => Some(NOT_STARTED),
+                Error::Unstarted { exit_code, .. } => exit_code.or(Some(NOT_STARTED)),
+                Error::Call(_) => Some(NOT_STARTED),
             };
             error.to_string()
         })

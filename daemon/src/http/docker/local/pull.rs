@@ -29,8 +29,7 @@ impl Engine {
         }
         let (client, has_login) = (self.client.clone(), headers.contains_key("x-registry-auth"));
         let before = images::settings(&client, &name).await.ok().and_then(|before| before.image).map(|image| image.id);
-        let request = pb::PullImageRequest { reference: name.clone(), platform: query.text("platform").to_owned() };
-        let mut steps = images::pull(&client, request).boxed();
+        let mut steps = images::pull(&client, &name, query.text("platform")).boxed();
         // Clients notice an error best in the status, so the head waits until the registry has begun to send.
         let first = steps.next().await.transpose().map_err(|status| refusal(&status, has_login))?;
         let head = Progress::status(format!("Pulling from {name}"));
@@ -55,15 +54,15 @@ fn pulled(name: &str, image: &pb::InspectImageReply, id_before: Option<&str>) ->
     digest.into_iter().chain([status]).map(Progress::status).collect()
 }
 
-/// The call has one code for all that a registry may answer, so its status is read from the text.
 fn refusal(status: &Status, has_login: bool) -> Refusal {
-    let answers = |code: u16| status.message().contains(&format!(" answers {code}"));
-    match status.code() {
-        Code::FailedPrecondition if answers(404) => Refusal::new(StatusCode::NOT_FOUND, status.message()),
-        Code::FailedPrecondition if has_login && (answers(401) || answers(403)) => {
+    match images::registry_status(status) {
+        Some(404) => Refusal::new(StatusCode::NOT_FOUND, status.message()),
+        Some(401 | 403) if has_login => {
             Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, format!("{} ({OWN_LOGINS})", status.message()))
         }
-        Code::FailedPrecondition => Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, status.message()),
+        _ if status.code() == Code::FailedPrecondition => {
+            Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, status.message())
+        }
         _ => status.clone().into(),
     }
 }

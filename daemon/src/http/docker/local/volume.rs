@@ -1,26 +1,27 @@
 //! The volumes of this host.
 
 use axum::http::StatusCode;
+use shoal_client::volumes;
 use shoal_docker::{
     filters::Filters,
     host::volume::{Creation, retain},
     volume::{Volume, VolumeList, inspected},
 };
-use shoal_proto::pb;
-use tonic::{Code, Status};
+use tonic::Code;
 
 use crate::http::docker::{Answer, Engine, query::Query, refusal::Refusal};
 
 impl Engine {
     pub(super) async fn volumes(&self, query: &Query) -> Answer<VolumeList> {
         let filters = Filters::parse(query.text("filters"))?;
-        let mut found = self.list_volumes(Vec::new()).await?;
+        let mut found = volumes::list(&self.client, None, &[]).await?;
         retain(&mut found, &filters)?;
         Ok(VolumeList { volumes: found.iter().map(inspected).collect(), warnings: Vec::new() })
     }
 
     pub(super) async fn volume(&self, name: &str) -> Answer<Volume> {
-        let found = self.list_volumes(vec![name.to_owned()]).await.map_err(|refusal| refusal.about("volume", name))?;
+        let found = volumes::list(&self.client, None, &[name.to_owned()]).await;
+        let found = found.map_err(|status| Refusal::from(status).about("volume", name))?;
         found.first().map(inspected).ok_or_else(|| Refusal::missing("volume", name))
     }
 
@@ -36,21 +37,11 @@ impl Engine {
     }
 
     pub(super) async fn remove_volume(&self, name: &str, query: &Query) -> Answer<StatusCode> {
-        match self.delete_volume(name).await {
+        match volumes::remove(&self.client, None, name).await {
             Err(status) if !(query.is_set("force") && status.code() == Code::NotFound) => {
                 Err(Refusal::from(status).about("volume", name))
             }
             Ok(()) | Err(_) => Ok(StatusCode::NO_CONTENT),
         }
-    }
-
-    pub(super) async fn delete_volume(&self, name: &str) -> Result<(), Status> {
-        let request = pb::RemoveVolumeRequest { name: name.to_owned(), is_moved: false };
-        self.client.containers(None).remove_volume(request).await.map(drop)
-    }
-
-    pub(super) async fn list_volumes(&self, volumes: Vec<String>) -> Answer<Vec<pb::HostVolume>> {
-        let request = pb::ListVolumesRequest { volumes };
-        Ok(self.client.containers(None).list_volumes(request).await?.into_inner().volumes)
     }
 }

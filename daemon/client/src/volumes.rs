@@ -1,0 +1,91 @@
+//! The volumes of hosts, and the claims that tie tasks to them. Where a node is optional, `None` is the daemon's own
+//! host, which answers without managers too.
+
+pub mod moving;
+
+use futures::{SinkExt as _, Stream, StreamExt as _, TryStreamExt as _, channel::mpsc, stream};
+use shoal_common::NodeId;
+use shoal_proto::pb;
+use std::{pin::pin, time::Duration};
+use tokio::time::timeout;
+use tonic::{Code, Status};
+
+use crate::{Client, state::ClaimExt as _};
+
+/// How long a prune waits for the managers' list of claims.
+const CLAIMS_TIMEOUT: Duration = Duration::from_secs(3);
+/// How many chunks of an archive may be read before the host takes them.
+const MAX_CHUNKS_AHEAD: usize = 8;
+
+/// Lists the volumes with these names, or all volumes if there are no names.
+pub async fn list(client: &Client, node: Option<NodeId>, names: &[String]) -> Result<Vec<pb::HostVolume>, Status> {
+    let request = pb::ListVolumesRequest { volumes: names.to_vec() };
+    Ok(client.containers(node.map(|node| node.0)).list_volumes(request).await?.into_inner().volumes)
+}
+
+pub async fn remove(client: &Client, node: Option<NodeId>, name: &str) -> Result<(), Status> {
+    let request = pb::RemoveVolumeRequest { name: name.to_owned(), is_moved: false };
+    client.containers(node.map(|node| node.0)).remove_volume(request).await.map(drop)
+}
+
+/// Streams the content of a volume as a tar archive.
+pub async fn export(
+    client: &Client,
+    node: Option<NodeId>,
+    request: pb::ExportVolumeRequest,
+) -> Result<impl Stream<Item = Result<Vec<u8>, Status>> + use<>, Status> {
+    Ok(client.disk(node.map(|node| node.0)).export_volume(request).await?.into_inner().map_ok(|chunk| chunk.data))
+}
+
+/// Creates the volume that `first` names from a tar archive, and returns the id of the new volume instance. If `archive`
+/// fails, the host misses its end and creates no volume.
+pub async fn import<E: From<Status>>(
+    client: &Client,
+    node: Option<NodeId>,
+    first: pb::VolumeChunk,
+    archive: impl Stream<Item = Result<Vec<u8>, E>>,
+) -> Result<u64, E> {
+    let (mut sender, receiver) = mpsc::channel(MAX_CHUNKS_AHEAD);
+    let feed = async move {
+        let rest = archive.map_ok(|data| pb::VolumeChunk { data, ..Default::default() });
+        let mut chunks = pin!(stream::iter([Ok(first)]).chain(rest));
+        // A send fails once the call has ended, and the call's answer says why.
+        while let Some(chunk) = chunks.try_next().await?
+            && sender.send(chunk).await.is_ok()
+        {}
+        Ok::<(), E>(())
+    };
+    let mut host = client.disk(node.map(|node| node.0));
+    let mut call = pin!(host.import_volume(receiver));
+    let answer = tokio::select! {
+        biased;
+        fed = feed => {
+            fed?;
+            call.await
+        }
+        answer = &mut call => answer,
+    };
+    Ok(answer?.into_inner().copy)
+}
+
+/// Lists the claims on one node, or on all if `node` is empty. A daemon of an earlier release has none.
+pub async fn claims(client: &Client, node: &str) -> Result<Vec<pb::Claim>, Status> {
+    match client.control().list_claims(pb::ListClaimsRequest { node: node.to_owned() }).await {
+        Err(status) if status.code() == Code::Unimplemented => Ok(Vec::new()),
+        answer => Ok(answer?.into_inner().claims),
+    }
+}
+
+/// Like [`claims`], but lists only those of replicas that have to wait if the node takes no tasks.
+pub async fn replica_claims(client: &Client, node: &str) -> Result<Vec<pb::Claim>, Status> {
+    let mut claims = claims(client, node).await?;
+    claims.retain(|claim| claim.used && !claim.global);
+    Ok(claims)
+}
+
+/// Lists the claims whose data no host reports. The list is empty on a worker, or if no manager answers.
+pub(crate) async fn missing_claims(client: &Client) -> Vec<pb::Claim> {
+    let mut claims = timeout(CLAIMS_TIMEOUT, claims(client, "")).await.ok().and_then(Result::ok).unwrap_or_default();
+    claims.retain(|claim| claim.used && claim.is_missing());
+    claims
+}

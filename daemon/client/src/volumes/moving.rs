@@ -1,0 +1,284 @@
+//! Moves volumes to another host: stops their tasks, copies the data, and starts the tasks there.
+//!
+//! One entry of the log switches the tasks to the new volume instances. Until then the old instances count, and the
+//! managers keep the tasks stopped only while this process renews its lease. So the process may end at any moment.
+
+use futures::TryStreamExt as _;
+use shoal_common::NodeId;
+use shoal_proto::pb::{self, move_data_request::Step};
+use shoal_rt::connect::root_cause;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    error::Error as _,
+    time::Duration,
+};
+use tokio::time::{Instant, sleep};
+use tonic::{Code, Status};
+
+use super::{claims, export, import, list, remove};
+use crate::{
+    Client,
+    nodes::{self, NamedNode},
+    request_id, services,
+    state::ClaimExt as _,
+    wait,
+};
+
+/// This is well within the 30 s after which the managers end the lease.
+const RENEW_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the old host may take to learn that its volume instance is no longer claimed.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How many hosts an error lists if none takes the volumes.
+const MAX_REFUSALS_SHOWN: usize = 5;
+
+/// The progress of a move.
+#[derive(Debug, Clone, Copy)]
+pub enum Event<'a> {
+    /// The tasks of these slots are being stopped.
+    Stopping(&'a [String]),
+    /// This many bytes of the volume have been copied so far.
+    Copying { volume: &'a str, bytes: u64 },
+    /// The move has failed, and its new instance of the volume could not be removed.
+    LeftBehind { volume: &'a str, host: &'a str, why: &'a Status },
+}
+
+/// A move that has begun: the managers are stopping its tasks.
+#[derive(Debug)]
+pub struct Move<'a> {
+    client: &'a Client,
+    request: pb::MoveDataRequest,
+    volumes: Vec<pb::HostVolume>,
+    from: NamedNode,
+    to: NamedNode,
+    slots: Vec<String>,
+}
+
+/// A move whose tasks use the new volume instances.
+#[derive(Debug)]
+pub struct Moved<'a> {
+    client: &'a Client,
+    pub volumes: Vec<String>,
+    pub from: NamedNode,
+    pub to: NamedNode,
+    slots: Vec<String>,
+}
+
+/// The host on which tasks use these volumes, or the daemon's own if no task does.
+pub async fn source(client: &Client, volumes: &BTreeSet<String>) -> Result<NamedNode, Status> {
+    let claims = claims(client, "").await?;
+    let named = claims.iter().filter(|claim| !claim.is_missing() && volumes.contains(&claim.volume));
+    let hosts: BTreeMap<NodeId, &str> = named.map(|claim| (NodeId(claim.node), claim.host.as_str())).collect();
+    if hosts.len() > 1 {
+        let hosts = Vec::from_iter(hosts.into_values()).join(", ");
+        return Err(Status::invalid_argument(format!("tasks use these volumes on {hosts}: choose one with --node")));
+    }
+    nodes::one(client, &hosts.keys().next().map_or_else(|| nodes::SELF.to_owned(), NodeId::to_string)).await
+}
+
+/// Divides the claimed volumes of one host into the groups that have to move together: the volumes of one slot, and so
+/// those of all slots that share one.
+pub fn groups(claims: &[pb::Claim]) -> Vec<BTreeSet<String>> {
+    let mut by_slot: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
+    for claim in claims.iter().filter(|claim| !claim.is_missing()) {
+        by_slot.entry(&claim.slot).or_default().insert(claim.volume.clone());
+    }
+    by_slot.into_values().fold(Vec::new(), |groups: Vec<BTreeSet<String>>, own| {
+        let (mut apart, joined): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| group.is_disjoint(&own));
+        apart.push(joined.into_iter().flatten().chain(own).collect());
+        apart
+    })
+}
+
+impl<'a> Move<'a> {
+    /// After an error, no task was stopped.
+    pub async fn begin(
+        client: &'a Client,
+        names: &BTreeSet<String>,
+        from: &NamedNode,
+        to: NamedNode,
+    ) -> Result<Self, Status> {
+        if from.id == to.id {
+            return Err(Status::failed_precondition(format!("the data is on {} already", to.name)));
+        }
+        let refused = |name: &str, why: &str| Status::failed_precondition(format!("volume {name} cannot move: {why}"));
+        let names = Vec::from_iter(names.iter().cloned());
+        let volumes = list(client, Some(from.id), &names).await;
+        let volumes = volumes.map_err(|why| reworded(&why, |why| format!("cannot copy from {}: {why}", from.name)))?;
+        if let Some(there) = list(client, Some(to.id), &[]).await?.iter().find(|there| names.contains(&there.name)) {
+            let why =
+                format!("{} has one of this name already ('shoal volume ls --node {0}' shows who uses it)", to.name);
+            return Err(refused(&there.name, &why));
+        }
+        let claims = claims(client, &from.id.to_string()).await?;
+        for volume in &volumes {
+            if !volume.options.is_empty() {
+                return Err(refused(&volume.name, "it is a file system of its own (--opt)"));
+            }
+            let is_slot = |user: &str| claims.iter().any(|claim| claim.volume == volume.name && claim.slot == user);
+            if let Some(user) = volume.users.iter().find(|user| !is_slot(user)) {
+                return Err(refused(&volume.name, &format!("{user} uses it, and would stay on {}", from.name)));
+            }
+        }
+        let (token, from) = (rand::random(), from.clone());
+        let request = pb::MoveDataRequest { token, from: from.id.0, to: to.id.0, volumes: names, ..Default::default() };
+        let mut begun = Self { client, request, volumes, from, to, slots: Vec::new() };
+        begun.slots = begun.step(Step::Begin, BTreeMap::new()).await?.slots;
+        Ok(begun)
+    }
+
+    /// Begins a move to any other host that takes the volumes. Hosts with fewer claims are tried first.
+    pub async fn begin_anywhere(
+        client: &'a Client,
+        names: &BTreeSet<String>,
+        from: &NamedNode,
+    ) -> Result<Self, Status> {
+        let (claims, mut nodes) = (claims(client, "").await?, nodes::list(client, &[]).await?);
+        nodes.retain(|node| {
+            node.id != from.id.0
+                && node.liveness() == pb::Liveness::Ready
+                && node.availability() == pb::Availability::Active
+        });
+        nodes.sort_by_cached_key(|node| claims.iter().filter(|claim| claim.node == node.id).count());
+        let mut refusals = Vec::new();
+        for node in nodes {
+            match Self::begin(client, names, from, node.into()).await {
+                Ok(begun) => return Ok(begun),
+                Err(refused) => refusals.push(format!("\n  {}", refused.message())),
+            }
+        }
+        refusals.truncate(MAX_REFUSALS_SHOWN);
+        let why = if refusals.is_empty() { " no other host is ready and active".to_owned() } else { refusals.concat() };
+        let names = Vec::from_iter(names.iter().map(String::as_str)).join(", ");
+        Err(Status::unknown(format!("no host takes volume {names} from {}:{why}", from.name)))
+    }
+
+    /// Copies the volumes, and switches their tasks to the new instances. The move is undone if the copy fails, or if
+    /// `interrupted` completes before it.
+    pub async fn finish(
+        self,
+        interrupted: impl Future<Output = ()>,
+        mut progress: impl FnMut(Event<'_>),
+    ) -> Result<Moved<'a>, Status> {
+        let mut instances = BTreeMap::new();
+        let mut outcome = tokio::select! {
+            copied = self.copy(&mut instances, &mut progress) => copied,
+            lost = self.renew() => Err(lost),
+            () = interrupted => Err(Status::cancelled("interrupted")),
+        };
+        if outcome.is_ok() {
+            outcome = self.step(Step::Finish, instances.clone()).await.map(drop);
+            // Only `Aborted` proves that the tasks were not switched. After any other error, both instances must stay.
+            if let Some(why) = outcome.as_ref().err().filter(|why| why.code() != Code::Aborted) {
+                let advice = "both hosts have the data now, and 'shoal volume claims' shows which one the tasks use";
+                return Err(reworded(why, |why| format!("{why}; {advice}")));
+            }
+        }
+        if let Err(why) = outcome {
+            self.undo(&instances, &mut progress).await;
+            return Err(reworded(&why, |why| format!("{why}; the data stays on {}", self.from.name)));
+        }
+        let Self { client, request, from, to, slots, .. } = self;
+        Ok(Moved { client, volumes: request.volumes, from, to, slots })
+    }
+
+    /// Adds the id of each new volume instance to `instances`.
+    async fn copy(
+        &self,
+        instances: &mut BTreeMap<String, u64>,
+        progress: &mut impl FnMut(Event<'_>),
+    ) -> Result<(), Status> {
+        if !self.slots.is_empty() {
+            progress(Event::Stopping(&self.slots));
+        }
+        while !self.step(Step::Renew, BTreeMap::new()).await?.stopping.is_empty() {
+            wait::pause().await;
+        }
+        for pb::HostVolume { name, labels, .. } in &self.volumes {
+            let (request, mut bytes) =
+                (pb::ExportVolumeRequest { name: name.clone(), force: false, for_move: true }, 0);
+            let archive = export(self.client, Some(self.from.id), request).await?.inspect_ok(|data| {
+                bytes += data.len() as u64;
+                progress(Event::Copying { volume: name, bytes });
+            });
+            let first = pb::VolumeChunk { name: name.clone(), labels: labels.clone(), data: Vec::new() };
+            instances.insert(name.clone(), import(self.client, Some(self.to.id), first, archive).await?);
+        }
+        Ok(())
+    }
+
+    /// Returns only when the lease has ended. It keeps trying while the managers do not answer.
+    async fn renew(&self) -> Status {
+        loop {
+            sleep(RENEW_INTERVAL).await;
+            match self.step(Step::Renew, BTreeMap::new()).await {
+                Err(status) if matches!(status.code(), Code::Aborted | Code::FailedPrecondition) => return status,
+                Ok(_) | Err(_) => {}
+            }
+        }
+    }
+
+    async fn undo(&self, instances: &BTreeMap<String, u64>, progress: &mut impl FnMut(Event<'_>)) {
+        // If no manager answers, the lease ends by itself.
+        let _ = self.step(Step::Cancel, BTreeMap::new()).await;
+        for volume in instances.keys() {
+            if let Err(why) = remove(self.client, Some(self.to.id), volume).await {
+                progress(Event::LeftBehind { volume, host: &self.to.name, why: &why });
+            }
+        }
+    }
+
+    async fn step(&self, step: Step, copies: BTreeMap<String, u64>) -> Result<pb::MoveDataReply, Status> {
+        let request =
+            pb::MoveDataRequest { step: step.into(), copies, request_id: request_id(), ..self.request.clone() };
+        Ok(self.client.control().move_data(request).await?.into_inner())
+    }
+}
+
+impl Moved<'_> {
+    /// Removes the volume instances on the old host. Returns an error for each one that is left.
+    pub async fn remove_old(&self) -> Vec<Status> {
+        let mut failures = Vec::new();
+        for name in &self.volumes {
+            let (begun, request) = (Instant::now(), pb::RemoveVolumeRequest { name: name.clone(), is_moved: true });
+            while let Err(why) = self.client.containers(Some(self.from.id.0)).remove_volume(request.clone()).await {
+                if why.code() == Code::Aborted || begun.elapsed() >= RELEASE_TIMEOUT {
+                    let host = &self.from.name;
+                    failures.push(reworded(&why, |why| format!("the old instance of {name} is left on {host}: {why}")));
+                    break;
+                }
+                wait::pause().await;
+            }
+        }
+        failures
+    }
+
+    /// The services whose tasks start again now. Jobs are left out: they run when they are due.
+    pub async fn services(&self) -> Result<Vec<pb::Service>, Status> {
+        let names: BTreeSet<&str> = self.slots.iter().filter_map(|slot| Some(slot.rsplit_once('.')?.0)).collect();
+        let mut all = services::list(self.client, &[]).await?;
+        all.retain(|of| of.spec.as_ref().is_some_and(|spec| spec.job.is_none() && names.contains(spec.name.as_str())));
+        Ok(all)
+    }
+}
+
+/// The same error with more context in its message.
+fn reworded(status: &Status, message: impl FnOnce(&str) -> String) -> Status {
+    match status.source() {
+        Some(broken) => Status::unavailable(message(&format!("the connection broke: {}", root_cause(broken)))),
+        None => Status::new(status.code(), message(status.message())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn volumes_of_one_slot_and_of_slots_that_share_one_move_together() {
+        let claims =
+            [("a.1", "one"), ("a.1", "two"), ("b.1", "own"), ("c.1", "three"), ("d.1", "two"), ("d.1", "three")]
+                .map(|(slot, volume)| pb::Claim { slot: slot.into(), volume: volume.into(), ..Default::default() });
+        let groups: Vec<String> = groups(&claims).into_iter().map(|g| Vec::from_iter(g).join(" ")).collect();
+        assert_eq!(groups, ["own", "one three two"]);
+    }
+}
