@@ -3,6 +3,7 @@
 
 mod client;
 mod docs;
+mod workflows;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

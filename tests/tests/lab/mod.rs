@@ -7,6 +7,7 @@ mod corpus;
 mod diagnosis;
 mod disk;
 mod docker_networking;
+mod doors;
 mod encrypted;
 mod engine;
 mod files;

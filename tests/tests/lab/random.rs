@@ -21,7 +21,7 @@ const NETWORKS: &[&str] = &["bridge-1", "bridge-2", "overlay-1", "overlay-2"];
 /// these from `run`.
 const REFUSALS: &[i32] = &[3, 4, 8, 125];
 
-fn of_env(name: &str, usual: u64) -> anyhow::Result<u64> {
+pub(super) fn of_env(name: &str, usual: u64) -> anyhow::Result<u64> {
     env::var(name).map_or(Ok(usual), |given| given.parse().with_context(|| format!("{name}={given}")))
 }
 
