@@ -26,7 +26,7 @@ use super::{
 use crate::{
     failure::{Exit, Failure},
     out,
-    progress::pull::{Shown, pull},
+    progress::pull::{PullDisplay, pull},
 };
 
 /// Size of one chunk; gRPC servers refuse messages of 4 MiB.
@@ -39,11 +39,15 @@ type Reader = Pin<Box<dyn AsyncRead + Send>>;
 pub(super) async fn run(client: &Client, verb: &Image) -> Result<(), Failure> {
     match verb {
         Image::Pull(p) => {
-            let image =
-                pull(client, &p.reference, p.platform.as_ref(), if p.quiet { Shown::Nothing } else { Shown::InPlace })
-                    .await?
-                    .image
-                    .unwrap_or_default();
+            let image = pull(
+                client,
+                &p.reference,
+                p.platform.as_ref(),
+                if p.quiet { PullDisplay::Nothing } else { PullDisplay::InPlace },
+            )
+            .await?
+            .image
+            .unwrap_or_default();
             if p.quiet { out::line(image.id) } else { out::line(format!("{} is {}", p.reference, image.id)) }
         }
         Image::Load(l) => load(client, l).await,
@@ -158,7 +162,7 @@ async fn rm(client: &Client, a: &Rm) -> Result<(), Failure> {
     };
     let show = |target: &Target, results: Vec<Result<&String, Failure>>| {
         results.iter().flatten().try_for_each(|reference| out::line(target.says(reference)))?;
-        target.told(results.into_iter().filter_map(Result::err))
+        target.report_all(results.into_iter().filter_map(Result::err))
     };
     on_each(&targets(client, &a.nodes).await?, remove, show).await
 }

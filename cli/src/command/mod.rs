@@ -164,7 +164,7 @@ where
             Err(f) => failures.push(f),
         }
     }
-    told(failures)
+    report_all(failures)
 }
 
 /// Like [`each`], but for several names at the same time. A container takes about 0.1 s, so 300 in a row would take 30
@@ -182,7 +182,7 @@ where
             Err(f) => failures.push(f),
         }
     }
-    told(failures)
+    report_all(failures)
 }
 
 /// Like [`each`], but prints what was found before the errors.
@@ -206,10 +206,10 @@ where
     {
         failures.insert(0, f);
     }
-    told(failures)
+    report_all(failures)
 }
 
-fn told(failures: Vec<Failure>) -> Result<(), Failure> {
+fn report_all(failures: Vec<Failure>) -> Result<(), Failure> {
     let mut failures = failures.into_iter();
     match failures.next() {
         None => Ok(()),

@@ -42,12 +42,12 @@ pub(super) async fn run(daemon: &Connection, verb: &Node) -> Result<(), Failure>
         Node::Rm(rm) => {
             each(&rm.names.nodes, |name| async move {
                 let node = resolve_self(client, &name).await?;
-                let held = replica_claims(client, &node).await?;
+                let claimed = replica_claims(client, &node).await?;
                 client
                     .control()
                     .remove_node(pb::RemoveNodeRequest { node, force: rm.force, request_id: request_id() })
                     .await?;
-                claims::note_removed(client, held).await;
+                claims::note_removed(client, claimed).await;
                 Ok(name)
             })
             .await
@@ -130,13 +130,13 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
         return Err(Failure::usage("move-data: it belongs to --availability drain"));
     }
     let node = request.node.clone();
-    let held = if drains { replica_claims(client, &node).await? } else { Vec::new() };
-    for pb::Claim { slot, volume, host, .. } in held.iter().filter(|_| !u.move_data) {
+    let claimed = if drains { replica_claims(client, &node).await? } else { Vec::new() };
+    for pb::Claim { slot, volume, host, .. } in claimed.iter().filter(|_| !u.move_data) {
         out::note(format!("{slot} will wait for {host}, which has its volume {volume}; --move-data takes that along"));
     }
     if u.move_data {
         // First, so that each task runs until it is its turn, and runs on here if its move fails.
-        moving::evacuate(client, &held).await?;
+        moving::evacuate(client, &claimed).await?;
     }
     client.control().update_node(request).await?;
     out::line(&u.node)?;

@@ -5,7 +5,7 @@ use shoal_client::{Client, nodes};
 use shoal_flags::args::system::Nodes;
 use shoal_proto::pb;
 
-use super::told;
+use super::report_all;
 use crate::{
     failure::{Exit, Failure},
     out,
@@ -31,7 +31,7 @@ impl Target {
     }
 
     /// Prints all but the first of this host's failures, and returns that one for [`on_each`].
-    pub(super) fn told(&self, failures: impl IntoIterator<Item = Failure>) -> Result<(), Failure> {
+    pub(super) fn report_all(&self, failures: impl IntoIterator<Item = Failure>) -> Result<(), Failure> {
         let mut failures = failures.into_iter();
         let first = failures.next();
         failures.for_each(|other| out::error(&self.says(other)));
@@ -71,5 +71,5 @@ pub(super) async fn on_each<'a, T>(
             failures.push(Failure { message: target.says(&failure), ..failure });
         }
     }
-    told(failures)
+    report_all(failures)
 }

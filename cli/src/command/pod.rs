@@ -86,7 +86,7 @@ pub(super) async fn run(client: &Client, verb: &Pod) -> Result<(), Failure> {
                 return Err(Failure::new(Exit::NotFound, message));
             }
             members.retain(|c| a.container.is_empty() || a.container.contains(&name(c)));
-            let wanted = logs::Wanted::new(a.follow, a.tail.0, a.since, a.timestamps);
+            let wanted = logs::LogOptions::new(a.follow, a.tail.0, a.since, a.timestamps);
             logs::merged(client, &members, &wanted).await
         }
     }

@@ -145,7 +145,7 @@ fn show(target: &Target, report: Report, is_dry: bool, with_total: bool) -> Resu
             out::note(target.says(format_args!("images kept, {why}: {kept} ('shoal image rm' removes them)")));
         }
     }
-    target.told(report.failures.into_iter().map(Failure::from))
+    target.report_all(report.failures.into_iter().map(Failure::from))
 }
 
 #[cfg(test)]

@@ -232,7 +232,7 @@ async fn converge(client: &Client, reply: pb::StackReply, wait: &Wait) -> Result
             failures.push(failure);
         }
     }
-    super::told(failures)
+    super::report_all(failures)
 }
 
 /// Each service after those that it waits for.

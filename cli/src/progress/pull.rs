@@ -24,7 +24,7 @@ use crate::{
 const REDRAW_EVERY: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Shown {
+pub(crate) enum PullDisplay {
     Nothing,
     /// A line every few seconds.
     Notes,
@@ -36,11 +36,12 @@ pub(crate) async fn pull(
     client: &Client,
     reference: &str,
     platform: Option<&Platform>,
-    shown: Shown,
+    shown: PullDisplay,
 ) -> Result<pb::InspectImageReply, Failure> {
     let style = ProgressStyle::with_template("{wide_msg}").expect("the template is valid");
     // Dropping it clears the line.
-    let bar = (shown == Shown::InPlace && stderr().is_terminal()).then(|| ProgressBar::new_spinner().with_style(style));
+    let bar =
+        (shown == PullDisplay::InPlace && stderr().is_terminal()).then(|| ProgressBar::new_spinner().with_style(style));
     let (begun, period) = (Instant::now(), if bar.is_some() { REDRAW_EVERY } else { NOTE_EVERY });
     let (mut ticks, mut progress) = (interval_at(begun + period, period), pb::PullProgress::default());
     let mut steps = pin!(images::pull(client, reference, &platform.map(ToString::to_string).unwrap_or_default()));
@@ -51,7 +52,7 @@ pub(crate) async fn pull(
                 Some(Pull::Done(image)) => return Ok(*image),
                 None => return Err(Failure::new(Exit::General, format!("the pull of {reference} ended without an image"))),
             },
-            _ = ticks.tick(), if shown != Shown::Nothing => match (&bar, line(reference, progress, begun.elapsed())) {
+            _ = ticks.tick(), if shown != PullDisplay::Nothing => match (&bar, line(reference, progress, begun.elapsed())) {
                 (Some(bar), text) => bar.set_message(inert::text(&text)),
                 (None, text) => out::note(text),
             },

@@ -25,7 +25,7 @@ pub(crate) struct Check {
     pub(crate) notes: Vec<String>,
     /// The cluster's feature level.
     pub(crate) level: u32,
-    pub(crate) nodes: Vec<Host>,
+    pub(crate) nodes: Vec<UpgradeRow>,
 }
 
 /// The roles of hosts, in the order in which they are upgraded.
@@ -50,7 +50,7 @@ impl Turn {
 /// A host, in the order of the upgrade.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct Host {
+pub(crate) struct UpgradeRow {
     #[serde(rename = "ID")]
     pub(crate) id: String,
     pub(crate) hostname: String,
@@ -64,7 +64,7 @@ pub(crate) struct Host {
     pub(crate) problem: String,
 }
 
-impl Host {
+impl UpgradeRow {
     fn of(n: &pb::Node, furthest: u64, cluster: u32) -> Self {
         let description = n.description.clone().unwrap_or_default();
         // 0: the leader is older than this program, and does not say it.
@@ -110,9 +110,10 @@ pub(crate) fn check(nodes: &[pb::Node], level: Option<u32>) -> Check {
     let furthest = nodes.iter().map(|n| n.log_index).max().unwrap_or_default();
     let lowest = || nodes.iter().map(|n| n.description.as_ref().map_or(0, |d| d.level)).min().unwrap_or_default();
     let level = level.unwrap_or_else(lowest);
-    let mut hosts: Vec<Host> = nodes.iter().map(|n| Host::of(n, furthest, level)).collect();
+    let mut hosts: Vec<UpgradeRow> = nodes.iter().map(|n| UpgradeRow::of(n, furthest, level)).collect();
     hosts.sort_by_key(|host| host.role);
-    let newest = hosts.iter().map(Host::age).max().map(|(level, numbers, text)| (level, numbers, text.to_owned()));
+    let newest =
+        hosts.iter().map(UpgradeRow::age).max().map(|(level, numbers, text)| (level, numbers, text.to_owned()));
     let Some((known, _, version)) = newest else {
         return Check { ready: false, next: String::new(), reasons: vec![], notes: vec![], level: 0, nodes: vec![] };
     };
@@ -134,13 +135,13 @@ pub(crate) fn check(nodes: &[pb::Node], level: Option<u32>) -> Check {
 
     let mut notes = Vec::new();
     let managers = hosts.iter().filter(|host| host.is_manager()).count();
-    if managers < 3 && next.is_some_and(Host::is_manager) {
+    if managers < 3 && next.is_some_and(UpgradeRow::is_manager) {
         notes.push(format!(
             "The cluster has {managers} of the 3 managers that it needs to go on while one restarts: until the daemon \
              is back, nothing can be changed. Containers run on."
         ));
     }
-    let names = |behind: &dyn Fn(&Host) -> bool| {
+    let names = |behind: &dyn Fn(&UpgradeRow) -> bool| {
         let names = hosts.iter().filter(|host| behind(host)).map(|host| match host.problem.as_str() {
             "" => host.hostname.clone(),
             problem => format!("{} (which {problem})", host.hostname),

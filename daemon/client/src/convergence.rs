@@ -164,19 +164,19 @@ impl Watch {
         &self.summary
     }
 
-    pub fn observe(&mut self, said: &pb::WatchServiceReply, now: Timestamp) {
-        let Some(service) = &said.service else {
+    pub fn observe(&mut self, reply: &pb::WatchServiceReply, now: Timestamp) {
+        let Some(service) = &reply.service else {
             self.removed = true;
             return;
         };
         if service.version < self.at_least {
             return;
         }
-        let tasks: Vec<Seen<'_>> = said.tasks.iter().filter_map(Seen::of).collect();
+        let tasks: Vec<ParsedTask<'_>> = reply.tasks.iter().filter_map(ParsedTask::of).collect();
         self.note_failures(service, &tasks);
 
-        let current = |t: &&Seen<'_>| t.task.spec_version == service.spec_version;
-        let mut latest: BTreeMap<Slot, &Seen<'_>> = BTreeMap::new();
+        let current = |t: &&ParsedTask<'_>| t.task.spec_version == service.spec_version;
+        let mut latest: BTreeMap<Slot, &ParsedTask<'_>> = BTreeMap::new();
         for t in tasks.iter().filter(current).filter(|t| t.wanted || t.state == TaskState::Complete) {
             let newest = latest.entry(t.slot).or_insert(t);
             if t.task.id > newest.task.id {
@@ -192,7 +192,7 @@ impl Watch {
         });
         let done = count(done.count());
         let live_current = count(tasks.iter().filter(current).filter(|t| t.wanted && !t.state.is_terminal()).count());
-        let stays = |t: &&Seen<'_>| t.wanted && current(t);
+        let stays = |t: &&ParsedTask<'_>| t.wanted && current(t);
         let leaving = count(tasks.iter().filter(|t| !(t.state.is_terminal() || stays(t))).count());
         self.note_update(service);
         let updates = self.update.as_ref().is_some_and(|update| update.state.is_under_way());
@@ -211,7 +211,7 @@ impl Watch {
         self.running = running;
         self.settle = self.settle(service, &tasks);
 
-        let pending: Vec<&&Seen<'_>> =
+        let pending: Vec<&&ParsedTask<'_>> =
             latest.values().filter(|t| t.state == TaskState::Pending && !t.message().is_empty()).collect();
         self.waiting = pending.iter().map(|t| format!("{}: {}", t.task.name, t.message())).collect();
         self.under_way = leaving > 0
@@ -221,7 +221,7 @@ impl Watch {
                     || (t.state == TaskState::Pending && t.message().is_empty())
             });
 
-        let fingerprint = Some(said.tasks.iter().map(|t| (t.id, state_number(t), t.desired)).collect());
+        let fingerprint = Some(reply.tasks.iter().map(|t| (t.id, state_number(t), t.desired)).collect());
         if fingerprint != self.fingerprint {
             self.fingerprint = fingerprint;
             self.moved = now;
@@ -249,9 +249,9 @@ impl Watch {
         }
     }
 
-    fn settle(&mut self, service: &pb::Service, tasks: &[Seen<'_>]) -> Duration {
+    fn settle(&mut self, service: &pb::Service, tasks: &[ParsedTask<'_>]) -> Duration {
         let is_watched = service.update.as_ref().is_some_and(|update| update.started_ms >= service.updated_ms);
-        let is_older = |t: &&Seen<'_>| t.state == TaskState::Running && t.task.created_ms < service.updated_ms;
+        let is_older = |t: &&ParsedTask<'_>| t.state == TaskState::Running && t.task.created_ms < service.updated_ms;
         let unchanged =
             self.unchanged.get_or_insert_with(|| tasks.iter().filter(is_older).map(|t| t.task.id).collect());
         if !self.is_kept && (is_watched || self.running.is_subset(unchanged)) {
@@ -275,7 +275,7 @@ impl Watch {
     }
 
     /// Counts failures here, because the managers forget ended tasks after a while.
-    fn note_failures(&mut self, service: &pb::Service, tasks: &[Seen<'_>]) {
+    fn note_failures(&mut self, service: &pb::Service, tasks: &[ParsedTask<'_>]) {
         let policy = service.spec.as_ref().and_then(|s| s.restart.as_ref());
         let (condition, attempts) = (restart(service), policy.map_or(0, |policy| policy.max_attempts));
         self.enough_failures = match (condition, attempts) {
@@ -288,9 +288,9 @@ impl Watch {
         });
         // Scaling creates no new spec version. Failures from before it say nothing about it.
         let is_fresh = service.spec_version == service.version;
-        let is_well = |t: &&Seen<'_>| t.wanted && t.state == TaskState::Running || t.state == TaskState::Complete;
+        let is_well = |t: &&ParsedTask<'_>| t.wanted && t.state == TaskState::Running || t.state == TaskState::Complete;
         let well: BTreeSet<Slot> = tasks.iter().filter(is_well).map(|t| t.slot).collect();
-        let is_busy = |t: &&Seen<'_>| t.wanted && !t.state.is_terminal() || t.state == TaskState::Complete;
+        let is_busy = |t: &&ParsedTask<'_>| t.wanted && !t.state.is_terminal() || t.state == TaskState::Complete;
         let busy: BTreeSet<Slot> = tasks.iter().filter(is_busy).map(|t| t.slot).collect();
         for t in failed {
             if self.is_kept && well.contains(&t.slot) {
@@ -307,7 +307,7 @@ impl Watch {
         }
     }
 
-    fn line(&self, t: &Seen<'_>) -> TaskLine {
+    fn line(&self, t: &ParsedTask<'_>) -> TaskLine {
         let mut message = t.message().to_owned();
         if message.is_empty()
             && let Some((_, before)) = self.failures.get(&t.slot).and_then(|f| f.last_key_value())
@@ -352,18 +352,18 @@ impl Watch {
             None => STUCK,
         };
         if !self.waiting.is_empty() && !self.under_way {
-            let patience = left(self.moved, STUCK);
-            if patience.is_zero() {
+            let remaining = left(self.moved, STUCK);
+            if remaining.is_zero() {
                 return Verdict::Stuck { why: self.waiting.clone() };
             }
-            again = again.min(patience);
+            again = again.min(remaining);
         }
         if let Some(timeout) = self.timeout {
-            let patience = left(self.started, timeout);
-            if patience.is_zero() {
+            let remaining = left(self.started, timeout);
+            if remaining.is_zero() {
                 return Verdict::TimedOut;
             }
-            again = again.min(patience);
+            again = again.min(remaining);
         }
         Verdict::Waiting { again }
     }
@@ -371,14 +371,14 @@ impl Watch {
 
 /// A task with its enums parsed. A task in a state that this version does not know is ignored.
 #[derive(Debug)]
-struct Seen<'a> {
+struct ParsedTask<'a> {
     task: &'a pb::Task,
     slot: Slot,
     state: TaskState,
     wanted: bool,
 }
 
-impl<'a> Seen<'a> {
+impl<'a> ParsedTask<'a> {
     fn of(task: &'a pb::Task) -> Option<Self> {
         let slot = match task.slot?.slot? {
             pb::slot::Slot::Replica(n) => Slot::Replica(n),

@@ -7,7 +7,7 @@ use tonic::Status;
 use crate::Client;
 
 /// How long to wait for one host's report on its kernel.
-const CHECK_LIMIT: Duration = Duration::from_secs(5);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks each host of a network whether its kernel is configured as it should be.
 pub async fn checked(
@@ -17,10 +17,10 @@ pub async fn checked(
     let asked = network.hosts.iter().map(|host| async move {
         let request = pb::CheckNetworkRequest { network: network.id };
         let mut line = client.containers(Some(host.node));
-        let said = match tokio::time::timeout(CHECK_LIMIT, line.check_network(request)).await {
+        let said = match tokio::time::timeout(CHECK_TIMEOUT, line.check_network(request)).await {
             Ok(Ok(said)) => Ok(said.into_inner()),
             Ok(Err(status)) => Err(status.message().to_owned()),
-            Err(_) => Err(format!("no answer within {} s", CHECK_LIMIT.as_secs())),
+            Err(_) => Err(format!("no answer within {} s", CHECK_TIMEOUT.as_secs())),
         };
         (host.name.clone(), said)
     });

@@ -8,9 +8,9 @@ use tokio::time::timeout;
 use crate::Client;
 
 /// How long a registry may take to answer: all attempts, and one pause of up to 30 s that it asks for.
-const LIMIT: Duration = Duration::from_secs(45);
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long, and on how many hosts at once, to search for an image that was loaded.
-const SEARCH_LIMIT: Duration = Duration::from_secs(10);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 const SEARCH_AT_ONCE: usize = 32;
 
 /// An image as it is deployed.
@@ -46,15 +46,15 @@ impl Pinned {
 /// versions.
 pub async fn pinned(client: &Client, image: &str) -> Result<Pinned, NoDigest> {
     let request = pb::PinImageRequest { reference: image.to_owned() };
-    let why = match timeout(LIMIT, client.local().pin_image(request)).await {
+    let why = match timeout(REGISTRY_TIMEOUT, client.local().pin_image(request)).await {
         Ok(Ok(reply)) => {
             let pb::PinImageReply { reference, platforms } = reply.into_inner();
             return Ok(Pinned { image: reference, platforms, note: None });
         }
         Ok(Err(status)) => status.message().to_owned(),
-        Err(_) => format!("the registry has not answered within {} s", LIMIT.as_secs()),
+        Err(_) => format!("the registry has not answered within {} s", REGISTRY_TIMEOUT.as_secs()),
     };
-    if let Ok(Some(host)) = timeout(SEARCH_LIMIT, loaded_on(client, image)).await {
+    if let Ok(Some(host)) = timeout(SEARCH_TIMEOUT, loaded_on(client, image)).await {
         let note = format!("{image} was loaded on {host}, and perhaps on others; its tasks start only where it is");
         return Ok(Pinned { note: Some(note), ..Pinned::as_it_is(image.to_owned()) });
     }

@@ -16,7 +16,7 @@ use std::{collections::BTreeMap, process::ExitCode};
 
 use super::{of_type, one, part, session};
 use crate::{
-    command::told,
+    command::report_all,
     failure::{Exit, Failure},
     out,
 };
@@ -113,5 +113,5 @@ async fn everywhere(client: &Client, a: &Exec, env: BTreeMap<String, String>) ->
             Err(failure) => failures.push(failure),
         }
     }
-    told(failures).map(|()| ExitCode::from(code))
+    report_all(failures).map(|()| ExitCode::from(code))
 }

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Which lines to show, and how.
-pub(in crate::command) struct Wanted {
+pub(in crate::command) struct LogOptions {
     follow: bool,
     tail: Option<u32>,
     since_ms: u64,
@@ -28,7 +28,7 @@ pub(in crate::command) struct Wanted {
 /// A container's lines, each with the container's id.
 type Lines = BoxStream<'static, Result<(u64, pb::TaskLogsReply), Status>>;
 
-impl Wanted {
+impl LogOptions {
     pub(in crate::command) fn new(follow: bool, tail: Option<u32>, since: Option<Since>, timestamps: bool) -> Self {
         let since_ms = since.map_or(0, |since| since.epoch_ms(now()));
         Self { follow, tail, since_ms, timestamps }
@@ -60,7 +60,7 @@ impl Wanted {
 pub(super) async fn run(client: &Client, a: &Logs) -> Result<(), Failure> {
     let until_ms = a.until.map(|until| until.epoch_ms(now()));
     let follow = a.follow && until_ms.is_none_or(|until_ms| until_ms > now().0);
-    let wanted = Wanted::new(follow, a.tail.0, a.since, a.timestamps);
+    let wanted = LogOptions::new(follow, a.tail.0, a.since, a.timestamps);
     let found = of_type(client, &a.container, &a.on.node, Kind::Container).await?;
     // A sidecar runs before its task does.
     let status = found.status.clone().filter(|_| a.sidecar.is_none());
@@ -80,7 +80,11 @@ pub(super) async fn run(client: &Client, a: &Logs) -> Result<(), Failure> {
 }
 
 /// The lines of several containers, each with the name of its container, in the order in which they were written.
-pub(in crate::command) async fn merged(client: &Client, of: &[pb::Container], wanted: &Wanted) -> Result<(), Failure> {
+pub(in crate::command) async fn merged(
+    client: &Client,
+    of: &[pb::Container],
+    wanted: &LogOptions,
+) -> Result<(), Failure> {
     let width = of.iter().filter_map(|c| c.spec.as_ref()).map(|spec| spec.name.len()).max().unwrap_or(0);
     let mut all = Vec::new();
     for container in of {

@@ -21,13 +21,13 @@ use tonic::{Code, Status};
 
 use super::{
     of_type, one,
-    session::{self, Over, Session, Signals},
+    session::{self, Ending, Session, Signals},
 };
 use crate::{
     connection::Connection,
     failure::{Exit, Failure},
     out,
-    progress::pull::{Shown, pull},
+    progress::pull::{PullDisplay, pull},
 };
 
 pub(super) async fn create(daemon: &Connection, a: &Create) -> Result<(), Failure> {
@@ -72,7 +72,7 @@ async fn watch(
     found: &pb::Container,
     start: Start,
     session: Session,
-) -> Result<Over, Failure> {
+) -> Result<Ending, Failure> {
     let signals = (a.sig_proxy && !a.create.tty).then(Signals::listen).transpose()?;
     let mut following = session.follow_in_background();
     let why = {
@@ -82,7 +82,7 @@ async fn watch(
         match select(running, ending).await {
             Either::Left((Ok(()), ending)) => return ending.await,
             Either::Left((Err(why), _)) => why,
-            Either::Right((Ok(left @ Over { has_ended: false, .. }), _)) => return Ok(left),
+            Either::Right((Ok(left @ Ending { has_ended: false, .. }), _)) => return Ok(left),
             // Why a container could not start says more than how its session ended.
             Either::Right((over, running)) => return running.await.and(over),
         }
@@ -187,5 +187,5 @@ async fn image(client: &Client, a: &Create) -> Result<pb::InspectImageReply, Fai
             Err(s) => return Err(s.into()),
         }
     }
-    pull(client, &a.image, a.platform.as_ref(), if a.quiet { Shown::Nothing } else { Shown::Notes }).await
+    pull(client, &a.image, a.platform.as_ref(), if a.quiet { PullDisplay::Nothing } else { PullDisplay::Notes }).await
 }

@@ -47,7 +47,7 @@ pub(super) struct Input {
 
 /// How a session ended.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Over {
+pub(super) struct Ending {
     pub(super) code: ExitCode,
     /// The process has ended. False if we detached.
     pub(super) has_ended: bool,
@@ -92,8 +92,8 @@ impl Input {
 
 impl Session {
     /// Runs until the process ends or the user presses the detach keys.
-    pub(super) async fn follow(self) -> Result<Over, Failure> {
-        let left_alone = |code| Ok(Over { code, has_ended: false });
+    pub(super) async fn follow(self) -> Result<Ending, Failure> {
+        let left_alone = |code| Ok(Ending { code, has_ended: false });
         let Session { mut output, input, typed } = self;
         // In raw mode, our terminal must be restored before a signal ends us.
         let (raw, mut signals) =
@@ -129,7 +129,7 @@ impl Session {
                     }
                     if let Some(code) = message.exit_code {
                         let code = ExitCode::from(u8::try_from(code.rem_euclid(256)).unwrap_or(u8::MAX));
-                        break Ok(Over { code, has_ended: true });
+                        break Ok(Ending { code, has_ended: true });
                     }
                 }
                 Ok(None) => {
@@ -172,7 +172,7 @@ impl Session {
     }
 
     /// For a process that has not been started yet: output is read from now on.
-    pub(super) fn follow_in_background(self) -> JoinHandle<Result<Over, Failure>> {
+    pub(super) fn follow_in_background(self) -> JoinHandle<Result<Ending, Failure>> {
         tokio::spawn(self.follow())
     }
 }
@@ -184,9 +184,9 @@ const MAX_INTERRUPTS: u32 = 3;
 pub(super) async fn pass_signals(
     client: &Client,
     of: &pb::Container,
-    following: &mut JoinHandle<Result<Over, Failure>>,
+    following: &mut JoinHandle<Result<Ending, Failure>>,
     mut signals: Option<Signals>,
-) -> Result<Over, Failure> {
+) -> Result<Ending, Failure> {
     let mut refused = 0;
     loop {
         let number = tokio::select! {
@@ -200,7 +200,7 @@ pub(super) async fn pass_signals(
             following.abort();
             let named = of.name();
             out::note(format!("container {named} ignores the signals and keeps running: shoal stop {named} ends it"));
-            return Ok(Over { code: ExitCode::FAILURE, has_ended: false });
+            return Ok(Ending { code: ExitCode::FAILURE, has_ended: false });
         }
         // The process may have ended in the meantime.
         let _ = life::send_signal(client, of, &number.to_string()).await;

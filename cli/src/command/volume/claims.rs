@@ -8,12 +8,12 @@ use shoal_proto::pb;
 use crate::{command::show, failure::Failure, out};
 
 /// Says what has become of the claims of a node that was removed.
-pub(in crate::command) async fn note_removed(client: &Client, held: Vec<pb::Claim>) {
-    if held.is_empty() {
+pub(in crate::command) async fn note_removed(client: &Client, claimed: Vec<pb::Claim>) {
+    if claimed.is_empty() {
         return;
     }
     let Ok(left) = volumes::replica_claims(client, "").await else { return };
-    for before in held {
+    for before in claimed {
         match left.iter().find(|claim| (&claim.slot, &claim.volume) == (&before.slot, &before.volume)) {
             Some(claim) if claim.is_missing() => note_waiting(std::slice::from_ref(claim)),
             Some(_) => {}

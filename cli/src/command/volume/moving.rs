@@ -12,7 +12,7 @@ use shoal_proto::pb;
 use std::{collections::BTreeSet, future::pending, time::Duration};
 
 use crate::{
-    command::{interrupt::unless_interrupted, told},
+    command::{interrupt::unless_interrupted, report_all},
     failure::Failure,
     out,
     progress::{ByteNotes, follow::follow_kept},
@@ -68,7 +68,7 @@ async fn finish(client: &Client, begun: Move<'_>) -> Result<(), Failure> {
     };
     unless_interrupted(async {
         let left = moved.remove_old().await.into_iter().map(Failure::from);
-        told(left.chain(restarted.await.err()).collect())
+        report_all(left.chain(restarted.await.err()).collect())
     })
     .await
 }

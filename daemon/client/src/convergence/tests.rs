@@ -31,7 +31,7 @@ fn after(ms: u64) -> Timestamp {
 }
 
 /// Feeds replies at their times (ms), and returns the verdict at `at`.
-fn story(version: u64, replies: &[(u64, pb::WatchServiceReply)], at: u64) -> Verdict {
+fn verdict_after(version: u64, replies: &[(u64, pb::WatchServiceReply)], at: u64) -> Verdict {
     let mut w = Watch::new(version, Some(Duration::from_secs(60)), T0);
     for (ms, r) in replies {
         w.observe(r, after(*ms));
@@ -48,19 +48,19 @@ fn a_service_has_converged_once_all_its_tasks_have_run_for_a_moment() {
     use D::Running as R;
     let starting = reply(5, 5, 2, "any", vec![task(1, 1, 5, R, S::Running, ""), task(2, 2, 5, R, S::Starting, "")]);
     let running = reply(5, 5, 2, "any", vec![task(1, 1, 5, R, S::Running, ""), task(2, 2, 5, R, S::Running, "")]);
-    assert!(waits(&story(5, &[(0, starting.clone())], 5000)));
-    assert!(waits(&story(5, &[(0, starting.clone()), (100, running.clone())], 100)));
-    assert!(waits(&story(5, &[(0, starting.clone()), (100, running.clone())], 5099)), "they may still fail");
-    assert_eq!(story(5, &[(0, starting), (100, running.clone())], 5100), Verdict::Converged);
-    assert!(waits(&story(9, &[(0, running)], 5000)), "of before the change");
-    assert_eq!(story(5, &[(0, reply(5, 5, 0, "any", vec![]))], 1000), Verdict::Converged);
+    assert!(waits(&verdict_after(5, &[(0, starting.clone())], 5000)));
+    assert!(waits(&verdict_after(5, &[(0, starting.clone()), (100, running.clone())], 100)));
+    assert!(waits(&verdict_after(5, &[(0, starting.clone()), (100, running.clone())], 5099)), "they may still fail");
+    assert_eq!(verdict_after(5, &[(0, starting), (100, running.clone())], 5100), Verdict::Converged);
+    assert!(waits(&verdict_after(9, &[(0, running)], 5000)), "of before the change");
+    assert_eq!(verdict_after(5, &[(0, reply(5, 5, 0, "any", vec![]))], 1000), Verdict::Converged);
 }
 
 #[test]
 fn a_task_that_runs_only_for_a_moment_has_not_converged() {
     let up = reply(5, 5, 1, "any", vec![task(1, 1, 5, D::Running, S::Running, "")]);
     let down = reply(5, 5, 1, "any", vec![task(1, 1, 5, D::Running, S::Failed, "exit 1")]);
-    assert!(waits(&story(5, &[(0, up.clone()), (500, down.clone())], 1500)));
+    assert!(waits(&verdict_after(5, &[(0, up.clone()), (500, down.clone())], 1500)));
     let again = reply(
         5,
         5,
@@ -68,7 +68,7 @@ fn a_task_that_runs_only_for_a_moment_has_not_converged() {
         "any",
         vec![task(1, 1, 5, D::Shutdown, S::Failed, ""), task(2, 1, 5, D::Running, S::Running, "")],
     );
-    assert!(waits(&story(5, &[(0, up), (500, down), (900, again)], 5100)));
+    assert!(waits(&verdict_after(5, &[(0, up), (500, down), (900, again)], 5100)));
 }
 
 #[test]
@@ -79,10 +79,10 @@ fn an_update_has_not_converged_while_an_old_task_lives() {
         task(1, 1, 5, D::Running, S::Running, ""),
         task(1, 2, 7, D::Shutdown, S::Running, ""),
     ] {
-        assert!(waits(&story(7, &[(0, reply(7, 7, 1, "any", vec![new(), old]))], 5000)));
+        assert!(waits(&verdict_after(7, &[(0, reply(7, 7, 1, "any", vec![new(), old]))], 5000)));
     }
     let ended = task(1, 1, 5, D::Shutdown, S::Shutdown, "");
-    assert_eq!(story(7, &[(0, reply(7, 7, 1, "any", vec![new(), ended]))], 5000), Verdict::Converged);
+    assert_eq!(verdict_after(7, &[(0, reply(7, 7, 1, "any", vec![new(), ended]))], 5000), Verdict::Converged);
 }
 
 /// An update that began at T0.
@@ -98,33 +98,36 @@ fn updating(mut said: pb::WatchServiceReply, state: &str) -> pb::WatchServiceRep
 fn the_managers_say_when_an_update_is_over_and_how() {
     let all = |version| reply(version, 7, 1, "any", vec![task(9, 1, 7, D::Running, S::Running, "")]);
     let why = || "web.1 did not start".to_owned();
-    assert!(waits(&story(7, &[(0, updating(all(7), "updating"))], 30_000)));
+    assert!(waits(&verdict_after(7, &[(0, updating(all(7), "updating"))], 30_000)));
     let done = [(0, updating(all(7), "updating")), (5000, updating(all(7), "completed"))];
-    assert_eq!(story(7, &done, 6000), Verdict::Converged);
-    assert_eq!(story(7, &[(0, updating(all(7), "paused"))], 0), Verdict::Paused { why: why(), is_rollback: false });
+    assert_eq!(verdict_after(7, &done, 6000), Verdict::Converged);
+    assert_eq!(
+        verdict_after(7, &[(0, updating(all(7), "paused"))], 0),
+        Verdict::Paused { why: why(), is_rollback: false }
+    );
     // The managers go back by themselves.
     let back = [(0, updating(all(7), "updating")), (1, updating(all(8), "rollback_started"))];
-    assert!(waits(&story(7, &back, 30_000)));
+    assert!(waits(&verdict_after(7, &back, 30_000)));
     let gone_back = [&back[..], &[(2, updating(all(8), "rollback_completed"))]].concat();
-    assert_eq!(story(7, &gone_back, 2), Verdict::RolledBack { why: why() });
+    assert_eq!(verdict_after(7, &gone_back, 2), Verdict::RolledBack { why: why() });
     // The user does.
     let own = [(0, updating(all(7), "rollback_started")), (1, updating(all(7), "rollback_completed"))];
-    assert_eq!(story(7, &own, 1001), Verdict::Converged);
+    assert_eq!(verdict_after(7, &own, 1001), Verdict::Converged);
 }
 
 #[test]
 fn tasks_that_were_there_before_are_not_watched_again() {
     let mut said = reply(5, 3, 1, "any", vec![task(1, 1, 3, D::Running, S::Running, "")]);
     said.service.as_mut().expect("there is one").updated_ms = T0.0;
-    assert_eq!(story(5, &[(0, said)], 1000), Verdict::Converged);
+    assert_eq!(verdict_after(5, &[(0, said)], 1000), Verdict::Converged);
 }
 
 #[test]
 fn a_completed_task_counts_unless_its_policy_restarts_it() {
     let complete = |restart| reply(5, 5, 1, restart, vec![task(1, 1, 5, D::Running, S::Complete, "")]);
-    assert_eq!(story(5, &[(0, complete("none"))], 1000), Verdict::Converged);
-    assert_eq!(story(5, &[(0, complete("on-failure"))], 1000), Verdict::Converged);
-    assert!(waits(&story(5, &[(0, complete("any"))], 1000)));
+    assert_eq!(verdict_after(5, &[(0, complete("none"))], 1000), Verdict::Converged);
+    assert_eq!(verdict_after(5, &[(0, complete("on-failure"))], 1000), Verdict::Converged);
+    assert!(waits(&verdict_after(5, &[(0, complete("any"))], 1000)));
 }
 
 #[test]
@@ -134,20 +137,20 @@ fn a_job_has_converged_when_its_tasks_are_complete() {
         said.service.as_mut().expect("there is one").spec.as_mut().expect("it has one").job = Some(pb::Job::default());
         said
     };
-    assert!(waits(&story(5, &[(0, job(S::Running))], 30_000)));
-    assert_eq!(story(5, &[(0, job(S::Running)), (30_000, job(S::Complete))], 31_000), Verdict::Converged);
+    assert!(waits(&verdict_after(5, &[(0, job(S::Running))], 30_000)));
+    assert_eq!(verdict_after(5, &[(0, job(S::Running)), (30_000, job(S::Complete))], 31_000), Verdict::Converged);
 }
 
 #[test]
 fn tasks_that_keep_failing_end_the_wait_with_their_reason() {
     let failed = |id: u64| reply(5, 5, 1, "any", vec![task(id, 1, 5, D::Shutdown, S::Failed, "no such image: nope")]);
     // One at a time, while the managers forget the earlier ones.
-    assert!(waits(&story(5, &[(0, failed(1)), (1000, failed(2))], 1000)));
-    let v = story(5, &[(0, failed(1)), (1000, failed(2)), (2000, failed(3))], 2000);
+    assert!(waits(&verdict_after(5, &[(0, failed(1)), (1000, failed(2))], 1000)));
+    let v = verdict_after(5, &[(0, failed(1)), (1000, failed(2)), (2000, failed(3))], 2000);
     assert_eq!(v, Verdict::Failing { task: "web.1".into(), failures: 3, why: "no such image: nope".into() });
     // Without restarts, one failure is enough.
     let once = reply(5, 5, 1, "none", vec![task(1, 1, 5, D::Running, S::Rejected, "no")]);
-    assert!(matches!(story(5, &[(0, once)], 0), Verdict::Failing { failures: 1, .. }));
+    assert!(matches!(verdict_after(5, &[(0, once)], 0), Verdict::Failing { failures: 1, .. }));
 }
 
 #[test]
@@ -155,15 +158,15 @@ fn failures_before_a_scaling_do_not_count() {
     let old = (1..=3).map(|i| task(i, 1, 5, D::Shutdown, S::Failed, "old"));
     let mut tasks: Vec<_> = old.collect();
     tasks.push(task(4, 1, 5, D::Running, S::Running, ""));
-    assert_eq!(story(8, &[(0, reply(8, 5, 1, "any", tasks))], 5000), Verdict::Converged);
+    assert_eq!(verdict_after(8, &[(0, reply(8, 5, 1, "any", tasks))], 5000), Verdict::Converged);
     let tasks = (1..=3).map(|i| task(i, 1, 5, D::Shutdown, S::Failed, "old")).collect();
-    assert!(waits(&story(8, &[(0, reply(8, 5, 1, "any", tasks))], 1000)));
+    assert!(waits(&verdict_after(8, &[(0, reply(8, 5, 1, "any", tasks))], 1000)));
 }
 
 #[test]
 fn a_slot_that_was_given_up_before_the_change_ends_the_wait() {
     let tasks = vec![task(1, 1, 5, D::Running, S::Failed, "exit code 1")];
-    assert!(matches!(story(8, &[(0, reply(8, 5, 1, "none", tasks))], 0), Verdict::Failing { failures: 1, .. }));
+    assert!(matches!(verdict_after(8, &[(0, reply(8, 5, 1, "none", tasks))], 0), Verdict::Failing { failures: 1, .. }));
 }
 
 #[test]
@@ -179,16 +182,16 @@ fn a_task_that_cannot_be_placed_ends_the_wait_with_its_reason() {
         )
     };
     // The message counts down, which is no progress.
-    let told = [(0, full(9)), (4000, full(5)), (8000, full(1))];
-    assert!(waits(&story(5, &told, 9999)));
+    let replies = [(0, full(9)), (4000, full(5)), (8000, full(1))];
+    assert!(waits(&verdict_after(5, &replies, 9999)));
     assert_eq!(
-        story(5, &told, 10_000),
+        verdict_after(5, &replies, 10_000),
         Verdict::Stuck { why: vec!["web.2: no address left in net app (1 s more)".into()] }
     );
     // Another task may still start.
     let hope =
         vec![task(1, 1, 5, D::Running, S::Preparing, ""), task(2, 2, 5, D::Running, S::Pending, "no address left")];
-    assert!(waits(&story(5, &[(0, reply(5, 5, 2, "any", hope))], 30_000)));
+    assert!(waits(&verdict_after(5, &[(0, reply(5, 5, 2, "any", hope))], 30_000)));
 }
 
 #[test]
@@ -213,8 +216,8 @@ fn the_summary_says_who_waits_and_why() {
 #[test]
 fn a_timeout_and_a_removal_end_the_wait() {
     let starting = reply(5, 5, 1, "any", vec![task(1, 1, 5, D::Running, S::Starting, "")]);
-    assert_eq!(story(5, &[(0, starting.clone())], 60_000), Verdict::TimedOut);
-    assert_eq!(story(5, &[(0, starting), (1, pb::WatchServiceReply::default())], 1), Verdict::Removed);
+    assert_eq!(verdict_after(5, &[(0, starting.clone())], 60_000), Verdict::TimedOut);
+    assert_eq!(verdict_after(5, &[(0, starting), (1, pb::WatchServiceReply::default())], 1), Verdict::Removed);
 }
 
 #[test]

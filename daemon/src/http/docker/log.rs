@@ -13,7 +13,7 @@ use crate::http;
 
 /// Which lines a client wants, and how.
 #[derive(Debug, Clone, Copy)]
-struct Wanted {
+struct LogOptions {
     stdout: bool,
     stderr: bool,
     follow: bool,
@@ -37,7 +37,7 @@ struct Line {
     details: String,
 }
 
-impl Wanted {
+impl LogOptions {
     fn of(query: &Query, tty: bool) -> Answer<Self> {
         let wanted = Self {
             stdout: query.is_set("stdout"),
@@ -126,12 +126,12 @@ impl Engine {
     pub(super) async fn container_logs(&self, name: &str, query: &Query, version: Version) -> Answer<Response> {
         let found = self.one_container(name).await?;
         let tty = found.spec.as_ref().and_then(|spec| spec.container.as_ref()).is_some_and(|c| c.tty);
-        let wanted = Wanted::of(query, tty)?;
+        let wanted = LogOptions::of(query, tty)?;
         let has_run = found.phase() != Some(Phase::Created);
         if !has_run && !wanted.follow {
             return Ok(wanted.reply(stream::empty(), version));
         }
-        let Wanted { follow, tail, since_ms, .. } = wanted;
+        let LogOptions { follow, tail, since_ms, .. } = wanted;
         let request = pb::TaskLogsRequest { task: found.id, follow, tail, since_ms };
         let replies = self.client.containers(Some(found.node)).container_logs(request).await?.into_inner();
         let line = |reply: pb::TaskLogsReply| Line {
@@ -158,8 +158,8 @@ impl Engine {
     ) -> Answer<Response> {
         let service = self.one_service(service).await?;
         let tty = service.spec.as_ref().and_then(|spec| spec.container.as_ref()).is_some_and(|c| c.tty);
-        let wanted = Wanted::of(query, tty)?;
-        let Wanted { follow, tail, since_ms, .. } = wanted;
+        let wanted = LogOptions::of(query, tty)?;
+        let LogOptions { follow, tail, since_ms, .. } = wanted;
         let request = pb::ServiceLogsRequest { service: id::own(name), follow, tail, since_ms, sidecar: String::new() };
         let replies = self.client.control().service_logs(request).await?.into_inner();
         let line = move |reply: pb::ServiceLogsReply| {
@@ -187,8 +187,8 @@ impl Engine {
 mod tests {
     use super::*;
 
-    fn wanted(query: &str, tty: bool) -> Answer<Wanted> {
-        Wanted::of(&Query::of(&format!("/x?{query}").parse().unwrap()), tty)
+    fn wanted(query: &str, tty: bool) -> Answer<LogOptions> {
+        LogOptions::of(&Query::of(&format!("/x?{query}").parse().unwrap()), tty)
     }
 
     #[test]

@@ -22,7 +22,7 @@ use tonic::{Code, Status};
 use super::{Answer, Engine, query::Query, refusal::Refusal};
 
 /// Networks that [`Cache`] holds before it begins again: more than one for each host of the largest cluster.
-const CACHED_MAX: usize = 1 << 15;
+const MAX_CACHED: usize = 1 << 15;
 
 /// The networks that services and tasks have named. A manager reads all tasks to describe one network. But its name and
 /// subnets never change, and its id is never used again.
@@ -41,7 +41,7 @@ impl Cache {
 
     fn add(&self, new: &Networks) {
         let mut all = self.lock();
-        if all.0.len() + new.0.len() > CACHED_MAX {
+        if all.0.len() + new.0.len() > MAX_CACHED {
             all.0.clear();
         }
         all.0.extend(new.0.clone());

@@ -18,14 +18,14 @@ use tonic::Code;
 use super::{Answer, Engine, query::Query, refusal::Refusal, route::Version};
 
 /// A filter with more names than this is answered from one list of all objects, and not by a call for each.
-pub(super) const LOOKUPS_MAX: usize = 32;
+pub(super) const MAX_LOOKUPS: usize = 32;
 
 impl Engine {
     pub(super) async fn services(&self, query: &Query) -> Answer<Vec<Service<Value>>> {
         let filters = Filters::parse(query.text("filters"))?;
         // Docker's command tries each name as an id first.
         let ids: Vec<&str> = filters.values("id").filter(|text| id::may_begin("svc-", text)).collect();
-        let are_whole = ids.len() <= LOOKUPS_MAX && ids.iter().all(|text| id::own(text) != *text);
+        let are_whole = ids.len() <= MAX_LOOKUPS && ids.iter().all(|text| id::own(text) != *text);
         let mut found = match filters.values("id").next() {
             Some(_) if are_whole => self.some_services(ids).await?,
             Some(_) | None => {

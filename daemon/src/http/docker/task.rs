@@ -14,19 +14,19 @@ use super::{
     query::Query,
     refusal::Refusal,
     route::json,
-    service::{LOOKUPS_MAX, or_none},
+    service::{MAX_LOOKUPS, or_none},
 };
 
 impl Engine {
     pub(super) async fn tasks(&self, query: &Query) -> Answer<Response> {
         let filters = Filters::parse(query.text("filters"))?;
-        let are_named = (1..=LOOKUPS_MAX).contains(&filters.values("service").count());
+        let are_named = (1..=MAX_LOOKUPS).contains(&filters.values("service").count());
         let mut services = match are_named {
             true => self.some_services(filters.values("service").collect::<Vec<_>>()).await?,
             false => services::list(&self.client, &[]).await?,
         };
         services.retain(|service| service.spec.as_ref().is_some_and(|spec| filters.labels("label", &spec.labels)));
-        let are_few = are_named || (filters.values("label").count() > 0 && services.len() <= LOOKUPS_MAX);
+        let are_few = are_named || (filters.values("label").count() > 0 && services.len() <= MAX_LOOKUPS);
         let requests = match filters.values("node").collect::<Vec<_>>()[..] {
             _ if are_few => services.iter().map(|service| of_service(service.id)).collect(),
             // Several nodes may have one name.

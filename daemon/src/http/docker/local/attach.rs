@@ -32,7 +32,7 @@ struct Attached {
     stdin: bool,
     /// Only a terminal has them.
     keys: Option<Keys>,
-    is_only: bool,
+    stdin_once: bool,
 }
 
 impl Engine {
@@ -52,7 +52,7 @@ impl Engine {
             container,
             stdin: query.is_set("stdin") && spec.stdin && caller.can_type(),
             keys: spec.tty.then_some(keys),
-            is_only: sent.stdin_once && !spec.tty,
+            stdin_once: sent.stdin_once && !spec.tty,
         };
         let streams = Streams { stdout: query.is_set("stdout"), stderr: query.is_set("stderr"), raw: spec.tty };
         Ok(caller.serve(streams, move |from, mut to| async move {
@@ -95,7 +95,7 @@ impl Attached {
             if !self.stdin {
                 return pending().await;
             }
-            from.pass(&input, self.keys.clone(), self.is_only).await;
+            from.pass(&input, self.keys.clone(), self.stdin_once).await;
             let _ = timeout(LEAVE_TIMEOUT, async {
                 let _ = input.send(pb::AttachInput { leave: true, ..Default::default() }).await;
                 // The host ends the output when it has read that.

@@ -39,7 +39,7 @@ type Source = Pin<Box<dyn AsyncRead + Send>>;
 type Sink = Pin<Box<dyn AsyncWrite + Send>>;
 
 /// Attached clients and exec processes of one socket. An upgraded connection no longer counts as one of the server's.
-const SESSIONS: usize = 1024;
+const MAX_SESSIONS: usize = 1024;
 /// The most that is read from a client at once.
 const PIECE_BYTES: usize = 32 << 10;
 /// Pieces of input that may wait to be sent to the host.
@@ -56,7 +56,7 @@ pub(super) struct Sessions(Arc<Semaphore>);
 
 impl Default for Sessions {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(SESSIONS)))
+        Self(Arc::new(Semaphore::new(MAX_SESSIONS)))
     }
 }
 
@@ -89,8 +89,9 @@ impl<S: Sync> FromRequestParts<S> for Caller {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Answer<Self> {
         let permit = parts.extensions.remove::<Sessions>().and_then(|all| all.0.try_acquire_owned().ok());
-        let full =
-            || Refusal::new(StatusCode::SERVICE_UNAVAILABLE, format!("this socket has {SESSIONS} sessions already"));
+        let full = || {
+            Refusal::new(StatusCode::SERVICE_UNAVAILABLE, format!("this socket has {MAX_SESSIONS} sessions already"))
+        };
         let version = parts.extensions.get().copied().unwrap_or(Version::NEWEST);
         Ok(Self { upgrade: parts.extensions.remove(), version, permit: permit.ok_or_else(full)? })
     }
@@ -159,8 +160,8 @@ pub(super) fn size(query: &Query) -> Result<pb::WindowSize, Invalid> {
 
 impl Reader {
     /// Passes on what the client sends, and returns when it leaves: by the detach keys, or by the end of its input. With
-    /// `is_only`, that end is the end of the process's input instead, and the client stays for the rest of the output.
-    pub(super) async fn pass(&mut self, to: &Input, mut keys: Option<Keys>, is_only: bool) {
+    /// `stdin_once`, that end is the end of the process's input instead, and the client stays for the rest of the output.
+    pub(super) async fn pass(&mut self, to: &Input, mut keys: Option<Keys>, stdin_once: bool) {
         let mut piece = vec![0; PIECE_BYTES];
         while let Ok(length @ 1..) = self.0.read(&mut piece).await {
             let typed = &piece[..length];
@@ -173,7 +174,7 @@ impl Reader {
                 return;
             }
         }
-        if is_only {
+        if stdin_once {
             let _ = to.send(pb::AttachInput { stdin_closed: true, ..Default::default() }).await;
             pending::<()>().await;
         }
