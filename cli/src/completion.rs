@@ -63,7 +63,7 @@ fn candidates(kind: &str) -> Vec<CompletionCandidate> {
         .collect()
 }
 
-/// The flags that choose a daemon, in a line that is not complete enough for clap.
+/// Finds the flags that choose a daemon in a command line that is too incomplete for clap.
 fn destination(line: &[String]) -> Destination {
     let words: Vec<&str> = line.iter().flat_map(|word| word.splitn(2, '=')).collect();
     let value = |flags: &[&str]| words.windows(2).find(|pair| flags.contains(&pair[0])).map(|pair| pair[1]);

@@ -46,7 +46,7 @@ impl Choice {
 }
 
 impl Destination {
-    /// Of `--host`, else of SHOAL_HOST.
+    /// The endpoint that `--host` names, or else the one in SHOAL_HOST.
     pub(crate) fn endpoint(&self) -> Result<Option<Endpoint>, Failure> {
         let parse = |text: String| args::endpoint(&text).map_err(|why| Failure::usage(format!("SHOAL_HOST: {why}")));
         self.host.clone().map(Ok).or_else(|| variable("SHOAL_HOST").map(parse)).transpose()
@@ -58,7 +58,7 @@ pub(crate) fn local() -> Endpoint {
     Endpoint::Unix(DEFAULT_SOCKET.into())
 }
 
-/// SHOAL_TOKEN, if one of the endpoints has a use for it.
+/// Reads SHOAL_TOKEN if one of the endpoints needs a key.
 pub(crate) fn token_for(endpoints: &[Endpoint]) -> Result<Option<UserKey>, Failure> {
     let text = variable("SHOAL_TOKEN").filter(|_| endpoints.iter().any(|at| matches!(at, Endpoint::Tls(_))));
     text.map(|text| text.parse().map_err(|e: Invalid| e.at("SHOAL_TOKEN").into())).transpose()
@@ -103,8 +103,8 @@ impl Connection {
         self.client.get_or_try_init(dial).await.cloned()
     }
 
-    /// For commands that change which cluster a host is in, or need a host that does not answer as a manager. A context
-    /// would give them whichever manager answers first.
+    /// Connects to one particular host. Commands need that if they change which cluster a host is in, or if the host
+    /// may not answer as a manager. A context is refused, because it leads to whichever manager answers first.
     pub(crate) async fn client_of_one_host(&self) -> Result<Client, Failure> {
         match self.choice()? {
             Choice::Endpoint(_) => self.client().await,
@@ -115,7 +115,7 @@ impl Connection {
         }
     }
 
-    /// `None` if the command has not connected.
+    /// Returns the client if the command has connected already.
     pub(crate) fn established(&self) -> Option<&Client> {
         self.client.get()
     }

@@ -17,20 +17,20 @@ pub(crate) enum Exit {
     General = 1,
     Usage = 2,
     NotFound = 3,
-    /// Taken, in use, or changed in the meantime.
+    /// The object is taken or in use, or it has changed in the meantime.
     Conflict = 4,
     /// The service has not converged yet, or its tasks keep failing.
     NotConverged = 5,
     /// No address, port, node or resource is free for it.
     NotPlaced = 6,
-    /// No daemon, no manager or no quorum.
+    /// No daemon or manager answers, or the managers have no quorum.
     NoManager = 7,
     NotAllowed = 8,
     /// `doctor` has found warnings, and no error.
     Warnings = 9,
     /// `doctor` has found an error, or the packet of `trace` has not arrived.
     Broken = 10,
-    /// Of `run`, as in Docker: Shoal failed, not the program.
+    /// As in Docker, `run` exits with this if Shoal has failed, and not the container's program.
     NotRun = 125,
     /// The program cannot be executed.
     NotExecutable = 126,
@@ -159,7 +159,7 @@ impl From<Status> for Failure {
         // An error has a source if the call reached no server or its connection broke. A server's own answer has none.
         if s.source().is_some() {
             let why = match shoal_client::is_cut_off(&s) {
-                true => "the manager has closed it: it stops or has no leader, or your key or one of your grants was revoked".to_owned(),
+                true => "the manager has closed it: it is stopping or has no leader, or your key or one of your grants was revoked".to_owned(),
                 false => root_cause(&s),
             };
             return Self::new(Exit::NoManager, format!("the connection to the shoal daemon broke: {why}"));

@@ -17,11 +17,11 @@ use crate::{
     lab, out,
 };
 
-/// With it, a busy manager answers more writes than with glibc's allocator: see `docs/performance.md`.
+/// With mimalloc, a busy manager answers more writes than with glibc's allocator: see `docs/performance.md`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Runs this process if another program has started it for a job of its own. `None` for a user's command.
+/// Runs an internal command, which the daemon or a container runtime has started. Returns `None` for a user's command.
 ///
 /// One `supervise` runs for the whole life of each container, so it loads neither the argument parser nor the async
 /// runtime.
@@ -66,7 +66,7 @@ pub(crate) fn internal() -> Option<ExitCode> {
     })
 }
 
-/// Runs a command that is about this machine. `None` for all others.
+/// Runs a command that acts on this machine. Returns `None` for all other commands.
 pub(crate) fn run(Cli { to, command }: &Cli) -> Option<ExitCode> {
     Some(match command {
         Command::Lab(a) => refuse_remote(to).and_then(|()| lab::run(a)).unwrap_or_else(|f| end(&f)),
@@ -83,7 +83,8 @@ fn status(done: Result<(), Failure>) -> ExitCode {
     done.map_or_else(|f| end(&f), |()| ExitCode::SUCCESS)
 }
 
-/// Only flags count: the user's variables and current context are meant for other commands.
+/// Fails if a flag names another machine. Environment variables and the current context are ignored: they are meant for
+/// other commands.
 fn refuse_remote(flags: &Destination) -> Result<(), Failure> {
     match (&flags.host, flags.context.as_ref().filter(|name| name.as_str() != DEFAULT)) {
         (_, Some(name)) => Err(only_here(&format!("context {name}"))),

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-/// For tables, messages and results. Keeps line breaks and tabs, and escapes all other control characters.
+/// Makes a table, a message or a result safe. It keeps line breaks and tabs, and escapes all other control characters.
 pub(crate) fn text(raw: &str) -> String {
     let mut out = String::with_capacity(raw.len());
     for c in raw.chars() {
@@ -12,7 +12,7 @@ pub(crate) fn text(raw: &str) -> String {
     out
 }
 
-/// For a container's log. Like [`text`], but keeps colours, which change nothing but the look of the text.
+/// Makes a container's log safe. It is like [`text`], but keeps colours, which change only the look of the text.
 pub(crate) fn log(raw: &[u8]) -> Vec<u8> {
     let raw = String::from_utf8_lossy(raw);
     let mut out = String::with_capacity(raw.len());

@@ -53,7 +53,7 @@ fn main() -> ExitCode {
 
 fn parse() -> Result<Cli, clap::Error> {
     let plain = || args::with_negatives(Cli::command());
-    // Only the help shows groups and examples, so a line that parses does not wait for them.
+    // Only the help needs the groups and examples, so they are not built for a command line that parses.
     let matches = plain().try_get_matches().or_else(|error| {
         args::help::grouped(plain()).try_get_matches_from(args::late::with_cpu_shares(&error, std::env::args_os()))
     })?;

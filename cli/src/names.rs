@@ -8,12 +8,12 @@ use tonic::Status;
 
 use crate::failure::{Exit, Failure};
 
-/// Nobody waits long for either.
+/// How long the daemon may take to list names. A user does not wait long for a completion or a suggestion.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// A login through ssh takes longer than a call.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Empty if the daemon does not say them.
+/// Lists the names of all objects of one kind. The list is empty if the daemon does not answer in time.
 pub(crate) async fn of(client: impl Future<Output = Option<Client>>, kind: &str) -> Vec<String> {
     let Ok(Some(client)) = timeout(CONNECT_TIMEOUT, client).await else { return Vec::new() };
     timeout(TIMEOUT, listed(&client, kind)).await.ok().and_then(Result::ok).unwrap_or_default()
@@ -61,7 +61,7 @@ pub(crate) async fn with_suggestion(client: Option<&Client>, failure: Failure) -
     }
 }
 
-/// A typing error in about every fourth character, or a service without the name of its stack.
+/// Finds a name that differs in at most about every fourth character, or that only adds the prefix of a stack.
 fn similar<'a>(typed: &str, names: &'a [String]) -> Option<&'a String> {
     let distance = |name: &&String| strsim::osa_distance(typed, name);
     let near = names.iter().filter(|name| (1..=(typed.len() + 1) / 4).contains(&distance(name)));

@@ -66,7 +66,7 @@ fn write_log(mut to: impl io::Write + IsTerminal, raw: &[u8]) -> io::Result<()> 
     } else {
         to.write_all(raw)?
     }
-    // It may have no newline.
+    // The line may lack its newline, and would then stay in the buffer.
     to.flush()
 }
 

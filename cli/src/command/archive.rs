@@ -22,7 +22,9 @@ where
 {
     let path = path.filter(|path| *path != Path::new("-"));
     if path.is_none() && out::is_a_terminal() {
-        return Err(Failure::usage("an archive is not for a terminal: give --output FILE, or redirect the output"));
+        return Err(Failure::usage(
+            "refusing to write an archive to a terminal: give --output FILE, or redirect the output",
+        ));
     }
     let cannot = |e: io::Error| {
         Failure::new(Exit::General, format!("cannot write {}: {e}", path.unwrap_or(Path::new("the archive")).display()))

@@ -19,7 +19,7 @@ struct Row {
     from: String,
     action: String,
     target: String,
-    /// Empty: it was done.
+    /// Why the request was refused. This is empty if it was carried out.
     refusal: String,
 }
 

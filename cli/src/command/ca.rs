@@ -14,7 +14,7 @@ use crate::{
     out,
 };
 
-/// Hosts that a message names.
+/// How many hosts a message lists by name.
 const NAMED: usize = 10;
 
 pub(super) async fn run(client: &Client, verb: &Ca) -> Result<(), Failure> {

@@ -6,7 +6,7 @@ use shoal_proto::pb;
 
 use crate::{failure::Failure, out};
 
-/// For services that were just written. The write has succeeded, so a failure only costs the warning.
+/// Checks services that were just created or changed. That has succeeded, so an error here only suppresses the warning.
 pub(super) async fn warn(client: &Client, services: Vec<String>) {
     for warning in warnings(client, services).await.unwrap_or_default() {
         out::note(format!("warning: {warning}"));

@@ -42,7 +42,8 @@ pub(super) async fn init(client: &Client, a: &Init) -> Result<(), Failure> {
     if a.autolock { lock(client).await } else { Ok(()) }
 }
 
-/// The first host cannot tell a translated address from a mistyped one. Those of all others are checked when they join.
+/// Warns if the advertised address is in no subnet of this host. The first host cannot tell an address behind NAT from
+/// a mistyped one; the addresses of other hosts are checked when they join.
 async fn warn_of_translation(client: &Client) {
     // An error is ignored: the command has done its work.
     let Ok(listed) = client.control().list_nodes(pb::ListNodesRequest::default()).await else { return };
@@ -105,7 +106,7 @@ pub(super) async fn join(client: &Client, a: &Join) -> Result<(), Failure> {
 
 const TWO_MANAGERS: &str = "with two managers, neither may fail, because a majority needs both: promote a third one";
 
-/// To be called after the number of managers has changed.
+/// Warns if the cluster has exactly two managers. Commands call this after they have changed that number.
 pub(super) async fn warn_of_two_managers(client: &Client) {
     // An error is ignored: the command has done its work, and `info` shows the warning too.
     if let Ok(cluster) = client.control().get_cluster(pb::GetClusterRequest {}).await
@@ -279,9 +280,9 @@ struct Versions {
 #[serde(rename_all = "PascalCase")]
 struct Version {
     version: String,
-    /// Tells builds of one version apart. Empty for a daemon of the first two releases.
+    /// This tells builds of one version apart. It is empty for a daemon of the first two releases.
     build: String,
-    /// The highest that it knows; 0 for those.
+    /// The highest feature level that the build knows. It is 0 for a daemon of the first two releases.
     feature_level: u32,
 }
 

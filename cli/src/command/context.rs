@@ -27,7 +27,7 @@ struct Row {
     current: bool,
     cluster: String,
     endpoints: Vec<String>,
-    /// Why it cannot be read.
+    /// Why the context cannot be read, if it cannot.
     error: String,
 }
 
@@ -65,12 +65,12 @@ async fn create(store: &Store, a: &Create) -> Result<(), Failure> {
     out::line(a.name.as_str())
 }
 
-/// Parsed here and not by clap, whose errors would repeat it.
+/// The invitation is a secret. It is parsed here, because clap would repeat it in its errors.
 fn invitation(text: &str) -> Result<UserKey, Failure> {
     let key: UserKey = text.parse().map_err(|e: Invalid| e.at("invitation"))?;
     match key.kind {
         KeyKind::Invitation => Ok(key),
-        kind => Err(Failure::usage(format!("this is a {kind}, and no invitation: put it into SHOAL_TOKEN"))),
+        kind => Err(Failure::usage(format!("expected an invitation, but this is a {kind}: put it into SHOAL_TOKEN"))),
     }
 }
 

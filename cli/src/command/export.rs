@@ -18,11 +18,11 @@ use crate::{
 
 /// Where runtimes look for networks.
 const CNI_NETWORKS: &str = "/etc/cni/net.d";
-/// Where they look for plugins. Debian's packages use the second directory.
+/// Where runtimes look for CNI plugins. Debian's packages use the second directory.
 const CNI_PLUGINS: [&str; 2] = ["/opt/cni/bin", "/usr/lib/cni"];
 /// Where Podman 5 looks for plugins.
 const PODMAN_PLUGINS: [&str; 1] = ["/usr/lib/netavark"];
-/// The name of the plugin in all of them.
+/// The plugin's file name in each of these directories.
 const PLUGIN: &str = "shoal";
 /// The same program under this name gives addresses to the links of other CNI plugins.
 const IPAM_PLUGIN: &str = "shoal-ipam";
@@ -43,7 +43,7 @@ pub(super) async fn run(daemon: &Connection, a: &Export) -> Result<(), Failure> 
                 return out::line(list);
             }
             install(&CNI_PLUGINS, &[PLUGIN, IPAM_PLUGIN])?;
-            // Last, because a runtime uses the network as soon as this file is there.
+            // This file is written last, because a runtime uses the network as soon as it exists.
             let file = Path::new(CNI_NETWORKS).join(format!("{}.conflist", spec.name));
             fs::create_dir_all(CNI_NETWORKS).and_then(|()| fs::write(&file, list + "\n")).map_err(at(&file))?;
             out::line(file.display().to_string())

@@ -85,7 +85,7 @@ async fn remove(client: &Client, request: pb::RemoveFilesRequest) -> Result<(), 
     client.control().remove_files(request).await?.into_inner().names.iter().try_for_each(out::line)
 }
 
-/// The managers check the exact limit of each kind.
+/// Reads a secret or a config, up to a size limit. The managers check the exact limit of each kind.
 fn content(file: &Path) -> Result<Vec<u8>, Failure> {
     let [secret, config] = [FileKind::Secret, FileKind::Config].map(FileKind::max_bytes);
     let read = match file == Path::new("-") {

@@ -29,7 +29,7 @@ use crate::{
     progress::pull::{PullDisplay, pull},
 };
 
-/// Size of one chunk; gRPC servers refuse messages of 4 MiB.
+/// The size of one chunk. gRPC servers refuse messages of 4 MiB.
 pub(super) const PIECE_BYTES: usize = 256 << 10;
 /// Chunks that may be read before the daemon takes them.
 pub(super) const PIECES_AHEAD: usize = 8;
@@ -84,7 +84,7 @@ async fn load(client: &Client, l: &Load) -> Result<(), Failure> {
     let is_pipe = given == Path::new("-") || given.metadata().is_ok_and(|file| !file.is_file());
     let copy = if targets.len() > 1 && is_pipe { Some(copied(given).await?) } else { None };
     if targets.len() > 1 && copy.is_none() {
-        // One error, not one for each host.
+        // If the file cannot be opened, this reports it once, and not for each host.
         open(given).await?;
     }
     let load = async |target: &Target| {
@@ -112,7 +112,7 @@ async fn load(client: &Client, l: &Load) -> Result<(), Failure> {
     on_each(&targets, load, show).await
 }
 
-/// Copies an archive into a temporary file without a name, which goes with this process.
+/// Copies an archive into an unnamed temporary file, which disappears when this process ends.
 async fn copied(from: &Path) -> Result<Arc<File>, Failure> {
     let cannot = |e: io::Error| {
         let dir = std::env::temp_dir();
@@ -167,9 +167,9 @@ async fn rm(client: &Client, a: &Rm) -> Result<(), Failure> {
     on_each(&targets(client, &a.nodes).await?, remove, show).await
 }
 
-/// The names of the image, if this is its id and they are of several repositories.
+/// If `reference` is the id of an image that has names in several repositories, returns those names.
 async fn shared_id(client: &Client, target: &Target, reference: &str) -> Result<Option<String>, Failure> {
-    // A listing measures all layers.
+    // A listing is slow, because it measures all layers. It is skipped if `reference` cannot be an id.
     if digits(reference).is_none() {
         return Ok(None);
     }
@@ -292,7 +292,7 @@ async fn ls(client: &Client, a: &Ls) -> Result<(), Failure> {
     .and(listed)
 }
 
-/// A host lists an image once for each of its names.
+/// Keeps the images that pass the filters. `all` has one entry for each name of an image.
 async fn filtered(
     client: &Client,
     node: Option<u64>,

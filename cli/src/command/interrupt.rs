@@ -4,8 +4,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::failure::{Exit, Failure};
 
-/// Drops `work` at SIGINT or SIGTERM. These signals no longer end the process afterwards, so all that the command
-/// waits for later needs this too.
+/// Cancels `work` at SIGINT or SIGTERM. These signals no longer end the process afterwards, so every later wait of the
+/// command needs this function too.
 pub(super) async fn unless_interrupted<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::select! {

@@ -5,19 +5,19 @@ use crate::{failure::Failure, out};
 /// A line of a container, or a part of one.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Line<'a> {
-    /// Its container.
+    /// The id of the container that wrote the line.
     pub(super) source: u64,
-    /// Its time and the name of its container, if the user wants them.
+    /// The line's time and its container's name, if the user wants them.
     pub(super) prefix: &'a str,
     pub(super) text: &'a [u8],
     pub(super) stderr: bool,
-    /// No newline followed it.
+    /// The line did not end with a newline.
     pub(super) partial: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct LogOutput {
-    /// Whose line is unfinished, on stdout and on stderr.
+    /// For stdout and for stderr, the container whose last line lacks its newline.
     unfinished: [Option<u64>; 2],
 }
 

@@ -144,7 +144,7 @@ pub(crate) async fn run(daemon: &Connection, command: Command) -> Result<ExitCod
     .map(|()| ExitCode::SUCCESS)
 }
 
-/// The image as all hosts will run it.
+/// Pins an image to its digest, and prints the note that may come with that.
 async fn pinned(client: &Client, image: &str) -> Result<shoal_client::pin::Pinned, Failure> {
     let pinned = shoal_client::pin::pinned(client, image).await;
     let pinned = pinned.map_err(|unknown| Failure::new(crate::failure::Exit::General, unknown.to_string()))?;

@@ -124,18 +124,20 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
     };
     let drains = u.availability == Some(Availability::Drain);
     if u.wait && !drains {
-        return Err(Failure::usage("wait: only --availability drain takes a while"));
+        return Err(Failure::usage("--wait needs --availability drain"));
     }
     if u.move_data && !drains {
-        return Err(Failure::usage("move-data: it belongs to --availability drain"));
+        return Err(Failure::usage("--move-data needs --availability drain"));
     }
     let node = request.node.clone();
     let claimed = if drains { replica_claims(client, &node).await? } else { Vec::new() };
     for pb::Claim { slot, volume, host, .. } in claimed.iter().filter(|_| !u.move_data) {
-        out::note(format!("{slot} will wait for {host}, which has its volume {volume}; --move-data takes that along"));
+        out::note(format!(
+            "{slot} will wait for {host}, which has its volume {volume}; --move-data moves the volume too"
+        ));
     }
     if u.move_data {
-        // First, so that each task runs until it is its turn, and runs on here if its move fails.
+        // The data moves before the drain. So each task runs until its own volumes move, and stays here if that fails.
         moving::evacuate(client, &claimed).await?;
     }
     client.control().update_node(request).await?;

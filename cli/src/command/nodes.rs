@@ -11,21 +11,21 @@ use crate::{
     out,
 };
 
-/// Hosts that work at the same time. An archive for them passes through one daemon.
+/// How many hosts work at the same time. Archives for all of them pass through one daemon.
 const AT_ONCE: usize = 8;
 
 /// A host that a command runs on.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Target {
-    /// `None`: that of the daemon, which answers without managers too.
+    /// `None` is the daemon's own host, which answers without managers too.
     pub(super) id: Option<u64>,
-    /// Empty without an id.
+    /// The name is empty if there is no id.
     pub(super) name: String,
     is_down: bool,
 }
 
 impl Target {
-    /// The text with the name of the host before it, if the user has named hosts.
+    /// Puts the host's name before the text, if the user has named hosts.
     pub(super) fn says(&self, text: impl std::fmt::Display) -> String {
         if self.id.is_some() { format!("{}: {text}", self.name) } else { text.to_string() }
     }

@@ -28,7 +28,7 @@ struct Rules {
     /// All rules, as the stack's file has to have them.
     allow_from: Vec<String>,
     allow_to: Vec<String>,
-    /// The flags of `service update` that add those that it lacks.
+    /// The flags of `service update` that add the rules that the service lacks.
     missing: Vec<String>,
 }
 
@@ -64,7 +64,8 @@ fn rules(wire: pb::SuggestedRules) -> Result<Rules, Failure> {
 }
 
 impl Suggestion {
-    /// Commands, and then the keys of each stack's file. All else is a comment in both languages.
+    /// Prints commands, and then the keys for each stack's file. All other lines are comments both for a shell and in
+    /// YAML.
     fn lines(&self) -> Vec<String> {
         let watched = humantime::format_duration(Duration::from_secs(self.watched_seconds));
         let mut lines = vec![format!(

@@ -44,7 +44,7 @@ pub(super) async fn run(client: &Client, verb: &Registry) -> Result<(), Failure>
     }
 }
 
-/// The registry as the names of its images begin. Docker's users also give URLs.
+/// The registry's name, as it appears at the start of image names. `server` may also be a URL, as in Docker.
 pub(super) fn name(server: &str) -> &str {
     let server = server.split_once("://").map_or(server, |(_, rest)| rest);
     match server.split('/').next().unwrap_or_default() {
@@ -60,7 +60,7 @@ fn settings(a: &Set) -> Result<pb::RegistrySettings, Failure> {
     let address = a.registry.split_once("://").map_or(a.registry.as_str(), |(_, rest)| rest);
     if address.trim_end_matches('/').contains('/') {
         let whole = name(&a.registry);
-        return Err(Failure::usage(format!("{}: settings count for a whole registry, such as {whole}", a.registry)));
+        return Err(Failure::usage(format!("{}: settings apply to a whole registry, such as {whole}", a.registry)));
     }
     let [ca, cert, key] = [&a.ca, &a.cert, &a.key].map(|file| file.as_deref().map_or(Ok(String::new()), pem));
     let settings = pb::RegistrySettings { http: a.http, ca: ca?, cert: cert?, key: key?, mirrors: a.mirror.clone() };

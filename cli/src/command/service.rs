@@ -100,7 +100,7 @@ async fn wait_for(client: &Client, name: &str, id: u64, version: u64, wait: &Wai
     if wait.detach { Ok(()) } else { follow(client, name, id, version, wait).await }
 }
 
-/// `names`: empty means all.
+/// Lists the services with these names, or all services if there are no names.
 pub(super) async fn ls(client: &Client, names: &[String], wanted: &Rows) -> Result<(), Failure> {
     let mut services = list(client, names).await?;
     wanted.filters().services(&mut services)?;

@@ -38,7 +38,7 @@ use files::StackFiles;
 const CHANGES: u8 = 2;
 
 pub(super) async fn run(daemon: &Connection, verb: &Stack) -> Result<ExitCode, Failure> {
-    // These need no daemon.
+    // `stack config` needs no daemon.
     if let Stack::Config(a) = verb {
         let files = StackFiles::read(&a.files)?;
         let text = if a.skip_interpolation { files.merged()? } else { files.checked()? };
@@ -115,7 +115,7 @@ async fn deploy(client: &Client, a: &Deploy) -> Result<ExitCode, Failure> {
     }
 }
 
-/// Its status 2 means that there are changes, so a file that is refused gives 1.
+/// A dry run exits with 2 if there are changes, so a file that is refused makes it exit with 1.
 async fn dry_run(client: &Client, a: &Wanted) -> Result<ExitCode, Failure> {
     let answer = async { diff(client, wanted(client, a).await?, None).await }.await;
     answer.map_err(|why| if why.exit == Exit::Usage { Failure { exit: Exit::General, ..why } } else { why })
@@ -159,7 +159,7 @@ async fn pin(client: &Client, request: &mut pb::DeployStackRequest, only_new: bo
     let there: BTreeMap<String, String> = there.filter_map(|spec| Some((spec.name, spec.container?.image))).collect();
     let before = |service: &str, image: &str| same(image, there.get(service).cloned());
 
-    // Each is asked for once, so that all services of the stack get the same version.
+    // Each image is resolved once, so that all services of the stack get the same version.
     let images =
         request.services.iter().filter_map(|service| Some((&service.name, &service.container.as_ref()?.image)));
     let images: BTreeSet<String> = images
@@ -222,7 +222,7 @@ async fn converge(client: &Client, reply: pb::StackReply, wait: &Wait) -> Result
         let missing = dependencies.iter().find(|d| d.service == *name && failed.contains(&d.on));
         let ended = match missing {
             Some(missing) => Err(Failure::new(Exit::NotConverged, format!("service {name} waits for {}", missing.on))),
-            // A run that its schedule has begun is no part of the deploy.
+            // The deploy does not wait for a scheduled job that it has not changed.
             None if kept.contains(name) && service.next_run_ms > 0 => Ok(()),
             None if kept.contains(name) => follow_kept(client, name, &service, wait).await,
             None => follow(client, name, service.id, service.version, wait).await,
@@ -235,13 +235,13 @@ async fn converge(client: &Client, reply: pb::StackReply, wait: &Wait) -> Result
     super::report_all(failures)
 }
 
-/// Each service after those that it waits for.
+/// Sorts services so that each comes after those that it depends on.
 fn in_order(mut names: BTreeSet<String>, dependencies: &[pb::Dependency]) -> Vec<String> {
     let mut ordered = Vec::new();
     while !names.is_empty() {
         let waits = |name: &&String| dependencies.iter().any(|d| d.service == **name && names.contains(&d.on));
         let (later, next): (BTreeSet<String>, BTreeSet<String>) = names.iter().cloned().partition(|name| waits(&name));
-        // A stack file contains no circle, but a plan may have been written by anybody.
+        // A stack file has no cycle of dependencies, but a plan may have been written by anybody.
         if next.is_empty() {
             ordered.extend(later);
             break;

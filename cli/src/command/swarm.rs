@@ -79,8 +79,8 @@ async fn read(engine: &Engine) -> Result<Swarm, shoal_client::engine::Error> {
     Ok(swarm)
 }
 
-/// Also adds what a deploy of each file would refuse, or do differently. The files have the environments of services, so only
-/// their owner can read them.
+/// Writes the stack files, and adds to the report what a deploy of each would refuse or do differently. The files
+/// contain the environment variables of services, so only their owner can read them.
 fn write(directory: &Path, export: &mut Export) -> io::Result<()> {
     let directory = std::path::absolute(directory)?;
     DirBuilder::new().recursive(true).mode(0o700).create(directory.join("configs"))?;

@@ -18,7 +18,7 @@ use crate::{
     out,
 };
 
-/// Digits of a key's digest that are its id.
+/// A key's id is this many digits of its digest.
 const ID_DIGITS: usize = 12;
 
 #[derive(Debug, Serialize)]
@@ -36,7 +36,7 @@ struct KeyRow {
     user: String,
     kind: String,
     created_at: String,
-    /// Empty: never.
+    /// This is empty if the key never expires.
     expires_at: String,
 }
 
@@ -107,7 +107,7 @@ pub(super) async fn token(client: &Client, verb: &Token) -> Result<(), Failure> 
         }
         Token::Rm { ids } => {
             each(ids, |typed| async move {
-                // Whoever has found a leaked token may not know its id.
+                // The token itself is accepted too, because a user who finds a leaked token may not know its id.
                 let digest = typed.parse::<UserKey>().map_or(typed, |key| key.digest().to_string());
                 client
                     .users()
@@ -154,7 +154,7 @@ async fn add_key(
     kind: KeyKind,
     life: Duration,
 ) -> Result<(UserKey, Vec<String>), Failure> {
-    // The CA comes with the answer.
+    // The CA's digest is a placeholder until the managers' answer brings the real one.
     let mut key = UserKey::generate(kind, CaDigest([0; 32]));
     let request = pb::AddKeyRequest {
         user: user.to_owned(),
@@ -164,7 +164,11 @@ async fn add_key(
         request_id: request_id(),
     };
     let reply = client.users().add_key(request).await?.into_inner();
-    key.ca =
-        CaDigest(reply.ca_sha256.try_into().map_err(|_| Failure::new(Exit::General, "the manager has named no CA"))?);
+    key.ca = CaDigest(
+        reply
+            .ca_sha256
+            .try_into()
+            .map_err(|_| Failure::new(Exit::General, "the manager's answer lacks the digest of its CA"))?,
+    );
     Ok((key, reply.managers.iter().map(|address| format!("tls://{address}")).collect()))
 }

@@ -85,8 +85,8 @@ async fn list_all(client: &Client, ls: &Ls) -> Result<(), Failure> {
         for (NamedNode { name, .. }, said) in nodes.iter().zip(join_all(asked).await) {
             match said {
                 Ok(Ok(volumes)) => found.extend(volumes.into_iter().map(|volume| (volume, name.clone()))),
-                Ok(Err(why)) => out::note(format!("without the volumes of {name}: {}", Failure::from(why))),
-                Err(_) => out::note(format!("without the volumes of {name}: it did not answer in time")),
+                Ok(Err(why)) => out::note(format!("the volumes of {name} are not listed: {}", Failure::from(why))),
+                Err(_) => out::note(format!("the volumes of {name} are not listed: it did not answer in time")),
             }
         }
     } else {

@@ -12,7 +12,7 @@ use std::{
 
 use crate::failure::{Exit, Failure};
 
-/// What a pipe holds.
+/// The capacity of a pipe.
 const PIECE_BYTES: usize = 64 << 10;
 
 /// `shoal dial-stdio`
@@ -22,7 +22,8 @@ pub(super) fn dial(socket: &Path) -> Result<(), Failure> {
     Ok(join(stream)?)
 }
 
-/// This program under the name `docker`. With `DOCKER_HOST=ssh://…`, Docker's clients run `docker system dial-stdio`.
+/// Runs when this program is called as `docker`. With `DOCKER_HOST=ssh://…`, Docker's clients run `docker system
+/// dial-stdio`.
 pub(super) fn as_docker(words: impl Iterator<Item = OsString>) -> Result<(), Failure> {
     let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
     let socket = match named_socket(&words.iter().map(String::as_str).collect::<Vec<_>>())? {
@@ -34,7 +35,7 @@ pub(super) fn as_docker(words: impl Iterator<Item = OsString>) -> Result<(), Fai
     Ok(join(UnixStream::connect(&socket).map_err(|e| shoal_client::Error::of_socket(&socket, e))?)?)
 }
 
-/// The socket in the words of Docker's client, which names one if its URL has a path.
+/// Finds the socket in the arguments from Docker's client, which names one if its URL has a path.
 fn named_socket(words: &[&str]) -> Result<Option<PathBuf>, Failure> {
     let url = match words {
         ["system", "dial-stdio"] => return Ok(None),
@@ -64,7 +65,7 @@ fn join(stream: UnixStream) -> io::Result<()> {
     }
 }
 
-/// Unlike `io::copy`, it leaves nothing in the buffer of stdout.
+/// Copies all bytes. Unlike `io::copy`, it flushes after each read, so nothing waits in the buffer of stdout.
 fn pass(mut from: impl Read, mut to: impl Write) -> io::Result<()> {
     let mut piece = vec![0; PIECE_BYTES];
     loop {

@@ -1,4 +1,4 @@
-//! Waits until services have converged, or cannot converge.
+//! Shows the progress of a service until it has converged, or cannot converge.
 
 use shoal_client::{
     Client,
@@ -12,12 +12,12 @@ use shoal_rt::clock::now;
 use super::show::Show;
 use crate::failure::{Exit, Failure};
 
-/// `version` is the service's version after the change to wait for.
+/// Waits for a change of a service. `version` is the service's version after that change.
 pub(crate) async fn follow(client: &Client, name: &str, id: u64, version: u64, wait: &Wait) -> Result<(), Failure> {
     watched(client, name, id, Watch::new(version, wait.timeout, now()), wait).await
 }
 
-/// The same for a service that has not changed.
+/// Like [`follow`], for a service that has not changed.
 pub(crate) async fn follow_kept(
     client: &Client,
     name: &str,

@@ -26,9 +26,9 @@ const REDRAW_EVERY: Duration = Duration::from_millis(200);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PullDisplay {
     Nothing,
-    /// A line every few seconds.
+    /// A new line is printed every few seconds.
     Notes,
-    /// One line that changes, if there is a terminal. Otherwise notes.
+    /// On a terminal, one line is redrawn. Elsewhere this is the same as `Notes`.
     InPlace,
 }
 
@@ -39,7 +39,7 @@ pub(crate) async fn pull(
     shown: PullDisplay,
 ) -> Result<pb::InspectImageReply, Failure> {
     let style = ProgressStyle::with_template("{wide_msg}").expect("the template is valid");
-    // Dropping it clears the line.
+    // Dropping the bar clears its line.
     let bar =
         (shown == PullDisplay::InPlace && stderr().is_terminal()).then(|| ProgressBar::new_spinner().with_style(style));
     let (begun, period) = (Instant::now(), if bar.is_some() { REDRAW_EVERY } else { NOTE_EVERY });

@@ -1,4 +1,4 @@
-//! What takes the disk of a host, with Docker's names for `--format`.
+//! The disk usage of a host, with Docker's field names for `--format`.
 
 use serde::Serialize;
 use shoal_docker::{
@@ -70,7 +70,7 @@ pub(crate) struct Image {
     shared_size: String,
     unique_size: String,
     containers: String,
-    /// Why it is not pruned; empty if it can be.
+    /// Why a prune keeps the image. This is empty if a prune can remove it.
     kept: String,
 }
 
@@ -106,7 +106,7 @@ pub(crate) fn details(usage: &pb::GetDiskUsageReply, node: &str, now_ms: u64) ->
             containers: usage.containers.to_string(),
             kept: usage.kept.clone(),
         };
-        // One row, however many names it has, so that the sizes add up.
+        // An image gets one row, however many names it has, so that the sizes add up.
         image::rows(&of, false, now_ms).into_iter().min_by_key(|row| row.tag == image::NONE).map(row)
     };
     let container = |usage: &pb::ContainerUsage| Container {

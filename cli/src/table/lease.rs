@@ -8,7 +8,7 @@ use shoal_proto::pb;
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Row {
     pub(crate) key: String,
-    /// With the length of the network's prefix.
+    /// The address is followed by the length of the network's prefix.
     #[serde(rename = "IPv4")]
     pub(crate) ipv4: String,
     #[serde(rename = "IPv6")]

@@ -4,7 +4,7 @@ use data_encoding::BASE64;
 use serde_json::Value;
 use std::time::Duration;
 
-/// Docker's JSON has these in nanoseconds.
+/// The fields that Docker's JSON gives in nanoseconds.
 const DURATIONS: [&str; 8] =
     ["Delay", "Interval", "Monitor", "StartInterval", "StartPeriod", "StopGracePeriod", "Timeout", "Window"];
 
@@ -19,7 +19,7 @@ fn field(key: &str, value: &Value) -> Vec<String> {
     let mut lines = match value {
         Value::Null | Value::Bool(false) => Vec::new(),
         Value::Number(n) if matches!(key, "MemoryBytes" | "NanoCPUs") && n.as_u64() == Some(0) => Vec::new(),
-        // A mode without settings.
+        // A global mode has no settings, so only its name is shown.
         Value::Object(settings) if key.starts_with("Global") && settings.is_empty() => return vec![key.to_owned()],
         Value::String(text) if key == "Data" => {
             let content = BASE64.decode(text.as_bytes()).unwrap_or_default();

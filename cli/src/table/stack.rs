@@ -9,7 +9,7 @@ use shoal_proto::pb;
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Row {
     pub(crate) name: String,
-    /// Their number.
+    /// The number of services.
     pub(crate) services: String,
     networks: String,
     secrets: String,

@@ -21,7 +21,7 @@ pub(crate) struct Check {
     pub(crate) next: String,
     /// Why `next` has to wait.
     pub(crate) reasons: Vec<String>,
-    /// What to know before going on.
+    /// Remarks that the user should read before the next step.
     pub(crate) notes: Vec<String>,
     /// The cluster's feature level.
     pub(crate) level: u32,
@@ -67,12 +67,12 @@ pub(crate) struct UpgradeRow {
 impl UpgradeRow {
     fn of(n: &pb::Node, furthest: u64, cluster: u32) -> Self {
         let description = n.description.clone().unwrap_or_default();
-        // 0: the leader is older than this program, and does not say it.
+        // The log index is 0 if the leader is older than this program and does not report it.
         let behind = if n.log_index == 0 { 0 } else { furthest.saturating_sub(n.log_index) };
         let problem = match n.liveness() {
             pb::Liveness::Down => "is down".to_owned(),
             pb::Liveness::Unknown | pb::Liveness::Unspecified => "has not been heard from yet".to_owned(),
-            // A newer version is what it lacks, so nothing has to be waited for.
+            // This host only lacks a newer version, so there is nothing to wait for.
             pb::Liveness::Ready if description.level < cluster => String::new(),
             pb::Liveness::Ready if !n.raft_fault.is_empty() => format!("does not take part: {}", n.raft_fault),
             pb::Liveness::Ready if n.role() == pb::Role::Manager && !n.is_voter() => "does not vote yet".to_owned(),
@@ -105,7 +105,8 @@ impl UpgradeRow {
     }
 }
 
-/// `level`: that of the cluster; `None` if its managers are too old to say it.
+/// Decides which host is upgraded next. `level` is the cluster's feature level, or `None` if its managers are too old
+/// to report it.
 pub(crate) fn check(nodes: &[pb::Node], level: Option<u32>) -> Check {
     let furthest = nodes.iter().map(|n| n.log_index).max().unwrap_or_default();
     let lowest = || nodes.iter().map(|n| n.description.as_ref().map_or(0, |d| d.level)).min().unwrap_or_default();

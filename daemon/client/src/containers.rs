@@ -32,7 +32,7 @@ pub enum Error {
     Unstarted { why: String, exit_code: Option<i32> },
 }
 
-/// Asks all reachable hosts at once, and corrects the tasks among the containers.
+/// Asks all reachable hosts at once to describe their containers, and corrects the status and spec of each task.
 pub async fn descriptions(client: &Client, of: &mut [pb::Container]) -> BTreeMap<u64, pb::Description> {
     let mut by_node: BTreeMap<u64, Vec<pb::Asked>> = BTreeMap::new();
     for container in of.iter().filter(|c| !c.host_down) {
@@ -71,7 +71,7 @@ pub fn members(pod: &pb::Container, all: &[pb::Container]) -> Vec<pb::Container>
     members
 }
 
-/// What only its host knows of a container, and its present process.
+/// Asks a container's host for its description and, if it runs, for its resource usage.
 pub async fn details(
     client: &Client,
     found: &mut pb::Container,
@@ -129,7 +129,7 @@ fn correct(task: &mut pb::Container, described: &pb::Description) {
     }
 }
 
-/// Replaces each template by the value that the container has got.
+/// Replaces each template by the value that the container was started with.
 fn fill(spec: &mut pb::ContainerSpec, got: &pb::StartedWith) {
     let env: BTreeMap<&str, &str> = got.env.iter().filter_map(|entry| entry.split_once('=')).collect();
     let words = got.args.iter().map(String::as_str);
@@ -138,7 +138,7 @@ fn fill(spec: &mut pb::ContainerSpec, got: &pb::StartedWith) {
         .chain(spec.env.iter_mut().filter_map(|(key, text)| Some((text, *env.get(key.as_str())?))))
         .chain(spec.hostname.iter_mut().zip([got.hostname.as_str()]))
         .chain(spec.entrypoint.iter_mut().zip(words.clone()))
-        // The image's entrypoint may come before them.
+        // The arguments are matched from the end, because the image's entrypoint may precede them.
         .chain(spec.args.iter_mut().rev().zip(words.rev()));
     for (text, value) in texts.filter(|(text, _)| ContainerSpec::is_template(text)) {
         value.clone_into(text);

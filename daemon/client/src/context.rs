@@ -1,5 +1,5 @@
-//! A context: a cluster, and the endpoints of its managers. A command never reaches another cluster through it, also if
-//! a host's name or address has passed to one.
+//! A context names a cluster and the endpoints of its managers. A command never reaches another cluster through it,
+//! even if a host's name or address now belongs to one.
 
 mod key;
 pub mod store;
@@ -17,7 +17,7 @@ use crate::{
 
 pub use key::Key;
 
-/// More managers than a cluster should have. Each one that is off costs a command some seconds.
+/// This is more managers than a cluster should have. Each one that is off delays a command by some seconds.
 pub const ENDPOINTS_MAX: usize = 16;
 /// How long a manager may take to name its cluster. It outlasts an election.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -26,13 +26,13 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 pub struct Context {
     /// The cluster's id.
     pub cluster: String,
-    /// In the order in which they are tried.
+    /// The endpoints are tried in this order.
     pub endpoints: Vec<Endpoint>,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("a context has 1 to {ENDPOINTS_MAX} endpoints")]
+    #[error("expected 1 to {ENDPOINTS_MAX} endpoints for a context")]
     Count,
     #[error("{0} is relative: expected ssh://{0}, or the absolute path of a socket")]
     Relative(Endpoint),
@@ -42,7 +42,7 @@ pub enum Error {
     NoManager(Endpoint, String),
     #[error("{endpoint} is a host of another cluster: its id is {found}, not {wanted}")]
     OtherCluster { endpoint: Endpoint, found: String, wanted: String },
-    /// All managers would say the same.
+    /// A manager has refused the key. No other endpoint is tried, because all managers would refuse it.
     #[error("{0}")]
     Refused(String),
     #[error("an invitation needs an endpoint tls://HOST")]
@@ -96,7 +96,7 @@ impl Context {
     }
 }
 
-/// A connection to a manager, and the id of its cluster.
+/// Connects to a manager, and also returns the id of its cluster. Fails if that is not `wanted`.
 async fn manager(
     endpoint: &Endpoint,
     wanted: Option<&str>,

@@ -1,9 +1,9 @@
-//! Decides how far a service has come, from the messages of `WatchService`.
+//! Decides whether a service has converged, from the messages of `WatchService`.
 //!
 //! A service has converged once all of this has held for a while: every wanted slot has a task of the current spec
 //! version that runs (or has completed, if the restart policy lets it end); no task of an older version is alive; no
-//! task is surplus. A job has converged when all its tasks have completed. If there are new tasks, the while is the
-//! service's monitor time. The managers watch the tasks of an update themselves, and say when it is complete.
+//! task is surplus. A job has converged when all its tasks have completed. If there are new tasks, this must hold for
+//! the service's monitor time. The managers watch the tasks of an update themselves, and say when it is complete.
 
 use shoal_common::{
     Timestamp,
@@ -18,11 +18,11 @@ use std::{
 
 use crate::state::TaskExt as _;
 
-/// How long a service must stay whole if it has no new tasks, or if the managers have watched them.
+/// How long all tasks must keep running if the service has no new tasks, or if the managers have monitored them.
 pub const SETTLE: Duration = Duration::from_secs(1);
 /// If tasks are pending with a reason and nothing changes for this long, the service cannot be placed for now.
 pub const STUCK: Duration = Duration::from_secs(10);
-/// Failed tasks in one slot after which the service counts as failing.
+/// The service counts as failing after this many tasks of one slot have failed.
 pub const FAILURES: usize = 3;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub enum Verdict {
         failures: usize,
         why: String,
     },
-    /// Tasks are pending and nothing changes. Holds their reasons.
+    /// Tasks are pending for these reasons, and nothing changes.
     Stuck {
         why: Vec<String>,
     },
@@ -57,7 +57,7 @@ pub enum Verdict {
     TimedOut,
 }
 
-/// The state to draw.
+/// The progress of a service, as a command shows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Summary {
     pub name: String,
@@ -88,15 +88,15 @@ pub struct Watch {
     moved: Timestamp,
     /// Everything whose change counts as progress. Messages do not count: some contain a countdown.
     fingerprint: Option<BTreeSet<(u64, i32, i32)>>,
-    /// Failures from before the change.
+    /// The tasks that had failed before the change.
     old_failures: BTreeSet<u64>,
     failures: BTreeMap<Slot, BTreeMap<u64, Ended>>,
     whole_since: Option<Timestamp>,
-    /// How long the service must stay whole.
+    /// How long all tasks must keep running before the service counts as converged.
     settle: Duration,
     /// The tasks that run.
     running: BTreeSet<u64>,
-    /// Those that did so before the change.
+    /// The tasks that already ran before the change.
     unchanged: Option<BTreeSet<u64>>,
     update: Option<Update>,
     /// The change to wait for is a rollback itself.
@@ -116,7 +116,7 @@ enum Slot {
     Node(u64),
 }
 
-/// How far the managers have come with the update.
+/// The state of the update, as the managers report it.
 #[derive(Debug, Clone)]
 struct Update {
     state: UpdateState,
@@ -154,8 +154,8 @@ impl Watch {
         }
     }
 
-    /// For a service that a deploy has left as it was. The time that its tasks have run already counts, and so do their
-    /// failures.
+    /// Watches a service that a deploy has not changed. The time that its tasks have already run counts, and so do
+    /// their failures.
     pub fn kept(self) -> Self {
         Self { is_kept: true, ..self }
     }
@@ -261,7 +261,7 @@ impl Watch {
         monitor.map_or(UpdatePolicy::default().monitor, Duration::from_millis).max(SETTLE)
     }
 
-    /// `is_visible`: the tasks show what is missing.
+    /// Says what the update waits for. `is_visible` means that the list of tasks shows that already.
     fn update_line(&self, is_visible: bool) -> String {
         match &self.update {
             Some(Update { state: UpdateState::RollbackStarted, why }) if !self.rolls_back => {

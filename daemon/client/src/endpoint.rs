@@ -19,7 +19,7 @@ pub enum Endpoint {
     Tls(tls::Address),
 }
 
-/// Whether somebody attends to a connection while it is opened.
+/// Whether a user is present while a connection is opened.
 #[derive(Debug, Clone, Copy)]
 pub enum Attendance {
     /// ssh may ask for a password. The function shows a line to the user: one of ssh, or why a host was skipped.

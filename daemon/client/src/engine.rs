@@ -12,12 +12,12 @@ use tokio::{
 
 use crate::wait;
 
-/// The largest answer. A task takes about 2 KiB.
+/// The size limit of one answer. A task takes about 2 KiB.
 const ANSWER_BYTES: usize = 512 << 20;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
-/// Swarm may have to pull the image.
+/// How long the task that reads secrets may take to start. Swarm may have to pull its image.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
-/// The task that has the secrets ends by itself after this, also if nobody removes its service.
+/// The task that reads secrets exits after this many seconds, even if nobody removes its service.
 const READER_LIFE_S: &str = "600";
 
 #[derive(Debug, thiserror::Error)]

@@ -15,8 +15,8 @@ struct Follow {
     messages: Option<Streaming<pb::WatchEventsReply>>,
 }
 
-/// Follows the events also over the end of a daemon or a manager: it continues with the entry of the log behind the last
-/// one that it has seen, at any manager. Nothing is missed or repeated.
+/// Streams events, and reconnects if a daemon or a manager ends. It continues after the last log entry that it has
+/// seen, at any manager, so no event is missed or repeated.
 pub async fn follow(
     client: &Client,
     asked: pb::WatchEventsRequest,
@@ -52,7 +52,7 @@ impl Follow {
                     return Ok(Some(message));
                 }
                 Ok(None) => return Ok(None),
-                // The daemon has gone, or the manager, or the quorum.
+                // The daemon or the manager has ended, or the managers have lost their quorum.
                 Err(status) if status.code() == Code::Unavailable || status.source().is_some() => self.messages = None,
                 Err(status) => return Err(status),
             }

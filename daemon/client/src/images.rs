@@ -17,14 +17,14 @@ pub enum Pull {
     Done(Box<pb::InspectImageReply>),
 }
 
-/// Each image with all of its names, and its settings.
+/// Lists each image with all of its names, and its settings.
 pub async fn all(client: &Client) -> Result<Vec<(Named, pb::InspectImageReply)>, Status> {
-    // One that was removed meanwhile has none.
+    // An image that was removed meanwhile has no settings, and is left out.
     let with_settings = async |image: Named| settings(client, image.reference()).await.ok().map(|of| (image, of));
     Ok(join_all(named(client).await?.into_iter().map(with_settings)).await.into_iter().flatten().collect())
 }
 
-/// By reference, or by id as Docker's clients shorten it.
+/// Finds an image by its reference, or by its id, which Docker's clients may shorten.
 pub async fn one(client: &Client, name: &str) -> Result<(Named, pb::InspectImageReply), Status> {
     let all = named(client).await?;
     let settings = settings(client, all.iter().find(|image| image.has_id(name)).map_or(name, Named::reference)).await?;

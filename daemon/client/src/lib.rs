@@ -45,7 +45,8 @@ use tonic::{
 /// The daemon's default socket.
 pub const DEFAULT_SOCKET: &str = "/run/shoal/shoal.sock";
 
-/// The most that HTTP/2 allows. Each call has a window of its own, and one that nobody reads must not hold up the others.
+/// The largest flow-control window that HTTP/2 allows. Each call has its own window too, and a call that nobody reads
+/// must not block the others.
 pub const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
 #[derive(Debug, Clone)]
@@ -68,7 +69,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// For a socket that could not be connected.
+    /// Classifies the error of a failed connection to a Unix socket.
     pub fn of_socket(socket: &Path, error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::PermissionDenied => Self::Forbidden(socket.to_owned()),
@@ -177,7 +178,7 @@ pub fn is_cut_off(status: &Status) -> bool {
     })
 }
 
-/// Created once for each user request, so that the managers recognize a retry.
+/// Returns a new id for a request. The managers recognize a retry by it.
 pub fn request_id() -> String {
     format!("{:032x}", rand::random::<u128>())
 }

@@ -27,7 +27,8 @@ pub async fn checked(
     futures::future::join_all(asked).await.into_iter().collect()
 }
 
-/// Those of the cluster and of one host. `names`: empty means all. `node`: empty means the daemon's own.
+/// Lists the networks of the cluster and of one host: all of them if there are no `names`. An empty `node` is the
+/// daemon's own.
 pub async fn list(client: &Client, names: &[String], node: &str) -> Result<Vec<pb::Network>, Status> {
     let request = pb::ListNetworksRequest { networks: names.to_vec(), node: node.to_owned() };
     Ok(client.hosts().list_host_networks(request).await?.into_inner().networks)

@@ -1,4 +1,4 @@
-//! Gives images their digests before they are deployed, so that all hosts run the same, also if a tag moves.
+//! Pins images to their digests before they are deployed, so that all hosts run the same image even if its tag moves.
 
 use futures::{StreamExt as _, future::ready, stream};
 use shoal_proto::pb;
@@ -17,13 +17,14 @@ const SEARCH_AT_ONCE: usize = 32;
 #[derive(Debug, Clone)]
 pub struct Pinned {
     image: String,
-    /// Empty if they are unknown. The managers keep those of an image that a service has already.
+    /// This is empty if the image's platforms are unknown. The managers then keep those that the service has for the
+    /// same image.
     platforms: Vec<String>,
-    /// For the user.
+    /// A remark to show to the user.
     pub note: Option<String>,
 }
 
-/// No registry has said what an image is, and no host has loaded it.
+/// No registry has returned the image's digest, and no host has loaded the image.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("the digest of {image} is unknown: {why}")]
 pub struct NoDigest {
@@ -42,8 +43,8 @@ impl Pinned {
     }
 }
 
-/// The image with its digest, or without if it was loaded on hosts. Otherwise an error: hosts might run different
-/// versions.
+/// Returns the image with its digest, or without one if it was loaded on hosts. Otherwise it fails, because hosts might
+/// run different versions.
 pub async fn pinned(client: &Client, image: &str) -> Result<Pinned, NoDigest> {
     let request = pb::PinImageRequest { reference: image.to_owned() };
     let why = match timeout(REGISTRY_TIMEOUT, client.local().pin_image(request)).await {
@@ -55,13 +56,14 @@ pub async fn pinned(client: &Client, image: &str) -> Result<Pinned, NoDigest> {
         Err(_) => format!("the registry has not answered within {} s", REGISTRY_TIMEOUT.as_secs()),
     };
     if let Ok(Some(host)) = timeout(SEARCH_TIMEOUT, loaded_on(client, image)).await {
-        let note = format!("{image} was loaded on {host}, and perhaps on others; its tasks start only where it is");
+        let note =
+            format!("{image} was loaded on {host}, and perhaps on others; its tasks start only on hosts that have it");
         return Ok(Pinned { note: Some(note), ..Pinned::as_it_is(image.to_owned()) });
     }
     Err(NoDigest { image: image.to_owned(), why })
 }
 
-/// Some host on which the image was loaded or imported.
+/// Finds a host on which the image was loaded or imported.
 async fn loaded_on(client: &Client, image: &str) -> Option<String> {
     let nodes = client.control().list_nodes(pb::ListNodesRequest::default()).await.ok()?.into_inner().nodes;
     let ask = |node: pb::Node| async move {
@@ -73,7 +75,7 @@ async fn loaded_on(client: &Client, image: &str) -> Option<String> {
     stream::iter(ready_hosts).map(ask).buffer_unordered(SEARCH_AT_ONCE).filter_map(ready).next().await
 }
 
-/// The present image of a service, with its digest, if the wanted one has the same name and tag.
+/// Returns the service's present image with its digest, if `image` has the same name and tag.
 pub fn same(image: &str, before: Option<String>) -> Option<Pinned> {
     before.filter(|before| before.split('@').next() == Some(image)).map(Pinned::as_it_is)
 }

@@ -10,7 +10,7 @@ use crate::{Client, request_id};
 /// many times at most.
 const MAX_ATTEMPTS: u32 = 3;
 
-/// `names`: empty means all.
+/// Lists the services with these names, or all services if there are no names.
 pub async fn list(client: &Client, names: &[String]) -> Result<Vec<pb::Service>, Status> {
     let request = pb::ListServicesRequest { services: names.to_vec(), ..Default::default() };
     Ok(client.control().list_services(request).await?.into_inner().services)
@@ -50,7 +50,7 @@ pub async fn change<E: From<Status>>(
     }
 }
 
-/// The spec of an earlier version, with the present labels and number of replicas.
+/// Replaces a spec by that of an earlier version, but keeps its labels and its number of replicas.
 pub fn roll_back(now: &mut pb::ServiceSpec, earlier: &[pb::EarlierSpec], to: Option<u64>) -> Result<(), Status> {
     let none = || {
         let versions: Vec<String> = earlier.iter().map(|e| e.version.to_string()).collect();

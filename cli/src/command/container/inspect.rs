@@ -18,7 +18,8 @@ use crate::{
     table::value,
 };
 
-/// A manager without a quorum still shows its own containers.
+/// How long to wait for the fields of a task. A manager without a quorum does not answer, and the container is shown
+/// without them.
 const TASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(in crate::command) async fn run(daemon: &Connection, a: &Inspect) -> Result<(), Failure> {

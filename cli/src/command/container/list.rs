@@ -74,7 +74,7 @@ fn shortened(text: &str, most: usize) -> String {
     }
 }
 
-/// Docker's values. Shoal never reports `dead`.
+/// The values that Docker accepts for the filter `status`. Shoal never reports `dead`.
 const STATUSES: [&str; 7] = ["created", "restarting", "running", "removing", "paused", "exited", "dead"];
 const HEALTHS: [&str; 4] = ["starting", "healthy", "unhealthy", "none"];
 

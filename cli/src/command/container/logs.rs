@@ -25,7 +25,7 @@ pub(in crate::command) struct LogOptions {
     timestamps: bool,
 }
 
-/// A container's lines, each with the container's id.
+/// A stream of log lines, each with the id of its container.
 type Lines = BoxStream<'static, Result<(u64, pb::TaskLogsReply), Status>>;
 
 impl LogOptions {
@@ -43,7 +43,7 @@ impl LogOptions {
             pb::TaskLogsRequest { task: of.id, follow: self.follow, tail: self.tail, since_ms: self.since_ms };
         let is_unstarted = of.status.as_ref().is_some_and(|status| status.unstarted);
         let lines = match client.containers(Some(of.node)).container_logs(request).await {
-            // Its first start has failed, and has left nothing.
+            // The container's first start has failed, so it has no log.
             Err(status) if status.code() == tonic::Code::NotFound && is_unstarted => return Ok(stream::empty().boxed()),
             lines => lines?.into_inner(),
         };
@@ -79,7 +79,7 @@ pub(super) async fn run(client: &Client, a: &Logs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The lines of several containers, each with the name of its container, in the order in which they were written.
+/// Prints the lines of several containers in the order in which they were written, each with the name of its container.
 pub(in crate::command) async fn merged(
     client: &Client,
     of: &[pb::Container],
@@ -104,7 +104,7 @@ pub(in crate::command) async fn merged(
     Ok(())
 }
 
-/// `None` after Ctrl-C.
+/// Returns `None` after Ctrl-C.
 async fn unless_interrupted<T>(next: impl Future<Output = Result<Option<T>, Status>>) -> Result<Option<T>, Failure> {
     tokio::select! {
         next = next => Ok(next?),

@@ -88,8 +88,7 @@ pub(super) async fn run(daemon: &Connection, verb: &Container) -> Result<ExitCod
     Ok(ExitCode::SUCCESS)
 }
 
-/// The containers as the managers know them. If no manager answers, the host answers from its own records, and a
-/// note says so once.
+/// Lists containers. If no manager answers, the host answers from its own records, and a note says so once.
 pub(super) async fn listed(client: &Client, asked: pb::ListContainersRequest) -> Result<Vec<pb::Container>, Failure> {
     static SAID: Once = Once::new();
     let reply = client.hosts().list_containers(asked).await?.into_inner();
@@ -110,7 +109,7 @@ pub(super) async fn one(client: &Client, name: &str, node: &str) -> Result<pb::C
     found.into_iter().next().ok_or_else(|| Failure::new(Exit::NotFound, format!("there is no container {name}")))
 }
 
-/// Returns a container, for a command that a pod does not have; or a pod, if `kind` says so.
+/// Like [`one`], but fails if it finds a pod where `kind` asks for a container, or the reverse.
 pub(super) async fn of_type(client: &Client, name: &str, node: &str, kind: Kind) -> Result<pb::Container, Failure> {
     let found = one(client, name, node).await.map_err(|failure| match failure.exit {
         Exit::NotFound if kind == Kind::Pod => {

@@ -83,7 +83,7 @@ async fn watch(
             Either::Left((Ok(()), ending)) => return ending.await,
             Either::Left((Err(why), _)) => why,
             Either::Right((Ok(left @ Ending { has_ended: false, .. }), _)) => return Ok(left),
-            // Why a container could not start says more than how its session ended.
+            // If the container could not start, that error is more useful than the result of its session.
             Either::Right((over, running)) => return running.await.and(over),
         }
     };

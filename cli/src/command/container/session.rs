@@ -27,7 +27,7 @@ use crate::{
     out,
 };
 
-/// Messages with typed input that may wait to be sent.
+/// How many messages of input may wait to be sent.
 const UNSENT: usize = 16;
 /// Maximum size of one read from stdin.
 const PIECE_BYTES: usize = 32 << 10;
@@ -49,7 +49,7 @@ pub(super) struct Input {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Ending {
     pub(super) code: ExitCode,
-    /// The process has ended. False if we detached.
+    /// The process has ended. This is false if the user has detached.
     pub(super) has_ended: bool,
 }
 
@@ -113,7 +113,7 @@ impl Session {
                     let _ = timeout(LEAVE_TIMEOUT, heard).await;
                     break left_alone(ExitCode::SUCCESS);
                 }
-                // As a shell reports a program that a signal ended.
+                // A shell reports this status for a program that a signal has ended.
                 number = next(signals.as_mut()) => {
                     break left_alone(ExitCode::from(u8::try_from(128 + number).unwrap_or(u8::MAX)));
                 }
@@ -145,8 +145,8 @@ impl Session {
         ended
     }
 
-    /// For a process without a terminal and input: passes on each line of its output, without the line's end, and whether
-    /// it was written to stderr. Returns the exit code.
+    /// Calls `print` with each line of output, without its newline, and with whether it went to stderr. Returns the
+    /// exit code. The process must have no terminal and no input.
     pub(super) async fn lines(
         mut self,
         mut print: impl FnMut(bool, &[u8]) -> Result<(), Failure>,
@@ -171,13 +171,13 @@ impl Session {
         Err(Failure::new(Exit::General, "the daemon ended the session before the process ended"))
     }
 
-    /// For a process that has not been started yet: output is read from now on.
+    /// Runs [`Self::follow`] in a task, so that the caller can start the process or forward signals meanwhile.
     pub(super) fn follow_in_background(self) -> JoinHandle<Result<Ending, Failure>> {
         tokio::spawn(self.follow())
     }
 }
 
-/// After this many interrupts, the user wants to leave even if the container does not end. As Docker's client.
+/// After this many interrupts the command exits, even if the container does not end. Docker's client does the same.
 const MAX_INTERRUPTS: u32 = 3;
 
 /// Waits until the session ends, and forwards these signals to the container.
@@ -223,7 +223,7 @@ impl Signals {
     }
 }
 
-/// The number of the next signal. Never returns without `signals`.
+/// Waits for the next signal, and returns its number. Without `signals`, it waits forever.
 async fn next(signals: Option<&mut Signals>) -> i32 {
     let Some(signals) = signals else { return std::future::pending().await };
     tokio::select! {

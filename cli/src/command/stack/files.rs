@@ -17,12 +17,12 @@ use std::{
 use super::request::{Content, deployment};
 use crate::{failure::Failure, out};
 
-/// Variables for the stack file, beside it.
+/// The file beside a stack file that sets variables for it.
 const DOT_ENV: &str = ".env";
 /// The name under which a file is checked if its stack has none yet.
 const ANY_STACK: &str = "stack";
 
-/// The stack files, and what surrounds them.
+/// The stack files, with their directory and their variables.
 pub(super) struct StackFiles {
     sources: Vec<Source>,
     around: Surroundings,
@@ -30,7 +30,7 @@ pub(super) struct StackFiles {
     is_strict: bool,
 }
 
-/// What a deploy would say about a file that has no variables: its notes, or its errors too.
+/// The notes and errors that a deploy would report for a file without variables.
 pub(in crate::command) fn findings(source: Source, directory: &Path, stack: &Name) -> Vec<Diagnostic> {
     let around = Surroundings { directory: directory.to_string_lossy().into_owned(), ..Surroundings::default() };
     let found = shoal_compose::load(&[source], &around, &read).and_then(|loaded| {
@@ -63,12 +63,13 @@ impl StackFiles {
         Ok(Self { sources, around, is_strict: files.strict })
     }
 
-    /// As one file, with its variables as they are.
+    /// Merges the files into one, without substituting variables.
     pub(super) fn merged(&self) -> Result<String, Failure> {
         shoal_compose::merge(&self.sources, &self.around, &read).map_err(failed)
     }
 
-    /// As one file, if a deploy would take it. The content of secrets and configs may be elsewhere until then.
+    /// Merges the files into one, and fails if a deploy would refuse it. The files of secrets and configs need not
+    /// exist yet.
     pub(super) fn checked(&self) -> Result<String, Failure> {
         let (loaded, _) = self.load(ANY_STACK, &|file| Ok(self.content(file).unwrap_or_default()))?;
         Ok(loaded.to_yaml())
@@ -78,8 +79,8 @@ impl StackFiles {
         Ok(self.load(stack.as_str(), &|file| self.content(file))?.1)
     }
 
-    /// A warning for each bind mount from the stack's directory or the user's home. `./site` and `~/site` have become
-    /// paths of this machine, which a remote cluster hardly has.
+    /// Returns a warning for each bind mount from the stack's directory or the user's home. `./site` and `~/site` have
+    /// become paths of this machine, which a remote cluster is unlikely to have.
     pub(super) fn local_binds(&self, request: &pb::DeployStackRequest) -> Vec<String> {
         let own = [&self.around.directory].into_iter().chain(self.around.environment.get("HOME"));
         let is_local =

@@ -8,9 +8,10 @@ use std::{fs, path::Path};
 use crate::failure::{Exit, Failure};
 
 const MAGIC: &str = "shoal plan ";
-/// Raise it when the request gets a field: an earlier release would drop that without a word. Format 1 has no line.
+/// Raise this when the request gets a field, because an earlier release would silently drop it. Files of format 1 have
+/// no first line.
 const FORMAT: u32 = 2;
-/// A change has 1 MiB at most. The plan also spells out what it does.
+/// A change has at most 1 MiB, but the plan also contains its description.
 const PLAN_MAX_BYTES: usize = 32 << 20;
 
 pub(super) fn write(path: &Path, request: &pb::DeployStackRequest) -> Result<(), Failure> {
@@ -32,7 +33,7 @@ fn decode(bytes: &[u8]) -> Result<pb::DeployStackRequest, &'static str> {
             .ok_or("is the plan of another version of Shoal: apply it with that version")?,
         None => bytes,
     };
-    pb::DeployStackRequest::decode(encoded).map_err(|_| "is no plan of 'stack deploy --plan'")
+    pb::DeployStackRequest::decode(encoded).map_err(|_| "is not a plan of 'stack deploy --plan'")
 }
 
 #[cfg(test)]

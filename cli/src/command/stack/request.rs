@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 /// Reads the content of a secret or config.
 pub(super) type Content<'a> = dyn Fn(&Spanned<compose::Payload>) -> Result<Vec<u8>, Diagnostic> + 'a;
 
-/// What is external exists already, so the request has only its name. Also returns what works differently than the file
-/// says.
+/// Builds the request, and also returns notes on what works differently than the file says. External objects exist
+/// already, so the request has only their names.
 pub(super) fn deployment(
     loaded: &Loaded,
     stack: &compose::Stack,

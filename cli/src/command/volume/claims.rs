@@ -1,4 +1,4 @@
-//! The data that tasks return to.
+//! `volume claims` and `volume abandon`. A claim ties a task's slot to the volume instance that has its data.
 
 use shoal_client::{Client, nodes::resolve_self, request_id, state::ClaimExt as _, volumes};
 use shoal_docker::volume::{Claim, claim};

@@ -16,7 +16,7 @@ const FILE: &str = "key";
 #[derive(Debug, Clone, Default)]
 pub struct Key {
     pub(super) key: Option<UserKey>,
-    /// Where it is stored, unless it is a token.
+    /// The file that stores the key. A token has none.
     file: Option<PathBuf>,
 }
 
@@ -25,7 +25,7 @@ impl Key {
         Self { key: token, file: None }
     }
 
-    /// That of the context in `directory`, if it has one.
+    /// Reads the key of the context in `directory`, if it has one.
     pub fn stored(directory: &Path) -> Result<Option<Self>, store::Error> {
         let file = directory.join(FILE);
         let key = store::read(&file)?.map(|text| text.parse().map_err(store::failed("read", &file))).transpose()?;
@@ -34,8 +34,8 @@ impl Key {
 
     /// Exchanges an invitation for a key in `directory`.
     ///
-    /// The key is on the disk before the managers hear of it. So if their answer is lost, the same command succeeds when it
-    /// is repeated, although the invitation has been used.
+    /// The key is stored before it is sent to the managers. So if their answer is lost, repeating the command succeeds,
+    /// although the invitation has been used.
     pub async fn accept(
         directory: &Path,
         invitation: &UserKey,
@@ -66,7 +66,8 @@ impl Key {
         Err(last)
     }
 
-    /// After a rotation, the key forgets the earlier CA, whose own key may have leaked.
+    /// Pins the cluster's present CA. After a rotation, the earlier CA is no longer trusted, because its private key
+    /// may have leaked.
     pub(super) fn follow(&self, ca: &[u8], attendance: Attendance) {
         let (Some(mut key), Ok(ca)) = (self.key.clone(), ca.try_into().map(CaDigest)) else { return };
         if std::mem::replace(&mut key.ca, ca) != ca

@@ -24,12 +24,12 @@ pub const DEFAULT: &str = "default";
 const CONTEXTS: &str = "contexts";
 const CONTEXT: &str = "context.json";
 const CURRENT: &str = "current";
-/// A context with the most endpoints has a few thousand.
+/// The largest context has a few thousand bytes.
 const FILE_MAX_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, Clone)]
 pub struct Store {
-    /// `None` for a process without a home, which has no contexts.
+    /// This is `None` if the process has no home directory. It has no contexts then.
     root: Option<PathBuf>,
 }
 
@@ -48,7 +48,7 @@ pub enum Error {
 }
 
 impl Store {
-    /// In `$SHOAL_CONFIG`, else in `$XDG_CONFIG_HOME/shoal`, else in `~/.config/shoal`.
+    /// The store is in `$SHOAL_CONFIG`, else in `$XDG_CONFIG_HOME/shoal`, else in `~/.config/shoal`.
     pub fn of_user() -> Self {
         let places = [("SHOAL_CONFIG", ""), ("XDG_CONFIG_HOME", "shoal"), ("HOME", ".config/shoal")];
         let place =
@@ -84,7 +84,7 @@ impl Store {
         serde_json::from_str(&text).map_err(failed("read", &path))
     }
 
-    /// Sorted, and without [`DEFAULT`].
+    /// Lists the stored contexts in alphabetical order. [`DEFAULT`] is not among them.
     pub fn names(&self) -> Result<Vec<Name>, Error> {
         let Some(directory) = self.root.as_ref().map(|root| root.join(CONTEXTS)).filter(|dir| dir.exists()) else {
             return Ok(Vec::new());
@@ -97,7 +97,7 @@ impl Store {
         Ok(names)
     }
 
-    /// `None` for [`DEFAULT`].
+    /// Returns the context in use, or `None` if that is [`DEFAULT`].
     pub fn current(&self) -> Result<Option<Name>, Error> {
         let Some(path) = self.root.as_ref().map(|root| root.join(CURRENT)) else { return Ok(None) };
         read(&path)?.map(|name| name.trim().parse().map_err(failed("read", &path))).transpose()
@@ -112,7 +112,7 @@ impl Store {
         durable::replace(&path, format!("{name}\n").as_bytes()).map_err(failed("write", &path))
     }
 
-    /// Also removes one that cannot be read. If it is the current one, [`DEFAULT`] is afterwards.
+    /// Removes a context, even if it cannot be read. If it was in use, [`DEFAULT`] takes its place.
     pub fn remove(&self, name: &Name) -> Result<(), Error> {
         let (directory, current) = (self.directory(name)?, self.root()?.join(CURRENT));
         if !directory.exists() {
@@ -134,7 +134,8 @@ pub(super) fn create_private(directory: &Path) -> Result<(), Error> {
     DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed("create", directory))
 }
 
-/// `None` also if the directory is closed to this user: after `su`, HOME may still be that of another.
+/// Returns `None` if the file is missing, or if this user may not enter its directory: after `su`, HOME may still be
+/// another user's.
 pub(super) fn read(path: &Path) -> Result<Option<String>, Error> {
     if !path.exists() {
         return Ok(None);

@@ -105,12 +105,12 @@ fn the_managers_say_when_an_update_is_over_and_how() {
         verdict_after(7, &[(0, updating(all(7), "paused"))], 0),
         Verdict::Paused { why: why(), is_rollback: false }
     );
-    // The managers go back by themselves.
+    // The managers roll back by themselves.
     let back = [(0, updating(all(7), "updating")), (1, updating(all(8), "rollback_started"))];
     assert!(waits(&verdict_after(7, &back, 30_000)));
     let gone_back = [&back[..], &[(2, updating(all(8), "rollback_completed"))]].concat();
     assert_eq!(verdict_after(7, &gone_back, 2), Verdict::RolledBack { why: why() });
-    // The user does.
+    // The user rolls back.
     let own = [(0, updating(all(7), "rollback_started")), (1, updating(all(7), "rollback_completed"))];
     assert_eq!(verdict_after(7, &own, 1001), Verdict::Converged);
 }
@@ -144,7 +144,7 @@ fn a_job_has_converged_when_its_tasks_are_complete() {
 #[test]
 fn tasks_that_keep_failing_end_the_wait_with_their_reason() {
     let failed = |id: u64| reply(5, 5, 1, "any", vec![task(id, 1, 5, D::Shutdown, S::Failed, "no such image: nope")]);
-    // One at a time, while the managers forget the earlier ones.
+    // The failures arrive one at a time, while the managers forget the earlier ones.
     assert!(waits(&verdict_after(5, &[(0, failed(1)), (1000, failed(2))], 1000)));
     let v = verdict_after(5, &[(0, failed(1)), (1000, failed(2)), (2000, failed(3))], 2000);
     assert_eq!(v, Verdict::Failing { task: "web.1".into(), failures: 3, why: "no such image: nope".into() });

@@ -34,7 +34,7 @@ const OPTIONS: [&str; 4] = [
     // A host that is off must not keep the user from the next one, or keep `logs -f` waiting for ever.
     "ConnectTimeout=10",
     "ServerAliveInterval=15",
-    // The user's configuration may have these for interactive logins.
+    // These override settings that the user may have for interactive logins.
     "ClearAllForwardings=yes",
     "RemoteCommand=none",
 ];
@@ -53,14 +53,14 @@ pub struct Destination {
     socket: Option<String>,
 }
 
-/// What ssh or the remote command said about it has been shown before.
+/// Why ssh gave no connection. The messages of ssh and of the remote command have been shown already.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot run ssh: {0}")]
     Run(io::Error),
     #[error("ssh failed")]
     Ssh,
-    #[error("the user's PATH there has no shoal")]
+    #[error("shoal is not in the user's PATH on that host")]
     NoShoal,
     #[error("shoal is too old there: it has no command dial-stdio")]
     OldShoal,
@@ -77,7 +77,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// ssh ends with the status of the remote command, or with 255. The numbers of `shoal` never change.
+    /// ssh exits with the status of the remote command, or with 255. The exit statuses of `shoal` are the same in all
+    /// versions.
     fn of(status: ExitStatus) -> Self {
         match status.code() {
             Some(255) => Self::Ssh,
@@ -114,7 +115,7 @@ impl Destination {
             .args(self.arguments(attendance))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            // Not inherited: ssh would make it non-blocking, also for this process.
+            // ssh must not inherit stderr: it would make it non-blocking for this process too.
             .stderr(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
@@ -123,7 +124,7 @@ impl Destination {
         let ((stdin, stdout), stderr) = pipes.expect("all three are piped");
         let (report, ended) = oneshot::channel();
         shoal_rt::tasks::detached("ssh", async move {
-            // Nobody waits for it once the greeting has come.
+            // Nobody waits for the exit status once the greeting has arrived.
             let _ = report.send(attend(ssh, stderr, attendance).await);
         });
         let mut stdout = BufReader::new(stdout);
@@ -147,7 +148,7 @@ impl Destination {
     }
 }
 
-/// Reads up to the end of the greeting. False if the output ends without one.
+/// Reads up to the end of the greeting. Returns false if the output ends without one.
 async fn is_greeted(output: impl AsyncBufRead + Unpin) -> Result<bool, Error> {
     let (mut output, mut line) = (output.take(NOISE_MAX_BYTES), Vec::new());
     while output.read_until(b'\n', &mut line).await.map_err(Error::Run)? > 0 {
@@ -159,7 +160,7 @@ async fn is_greeted(output: impl AsyncBufRead + Unpin) -> Result<bool, Error> {
     if output.limit() == 0 { Err(Error::Noise) } else { Ok(false) }
 }
 
-/// Passes on what ssh says, until it ends.
+/// Shows ssh's messages to the user until ssh exits.
 async fn attend(mut ssh: Child, stderr: ChildStderr, attendance: Attendance) -> io::Result<ExitStatus> {
     let mut lines = pin!(async {
         let (mut stderr, mut line) = (BufReader::new(stderr), Vec::new());

@@ -1,4 +1,4 @@
-//! A manager's own port, for a user with a key.
+//! A TLS connection to a manager's port, for a user who has a key.
 
 use shoal_rt::{UserKey, connect::root_cause, tls::WrongPeer};
 use std::{fmt, io, net::Ipv6Addr, str::FromStr, time::Duration};
@@ -7,7 +7,7 @@ use tokio::{net::TcpStream, time::timeout};
 use crate::Client;
 
 const PORT: u16 = 2377;
-/// A host that is off does not refuse.
+/// A host that is off sends no refusal, so a connection to it has to time out.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `HOST[:PORT]`.
@@ -26,7 +26,7 @@ pub enum Error {
          or the CA was rotated too often. An admin can give you a new key with 'user invite' or 'token create'"
     )]
     OtherCluster,
-    #[error("it is no manager")]
+    #[error("that host is not a manager")]
     NoManager,
     #[error("{0}")]
     Connect(String),

@@ -14,7 +14,7 @@ use tonic::Code;
 
 use super::{Answer, Engine, query::Query, refusal::Refusal};
 
-/// For a client that may not see a token. Docker's command prints whatever it gets as a part of a command.
+/// A client that may not see a join token gets this instead. Docker's command prints it as a part of a command line.
 const HIDDEN_TOKEN: &str = "hidden-on-this-socket:run-shoal-join-token";
 
 impl Engine {

@@ -51,7 +51,7 @@ impl Engine {
         if let Some(found) = self.named_file(kind, id::file_name(kind, text)).await? {
             return Ok(found);
         }
-        // The beginning of an id does not hold the name.
+        // The name cannot be derived from the prefix of an id, so all files are searched.
         let all = if id::may_begin_file(text) { self.list_files(kind, Vec::new()).await? } else { Vec::new() };
         let found = match all.iter().find(|file| id::of_file(kind, &file.name).starts_with(text)) {
             Some(file) => self.named_file(kind, &file.name).await?,

@@ -1,4 +1,4 @@
-//! This host: what a client asks first.
+//! The routes that describe this host. Clients call them first.
 
 use axum::response::{IntoResponse as _, Response};
 use shoal_client::state::Membership;
@@ -69,7 +69,7 @@ impl Engine {
     }
 }
 
-/// The part of this host in its cluster, as Docker's command reads it.
+/// The value of the header `Swarm`, from which Docker's command learns this host's role.
 fn swarm(status: &pb::StatusReply) -> &'static str {
     match Membership::of(status) {
         Some(Membership::Active) if status.role() == pb::Role::Manager => "active/manager",
@@ -80,7 +80,7 @@ fn swarm(status: &pb::StatusReply) -> &'static str {
     }
 }
 
-/// Empty if the file cannot be read: clients only show it.
+/// Returns an empty text if the file cannot be read, because clients only display these facts.
 fn read(path: &str) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }

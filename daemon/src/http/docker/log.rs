@@ -31,7 +31,7 @@ struct Line {
     time_ms: u64,
     stderr: bool,
     text: Vec<u8>,
-    /// No newline followed it.
+    /// The line did not end with a newline.
     partial: bool,
     /// `KEY=VALUE,…`
     details: String,
@@ -62,7 +62,7 @@ impl LogOptions {
         http::streamed(content_type(self.tty, version), lines.filter_map(move |line| ready(self.framed(&line))))
     }
 
-    /// `None` if the client does not want the line's stream.
+    /// Encodes a line. Returns `None` if the client has not asked for the line's stream.
     fn framed(self, line: &Line) -> Option<Bytes> {
         let is_wanted = self.tty || if line.stderr { self.stderr } else { self.stdout };
         if !is_wanted {
@@ -83,7 +83,7 @@ impl LogOptions {
     }
 }
 
-/// `raw`: the output has no frames.
+/// The content type of a process's output. `raw` means that the output has no frames.
 pub(super) fn content_type(raw: bool, version: Version) -> &'static str {
     match raw || version < Version::NAMES_STREAMS {
         true => "application/vnd.docker.raw-stream",
@@ -91,7 +91,8 @@ pub(super) fn content_type(raw: bool, version: Version) -> &'static str {
     }
 }
 
-/// A piece of output behind its stream and its length. No message of a host is too long for that.
+/// Puts Docker's header, which has the stream and the length, before a piece of output. The length of a host's message
+/// always fits.
 pub(super) fn frame(stderr: bool, bytes: &[u8]) -> Vec<u8> {
     let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes();
     [&[if stderr { 2 } else { 1 }, 0, 0, 0], &length, bytes].concat()
@@ -109,7 +110,7 @@ pub(super) fn time(name: &str, text: &str) -> Result<u64, Invalid> {
     Ok(seconds.saturating_mul(1000).saturating_add(millis))
 }
 
-/// As Docker does, reports an error that comes later as a line.
+/// Converts a host's messages to lines. As in Docker, an error in the middle of the stream becomes a line too.
 fn lines<T: Send + 'static>(
     of: impl Stream<Item = Result<T, Status>> + Send + 'static,
     line: impl Fn(T) -> Line + Send + 'static,
@@ -148,7 +149,7 @@ impl Engine {
         self.service_logs(&ServiceId(self.one_task(name).await?.service).to_string(), name, query, version).await
     }
 
-    /// `name` is the service again, or one of its tasks.
+    /// Streams the logs of `name`, which is either the service itself or one of its tasks.
     pub(super) async fn service_logs(
         &self,
         service: &str,

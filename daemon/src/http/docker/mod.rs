@@ -32,7 +32,7 @@ const CLIENTS: &str = "clients of Docker's API";
 
 type Answer<T> = Result<T, Refusal>;
 
-/// Never ends.
+/// Serves the API at the socket `at`. It never returns.
 pub(crate) async fn serve(client: Client, at: PathBuf, writes: bool, group: Option<Group>) {
     let listener = http::listen(CLIENTS, || open(&at)).await;
     socket_group::admit(group.as_ref(), &at);
@@ -43,7 +43,7 @@ pub(crate) fn router(client: Client, writes: bool) -> axum::Router {
     route::router(Engine::new(client, writes))
 }
 
-/// Does not take the socket of a running Docker Engine.
+/// Opens the socket, unless another program, such as a Docker Engine, answers there.
 fn open(at: &Path) -> io::Result<UnixListener> {
     if StdUnixStream::connect(at).is_ok() {
         let why = format!("docker-api: another program answers at {}", at.display());

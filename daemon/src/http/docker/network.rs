@@ -21,11 +21,11 @@ use tonic::{Code, Status};
 
 use super::{Answer, Engine, query::Query, refusal::Refusal};
 
-/// Networks that [`Cache`] holds before it begins again: more than one for each host of the largest cluster.
+/// [`Cache`] is emptied when it would exceed this many networks. The largest cluster has fewer hosts.
 const MAX_CACHED: usize = 1 << 15;
 
-/// The networks that services and tasks have named. A manager reads all tasks to describe one network. But its name and
-/// subnets never change, and its id is never used again.
+/// Caches the networks that services and tasks refer to, because a manager reads all tasks to describe one network.
+/// Entries never go stale: a network's name and subnets do not change, and its id is not reused.
 #[derive(Clone, Default)]
 pub(super) struct Cache(Arc<Mutex<Networks>>);
 
@@ -49,7 +49,7 @@ impl Cache {
 }
 
 impl Engine {
-    /// Leaves out those that were removed.
+    /// Returns the networks with these ids, except those that were removed.
     pub(super) async fn networks_of(&self, ids: BTreeSet<u64>) -> Answer<Networks> {
         let mut known = self.networks.some(&ids);
         let missing: Vec<_> =
@@ -115,7 +115,7 @@ impl Engine {
     }
 }
 
-/// Clients look for either of Docker's two sentences.
+/// Docker has two messages for a missing network, and clients look for either, so this has both.
 fn missing(name: &str) -> Refusal {
     let mut missing = Refusal::missing("network", name);
     missing.message += &format!(" (network {name} not found)");

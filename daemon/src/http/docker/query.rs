@@ -1,4 +1,4 @@
-//! The parameters behind a path.
+//! The query parameters of a request.
 
 use axum::{
     extract::FromRequestParts,
@@ -31,7 +31,7 @@ impl Query {
         self.0.iter().filter(move |(name, _)| name == key).map(|(_, value)| value.as_str())
     }
 
-    /// As Docker reads it.
+    /// Reads a boolean parameter as Docker does.
     pub(super) fn is_set(&self, key: &str) -> bool {
         !matches!(self.text(key).trim().to_lowercase().as_str(), "" | "0" | "no" | "false" | "none")
     }

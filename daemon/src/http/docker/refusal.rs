@@ -23,12 +23,12 @@ impl Refusal {
         Self { status, message: message.into() }
     }
 
-    /// Clients look for Docker's sentence. `what` is a container, a service and so on.
+    /// Docker's message for a missing object, which clients look for. `what` is its kind, such as `container`.
     pub(super) fn missing(what: &str, name: &str) -> Self {
         Self::new(StatusCode::NOT_FOUND, format!("No such {what}: {name}"))
     }
 
-    /// Says what is missing in Docker's words.
+    /// Replaces the message of a 404 by Docker's own.
     pub(super) fn about(self, what: &str, name: &str) -> Self {
         if self.status == StatusCode::NOT_FOUND { Self::missing(what, name) } else { self }
     }
@@ -50,7 +50,7 @@ impl From<Refused> for Refusal {
     fn from(refused: Refused) -> Self {
         match refused {
             Refused::Invalid(invalid) => invalid.into(),
-            // Ansible tries again only after these words.
+            // Ansible retries only if the message contains these words.
             Refused::OutOfSequence => {
                 Self::new(StatusCode::CONFLICT, "update out of sequence: the object has changed since it was read")
             }

@@ -1,5 +1,5 @@
-//! What the clients of services ask about registries. Hosts use only the cluster's own logins: that of a request may be a
-//! pipeline's token, which expires before the next host needs the image.
+//! The requests about registries that clients make before they deploy a service. Hosts use only the cluster's own
+//! logins: the login in a request may be a pipeline's token, which expires before the next host needs the image.
 
 use axum::http::{HeaderMap, StatusCode};
 use shoal_common::Reference;
@@ -19,7 +19,7 @@ impl Engine {
         })
     }
 
-    /// A warning if the request has a login, and the cluster has none for the image's registry.
+    /// Returns a warning if the request has a login, and the cluster has none for the image's registry.
     pub(super) async fn unused_login(&self, headers: &HeaderMap, spec: &pb::ServiceSpec) -> Option<String> {
         headers.get("x-registry-auth").filter(|login| registry::is_login(login.as_bytes()))?;
         let image: Reference = spec.container.as_ref()?.image.parse().ok()?;

@@ -86,11 +86,11 @@ pub(super) fn router(engine: Engine) -> Router {
             .fallback(async |method: Method, uri: Uri| unknown(&method, &uri)),
     };
     let routes = routes.with_state(engine);
-    // A layer of a router runs after its routing, so the version is taken off by an outer one.
+    // A router's layers run after its routing, so an outer router strips the version from the path.
     Router::new().fallback_service(routes).layer(middleware::from_fn(versioned))
 }
 
-/// The paths that only a socket that writes has.
+/// The routes that only a writable socket serves.
 fn writes() -> Router<Engine> {
     let (ok, gone) = (|answer| done(StatusCode::OK, answer), |answer| done(StatusCode::NO_CONTENT, answer));
     let mut routes = Router::new()
@@ -118,7 +118,7 @@ fn writes() -> Router<Engine> {
         )
         .route("/swarm/unlockkey", get(async |e: Of| json(e.unlock_key().await)))
         .route("/swarm/update", post(async move |e: Of, q: Query, body: Bytes| ok(e.update_swarm(&q, &body).await)))
-        // `create` and `prune` are no paths of their own: an object may have such a name.
+        // `create` and `prune` have no routes of their own, because an object may have such a name.
         .route(
             "/networks/{name}",
             post(async |e: Of, name: Name, q: Query, uri: Uri, body: Bytes| match name.as_str() {
@@ -189,7 +189,7 @@ async fn versioned(mut request: Request, next: Next) -> Response {
     response
 }
 
-/// The version that the client speaks, and the rest without needless slashes.
+/// Splits a URI into the client's version and the rest, from which repeated and trailing slashes are removed.
 fn split(uri: &Uri) -> Answer<(Version, Uri)> {
     let mut words = uri.path().split('/').filter(|word| !word.is_empty()).peekable();
     let named = words.peek().and_then(|word| word.strip_prefix('v')?.parse().ok());
@@ -217,7 +217,7 @@ pub(super) fn read_only() -> Response {
     ([(header::ALLOW, "GET, HEAD")], Refusal::new(StatusCode::METHOD_NOT_ALLOWED, READ_ONLY)).into_response()
 }
 
-/// For a path that is not served although the socket writes.
+/// Answers a request that a writable socket does not serve.
 pub(super) fn unserved(method: &Method, uri: &Uri) -> Response {
     let why = match uri.path() {
         "/build" | "/build/prune" | "/session" | "/grpc" | "/commit" => {

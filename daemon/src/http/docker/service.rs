@@ -17,7 +17,7 @@ use tonic::Code;
 
 use super::{Answer, Engine, query::Query, refusal::Refusal, route::Version};
 
-/// A filter with more names than this is answered from one list of all objects, and not by a call for each.
+/// If a filter has more names than this, one call lists all objects. Otherwise there is a call for each name.
 pub(super) const MAX_LOOKUPS: usize = 32;
 
 impl Engine {
@@ -108,7 +108,7 @@ impl Engine {
         self.some_services([name]).await?.pop().ok_or_else(|| Refusal::missing("service", name))
     }
 
-    /// Those that exist, each once, with their earlier specs.
+    /// Returns the named services with their earlier specs. Unknown names are skipped, and no service appears twice.
     pub(super) async fn some_services(&self, names: impl IntoIterator<Item: AsRef<str>>) -> Answer<Vec<pb::Service>> {
         let names: Vec<String> = names.into_iter().map(|name| id::own(name.as_ref())).collect();
         let each = names.chunks(1).map(|name| async move { or_none(services::list(&self.client, name).await) });
@@ -129,7 +129,7 @@ impl Engine {
     }
 }
 
-/// For a list by a name that may not exist.
+/// Turns a "not found" error into an empty list.
 pub(super) fn or_none<T>(found: Result<Vec<T>, tonic::Status>) -> Answer<Vec<T>> {
     match found {
         Err(status) if status.code() == Code::NotFound => Ok(Vec::new()),

@@ -1,4 +1,5 @@
-//! Tasks. Managers list those of one service, those of one node, or all. A request gets the shortest list that has its tasks.
+//! Tasks. Managers can list the tasks of one service, of one node, or of the cluster. Each request uses the shortest
+//! list that covers it.
 
 use axum::response::Response;
 use futures::future::try_join_all;
@@ -37,7 +38,8 @@ impl Engine {
         let mut found: Vec<pb::Task> = found.into_iter().flatten().collect();
         filters.tasks(&mut found, &services)?;
         if !are_named {
-            // A list has no earlier specs. These come later, so they replace the others.
+            // A list of all services lacks their earlier specs. The services added here have them, and replace the
+            // first entries.
             let updating = updating(&found, &services);
             services.extend(self.some_services(updating).await?);
         }
@@ -55,7 +57,8 @@ impl Engine {
     pub(super) async fn one_task(&self, text: &str) -> Answer<pb::Task> {
         let missing = || Refusal::missing("task", text);
         let id: shoal_common::TaskId = id::own(text).parse().map_err(|_| missing())?;
-        // Its container names its service. Without one the next call fails, and on a worker it says why.
+        // The task's container names its service. If there is no container, the next call fails, and on a worker its
+        // error says why.
         let request = pb::ListContainersRequest { containers: vec![id.to_string()], ..Default::default() };
         let service = match self.client.hosts().list_containers(request).await {
             Ok(found) => found.into_inner().containers.first().map_or(0, |container| container.service),

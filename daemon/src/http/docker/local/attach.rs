@@ -1,4 +1,4 @@
-//! Clients of a container's first process.
+//! Attaches clients to a container's first process.
 
 use axum::{http::StatusCode, response::Response};
 use futures::future::pending;
@@ -25,18 +25,18 @@ use crate::http::docker::{Answer, Engine, query::Query};
 /// How long the last input of a client that leaves may take to reach its host.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// One client of a container.
+/// A client that is attached to a container.
 struct Attached {
     client: Client,
     container: pb::Container,
     stdin: bool,
-    /// Only a terminal has them.
+    /// The detach keys. Only a container with a terminal has them.
     keys: Option<Keys>,
     stdin_once: bool,
 }
 
 impl Engine {
-    /// The host knows of the client before it gets its answer, so it misses nothing of a start that it requests then.
+    /// Attaches the client before it answers, so the client misses no output of a start that it requests next.
     pub(super) async fn attach(&self, name: &str, query: &Query, caller: Caller) -> Answer<Response> {
         let keys = Keys::parse_or_default(query.text("detachKeys"))?;
         let container = self.one_container(name).await?;
@@ -88,7 +88,7 @@ impl Attached {
 
     async fn follow(self, mut from: Reader, mut to: Writer, input: Input, mut output: Output) {
         let typing = async {
-            // The host reads no input before the start, and what waited for it would hold up other calls.
+            // The host reads no input before the start, and unread input would block other calls.
             if !self.starts().await {
                 return;
             }
@@ -98,7 +98,7 @@ impl Attached {
             from.pass(&input, self.keys.clone(), self.stdin_once).await;
             let _ = timeout(LEAVE_TIMEOUT, async {
                 let _ = input.send(pb::AttachInput { leave: true, ..Default::default() }).await;
-                // The host ends the output when it has read that.
+                // The host ends the output once it has read this message.
                 pending::<()>().await;
             })
             .await;
@@ -109,7 +109,7 @@ impl Attached {
         }
     }
 
-    /// Waits until the container runs. False if it fails to start, or is removed before.
+    /// Waits until the container runs. Returns false if it fails to start, or is removed first.
     async fn starts(&self) -> bool {
         if self.container.runs() {
             return true;

@@ -51,7 +51,7 @@ impl Engine {
         Ok(for_api(&found, described.as_ref(), running.as_ref()))
     }
 
-    /// By name, one of this host. By id, also one of another host if this is a manager.
+    /// Finds a container of this host by its name or id. On a manager, an id also finds a container of another host.
     pub(in crate::http::docker) async fn one_container(&self, name: &str) -> Answer<pb::Container> {
         let request =
             pb::ListContainersRequest { containers: vec![id::own(name.trim_start_matches('/'))], ..Default::default() };

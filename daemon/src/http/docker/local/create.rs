@@ -22,7 +22,7 @@ impl Engine {
         let creation = Creation::parse(body)?;
         let image = self.image_for(creation.image(), query.text("platform")).await?;
         let name = query.text("name").trim_start_matches('/');
-        // Clients take 404 for a missing image, and pull it.
+        // Clients would take a 404 for a missing image, and pull it.
         self.create_from(creation, &image, name).await.map_err(|refusal| match refusal.status {
             StatusCode::NOT_FOUND => Refusal { status: StatusCode::BAD_REQUEST, ..refusal },
             _ => refusal,

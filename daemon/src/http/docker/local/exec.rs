@@ -1,4 +1,4 @@
-//! Further processes in containers.
+//! `exec`: runs additional processes in containers.
 //!
 //! Docker's clients create one, start it, and ask for its exit code in three requests. A host knows only the process that
 //! runs, so the socket remembers the rest, until the daemon ends.
@@ -35,16 +35,17 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::stream::{self, Caller, Input, Reader, Streams, Writer};
 use crate::http::docker::{Answer, Engine, query::Query, refusal::Refusal};
 
-/// How many are remembered. A new one takes the place of the oldest that does not run, and fewer than these can run.
+/// How many execs are remembered. A new one replaces the oldest that does not run; the limit on sessions ensures that
+/// there is one.
 const REMEMBERED: usize = 4096;
-/// The longest request for one, since it stays in memory.
+/// The size limit of a request to create an exec, which stays in memory.
 const REQUEST_MAX_BYTES: usize = 128 << 10;
 /// How long a host may take to read a new size, or that its client leaves.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// What Docker reports if it could not start a process and knows no better code.
 const NOT_STARTED: i32 = 126;
 
-/// The oldest comes first.
+/// The execs of one socket, oldest first.
 #[derive(Clone, Default)]
 pub(super) struct Execs(Arc<Mutex<VecDeque<Entry>>>);
 
@@ -58,11 +59,11 @@ struct Entry {
 enum State {
     Created,
     Running(Input),
-    /// Without a code if the connection to its host was lost, or its terminal was left.
+    /// There is no exit code if the connection to the host was lost, or if the client detached from the terminal.
     Ended(Option<i32>),
 }
 
-/// One that is being started or runs. Dropping this records its end.
+/// An exec that is starting or runs. Dropping this value records its end.
 struct Process {
     all: Execs,
     id: String,
@@ -117,7 +118,8 @@ impl Execs {
             caller.leave(process.outlive(output));
             return Ok(StatusCode::OK.into_response());
         }
-        // The process starts after the answer's head. Python's client loses output that arrives together with that.
+        // The process starts after the response's header is sent. Python's client loses output that arrives together
+        // with the header.
         Ok(caller.serve(streams, move |from, mut to| async move {
             match process.start(&client, queued).await {
                 Ok(output) => process.follow(from, to, output).await,
@@ -138,7 +140,7 @@ impl Execs {
             State::Created => Err(Refusal::new(StatusCode::CONFLICT, format!("exec {id} has not been started"))),
         })??;
         if let Some(input) = input {
-            // A process that reads no input misses the size.
+            // If the process reads no input, the queue may be full, and the new size is dropped.
             let _ = input.send_timeout(pb::AttachInput { resize, ..Default::default() }, DELIVERY_TIMEOUT).await;
         }
         Ok(StatusCode::OK)
@@ -183,7 +185,7 @@ impl Process {
         };
         if let Some(exit_code) = ended {
             self.exit_code = exit_code;
-            // Before the connection ends: the client asks for the code then.
+            // The exit code is recorded before the connection closes, because the client asks for it then.
             return drop(self);
         }
         drop((from, to));
@@ -193,7 +195,7 @@ impl Process {
         let _ = timeout(if tty { DELIVERY_TIMEOUT } else { Duration::MAX }, self.outlive(output)).await;
     }
 
-    /// Drops the output of a process without a client, to learn its exit code.
+    /// Reads and discards the output of a process that has no client, to learn its exit code.
     async fn outlive(mut self, mut output: Output) {
         while let Ok(Some(message)) = output.message().await {
             self.exit_code = message.exit_code;
@@ -203,7 +205,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // One that runs is never forgotten.
+        // This cannot fail: the entry of an exec that runs is never evicted.
         let _ = self.all.with(&self.id, |entry| entry.state = State::Ended(self.exit_code));
     }
 }

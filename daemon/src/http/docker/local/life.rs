@@ -1,4 +1,4 @@
-//! From the start of a container to its removal.
+//! The routes that start, stop, remove and wait for a container.
 
 use axum::{http::StatusCode, response::Response};
 use futures::{FutureExt as _, StreamExt as _};
@@ -83,7 +83,7 @@ impl Engine {
         changed(name, life::remove(&self.client, &found, force, query.is_set("v")).await)
     }
 
-    /// Sends the head at once: `docker run` starts the container only when it has that.
+    /// Sends the response's header at once, because `docker run` starts the container only after it has received that.
     pub(super) async fn wait(&self, name: &str, query: &Query) -> Answer<Response> {
         let found = self.one_container(name).await?;
         let present = Start::latest(&found);
@@ -126,7 +126,7 @@ fn grace(query: &Query) -> Result<Option<Duration>, Invalid> {
         .transpose()
 }
 
-/// For a parameter that Shoal cannot honour.
+/// Fails if the request sets a parameter that Shoal does not support.
 pub(super) fn refuse(query: &Query, name: &str) -> Result<(), Invalid> {
     match query.is_set(name) {
         true => Err(Invalid::new(name, query.text(name), "Shoal does not support this parameter: leave it out")),

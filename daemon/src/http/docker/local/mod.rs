@@ -59,7 +59,7 @@ pub(super) fn routes(writes: bool) -> Router<Engine> {
 }
 
 fn containers() -> Router<Engine> {
-    // The paths of the two verbs are also those of containers with these names.
+    // A container may be named `create` or `prune`, so these paths also accept its removal.
     let called = |name: &'static str| delete(move |e: Of, q: Query| async move { e.remove_container(name, &q).await });
     Router::new()
         .route(
@@ -118,7 +118,7 @@ fn images() -> Router<Engine> {
 }
 
 fn volumes() -> Router<Engine> {
-    // The paths of the two verbs are also those of volumes with these names.
+    // A volume may be named `create` or `prune`, so these paths also serve that volume.
     let called = |name: &'static str| {
         get(move |e: Of| async move { json(e.volume(name).await) })
             .delete(move |e: Of, q: Query| async move { e.remove_volume(name, &q).await })
@@ -161,7 +161,7 @@ async fn read_image(engine: Of, rest: Name, method: Method, uri: Uri) -> Respons
     }
 }
 
-/// One value of an answer that has several. Clients of progress split them at CRLF.
+/// Encodes one value of a streamed answer. Clients that show progress split the stream at CRLF.
 fn json_line(value: &impl Serialize) -> Bytes {
     (serde_json::to_string(value).unwrap_or_default() + "\r\n").into()
 }

@@ -1,4 +1,4 @@
-//! Pulls an image, and tells the client how far that is.
+//! Pulls an image, and streams the progress to the client.
 
 use axum::{
     http::{HeaderMap, StatusCode},
@@ -30,7 +30,8 @@ impl Engine {
         let (client, has_login) = (self.client.clone(), headers.contains_key("x-registry-auth"));
         let before = images::settings(&client, &name).await.ok().and_then(|before| before.image).map(|image| image.id);
         let mut steps = images::pull(&client, &name, query.text("platform")).boxed();
-        // Clients notice an error best in the status, so the head waits until the registry has begun to send.
+        // Clients handle an error best as an HTTP status, so the header is held back until the registry has begun to
+        // send.
         let first = steps.next().await.transpose().map_err(|status| refusal(&status, has_login))?;
         let head = Progress::status(format!("Pulling from {name}"));
         let lines = stream::iter(first.map(Ok)).chain(steps).flat_map(move |step| {

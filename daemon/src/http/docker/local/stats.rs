@@ -30,7 +30,7 @@ const EVERY: Duration = Duration::from_secs(1);
 struct Meter {
     engine: Engine,
     container: pb::Container,
-    /// It is on this host.
+    /// The container is on this host.
     is_here: bool,
     subject: Subject,
 }
@@ -57,7 +57,7 @@ impl Engine {
             return Ok(http::streamed(JSON, stream::iter([first]).chain(later)));
         }
         let mut before = None;
-        // A share of the processor takes two measurements.
+        // CPU usage is computed from two measurements.
         if latest.is_some() && !query.is_set("one-shot") {
             sleep(EVERY).await;
             (before, latest) = (latest, meter.measure().await?);
@@ -75,7 +75,7 @@ impl Engine {
 }
 
 impl Meter {
-    /// `None` while the container does not run. Fails once it is removed.
+    /// Returns `None` while the container does not run, and fails once it is removed.
     async fn measure(&self) -> Answer<Option<Sample>> {
         let request = pb::StatsRequest { containers: vec![self.container.id] };
         let mut reply = match self.engine.client.containers(Some(self.container.node)).stats(request).await {
@@ -85,7 +85,7 @@ impl Meter {
         let Some(usage) = reply.containers.pop() else {
             return self.engine.one_container(&self.subject.id).await.map(|_| None);
         };
-        // The links of a container on the host's network count the traffic of all.
+        // A container on the host's network has no counters of its own: its links carry the traffic of the whole host.
         let links = match self.is_here && self.container.spec.as_ref().is_some_and(|spec| spec.stack != "host") {
             true => tokio::fs::read_to_string(format!("/proc/{}/net/dev", usage.pid)).await.unwrap_or_default(),
             false => String::new(),

@@ -1,5 +1,5 @@
-//! The connection of a client to a process. After the answer's head it carries no HTTP any more: input goes one way as it
-//! is, and output comes back in Docker's frames.
+//! The connection between a client and a process. After the response's header it is no longer HTTP: input is passed on
+//! unchanged, and output comes back in Docker's frames.
 
 use axum::{
     body::Body,
@@ -38,7 +38,8 @@ use crate::http::docker::{
 type Source = Pin<Box<dyn AsyncRead + Send>>;
 type Sink = Pin<Box<dyn AsyncWrite + Send>>;
 
-/// Attached clients and exec processes of one socket. An upgraded connection no longer counts as one of the server's.
+/// The limit on attached clients and execs of one socket. The server's limit on connections does not count upgraded
+/// ones.
 const MAX_SESSIONS: usize = 1024;
 /// The most that is read from a client at once.
 const PIECE_BYTES: usize = 32 << 10;
@@ -62,7 +63,7 @@ impl Default for Sessions {
 
 /// A client that asks for a session.
 pub(super) struct Caller {
-    /// Without it, the output is the body of an ordinary answer, and there is no input.
+    /// If the client asks for no upgrade, the output is the body of an ordinary response, and there is no input.
     upgrade: Option<OnUpgrade>,
     version: Version,
     permit: OwnedSemaphorePermit,
@@ -73,7 +74,7 @@ pub(super) struct Caller {
 pub(super) struct Streams {
     pub(super) stdout: bool,
     pub(super) stderr: bool,
-    /// Without frames.
+    /// The output is sent without Docker's frames.
     pub(super) raw: bool,
 }
 
@@ -90,7 +91,10 @@ impl<S: Sync> FromRequestParts<S> for Caller {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Answer<Self> {
         let permit = parts.extensions.remove::<Sessions>().and_then(|all| all.0.try_acquire_owned().ok());
         let full = || {
-            Refusal::new(StatusCode::SERVICE_UNAVAILABLE, format!("this socket has {MAX_SESSIONS} sessions already"))
+            Refusal::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("this socket has reached its limit of {MAX_SESSIONS} attached clients and execs"),
+            )
         };
         let version = parts.extensions.get().copied().unwrap_or(Version::NEWEST);
         Ok(Self { upgrade: parts.extensions.remove(), version, permit: permit.ok_or_else(full)? })
@@ -133,7 +137,7 @@ impl Caller {
         response
     }
 
-    /// For a process whose client does not stay.
+    /// Runs the rest of a detached exec in a task of its own.
     pub(super) fn leave(self, rest: impl Future<Output = ()> + Send + 'static) {
         shoal_rt::tasks::detached("a detached process of Docker's API", async move {
             let _permit = self.permit;
@@ -191,7 +195,7 @@ impl Drop for Reader {
     }
 }
 
-/// The client sees the end of the output while its input is still read.
+/// Closes only the sending half, so the client sees the end of the output while its input is still read.
 impl Drop for Writer {
     fn drop(&mut self) {
         let mut to = std::mem::replace(&mut self.to, Box::pin(tokio::io::sink()));
@@ -213,7 +217,7 @@ impl Writer {
         }
     }
 
-    /// Says why the session ends. The head is sent already, so there is no other place for it.
+    /// Writes an error into the output. The response's header has been sent, so there is no other place for it.
     pub(super) async fn report(&mut self, why: &str) {
         let _ = self.write(self.streams.stderr, format!("shoal: {why}\r\n").as_bytes()).await;
     }
@@ -234,7 +238,8 @@ impl Writer {
                     self.report(status.message()).await;
                     return Ok(None);
                 }
-                // A client without input has closed its half at the beginning. Only a write shows that it has gone.
+                // A client without input closes its half of the connection at once. So only a write shows whether it
+                // has gone.
                 Err(_) => _ = self.to.write(&[]).await?,
             }
         }
