@@ -1,6 +1,6 @@
 //! `trace`.
 
-use shoal_client::Client;
+use shoal_client::{Client, state::HopState};
 use shoal_flags::args::diagnosis::Trace;
 use shoal_proto::pb;
 use std::process::ExitCode;
@@ -24,15 +24,15 @@ pub(super) async fn run(client: &Client, a: &Trace) -> Result<ExitCode, Failure>
 fn print(trace: &pb::TraceReply, verbose: bool) -> Result<(), Failure> {
     out::row(format!("{} -> {}", trace.from, trace.to))?;
     let width = trace.hops.iter().map(|hop| hop.host.chars().count()).max().unwrap_or(0).min(HOST_COLUMNS);
-    for hop in trace.hops.iter().filter(|hop| verbose || hop.state != "unreached") {
-        let mark = match hop.state.as_str() {
-            "broken" => "FAIL",
-            "unknown" => "?",
-            "unreached" => "-",
-            other => other,
+    for hop in trace.hops.iter().filter(|hop| verbose || HopState::of(hop) != Some(HopState::Unreached)) {
+        let mark = match HopState::of(hop) {
+            Some(HopState::Broken) => "FAIL",
+            Some(HopState::Unknown) => "?",
+            Some(HopState::Unreached) => "-",
+            Some(HopState::Ok) | None => hop.state.as_str(),
         };
         let head = format!("  {mark:<4}  {:<8}  {:<width$}  ", hop.name, hop.host);
-        if !verbose && hop.state != "broken" {
+        if !verbose && HopState::of(hop) != Some(HopState::Broken) {
             out::wrapped(&head, if hop.saw.is_empty() { &hop.should } else { &hop.saw })?;
             continue;
         }

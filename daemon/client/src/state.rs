@@ -196,6 +196,29 @@ impl Outcome {
     }
 }
 
+/// What a trace has found at one hop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HopState {
+    Ok,
+    Broken,
+    /// The hop's host has not answered, or nothing can be observed there.
+    Unknown,
+    /// The packet has not come as far as this hop.
+    Unreached,
+}
+
+impl HopState {
+    pub fn of(hop: &pb::Hop) -> Option<Self> {
+        match hop.state.as_str() {
+            "ok" => Some(Self::Ok),
+            "broken" => Some(Self::Broken),
+            "unknown" => Some(Self::Unknown),
+            "unreached" => Some(Self::Unreached),
+            _ => None,
+        }
+    }
+}
+
 /// The step that a rotation of the cluster's CA has reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rotation {
