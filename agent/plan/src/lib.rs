@@ -18,7 +18,7 @@ mod obstacle;
 pub mod op;
 pub mod plan;
 pub mod routing;
-mod self_managed;
+pub mod self_managed;
 mod shared;
 mod trouble;
 pub mod world;

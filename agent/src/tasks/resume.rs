@@ -106,7 +106,10 @@ fn shared_data(mount: &Mount, volumes: &Volumes) -> Option<String> {
 mod tests {
     use super::*;
     use crate::fixture;
-    use shoal_common::{assignment::ContainerAssignment, network::MacvlanMode};
+    use shoal_common::{
+        assignment::{ContainerAssignment, NetworkKind},
+        network::MacvlanMode,
+    };
     use shoal_runtime::AboutVolume;
     use std::sync::Arc;
 

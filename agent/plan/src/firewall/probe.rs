@@ -2,7 +2,7 @@
 
 use ipnet::IpNet;
 use shoal_common::LinkName;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use super::{
     Hook, Ruleset,
