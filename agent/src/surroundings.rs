@@ -8,7 +8,6 @@ use shoal_common::{
     node::NodeDescription,
 };
 use shoal_image::Space;
-use shoal_plan::{Trouble, TroubleKind};
 use std::{net::IpAddr, time::Duration};
 use tokio::{
     sync::watch,
@@ -22,8 +21,6 @@ use crate::{Host, network::progress::Converged};
 const CONDITIONS_EVERY: Duration = Duration::from_secs(2);
 /// How often links and routes are read, which costs a full dump of each.
 const NETWORK_EVERY: Duration = Duration::from_secs(10);
-
-const DISK_LOW: &str = Code::DiskLow.as_str();
 
 /// The changing part of a host's description. Each change starts a new session, and costs an entry of the Raft log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +36,7 @@ pub(crate) struct Surroundings {
 impl Surroundings {
     /// The state before the reconciler's first pass.
     pub(crate) fn first(host: &Host, description: &NodeDescription) -> Self {
-        let conditions = conditions(host.runtime().images().space().ok(), host.shuts_down(), &[], &[]);
+        let conditions = conditions(host.runtime().images().space().ok(), host.shuts_down(), &[]);
         let NodeDescription { underlay, routes, own, floating, .. } = description.clone();
         Self { underlay, routes, own, floating, conditions }
     }
@@ -67,11 +64,9 @@ pub(crate) async fn follow(
                 Err(error) => tracing::debug!(error = chain(&error), "cannot read the host's links and routes"),
             }
         }
-        let (space, troubles) = (host.runtime().images().space().ok(), converged.borrow().troubles.clone());
-        now.conditions = conditions(space, host.shuts_down(), &troubles, &now.conditions);
-        let faults = host.health_report().borrow().faults();
-        let condition = |(code, message): (Code, String)| Condition::new(code.as_str(), &message, Effect::Warning).ok();
-        now.conditions.extend(faults.into_iter().filter_map(condition));
+        now.conditions = conditions(host.runtime().images().space().ok(), host.shuts_down(), &now.conditions);
+        now.conditions.extend(converged.borrow().conditions.iter().cloned());
+        now.conditions.extend(host.health_report().borrow().host_conditions());
         known.send_if_modified(|known| {
             now.floating.clone_from(&known.floating);
             std::mem::replace(known, now) != *known
@@ -80,14 +75,11 @@ pub(crate) async fn follow(
 }
 
 /// The host's conditions. `space` describes the disk with the images.
-fn conditions(space: Option<Space>, shuts_down: bool, troubles: &[Trouble], before: &[Condition]) -> Vec<Condition> {
+fn conditions(space: Option<Space>, shuts_down: bool, before: &[Condition]) -> Vec<Condition> {
     let mut found = Vec::new();
-    let mut add = |code, message: &str, effect| {
-        found.push(Condition::new(code, message, effect).expect("these codes are valid"));
-    };
     // The condition clears at a higher mark than it starts, so that a disk near the mark does not flap and fill the
     // log.
-    let was_low = before.iter().any(|condition| condition.code() == DISK_LOW);
+    let was_low = before.iter().any(|condition| condition.is(Code::DiskLow));
     let is_low = |space: &Space| space.is_exhausted() || (was_low && space.free_bytes < space.reserve_bytes() * 5 / 4);
     if let Some(space) = space.filter(is_low) {
         let message = format!(
@@ -95,18 +87,11 @@ fn conditions(space: Option<Space>, shuts_down: bool, troubles: &[Trouble], befo
              'shoal system df' and 'shoal system prune' on this host",
             space.reserve_bytes() >> 20
         );
-        add(DISK_LOW, &message, Effect::Avoid);
+        found.push(Condition::of(Code::DiskLow, &message, Effect::Avoid));
     }
     if shuts_down {
-        add(Code::ShuttingDown.as_str(), "the host stops its containers before it is switched off", Effect::Avoid);
-    }
-    for trouble in troubles {
-        let code = match trouble.kind {
-            TroubleKind::Firewall => Code::FirewallBlocks,
-            TroubleKind::Conntrack => Code::ConntrackFull,
-            TroubleKind::Neighbours => Code::NeighboursFull,
-        };
-        add(code.as_str(), &trouble.message, Effect::Warning);
+        let message = "the host stops its containers before it is switched off";
+        found.push(Condition::of(Code::ShuttingDown, message, Effect::Avoid));
     }
     found
 }
@@ -120,16 +105,8 @@ mod tests {
         let mut known = Vec::new();
         for (free_mib, is_low) in [(600, false), (511, true), (600, true), (640, false), (600, false)] {
             let space = Space { total_bytes: 100 << 30, free_bytes: free_mib << 20 };
-            known = conditions(Some(space), false, &[], &known);
-            assert_eq!(known.iter().any(|c| c.code() == DISK_LOW && c.effect() == Effect::Avoid), is_low, "{free_mib}");
+            known = conditions(Some(space), false, &known);
+            assert_eq!(known.iter().any(|c| c.is(Code::DiskLow) && c.effect() == Effect::Avoid), is_low, "{free_mib}");
         }
-    }
-
-    #[test]
-    fn a_trouble_of_the_network_is_a_warning_with_its_cause() {
-        let trouble = Trouble { kind: TroubleKind::Firewall, message: "rule 4 of inet other rejects".to_owned() };
-        let found = conditions(None, false, &[trouble], &[]);
-        assert_eq!(found[0].to_string(), "FirewallBlocks: rule 4 of inet other rejects");
-        assert_eq!(found[0].effect(), Effect::Warning);
     }
 }

@@ -1,11 +1,12 @@
-//! Conditions: what is wrong with a host that still sends heartbeats.
+//! Conditions: what is wrong with a host that still sends heartbeats, or with one of its workloads.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-use crate::{Invalid, text};
+use crate::{Invalid, finding::Code, text};
 
-/// Managers store a condition without knowing its code, so a new kind needs no feature level.
+/// A fault, and what it means for the scheduler. The code is kept as text: managers store codes that they do not know, so a
+/// new code needs no feature level.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Condition {
@@ -17,28 +18,42 @@ pub struct Condition {
 /// What a condition means for the scheduler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Effect {
-    /// It is only shown.
+    /// The condition is shown to users, and the scheduler ignores it.
     Warning,
     /// A new task would probably fail, so the host only gets tasks that fit nowhere else. Its tasks stay.
     Avoid,
 }
 
 impl Condition {
-    /// The most conditions of one host.
+    /// How many conditions one host may report.
     pub const MAX: usize = 16;
     /// The code of a host that gets no assignments, or cannot use them.
-    pub const STALLED: &str = "Stalled";
+    pub const STALLED: &str = Code::Stalled.as_str();
     const CODE_MAX_BYTES: usize = 32;
     const MESSAGE_MAX_BYTES: usize = 512;
 
-    /// `code`: such as `DiskLow`. `message`: the cause and the remedy. It may quote other programs, so it is cut, and
-    /// loses its control characters. Each change of it is an entry of the log.
+    /// Checks a condition from another host, whose version may know more codes. The message may quote other programs, so it
+    /// is shortened and loses its control characters.
     pub fn new(code: &str, message: &str, effect: Effect) -> Result<Self, Invalid> {
         if !(1..=Self::CODE_MAX_BYTES).contains(&code.len()) || !code.chars().all(|c| c.is_ascii_alphanumeric()) {
             return Err(Invalid::new("code", text::cut(code.to_owned(), 100), "1 to 32 letters and digits"));
         }
         let message = text::cut(message.replace(char::is_control, " "), Self::MESSAGE_MAX_BYTES);
         Ok(Self { code: code.to_owned(), message, effect })
+    }
+
+    /// A condition that this host has found. The message should stay the same while the fault lasts, because each change is
+    /// an entry of the log.
+    pub fn of(code: Code, message: &str, effect: Effect) -> Self {
+        Self::new(code.as_str(), message, effect).expect("no condition has one of the E- codes")
+    }
+
+    pub fn warning(code: Code, message: &str) -> Self {
+        Self::of(code, message, Effect::Warning)
+    }
+
+    pub fn is(&self, code: Code) -> bool {
+        self.code == code.as_str()
     }
 
     pub fn code(&self) -> &str {
@@ -70,6 +85,9 @@ mod tests {
         assert!(odd.message().starts_with("rule  [2J x") && odd.message().len() <= 512, "{odd}");
         for code in ["", "Disk Low", &"A".repeat(33)] {
             assert_eq!(Condition::new(code, "", Effect::Avoid).unwrap_err().field, "code");
+        }
+        for code in Code::ALL.iter().take_while(|code| **code != Code::LogMissing) {
+            assert!(Condition::warning(*code, "").is(*code));
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The codes of all that `doctor` and `trace` can find, and of the conditions of hosts. Scripts and alerts rely on them, so a
-//! code keeps its name and its meaning.
+//! The one table of fault codes: those that `doctor` and `trace` find, the conditions of hosts, and the reasons why a manager
+//! does not start. Scripts and alerts rely on them, so a code keeps its spelling and its meaning.
 
 use std::{fmt, str::FromStr};
 
@@ -9,7 +9,7 @@ use crate::Invalid;
 pub enum Severity {
     /// Something does not work.
     Error,
-    /// It may become an error.
+    /// Everything works, but this may become an error.
     Warning,
 }
 
@@ -22,8 +22,9 @@ impl Severity {
     }
 }
 
+/// A code is spelled like its variant, unless its row gives a spelling.
 macro_rules! codes {
-    ($($code:ident: $severity:ident, $meaning:literal, $remedy:literal;)*) => {
+    ($($code:ident $(= $spelling:literal)?: $severity:ident, $meaning:literal, $remedy:literal;)*) => {
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Code {
             $(#[doc = $meaning] $code,)*
@@ -34,7 +35,7 @@ macro_rules! codes {
 
             pub const fn as_str(self) -> &'static str {
                 match self {
-                    $(Self::$code => stringify!($code),)*
+                    $(Self::$code => [$($spelling,)? stringify!($code)][0],)*
                 }
             }
 
@@ -50,6 +51,7 @@ macro_rules! codes {
                 }
             }
 
+            /// It may contain the placeholders `HOST` and `NAME`, which [`Self::remedy_for`] fills in.
             pub const fn remedy(self) -> &'static str {
                 match self {
                     $(Self::$code => $remedy,)*
@@ -61,138 +63,189 @@ macro_rules! codes {
 
 codes! {
     NoQuorum: Error,
-        "Most managers do not answer, so nothing can change and no task is replaced. Containers and networks go \
-         on.",
+        "A majority of the managers does not answer, so nothing can change and no task is replaced. Containers and \
+         networks keep running.",
         "start the missing managers; if they are gone for good: shoal init --force-new-cluster";
     ManagerMissing: Warning,
-        "A manager does not take part in Raft. The message says how many more may fail.",
-        "start its daemon, or replace it: shoal node demote, then shoal node promote";
+        "A manager does not take part in Raft. The message says how many more managers may fail.",
+        "start its daemon, or replace it: 'shoal node demote HOST', then promote another host";
     HostDown: Error,
         "A host sends no heartbeats. Its tasks are replaced elsewhere, unless their data is on it.",
-        "start the host and its daemon, or remove it: shoal node rm";
+        "start the host and its daemon, or remove it: shoal node rm HOST";
     HostOutdated: Error,
-        "The version of a host does not know the cluster's feature level, so it follows no change.",
-        "install the managers' version of Shoal there";
+        "A host runs a version of Shoal that does not know the cluster's feature level, so it gets no changes.",
+        "install the managers' version of Shoal on HOST";
     HostSilent: Error,
-        "A manager cannot call a host, or a host reaches no manager. What happens there is unknown.",
+        "A manager cannot call a host, or a host reaches no manager, so the state of that host is unknown.",
         "check that its daemon runs, and that the hosts reach each other at TCP port 2377";
     Stalled: Error,
         "A host sends heartbeats, but gets no assignment that it can use.",
-        "see 'shoal info' and the daemon's log on that host";
+        "see 'shoal info' and the daemon's log on HOST";
     ShuttingDown: Warning,
-        "A host stops its containers before it is switched off.",
+        "A host is stopping its containers because it is being switched off.",
         "wait until it is back";
     DiskFilling: Warning,
-        "The disk of a host's data directory is 85 % full, and has less than 20 GiB left.",
-        "see 'shoal system df --node HOST', then 'shoal system prune' or enlarge the disk";
+        "The disk of a host's data directory is at least 85 % full, and has less than 20 GiB left.",
+        "see 'shoal system df --node HOST', then run 'shoal system prune' there or enlarge the disk";
     DiskLow: Error,
-        "The disk of a host's data directory has reached its reserve. The host pulls no image, and gets new tasks \
-         last.",
-        "see 'shoal system df --node HOST', then 'shoal system prune' or enlarge the disk";
+        "The free space of a host's data directory has fallen to its reserve. The host pulls no images, and gets only \
+         tasks that fit nowhere else.",
+        "see 'shoal system df --node HOST', then run 'shoal system prune' there or enlarge the disk";
     ClockSkew: Warning,
-        "The clocks of a host and of its manager differ by more than 10 s. Certificates, schedules and the order \
-         of logs rely on them.",
+        "The clocks of a host and of its manager differ by more than 10 s. Certificates, schedules and the order of \
+         logs rely on them.",
         "run NTP on both";
     CertificateExpiring: Warning,
-        "A host's certificate ends within 7 days. Hosts renew theirs weeks before, so renewals fail.",
-        "see the daemon's log on that host, and check its clock";
+        "A host's certificate expires within 7 days. Hosts renew their certificates weeks earlier, so its renewals \
+         must be failing.",
+        "see the daemon's log on HOST, and check its clock";
     AddressesLow: Warning,
-        "A network has given out 90 % of a subnet. Tasks wait when no address is left.",
-        "remove tasks from it, or move its services to a network with a larger subnet";
+        "A network has allocated 90 % of a subnet. Tasks wait when no address is left.",
+        "remove tasks from the network, or move its services to a network with a larger subnet";
     ConntrackFull: Error,
-        "The kernel's table of tracked connections is 90 % full. A full one drops new connections.",
+        "The kernel's table of tracked connections is 90 % full. When it is full, new connections are dropped.",
         "raise the sysctl net.netfilter.nf_conntrack_max";
     NeighboursFull: Error,
-        "The kernel's table of neighbours is 90 % full. A full one loses packets.",
-        "raise the sysctl gc_thresh3 below net.ipv4.neigh.default and net.ipv6.neigh.default";
+        "The kernel's table of neighbours (ARP or NDP) is 90 % full. When it is full, packets are lost.",
+        "raise the sysctls net.ipv4.neigh.default.gc_thresh3 and net.ipv6.neigh.default.gc_thresh3";
     KernelDiffers: Error,
-        "A host's kernel does not have what the log asks for, and the host could not repair that.",
-        "see 'shoal network inspect NETWORK' and the daemon's log on that host";
+        "The networking in a host's kernel differs from what the managers have assigned, and the host could not \
+         repair it.",
+        "see 'shoal network inspect NETWORK' and the daemon's log on HOST";
     FirewallBlocks: Error,
-        "A rule of another program drops packets of containers on a host. Every table can drop a packet, so Shoal \
-         cannot overrule it.",
+        "A firewall rule of another program drops packets of containers on a host. A drop in any table is final, so \
+         Shoal cannot overrule it.",
         "accept these packets in that firewall: 'nft list ruleset' or 'iptables-save' shows its rules";
     PathBroken: Error,
         "Packets of an overlay leave one host, and do not reach the other, or do not come back.",
-        "let UDP pass between these hosts in every firewall and security group: port 4789, or the tunnels' ports \
-         if the network is encrypted";
+        "let UDP pass between these hosts in every firewall and security group: port 4789, or the tunnels' ports if \
+         the network is encrypted";
     PathNarrow: Error,
-        "Small packets pass between two hosts, and large ones vanish without an error. Connections open, and hang \
-         at the first large message.",
+        "Small packets pass between two hosts, and large ones vanish without an error. Connections open, and hang at \
+         the first large message.",
         "lower the MTU of the hosts' links to what the path carries, or create the network with a smaller MTU";
     PathDropsTcp: Error,
-        "Pings cross an overlay, and TCP does not. Mostly, a network card writes wrong checksums into VXLAN.",
+        "Pings cross an overlay, and TCP does not. The usual cause is a network card that writes wrong checksums into \
+         VXLAN packets.",
         "on both hosts: ethtool -K LINK tx-checksum-ip-generic off";
     UpstreamDnsDown: Error,
-        "No server of a host's resolv.conf answers. Its containers find the cluster's names, and no others.",
-        "mend these servers or the way to them, or name others in /etc/resolv.conf or --dns";
+        "No name server in a host's resolv.conf answers. Its containers can resolve only the cluster's own names.",
+        "repair these servers or the route to them, or name others in /etc/resolv.conf or --dns";
     ResolverSilent: Error,
         "The resolver at 127.0.0.11 does not answer a container.",
-        "see the daemon's log on that host, and any firewall in the container";
+        "see the daemon's log on HOST, and any firewall in the container";
     CrashLoop: Error,
         "A task or a container has failed at least three times in a row.",
-        "read its output: shoal service logs NAME, or shoal logs NAME";
+        "read its output: 'shoal service logs NAME' for a service, 'shoal logs NAME' for a container";
     TaskFailed: Warning,
-        "A task of a service's present version has failed in the last five minutes.",
+        "A task of a service's current version has failed in the last five minutes.",
         "see 'shoal service ps NAME' and 'shoal service logs NAME'";
     TaskStuck: Error,
-        "A task has had no host for 10 s, or has not come to run within five minutes.",
-        "see 'shoal service ps NAME'; it goes on when the cause is gone";
+        "A task has had no host for 10 s, or has not started within five minutes.",
+        "see 'shoal service ps NAME'; the task starts when the cause is gone";
     Unhealthy: Warning,
-        "A standalone container fails its health check, or a sidecar of a task keeps ending.",
-        "see 'shoal inspect NAME', or 'shoal service logs --sidecar SIDECAR NAME'";
+        "A standalone container fails its health check, or a sidecar of a task keeps exiting.",
+        "see 'shoal inspect NAME' for a container, 'shoal service logs --sidecar SIDECAR NAME' for a service";
     Paused: Warning,
-        "A container is frozen. Its kernel still accepts connections, and no program answers them.",
+        "A container is paused. The kernel still accepts its connections, but no program answers them.",
         "shoal unpause NAME";
     UpdatePaused: Warning,
-        "Too many new tasks have failed, so an update or a rollback waits for its user.",
-        "mend it with 'shoal service update', or go back with 'shoal service rollback'";
+        "Too many new tasks have failed, so an update or a rollback is paused.",
+        "correct the service with 'shoal service update NAME', or go back with 'shoal service rollback NAME'";
     OutOfMemory: Warning,
-        "The kernel has killed a process of a container for lack of memory, and the container runs on without it.",
+        "The kernel has killed a process of a container for lack of memory, and the container keeps running without \
+         it.",
         "raise its memory limit, or restart it when the program needs less";
     PortTaken: Error,
-        "A program of a host holds a port that Shoal should publish there, or the host lacks its address.",
-        "publish another port or address, or stop a program that holds it";
+        "Another program on a host uses a port that Shoal should publish there, or the host does not have the address \
+         of that port.",
+        "publish another port or address, or stop the program that uses it";
     NothingListens: Error,
-        "Packets reach their destination, and no program there has the port.",
+        "Packets reach their destination, but no program there listens at the port.",
         "use the port at which the program listens, or see why it does not";
     ListensOnLoopback: Error,
-        "A program listens at an address that others cannot reach, mostly 127.0.0.1.",
+        "A program listens at an address that others cannot reach, usually 127.0.0.1.",
         "have it listen at 0.0.0.0, or at :: for IPv6 too";
     UnknownName: Error,
-        "Neither the cluster nor the upstream resolver has this name.",
+        "Neither the cluster nor the upstream resolver knows this name.",
         "check its spelling";
     PolicyDenies: Error,
-        "The network enforces its policy, and no rule allows the connection. The message names the rule.",
-        "add the rule with shoal service update, or to the stack file";
+        "The network enforces its policy, and no rule allows the connection. The message names the missing rule.",
+        "add the rule with 'shoal service update', or in the stack file";
     RuleUnmatched: Warning,
-        "A rule of a service on a network that enforces its policy names a service that does not exist, so it allows nothing.",
-        "correct the name, or remove the rule: shoal service update --allow-from-rm";
+        "An --allow-from rule names a service that does not exist, so the rule allows nothing.",
+        "correct the name, or remove the rule: shoal service update --allow-from-rm RULE NAME";
     AddressUnheld: Error,
-        "No host has a floating address, or the address to which a port of a service is bound.",
-        "choose an address that no other machine has, in a subnet of the hosts, with constraints that one of them meets";
+        "No host holds a floating address, or no host has the address to which a service's port is bound.",
+        "choose an unused address in a subnet of the hosts, and constraints that one of these hosts meets";
     NoCommonNetwork: Error,
-        "The destination exists, and shares no network with the source. Names and addresses are valid only within \
-         a network.",
+        "The destination exists, but shares no network with the source. Names and addresses are valid only within a \
+         network.",
         "put both on one network ('service update --network-add', 'network connect'), or go through a published port";
     NoBackend: Error,
         "A service has no task that runs and is healthy, or a container does not run.",
         "see 'shoal service ps NAME', or 'shoal ps --all'";
     NoRoute: Error,
-        "The source has no route to this address. A container whose networks are all internal has no way out.",
+        "The source has no route to this address. A container whose networks are all internal has no default route.",
         "put it on a network that is not internal, or give its host a route";
     ContainerBlocks: Error,
-        "A packet does not leave a container, or gets no answer in it: the container has a firewall of its own, \
-         or its program accepts no more connections.",
-        "look at the rules in that container, and at the load of its program";
+        "A packet does not leave a container, or the container does not answer it. Either the container has a \
+         firewall of its own, or its program accepts no more connections.",
+        "check the firewall rules in that container, and the load of its program";
     NoAnswer: Error,
-        "Nothing came back from a destination that Shoal cannot watch, or no neighbour answers for its address. With \
-         UDP, the destination may just have had nothing to say.",
-        "check that the destination is on, and the routers and firewalls on the way";
+        "A destination outside the cluster has not answered, or no machine on the link answers for its address. With \
+         UDP, the destination may simply not reply to an empty datagram.",
+        "check that the destination is running, and check the routers and firewalls on the way";
+    LogMissing = "E-LOG-MISSING": Error,
+        "A manager's Raft log is gone. The manager does not vote, because it no longer knows its earlier votes.",
+        "on another manager: shoal node demote HOST && shoal node promote HOST";
+    LogDamaged = "E-LOG-DAMAGED": Error,
+        "A part of a manager's Raft log cannot be read.",
+        "on another manager: shoal node demote HOST && shoal node promote HOST";
+    LogBehind = "E-LOG-BEHIND": Error,
+        "A manager's Raft log lacks entries that the manager has acknowledged.",
+        "on another manager: shoal node demote HOST && shoal node promote HOST";
+    LogForeign = "E-LOG-FOREIGN": Error,
+        "The Raft log on a manager belongs to another cluster or another host, or dates from before the host's last \
+         promotion.",
+        "on another manager: shoal node demote HOST && shoal node promote HOST";
+    LogOlderFormat = "E-LOG-OLDER-FORMAT": Error,
+        "A manager's Raft log has the format of the first release, and was not migrated.",
+        "restart the daemon, or on another manager: shoal node demote HOST && shoal node promote HOST";
+    StateDiverged = "E-STATE-DIVERGED": Error,
+        "A manager's state differs from that of the majority, so it has stopped being a manager.",
+        "on another manager: shoal node demote HOST && shoal node promote HOST";
+    Locked = "E-LOCKED": Error,
+        "The daemon of a locked manager has started, and nobody has unlocked it yet.",
+        "run 'shoal unlock' on HOST";
+    LevelUnknown = "E-LEVEL": Error,
+        "A newer version of Shoal has written a manager's Raft log, at a feature level that this version does not \
+         know.",
+        "install the newer version again";
+    LogDiskFull = "E-DISK-FULL": Error,
+        "The disk that holds a manager's Raft log is full.",
+        "free some space; the manager retries every 5 s";
+    IdentityMissing = "E-IDENTITY-MISSING": Error,
+        "A host is in a cluster, but its identity file is gone.",
+        "restore the file and restart the daemon, or give the host up: shoal leave --force";
+    ClusterReplaced = "E-CLUSTER-REPLACED": Error,
+        "Another host has continued the cluster without this manager, after a loss of the quorum.",
+        "run 'shoal leave --force' on HOST, and join it again";
+    ApplyFailed = "E-APPLY": Error,
+        "This version of Shoal cannot apply an entry of the Raft log, so every manager with this version stops there.",
+        "install a corrected version on all managers, and report the message";
 }
 
 impl Code {
-    /// Whether it is about the way between two hosts.
+    /// The remedy for a fault of this host, and of the service or container with this name. An empty argument leaves its
+    /// placeholder.
+    pub fn remedy_for(self, host: &str, name: &str) -> String {
+        let host = if host.is_empty() { "HOST" } else { host };
+        let name = if name.is_empty() { "NAME" } else { name };
+        self.remedy().split("HOST").map(|part| part.replace("NAME", name)).collect::<Vec<_>>().join(host)
+    }
+
+    /// Whether it concerns the network path between two hosts.
     pub const fn is_of_a_path(self) -> bool {
         matches!(self, Self::PathBroken | Self::PathNarrow | Self::PathDropsTcp)
     }
@@ -215,14 +268,19 @@ impl FromStr for Code {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::condition::{Condition, Effect};
 
     #[test]
-    fn every_code_reads_back_and_fits_a_condition() {
+    fn every_code_is_parsed_in_any_case() {
         for code in Code::ALL {
             assert_eq!(code.as_str().to_lowercase().parse(), Ok(*code));
-            assert!(Condition::new(code.as_str(), code.remedy(), Effect::Warning).is_ok(), "{code}");
         }
-        assert_eq!(Condition::STALLED.parse(), Ok(Code::Stalled));
+        assert_eq!("E-LOG-MISSING".parse(), Ok(Code::LogMissing));
+    }
+
+    #[test]
+    fn a_remedy_names_the_host_and_the_service_that_are_known() {
+        assert_eq!(Code::Locked.remedy_for("m1", ""), "run 'shoal unlock' on m1");
+        assert_eq!(Code::Paused.remedy_for("m1", "GHOST"), "shoal unpause GHOST");
+        assert_eq!(Code::Paused.remedy_for("", ""), Code::Paused.remedy());
     }
 }

@@ -1,6 +1,6 @@
 //! Logs digests of this manager's state, and compares them with those of the others.
 
-use shoal_common::LogIndex;
+use shoal_common::{LogIndex, finding::Code};
 use shoal_rt::{Paced, clock};
 use shoal_state::{Checkpoint, Command, Proposal, State, Verdict, digest};
 use std::{sync::Arc, time::Duration};
@@ -28,9 +28,10 @@ pub async fn run(manager: Manager) -> String {
             match verdict {
                 Verdict::Open | Verdict::Agrees => {}
                 Verdict::Differs => {
-                    let (node, index, digest) = (manager.node, own.index, &own.digest);
+                    let (code, node, index, digest) =
+                        (Code::StateDiverged, state.hostname(manager.node), own.index, &own.digest);
                     return format!(
-                        "E-STATE-DIVERGED: {node} holds another state than most managers after entry {index} of the log \
+                        "{code}: {node} holds another state than most managers after entry {index} of the log \
                          ({digest}), so it stops being a manager before it hands out an address or id a second time. \
                          To recover: 'shoal node demote {node}' on another manager, then 'shoal node promote {node}'"
                     );

@@ -1,7 +1,8 @@
 //! Reads how full the kernel's tables of connections and neighbours are.
 
+use shoal_common::finding::Code;
 use shoal_plan::{
-    Ns, TroubleKind,
+    Ns,
     capacity::{Capacity, Fill, NEIGHBOUR_LIMITS},
 };
 use std::fs;
@@ -23,7 +24,7 @@ pub(crate) fn read(kernel: &Namespaces) -> Result<Capacity, Error> {
         let entries = entries.map_err(|source| Error::Observe { ns, what: "tracked connections", source })?;
         if let (Some(entries), Some(limit)) = (entries, limit) {
             let entries = entries.into();
-            capacity.tables.push(Fill { kind: TroubleKind::Conntrack, sysctl: CONNTRACK_LIMIT, entries, limit });
+            capacity.tables.push(Fill { code: Code::ConntrackFull, sysctl: CONNTRACK_LIMIT, entries, limit });
         }
     }
     Ok(capacity)
@@ -37,7 +38,7 @@ fn neighbours() -> Capacity {
         // table.
         let statistics = fs::read_to_string(format!("/proc/thread-self/net/stat/{file}")).ok()?;
         let entries = u64::from_str_radix(statistics.lines().nth(1)?.split_whitespace().next()?, 16).ok()?;
-        Some(Fill { kind: TroubleKind::Neighbours, sysctl, entries, limit: sysctl::number(sysctl)? })
+        Some(Fill { code: Code::NeighboursFull, sysctl, entries, limit: sysctl::number(sysctl)? })
     };
     Capacity { limits, tables: NEIGHBOUR_TABLES.into_iter().filter_map(fill).collect() }
 }

@@ -1,12 +1,9 @@
 //! Tables of the kernel that containers fill, and that have one limit for the whole machine.
 
+use shoal_common::{condition::Condition, finding::Code};
 use std::collections::BTreeMap;
 
-use crate::{
-    ns::Ns,
-    op::Op,
-    trouble::{Trouble, TroubleKind},
-};
+use crate::{ns::Ns, op::Op};
 
 /// The minimum limits of the neighbour tables, as in Docker. All namespaces share the kernel's default of 1,024
 /// entries, and 40 containers with 30 peers each need more.
@@ -33,7 +30,7 @@ pub struct Capacity {
 /// How full one table is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fill {
-    pub kind: TroubleKind,
+    pub code: Code,
     /// The sysctl that sets the table's limit.
     pub sysctl: &'static str,
     pub entries: u64,
@@ -48,25 +45,25 @@ impl Capacity {
             .collect()
     }
 
-    /// At most one trouble of each kind. `before`: the result of the last reading.
-    pub fn troubles(&self, before: &[Trouble]) -> Vec<Trouble> {
-        let mut found: Vec<Trouble> = self.tables.iter().filter_map(|fill| fill.trouble(before)).collect();
+    /// At most one condition for each code. `before` is the result of the last reading.
+    pub fn conditions(&self, before: &[Condition]) -> Vec<Condition> {
+        let mut found: Vec<Condition> = self.tables.iter().filter_map(|fill| fill.condition(before)).collect();
         found.sort();
-        found.dedup_by_key(|trouble| trouble.kind);
+        found.dedup_by(|a, b| a.code() == b.code());
         found
     }
 }
 
 impl Fill {
-    fn trouble(&self, before: &[Trouble]) -> Option<Trouble> {
+    fn condition(&self, before: &[Condition]) -> Option<Condition> {
         let (sysctl, limit) = (self.sysctl.replace('/', "."), self.limit);
         let message = format!(
             "the kernel's table of {limit} entries is nearly full, and a full one loses packets: raise the sysctl {sysctl}"
         );
-        let trouble = Trouble { kind: self.kind, message };
-        let percent = if before.contains(&trouble) { RELIEVED_PERCENT } else { FULL_PERCENT };
+        let condition = Condition::warning(self.code, &message);
+        let percent = if before.contains(&condition) { RELIEVED_PERCENT } else { FULL_PERCENT };
         // A limit of 0 means unlimited.
-        (limit > 0 && self.entries * 100 >= limit * percent).then_some(trouble)
+        (limit > 0 && self.entries * 100 >= limit * percent).then_some(condition)
     }
 }
 
@@ -87,16 +84,17 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_is_nearly_full_is_one_trouble_until_it_is_relieved() {
-        let mut troubles = Vec::new();
+    fn a_table_that_is_nearly_full_is_one_condition_until_it_is_relieved() {
+        let mut conditions = Vec::new();
         let mut said = Vec::new();
         for entries in [899, 900, 1000, 800, 799, 850] {
             let sysctl = "net/netfilter/nf_conntrack_max";
-            let fill = Fill { kind: TroubleKind::Conntrack, sysctl, entries, limit: 1000 };
-            troubles = Capacity { tables: vec![fill, fill], ..Capacity::default() }.troubles(&troubles);
-            said.push(troubles.clone());
+            let fill = Fill { code: Code::ConntrackFull, sysctl, entries, limit: 1000 };
+            conditions = Capacity { tables: vec![fill, fill], ..Capacity::default() }.conditions(&conditions);
+            said.push(conditions.clone());
         }
         assert_eq!(said.iter().map(Vec::len).collect::<Vec<_>>(), [0, 1, 1, 1, 0, 0]);
-        assert!(said[1] == said[3] && said[1][0].message.ends_with("net.netfilter.nf_conntrack_max"));
+        assert!(said[1][0].is(Code::ConntrackFull));
+        assert!(said[1] == said[3] && said[1][0].message().ends_with("net.netfilter.nf_conntrack_max"));
     }
 }

@@ -20,7 +20,6 @@ pub mod plan;
 pub mod routing;
 pub mod self_managed;
 mod shared;
-mod trouble;
 pub mod world;
 
 pub use desired::{Desired, HostFacts, desired, is_same_network, link_of, listeners};
@@ -33,7 +32,6 @@ pub use obstacle::Obstacle;
 pub use op::Op;
 pub use plan::plan;
 pub use shared::{Set, Shared, differences};
-pub use trouble::{Trouble, TroubleKind};
 pub use world::{
     Fdb, Firewall, FirewallAccess, Link, LinkKind, Namespace, Neighbour, Peer, PortFlags, Route, SelfManaged, World,
 };

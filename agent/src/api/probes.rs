@@ -2,11 +2,11 @@
 
 use futures::{
     FutureExt as _, StreamExt as _,
-    future::{BoxFuture, join_all},
-    stream::{self, BoxStream},
+    future::{BoxFuture, join_all, ready},
+    stream::{self, BoxStream, FuturesUnordered},
 };
 use shoal_common::{WorkloadId, chain};
-use shoal_dns::{RESOLVER_ADDRESS, Way, lookup};
+use shoal_dns::{OwnWay, RESOLVER_ADDRESS, Way, lookup};
 use shoal_kernel::NetNs;
 use shoal_proto::pb::{self, node_probes_server};
 use shoal_rt::Boxed;
@@ -86,12 +86,16 @@ async fn ask_resolver(ns: NetNs, name: &str) -> Result<Vec<IpAddr>, &'static str
     Err("unknown")
 }
 
-async fn ask_libc(name: &str) -> Result<Vec<IpAddr>, &'static str> {
-    // The standard library gives EAI_AGAIN only as text.
-    let failure = |error: io::Error| if error.to_string().contains("Temporary") { "upstream" } else { "unknown" };
-    let mut addresses: Vec<IpAddr> = lookup_host((name, 0)).await.map_err(failure)?.map(|at| at.ip()).collect();
-    addresses.sort_by_key(IpAddr::is_ipv6);
-    Ok(addresses)
+/// Resolves a name as the host's own programs do. The error is the `failure` of the reply.
+async fn ask_libc(name: &str, servers: &[SocketAddr]) -> Result<Vec<IpAddr>, &'static str> {
+    if let Ok(found) = lookup_host((name, 0)).await {
+        let mut addresses: Vec<IpAddr> = found.map(|at| at.ip()).collect();
+        addresses.sort_by_key(IpAddr::is_ipv6);
+        return Ok(addresses);
+    }
+    // The standard library hides the error code of getaddrinfo(3), so ask the name servers whether they work.
+    let answers: FuturesUnordered<_> = servers.iter().map(|server| lookup(&OwnWay, *server, name, false)).collect();
+    Err(if answers.any(|answer| ready(matches!(answer, Ok(Some(_))))).await { "unknown" } else { "upstream" })
 }
 
 #[tonic::async_trait]
@@ -100,8 +104,9 @@ impl node_probes_server::NodeProbes for Probes {
 
     async fn resolve(&self, request: Request<pb::ResolveRequest>) -> Result<Response<pb::ResolveReply>, Status> {
         let pb::ResolveRequest { workload, name } = request.into_inner();
+        let servers = upstream(&self.host).await;
         let found = match workload {
-            0 => timeout(RESOLVE_TIMEOUT, ask_libc(&name)).await.unwrap_or(Err("upstream")),
+            0 => timeout(RESOLVE_TIMEOUT, ask_libc(&name, &servers)).await.unwrap_or(Err("upstream")),
             _ => {
                 timeout(RESOLVE_TIMEOUT, ask_resolver(self.namespace(workload)?, &name)).await.unwrap_or(Err("silent"))
             }
@@ -109,7 +114,7 @@ impl node_probes_server::NodeProbes for Probes {
         Ok(Response::new(pb::ResolveReply {
             addresses: found.iter().flatten().map(ToString::to_string).collect(),
             failure: found.err().unwrap_or_default().to_owned(),
-            upstream: upstream(&self.host).await.iter().map(|server| server.ip().to_string()).collect(),
+            upstream: servers.iter().map(|server| server.ip().to_string()).collect(),
         }))
     }
 

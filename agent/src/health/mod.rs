@@ -2,7 +2,8 @@
 
 mod paths;
 
-use shoal_common::finding::Code;
+use shoal_common::{WorkloadId, condition::Condition, finding::Code};
+use shoal_plan::Publisher;
 use shoal_proto::pb;
 use std::net::SocketAddr;
 
@@ -13,16 +14,41 @@ pub(crate) struct HealthReport {
     pub(crate) paths: Paths,
     /// The servers of resolv.conf, if none of them answers.
     pub(crate) silent_upstream: Option<Vec<SocketAddr>>,
-    pub(crate) symptoms: Vec<pb::Symptom>,
+    pub(crate) conditions: Vec<WorkloadCondition>,
+}
+
+/// A condition that changes too often for the log, so it travels only in health reports.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct WorkloadCondition {
+    /// The container or the service that it concerns. `None` stands for the whole host.
+    pub(crate) subject: Option<Publisher>,
+    pub(crate) condition: Condition,
+}
+
+impl WorkloadCondition {
+    pub(crate) fn of_container(id: WorkloadId, condition: Condition) -> Self {
+        Self { subject: Some(Publisher::Container(id)), condition }
+    }
+}
+
+impl From<&WorkloadCondition> for pb::Symptom {
+    fn from(WorkloadCondition { subject, condition }: &WorkloadCondition) -> Self {
+        let (workload, service) = match subject {
+            Some(Publisher::Container(id)) => (id.0, 0),
+            Some(Publisher::Service(id)) => (0, id.0),
+            None => (0, 0),
+        };
+        Self { code: condition.code().to_owned(), message: condition.message().to_owned(), workload, service }
+    }
 }
 
 impl HealthReport {
-    /// What becomes a condition of the host.
-    pub(crate) fn faults(&self) -> Vec<(Code, String)> {
+    /// The conditions that go into the host's description, and so into the log.
+    pub(crate) fn host_conditions(&self) -> Vec<Condition> {
         let upstream = self.silent_upstream.iter().map(|servers| {
             let servers = servers.iter().map(|server| server.ip().to_string()).collect::<Vec<_>>().join(", ");
-            (Code::UpstreamDnsDown, format!("no name server of resolv.conf answers ({servers})"))
+            Condition::warning(Code::UpstreamDnsDown, &format!("no name server of resolv.conf answers ({servers})"))
         });
-        self.paths.faults(None).into_iter().chain(upstream).collect()
+        self.paths.conditions(None).into_iter().chain(upstream).collect()
     }
 }

@@ -3,6 +3,7 @@
 use shoal_common::{
     NetworkId, NodeId, Vtep, WorkloadId,
     assignment::{Assignment, EndpointAssignment, Endpoints, NetworkAssignment, NetworkKind},
+    condition::Condition,
     finding::Code,
     policy::PolicyMode,
 };
@@ -126,15 +127,16 @@ impl Paths {
         known.map(|((network, peer), it)| pb::ProbedPath { network: network.0, peer: peer.0, code: code(it) }).collect()
     }
 
-    /// One sentence for each kind of fault, on one network or on all.
-    pub(crate) fn faults(&self, on: Option<NetworkId>) -> Vec<(Code, String)> {
+    /// One condition for each kind of fault, on one network or on all. A host knows its peers only by id; managers replace
+    /// the ids with names.
+    pub(crate) fn conditions(&self, on: Option<NetworkId>) -> Vec<Condition> {
         let mut kinds: BTreeMap<Code, (BTreeMap<NodeId, Vtep>, u32, u32)> = BTreeMap::new();
         for ((_, peer), it) in self.0.iter().filter(|((network, _), _)| on.is_none_or(|on| on == *network)) {
             if let Some((code, largest, mtu)) = it.fault {
                 kinds.entry(code).or_insert((BTreeMap::new(), largest, mtu)).0.insert(*peer, it.path.vtep);
             }
         }
-        let sentence = |(code, (peers, largest, mtu)): (Code, (BTreeMap<NodeId, Vtep>, u32, u32))| {
+        let condition = |(code, (peers, largest, mtu)): (Code, (BTreeMap<NodeId, Vtep>, u32, u32))| {
             let peers = peers.iter().map(|(peer, vtep)| format!("{peer} ({vtep})")).collect::<Vec<_>>().join(", ");
             let sentence = match code {
                 Code::PathNarrow => {
@@ -143,9 +145,9 @@ impl Paths {
                 Code::PathDropsTcp => format!("pings to containers on {peers} pass, and TCP does not"),
                 _ => format!("no overlay packet comes back from {peers}"),
             };
-            (code, sentence)
+            Condition::warning(code, &sentence)
         };
-        kinds.into_iter().map(sentence).collect()
+        kinds.into_iter().map(condition).collect()
     }
 }
 
@@ -168,7 +170,7 @@ mod tests {
     fn round(paths: &mut Paths, assignment: &Assignment, outcome: Outcome, largest_bytes: u32) -> Vec<Code> {
         let result = pb::ProbeResult { outcome: outcome.into(), mtu_bytes: 1450, largest_bytes, ..Default::default() };
         paths.note(paths.choose(assignment, |_| true).into_iter().map(|path| (path, result.clone())));
-        paths.faults(None).into_iter().map(|(code, _)| code).collect()
+        paths.conditions(None).iter().map(|it| it.code().parse().unwrap()).collect()
     }
 
     #[test]

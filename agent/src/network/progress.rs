@@ -4,10 +4,11 @@ use shoal_common::{
     Generation, Mtu, NetworkId, WorkloadId,
     assignment::{Assignment, NetworkKind},
     chain,
+    condition::Condition,
     tunnel::{PublicKey, Turn},
 };
 use shoal_kernel::OpError;
-use shoal_plan::{Ns, Publisher, Trouble};
+use shoal_plan::{Ns, Publisher};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::tunnels;
@@ -34,8 +35,8 @@ pub(crate) struct Converged {
     pub(crate) guests: BTreeSet<WorkloadId>,
     /// The workloads that are not in `wired`, because the resolver does not listen at one of their published ports yet.
     pub(crate) unlistened: BTreeSet<WorkloadId>,
-    /// What is wrong with the host's own network: at most one trouble of each kind, in order.
-    pub(crate) troubles: Vec<Trouble>,
+    /// What is wrong with the host's own network: at most one condition for each code.
+    pub(crate) conditions: Vec<Condition>,
 }
 
 /// The facts about this host's links that the reconciler finds in the kernel, and that other hosts must know.

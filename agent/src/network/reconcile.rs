@@ -4,19 +4,20 @@
 //! pass does the same: observe, plan, apply.
 
 mod check;
+mod conditions;
 mod publish;
-mod troubles;
 
 use shoal_common::{
     WorkloadId,
     assignment::{Assignment, GuestAssignment},
     chain,
+    condition::Condition,
     guest::Wiring,
     tunnel::PublicKey,
 };
 use shoal_kernel::{Kernel, OpError};
 use shoal_plan::{
-    Desired, HostFacts, Ns, Op, SelfManaged, Trouble, World, expected, is_same_network, listeners, lost_leads, plan,
+    Desired, HostFacts, Ns, Op, SelfManaged, World, expected, is_same_network, listeners, lost_leads, plan,
     recognise,
 };
 use shoal_rt::Backoff;
@@ -83,7 +84,7 @@ pub(crate) struct Reconciler {
     /// Operations that failed in the last pass over their namespace.
     failed: Vec<Op>,
     failed_operations: usize,
-    troubles: Vec<Trouble>,
+    conditions: Vec<Condition>,
     /// The namespaces for which the kernel has reported a change, and that were not observed since.
     dirty: BTreeSet<Ns>,
     settle: Debounce,
@@ -134,7 +135,7 @@ impl Reconciler {
             failures: BTreeMap::new(),
             failed: Vec::new(),
             failed_operations: 0,
-            troubles: Vec::new(),
+            conditions: Vec::new(),
             dirty: BTreeSet::new(),
             settle: Debounce::default(),
             first: true,
@@ -287,7 +288,7 @@ impl Reconciler {
         let is_full = due == Due::Everything;
         let right = due == Due::These(BTreeSet::new()) || self.work(due, repair, assumed).await;
         if is_full {
-            self.find_troubles().await;
+            self.find_conditions().await;
         }
         self.publish(&assignment, guests);
         right

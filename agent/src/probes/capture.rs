@@ -76,10 +76,11 @@ impl PacketCapture {
     }
 
     async fn inspect(&self) -> pb::WitnessReply {
-        let mut symptoms = self.host.health_report().borrow().symptoms.clone();
-        // That health report may be some seconds old.
-        symptoms.retain(|symptom| symptom.code != Code::Paused.as_str());
-        symptoms.extend(self.asked.workloads.iter().filter_map(|id| paused(&self.host, workload(*id)?)));
+        let mut conditions = self.host.health_report().borrow().conditions.clone();
+        // The health report may be some seconds old, so pauses are read again.
+        conditions.retain(|it| !it.condition.is(Code::Paused));
+        conditions.extend(self.asked.workloads.iter().filter_map(|id| paused(&self.host, workload(*id)?)));
+        let symptoms = conditions.iter().map(Into::into).collect();
         let mut reply = pb::WitnessReply { symptoms, ..Default::default() };
         for id in &self.asked.workloads {
             let Ok(ns) = namespace(&self.host, workload(*id)) else {

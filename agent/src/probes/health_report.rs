@@ -5,12 +5,11 @@ use nix::net::if_::if_nametoindex;
 use shoal_common::{
     WorkloadId,
     assignment::Assignment,
+    condition::Condition,
     finding::Code,
     port::{Protocol, PublishedPort},
 };
 use shoal_dns::{Counts, OwnWay, lookup, upstream_servers};
-use shoal_plan::Publisher;
-use shoal_proto::pb;
 use shoal_runtime::ContainerState;
 use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 use tokio::{
@@ -21,7 +20,7 @@ use tokio::{
 use super::{capture::listening, namespace, send::Probe};
 use crate::{
     Host, containers,
-    health::{HealthReport, Paths},
+    health::{HealthReport, Paths, WorkloadCondition},
     network::progress::Converged,
 };
 
@@ -35,7 +34,7 @@ pub(crate) const CLOSED_PORT: u16 = 1;
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(3);
 /// Rounds in a row without an answer.
 const UPSTREAM_FAILURES: u32 = 3;
-const MAX_SYMPTOMS: usize = 64;
+const MAX_CONDITIONS: usize = 64;
 
 /// Never ends.
 pub(crate) async fn run(host: Host, converged: watch::Receiver<Converged>) {
@@ -59,11 +58,11 @@ pub(crate) async fn run(host: Host, converged: watch::Receiver<Converged>) {
         if round == 0 {
             of_containers = examine_containers(host, &assignment).await;
         }
-        let mut symptoms = of_network(&converged.borrow());
-        symptoms.extend(of_containers.iter().cloned());
-        symptoms.truncate(MAX_SYMPTOMS);
+        let mut conditions = of_network(&converged.borrow());
+        conditions.extend(of_containers.iter().cloned());
+        conditions.truncate(MAX_CONDITIONS);
         let silent_upstream = silent.filter(|_| upstream_failures >= UPSTREAM_FAILURES);
-        host.health_report().send_replace(HealthReport { paths: paths.clone(), silent_upstream, symptoms });
+        host.health_report().send_replace(HealthReport { paths: paths.clone(), silent_upstream, conditions });
         sleep_until(next).await;
     }
 }
@@ -84,33 +83,26 @@ async fn silent_upstream(host: &Host, assignment: &Assignment) -> Option<Vec<Soc
     (!is_answered).then_some(servers)
 }
 
-fn symptom(code: Code, workload: WorkloadId, message: String) -> pb::Symptom {
-    pb::Symptom { code: code.to_string(), workload: workload.0, service: 0, message }
+pub(super) fn paused(host: &Host, id: WorkloadId) -> Option<WorkloadCondition> {
+    let is_paused = host.runtime().is_paused(&containers::id(id));
+    is_paused.then(|| WorkloadCondition::of_container(id, Condition::warning(Code::Paused, "it is paused")))
 }
 
-pub(super) fn paused(host: &Host, id: WorkloadId) -> Option<pb::Symptom> {
-    host.runtime().is_paused(&containers::id(id)).then(|| symptom(Code::Paused, id, "it is paused".to_owned()))
+fn of_network(converged: &Converged) -> Vec<WorkloadCondition> {
+    let taken = converged.taken.iter().map(|(holder, message)| (Some(*holder), Code::PortTaken, message));
+    // The reconciler has retried each failure several times. Only the first is reported, because the others usually follow.
+    let failed = converged.failures.values().take(1).map(|it| (None, Code::KernelDiffers, &it.why));
+    let all = failed.chain(taken);
+    all.map(|(subject, code, why)| WorkloadCondition { subject, condition: Condition::warning(code, why) }).collect()
 }
 
-fn of_network(converged: &Converged) -> Vec<pb::Symptom> {
-    let taken = converged.taken.iter().map(|(holder, message)| match holder {
-        Publisher::Container(id) => symptom(Code::PortTaken, *id, message.clone()),
-        Publisher::Service(id) => {
-            pb::Symptom { service: id.0, ..symptom(Code::PortTaken, WorkloadId(0), message.clone()) }
-        }
-    });
-    // The reconciler has tried each several times. The others mostly follow from the first.
-    let failed =
-        converged.failures.values().take(1).map(|it| symptom(Code::KernelDiffers, WorkloadId(0), it.why.clone()));
-    failed.chain(taken).collect()
-}
-
-async fn examine_containers(host: &Host, assignment: &Assignment) -> Vec<pb::Symptom> {
+async fn examine_containers(host: &Host, assignment: &Assignment) -> Vec<WorkloadCondition> {
     let mut found = Vec::new();
     for (id, state) in containers::of(host.runtime()) {
         let ContainerState::Running { started_at_ms, .. } = state else { continue };
         if let kills @ 1.. = host.runtime().oom_kills(&containers::id(id)) {
-            found.push(symptom(Code::OutOfMemory, id, format!("the kernel has killed {kills} of its processes")));
+            let message = format!("the kernel has killed {kills} of its processes");
+            found.push(WorkloadCondition::of_container(id, Condition::warning(Code::OutOfMemory, &message)));
         }
         found.extend(paused(host, id));
         let ports = published(assignment, id);
@@ -126,7 +118,7 @@ async fn examine_containers(host: &Host, assignment: &Assignment) -> Vec<pb::Sym
             let Ok(sockets) = listening(&ns, protocol == Protocol::Udp).await else { continue };
             // Programs that open ports of a range on demand publish many. One sentence stands for all.
             let deaf = ports.iter().find_map(|port| unheard(*port, protocol, &sockets));
-            found.extend(deaf.map(|(code, message)| symptom(code, id, message)));
+            found.extend(deaf.map(|condition| WorkloadCondition::of_container(id, condition)));
         }
     }
     found
@@ -144,15 +136,19 @@ fn published(assignment: &Assignment, id: WorkloadId) -> BTreeSet<(Protocol, u16
     ports
 }
 
-fn unheard(port: u16, protocol: Protocol, sockets: &[SocketAddr]) -> Option<(Code, String)> {
+fn unheard(port: u16, protocol: Protocol, sockets: &[SocketAddr]) -> Option<Condition> {
     let at_port = || sockets.iter().filter(|at| at.port() == port);
     if at_port().any(|at| !at.ip().is_loopback()) {
         return None;
     }
     Some(match at_port().next() {
-        Some(at) => {
-            (Code::ListensOnLoopback, format!("its port {port}/{protocol} is published, and it listens only at {at}"))
-        }
-        None => (Code::NothingListens, format!("its port {port}/{protocol} is published, and nothing listens there")),
+        Some(at) => Condition::warning(
+            Code::ListensOnLoopback,
+            &format!("its port {port}/{protocol} is published, and it listens only at {at}"),
+        ),
+        None => Condition::warning(
+            Code::NothingListens,
+            &format!("its port {port}/{protocol} is published, and nothing listens there"),
+        ),
     })
 }

@@ -17,7 +17,8 @@ impl LastHealthReport {
     pub(super) fn next(&mut self, host: &Host, certificate_expires: Timestamp) -> Option<pb::Checkup> {
         let found = {
             let found = host.health_report().borrow();
-            pb::Checkup { paths: found.paths.probed(), symptoms: found.symptoms.clone(), ..Default::default() }
+            let symptoms = found.conditions.iter().map(Into::into).collect();
+            pb::Checkup { paths: found.paths.probed(), symptoms, ..Default::default() }
         };
         if self.0.as_ref().is_some_and(|(at, sent)| at.elapsed() < REPEAT && *sent == found) {
             return None;

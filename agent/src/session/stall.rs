@@ -1,7 +1,10 @@
 //! Detects that this host reaches managers, but gets no usable assignment. Its heartbeats still arrive, so the managers
 //! cannot notice that themselves.
 
-use shoal_common::condition::{Condition, Effect};
+use shoal_common::{
+    condition::{Condition, Effect},
+    finding::Code,
+};
 
 /// This many streams must fail in a row. A single failure may only mean that a manager has ended.
 const FAILURES: u32 = 3;
@@ -20,7 +23,7 @@ impl Stall {
         if self.failures == FAILURES {
             let message =
                 format!("this host applies no changes, because it gets no assignment from any manager: {why}");
-            self.condition = Condition::new(Condition::STALLED, &message, Effect::Avoid).ok();
+            self.condition = Some(Condition::of(Code::Stalled, &message, Effect::Avoid));
         }
     }
 

@@ -1,4 +1,4 @@
-//! `doctor` and `explain`.
+//! The commands `doctor` and `explain`.
 
 use shoal_client::Client;
 use shoal_common::finding::{Code, Severity};
@@ -12,7 +12,7 @@ use crate::{
     out,
 };
 
-/// Hosts that a note names.
+/// How many hosts a note names.
 const MAX_NAMED: usize = 5;
 
 pub(super) async fn run(client: &Client, a: &Doctor) -> Result<ExitCode, Failure> {
@@ -40,7 +40,7 @@ pub(super) async fn run(client: &Client, a: &Doctor) -> Result<ExitCode, Failure
     })
 }
 
-/// A host that is no manager tells what it knows of itself.
+/// Asks the managers for their findings. On a worker, it returns the conditions of that host instead.
 pub(super) async fn examine(client: &Client) -> Result<pb::ListFindingsReply, Failure> {
     let refusal = match client.diagnosis().list_findings(pb::ListFindingsRequest {}).await {
         Ok(reply) => return Ok(reply.into_inner()),
@@ -52,18 +52,15 @@ pub(super) async fn examine(client: &Client) -> Result<pb::ListFindingsReply, Fa
         return Err(refusal.into());
     }
     out::note("note: this host is not a manager, so only its own conditions are shown");
-    let mut faults: Vec<(String, String)> = own.conditions.into_iter().map(|it| (it.code, it.message)).collect();
-    faults.extend(
-        (!own.connected).then(|| (Code::HostSilent.to_string(), format!("no manager serves it: {}", own.unconnected))),
-    );
-    faults.extend((!own.message.is_empty()).then(|| (Code::Stalled.to_string(), own.message)));
-    let finding = |(code, message): (String, String)| {
-        let known = code.parse::<Code>().ok();
-        let (severity, remedy) = known.map_or((Severity::Warning, ""), |code| (code.severity(), code.remedy()));
-        let (severity, remedy) = (severity.as_str().to_owned(), remedy.to_owned());
-        pb::Finding { code, severity, host: own.hostname.clone(), object: String::new(), message, remedy }
-    };
-    Ok(pb::ListFindingsReply { findings: faults.into_iter().map(finding).collect(), unexamined: Vec::new() })
+    let finding = |code: &str, message| pb::Finding::new(code, &own.hostname, "", message);
+    let mut findings: Vec<_> = own.conditions.iter().map(|it| finding(&it.code, it.message.clone())).collect();
+    if !own.connected {
+        findings.push(finding(Code::HostSilent.as_str(), format!("no manager serves it: {}", own.unconnected)));
+    }
+    if !own.message.is_empty() {
+        findings.push(finding(Code::Stalled.as_str(), own.message.clone()));
+    }
+    Ok(pb::ListFindingsReply { findings, unexamined: Vec::new() })
 }
 
 fn print(findings: &[pb::Finding]) -> Result<(), Failure> {
@@ -78,8 +75,8 @@ fn print(findings: &[pb::Finding]) -> Result<(), Failure> {
         out::row(format!("{severity:<8}   {code:<codes$}   {host:<hosts$}   {object}").trim_end())
     };
     row(["SEVERITY", "CODE", "HOST", "OBJECT"])?;
-    // Findings with one code follow each other, and share their remedy.
-    for alike in findings.chunk_by(|a, b| a.code == b.code) {
+    // Findings are sorted by code, so neighbours often share their remedy.
+    for alike in findings.chunk_by(|a, b| a.remedy == b.remedy) {
         for finding in alike {
             row([&finding.severity, &finding.code, &finding.host, &finding.object].map(String::as_str))?;
             out::wrapped("    ", &finding.message)?;
@@ -111,7 +108,8 @@ mod guide {
             format!("| `{code}` | {} | {} | {} |\n", code.severity().as_str(), code.meaning(), code.remedy())
         };
         let text = format!(
-            "# The codes of `doctor` and `trace`\n\nA test writes this page. `shoal explain CODE` prints the same.\n\n\
+            "# Fault codes\n\n`doctor`, `trace` and `info` print these codes. Those that begin with `E-` say why a host cannot \
+             be a manager. A test writes\nthis page, and `shoal explain CODE` prints the same.\n\n\
              | Code | Severity | Meaning | Remedy |\n|---|---|---|---|\n{}",
             Code::ALL.iter().map(row).collect::<String>()
         );

@@ -44,6 +44,7 @@ impl Cluster {
         let local = joined.place.and_then(|place| place.local);
         credentials.reach_itself_at(local.map(|ip| (ip, self.config.listen_addr.port()).into()));
         let tasks = Tasks::new(self.fatal.clone());
+        let hostname = description.hostname.clone();
         let membership =
             Membership { credentials: credentials.clone(), description, managers: joined.managers.clone() };
         let agent = Agent::start(self.host.clone(), membership, &tasks);
@@ -102,6 +103,7 @@ impl Cluster {
         let controller = RoleController {
             config: self.config.clone(),
             credentials: credentials.clone(),
+            hostname,
             agent: agent.clone(),
             slot: self.slot.clone(),
             handle: self.handle.clone(),

@@ -15,6 +15,7 @@ use anyhow::Context;
 use shoal_agent::{Disk, Guests, Host};
 use shoal_common::{
     NodeId, Timestamp,
+    finding::Code,
     node::{Availability, NodeDescription, Role},
 };
 use shoal_manager::{Encryption, Fault, Heard, Level, Manager, ManagerHandle, NO_CLUSTER, membership::bootstrap};
@@ -164,9 +165,10 @@ impl Cluster {
                 // A file system may not be mounted yet, or somebody may have moved a file. The rest may be the only
                 // copy of the cluster's state, so do not touch it.
                 let why = format!(
-                    "E-IDENTITY-MISSING: {} is missing, but this host is in a cluster, because {} or {} exists. Nothing \
+                    "{}: {} is missing, but this host is in a cluster, because {} or {} exists. Nothing \
                      was changed. To recover, restore the file and restart the daemon. To give this host up instead, \
                      run 'shoal leave --force'",
+                    Code::IdentityMissing,
                     self.config.identity().display(),
                     path.display(),
                     self.config.raft_dir().display(),
@@ -394,7 +396,8 @@ impl Cluster {
                 format!("the disk of the managers' log is {percent} % full: free some space below {}", dir.display())
             }
             Level::Full => format!(
-                "E-DISK-FULL: the disk of the managers' log is full, and this manager does not lead: free some space below {}",
+                "{}: the disk of the managers' log is full, so this manager cannot lead: free some space in {}",
+                Code::LogDiskFull,
                 dir.display()
             ),
             Level::Enough => String::new(),

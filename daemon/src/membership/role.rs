@@ -3,7 +3,7 @@
 
 use anyhow::Context;
 use shoal_agent::Agent;
-use shoal_common::{LogIndex, NodeId, Timestamp, node::Role};
+use shoal_common::{LogIndex, Timestamp, finding::Code, node::Role};
 use shoal_manager::{
     Fault, Heard, Manager, ManagerHandle, OpenError, audit, checkpoint, leader,
     membership::{bootstrap, epoch, lock},
@@ -17,9 +17,6 @@ use tokio::{
 
 use super::joined::Joined;
 use crate::config::Config;
-
-pub(super) const LOCKED: &str = "E-LOCKED: this manager is locked: run 'shoal unlock' here, or on another locked manager. \
-                                 Managers that are not locked show the key: shoal unlock-key";
 
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 /// How often to check the certificate's age.
@@ -71,6 +68,7 @@ struct Retired(String);
 pub(crate) struct RoleController {
     pub(crate) config: Config,
     pub(crate) credentials: Credentials,
+    pub(crate) hostname: String,
     pub(crate) agent: Agent,
     pub(crate) slot: watch::Sender<Option<Manager>>,
     pub(crate) handle: ManagerHandle,
@@ -113,7 +111,7 @@ impl RoleController {
                         leading = Some(self.start_manager(manager, &lost));
                         Ok(())
                     }
-                    Err(error) => self.fault(error, identity.node),
+                    Err(error) => self.fault(error),
                 },
                 Step::BecomeWorker => {
                     if let Some(leading) = leading.take() {
@@ -193,7 +191,7 @@ impl RoleController {
     }
 
     /// Records why this host cannot be a manager, for `shoal info` and for the other managers.
-    fn fault(&self, error: anyhow::Error, node: NodeId) -> anyhow::Result<()> {
+    fn fault(&self, error: anyhow::Error) -> anyhow::Result<()> {
         let lasting = match error.downcast_ref::<bootstrap::Error>() {
             Some(bootstrap::Error::Open(OpenError::Refused { .. })) => true,
             Some(bootstrap::Error::Open(OpenError::Failed(_))) => {
@@ -207,11 +205,16 @@ impl RoleController {
             error.is::<Retired>() || matches!(error.downcast_ref(), Some(bootstrap::Error::Open(OpenError::Newer(_))));
         let locked = is_locked(&error);
         let why = if locked {
-            LOCKED.to_owned()
+            format!(
+                "{}: this manager is locked: run 'shoal unlock' here, or on another locked manager. To see the key, run \
+                 'shoal unlock-key' on a manager that is not locked",
+                Code::Locked
+            )
         } else if retired {
             // The message already says how to recover.
             format!("{error:#}")
         } else if lasting {
+            let node = &self.hostname;
             format!(
                 "{error:#}. This host does not vote, because that could lose acknowledged changes. To recover, demote \
                  and promote it on another manager (shoal node demote {node} && shoal node promote {node}), or \
@@ -245,7 +248,7 @@ impl RoleController {
         leading.forever("watch over Raft", async move {
             if let Some(why) = ended.run_until_cancelled(member.fatal()).await {
                 if member.ended_for_space(&why) {
-                    let why = format!("E-DISK-FULL: {why}; retrying every {} s", RETRY.1.as_secs());
+                    let why = format!("{}: {why}; retrying every {} s", Code::LogDiskFull, RETRY.1.as_secs());
                     // The channel holds one message. The controller reads it, unless it is ending.
                     let _ = full.send(Fault { why, lasting: false }).await;
                 } else {

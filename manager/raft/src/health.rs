@@ -1,7 +1,7 @@
 //! What a leader knows about the other members: which ones fail, since when, and why.
 
 use openraft::Instant as _;
-use shoal_common::NodeId;
+use shoal_common::{NodeId, finding::Code};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -47,7 +47,8 @@ impl Health {
     /// are not.
     pub(crate) fn has_lost(&self, node: NodeId, acknowledged: LogId) {
         let why = format!(
-            "E-LOG-BEHIND: its log has lost entry {}, which it had acknowledged: demote it and promote it again",
+            "{}: its log has lost entry {}, which it had acknowledged: demote it and promote it again",
+            Code::LogBehind,
             acknowledged.index
         );
         let before = self.lock().insert(node, Ill { since: Instant::now(), why: why.clone(), lost: true });

@@ -57,4 +57,4 @@ pub use recover::continue_alone;
 pub use server::{Member, Server, service};
 pub use settings::{Connector, Heartbeat, Settings};
 pub use snapshot::{read_state, write_state};
-pub use store::{Code, Owner, Refusal, migration::is_due as needs_migration};
+pub use store::{Owner, Refusal, migration::is_due as needs_migration};

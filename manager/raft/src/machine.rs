@@ -9,7 +9,7 @@ use openraft::{
     EntryPayload, Instant as _, OptionalSend,
     storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine},
 };
-use shoal_common::{Level, LogIndex};
+use shoal_common::{Level, LogIndex, finding::Code};
 use shoal_state::{Outcome, Proposal, State};
 use std::{
     collections::VecDeque,
@@ -204,9 +204,10 @@ pub(crate) fn apply(state: &mut State, index: u64, proposal: &Proposal) -> io::R
             .or_else(|| panic.downcast_ref::<&str>().copied())
             .unwrap_or("it gave no reason");
         io::Error::other(format!(
-            "E-APPLY: entry {index} of the log ({}) cannot be applied by this version of Shoal: {why}. Every manager of \
+            "{}: entry {index} of the log ({}) cannot be applied by this version of Shoal: {why}. Every manager of \
              this version stops at this entry; the log is intact, and containers keep running. To recover, install a \
              version that fixes this on all managers, and report this message",
+            Code::ApplyFailed,
             proposal.command.name()
         ))
     })?;

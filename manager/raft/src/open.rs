@@ -1,5 +1,6 @@
 //! Creates a store once, and opens it many times.
 
+use shoal_common::finding::Code;
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
@@ -55,12 +56,12 @@ pub enum OpenError {
     /// Opening the store could undo what was acknowledged.
     #[error("{}: {refusal}", dir.display())]
     Refused { dir: PathBuf, refusal: Refusal },
-    #[error("E-DISK-FULL: the disk is full, so the store at {} cannot be opened: free some space", dir.display())]
+    #[error("{}: the disk is full, so the store at {} cannot be opened: free some space", Code::LogDiskFull, dir.display())]
     Full { dir: PathBuf },
     /// Opening may work later: the disk cannot be read at the moment.
     #[error("cannot open the store at {}: {why}", dir.display())]
     Store { dir: PathBuf, why: String },
-    #[error("E-LOCKED: this manager is locked")]
+    #[error("{}: this manager is locked", Code::Locked)]
     Locked,
     /// A sync has failed in this process, so the files may look different from what is on the disk.
     #[error("a sync of the store has failed: {0}")]

@@ -4,6 +4,7 @@
 //! segment can be prepared.
 
 use openraft::{ServerState, async_runtime::WatchReceiver as _};
+use shoal_common::finding::Code;
 use std::{
     sync::{
         Arc,
@@ -66,7 +67,10 @@ pub(crate) fn watch(raft: Raft, disk: Disk, short: Arc<AtomicBool>, defect: &Fai
                     }
                     Level::Full if before == now => {}
                     Level::Full => {
-                        tracing::error!("E-DISK-FULL: the disk of the log is full: nothing more can be logged here")
+                        tracing::error!(
+                            "{}: the disk of the log is full, so this manager accepts no more entries",
+                            Code::LogDiskFull
+                        )
                     }
                 }
                 // Counts pauses of one second.

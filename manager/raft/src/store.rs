@@ -14,6 +14,7 @@
 //! it is, and the member does not start ([`Refusal`]).
 
 use serde::{Deserialize, Serialize};
+use shoal_common::finding::Code;
 use std::{io, sync::Arc};
 
 pub(crate) mod disk;
@@ -50,41 +51,15 @@ pub struct Owner {
 /// Why a member does not start with the files that it finds. If it started, it could lose acknowledged entries or vote
 /// twice.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{code}: {why}", code = .code.as_str())]
+#[error("{code}: {why}")]
 pub struct Refusal {
     pub code: Code,
     pub why: String,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Code {
-    /// The log holds less than this member has acknowledged.
-    Behind,
-    /// There is no log, but this member had one.
-    Missing,
-    /// Something that was acknowledged cannot be read.
-    Damaged,
-    /// The log belongs to another cluster, another node, or an earlier incarnation of this one.
-    Foreign,
-    /// An earlier release wrote the log.
-    OlderFormat,
-}
-
-impl Code {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Behind => "E-LOG-BEHIND",
-            Self::Missing => "E-LOG-MISSING",
-            Self::Damaged => "E-LOG-DAMAGED",
-            Self::Foreign => "E-LOG-FOREIGN",
-            Self::OlderFormat => "E-LOG-OLDER-FORMAT",
-        }
-    }
-}
-
 impl From<Damage> for io::Error {
     fn from(damage: Damage) -> Self {
-        refuse(Code::Damaged, damage.to_string())
+        refuse(Code::LogDamaged, damage.to_string())
     }
 }
 
@@ -93,7 +68,7 @@ fn refuse(code: Code, why: String) -> io::Error {
 }
 
 fn behind(why: String) -> io::Error {
-    refuse(Code::Behind, why)
+    refuse(Code::LogBehind, why)
 }
 
 /// The refusal in an error, if it is one.
@@ -122,10 +97,10 @@ pub(crate) fn create(files: &Arc<dyn Files>, owner: Owner) -> io::Result<Owner> 
             return Ok(found.owner);
         }
         let whose = if ours { "an earlier incarnation of this manager" } else { "another cluster or node" };
-        return Err(refuse(Code::Foreign, format!("cannot create a log, because there is one of {whose}")));
+        return Err(refuse(Code::LogForeign, format!("cannot create a log, because there is one of {whose}")));
     }
     if let Some(name) = names.iter().find(|name| snapshot::is_snapshot(name)) {
-        return Err(refuse(Code::Damaged, format!("there is {name}, but the file {} is missing", mark::NAME)));
+        return Err(refuse(Code::LogDamaged, format!("there is {name}, but the file {} is missing", mark::NAME)));
     }
     files.create_key()?;
     Segments::create(&disk, &owner.incarnation)?;
@@ -142,16 +117,16 @@ pub(crate) fn open(files: &Arc<dyn Files>, owner: &Owner) -> io::Result<Opened> 
         let left: Vec<&String> =
             names.iter().filter(|name| segments::is_segment(name) || snapshot::is_snapshot(name)).collect();
         return Err(if left.is_empty() {
-            refuse(Code::Missing, "this manager had a log, and it is gone".to_owned())
+            refuse(Code::LogMissing, "this manager had a log, and it is gone".to_owned())
         } else {
-            refuse(Code::Damaged, format!("there is {}, but the file {} is missing", left[0], mark::NAME))
+            refuse(Code::LogDamaged, format!("there is {}, but the file {} is missing", left[0], mark::NAME))
         });
     }
     let mut mark = MarkFile::open(&disk)?;
     if mark.mark.owner != *owner {
         let Owner { cluster, node, incarnation } = &mark.mark.owner;
         return Err(refuse(
-            Code::Foreign,
+            Code::LogForeign,
             format!(
                 "the log belongs to node-{node} of cluster {cluster} (incarnation {incarnation}), and not to \
                  node-{} of cluster {} (incarnation {})",
@@ -166,7 +141,7 @@ pub(crate) fn open(files: &Arc<dyn Files>, owner: &Owner) -> io::Result<Opened> 
     let purged = mark.mark.purged;
     if purged > snapshots.last_log_id() {
         return Err(refuse(
-            Code::Damaged,
+            Code::LogDamaged,
             format!(
                 "the log begins after entry {}, but there is no snapshot up to there",
                 purged.map_or(0, |p| p.index)
@@ -190,5 +165,8 @@ fn of_this_format(names: &[String]) -> io::Result<()> {
     if !migration::is_sled(names) {
         return Ok(());
     }
-    Err(refuse(Code::OlderFormat, "the log is in sled, as the first release kept it, and was not migrated".to_owned()))
+    Err(refuse(
+        Code::LogOlderFormat,
+        "the log is in sled, as the first release kept it, and was not migrated".to_owned(),
+    ))
 }

@@ -2,7 +2,7 @@
 //! wants to continue a cluster alone finds out whether it may.
 
 use futures::future::join_all;
-use shoal_common::{Epoch, NodeId};
+use shoal_common::{Epoch, NodeId, finding};
 use shoal_proto::pb::{GetEpochRequest, dispatcher_client::DispatcherClient};
 use shoal_rt::{Credentials, Expect};
 use std::{
@@ -42,7 +42,8 @@ pub async fn replaced(manager: Manager) -> String {
                 "To use this host again, run 'shoal leave --force' here, and join it like a new one"
             };
             return format!(
-                "E-CLUSTER-REPLACED: {name} ({node}) has continued this cluster as its only manager. {now}"
+                "{}: {name} ({node}) has continued this cluster as its only manager. {now}",
+                finding::Code::ClusterReplaced
             );
         }
         sleep(CHECK).await;

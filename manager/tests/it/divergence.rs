@@ -45,6 +45,6 @@ async fn a_manager_that_differs_from_the_majority_ends_and_says_how_to_recover()
         says(&stage, node, index, "another".to_owned()).await;
     }
     let why = tokio::time::timeout(Duration::from_secs(20), checking).await.unwrap().unwrap();
-    let expected = format!("E-STATE-DIVERGED: node-1 holds another state than most managers after entry {index}");
-    assert!(why.starts_with(&expected) && why.contains("shoal node demote node-1"), "{why}");
+    let expected = format!("E-STATE-DIVERGED: m1 holds another state than most managers after entry {index}");
+    assert!(why.starts_with(&expected) && why.contains("shoal node demote m1"), "{why}");
 }

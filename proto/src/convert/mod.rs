@@ -11,6 +11,7 @@ mod container;
 mod endpoints;
 mod field;
 mod file;
+mod finding;
 mod guest;
 mod mount;
 mod network;

@@ -68,11 +68,11 @@ fn changes(ops: &[Op]) -> Vec<Firewall> {
 }
 
 /// What Shoal says about the firewalls of a host. Empty if nothing is wrong.
-async fn trouble(host: &Host, assignment: &Assignment) -> String {
+async fn complaint(host: &Host, assignment: &Assignment) -> String {
     let (tables, wire) = (host.kernel.foreign_rules().await.unwrap(), "wire0".parse().unwrap());
     let outside = Outside { way_out: &wire, underlay: &wire };
     cutting_off(&tables, &crate::fixture::cluster::wanted(assignment), outside)
-        .map(|found| found.message)
+        .map(|found| found.message().to_owned())
         .unwrap_or_default()
 }
 
@@ -177,7 +177,7 @@ async fn a_firewall_that_cannot_be_changed_stops_nothing_else() {
     let why = std::error::Error::source(&error.cause).unwrap().to_string();
     assert!(why.starts_with("iptables-nft-restore: ") && why.len() > 40, "{why}");
     assert_eq!(next_plan(&a, &assignment).await.len(), 1);
-    assert!(trouble(&a, &assignment).await.starts_with("the policy of chain FORWARD in table ip filter refuses"));
+    assert!(complaint(&a, &assignment).await.starts_with("the policy of chain FORWARD in table ip filter refuses"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -196,11 +196,11 @@ async fn shoals_rules_come_after_the_operators_and_before_a_final_reject() {
         let works = || [call(&a, task(41), (THERE, PORT)), call(&b, Ns::Host, (HERE, 8080))].map(|it| it.is_ok());
         assert_eq!(works(), [true; 2], "{version}: {ending}");
         assert!(call(&b, Ns::Host, (HERE, 8083)).is_err(), "{version}: {ending}");
-        assert_eq!(trouble(&a, &assignment).await, "");
+        assert_eq!(complaint(&a, &assignment).await, "");
 
         // Some of Shoal's rules are now behind the end.
         a.run(Ns::Host, &format!("iptables-{version} -I FORWARD 3 -j REJECT"));
-        assert!(trouble(&a, &assignment).await.starts_with("rule 3 of chain FORWARD in table "), "{version}");
+        assert!(complaint(&a, &assignment).await.starts_with("rule 3 of chain FORWARD in table "), "{version}");
         converge(&a, &assignment).await;
         assert_eq!(works(), [true; 2], "{version}: {ending}");
         a.run(Ns::Host, &format!("iptables-{version} -D FORWARD -j REJECT"));
@@ -263,7 +263,7 @@ async fn a_rule_that_cuts_containers_off_is_named_and_no_other() {
     }
     for (rules, place, what) in cases {
         a.run(Ns::Host, &rules);
-        let said = trouble(&a, &assignment).await;
+        let said = complaint(&a, &assignment).await;
         assert!(
             said.starts_with(place) && said.contains(what) && said.is_empty() == place.is_empty(),
             "{rules}: {said}"

@@ -1,7 +1,7 @@
 //! Finds the rule of another program that cuts containers off, by trying its rules on typical packets. Nothing is sent.
 
 use ipnet::IpNet;
-use shoal_common::LinkName;
+use shoal_common::{LinkName, condition::Condition, finding::Code};
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use super::{
@@ -12,7 +12,6 @@ use crate::{
     names,
     nft::{Family, Ip, Protocol},
     ns::Ns,
-    trouble::{Trouble, TroubleKind},
     world::{LinkKind, Namespace, World},
 };
 
@@ -31,7 +30,7 @@ pub struct Outside<'a> {
 }
 
 /// The first place in these tables that refuses a packet that the containers of `desired` need.
-pub fn cutting_off(tables: &[Ruleset], desired: &World, outside: Outside<'_>) -> Option<Trouble> {
+pub fn cutting_off(tables: &[Ruleset], desired: &World, outside: Outside<'_>) -> Option<Condition> {
     let host = desired.namespaces.get(&Ns::Host)?;
     let mut packets = forwarded(host, outside.way_out).chain(encapsulated(desired, outside.underlay));
     packets.find_map(|packet| {
@@ -40,7 +39,7 @@ pub fn cutting_off(tables: &[Ruleset], desired: &World, outside: Outside<'_>) ->
         let rule = rule.map_or_else(|| "the policy".to_owned(), |number| format!("rule {number}"));
         let (chain, table) = (chain.escape_debug(), table.name.escape_debug());
         let message = format!("{rule} of chain {chain} in table {table} refuses {}", packet.remedy());
-        Some(Trouble { kind: TroubleKind::Firewall, message })
+        Some(Condition::warning(Code::FirewallBlocks, &message))
     })
 }
 

@@ -4,8 +4,9 @@ use shoal_common::{
     NetworkId, WorkloadId,
     assignment::{NetworkAssignment, NetworkKind},
     chain,
+    finding::Code,
 };
-use shoal_plan::{HostFacts, Ns, Op, TroubleKind, link_of, plan};
+use shoal_plan::{HostFacts, Ns, Op, link_of, plan};
 use std::collections::BTreeSet;
 
 use super::{Due, Reconciler};
@@ -19,8 +20,8 @@ impl Reconciler {
     pub(super) async fn answer(&mut self, asked: Check) {
         let mut checked = self.check(asked.network).await;
         if let (Ok(checked), true) = (&mut checked, asked.with_firewall) {
-            let mut troubles = self.troubles_now().await.unwrap_or_default().into_iter();
-            checked.firewall = troubles.find(|it| it.kind == TroubleKind::Firewall).map(|it| it.message);
+            let mut conditions = self.conditions_now().await.unwrap_or_default().into_iter();
+            checked.firewall = conditions.find(|it| it.is(Code::FirewallBlocks)).map(|it| it.message().to_owned());
         }
         // The caller may have gone.
         let _ = asked.answer.send(checked);
@@ -60,8 +61,8 @@ impl Reconciler {
                 "# host {host} does not answer through its tunnel: is it up, and do firewalls let its UDP ports pass?"
             )
         });
-        let paths = self.host.health_report().borrow().paths.faults(Some(network));
-        let paths = paths.into_iter().map(|(code, message)| format!("# {code}: {message}"));
+        let paths = self.host.health_report().borrow().paths.conditions(Some(network));
+        let paths = paths.into_iter().map(|condition| format!("# {condition}"));
         Ok(Checked { differences: differences.chain(too_large).chain(silent).chain(paths).collect(), ..nothing })
     }
 }

@@ -46,7 +46,7 @@ impl Reconciler {
                 taken: self.ports.taken(self.facts.vtep),
                 guests: guests.clone(),
                 unlistened,
-                troubles: self.troubles.clone(),
+                conditions: self.conditions.clone(),
             };
             let news = *before != next;
             *before = next;

@@ -149,7 +149,7 @@ fn damage_is_refused_or_harmless_and_never_loses_a_vote_or_an_entry() {
 #[test]
 fn a_member_does_not_start_with_an_empty_log_or_a_foreign_one() {
     let empty = tempfile::tempdir().unwrap();
-    assert_eq!(code_of(open_in(empty.path())), Some(Code::Missing));
+    assert_eq!(code_of(open_in(empty.path())), Some(Code::LogMissing));
 
     let whole = story();
     for other in [
@@ -157,17 +157,17 @@ fn a_member_does_not_start_with_an_empty_log_or_a_foreign_one() {
         Owner { node: 2, ..owner() },
         Owner { incarnation: "2".to_owned(), ..owner() },
     ] {
-        assert_eq!(code_of(open(&files(whole.path()), &other)), Some(Code::Foreign), "{other:?}");
+        assert_eq!(code_of(open(&files(whole.path()), &other)), Some(Code::LogForeign), "{other:?}");
         let made = create(&files(whole.path()), other).unwrap_err();
-        assert_eq!(refusal(&made).unwrap().code, Code::Foreign);
+        assert_eq!(refusal(&made).unwrap().code, Code::LogForeign);
     }
     // The existing store is unchanged.
     assert!(open_in(whole.path()).is_ok());
 
     let sled = tempfile::tempdir().unwrap();
     fs::write(sled.path().join("db"), b"sled").unwrap();
-    assert_eq!(code_of(open_in(sled.path())), Some(Code::OlderFormat));
-    assert_eq!(refusal(&create(&files(sled.path()), owner()).unwrap_err()).unwrap().code, Code::OlderFormat);
+    assert_eq!(code_of(open_in(sled.path())), Some(Code::LogOlderFormat));
+    assert_eq!(refusal(&create(&files(sled.path()), owner()).unwrap_err()).unwrap().code, Code::LogOlderFormat);
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn a_log_that_is_older_than_its_mark_is_behind() {
     for name in files(older.path()).list().unwrap().iter().filter(|name| segments::is_segment(name)) {
         fs::copy(older.path().join(name), dir.path().join(name)).unwrap();
     }
-    assert_eq!(code_of(open_in(dir.path())), Some(Code::Behind));
+    assert_eq!(code_of(open_in(dir.path())), Some(Code::LogBehind));
 }
 
 /// The mark lags, and an idle member writes no newer one for hours. A loss in its log has to be detected all the same.
@@ -195,7 +195,7 @@ fn a_log_counts_as_acknowledged_once_a_member_has_started_with_it() {
     for name in files(older.path()).list().unwrap().iter().filter(|name| segments::is_segment(name)) {
         fs::copy(older.path().join(name), dir.path().join(name)).unwrap();
     }
-    assert_eq!(code_of(open_in(dir.path())), Some(Code::Behind));
+    assert_eq!(code_of(open_in(dir.path())), Some(Code::LogBehind));
 }
 
 /// Of an unacknowledged write, any subset of the sectors may be on the disk.
@@ -486,5 +486,5 @@ fn numbers_that_would_overflow_are_damage() {
     let head = record::Head { seq: 1, synced: 0, index: u64::MAX, term: 1, kind: record::Kind::Entry };
     record::write(&mut bytes, head, b"entry").unwrap();
     fs::write(dir.path().join("log-00000000000000000001"), bytes).unwrap();
-    assert_eq!(code_of(open_in(dir.path())), Some(Code::Damaged));
+    assert_eq!(code_of(open_in(dir.path())), Some(Code::LogDamaged));
 }

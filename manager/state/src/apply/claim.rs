@@ -151,7 +151,8 @@ impl State {
         self.claims.insert(id, claim);
     }
 
-    pub(super) fn hostname(&self, node: NodeId) -> String {
+    /// The name of a host, or its id if the node was removed.
+    pub fn hostname(&self, node: NodeId) -> String {
         self.nodes.get(&node).map_or_else(|| node.to_string(), |node| node.description.hostname.clone())
     }
 }

@@ -1,7 +1,7 @@
 //! With the stores that the program of 65deef2 has written: `tests/testdata/releases`.
 
 use openraft::EntryPayload;
-use shoal_common::{Level, LogIndex};
+use shoal_common::{Level, LogIndex, finding::Code};
 use shoal_state::{Command, Proposal, State, violations};
 use std::{
     env,
@@ -16,7 +16,7 @@ use super::*;
 use crate::{
     log_store::Inner,
     recover::newest,
-    store::{self, Code, refusal},
+    store::{self, refusal},
     types::{LogId, Vote},
 };
 
@@ -118,7 +118,7 @@ fn a_log_with_a_gap_is_refused_and_stays_as_it_is() {
     db.flush().unwrap();
     let error = migrate(&raft, &owner()).unwrap_err();
     assert!(
-        refusal(&error).is_some_and(|r| r.code == Code::Damaged && r.why.contains("entry 5 is missing")),
+        refusal(&error).is_some_and(|r| r.code == Code::LogDamaged && r.why.contains("entry 5 is missing")),
         "{error}"
     );
     assert!(has_old_store(&raft));

@@ -1,29 +1,26 @@
-//! What is wrong with the host's own network, beyond what a pass can repair.
+//! Finds the faults of the host's own network that only its operator can repair.
 
-use shoal_common::chain;
-use shoal_plan::{
-    Trouble,
-    firewall::{Hook, Outside, cutting_off},
-};
+use shoal_common::{chain, condition::Condition};
+use shoal_plan::firewall::{Hook, Outside, cutting_off};
 
 use super::Reconciler;
 
 impl Reconciler {
-    /// Call it right after a pass, so that the firewalls that Shoal can open are open.
-    pub(super) async fn find_troubles(&mut self) {
-        match self.troubles_now().await {
+    /// Must run right after a pass, because the pass adds accept rules to the firewalls that Shoal knows.
+    pub(super) async fn find_conditions(&mut self) {
+        match self.conditions_now().await {
             Ok(now) => {
-                for new in now.iter().filter(|trouble| !self.troubles.contains(trouble)) {
-                    tracing::warn!(kind = ?new.kind, why = new.message, "this host's network has a problem");
+                for new in now.iter().filter(|condition| !self.conditions.contains(condition)) {
+                    tracing::warn!(code = new.code(), why = new.message(), "this host's network has a problem");
                 }
-                self.troubles = now;
+                self.conditions = now;
             }
-            // Nothing was learned, so the last ones stay.
+            // The check has failed, so the earlier conditions stay.
             Err(error) => tracing::debug!(error = chain(&error), "cannot check the host's network"),
         }
     }
 
-    /// Whether [`shoal_plan::HostFacts::is_unfiltered`] has changed.
+    /// Updates [`shoal_plan::HostFacts::is_unfiltered`], and returns whether it has changed.
     pub(super) async fn observe_input_rules(&mut self) -> bool {
         let Ok(tables) = self.kernel.foreign_rules().await else { return false };
         let mut input = tables.iter().flat_map(|table| table.chains.values()).filter(|it| it.hook == Some(Hook::Input));
@@ -31,10 +28,10 @@ impl Reconciler {
         std::mem::replace(&mut self.facts.is_unfiltered, now) != now
     }
 
-    pub(super) async fn troubles_now(&self) -> Result<Vec<Trouble>, shoal_kernel::Error> {
+    pub(super) async fn conditions_now(&self) -> Result<Vec<Condition>, shoal_kernel::Error> {
         let capacity = self.kernel.capacity().await?;
         for (_, error) in self.kernel.apply_all(&capacity.raise()).await {
-            // It becomes a trouble if the table fills up.
+            // The host reports a condition if the table fills up.
             tracing::debug!(error = chain(&error), "cannot raise the limit of a neighbour table");
         }
         let tables = self.kernel.foreign_rules().await?;
@@ -44,6 +41,6 @@ impl Reconciler {
             let outside = Outside { way_out: host.way_out.as_ref().unwrap_or(&host.link), underlay: &host.link };
             firewall = cutting_off(&tables, &self.desired, outside);
         }
-        Ok(firewall.into_iter().chain(capacity.troubles(&self.troubles)).collect())
+        Ok(firewall.into_iter().chain(capacity.conditions(&self.conditions)).collect())
     }
 }
