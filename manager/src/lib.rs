@@ -8,6 +8,9 @@ pub mod audit;
 pub mod ca;
 pub mod checkpoint;
 pub mod dispatcher;
+#[cfg(test)]
+#[path = "../diagnosis/src/fixture.rs"]
+mod fixture;
 pub mod leader;
 pub mod membership;
 mod others;

@@ -26,6 +26,7 @@ mod orchestrator;
 mod place;
 mod reaper;
 mod scheduler;
+mod slots;
 mod survey;
 
 use shoal_common::{Timestamp, service::Placement};
@@ -37,6 +38,7 @@ pub use liveness::Liveness;
 pub use orchestrator::{job::run_is_over, order::waits_for, update::pull::pulling};
 pub use reaper::HISTORY_PER_SLOT;
 pub use scheduler::{check_spare_place, sharing, uneven};
+pub use slots::{completed_slots, wanted_slots};
 pub use survey::Survey;
 
 /// What the leader should propose now, and when to decide again if nothing changes until then.

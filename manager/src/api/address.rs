@@ -3,12 +3,9 @@
 use shoal_common::{
     Invalid,
     floating::{self, FloatingSpec},
-    node::{Liveness, NodeDescription},
 };
-use shoal_control::floating::suitable;
 use shoal_proto::{Call, pb};
-use shoal_state::{Command, Floating, Node, Rights, State};
-use std::{collections::BTreeMap, net::IpAddr};
+use shoal_state::Command;
 
 use super::{
     caller::Caller,
@@ -49,30 +46,7 @@ pub(super) async fn list(
     _: pb::ListAddressesRequest,
 ) -> Result<pb::ListAddressesReply, Refusal> {
     let state = manager.consensus.read().await?;
-    Ok(pb::ListAddressesReply { addresses: all(&state, caller.rights(&state)) })
-}
-
-pub(super) fn all(state: &State, rights: Rights<'_>) -> Vec<pb::FloatingAddress> {
-    let mut problems = unheld(state);
-    let name = |node: Option<&Node>| node.map(|node| node.description.hostname.clone()).unwrap_or_default();
-    let addresses = state.floating.iter().map(|(address, floating)| {
-        let holder = state.holders(*address).min_by_key(|node| node.liveness != Liveness::Ready);
-        let mut others = floating.hosts.iter().filter(|id| holder.is_some_and(|holder| holder.id != **id));
-        let silent = holder.filter(|node| node.liveness == Liveness::Down);
-        let silent = silent.map(|_| format!("{} is down, and may have lost it", name(holder)));
-        let service = floating.spec.service.as_ref().map(ToString::to_string);
-        let is_orphan = service.as_ref().is_some_and(|name| state.find_service(name).is_none());
-        let orphan = is_orphan.then(|| "its service does not exist".to_owned());
-        pb::FloatingAddress {
-            address: address.to_string(),
-            service: service.filter(|name| rights.sees(state.object_of_service(name))).unwrap_or_default(),
-            constraints: floating.spec.constraints.iter().map(ToString::to_string).collect(),
-            holder: name(holder),
-            standby: name(others.next().or(floating.hosts.get(1)).and_then(|id| state.nodes.get(id))),
-            problem: problems.remove(address).or(silent).or(orphan).unwrap_or_default(),
-        }
-    });
-    addresses.collect()
+    Ok(pb::ListAddressesReply { addresses: shoal_diagnosis::floating::addresses(&state, caller.rights(&state)) })
 }
 
 pub(super) async fn remove(
@@ -83,40 +57,4 @@ pub(super) async fn remove(
     let request = request(&asked.request_id, caller, Call::ControlRemoveAddress, &asked)?;
     write(manager, caller, request, Command::RemoveAddress { address: floating::address(&asked.address)? }).await?;
     Ok(pb::RemoveAddressReply {})
-}
-
-/// Whether it is certain that no host has this address, or is meant to take it.
-pub(super) fn is_nowhere(state: &State, ip: IpAddr) -> bool {
-    let lacks_it = |node: &Node| {
-        let own = &node.description.own;
-        (1..NodeDescription::MAX_LOCAL).contains(&own.len()) && !own.contains(&ip)
-    };
-    !ip.is_loopback()
-        && !state.floating.contains_key(&ip)
-        && !state.networks.values().flat_map(|network| network.subnets()).any(|subnet| subnet.gateway == ip)
-        && state.nodes.values().all(|node| node.left || lacks_it(node))
-}
-
-/// Each address without a holder, and why it has none.
-pub(super) fn unheld(state: &State) -> BTreeMap<IpAddr, String> {
-    let all = state.floating.iter().filter(|(address, _)| state.holders(**address).next().is_none());
-    all.map(|(address, floating)| (*address, why_unheld(state, *address, floating))).collect()
-}
-
-fn why_unheld(state: &State, address: IpAddr, floating: &Floating) -> String {
-    let present = || state.nodes.values().filter(|node| !node.left);
-    if let Some(former) = present().find(|node| node.description.floating.contains(&address)) {
-        return format!("{} had it last, and has not confirmed its release", former.description.hostname);
-    }
-    match floating.hosts.first().and_then(|id| state.nodes.get(id)) {
-        Some(node) => format!(
-            "{} has not taken it: another machine answers for it (try arping), or the host's link is down or not Ethernet",
-            node.description.hostname
-        ),
-        None if !present().any(|node| node.is_on_link_of(address)) => "no host has a link in its subnet".to_owned(),
-        None if suitable(state, address, floating).next().is_none() => {
-            "each host in its subnet is drained, or does not meet the constraints".to_owned()
-        }
-        None => "each suitable host is down or paused".to_owned(),
-    }
 }

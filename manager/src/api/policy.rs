@@ -2,16 +2,15 @@
 
 #[cfg(test)]
 mod tests;
-pub(super) mod warnings;
 
 use shoal_common::{
-    Invalid, Name, Timestamp,
+    Invalid, Timestamp,
     policy::{AllowFrom, Allowed, ObservedFlow, PolicyMode, Rule},
 };
+use shoal_diagnosis::policy::{Learned, missing, warnings};
 use shoal_proto::{Call, pb};
 use shoal_rt::clock;
 use shoal_state::{Command, Network, Object, Rejection, Rights, Service, State};
-use std::collections::BTreeMap;
 
 use super::{
     caller::Caller,
@@ -48,47 +47,6 @@ fn known<'a>(state: &'a State, caller: Caller, name: &str) -> Result<&'a Network
     Some(network)
         .filter(|it| caller.rights(state).knows_of(Object::Network(it)))
         .ok_or_else(|| find::unknown("network", name))
-}
-
-/// What a network has learned about the services that it has now, as far as a caller may see it.
-#[derive(Debug, Default)]
-pub(super) struct Learned<'a> {
-    services: BTreeMap<&'a Name, (&'a Service, Vec<&'a ObservedFlow>)>,
-    /// A service that the caller sees has clients that it does not.
-    has_hidden: bool,
-}
-
-impl<'a> Learned<'a> {
-    pub(super) fn on(state: &'a State, rights: Rights<'_>, network: &Network) -> Self {
-        let mut learned = Self::default();
-        let Some(policy) = state.policies.get(&network.id).filter(|it| !it.flows.is_empty()) else { return learned };
-        let members: BTreeMap<&Name, (&Service, bool)> =
-            state.services_of_network(network.id).map(|it| (&it.spec.name, (it, rights.sees(it)))).collect();
-        // `network inspect` lists all members to such a caller.
-        let knows_all = rights.sees(Object::Network(network));
-        for flow in &policy.flows {
-            let Some(&(service, true)) = members.get(&flow.service) else { continue };
-            let is_seen = match &flow.rule {
-                Rule::From(rule) => members.get(&rule.service).map(|(_, is_seen)| *is_seen || knows_all),
-                Rule::To(_) => Some(true),
-            };
-            match is_seen {
-                Some(true) => learned.services.entry(&flow.service).or_insert((service, Vec::new())).1.push(flow),
-                Some(false) => learned.has_hidden = true,
-                None => {}
-            }
-        }
-        learned
-    }
-
-    /// The connections that no rule allows.
-    pub(super) fn missing(&self) -> impl Iterator<Item = &'a ObservedFlow> {
-        self.services.values().flat_map(|(service, flows)| missing(service, flows))
-    }
-}
-
-fn missing<'a>(service: &Service, flows: &[&'a ObservedFlow]) -> impl Iterator<Item = &'a ObservedFlow> {
-    flows.iter().copied().filter(|flow| !flow.rule.is_covered_by(&service.spec.allowed))
 }
 
 fn suggestion(

@@ -7,7 +7,7 @@ use shoal_state::{Command, Rejection, Reply, Service, State};
 
 use super::{
     caller::Caller,
-    find, limits, placement, policy,
+    find, limits, placement,
     status::Refusal,
     view, volume,
     write::{here, request, reused, write, write_on},
@@ -140,7 +140,7 @@ pub(super) async fn rebalance(
 fn warnings(state: &State, caller: Caller, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Vec<String> {
     let of = |spec| {
         let others = state.services.values().map(|service| &service.spec);
-        let of_policy = policy::warnings::of_service(state, caller.rights(state), spec);
+        let of_policy = shoal_diagnosis::policy::warnings::of_service(state, caller.rights(state), spec);
         sharing(state, spec, others).into_iter().chain(DockerSocket::note(spec)).chain(of_policy).collect::<Vec<_>>()
     };
     let known = before.map(of).unwrap_or_default();

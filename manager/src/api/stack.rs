@@ -20,7 +20,7 @@ use super::{
     caller::Caller,
     find, limits, placement,
     plan::{changes, plan},
-    policy, service,
+    service,
     status::Refusal,
     volume,
     write::{request, reused, write},
@@ -41,7 +41,7 @@ pub(super) async fn deploy(
     let own = || spec.services.iter().map(|service| &service.spec);
     limits::check_count(&state, own())?;
     let shared = own().flat_map(|service| shoal_control::sharing(&state, service, own()));
-    let of_policies = policy::warnings::of_stack(&state, caller.rights(&state), &spec);
+    let of_policies = shoal_diagnosis::policy::warnings::of_stack(&state, caller.rights(&state), &spec);
     let warnings = shared.chain(own().filter_map(DockerSocket::note)).chain(of_policies).collect();
     let command = Command::DeployStack { name, spec, prune };
     if dry_run || !expected.is_empty() {

@@ -4,12 +4,11 @@ use ipnet::IpNet;
 use shoal_common::{
     Mtu, NetworkId, NodeId, Vni,
     assignment::GuestAssignment,
-    node::{Availability, Liveness},
+    node::Liveness,
     port::PublishMode,
-    service::{Mode, ServiceSpec},
-    task::{DesiredState, Endpoint, Slot, TaskState},
+    task::{DesiredState, Endpoint, TaskState},
 };
-use shoal_control::{meets_constraints, pulling, waits_for};
+use shoal_control::{completed_slots, pulling, waits_for, wanted_slots};
 use shoal_proto::pb;
 use shoal_raft::Leadership;
 use shoal_state::{Container, Network, Node, Service, State, Task, ipam::Pool, network_mtu};
@@ -92,7 +91,7 @@ pub(super) fn network(state: &State, network: &Network, users: Vec<pb::NetworkUs
 }
 
 /// Only overlays have one.
-pub(super) fn policy(state: &State, network: &Network) -> String {
+fn policy(state: &State, network: &Network) -> String {
     network.vni.map(|_| state.policy_of(network.id).to_string()).unwrap_or_default()
 }
 
@@ -189,7 +188,7 @@ pub(super) fn service(state: &State, service: &Service) -> pb::Service {
         created_ms: service.created.0,
         updated_ms: service.updated.0,
         running: count(state.tasks_of_service(service.id).filter(|t| t.is_serving()).count()),
-        wanted: wanted(state, service),
+        wanted: wanted_slots(state, service),
         ports: ports(service),
         earlier: Vec::new(),
         update: service.update.as_ref().map(|update| pb::UpdateStatus {
@@ -198,7 +197,7 @@ pub(super) fn service(state: &State, service: &Service) -> pb::Service {
             since_ms: update.since.0,
             message: update.message.clone(),
         }),
-        completed: completed(state, service),
+        completed: completed_slots(state, service),
         waits_for: waits_for(service, state).or_else(|| pulling(service, state)).unwrap_or_default(),
         next_run_ms: schedule::due(service, shoal_rt::clock::now()).map_or(0, |due| due.0),
         is_rebalancing: service.rebalances_after.is_some() || is_misplaced(state, service),
@@ -222,41 +221,6 @@ pub(super) fn earlier(service: &Service) -> Vec<pb::EarlierSpec> {
         failed: e.has_failed,
     };
     service.versions().iter().map(|earlier| row(earlier)).collect()
-}
-
-/// How many tasks the service should have. For a global service: the nodes that get a task now, and those that keep
-/// theirs while they are paused or have not sent a heartbeat yet.
-pub(super) fn wanted(state: &State, service: &Service) -> u32 {
-    match service.spec.mode {
-        _ if service.waits_for_its_time() => 0,
-        // The slots of its last run, whatever its scale is now.
-        _ if service.rests() => {
-            let of_run = state.tasks_of_service(service.id).filter(|task| task.spec_version == service.spec_version);
-            count(of_run.filter(|t| t.desired == DesiredState::Running).map(|t| t.slot).collect::<BTreeSet<_>>().len())
-        }
-        Mode::Replicated { replicas } => replicas,
-        Mode::Global => {
-            let live: BTreeSet<Slot> =
-                state.tasks_of_service(service.id).filter(|t| t.is_live()).map(|t| t.slot).collect();
-            count(state.nodes.values().filter(|n| has_place(n, &service.spec, &live)).count())
-        }
-    }
-}
-
-/// How many slots of a job are complete.
-pub(super) fn completed(state: &State, service: &Service) -> u32 {
-    let is_complete =
-        |task: &&Task| task.status.state == TaskState::Complete && task.spec_version == service.spec_version;
-    let tasks = service.spec.job.as_ref().map(|_| state.tasks_of_service(service.id).filter(is_complete));
-    count(tasks.into_iter().flatten().map(|task| task.slot).collect::<BTreeSet<_>>().len())
-}
-
-fn has_place(node: &Node, spec: &ServiceSpec, live: &BTreeSet<Slot>) -> bool {
-    let keeps = node.availability != Availability::Drain
-        && node.liveness != Liveness::Down
-        && live.contains(&Slot::Node(node.id));
-    let gets_one = node.is_schedulable() && node.description.runs_any(&spec.placement.platforms);
-    (gets_one || keeps) && meets_constraints(node, &spec.placement)
 }
 
 pub(super) fn task(state: &State, task: &Task) -> pb::Task {
@@ -315,4 +279,4 @@ pub(super) fn count(n: usize) -> u32 {
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

@@ -82,6 +82,6 @@ fn reply(state: &State, id: ServiceId) -> pb::WatchServiceReply {
         service: state.services.get(&id).map(|s| view::service(state, s)),
         tasks: view::tasks(state, state.tasks_of_service(id)),
         index: state.applied.0,
-        warnings: super::diagnosis::cut_off(state, id),
+        warnings: shoal_diagnosis::findings::path_warnings(state, id),
     }
 }

@@ -33,7 +33,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_session_ends_if_the_state_keeps_other_conditions() {
-        let mut state = crate::api::view::tests::cluster();
+        let mut state = crate::fixture::cluster();
         state.level = Level::KNOWN;
         let (_sender, states) = watch::channel(Arc::new(state));
         let ends = |told| timeout(CHECK * 100, conditions(states.clone(), NodeId(2), told));

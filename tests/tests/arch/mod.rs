@@ -21,8 +21,12 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("shoal-rt", &["shoal-common"]),
     ("shoal-state", &["shoal-common"]),
     ("shoal-control", &["shoal-common", "shoal-state", "shoal-template"]),
+    ("shoal-diagnosis", &["shoal-common", "shoal-proto", "shoal-state", "shoal-control"]),
     ("shoal-raft", &["shoal-common", "shoal-rt", "shoal-proto", "shoal-state"]),
-    ("shoal-manager", &["shoal-common", "shoal-rt", "shoal-proto", "shoal-state", "shoal-control", "shoal-raft"]),
+    (
+        "shoal-manager",
+        &["shoal-common", "shoal-rt", "shoal-proto", "shoal-state", "shoal-control", "shoal-diagnosis", "shoal-raft"],
+    ),
     ("shoal-plan", &["shoal-common"]),
     ("shoal-tunnel", &["shoal-common", "shoal-plan"]),
     ("shoal-kernel", &["shoal-common", "shoal-plan", "shoal-tunnel"]),
@@ -103,6 +107,7 @@ const PURE: &[&str] = &[
     "shoal-common",
     "shoal-state",
     "shoal-control",
+    "shoal-diagnosis",
     "shoal-plan",
     "shoal-guest",
     "shoal-compose",
@@ -289,7 +294,8 @@ fn imports(package: &Package) -> BTreeSet<&str> {
 }
 
 /// The crates that are compiled into a crate, each with the path that leads to it. Without proc-macros, which run only
-/// at build time, and without dev-dependencies.
+/// at build time, and without dev-dependencies. The walk ends at `shoal-proto`: its messages are plain values, and its
+/// clients cannot be used without tonic, which a pure crate may not import itself.
 fn reached<'a>(metadata: &'a Metadata, from: &'a PackageId) -> BTreeMap<&'a str, Vec<&'a str>> {
     let nodes: BTreeMap<_, _> = metadata.resolve.as_ref().unwrap().nodes.iter().map(|n| (&n.id, n)).collect();
     let mut reached = BTreeMap::new();
@@ -298,7 +304,7 @@ fn reached<'a>(metadata: &'a Metadata, from: &'a PackageId) -> BTreeMap<&'a str,
         let package = &metadata[id];
         way.push(package.name.as_str());
         let is_macro = package.targets.iter().any(|t| t.is_proc_macro());
-        if is_macro || reached.insert(package.name.as_str(), way.clone()).is_some() {
+        if is_macro || reached.insert(package.name.as_str(), way.clone()).is_some() || package.name == "shoal-proto" {
             continue;
         }
         let normal = |d: &&cargo_metadata::NodeDep| d.dep_kinds.iter().any(|k| k.kind == DependencyKind::Normal);

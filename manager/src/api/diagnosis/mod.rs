@@ -1,13 +1,10 @@
-//! The `Diagnosis` service. `findings` and `overview` are pure functions of an `Examination`.
+//! The `Diagnosis` service. It gathers facts from the managers and the hosts, and `shoal_diagnosis` judges them.
 
-mod examination;
-mod findings;
-mod overview;
-#[cfg(test)]
-mod tests;
+mod snapshot;
 mod trace;
 
 use shoal_common::user::Principal;
+use shoal_diagnosis::{ClusterSnapshot, findings, overview};
 use shoal_proto::{
     MAX_MESSAGE_BYTES,
     pb::{self, diagnosis_server},
@@ -17,10 +14,8 @@ use shoal_rt::Boxed;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
-use super::{Answer, caller::Caller};
-use crate::{ManagerHandle, others::Others};
-use examination::Examination;
-pub(super) use findings::cut_off;
+use super::{Answer, caller::Caller, find};
+use crate::{ManagerHandle, others::Others, refused};
 
 /// Clones share their connections to other managers.
 #[derive(Debug, Clone)]
@@ -38,7 +33,7 @@ pub struct Figures {
     pub is_leader: bool,
     pub voters: usize,
     pub is_log_short_of_space: bool,
-    /// Service, slot, and how many of its tasks have failed in a row. Only slots that are failing.
+    /// For each failing slot: its service, its name, and how many of its tasks have failed in a row.
     pub failing: Vec<(String, String, u32)>,
 }
 
@@ -51,28 +46,30 @@ impl Diagnosis {
         Boxed::new(diagnosis_server::DiagnosisServer::new(self).max_encoding_message_size(MAX_MESSAGE_BYTES))
     }
 
-    /// `None`: this host is not a manager.
+    /// Returns `None` if this host is not a manager.
     pub async fn figures(&self) -> Option<Figures> {
-        let it = Examination::take(&self.handle.manager().ok()?, self.handle.health_reports(), &self.others).await;
+        let manager = self.handle.manager().ok()?;
+        let it = snapshot::take(&manager, self.handle.health_reports(), &self.others).await;
         let rights = it.state.rights(Principal::Root);
-        let failed = it.state.services.values().flat_map(|service| findings::failed(&it.state, service, it.now));
+        let failed = it.state.services.values().flat_map(|service| findings::failing_slots(&it.state, service, it.now));
+        let leadership = manager.consensus.leadership().borrow().clone();
         Some(Figures {
             overview: overview::without_findings(&it, rights),
             findings: findings::findings(&it, rights),
-            term: it.leadership.term,
-            is_leader: it.leadership.is_self,
-            voters: it.leadership.voters.len(),
-            is_log_short_of_space: it.log_space != Level::Enough,
+            term: leadership.term,
+            is_leader: leadership.is_self,
+            voters: leadership.voters.len(),
+            is_log_short_of_space: manager.consensus.space() != Level::Enough,
             failing: failed
                 .map(|(task, _)| (task.service_name.to_string(), task.slot.to_string(), task.failures.unwrap_or(1)))
                 .collect(),
         })
     }
 
-    async fn examine<T>(&self, request: &Request<T>) -> Result<(Examination, Caller), Status> {
+    async fn snapshot<T>(&self, request: &Request<T>) -> Result<(ClusterSnapshot, Caller), Status> {
         let manager = self.handle.manager_once_known().await?;
         let caller = Caller::user(&manager, request);
-        Ok((Examination::take(&manager, self.handle.health_reports(), &self.others).await, caller))
+        Ok((snapshot::take(&manager, self.handle.health_reports(), &self.others).await, caller))
     }
 }
 
@@ -85,13 +82,20 @@ impl diagnosis_server::Diagnosis for Diagnosis {
     }
 
     async fn list_findings(&self, request: Request<pb::ListFindingsRequest>) -> Answer<pb::ListFindingsReply> {
-        let (it, caller) = self.examine(&request).await?;
+        let (it, caller) = self.snapshot(&request).await?;
         let findings = findings::findings(&it, caller.rights(&it.state));
-        Ok(Response::new(pb::ListFindingsReply { findings, unexamined: findings::unexamined(&it) }))
+        Ok(Response::new(pb::ListFindingsReply { findings, unexamined: findings::hosts_without_report(&it) }))
     }
 
     async fn get_overview(&self, request: Request<pb::GetOverviewRequest>) -> Answer<pb::Overview> {
-        let (it, caller) = self.examine(&request).await?;
-        Ok(Response::new(overview::overview(&it, caller.rights(&it.state), request.get_ref())?))
+        let (it, caller) = self.snapshot(&request).await?;
+        let (state, rights, asked) = (&*it.state, caller.rights(&it.state), request.get_ref());
+        Ok(Response::new(match (asked.service.as_str(), asked.node.as_str()) {
+            ("", "") => overview::of_cluster(&it, rights),
+            ("", node) => overview::of_node(state, rights, find::node(state, node).map_err(refused)?.id),
+            (service, _) => {
+                overview::of_service(state, find::visible_service(state, rights, service).map_err(refused)?.id)
+            }
+        }))
     }
 }

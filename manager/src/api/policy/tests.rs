@@ -1,5 +1,5 @@
 use shoal_common::{
-    Level, NetworkId, NodeId,
+    Level, NodeId,
     service::{Mode, ServiceSpec},
     task::Slot,
     user::Principal,
@@ -8,11 +8,9 @@ use shoal_state::command::UserChange;
 
 use super::*;
 use crate::{
-    api::view::tests::{apply, cluster_at, create, spec, start},
     dispatcher::flows::news,
+    fixture::{BLUE, apply, cluster_at, create, spec, start},
 };
-
-const BLUE: NetworkId = NetworkId(3);
 
 fn service(name: &str, from: &[&str]) -> ServiceSpec {
     let allowed = Allowed { from: from.iter().map(|rule| rule.parse().unwrap()).collect(), to: [].into() };

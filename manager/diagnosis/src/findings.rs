@@ -4,27 +4,22 @@ use shoal_common::{
     NodeId, ServiceId, Timestamp, WorkloadId,
     condition::Condition,
     container::{Phase, Wanted},
-    finding::{Code, Severity},
+    finding::Code,
     health::Health,
     node::{Availability, Liveness},
     policy::PolicyMode,
     service::UpdateState,
     task::{DesiredState, SIDECARS_RUN_AGAIN, Slot, TaskState},
 };
+use shoal_control::wanted_slots;
 use shoal_proto::pb;
-use shoal_raft::space::Level;
 use shoal_state::{Node, Object, Rights, Service, State, Task};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-use super::examination::Examination;
-use crate::api::{
-    address,
-    policy::warnings::unmatched,
-    view::{self, host_name},
-};
+use crate::{ClusterSnapshot, floating, policy::warnings::unmatched, show::host_name};
 
 const DISK_PERCENT: u64 = 85;
 /// A large disk with so much room is not about to be full.
@@ -45,7 +40,7 @@ const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
 const RUN_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Errors first. Everybody sees what concerns hosts, as in the list of nodes.
-pub(super) fn findings(it: &Examination, rights: Rights<'_>) -> Vec<pb::Finding> {
+pub fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Finding> {
     let mut found = Findings { it, rights, all: Vec::new() };
     found.managers();
     it.state.nodes.values().for_each(|node| found.host(node));
@@ -58,42 +53,42 @@ pub(super) fn findings(it: &Examination, rights: Rights<'_>) -> Vec<pb::Finding>
     found.all
 }
 
-pub(super) fn unexamined(it: &Examination) -> Vec<String> {
+/// The hosts that are up, but have sent no health report lately.
+pub fn hosts_without_report(it: &ClusterSnapshot) -> Vec<String> {
     let nodes = it.state.nodes.values().filter(|node| it.is_up(node.id) && it.health_report(node.id).is_none());
     nodes.map(|node| node.description.hostname.clone()).collect()
 }
 
 /// Warnings for a deploy: hosts of the service's tasks whose overlays do not work.
-pub(crate) fn cut_off(state: &State, service: ServiceId) -> Vec<String> {
+pub fn path_warnings(state: &State, service: ServiceId) -> Vec<String> {
     const MAX_NAMED: usize = 8;
     let nodes: BTreeSet<NodeId> =
         state.tasks_of_service(service).filter(|task| task.is_live()).filter_map(|task| task.node).collect();
     let conditions = nodes.iter().filter_map(|node| state.nodes.get(node)).flat_map(|node| {
-        let of_paths = node.description.conditions.iter().filter(|it| it.code().parse().is_ok_and(Code::is_of_a_path));
+        let of_paths = node.description.conditions.iter().filter(|it| is_of_a_path(it));
         of_paths.map(|it| {
-            format!("{}: {}; see 'shoal doctor'", node.description.hostname, with_hostnames(state, it.message()))
+            format!(
+                "{}: {}; see 'shoal doctor'",
+                node.description.hostname,
+                with_hostnames(state, it.message(), state.nodes.keys().copied())
+            )
         })
     });
     conditions.take(MAX_NAMED).collect()
 }
 
-/// A host knows the others only by their ids.
-fn with_hostnames(state: &State, message: &str) -> String {
-    let named = |word: &str| {
-        Some(
-            state
-                .nodes
-                .get(&word.parse::<NodeId>().ok().filter(|id| id.to_string() == word)?)?
-                .description
-                .hostname
-                .clone(),
-        )
-    };
-    message.split(' ').map(|word| named(word).unwrap_or_else(|| word.to_owned())).collect::<Vec<_>>().join(" ")
+fn is_of_a_path(condition: &Condition) -> bool {
+    condition.code().parse().is_ok_and(Code::is_of_a_path)
+}
+
+/// Replaces the ids of these nodes with their names. The host that has written the message knows only their ids.
+fn with_hostnames(state: &State, message: &str, nodes: impl Iterator<Item = NodeId>) -> String {
+    let rename = |text: String, node| text.replace(&format!("{node} "), &format!("{} ", state.hostname(node)));
+    nodes.fold(format!("{message} "), rename).trim_end().to_owned()
 }
 
 /// The last failed task of each slot that is failing, and whether that is a loop.
-pub(super) fn failed<'a>(state: &'a State, service: &Service, now: Timestamp) -> Vec<(&'a Task, bool)> {
+pub fn failing_slots<'a>(state: &'a State, service: &Service, now: Timestamp) -> Vec<(&'a Task, bool)> {
     let mut slots: BTreeMap<Slot, (Option<&Task>, Option<&Task>)> = BTreeMap::new();
     for task in state.tasks_of_service(service.id).filter(|task| task.spec_version == service.spec_version) {
         let (failed, later) = slots.entry(task.slot).or_default();
@@ -113,30 +108,23 @@ pub(super) fn failed<'a>(state: &'a State, service: &Service, now: Timestamp) ->
         let is_steady = is_mended && (now.since(holder.status.since) >= STEADY || !holder.is_serving());
         (is_recent || is_open).then_some((failed, !is_steady && failed.failures.is_some_and(|n| n >= LOOP)))
     };
-    let is_wanted = |slots: &Vec<_>| !slots.is_empty() && view::wanted(state, service) > 0;
+    let is_wanted = |slots: &Vec<_>| !slots.is_empty() && wanted_slots(state, service) > 0;
     Some(slots.into_values().filter_map(failing).collect()).filter(is_wanted).unwrap_or_default()
 }
 
 struct Findings<'a> {
-    it: &'a Examination,
+    it: &'a ClusterSnapshot,
     rights: Rights<'a>,
     all: Vec<pb::Finding>,
 }
 
 impl Findings<'_> {
     fn add(&mut self, code: Code, node: Option<NodeId>, object: &str, message: String) {
-        self.all.push(pb::Finding {
-            code: code.to_string(),
-            severity: code.severity().as_str().to_owned(),
-            host: host_name(&self.it.state, node),
-            object: object.to_owned(),
-            message,
-            remedy: code.remedy().to_owned(),
-        });
+        self.all.push(pb::Finding::new(code.as_str(), &host_name(&self.it.state, node), object, message));
     }
 
     fn managers(&mut self) {
-        let Examination { state, missing, leadership, .. } = self.it;
+        let ClusterSnapshot { state, missing, voters, .. } = self.it;
         let all = state.managers().count();
         if !self.it.has_quorum {
             let mut names: Vec<String> = missing.keys().map(|node| host_name(state, Some(*node))).collect();
@@ -154,9 +142,7 @@ impl Findings<'_> {
             );
             self.add(Code::NoQuorum, None, "", message);
         }
-        let voters = leadership.voters.len();
-        let margin =
-            leadership.voters.iter().filter(|node| !missing.contains_key(node)).count().checked_sub(voters / 2 + 1);
+        let margin = voters.iter().filter(|node| !missing.contains_key(node)).count().checked_sub(voters.len() / 2 + 1);
         let margin = match margin {
             None => String::new(),
             Some(0) => "; if one more manager fails, the quorum is lost".to_owned(),
@@ -165,7 +151,7 @@ impl Findings<'_> {
         for (node, why) in missing {
             self.add(Code::ManagerMissing, Some(*node), "", format!("{why}{margin}"));
         }
-        if self.it.log_space == Level::Full {
+        if self.it.is_log_full {
             self.add(Code::DiskLow, Some(self.it.here), "", "the disk of the managers' log is full".to_owned());
         }
     }
@@ -182,36 +168,30 @@ impl Findings<'_> {
         if let Err(why) = state.admits(&node.description) {
             self.add(Code::HostOutdated, here, "", why.to_string());
         }
-        node.description.conditions.iter().for_each(|condition| self.condition(node, condition));
+        node.description.conditions.iter().for_each(|condition| self.host_condition(node.id, condition));
         if let Some(report) = self.it.health_report(node.id) {
             self.figures(node, report);
-            report.symptoms.iter().for_each(|symptom| self.symptom(node.id, symptom));
+            report.symptoms.iter().for_each(|condition| self.workload_condition(node.id, condition));
         }
     }
 
-    fn condition(&mut self, node: &Node, condition: &Condition) {
-        let message = with_hostnames(&self.it.state, condition.message());
-        let Ok(code) = condition.code().parse::<Code>() else {
-            // The host has a later version.
-            let (code, severity) = (condition.code().to_owned(), Severity::Warning.as_str().to_owned());
-            let host = node.description.hostname.clone();
-            return self.all.push(pb::Finding { code, severity, host, message, ..Default::default() });
-        };
-        // Containers of a host that is down do not answer, and that host has its own finding.
-        let mut peers = condition
-            .message()
-            .split(' ')
-            .filter(|word| word.starts_with("node-"))
-            .filter_map(|word| word.parse().ok());
-        if !code.is_of_a_path() || peers.any(|peer| self.it.is_up(peer)) {
-            self.add(code, Some(node.id), "", message);
+    fn host_condition(&mut self, node: NodeId, condition: &Condition) {
+        let (state, report) = (&self.it.state, self.it.health_report(node));
+        let paths = report.into_iter().flat_map(|report| &report.paths).filter(|path| path.code == condition.code());
+        let peers: BTreeSet<NodeId> = paths.map(|path| NodeId(path.peer)).collect();
+        // A path to a host that is down always fails, and that host has a finding of its own.
+        if is_of_a_path(condition) && report.is_some() && !peers.iter().any(|peer| self.it.is_up(*peer)) {
+            return;
         }
+        let message =
+            with_hostnames(state, condition.message(), peers.into_iter().chain(self.it.voters.iter().copied()));
+        self.all.push(pb::Finding::new(condition.code(), &state.hostname(node), "", message));
     }
 
     fn figures(&mut self, node: &Node, report: &pb::Checkup) {
         let pb::Checkup { disk_total_bytes: total, disk_free_bytes: free, .. } = *report;
         let percent = total.saturating_sub(free).saturating_mul(100).checked_div(total).unwrap_or(0);
-        let is_low = node.description.conditions.iter().any(|it| it.code() == Code::DiskLow.as_str());
+        let is_low = node.description.conditions.iter().any(|it| it.is(Code::DiskLow));
         if percent >= DISK_PERCENT && free < DISK_ROOM_BYTES && !is_low {
             let message = format!("the disk of its data directory is {percent} % full; {} MiB are free", free >> 20);
             self.add(Code::DiskFilling, Some(node.id), "", message);
@@ -235,13 +215,13 @@ impl Findings<'_> {
     }
 
     /// A host speaks only of its own workloads.
-    fn symptom(&mut self, node: NodeId, symptom: &pb::Symptom) {
-        let (state, id) = (&self.it.state, WorkloadId(symptom.workload));
-        let Ok(code) = symptom.code.parse() else { return };
+    fn workload_condition(&mut self, node: NodeId, condition: &pb::Symptom) {
+        let (state, id) = (&self.it.state, WorkloadId(condition.workload));
+        let Ok(code) = condition.code.parse() else { return };
         let container = || state.containers.get(&id).filter(|it| it.node == node).map(|it| it.spec.name.as_str());
         let task =
             || state.tasks_of_node(node).find(|task| (task.id == id || task.sidecars.contains(&id)) && task.is_live());
-        let object = match (symptom.service, symptom.workload) {
+        let object = match (condition.service, condition.workload) {
             (0, 0) => Some(String::new()),
             (0, _) => match container() {
                 Some(name) => self.rights.sees(Object::Named(name)).then(|| name.to_owned()),
@@ -254,7 +234,7 @@ impl Findings<'_> {
                 .map(|it| it.spec.name.to_string()),
         };
         if let Some(object) = object {
-            self.add(code, Some(node), &object, symptom.message.clone());
+            self.add(code, Some(node), &object, condition.message.clone());
         }
     }
 
@@ -274,13 +254,13 @@ impl Findings<'_> {
     }
 
     fn addresses(&mut self) {
-        let Examination { state, now, .. } = self.it;
-        let mut unheld = address::unheld(state);
-        for (address, floating) in state.floating.iter().filter(|(_, it)| now.since(it.created) >= HOLDER_TIMEOUT) {
+        let ClusterSnapshot { state, now, .. } = self.it;
+        let mut unheld = floating::unheld(state);
+        for (address, wanted) in state.floating.iter().filter(|(_, it)| now.since(it.created) >= HOLDER_TIMEOUT) {
             if state.holders(*address).any(|node| self.it.is_up(node.id)) {
                 continue;
             }
-            let meant = floating.hosts.first().copied();
+            let meant = wanted.hosts.first().copied();
             let why = unheld.remove(address).unwrap_or_else(|| {
                 "its holder is silent, and no other host has taken it; it may still answer".to_owned()
             });
@@ -289,25 +269,25 @@ impl Findings<'_> {
     }
 
     fn service(&mut self, service: &Service) {
-        let Examination { state, now, .. } = self.it;
+        let ClusterSnapshot { state, now, .. } = self.it;
         let name = service.spec.name.as_str();
         let others = |slots: usize| if slots > 1 { format!(" (and {} more slots)", slots - 1) } else { String::new() };
         for port in
-            service.ingress.iter().filter(|port| port.host_ip().is_some_and(|ip| address::is_nowhere(state, ip)))
+            service.ingress.iter().filter(|port| port.host_ip().is_some_and(|ip| floating::is_nowhere(state, ip)))
         {
             self.add(Code::AddressUnheld, None, name, format!("no host has the address of its port {port}"));
         }
-        let failing = failed(state, service, *now);
+        let failing = failing_slots(state, service, *now);
         if let Some((task, is_loop)) = failing.iter().max_by_key(|(task, is_loop)| (*is_loop, task.id)) {
             let times = task.failures.filter(|n| *n > 1).map(|n| format!(" {n} times in a row")).unwrap_or_default();
             let message =
                 format!("{} has failed{times}: {}{}", task.name(), task.status.message, others(failing.len()));
             self.add(if *is_loop { Code::CrashLoop } else { Code::TaskFailed }, task.node, name, message);
         }
-        let has_trouble = |task: &&Task| {
+        let has_failing_sidecar = |task: &&Task| {
             task.is_serving() && !task.sidecars.is_empty() && !["", SIDECARS_RUN_AGAIN].contains(&&*task.status.message)
         };
-        if let Some(task) = state.tasks_of_service(service.id).find(has_trouble) {
+        if let Some(task) = state.tasks_of_service(service.id).find(has_failing_sidecar) {
             self.add(Code::Unhealthy, task.node, name, format!("{}: {}", task.name(), task.status.message));
         }
         let is_stuck = |task: &&Task| {

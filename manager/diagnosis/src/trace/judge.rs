@@ -4,95 +4,21 @@
 
 use shoal_common::{NodeId, finding::Code};
 use shoal_proto::pb::{self, probe_result::Outcome, sighting::Place};
-use std::{collections::BTreeMap, net::IpAddr};
+use std::net::IpAddr;
 
 use super::{
-    End,
+    end::End,
+    evidence::Evidence,
+    hops::{ExpectedHop, ExpectedHops},
     policy::Ruling,
     route::{Backend, Route, Way},
-    station::{Station, Stations},
+    verdict::{BROKEN, OK, UNKNOWN, UNREACHED, Verdict, hop},
 };
 
-const OK: &str = "ok";
-const BROKEN: &str = "broken";
-const UNKNOWN: &str = "unknown";
-const UNREACHED: &str = "unreached";
 /// Sockets that a sentence names.
 const MAX_SOCKETS: usize = 4;
 
-/// What the hosts have said, or why one has not.
-#[derive(Debug)]
-pub(crate) struct Evidence {
-    pub(crate) first_port: u32,
-    /// In the order of [`Route::targets`].
-    pub(crate) results: Result<Vec<pb::ProbeResult>, String>,
-    /// In the order of [`Route::relays`].
-    pub(crate) relayed: Vec<pb::ProbeResult>,
-    pub(crate) reports: BTreeMap<NodeId, Result<pb::WitnessReply, String>>,
-}
-
-impl Evidence {
-    pub(super) fn report(&self, node: NodeId) -> Option<&pb::WitnessReply> {
-        self.reports.get(&node)?.as_ref().ok()
-    }
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct Verdict {
-    hops: Vec<pb::Hop>,
-    fault: Option<(Code, String)>,
-    backends: Vec<pb::TracedBackend>,
-    untried: usize,
-}
-
-pub(super) fn hop(name: &str, host: &str, should: String) -> pb::Hop {
-    pb::Hop { name: name.to_owned(), host: host.to_owned(), state: OK.to_owned(), should, ..Default::default() }
-}
-
-impl Verdict {
-    pub(super) fn broken(hop: pb::Hop, code: Code, message: String) -> Self {
-        let mut verdict = Self::default();
-        verdict.push(hop, Some((code, message)));
-        verdict
-    }
-
-    pub(super) fn silent_source(from: &End, why: &str) -> Self {
-        let hop = hop("source", &from.host, format!("{} sends the packet", from.name));
-        Self::broken(hop, Code::HostSilent, format!("{} cannot send it: {why}", from.host))
-    }
-
-    pub(super) fn after(mut self, earlier: Vec<pb::Hop>) -> Self {
-        self.hops.splice(..0, earlier);
-        self
-    }
-
-    pub(crate) fn reply(self, ends: pb::TraceReply) -> pb::TraceReply {
-        let (code, message) = self.fault.unzip();
-        pb::TraceReply {
-            arrived: code.is_none(),
-            code: code.map(|code| code.to_string()).unwrap_or_default(),
-            remedy: code.map_or("", Code::remedy).to_owned(),
-            message: message.unwrap_or_default(),
-            hops: self.hops,
-            backends: self.backends,
-            untried: crate::api::view::count(self.untried),
-            ..ends
-        }
-    }
-
-    /// The first fault counts, and no hop behind it was reached.
-    fn push(&mut self, mut hop: pb::Hop, fault: Option<(Code, String)>) {
-        if self.fault.is_some() {
-            hop = pb::Hop { state: UNREACHED.to_owned(), saw: String::new(), ..hop };
-        } else if let Some((code, _)) = &fault {
-            (if *code == Code::HostSilent { UNKNOWN } else { BROKEN }).clone_into(&mut hop.state);
-            self.fault = fault;
-        }
-        self.hops.push(hop);
-    }
-}
-
-pub(crate) fn judge(route: &Route, evidence: &Evidence) -> Verdict {
+pub fn judge(route: &Route, evidence: &Evidence) -> Verdict {
     let results = match &evidence.results {
         Ok(results) if results.len() == route.targets(0).len() => results,
         Ok(_) => return Verdict::silent_source(&route.from, "it has left out probes"),
@@ -122,7 +48,7 @@ pub(crate) fn judge(route: &Route, evidence: &Evidence) -> Verdict {
     }
     if verdict.fault.is_none() {
         verdict.hops.extend(direct.hops);
-        verdict.fault = direct.fault;
+        (verdict.fault, verdict.object) = (direct.fault, direct.object);
     }
     verdict
 }
@@ -178,7 +104,7 @@ impl<'a> Probe<'a> {
             )),
             None => Some((Code::KernelDiffers, format!("{} does not translate {address}", from.host))),
         };
-        let is = Stations::new(self.evidence).kernel(from.node);
+        let is = ExpectedHops::new(self.evidence).kernel(from.node);
         let state = if chosen.is_some() || is_passed { OK } else { UNKNOWN }.to_owned();
         (pb::Hop { is, state, saw: saw.unwrap_or_default(), ..hop("vip", &from.host, should) }, fault)
     }
@@ -196,34 +122,34 @@ impl<'a> Probe<'a> {
                 format!("{} or its gateway has no route to {}", route.from, route.address),
             );
         }
-        let mut stations = Stations::new(self.evidence);
-        stations.source(route);
+        let mut hops = ExpectedHops::new(self.evidence);
+        hops.source(route);
         let ruling = route.ruling.as_ref().or(backend.and_then(|to| to.ruling.as_ref()));
         if let Some(ruling) = ruling.filter(|it| it.rule.is_err()) {
-            stations.policy(ruling, &route.from, backend.filter(|_| route.ruling.is_none()).map(|to| &to.end));
-            return self.denied(stations, ruling);
+            hops.policy(ruling, &route.from, backend.filter(|_| route.ruling.is_none()).map(|to| &to.end));
+            return self.denied(hops, ruling);
         }
         match (&route.way, backend) {
             (Way::Vip(network, _) | Way::Direct(network), Some(to)) if to.end.namespace != route.from.namespace => {
-                stations.across(network, &route.from, &to.end, Some(to));
+                hops.across(network, &route.from, &to.end, Some(to));
             }
-            (Way::Published { entry, service }, Some(to)) => {
-                if let Some(taken) = self.taken(entry, service.map_or(0, |id| id.0), to) {
+            (Way::Published { ingress, service }, Some(to)) => {
+                if let Some(taken) = self.taken(ingress, service.map_or(0, |id| id.0), to) {
                     let hop = pb::Hop {
                         is: taken.clone(),
-                        ..hop("port", &entry.host, format!("port {} leads to {}", route.port, to.end.name))
+                        ..hop("port", &ingress.host, format!("port {} leads to {}", route.port, to.end.name))
                     };
-                    return Verdict::broken(hop, Code::PortTaken, format!("{}: {taken}", entry.host));
+                    return Verdict::broken(hop, Code::PortTaken, format!("{}: {taken}", ingress.host));
                 }
-                stations.out(route, Some(entry.node));
-                stations.reach_hosts(&route.from, &[entry]);
-                stations.published(route, entry, to);
+                hops.out(route, Some(ingress.node));
+                hops.reach_hosts(&route.from, &[ingress]);
+                hops.published(route, ingress, to);
             }
             (Way::Host, Some(to)) => {
-                stations.out(route, Some(to.end.node));
-                stations.reach_hosts(&route.from, &[&to.end]);
+                hops.out(route, Some(to.end.node));
+                hops.reach_hosts(&route.from, &[&to.end]);
             }
-            (Way::Outside, _) => stations.out(route, None),
+            (Way::Outside, _) => hops.out(route, None),
             _ => {}
         }
         // A host may change the source port on the way to a published port. The refusal then shows that the packet has arrived.
@@ -231,32 +157,32 @@ impl<'a> Probe<'a> {
         let has_refused = outcome == Outcome::Refused
             && is_deaf
             && (matches!(route.way, Way::Published { .. }) || route.common().is_some_and(|it| it.vni.is_some()));
-        self.walk(stations.all, false, outcome == Outcome::Answered || has_refused, &mut verdict);
+        self.walk(hops.all, false, outcome == Outcome::Answered || has_refused, &mut verdict);
         match backend {
             Some(to) => self.listener(to, &mut verdict),
             None => self.outside(&mut verdict),
         }
         if !route.address.is_loopback() {
             let far =
-                if let Way::Published { entry, .. } = &route.way { Some(entry) } else { backend.map(|to| &to.end) };
+                if let Way::Published { ingress, .. } = &route.way { Some(ingress) } else { backend.map(|to| &to.end) };
             size(self.result, &route.from, far, &mut verdict);
         }
-        if let Some((entry, others)) = route.relays() {
+        if let Some((ingress, others)) = route.mesh_hosts() {
             let narrowest = self
                 .evidence
-                .relayed
+                .mesh_results
                 .iter()
                 .zip(others)
                 .min_by_key(|(it, _)| (it.largest_bytes == 0, it.largest_bytes));
-            narrowest.into_iter().for_each(|(result, to)| size(result, entry, Some(to), &mut verdict));
+            narrowest.into_iter().for_each(|(result, to)| size(result, ingress, Some(to), &mut verdict));
         }
         verdict
     }
 
     /// Whatever else is on its way, such a packet should not arrive.
-    fn denied(&self, stations: Stations<'_>, ruling: &Ruling) -> Verdict {
+    fn denied(&self, hops: ExpectedHops<'_>, ruling: &Ruling) -> Verdict {
         let mut verdict = Verdict::default();
-        self.walk(stations.all, false, self.result.outcome() == Outcome::Answered, &mut verdict);
+        self.walk(hops.all, false, self.result.outcome() == Outcome::Answered, &mut verdict);
         if verdict.fault.is_none()
             && let Some(hop) = verdict.hops.pop()
         {
@@ -268,40 +194,41 @@ impl<'a> Probe<'a> {
         verdict
     }
 
-    fn taken(&self, entry: &End, service: u64, to: &Backend) -> Option<String> {
+    fn taken(&self, ingress: &End, service: u64, to: &Backend) -> Option<String> {
+        // The wire format has no field for the port, so only the message tells the ports of one workload apart.
         let port = format!("port {} ", self.route.port);
-        let mut symptoms =
-            self.evidence.report(entry.node)?.symptoms.iter().filter(|it| it.code == Code::PortTaken.as_str());
+        let mut conditions =
+            self.evidence.report(ingress.node)?.symptoms.iter().filter(|it| it.code == Code::PortTaken.as_str());
         let is_its = |it: &&pb::Symptom| {
             it.message.starts_with(&port) && it.service == service && (service != 0 || it.workload == to.end.workload())
         };
-        symptoms.find(is_its).map(|it| it.message.clone())
+        conditions.find(is_its).map(|it| it.message.clone())
     }
 
     /// `is_delivered`: the answer has shown that the packet has passed them all.
-    fn walk(&self, stations: Vec<Station>, is_answer: bool, is_delivered: bool, verdict: &mut Verdict) {
-        let seen = |station: &Station| {
-            station.nodes.iter().flat_map(|node| self.sightings(*node, is_answer)).find(|it| (station.test)(it))
+    fn walk(&self, hops: Vec<ExpectedHop>, is_answer: bool, is_delivered: bool, verdict: &mut Verdict) {
+        let seen = |expected: &ExpectedHop| {
+            expected.nodes.iter().flat_map(|node| self.sightings(*node, is_answer)).find(|it| (expected.test)(it))
         };
         let passed = if is_delivered {
-            stations.len()
+            hops.len()
         } else {
-            stations.iter().rposition(|it| seen(it).is_some()).map_or(0, |at| at + 1)
+            hops.iter().rposition(|it| seen(it).is_some()).map_or(0, |at| at + 1)
         };
-        for (at, station) in stations.into_iter().enumerate() {
-            let silent = station.nodes.iter().find_map(|node| self.evidence.reports.get(node)?.as_ref().err());
-            let (state, saw, fault) = match (seen(&station), silent) {
+        for (at, expected) in hops.into_iter().enumerate() {
+            let silent = expected.nodes.iter().find_map(|node| self.evidence.reports.get(node)?.as_ref().err());
+            let (state, saw, fault) = match (seen(&expected), silent) {
                 (Some(sighting), _) => (OK, sighted(sighting), None),
                 (None, Some(why)) => {
-                    let host = Some(station.hop.host.as_str()).filter(|host| !host.is_empty()).unwrap_or("a host");
+                    let host = Some(expected.hop.host.as_str()).filter(|host| !host.is_empty()).unwrap_or("a host");
                     let fault =
                         (Code::HostSilent, format!("the packet is lost here or later, and {host} cannot tell: {why}"));
                     (UNKNOWN, format!("{host} has not reported: {why}"), Some(fault).filter(|_| at >= passed))
                 }
                 (None, None) if at < passed => (OK, "it has come further".to_owned(), None),
-                (None, None) => (BROKEN, "nothing".to_owned(), Some(station.lost)),
+                (None, None) => (BROKEN, "nothing".to_owned(), Some(expected.lost)),
             };
-            verdict.push(pb::Hop { state: state.to_owned(), saw, ..station.hop }, fault);
+            verdict.push(pb::Hop { state: state.to_owned(), saw, ..expected.hop }, fault);
         }
     }
 
@@ -316,6 +243,7 @@ impl<'a> Probe<'a> {
 
     fn listener(&self, to: &Backend, verdict: &mut Verdict) {
         let (route, outcome, End { name, host, .. }) = (self.route, self.result.outcome(), &to.end);
+        verdict.object.clone_from(name);
         let port = format!("{}/{}", to.port, if route.is_udp { "udp" } else { "tcp" });
         let should = if route.has_port {
             format!("{name} listens at {port}")
@@ -381,11 +309,11 @@ impl<'a> Probe<'a> {
 
     /// Of the way back, only the hop at which the answer is lost is shown.
     fn way_back(&self, to: &Backend, verdict: &mut Verdict) {
-        let (from, mut stations, mut back) = (&self.route.from, Stations::new(self.evidence), Verdict::default());
+        let (from, mut hops, mut back) = (&self.route.from, ExpectedHops::new(self.evidence), Verdict::default());
         if let Some(network) = self.route.common() {
-            stations.across(network, &to.end, from, None);
+            hops.across(network, &to.end, from, None);
         }
-        self.walk(stations.all, true, false, &mut back);
+        self.walk(hops.all, true, false, &mut back);
         let lost = back.hops.into_iter().rfind(|hop| hop.state != UNREACHED).zip(back.fault);
         let (hop, (code, message)) = lost.unwrap_or_else(|| {
             let hop =

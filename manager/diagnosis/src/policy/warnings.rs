@@ -4,13 +4,13 @@ use shoal_common::{Name, NetworkId, policy::PolicyMode, service::ServiceSpec};
 use shoal_state::{Network, Object, Rights, StackNetwork, StackService, StackSpec, State};
 use std::collections::BTreeSet;
 
-use super::Learned;
+use super::learned::Learned;
 
 /// Names in one sentence.
 const MAX_NAMED: usize = 5;
 
 /// For a change to `mode`. `state` is that before it.
-pub(super) fn of_network(state: &State, rights: Rights<'_>, network: &Network, mode: PolicyMode) -> Vec<String> {
+pub fn of_network(state: &State, rights: Rights<'_>, network: &Network, mode: PolicyMode) -> Vec<String> {
     if mode.is_open() {
         return Vec::new();
     }
@@ -64,13 +64,13 @@ fn mode_of<'a>(state: &'a State, rights: Rights<'_>, id: NetworkId) -> Option<Mo
 }
 
 /// For a service that is created or changed.
-pub(in crate::api) fn of_service(state: &State, rights: Rights<'_>, spec: &ServiceSpec) -> Vec<String> {
+pub fn of_service(state: &State, rights: Rights<'_>, spec: &ServiceSpec) -> Vec<String> {
     let modes: Vec<Mode<'_>> = spec.networks.iter().filter_map(|it| mode_of(state, rights, it.network)).collect();
     around(spec, &modes).chain(unmatched(state, rights, spec, &[])).collect()
 }
 
 /// For a deploy, which replaces rules that were added by other means.
-pub(in crate::api) fn of_stack(state: &State, rights: Rights<'_>, stack: &StackSpec) -> Vec<String> {
+pub fn of_stack(state: &State, rights: Rights<'_>, stack: &StackSpec) -> Vec<String> {
     let peers: Vec<&Name> = stack.services.iter().map(|service| &service.spec.name).collect();
     let mut all = Vec::new();
     for StackService { spec, networks, .. } in &stack.services {
@@ -126,12 +126,7 @@ fn around(spec: &ServiceSpec, modes: &[Mode<'_>]) -> impl Iterator<Item = String
 }
 
 /// A sentence, if rules name services that do not exist. Of names in other stacks, the caller learns nothing.
-pub(in crate::api) fn unmatched(
-    state: &State,
-    rights: Rights<'_>,
-    spec: &ServiceSpec,
-    peers: &[&Name],
-) -> Option<String> {
+pub fn unmatched(state: &State, rights: Rights<'_>, spec: &ServiceSpec, peers: &[&Name]) -> Option<String> {
     let named: BTreeSet<&Name> = spec.allowed.from.iter().map(|rule| &rule.service).collect();
     let is_unknown = |name: &&Name| {
         **name != spec.name

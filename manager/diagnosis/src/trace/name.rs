@@ -6,19 +6,21 @@ use shoal_state::{Object, Rights, Service, State, Task};
 use std::net::IpAddr;
 
 use super::{
-    End,
+    end::End,
+    policy::closed_name_servers,
     route::no_backend,
     verdict::{Verdict, hop},
 };
-use crate::api::diagnosis::overview::network_names;
+use crate::show::network_names;
 
 /// Names that differ by more are no slips.
 const LIKENESS: f64 = 0.6;
 
 #[derive(Debug)]
-pub(super) enum Expected {
+pub enum Expected {
     /// `idle`: why it has no address to give.
     Here {
+        object: String,
         what: String,
         addresses: Vec<IpAddr>,
         idle: Option<String>,
@@ -31,7 +33,7 @@ pub(super) enum Expected {
 }
 
 impl Expected {
-    pub(super) fn is_outside(&self) -> bool {
+    pub fn is_outside(&self) -> bool {
         matches!(self, Self::Outside)
     }
 }
@@ -40,7 +42,7 @@ fn is_named(task: &Task) -> bool {
     task.is_serving() || (task.spec.resolve_early && task.is_live() && task.node.is_some())
 }
 
-pub(super) fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str) -> Expected {
+pub fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str) -> Expected {
     // As in Docker, the default bridge has no names.
     let has_names = |id: &NetworkId| {
         state.networks.get(id).is_some_and(|it| !matches!(&it.spec.driver, Driver::Bridge(bridge) if bridge.is_default))
@@ -78,6 +80,7 @@ pub(super) fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str
             addresses.extend(serving().flat_map(|task| on_own(&task.endpoints)));
         }
         return Expected::Here {
+            object: service.spec.name.to_string(),
             what,
             addresses,
             idle: serving().next().is_none().then(|| no_backend(state, service)),
@@ -96,7 +99,8 @@ pub(super) fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str
     let found: Vec<_> = tasks.chain(containers().map(|it| (&it.endpoints, it.is_serving()))).collect();
     if let Some((endpoints, is_serving)) = found.iter().find(|(endpoints, _)| !on_own(endpoints).is_empty()) {
         let idle = (!is_serving).then(|| format!("{name} does not run"));
-        return Expected::Here { what: format!("the address of {name}"), addresses: on_own(endpoints), idle };
+        let object = of_task.map(|service| service.spec.name.to_string()).unwrap_or_default();
+        return Expected::Here { object, what: format!("the address of {name}"), addresses: on_own(endpoints), idle };
     }
     match (services.first(), found.first()) {
         (Some(service), _) => elsewhere(service.spec.networks.iter().map(|it| it.network).collect()),
@@ -114,13 +118,13 @@ pub(super) fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str
     }
 }
 
-/// The hop and the addresses, or the end of the trace. `denial`: why a policy keeps the source from its name servers.
-pub(super) fn judge(
+/// The hop and the addresses, or the end of the trace.
+pub fn judge(
+    state: &State,
     from: &End,
     name: &str,
     expected: &Expected,
     reply: &pb::ResolveReply,
-    denial: Option<String>,
 ) -> Result<(pb::Hop, Vec<IpAddr>), Verdict> {
     let addresses: Vec<IpAddr> = reply.addresses.iter().filter_map(|address| address.parse().ok()).collect();
     let should = match expected {
@@ -157,7 +161,7 @@ pub(super) fn judge(
         (Expected::Here { .. }, ..) => {
             (Code::Stalled, format!("the resolver of {} does not know {name} yet", from.host))
         }
-        (Expected::Outside, _, "upstream") => match denial {
+        (Expected::Outside, _, "upstream") => match closed_name_servers(state, from) {
             Some(why) => (Code::PolicyDenies, format!("on the way to the name servers of {whose}, {why}")),
             None => (Code::UpstreamDnsDown, format!("the name servers of {whose} fail or give no answer ({servers})")),
         },
@@ -166,5 +170,6 @@ pub(super) fn judge(
         }
         (Expected::Unknown(None) | Expected::Outside, ..) => (Code::UnknownName, format!("nothing is called {name}")),
     };
-    Err(Verdict::broken(hop, code, message))
+    let object = if let Expected::Here { object, .. } = expected { object } else { "" };
+    Err(Verdict::broken(hop, code, message).about(object))
 }

@@ -8,14 +8,14 @@ const NAME_MAX_BYTES: usize = 253;
 const LABEL_MAX_BYTES: usize = 63;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Destination {
-    pub(super) host: Host,
-    pub(super) port: Option<u16>,
-    pub(super) is_udp: bool,
+pub struct Destination {
+    pub target: Target,
+    pub port: Option<u16>,
+    pub is_udp: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Host {
+pub enum Target {
     Name(String),
     Address(IpAddr),
     Node(String),
@@ -44,13 +44,17 @@ fn parse(text: &str) -> Option<Destination> {
             && label.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
     };
     let name = host.strip_suffix('.').unwrap_or(host);
-    let host = match address(host) {
-        _ if node.is_some() => Host::Node(host.to_owned()),
-        Some(address) if !address.is_unspecified() && !address.is_multicast() => Host::Address(address.to_canonical()),
-        None if name.len() <= NAME_MAX_BYTES && name.split('.').all(is_label) => Host::Name(name.to_ascii_lowercase()),
+    let target = match address(host) {
+        _ if node.is_some() => Target::Node(host.to_owned()),
+        Some(address) if !address.is_unspecified() && !address.is_multicast() => {
+            Target::Address(address.to_canonical())
+        }
+        None if name.len() <= NAME_MAX_BYTES && name.split('.').all(is_label) => {
+            Target::Name(name.to_ascii_lowercase())
+        }
         Some(_) | None => return None,
     };
-    Some(Destination { host, port, is_udp })
+    Some(Destination { target, port, is_udp })
 }
 
 #[cfg(test)]
@@ -59,16 +63,16 @@ mod tests {
 
     #[test]
     fn every_form_is_read_and_nothing_else() {
-        let v6 = || Host::Address("fd00::1".parse().unwrap());
-        for (text, host, port, is_udp) in [
-            ("API", Host::Name("api".into()), None, false),
-            ("example.org.:53/udp", Host::Name("example.org".into()), Some(53), true),
+        let v6 = || Target::Address("fd00::1".parse().unwrap());
+        for (text, target, port, is_udp) in [
+            ("API", Target::Name("api".into()), None, false),
+            ("example.org.:53/udp", Target::Name("example.org".into()), Some(53), true),
             ("fd00::1", v6(), None, false),
             ("[fd00::1]:80/tcp", v6(), Some(80), false),
-            ("node:w1:8080", Host::Node("w1".into()), Some(8080), false),
-            ("node:3000", Host::Name("node".into()), Some(3000), false),
+            ("node:w1:8080", Target::Node("w1".into()), Some(8080), false),
+            ("node:3000", Target::Name("node".into()), Some(3000), false),
         ] {
-            assert_eq!(text.parse(), Ok(Destination { host, port, is_udp }), "{text}");
+            assert_eq!(text.parse(), Ok(Destination { target, port, is_udp }), "{text}");
         }
         for text in ["", "api:0", "api:http", "api/sctp", "http://api", "a b", "a..b", "0.0.0.0:80", "api:65536"] {
             assert!(text.parse::<Destination>().is_err(), "{text}");

@@ -7,16 +7,17 @@ use shoal_common::{
     service::Mode,
     task::Endpoint,
 };
+use shoal_control::{completed_slots, wanted_slots};
 use shoal_proto::pb;
 use shoal_state::{Container, Network, Node, Object, Rights, Service, State, Task};
 use std::collections::BTreeMap;
 
-use super::{examination::Examination, findings::findings};
-use crate::api::{
-    address, find,
+use crate::{
+    ClusterSnapshot,
+    findings::findings,
+    floating,
     policy::Learned,
-    status::Refusal,
-    view::{self, count, host_name},
+    show::{count, host_name, network_names},
 };
 
 /// Tasks, and paths that have passed. Nobody reads a map with more.
@@ -26,29 +27,29 @@ const MAX_FAULTS: usize = 1000;
 /// JavaScript counts no further.
 const MAX_ADDRESSES: u64 = 1 << 53;
 
-pub(super) fn overview(
-    it: &Examination,
-    rights: Rights<'_>,
-    asked: &pb::GetOverviewRequest,
-) -> Result<pb::Overview, Refusal> {
-    let state = &*it.state;
-    let (mut tasks, node): (Vec<&Task>, _) = match (asked.service.as_str(), asked.node.as_str()) {
-        ("", "") => {
-            let mut findings = findings(it, rights);
-            let all_findings = count(findings.len());
-            findings.truncate(MAX_FAULTS);
-            return Ok(pb::Overview { findings, all_findings, ..without_findings(it, rights) });
-        }
-        ("", node) => {
-            let node = find::node(state, node)?.id;
-            (state.tasks_of_node(node).filter(|task| rights.sees(*task)).collect(), Some(node))
-        }
-        (service, _) => (state.tasks_of_service(find::visible_service(state, rights, service)?.id).collect(), None),
-    };
+pub fn of_cluster(it: &ClusterSnapshot, rights: Rights<'_>) -> pb::Overview {
+    let mut findings = findings(it, rights);
+    let all_findings = count(findings.len());
+    findings.truncate(MAX_FAULTS);
+    pb::Overview { findings, all_findings, ..without_findings(it, rights) }
+}
+
+/// Lists only the containers and tasks of one node, including those that have ended.
+pub fn of_node(state: &State, rights: Rights<'_>, node: NodeId) -> pb::Overview {
+    let containers = state.containers_of_node(node).filter(|it| sees(rights, it)).map(|it| container(state, it));
+    let tasks = task_rows(state, state.tasks_of_node(node).filter(|task| rights.sees(*task)).collect());
+    pb::Overview { tasks: containers.chain(tasks).take(MAX_ROWS).collect(), ..Default::default() }
+}
+
+/// Lists only the tasks of one service, including those that have ended.
+pub fn of_service(state: &State, service: ServiceId) -> pb::Overview {
+    let tasks = task_rows(state, state.tasks_of_service(service).collect());
+    pb::Overview { tasks: tasks.take(MAX_ROWS).collect(), ..Default::default() }
+}
+
+fn task_rows(state: &State, mut tasks: Vec<&Task>) -> impl Iterator<Item = pb::TaskSummary> {
     tasks.sort_by_key(|task| (!task.is_live(), &task.service_name, task.slot, std::cmp::Reverse(task.id)));
-    let containers = node.into_iter().flat_map(|node| state.containers_of_node(node)).filter(|it| sees(rights, it));
-    let rows = containers.map(|it| container(state, it)).chain(tasks.into_iter().map(|it| task(state, it)));
-    Ok(pb::Overview { tasks: rows.take(MAX_ROWS).collect(), ..Default::default() })
+    tasks.into_iter().map(|it| task(state, it))
 }
 
 fn sees(rights: Rights<'_>, container: &Container) -> bool {
@@ -58,7 +59,7 @@ fn sees(rights: Rights<'_>, container: &Container) -> bool {
 /// Paths that have passed, and that have failed.
 type Tally = [u32; 2];
 
-pub(super) fn without_findings(it: &Examination, rights: Rights<'_>) -> pb::Overview {
+pub fn without_findings(it: &ClusterSnapshot, rights: Rights<'_>) -> pb::Overview {
     let state = &*it.state;
     let shared =
         state.networks.values().filter(|it| it.spec.driver.node().is_none() && rights.knows_of(Object::Network(it)));
@@ -70,7 +71,7 @@ pub(super) fn without_findings(it: &Examination, rights: Rights<'_>) -> pb::Over
         for path in it
             .health_report(node.id)
             .into_iter()
-            .flat_map(|checkup| &checkup.paths)
+            .flat_map(|report| &report.paths)
             .filter(|path| it.is_up(NodeId(path.peer)))
         {
             let Some((network, tally)) = networks.get_mut(&NetworkId(path.network)) else { continue };
@@ -111,7 +112,7 @@ pub(super) fn without_findings(it: &Examination, rights: Rights<'_>) -> pb::Over
         hosts,
         paths: paths.collect(),
         networks: networks.into_values().map(|(it, tally)| network(state, rights, it, tally)).collect(),
-        addresses: address::all(state, rights),
+        addresses: floating::addresses(state, rights),
         tasks: if all_tasks <= MAX_ROWS { rows.collect() } else { Vec::new() },
         all_tasks: count(all_tasks),
         services: services.iter().map(|it| service(state, it, stacks.get(&it.id).unwrap_or(&""))).collect(),
@@ -123,8 +124,8 @@ fn lower(word: impl ToString) -> String {
     word.to_string().to_lowercase()
 }
 
-fn host(it: &Examination, node: &Node, [paths_passed, paths_failed]: Tally) -> pb::HostSummary {
-    let leads = it.has_quorum && it.leadership.leader == Some(node.id);
+fn host(it: &ClusterSnapshot, node: &Node, [paths_passed, paths_failed]: Tally) -> pb::HostSummary {
+    let leads = it.has_quorum && it.leader == Some(node.id);
     pb::HostSummary {
         id: node.id.to_string(),
         name: node.description.hostname.clone(),
@@ -161,15 +162,11 @@ fn network(
         internal: network.spec.internal,
         used_addresses: network.pools.first().map_or(0, |pool| pool.used()),
         free_addresses: free.min(MAX_ADDRESSES),
-        policy: view::policy(state, network),
+        policy: network.vni.map(|_| state.policy_of(network.id).to_string()).unwrap_or_default(),
         missing: Learned::on(state, rights, network).missing().take(MAX_FAULTS).map(missing_rule).collect(),
         paths_passed,
         paths_failed,
     }
-}
-
-pub(super) fn network_names(state: &State, ids: impl Iterator<Item = NetworkId>) -> Vec<String> {
-    ids.filter_map(|id| Some(state.networks.get(&id)?.name().to_string())).collect()
 }
 
 fn service(state: &State, service: &Service, stack: &str) -> pb::ServiceSummary {
@@ -184,8 +181,8 @@ fn service(state: &State, service: &Service, stack: &str) -> pb::ServiceSummary 
         image: service.spec.container.image.clone(),
         mode: mode.to_owned(),
         running: count(state.tasks_of_service(service.id).filter(|task| task.is_serving()).count()),
-        wanted: view::wanted(state, service),
-        completed: view::completed(state, service),
+        wanted: wanted_slots(state, service),
+        completed: completed_slots(state, service),
         networks: network_names(state, service.spec.networks.iter().map(|it| it.network)),
         ports: service.ingress.iter().map(ToString::to_string).collect(),
         update: service.update.as_ref().map(|update| update.state.to_string()).unwrap_or_default(),

@@ -1,39 +1,38 @@
 use shoal_common::{
-    NetworkId, NodeId, Timestamp,
+    NodeId, Timestamp,
+    condition::Condition,
+    finding::Code,
+    node::Liveness,
     policy::{AllowFrom, PolicyMode},
     service::Mode,
     task::{Slot, TaskState},
     user::Principal,
 };
 use shoal_proto::pb::{self, probe_result::Outcome, sighting::Place};
-use shoal_raft::{Leadership, space::Level};
 use shoal_state::{Command, State};
 
-use super::{
-    examination::Examination,
+use crate::{
+    ClusterSnapshot,
     findings::findings,
-    trace::{
-        End,
-        route::Route,
-        verdict::{Evidence, judge},
-    },
+    fixture::{BLUE, apply, cluster, cluster_at, create, report, spec, start},
+    trace::{End, Evidence, Route, judge},
 };
-use crate::api::view::tests::{apply, cluster, cluster_at, create, report, spec, start};
 
 const NOW: Timestamp = Timestamp(60_000);
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-fn examined(state: State, checkup: pb::Checkup) -> Examination {
-    let heard = pb::HeardCheckup { node: 2, checkup: Some(checkup), age_ms: 0, heard_ms: NOW.0 };
-    Examination {
+fn snapshot(state: State, report: pb::Checkup) -> ClusterSnapshot {
+    let heard = pb::HeardCheckup { node: 2, checkup: Some(report), age_ms: 0, heard_ms: NOW.0 };
+    ClusterSnapshot {
         state: state.into(),
         now: NOW,
         here: NodeId(1),
-        leadership: Leadership { voters: [NodeId(1)].into(), ..Default::default() },
+        leader: Some(NodeId(1)),
+        voters: [NodeId(1)].into(),
         has_quorum: true,
         missing: Default::default(),
         health_reports: [(NodeId(2), heard)].into(),
-        log_space: Level::Enough,
+        is_log_full: false,
     }
 }
 
@@ -48,14 +47,14 @@ fn healthy() -> pb::Checkup {
     }
 }
 
-fn codes(it: &Examination) -> Vec<String> {
+fn codes(it: &ClusterSnapshot) -> Vec<String> {
     findings(it, it.state.rights(Principal::Root)).into_iter().map(|it| format!("{} {}", it.code, it.host)).collect()
 }
 
 #[test]
 fn each_figure_of_a_host_has_its_finding() {
     let of_another_host = pb::Symptom { code: "OutOfMemory".into(), workload: 77, ..Default::default() };
-    for (checkup, expected) in [
+    for (report, expected) in [
         (healthy(), None),
         (pb::Checkup { disk_free_bytes: 1 << 30, ..healthy() }, Some("DiskFilling w2")),
         (pb::Checkup { disk_total_bytes: 1 << 40, disk_free_bytes: 100 << 30, ..healthy() }, None),
@@ -64,8 +63,26 @@ fn each_figure_of_a_host_has_its_finding() {
         (pb::Checkup { certificate_expires_ms: 3 * DAY_MS, ..healthy() }, Some("CertificateExpiring w2")),
         (pb::Checkup { symptoms: vec![of_another_host], ..healthy() }, None),
     ] {
-        assert_eq!(codes(&examined(cluster(), checkup)), Vec::from_iter(expected));
+        assert_eq!(codes(&snapshot(cluster(), report)), Vec::from_iter(expected));
     }
+}
+
+#[test]
+fn a_broken_path_names_its_peer_and_is_no_finding_while_that_peer_is_down() {
+    let found = |peer: Liveness| {
+        let mut state = cluster();
+        let (mut m1, mut w2) = (state.nodes[&NodeId(1)].clone(), state.nodes[&NodeId(2)].clone());
+        m1.liveness = peer;
+        w2.description.conditions = vec![Condition::warning(Code::PathBroken, "nothing from node-1 (a), node-12 (b)")];
+        state.nodes.insert(m1.id, m1);
+        state.nodes.insert(w2.id, w2);
+        let paths = vec![pb::ProbedPath { network: BLUE.0, peer: 1, code: Code::PathBroken.to_string() }];
+        let it = snapshot(state, pb::Checkup { paths, ..healthy() });
+        let [finding] = findings(&it, it.state.rights(Principal::Root)).try_into().unwrap();
+        finding
+    };
+    assert_eq!(found(Liveness::Ready).message, "nothing from m1 (a), node-12 (b)");
+    assert!(found(Liveness::Down).remedy.ends_with("shoal node rm m1"));
 }
 
 #[test]
@@ -75,9 +92,9 @@ fn a_failure_is_shown_for_five_minutes_after_its_task_was_replaced() {
     let first = start(&mut state, web, Slot::Replica(1), 2);
     report(&mut state, 2, first, TaskState::Failed);
     start(&mut state, web, Slot::Replica(1), 1);
-    let it = examined(state, healthy());
+    let it = snapshot(state, healthy());
     assert_eq!(codes(&it), ["TaskFailed w2"]);
-    assert_eq!(codes(&Examination { now: Timestamp(600_000), ..it }), [""; 0]);
+    assert_eq!(codes(&ClusterSnapshot { now: Timestamp(600_000), ..it }), [""; 0]);
 }
 
 /// From web.1 on m1 to port 80 of web.2 on w2. The packet is seen at the first `seen` places of its way.
@@ -129,7 +146,7 @@ fn traced_in(
         pb::ProbeResult { outcome: outcome.into(), mtu_bytes: 1450, largest_bytes: 1450, ..Default::default() };
     let mut evidence = Evidence {
         first_port: 64,
-        relayed: Vec::new(),
+        mesh_results: Vec::new(),
         results: Ok(vec![result]),
         reports: (1..).map(NodeId).zip(reports.map(Ok)).collect(),
     };
@@ -175,7 +192,7 @@ fn the_hops_of_a_host_that_has_not_reported_are_never_good() {
 
 fn enforcing() -> State {
     let mut state = cluster_at(shoal_common::Level::KNOWN);
-    apply(&mut state, Command::SetPolicy { network: NetworkId(3), mode: PolicyMode::Enforce });
+    apply(&mut state, Command::SetPolicy { network: BLUE, mode: PolicyMode::Enforce });
     state
 }
 
@@ -202,7 +219,7 @@ fn an_address_without_a_host_and_a_rule_without_a_service_are_findings() {
     create(&mut state, web);
     let floating = shoal_state::Floating { spec: Default::default(), created: Timestamp(0), hosts: vec![NodeId(2)] };
     state.floating.insert("192.168.7.200".parse().unwrap(), floating.into());
-    assert_eq!(codes(&examined(state, healthy())), ["AddressUnheld w2", "RuleUnmatched "]);
+    assert_eq!(codes(&snapshot(state, healthy())), ["AddressUnheld w2", "RuleUnmatched "]);
 }
 
 #[test]
@@ -210,9 +227,9 @@ fn the_former_node_of_a_host_has_another_name_in_the_overview() {
     let mut state = cluster();
     let mut former = state.nodes[&NodeId(2)].clone();
     state.nodes.insert(NodeId(99), shoal_state::Node { id: NodeId(99), ..former.clone() });
-    former.liveness = shoal_common::node::Liveness::Down;
+    former.liveness = Liveness::Down;
     state.nodes.insert(former.id, former);
-    let it = examined(state, healthy());
+    let it = snapshot(state, healthy());
     let hosts = super::overview::without_findings(&it, it.state.rights(Principal::Root)).hosts;
     let name = |id: &str| hosts.iter().find(|host| host.id == id).unwrap().name.clone();
     assert_eq!([name("node-2"), name("node-99")], ["node-2", "w2"]);

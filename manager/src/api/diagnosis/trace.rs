@@ -1,39 +1,26 @@
-//! A trace: `route` says from the state where packets should go, this module has the hosts send and watch them, and `verdict`
-//! names the first hop that one did not pass. Only this module has effects.
-
-mod destination;
-mod end;
-mod name;
-mod policy;
-pub(super) mod route;
-mod station;
-pub(super) mod verdict;
+//! Carries out a trace: it has the hosts of a route send and capture packets. [`shoal_diagnosis::trace`] makes the decisions.
 
 use futures::{StreamExt as _, future::join_all, stream};
-use shoal_common::{NodeId, user::Right};
+use shoal_common::NodeId;
+use shoal_diagnosis::trace::{Destination, End, Evidence, Route, Target, Verdict, judge, name, through_own_host};
 use shoal_proto::pb::{self, node_probes_client::NodeProbesClient};
 use shoal_rt::{Expect, connect::root_cause};
-use shoal_state::{Object, Rights, State};
+use shoal_state::State;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::{sync::oneshot, time::timeout};
 use tonic::{Response, Status, Streaming, transport::Channel};
 
-use super::examination::newest;
+use super::snapshot::newest;
 use crate::{
     Manager,
-    api::{caller::Caller, status::Refusal},
+    api::{caller::Caller, find, status::Refusal},
 };
-pub(super) use destination::Destination;
-use destination::Host;
-pub(super) use end::End;
-use route::{Route, Way};
-use verdict::{Evidence, Verdict};
 
-/// For a connection and its first answer, and for a report.
+/// How long a host may take to accept a connection and answer, or to send its capture.
 const HOST_TIMEOUT: Duration = Duration::from_secs(3);
-/// Longer than a host waits for a name or a packet.
+/// How long the host of the source may take. It is longer than that host waits for a name or a packet.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(7);
-/// Blocks of 32 source ports, above the ephemeral ones and that of the resolver.
+/// Each trace uses one block of 32 source ports. The blocks lie above the ephemeral ports and the resolver's port.
 const PORT_BLOCKS: std::ops::Range<u32> = 61_088 / 32..65_536 / 32;
 
 type Probes = NodeProbesClient<Channel>;
@@ -46,17 +33,20 @@ pub(super) async fn trace(
     let (state, _) = newest(manager).await;
     let (state, rights) = (&*state, caller.rights(&state));
     let to: Destination = asked.to.parse()?;
-    let from = End::find(state, rights, &asked.from, caller.node)?;
+    let from = match asked.from.strip_prefix("node:") {
+        Some(node) => End::of_node(state, find::node(state, node)?.id),
+        None => End::find(state, rights, &asked.from, caller.node)?,
+    };
     let mut shown = pb::TraceReply { from: from.to_string(), to: asked.to, ..Default::default() };
     let mut source = match within(HOST_TIMEOUT, connect(manager, state, from.node)).await {
         Ok(source) => source,
         Err(why) => return Ok(Verdict::silent_source(&from, &why).reply(shown)),
     };
     let (mut hops, mut port) = (Vec::new(), to.port);
-    let addresses = match &to.host {
-        Host::Address(address) => vec![*address],
-        Host::Node(name) => vec![crate::api::find::node(state, name)?.description.vtep],
-        Host::Name(name) => match route::through_own_host(state, rights, &from, name, &to) {
+    let addresses = match &to.target {
+        Target::Address(address) => vec![*address],
+        Target::Node(name) => vec![find::node(state, name)?.description.vtep],
+        Target::Name(name) => match through_own_host(state, rights, &from, name, &to) {
             Some((address, published)) => {
                 port = Some(published);
                 shown.to += &format!(", at its published port {published}");
@@ -65,11 +55,11 @@ pub(super) async fn trace(
             None => {
                 let expected = name::expected(state, rights, &from, name);
                 if expected.is_outside() {
-                    may_send_anywhere(rights, &from)?;
+                    from.may_send_anywhere(rights)?;
                 }
                 let request = pb::ResolveRequest { workload: from.workload(), name: name.clone() };
                 let judged = match within(SOURCE_TIMEOUT, answer(source.resolve(request))).await {
-                    Ok(reply) => name::judge(&from, name, &expected, &reply, policy::closed_name_servers(state, &from)),
+                    Ok(reply) => name::judge(state, &from, name, &expected, &reply),
                     Err(why) => Err(Verdict::silent_source(&from, &why)),
                 };
                 match judged {
@@ -84,22 +74,14 @@ pub(super) async fn trace(
     };
     let verdict = match Route::to(state, rights, from, &addresses, port, to.is_udp) {
         Ok(route) => {
-            if matches!(route.way, Way::Outside | Way::Host) {
-                may_send_anywhere(rights, &route.from)?;
+            if route.leaves_cluster() {
+                route.from.may_send_anywhere(rights)?;
             }
-            verdict::judge(&route, &gather(manager, state, &route, source).await)
+            judge(&route, &gather(manager, state, &route, source).await)
         }
         Err(verdict) => verdict,
     };
     Ok(verdict.after(hops).reply(shown))
-}
-
-/// A viewer may try the paths among what it sees. To call other machines is what a program in the container could do.
-fn may_send_anywhere(rights: Rights<'_>, from: &End) -> Result<(), Refusal> {
-    match from.id {
-        Some(id) => Ok(rights.may_enter(id)?),
-        None => Ok(rights.need(Right::Host, Object::All, &"a trace from a host to anything but a published port")?),
-    }
 }
 
 async fn gather(manager: &Manager, state: &State, route: &Route, mut source: Probes) -> Evidence {
@@ -113,33 +95,25 @@ async fn gather(manager: &Manager, state: &State, route: &Route, mut source: Pro
         (node, within(HOST_TIMEOUT, opened).await)
     });
     let captures = join_all(opening.collect::<Vec<_>>()).await;
-    let request = pb::ProbeRequest { workload: route.from.workload(), targets: route.targets(first_port) };
-    let (results, relayed) =
-        tokio::join!(within(SOURCE_TIMEOUT, answer(source.probe(request))), relayed(manager, state, route));
+    let request = route.probe_request(first_port);
+    let (results, mesh_results) =
+        tokio::join!(within(SOURCE_TIMEOUT, answer(source.probe(request))), probe_mesh(manager, state, route));
     let results = results.map(|reply| reply.results);
     let reports = captures
         .into_iter()
         .map(|(node, capture)| async move { (node, within(HOST_TIMEOUT, async { capture?.report().await }).await) });
     let reports: BTreeMap<_, _> = join_all(reports.collect::<Vec<_>>()).await.into_iter().collect();
-    Evidence { first_port, results, relayed, reports }
+    Evidence { first_port, results, mesh_results, reports }
 }
 
-/// The sizes that pass between the hosts of [`Route::relays`].
-async fn relayed(manager: &Manager, state: &State, route: &Route) -> Vec<pb::ProbeResult> {
-    let Some((entry, others)) = route.relays() else { return Vec::new() };
-    let target = |end: &&End| pb::ProbeTarget {
-        address: end.vtep.clone(),
-        port: 1,
-        is_udp: true,
-        source_port: 0,
-        tries_sizes: true,
-    };
-    let request = pb::ProbeRequest { workload: 0, targets: others.iter().map(target).collect() };
-    let asked = async { answer(connect(manager, state, entry.node).await?.probe(request)).await };
+/// Measures the packet sizes that pass between the ingress node and the hosts of the backends.
+async fn probe_mesh(manager: &Manager, state: &State, route: &Route) -> Vec<pb::ProbeResult> {
+    let Some((ingress, request)) = route.mesh_probe_request() else { return Vec::new() };
+    let asked = async { answer(connect(manager, state, ingress).await?.probe(request)).await };
     within(HOST_TIMEOUT, asked).await.map(|reply| reply.results).unwrap_or_default()
 }
 
-/// A host that watches. It stops when this is dropped.
+/// A packet capture that runs on a host. Dropping this value stops it.
 struct PacketCapture {
     end: oneshot::Sender<()>,
     replies: Streaming<pb::WitnessReply>,

@@ -13,11 +13,12 @@ use shoal_state::{Network, Node, Object, Rights, Service, State};
 use std::{collections::BTreeSet, net::IpAddr};
 
 use super::{
-    Destination, End,
+    destination::Destination,
+    end::End,
     policy::{self, Ruling},
     verdict::{Verdict, hop},
 };
-use crate::api::{address, diagnosis::overview::network_names};
+use crate::{floating, show::network_names};
 
 /// Of one service. Those on different hosts come first.
 const MAX_BACKENDS: usize = 16;
@@ -27,40 +28,40 @@ const CLOSED_PORT: u16 = 1;
 const OUTSIDE_PORT: u16 = 443;
 
 #[derive(Debug, Clone)]
-pub(super) struct Backend {
-    pub(super) end: End,
-    pub(super) address: IpAddr,
-    pub(super) port: u16,
+pub(crate) struct Backend {
+    pub(crate) end: End,
+    pub(crate) address: IpAddr,
+    pub(crate) port: u16,
     /// Of the common network, if it enforces its policy.
-    pub(super) ruling: Option<Ruling>,
+    pub(crate) ruling: Option<Ruling>,
 }
 
 /// How a host without a task passes a published port on.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Relay {
+pub(crate) struct Mesh {
     /// The hosts with tasks that it reaches in VXLAN. It reaches the others at the published port, with its own address.
-    pub(super) seated: BTreeSet<NodeId>,
-    pub(super) is_encrypted: bool,
+    pub(crate) peers: BTreeSet<NodeId>,
+    pub(crate) is_encrypted: bool,
 }
 
 /// The network that both ends are on.
 #[derive(Debug, Clone)]
-pub(super) struct Common {
-    pub(super) id: NetworkId,
-    pub(super) name: String,
+pub(crate) struct Common {
+    pub(crate) id: NetworkId,
+    pub(crate) name: String,
     /// `None`: it is no overlay.
-    pub(super) vni: Option<Vni>,
-    pub(super) is_encrypted: bool,
+    pub(crate) vni: Option<Vni>,
+    pub(crate) is_encrypted: bool,
 }
 
 #[derive(Debug, Clone)]
-pub(super) enum Way {
+pub(crate) enum Way {
     /// Through the VIP of this service.
     Vip(Common, String),
     Direct(Common),
     /// Through a port of a host, for a service or for the only backend.
     Published {
-        entry: End,
+        ingress: End,
         service: Option<ServiceId>,
     },
     /// To a program of a host, or to the source's own loopback. That is the only backend.
@@ -69,23 +70,23 @@ pub(super) enum Way {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Route {
-    pub(super) from: End,
-    pub(super) way: Way,
-    pub(super) address: IpAddr,
-    pub(super) port: u16,
+pub struct Route {
+    pub from: End,
+    pub(crate) way: Way,
+    pub(crate) address: IpAddr,
+    pub(crate) port: u16,
     /// Otherwise only the path is tried.
-    pub(super) has_port: bool,
-    pub(super) is_udp: bool,
-    pub(super) backends: Vec<Backend>,
-    pub(super) untried: usize,
+    pub(crate) has_port: bool,
+    pub(crate) is_udp: bool,
+    pub(crate) backends: Vec<Backend>,
+    pub(crate) untried: usize,
     /// What leaves the source's networks passes the host's firewall. Not so on a macvlan.
-    pub(super) leaves_through_host: bool,
+    pub(crate) leaves_through_host: bool,
     /// The address is on a link of the source's host, so its own machine has to answer ARP.
-    pub(super) is_neighbour: bool,
+    pub(crate) is_neighbour: bool,
     /// Of the network that the packet leaves, if that enforces its policy.
-    pub(super) ruling: Option<Ruling>,
-    pub(super) relay: Relay,
+    pub(crate) ruling: Option<Ruling>,
+    pub(crate) mesh: Mesh,
 }
 
 fn protocol(is_udp: bool) -> Protocol {
@@ -93,7 +94,7 @@ fn protocol(is_udp: bool) -> Protocol {
 }
 
 /// A host is on no overlay, so it reaches a service at its own address and the published port.
-pub(super) fn through_own_host(
+pub fn through_own_host(
     state: &State,
     rights: Rights<'_>,
     from: &End,
@@ -106,7 +107,7 @@ pub(super) fn through_own_host(
     Some((port.host_ip().unwrap_or(state.nodes.get(&from.node)?.description.vtep), port.port))
 }
 
-pub(super) fn no_backend(state: &State, service: &Service) -> String {
+pub(crate) fn no_backend(state: &State, service: &Service) -> String {
     let last = state.tasks_of_service(service.id).filter(|task| !task.status.message.is_empty()).last();
     let why = last.map(|task| format!("; {}: {}", task.name(), task.status.message)).unwrap_or_default();
     format!("no task of {} runs and is healthy{why}", service.spec.name)
@@ -122,7 +123,7 @@ fn members(state: &State, rights: Rights<'_>, network: NetworkId, is_wanted: imp
 
 impl Route {
     /// `addresses`: at least one. To the caller, what it may not see is outside.
-    pub(crate) fn to(
+    pub fn to(
         state: &State,
         rights: Rights<'_>,
         from: End,
@@ -149,7 +150,7 @@ impl Route {
             backends: Vec::new(),
             untried: 0,
             ruling: None,
-            relay: Relay::default(),
+            mesh: Mesh::default(),
         };
         let has_address = |it: &&Network| it.subnets().any(|subnet| subnet.net.contains(&address));
         let is_host = |it: &&Node| it.description.vtep == address || it.description.addresses.contains(&address);
@@ -165,7 +166,7 @@ impl Route {
             match own.or(holder).or_else(|| state.nodes.values().find(is_host)) {
                 Some(node) => route.at_host(state, rights, node)?,
                 None if state.floating.contains_key(&address) => {
-                    let why = address::unheld(state).remove(&address).unwrap_or_default();
+                    let why = floating::unheld(state).remove(&address).unwrap_or_default();
                     return Err(Verdict::broken(
                         hop("port", "", format!("a host has {address}")),
                         Code::AddressUnheld,
@@ -264,14 +265,15 @@ impl Route {
         let ends: Vec<End> = serving.filter_map(|task| End::of_task(state, task)).collect();
         let should = format!("a task of {} takes the connection", service.spec.name);
         if ends.is_empty() {
-            Err(Verdict::broken(hop("backend", "", should), Code::NoBackend, no_backend(state, service)))
+            Err(Verdict::broken(hop("backend", "", should), Code::NoBackend, no_backend(state, service))
+                .about(service.spec.name.as_str()))
         } else {
             Ok(ends)
         }
     }
 
     fn at_host(&mut self, state: &State, rights: Rights<'_>, node: &Node) -> Result<(), Verdict> {
-        let entry = End::of_node(state, node.id);
+        let ingress = End::of_node(state, node.id);
         let (address, port, protocol) = (self.address, self.port, protocol(self.is_udp));
         let fits = |it: &PublishedPort| {
             (it.host_port, it.protocol) == (port, protocol)
@@ -287,11 +289,12 @@ impl Route {
             if ends.iter().any(|end| end.node == node.id) {
                 ends.retain(|end| end.node == node.id);
             }
-            let has_seat = |id: &NodeId| node.index.and(state.nodes.get(id)).is_some_and(|other| other.index.is_some());
+            let is_in_mesh =
+                |id: &NodeId| node.index.and(state.nodes.get(id)).is_some_and(|other| other.index.is_some());
             let networks = ends.iter().flat_map(|end| &end.endpoints).map(|it| it.network);
             let networks = networks.chain(service.spec.networks.iter().map(|it| it.network));
-            self.relay = Relay {
-                seated: ends.iter().map(|end| end.node).filter(has_seat).collect(),
+            self.mesh = Mesh {
+                peers: ends.iter().map(|end| end.node).filter(is_in_mesh).collect(),
                 is_encrypted: networks.filter_map(|id| state.networks.get(&id)).any(|it| it.spec.is_encrypted()),
             };
             (Some(service.id), ends, target)
@@ -306,7 +309,7 @@ impl Route {
                     // The one port that a host's firewall has to let pass.
                     self.port = node.description.control_addr.port();
                 }
-                let host = Backend { end: entry, address, port: self.port, ruling: None };
+                let host = Backend { end: ingress, address, port: self.port, ruling: None };
                 (self.way, self.backends) = (Way::Host, vec![host]);
                 return Ok(());
             };
@@ -317,7 +320,7 @@ impl Route {
                 end.endpoints.iter().flat_map(Endpoint::addresses).min_by_key(|ip| ip.is_ipv4() != address.is_ipv4());
             Backend { address: own.unwrap_or(address), port, ruling: None, end }
         };
-        (self.way, self.backends) = (Way::Published { entry, service }, ends.into_iter().map(backend).collect());
+        (self.way, self.backends) = (Way::Published { ingress, service }, ends.into_iter().map(backend).collect());
         Ok(())
     }
 
@@ -349,15 +352,38 @@ impl Route {
         ))
     }
 
-    pub(super) fn common(&self) -> Option<&Common> {
+    pub(crate) fn common(&self) -> Option<&Common> {
         match &self.way {
             Way::Vip(common, _) | Way::Direct(common) => Some(common),
             Way::Published { .. } | Way::Host | Way::Outside => None,
         }
     }
 
+    /// Whether the packets go to anything but a workload of the cluster.
+    pub fn leaves_cluster(&self) -> bool {
+        matches!(self.way, Way::Outside | Way::Host)
+    }
+
+    /// The probes that the host of the source has to send.
+    pub fn probe_request(&self, first_port: u32) -> pb::ProbeRequest {
+        pb::ProbeRequest { workload: self.from.workload(), targets: self.targets(first_port) }
+    }
+
+    /// The ingress node, and the probes with which it measures the packet sizes that reach the hosts of the backends.
+    pub fn mesh_probe_request(&self) -> Option<(NodeId, pb::ProbeRequest)> {
+        let (ingress, others) = self.mesh_hosts()?;
+        let target = |end: &End| pb::ProbeTarget {
+            address: end.vtep.clone(),
+            port: CLOSED_PORT.into(),
+            is_udp: true,
+            source_port: 0,
+            tries_sizes: true,
+        };
+        Some((ingress.node, pb::ProbeRequest { workload: 0, targets: others.into_iter().map(target).collect() }))
+    }
+
     /// On a common network, one probe for each backend, and then one for the VIP. Otherwise a single one.
-    pub(super) fn targets(&self, first_port: u32) -> Vec<pb::ProbeTarget> {
+    pub(crate) fn targets(&self, first_port: u32) -> Vec<pb::ProbeTarget> {
         let may_ping = |ruling: &Option<Ruling>| ruling.as_ref().is_none_or(|it| it.allows_pings);
         let direct =
             self.backends.iter().filter(|_| self.common().is_some()).map(|it| (it.address, may_ping(&it.ruling)));
@@ -377,23 +403,24 @@ impl Route {
     }
 
     /// The host of a published port, and the other hosts to which it passes connections on.
-    pub(super) fn relays(&self) -> Option<(&End, Vec<&End>)> {
-        let Way::Published { entry, .. } = &self.way else { return None };
-        let mut hosts = BTreeSet::from([entry.node]);
+    pub(crate) fn mesh_hosts(&self) -> Option<(&End, Vec<&End>)> {
+        let Way::Published { ingress, .. } = &self.way else { return None };
+        let mut hosts = BTreeSet::from([ingress.node]);
         let others: Vec<&End> = self.backends.iter().map(|it| &it.end).filter(|end| hosts.insert(end.node)).collect();
-        (!others.is_empty()).then_some((entry, others))
+        (!others.is_empty()).then_some((ingress, others))
     }
 
-    pub(super) fn nodes(&self) -> BTreeSet<NodeId> {
-        let entry = if let Way::Published { entry, .. } = &self.way { Some(entry) } else { None };
-        self.ends().chain(entry).map(|end| end.node).collect()
+    /// The hosts that should see the packets.
+    pub fn nodes(&self) -> BTreeSet<NodeId> {
+        let ingress = if let Way::Published { ingress, .. } = &self.way { Some(ingress) } else { None };
+        self.ends().chain(ingress).map(|end| end.node).collect()
     }
 
     fn ends(&self) -> impl Iterator<Item = &End> {
         self.backends.iter().map(|it| &it.end).chain([&self.from])
     }
 
-    pub(super) fn capture_request(&self, node: NodeId, first_port: u32) -> pb::WitnessRequest {
+    pub fn capture_request(&self, node: NodeId, first_port: u32) -> pb::WitnessRequest {
         let workloads: BTreeSet<u64> = self.ends().filter(|end| end.node == node).map(End::workload).collect();
         let is_overlay = self.common().is_some_and(|it| it.vni.is_some());
         let remote = self.backends.iter().filter(|it| is_overlay && node == self.from.node && it.end.node != node);

@@ -4,38 +4,39 @@ use shoal_common::{LinkName, NodeId, Vni, finding::Code};
 use shoal_proto::pb::{self, sighting::Place};
 
 use super::{
-    End,
+    end::End,
+    evidence::Evidence,
     policy::Ruling,
     route::{Backend, Common, Route},
-    verdict::{Evidence, hop},
+    verdict::hop,
 };
 
 type Test = Box<dyn Fn(&pb::Sighting) -> bool>;
 
-pub(super) struct Station {
-    pub(super) hop: pb::Hop,
+pub(crate) struct ExpectedHop {
+    pub(crate) hop: pb::Hop,
     /// One of these hosts should see the packet.
-    pub(super) nodes: Vec<NodeId>,
-    pub(super) test: Test,
-    pub(super) lost: (Code, String),
+    pub(crate) nodes: Vec<NodeId>,
+    pub(crate) test: Test,
+    pub(crate) lost: (Code, String),
 }
 
-pub(super) struct Stations<'a> {
+pub(crate) struct ExpectedHops<'a> {
     evidence: &'a Evidence,
-    pub(super) all: Vec<Station>,
+    pub(crate) all: Vec<ExpectedHop>,
 }
 
-impl<'a> Stations<'a> {
-    pub(super) fn new(evidence: &'a Evidence) -> Self {
+impl<'a> ExpectedHops<'a> {
+    pub(crate) fn new(evidence: &'a Evidence) -> Self {
         Self { evidence, all: Vec::new() }
     }
 
     fn add(&mut self, hop: pb::Hop, at: NodeId, lost: (Code, String), test: impl Fn(&pb::Sighting) -> bool + 'static) {
-        self.all.push(Station { hop, nodes: vec![at], test: Box::new(test), lost });
+        self.all.push(ExpectedHop { hop, nodes: vec![at], test: Box::new(test), lost });
     }
 
     /// How a host's kernel compares with its assignment.
-    pub(super) fn kernel(&self, node: NodeId) -> String {
+    pub(crate) fn kernel(&self, node: NodeId) -> String {
         let Some(report) = self.evidence.report(node).filter(|report| report.is_compared) else { return String::new() };
         // The lines with `#` are remarks about paths.
         match report.differences.iter().find(|line| !line.starts_with('#')) {
@@ -83,7 +84,7 @@ impl<'a> Stations<'a> {
         })
     }
 
-    pub(super) fn source(&mut self, route: &Route) {
+    pub(crate) fn source(&mut self, route: &Route) {
         let from = &route.from;
         let (workload, should) = (from.workload(), format!("{} sends the packet", from.name));
         let sent = move |it: &pb::Sighting| {
@@ -103,7 +104,7 @@ impl<'a> Stations<'a> {
 
     /// Where the policy judges the packet: on the host of `to`, or on that of the source if it leaves the network. The packet
     /// has passed if it is seen at the next place.
-    pub(super) fn policy(&mut self, ruling: &Ruling, from: &End, to: Option<&End>) {
+    pub(crate) fn policy(&mut self, ruling: &Ruling, from: &End, to: Option<&End>) {
         let (at, workload) = (to.unwrap_or(from), to.map(End::workload));
         let is = ruling.rule.clone().unwrap_or_else(|_| "no rule allows it".to_owned());
         let lost = match ruling.denial() {
@@ -123,7 +124,7 @@ impl<'a> Stations<'a> {
     }
 
     /// From the link of one container to that of another.
-    pub(super) fn across(&mut self, network: &Common, from: &End, to: &End, backend: Option<&Backend>) {
+    pub(crate) fn across(&mut self, network: &Common, from: &End, to: &End, backend: Option<&Backend>) {
         let (workload, name) = (to.workload(), &network.name);
         let arrives = move |it: &pb::Sighting| it.workload == workload && !it.is_outgoing;
         let delivers = format!("the bridge of {name} passes it to {}", to.name);
@@ -148,9 +149,9 @@ impl<'a> Stations<'a> {
             };
             self.inside_shoal("sandbox", from, format!("the bridge of {name} passes it to VXLAN"), in_sandbox(true));
             let address = backend.map(|it| it.address.to_string());
-            let entry =
+            let vtep =
                 address.and_then(|address| Some((self.evidence.report(from.node)?.vteps.get(&address), address)));
-            let is = match &entry {
+            let is = match &vtep {
                 Some((Some(vtep), address)) => format!("{address} is behind {vtep}"),
                 Some((None, address)) => format!("it has no entry for {address}"),
                 None => String::new(),
@@ -158,7 +159,7 @@ impl<'a> Stations<'a> {
             let tunnel = self.all.len();
             self.vxlan(vni, network.is_encrypted, from, to, in_sandbox(false));
             self.all[tunnel].hop.is = is;
-            if let Some((None, _)) = entry {
+            if let Some((None, _)) = vtep {
                 self.all[tunnel].lost =
                     (Code::KernelDiffers, format!("{} does not know where {} is", from.host, to.name));
             }
@@ -203,7 +204,7 @@ impl<'a> Stations<'a> {
     }
 
     /// From a container to the links of its host that lead to other machines.
-    pub(super) fn out(&mut self, route: &Route, to: Option<NodeId>) {
+    pub(crate) fn out(&mut self, route: &Route, to: Option<NodeId>) {
         let from = &route.from;
         if !route.leaves_through_host {
             return;
@@ -229,11 +230,11 @@ impl<'a> Stations<'a> {
     }
 
     /// To a link of one of these hosts.
-    pub(super) fn reach_hosts(&mut self, from: &End, to: &[&End]) {
+    pub(crate) fn reach_hosts(&mut self, from: &End, to: &[&End]) {
         let Some(first) = to.first().filter(|_| to.iter().all(|end| end.node != from.node)) else { return };
         let hosts =
             if to.iter().all(|end| end.node == first.node) { first.host.as_str() } else { "a host with a task" };
-        self.all.push(Station {
+        self.all.push(ExpectedHop {
             hop: hop(
                 "underlay",
                 if hosts == first.host { hosts } else { "" },
@@ -246,32 +247,32 @@ impl<'a> Stations<'a> {
     }
 
     /// From a port of a host to a backend, there or on another host.
-    pub(super) fn published(&mut self, route: &Route, entry: &End, backend: &Backend) {
+    pub(crate) fn published(&mut self, route: &Route, ingress: &End, backend: &Backend) {
         let (address, to) = (route.address.to_string(), &backend.end);
         let is_translated = move |it: &pb::Sighting| it.place() == Place::Host && it.is_outgoing && it.to != address;
-        let is_seated = route.relay.seated.contains(&to.node);
-        let how = if is_seated || to.node == entry.node { "" } else { ", with its own address as the client's" };
-        let should = format!("{} passes port {} on to {to}{how}", entry.host, route.port);
-        self.firewall(entry, should, &format!("connections to port {}", route.port), is_translated);
+        let is_in_mesh = route.mesh.peers.contains(&to.node);
+        let how = if is_in_mesh || to.node == ingress.node { "" } else { ", with its own address as the client's" };
+        let should = format!("{} passes port {} on to {to}{how}", ingress.host, route.port);
+        self.firewall(ingress, should, &format!("connections to port {}", route.port), is_translated);
         if let Some(last) = self.all.last_mut() {
             "port".clone_into(&mut last.hop.name);
         }
         let workload = to.workload();
         let arrives = move |it: &pb::Sighting| it.workload == workload && !it.is_outgoing;
-        if to.node == entry.node {
+        if to.node == ingress.node {
             return self.inside_shoal("backend", to, format!("its network passes it to {}", to.name), arrives);
         }
-        if is_seated {
+        if is_in_mesh {
             let link = format!("{}{:x}", LinkName::OWN_UPLINK, Vni::MESH.get());
             let unpacked = move |it: &pb::Sighting| it.place() == Place::Host && !it.is_outgoing && it.link == link;
-            self.vxlan(Vni::MESH, route.relay.is_encrypted, entry, to, unpacked);
+            self.vxlan(Vni::MESH, route.mesh.is_encrypted, ingress, to, unpacked);
         } else {
-            self.reach_hosts(entry, &route.backends.iter().map(|it| &it.end).collect::<Vec<_>>());
+            self.reach_hosts(ingress, &route.backends.iter().map(|it| &it.end).collect::<Vec<_>>());
         }
         self.firewall(
             to,
             format!("{} passes it to {}", to.host, to.name),
-            &format!("what {} passes on", entry.host),
+            &format!("what {} passes on", ingress.host),
             arrives,
         );
     }

@@ -8,16 +8,16 @@ use shoal_common::{
 use shoal_state::{Network, State};
 use std::net::IpAddr;
 
-use super::End;
+use super::end::End;
 
 /// What a network that enforces its policy says.
 #[derive(Debug, Clone)]
-pub(super) struct Ruling {
-    pub(super) network: String,
+pub(crate) struct Ruling {
+    pub(crate) network: String,
     /// The rule that allows the connection, or why none does.
-    pub(super) rule: Result<String, String>,
+    pub(crate) rule: Result<String, String>,
     /// Only a rule without a port allows pings.
-    pub(super) allows_pings: bool,
+    pub(crate) allows_pings: bool,
 }
 
 fn enforcing(state: &State, network: NetworkId) -> Option<&Network> {
@@ -30,7 +30,7 @@ fn rules<'a>(state: &'a State, of: &End) -> Option<&'a Allowed> {
 
 impl Ruling {
     /// For a connection within a network. `port`: `None` if the user has named none.
-    pub(super) fn within(
+    pub(crate) fn within(
         state: &State,
         network: NetworkId,
         from: &End,
@@ -49,7 +49,7 @@ impl Ruling {
     }
 
     /// For a connection that leaves by the default route. That is on the first network that has a way out for the family.
-    pub(super) fn outwards(state: &State, from: &End, to: IpAddr, port: ExposedPort) -> Option<Self> {
+    pub(crate) fn outwards(state: &State, from: &End, to: IpAddr, port: ExposedPort) -> Option<Self> {
         let networks = || from.endpoints.iter().filter_map(|it| state.networks.get(&it.network));
         if to.is_loopback() || networks().flat_map(Network::subnets).any(|subnet| subnet.net.contains(&to)) {
             return None;
@@ -77,13 +77,13 @@ impl Ruling {
     }
 
     /// The message of [`shoal_common::finding::Code::PolicyDenies`].
-    pub(super) fn denial(&self) -> Option<String> {
+    pub(crate) fn denial(&self) -> Option<String> {
         self.rule.as_ref().err().map(|why| format!("{} drops the packet; {why}", self.network))
     }
 }
 
 /// A port that a rule opens to the source. A trace without a port tries it, because the policy would drop one to a closed port.
-pub(super) fn open_port(state: &State, network: NetworkId, from: &End, to: &End, protocol: Protocol) -> Option<u16> {
+pub(crate) fn open_port(state: &State, network: NetworkId, from: &End, to: &End, protocol: Protocol) -> Option<u16> {
     let (allowed, client) = (rules(state, to)?, from.service.as_ref()?);
     enforcing(state, network).filter(|_| !allowed.admits(client, None))?;
     let mut ports = allowed.from.iter().filter(|rule| rule.service == *client).filter_map(|rule| rule.port);
@@ -91,7 +91,7 @@ pub(super) fn open_port(state: &State, network: NetworkId, from: &End, to: &End,
 }
 
 /// The resolver asks the servers of `--dns` from the container's namespace. Says why it reaches none of them.
-pub(super) fn closed_name_servers(state: &State, from: &End) -> Option<String> {
+pub(crate) fn closed_name_servers(state: &State, from: &End) -> Option<String> {
     let port = ExposedPort { number: 53, protocol: Protocol::Udp };
     let denials = from.name_servers.iter().map(|server| Ruling::outwards(state, from, *server, port)?.denial());
     denials.collect::<Option<Vec<_>>>()?.into_iter().next()

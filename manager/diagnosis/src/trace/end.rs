@@ -1,35 +1,34 @@
 //! The ends of a trace. Pure.
 
-use shoal_common::{Invalid, Name, NodeId, WorkloadId, container::Networking, service::ContainerSpec, task::Endpoint};
+use shoal_common::{
+    Invalid, Name, NodeId, WorkloadId, container::Networking, service::ContainerSpec, task::Endpoint, user::Right,
+};
 use shoal_state::{Container, Object, Rejection, Rights, State, Task};
 use std::{fmt, net::IpAddr};
 
-use crate::api::{find, status::Refusal, view::host_name};
-
 /// A task, a container or a host.
 #[derive(Debug, Clone)]
-pub(crate) struct End {
-    pub(super) name: String,
-    pub(super) node: NodeId,
-    pub(super) host: String,
-    pub(super) vtep: String,
+pub struct End {
+    pub(crate) name: String,
+    pub node: NodeId,
+    pub(crate) host: String,
+    pub(crate) vtep: String,
     /// `None`: a host.
-    pub(super) id: Option<WorkloadId>,
+    pub(crate) id: Option<WorkloadId>,
     /// That of the task whose network namespace it has.
-    pub(super) service: Option<Name>,
+    pub(crate) service: Option<Name>,
     /// The workload whose network namespace it has. `None`: the host's.
-    pub(super) namespace: Option<WorkloadId>,
-    pub(super) endpoints: Vec<Endpoint>,
+    pub(crate) namespace: Option<WorkloadId>,
+    pub(crate) endpoints: Vec<Endpoint>,
     /// It may have a firewall of its own.
-    pub(super) may_filter: bool,
+    pub(crate) may_filter: bool,
     /// Those of `--dns`.
-    pub(super) name_servers: Vec<IpAddr>,
+    pub(crate) name_servers: Vec<IpAddr>,
 }
 
 impl End {
-    pub(super) fn of_node(state: &State, node: NodeId) -> Self {
-        let (host, vtep) =
-            (host_name(state, Some(node)), state.nodes.get(&node).map(|it| it.description.vtep.to_string()));
+    pub fn of_node(state: &State, node: NodeId) -> Self {
+        let (host, vtep) = (state.hostname(node), state.nodes.get(&node).map(|it| it.description.vtep.to_string()));
         Self {
             name: host.clone(),
             node,
@@ -48,7 +47,7 @@ impl End {
         Self { may_filter: self.may_filter || spec.may_filter(), name_servers: spec.dns.servers.clone(), ..self }
     }
 
-    pub(super) fn of_task(state: &State, task: &Task) -> Option<Self> {
+    pub(crate) fn of_task(state: &State, task: &Task) -> Option<Self> {
         let namespace = Some(task.id).filter(|_| !task.spec.container.tuning.host.network);
         let endpoints = task.endpoints.clone();
         let may_filter = task.spec.sidecars.iter().any(|sidecar| sidecar.container.may_filter());
@@ -60,7 +59,7 @@ impl End {
         )
     }
 
-    pub(super) fn of_container(state: &State, container: &Container) -> Self {
+    pub(crate) fn of_container(state: &State, container: &Container) -> Self {
         let host = Self::of_node(state, container.node);
         let stack = match container.spec.networking {
             Networking::Host => host,
@@ -76,10 +75,7 @@ impl End {
     }
 
     /// The source that a user has named. Of containers with one name, that on `here` comes first.
-    pub(crate) fn find(state: &State, rights: Rights<'_>, name: &str, here: NodeId) -> Result<Self, Refusal> {
-        if let Some(node) = name.strip_prefix("node:") {
-            return Ok(Self::of_node(state, find::node(state, node)?.id));
-        }
+    pub fn find(state: &State, rights: Rights<'_>, name: &str, here: NodeId) -> Result<Self, Rejection> {
         let id = name.parse::<WorkloadId>().ok();
         let service = state.find_service(name.split('.').next().unwrap_or(name)).filter(|it| rights.sees(*it));
         let named = service
@@ -101,7 +97,7 @@ impl End {
         match task.and_then(|task| Self::of_task(state, task)).or_else(container) {
             Some(end) => Ok(end),
             None if tasks.is_empty() && containers.is_empty() && service.is_none() => {
-                Err(Rejection::NotFound { kind: "service, task or container".into(), name: name.to_owned() }.into())
+                Err(Rejection::NotFound { kind: "service, task or container".into(), name: name.to_owned() })
             }
             None => {
                 Err(Invalid::new("from", name, "something that runs: packets leave from its network namespace").into())
@@ -109,8 +105,17 @@ impl End {
         }
     }
 
+    /// Checks that the caller may send packets from here to any address. A viewer may only trace between objects that it sees,
+    /// because calling other machines needs the same right as running a program at the source.
+    pub fn may_send_anywhere(&self, rights: Rights<'_>) -> Result<(), Rejection> {
+        match self.id {
+            Some(id) => rights.may_enter(id),
+            None => rights.need(Right::Host, Object::All, &"a trace from a host to anything but a published port"),
+        }
+    }
+
     /// On the wire, 0 stands for the host's own namespace.
-    pub(super) fn workload(&self) -> u64 {
+    pub fn workload(&self) -> u64 {
         self.namespace.map_or(0, |id| id.0)
     }
 }

@@ -1,0 +1,46 @@
+//! Counts the slots of a service, for the figures that users see, such as `2/3`.
+
+use shoal_common::{
+    node::{Availability, Liveness},
+    service::{Mode, ServiceSpec},
+    task::{DesiredState, Slot, TaskState},
+};
+use shoal_state::{Node, Service, State, Task};
+use std::collections::BTreeSet;
+
+use crate::scheduler::filter::unmet;
+
+/// How many tasks the service should have. For a global service: the nodes that get a task now, and those that keep
+/// theirs while they are paused or have not sent a heartbeat yet.
+pub fn wanted_slots(state: &State, service: &Service) -> u32 {
+    match service.spec.mode {
+        _ if service.waits_for_its_time() => 0,
+        // The slots of its last run, whatever its scale is now.
+        _ if service.rests() => {
+            let of_run = state.tasks_of_service(service.id).filter(|task| task.spec_version == service.spec_version);
+            of_run.filter(|t| t.desired == DesiredState::Running).map(|t| t.slot).collect::<BTreeSet<_>>().len() as u32
+        }
+        Mode::Replicated { replicas } => replicas,
+        Mode::Global => {
+            let live: BTreeSet<Slot> =
+                state.tasks_of_service(service.id).filter(|t| t.is_live()).map(|t| t.slot).collect();
+            state.nodes.values().filter(|n| has_place(n, &service.spec, &live)).count() as u32
+        }
+    }
+}
+
+/// How many slots of a job are complete.
+pub fn completed_slots(state: &State, service: &Service) -> u32 {
+    let is_complete =
+        |task: &&Task| task.status.state == TaskState::Complete && task.spec_version == service.spec_version;
+    let tasks = service.spec.job.as_ref().map(|_| state.tasks_of_service(service.id).filter(is_complete));
+    tasks.into_iter().flatten().map(|task| task.slot).collect::<BTreeSet<_>>().len() as u32
+}
+
+fn has_place(node: &Node, spec: &ServiceSpec, live: &BTreeSet<Slot>) -> bool {
+    let keeps = node.availability != Availability::Drain
+        && node.liveness != Liveness::Down
+        && live.contains(&Slot::Node(node.id));
+    let gets_one = node.is_schedulable() && node.description.runs_any(&spec.placement.platforms);
+    (gets_one || keeps) && unmet(node, &spec.placement).is_none()
+}

@@ -1,0 +1,25 @@
+//! What is wrong with a cluster, and why. Everything here is a pure function: the manager gathers the facts, and this crate
+//! judges them.
+//!
+//! - [`findings`] and [`overview`] read a [`ClusterSnapshot`]. They serve `shoal doctor`, `shoal ui` and the metrics.
+//! - [`trace`] predicts the path of a packet, and names the hop at which it was lost.
+//! - [`floating`] and [`policy`] explain the state of floating addresses and of network policies.
+//!
+//! The inputs from hosts and the results are protobuf messages, because nothing stores them and no decision reads them. A
+//! result contains only what the caller's rights let it see.
+
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+pub mod findings;
+#[cfg(test)]
+mod fixture;
+pub mod floating;
+pub mod overview;
+pub mod policy;
+mod show;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+pub mod trace;
+
+pub use snapshot::ClusterSnapshot;

@@ -1,0 +1,6 @@
+//! What users should know about the policy of a network: the rules that it lacks, and what it does not cover.
+
+mod learned;
+pub mod warnings;
+
+pub use learned::{Learned, missing};

@@ -1,0 +1,38 @@
+//! The input of findings and of the overview.
+
+use shoal_common::{NodeId, Timestamp, node::Liveness};
+use shoal_proto::pb;
+use shoal_state::State;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+/// All that one manager can learn about its cluster at one moment, with or without a quorum. It has nothing to do with
+/// Raft's snapshots.
+#[derive(Debug)]
+pub struct ClusterSnapshot {
+    pub state: Arc<State>,
+    pub now: Timestamp,
+    /// The manager that has taken the snapshot.
+    pub here: NodeId,
+    pub leader: Option<NodeId>,
+    pub voters: BTreeSet<NodeId>,
+    pub has_quorum: bool,
+    /// The managers that take no part in Raft, each with the reason.
+    pub missing: BTreeMap<NodeId, String>,
+    pub health_reports: BTreeMap<NodeId, pb::HeardCheckup>,
+    /// Whether the disk with this manager's log is full.
+    pub is_log_full: bool,
+}
+
+impl ClusterSnapshot {
+    pub(crate) fn is_up(&self, node: NodeId) -> bool {
+        self.state.nodes.get(&node).is_some_and(|node| node.liveness != Liveness::Down)
+    }
+
+    /// Returns `None` for a host that is down, because its last report is out of date.
+    pub(crate) fn health_report(&self, node: NodeId) -> Option<&pb::Checkup> {
+        self.health_reports.get(&node).filter(|_| self.is_up(node))?.checkup.as_ref()
+    }
+}
