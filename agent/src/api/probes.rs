@@ -1,4 +1,4 @@
-//! The `NodeProbes` service: this host's part of a trace. Only managers get here ([`shoal_proto::Who`]).
+//! The `NodeProbes` service, which does this host's part of a trace. Only managers may call it ([`shoal_proto::Who`]).
 
 use futures::{
     FutureExt as _, StreamExt as _,
@@ -28,12 +28,12 @@ use crate::{
     probes::{capture::PacketCapture, health_report::upstream, namespace, send::Probe},
 };
 
-/// Longer than the resolver waits for upstream servers.
+/// How long a name lookup may take. It is longer than the resolver waits for upstream servers.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 const CAPTURE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Traces that a host watches at a time. Each makes the kernel run a filter on every packet.
+/// How many packet captures may run at a time. Each makes the kernel run a filter on every packet.
 const MAX_CAPTURES: usize = 16;
-/// Targets of a probe, and namespaces of a capture.
+/// How many targets one probe request may have, and how many namespaces one capture may watch.
 const MAX: usize = 32;
 
 pub fn probes_service(host: Host) -> Boxed<node_probes_server::NodeProbesServer<Probes>> {
@@ -74,7 +74,7 @@ impl Probes {
     }
 }
 
-/// The error is the `failure` of the reply.
+/// Resolves a name as a container does. The error is the `failure` of the reply.
 async fn ask_resolver(ns: NetNs, name: &str) -> Result<Vec<IpAddr>, &'static str> {
     let (way, server) = (Inside(ns), (RESOLVER_ADDRESS, 53).into());
     for is_v6 in [false, true] {

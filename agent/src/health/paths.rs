@@ -10,13 +10,14 @@ use shoal_common::{
 use shoal_proto::pb::{self, probe_result::Outcome};
 use std::{collections::BTreeMap, net::IpAddr};
 
-/// Other hosts on one network.
+/// How many other hosts are probed on one network.
 const PEERS: usize = 3;
-/// Over all networks. A host with more networks than that probes the oldest.
+/// How many paths are probed on all networks together. A host with more networks probes only the oldest ones.
 const PATHS: usize = 24;
-/// The endpoints of a network among which peers are chosen, so that the cost does not grow with the network.
+/// Peers are chosen among this many endpoints of a network, so that the cost does not grow with the network.
 const WINDOW: usize = 256;
-/// Rounds in a row. Fewer may have met a task that was just ending, or a host that did not know the source yet.
+/// A path counts as broken after this many failed rounds in a row. A single probe may meet a task that is just ending,
+/// or a host that does not know the source yet.
 const FAILURES: u32 = 3;
 
 type Key = (NetworkId, NodeId);
@@ -35,7 +36,8 @@ struct Watched {
     path: Path,
     failures: u32,
     has_passed: bool,
-    /// With the sizes at that time, so that the condition stays the same.
+    /// The code, the largest size that passed, and the MTU. The sizes are those of the first failure, so that the
+    /// condition does not change with each round.
     fault: Option<(Code, u32, u32)>,
 }
 
@@ -46,14 +48,15 @@ fn answers(row: &EndpointAssignment) -> bool {
     row.serving && !row.may_filter
 }
 
-/// A policy drops probes like any other packet of their container.
+/// A network that enforces its policy would drop the probes, like any other packet of their container.
 fn carries_probes(network: &NetworkAssignment) -> bool {
     matches!(network.kind, NetworkKind::Overlay { .. }) && network.policy != PolicyMode::Enforce
 }
 
 impl Paths {
-    /// From this host's oldest endpoint on each overlay to the hosts of the endpoints that follow it. So the paths of all hosts
-    /// form a ring. `is_wired`: whether a workload has its network.
+    /// Chooses the paths of the next round. On each overlay, they lead from this host's oldest endpoint to the hosts of
+    /// the next younger endpoints, so the paths of all hosts form a ring. `is_wired` says whether a workload's network
+    /// is set up.
     pub(crate) fn choose(&self, assignment: &Assignment, is_wired: impl Fn(WorkloadId) -> bool) -> Vec<Path> {
         let mut sources = BTreeMap::new();
         let mut local: Vec<WorkloadId> = assignment.tasks.keys().chain(assignment.containers.keys()).copied().collect();
@@ -120,7 +123,7 @@ impl Paths {
         }
     }
 
-    /// Those that have passed or are broken.
+    /// Lists the paths whose result is known: they have passed, or count as broken.
     pub(crate) fn probed(&self) -> Vec<pb::ProbedPath> {
         let known = self.0.iter().filter(|(_, it)| it.has_passed || it.fault.is_some());
         let code = |it: &Watched| it.fault.map(|(code, ..)| code.to_string()).unwrap_or_default();
@@ -157,7 +160,7 @@ mod tests {
     use crate::fixture;
     use std::sync::Arc;
 
-    /// Task 1 is here, and each further endpoint on a host of its own.
+    /// Task 1 runs on this host, and each further endpoint is on a host of its own.
     fn with_peers(peers: u64) -> Assignment {
         let mut assignment = fixture::assignment(1, &[1]);
         let rows = assignment.endpoints.get_mut(&fixture::NETWORK).unwrap();

@@ -1,4 +1,4 @@
-//! Watches the packets of one trace pass, and reads what the kernel has on their way.
+//! Captures the packets of one trace, and reads the kernel state that decides where they go.
 
 use nix::sys::socket::{LinkAddr, recvfrom};
 use shoal_common::{NetworkId, WorkloadId, finding::Code};
@@ -13,15 +13,16 @@ use tokio::time::timeout;
 use super::{health_report::paused, namespace, packet};
 use crate::Host;
 
-/// ETH_P_ALL, in network order: such a socket sees a packet before any firewall does, and after all of them.
+/// `ETH_P_ALL` in network byte order. Such a socket sees incoming packets before any firewall, and outgoing ones after
+/// all.
 const ALL_PROTOCOLS: i32 = 3_u16.to_be() as i32;
 /// PACKET_OUTGOING of packet(7).
 const OUTGOING: u8 = 4;
 /// PACKET_OTHERHOST: a frame for another MAC address. Outside of a sandbox, the kernel discards it.
 const FOR_ANOTHER: u8 = 3;
-/// Packets that are read in one namespace, and sockets that are listed for one workload.
+/// How many packets are read in one namespace, and how many sockets are listed for one workload.
 const MAX: usize = 1024;
-/// For the reconciler, which may be in a long pass.
+/// How long to wait for the reconciler, which may be in a long pass.
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Tap {
@@ -43,7 +44,7 @@ fn workload(id: u64) -> Option<WorkloadId> {
 }
 
 impl PacketCapture {
-    /// A namespace that does not exist sees nothing.
+    /// Starts capturing in the requested namespaces. It skips those that do not exist.
     pub(crate) async fn open(host: Host, asked: pb::WitnessRequest) -> io::Result<Self> {
         let first_port = u16::try_from(asked.first_port).map_err(io::Error::other)?;
         let sandboxes = asked.networks.iter().map(|id| (ListenAddress::Sandbox, Ns::Sandbox(NetworkId(*id))));
@@ -58,19 +59,19 @@ impl PacketCapture {
             let socket = ns.socket(Domain::PACKET, Type::DGRAM, Some(ALL_PROTOCOLS.into())).await?;
             socket.attach_filter(&packet::filter(first_port))?;
             let tap = Tap { place, workload, socket, links: ns.links().await? };
-            // What came before the filter may have filled the socket.
+            // Discard the packets that arrived before the filter was attached: they may have filled the socket.
             tap.sightings(first_port, 0);
             taps.push(tap);
         }
         Ok(Self { host, asked, first_port, taps })
     }
 
-    /// What was seen until `ended`.
+    /// Waits for `ended`, and returns what was captured until then.
     pub(crate) async fn report(self, ended: impl Future<Output = ()>) -> pb::WitnessReply {
         let (mut reply, ()) = tokio::join!(self.inspect(), ended);
         let vxlan_port = self.host.assignment().node.as_ref().map_or(0, |node| node.data_path_port);
         reply.sightings = self.taps.iter().flat_map(|tap| tap.sightings(self.first_port, vxlan_port)).collect();
-        // To close a packet socket, the kernel waits for a grace period of RCU.
+        // Closing a packet socket blocks for an RCU grace period, so another thread does it.
         drop(tokio::task::spawn_blocking(move || drop(self.taps)));
         reply
     }
@@ -124,13 +125,13 @@ impl PacketCapture {
     }
 }
 
-/// Without the sockets of the resolver.
+/// Lists the listening sockets of a namespace, except those of the resolver.
 pub(super) async fn listening(ns: &NetNs, is_udp: bool) -> io::Result<Vec<SocketAddr>> {
     Ok(ns.listening(is_udp).await?.into_iter().filter(|at| at.ip() != RESOLVER_ADDRESS).collect())
 }
 
 impl Tap {
-    /// Empties the socket. Equal sightings count once.
+    /// Reads all packets that wait in the socket. Equal sightings are reported once.
     fn sightings(&self, first_port: u16, vxlan_port: u16) -> Vec<pb::Sighting> {
         let (mut found, mut buffer) = (Vec::new(), [0; packet::CAPTURED_BYTES]);
         for _ in 0..MAX {

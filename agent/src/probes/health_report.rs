@@ -1,4 +1,5 @@
-//! The loop in which a host examines itself: its paths, its upstream resolver, its ports and its containers. It repairs nothing.
+//! The loop in which a host checks its paths, its upstream name servers, its ports and its containers. It repairs
+//! nothing.
 
 use futures::future::{join_all, select_ok};
 use nix::net::if_::if_nametoindex;
@@ -25,21 +26,21 @@ use crate::{
 };
 
 const ROUND: Duration = Duration::from_secs(4);
-/// Sockets and cgroups are read in every so many rounds: a look at the listeners walks a table of the whole kernel.
+/// Containers are checked only in every third round, because listing their sockets walks a table of the whole kernel.
 const CONTAINERS_EVERY: u32 = 3;
-/// How long a program may take to listen.
+/// How long a program may take after its start to listen at its ports.
 const START: Duration = Duration::from_secs(10);
 /// A port at which nothing listens, so that the kernel answers and no program notices.
 pub(crate) const CLOSED_PORT: u16 = 1;
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(3);
-/// Rounds in a row without an answer.
+/// After this many rounds in a row without an answer, the upstream name servers count as down.
 const UPSTREAM_FAILURES: u32 = 3;
 const MAX_CONDITIONS: usize = 64;
 
-/// Never ends.
+/// Keeps the host's health report up to date. Never returns.
 pub(crate) async fn run(host: Host, converged: watch::Receiver<Converged>) {
     let (mut paths, mut upstream_failures, mut of_containers) = (Paths::default(), 0, Vec::new());
-    // Hosts that start together do not probe together.
+    // The random delay keeps hosts that start together from probing at the same moment.
     sleep(ROUND.mul_f64(rand::random())).await;
     for round in (0..CONTAINERS_EVERY).cycle() {
         let (next, assignment) = (Instant::now() + ROUND, host.assignment());
@@ -72,7 +73,8 @@ pub(crate) async fn upstream(host: &Host) -> Vec<SocketAddr> {
     upstream_servers(&text, |link| if_nametoindex(link).ok())
 }
 
-/// They are asked only once a container has needed them: a cluster without a way out has no fault.
+/// Returns the upstream name servers if none of them answers. They are checked only after a container has needed them,
+/// because a cluster without access to the outside has no fault.
 async fn silent_upstream(host: &Host, assignment: &Assignment) -> Option<Vec<SocketAddr>> {
     let has_containers = !assignment.tasks.is_empty() || !assignment.containers.is_empty();
     let counts = if has_containers { host.name_counts().await } else { Counts::default() };
@@ -116,7 +118,8 @@ async fn examine_containers(host: &Host, assignment: &Assignment) -> Vec<Workloa
                 continue;
             }
             let Ok(sockets) = listening(&ns, protocol == Protocol::Udp).await else { continue };
-            // Programs that open ports of a range on demand publish many. One sentence stands for all.
+            // Some programs publish a range of ports and open them on demand, so only the first closed port is
+            // reported.
             let deaf = ports.iter().find_map(|port| unheard(*port, protocol, &sockets));
             found.extend(deaf.map(|condition| WorkloadCondition::of_container(id, condition)));
         }
@@ -124,7 +127,7 @@ async fn examine_containers(host: &Host, assignment: &Assignment) -> Vec<Workloa
     found
 }
 
-/// The ports of a workload to which ports of hosts lead.
+/// The container ports of a workload to which published ports lead.
 fn published(assignment: &Assignment, id: WorkloadId) -> BTreeSet<(Protocol, u16)> {
     let inner = |port: &PublishedPort| (port.protocol, port.container_port);
     let mut ports: BTreeSet<_> =

@@ -1,8 +1,8 @@
-//! Real packets: those of a trace, and those with which a host watches its own paths.
+//! Sends and captures real packets: those of a trace, and those with which a host checks its paths to other hosts.
 //!
-//! Probes leave from the network namespace of a container, and the kernel of another one answers them. So they take the way of
-//! real traffic, and need no program in an image and no daemon on the other host. They use nothing but sockets, which end with
-//! this process.
+//! A probe leaves from the network namespace of one container, and the kernel answers it in another. So it takes the
+//! same path as real traffic, and needs no program in the image and no daemon on the other host. Probes use only
+//! sockets, so they leave nothing behind when this process ends.
 
 pub(crate) mod capture;
 pub(crate) mod health_report;
@@ -15,7 +15,7 @@ use shoal_plan::Ns;
 
 use crate::{Host, containers};
 
-/// `None`: the host's own.
+/// Opens the network namespace of a workload, or that of the host for `None`.
 pub(crate) fn namespace(host: &Host, workload: Option<WorkloadId>) -> Result<NetNs, shoal_kernel::Error> {
     host.kernel().netns(workload.map_or(Ns::Host, |id| containers::ns(&host.assignment(), id)))
 }

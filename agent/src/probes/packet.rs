@@ -3,11 +3,11 @@
 use socket2::SockFilter;
 use std::net::IpAddr;
 
-/// A trace has so many source ports, from a multiple of this number on.
+/// How many source ports one trace has. The first of them is a multiple of this number.
 const PORTS: u16 = 32;
-/// Enough for the ports of IPv6 in VXLAN in IPv6.
+/// How much of a packet is captured. It reaches the ports even of IPv6 inside VXLAN inside IPv6.
 pub(super) const CAPTURED_BYTES: usize = 128;
-/// UDP, VXLAN and Ethernet.
+/// The size of the UDP, VXLAN and Ethernet headers before an inner packet.
 const ENCAPSULATION_BYTES: usize = 8 + 8 + 14;
 const TCP: u8 = 6;
 const UDP: u8 = 17;
@@ -21,12 +21,12 @@ pub(super) struct Traced {
     pub(super) to: IpAddr,
 }
 
-/// A classic BPF program that passes what has a port of the trace where plain or encapsulated packets have ports. Without it,
+/// Builds a classic BPF program that passes only plain or encapsulated packets with a port of the trace. Without it,
 /// the traffic of a busy host would fill the socket first.
 pub(super) fn filter(first_port: u16) -> Vec<SockFilter> {
     // BPF_LD|BPF_H|BPF_ABS, BPF_ALU|BPF_AND|BPF_K, BPF_JMP|BPF_JEQ|BPF_K and BPF_RET|BPF_K of linux/bpf_common.h.
     let [load, and, equals, done] = [0x28, 0x54, 0x15, 0x06];
-    // In rising order: a load behind the end of a packet refuses it.
+    // The offsets must rise, because a load beyond the end of a packet rejects that packet.
     let offsets = [20, 40, 70, 90, 110].into_iter().flat_map(|source| [source, source + 2]);
     let test = |offset| {
         [
@@ -39,7 +39,7 @@ pub(super) fn filter(first_port: u16) -> Vec<SockFilter> {
     offsets.flat_map(test).chain([SockFilter::new(done, 0, 0, 0)]).collect()
 }
 
-/// `packet` begins with its IP header.
+/// Parses a packet if it belongs to the trace. `packet` begins with its IP header.
 pub(super) fn traced(packet: &[u8], first_port: u16, vxlan_port: u16) -> Option<Traced> {
     let (protocol, to, rest) = ip(packet)?;
     let port = |at: usize| Some(u16::from_be_bytes(*rest.get(at..)?.first_chunk()?));
@@ -53,7 +53,7 @@ pub(super) fn traced(packet: &[u8], first_port: u16, vxlan_port: u16) -> Option<
     Some(Traced { port, is_answer: port != source, is_encapsulated: false, to })
 }
 
-/// The protocol, the destination and the payload.
+/// Returns the protocol, the destination and the payload of an IP packet.
 fn ip(packet: &[u8]) -> Option<(u8, IpAddr, &[u8])> {
     let first = *packet.first()?;
     match first >> 4 {
@@ -69,10 +69,10 @@ fn ip(packet: &[u8]) -> Option<(u8, IpAddr, &[u8])> {
     }
 }
 
-/// An echo request that has `bytes` with its IP header. Its sequence number is that size.
+/// Builds an echo request whose size, with the IP header, is `bytes`. That size is also its sequence number.
 pub(super) fn echo(is_v4: bool, id: u16, bytes: u16) -> Vec<u8> {
     let (kind, header): (u16, u16) = if is_v4 { (8 << 8, 20) } else { (128 << 8, 40) };
-    // The rest is zeros, which add nothing (RFC 1071). For IPv6 the kernel writes the checksum.
+    // The payload is zeros, which do not change the checksum (RFC 1071). For IPv6, the kernel writes the checksum.
     let sum = [id, bytes].into_iter().fold(kind, |sum, word| {
         let (sum, carry) = sum.overflowing_add(word);
         sum + u16::from(carry)
@@ -82,7 +82,7 @@ pub(super) fn echo(is_v4: bool, id: u16, bytes: u16) -> Vec<u8> {
     echo
 }
 
-/// The size of the request that this answers. A raw socket shows the IP header only for IPv4.
+/// Returns the size of the echo request that this packet answers. A raw socket includes the IP header only for IPv4.
 pub(super) fn echoed(is_v4: bool, id: u16, received: &[u8]) -> Option<u16> {
     let (kind, icmp) = if is_v4 { (0, ip(received)?.2) } else { (129, received) };
     let [found, _, _, _, a, b, c, d] = *icmp.first_chunk()?;

@@ -16,29 +16,29 @@ use tokio::{
 
 use super::packet;
 
-/// TCP repeats its first packet after a second.
+/// How long to wait for a connection. It allows for one retransmission of the SYN, which TCP sends after a second.
 const TCP_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Most servers do not answer an empty datagram, so a healthy trace waits this long.
 const UDP_TIMEOUT: Duration = Duration::from_millis(400);
-/// For the first pings, and for the second attempt with more sizes.
+/// How long to wait for the first pings, and for the second attempt, which tries more sizes.
 const PING_TIMEOUT: [Duration; 2] = [Duration::from_millis(400), Duration::from_millis(1000)];
 const SMALL_BYTES: u16 = 84;
-/// The MTU of loopback is more than a packet can have.
+/// The largest ping that is sent. The MTU of loopback is larger than an IP packet can be.
 const MAX_BYTES: u16 = 65_000;
-/// Messages that are read at a time. The socket also gets a container's own ICMP from that address.
+/// How many messages are read at a time. The socket also gets the container's own ICMP traffic from that address.
 const READS: usize = 256;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Probe {
     pub(crate) to: SocketAddr,
     pub(crate) is_udp: bool,
-    /// 0: any.
+    /// With 0, the kernel chooses the port.
     pub(crate) source_port: u16,
     pub(crate) tries_sizes: bool,
 }
 
 impl Probe {
-    /// A TCP connection is closed at once, and a datagram is empty.
+    /// Sends the probe: a TCP connection that is closed at once, or an empty datagram.
     pub(crate) async fn send(self, from: &NetNs) -> pb::ProbeResult {
         let sizes = async { if self.tries_sizes { sizes(from, self.to.ip()).await.ok() } else { None } };
         let mut begun = Instant::now();
@@ -80,8 +80,8 @@ impl Probe {
     }
 }
 
-/// The MTU of the route, and the largest ping that came back. If a router says that the first one is too large, the kernel splits
-/// the second: such a path works.
+/// Returns the MTU of the route, and the size of the largest ping that came back. If a router reports that the first
+/// attempt is too large, the kernel fragments the second one, so such a path counts as working.
 async fn sizes(from: &NetNs, to: IpAddr) -> io::Result<(u16, u16)> {
     let (is_v4, id, at) = (to.is_ipv4(), rand::random(), SocketAddr::new(to, 0));
     let icmp = if is_v4 { Protocol::ICMPV4 } else { Protocol::ICMPV6 };
@@ -94,12 +94,12 @@ async fn sizes(from: &NetNs, to: IpAddr) -> io::Result<(u16, u16)> {
     let (mut largest, mut buffer) = (0, [0; packet::CAPTURED_BYTES]);
     for (sizes, patience) in [vec![mtu], ladder].into_iter().zip(PING_TIMEOUT) {
         for bytes in sizes {
-            // A packet that cannot be sent gets no answer.
+            // A packet that cannot be sent counts as lost.
             let _ = socket.send(&packet::echo(is_v4, id, bytes));
         }
         let (end, mut pause) = (Instant::now() + patience, Duration::from_millis(1));
         loop {
-            // The last read comes after the end, so a busy daemon misses no answer.
+            // Read once more after the deadline, so that a busy daemon misses no answer.
             let is_last = Instant::now() >= end;
             for _ in 0..READS {
                 match (&socket).read(&mut buffer) {

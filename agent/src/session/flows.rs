@@ -1,4 +1,5 @@
-//! Tells the managers who connects to whom on the networks that learn. Other networks cost nothing here.
+//! Reports to the managers which flows this host observes on networks in the mode `learn`. Other networks cost nothing
+//! here.
 
 mod learner;
 
@@ -19,13 +20,14 @@ use super::deadline;
 use crate::{Host, files::ManagerClient};
 use learner::Learner;
 
-/// The kernel forgets a connection 10 s after a reset.
+/// How often the tracked connections are read. The kernel forgets a connection 10 s after a reset.
 const ROUND: Duration = Duration::from_secs(3);
-/// A network may have begun to learn again between two assignments. Managers write nothing for what they know.
+/// How often all flows are reported again, because a network may have restarted its learning between two assignments.
+/// Managers do not log flows that they already know.
 const REPEAT: Duration = Duration::from_secs(60);
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Never ends.
+/// Reads and reports flows for as long as the session runs. Never returns.
 pub(super) async fn run(
     host: &Host,
     mut assignments: watch::Receiver<Arc<Assignment>>,
@@ -51,7 +53,7 @@ pub(super) async fn run(
         for (network, learner) in &mut learners {
             match host.kernel().connections(*network).await {
                 Ok(connections) => {
-                    // A task may have come while the kernel was read.
+                    // A task may have started while the connections were read.
                     learner.follow(&host.assignment(), *network);
                     learner.note(&connections);
                 }
@@ -63,7 +65,7 @@ pub(super) async fn run(
     }
 }
 
-/// What a manager has not accepted is sent again in the next round.
+/// Sends the new flows. Those that the manager does not accept are sent again in the next round.
 async fn report(client: ManagerClient, learners: &mut BTreeMap<NetworkId, Learner>) {
     let Some(mut client) = client else { return };
     for (network, learner) in learners {

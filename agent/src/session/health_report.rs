@@ -1,4 +1,5 @@
-//! The health report that goes with some heartbeats. Managers keep it in memory, so each session begins with one.
+//! Decides which heartbeats carry a health report. Managers keep reports only in memory, so each session begins with
+//! one.
 
 use shoal_common::Timestamp;
 use shoal_proto::pb;
@@ -9,7 +10,8 @@ use crate::Host;
 
 const REPEAT: Duration = Duration::from_secs(10);
 
-/// The last one of this session, without its figures.
+/// When this session last sent a report, and its paths and conditions. The clock and the disk always differ, so they
+/// are left out.
 #[derive(Debug, Default)]
 pub(super) struct LastHealthReport(Option<(Instant, pb::Checkup)>);
 

@@ -1,7 +1,7 @@
-//! `support`: one file for a bug report.
+//! The command `support`, which writes one file for a bug report.
 //!
-//! It is made only of answers that have no spec in them. So no environment, argument, label, secret, config, token or log line
-//! can get into it.
+//! The file contains only answers that have no spec in them. So no environment, argument, label, secret, config, token
+//! or log line can get into it.
 
 use futures::TryStreamExt as _;
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ const MAX_EVENTS: usize = 5000;
 pub(super) async fn run(client: &Client, a: &Support) -> Result<(), Failure> {
     let findings = super::doctor::examine(client).await?;
     let (host, overview, nodes, events) = tokio::join!(host(client), overview(client), nodes(client), events(client));
-    // A bundle is needed most when some calls fail.
+    // A failed call is recorded in the bundle, because that is when a bundle is needed most.
     let part = |part: Result<Value, Status>| part.unwrap_or_else(|status| json!({ "Error": status.message() }));
     let bundle = json!({
         "Format": 1,
@@ -78,7 +78,7 @@ async fn events(client: &Client) -> Result<Value, Status> {
     let request = pb::WatchEventsRequest { after: 0, since_ms, until_ms: now().0 };
     let replies: Vec<_> = client.hosts().watch_events(request).await?.into_inner().try_collect().await?;
     let events: Vec<pb::Event> = replies.into_iter().flat_map(|reply| reply.events).collect();
-    // Attributes contain labels.
+    // The attributes of an event are left out, because they contain labels.
     let shown = |it: &pb::Event| json!({ "TimeMs": it.time_ms, "Kind": it.kind, "Name": it.name, "Action": it.action });
     Ok(events[events.len().saturating_sub(MAX_EVENTS)..].iter().map(shown).collect())
 }

@@ -1,4 +1,4 @@
-//! `trace`.
+//! The command `trace`.
 
 use shoal_client::{Client, state::HopState};
 use shoal_flags::args::diagnosis::Trace;
@@ -11,7 +11,7 @@ use crate::{
     out,
 };
 
-/// A longer name of a host gets a line of its own width.
+/// The column of hosts is at most this wide. A longer name shifts only its own line.
 const HOST_COLUMNS: usize = 16;
 
 pub(super) async fn run(client: &Client, a: &Trace) -> Result<ExitCode, Failure> {

@@ -1,7 +1,8 @@
-//! `ui`: serves a page on loopback, and answers its questions through the user's own connection to the cluster.
+//! The command `ui`. It serves a page on loopback, and answers the page's requests through the user's own connection to
+//! the cluster.
 //!
-//! Other users of the machine, and any website, can send requests to that port. So each path begins with a random token, and
-//! `Host` must be the loopback address: a website's own name may resolve to it.
+//! Other users of the machine, and any website, can send requests to that port. So each path begins with a random
+//! token. And the header `Host` must name the loopback address, which prevents DNS rebinding.
 
 mod streams;
 
@@ -49,9 +50,9 @@ struct Server {
     token: String,
 }
 
-/// Ends at ctrl-C.
+/// Serves the page until the user presses Ctrl-C.
 pub(crate) async fn serve(client: Client, a: &Ui) -> Result<(), Failure> {
-    // A host that is no manager, or a user without rights, gets an error here and no empty page.
+    // On a worker, or for a user without rights, fail now instead of serving an empty page.
     client.diagnosis().list_findings(pb::ListFindingsRequest {}).await?;
     let port = a.port.unwrap_or(0);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
@@ -123,11 +124,12 @@ impl Server {
     }
 }
 
-/// The path behind the token. The port is not compared, so that `ssh -L` may forward another one.
+/// Checks the host and the token, and returns the rest of the path. The port is not compared, so that `ssh -L` may
+/// forward another one.
 fn admitted<'a>(host: &str, path: &'a str, token: &str) -> Option<&'a str> {
     let (name, port) = host.split_once(':').unwrap_or((host, "80"));
     let (given, rest) = path.strip_prefix('/')?.split_once('/')?;
-    // The time of a comparison of digests tells nothing about the token.
+    // Digests are compared, so that the time of the comparison reveals nothing about the token.
     let has_token = Sha256::digest(given) == Sha256::digest(token);
     (has_token && ["127.0.0.1", "localhost"].contains(&name) && port.parse::<u16>().is_ok()).then_some(rest)
 }

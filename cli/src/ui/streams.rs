@@ -1,4 +1,4 @@
-//! What the page follows, as server-sent events. A stream does its work only while the browser reads it.
+//! The streams that keep the page up to date, as server-sent events. A stream works only while the browser reads it.
 
 use axum::{
     body::Body,
@@ -21,15 +21,15 @@ use tonic::Status;
 
 use crate::failure::Failure;
 
-/// Messages that wait for the browser. Then the cluster is not read further.
+/// How many messages may wait for the browser. While the queue is full, nothing more is read from the cluster.
 const WAITING: usize = 64;
-/// Probes and findings change without an event.
+/// How often the overview is refreshed without an event, because probes and findings cause none.
 const REFRESH: Duration = Duration::from_secs(2);
-/// Between overviews, at least. In a large cluster the pause is as long as the last one took.
+/// The shortest pause between two overviews. In a large cluster, the pause is as long as the last overview took.
 const PAUSE: Duration = Duration::from_millis(100);
 const RETRY: Duration = Duration::from_millis(500);
 const EVENTS_SINCE: Duration = Duration::from_secs(3600);
-/// Events in one message, and earlier lines of a log.
+/// How many events one message holds, and how many earlier lines of a log are shown.
 const TAIL: u32 = 200;
 
 struct Browser(mpsc::Sender<String>);
@@ -38,7 +38,7 @@ impl Browser {
     /// JSON has no raw newline, so no text can begin another message.
     async fn send(&self, event: &str, data: &(impl Serialize + Sync)) {
         let data = serde_json::to_string(data).unwrap_or_default();
-        // The receiver ends together with this work.
+        // The send cannot fail for long: this future is dropped together with the receiver.
         let _ = self.0.send(format!("event: {event}\ndata: {data}\n\n")).await;
     }
 
@@ -63,7 +63,7 @@ impl Browser {
 fn respond<F: Future<Output = ()> + Send + 'static>(work: impl FnOnce(Browser) -> F) -> Response {
     let (browser, messages) = mpsc::channel(WAITING);
     let work = work(Browser(browser)).into_stream().filter_map(async |()| None);
-    // A browser takes a stream for open only with its first bytes.
+    // A browser considers a stream open only after its first bytes, so begin with an empty comment.
     let messages = stream::iter([":\n\n".to_owned()]).chain(stream::select(ReceiverStream::new(messages), work));
     ([(CONTENT_TYPE, "text/event-stream")], Body::from_stream(messages.map(Ok::<_, Infallible>))).into_response()
 }
@@ -93,7 +93,7 @@ async fn follow_events(client: &Client, browser: &Browser, changed: &Notify) {
         ..Default::default()
     };
     loop {
-        // The overviews tell the page what is wrong.
+        // A failure is not reported here, because the overview fails for the same reason and reports it.
         if let Ok(replies) = events::follow(client, asked).await {
             let mut replies = pin!(replies);
             while let Some(Ok(pb::WatchEventsReply { index, events, .. })) = replies.next().await {

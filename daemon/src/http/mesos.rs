@@ -10,7 +10,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use crate::{http, membership::Cluster};
 
-/// Never ends.
+/// Serves the interface at this address. Never returns.
 pub(crate) async fn serve(cluster: Arc<Cluster>, at: SocketAddr) {
     let clients = "clients of Mesos-DNS";
     http::serve(

@@ -1,5 +1,5 @@
-//! `/metrics`. Each scrape computes all series from the cgroups and the state, so an object that is gone leaves none. No label
-//! has the id of a task.
+//! Serves `/metrics` for Prometheus. Each scrape computes all series from the cgroups and the state, so a removed
+//! object leaves no series behind. No label contains the id of a task.
 
 use axum::{
     Router,
@@ -29,11 +29,11 @@ struct Source {
     cluster: Arc<Cluster>,
     diagnosis: Diagnosis,
     build: &'static str,
-    /// One scrape at a time: anybody may ask.
+    /// Allows one scrape at a time, because the endpoint has no authentication.
     turn: Mutex<()>,
 }
 
-/// Never ends.
+/// Serves the metrics at this address. Never returns.
 pub(crate) async fn serve(cluster: Arc<Cluster>, diagnosis: Diagnosis, build: &'static str, at: SocketAddr) {
     let source = Arc::new(Source { cluster, diagnosis, build, turn: Mutex::default() });
     let router = Router::new().route("/metrics", get(scrape)).with_state(source);
@@ -65,7 +65,7 @@ struct Family {
     kind: MetricType,
     name: &'static str,
     help: &'static str,
-    /// A map, because Prometheus refuses a series that comes twice, and two hosts may have one name.
+    /// This is a map, because Prometheus refuses duplicate series, and two hosts may have the same name.
     series: BTreeMap<Labels, f64>,
 }
 

@@ -1,4 +1,4 @@
-//! The parts of a membership: the agent, the manager if there is one, and the server for other hosts.
+//! What runs while this host is in a cluster: the agent, the manager if there is one, and the servers for other hosts.
 
 use futures::StreamExt as _;
 use shoal_agent::{Agent, Membership};
@@ -14,7 +14,7 @@ use crate::{STREAMS_END, disk};
 /// How long the parts of a membership may take to end.
 const END_LIMIT: Duration = Duration::from_secs(5);
 
-/// The parts of a membership.
+/// The running parts of a membership.
 pub(super) struct Active {
     pub(super) credentials: Credentials,
     pub(super) control_addr: SocketAddr,
@@ -79,7 +79,7 @@ impl Cluster {
         let server = incoming::server()
             .layer(access::Guard::new(known.clone()))
             .add_service(self.handle.raft_service())
-            // For the heartbeats that other managers forward.
+            // Other managers forward heartbeats over their Raft connections.
             .add_service(dispatcher.clone())
             .serve_with_incoming_shutdown(raft, tasks.shutdown().cancelled_owned());
         serve(&tasks, "server for Raft", apart::on(&self.threads.raft, server));

@@ -1,5 +1,5 @@
-//! The address by which the other hosts know this one. It may be on none of its links, if a router translates it to one
-//! that is, as clouds do with public addresses.
+//! The address that this host advertises to the others. Behind NAT, as with the public addresses of clouds, it is on
+//! none of the host's links.
 
 use anyhow::Context;
 use shoal_common::{Invalid, node::NodeDescription};
@@ -22,8 +22,9 @@ impl Cluster {
         Ok(NodeDescription { default_bridge, generic, ..described.await? })
     }
 
-    /// Describes this host, which is in a cluster. It takes the configured address if that setting has changed, or if it does
-    /// not have its address any more. It takes no other by itself: links may still come up, and there may be several.
+    /// Describes this host when its daemon starts in a cluster. The host switches to the configured address if that
+    /// setting has changed, or if it has lost its old address. It never picks another address by itself, because links
+    /// may still come up, and there may be several.
     pub(super) async fn located(&self, before: Joined) -> anyhow::Result<(Joined, NodeDescription)> {
         let (was, configured) = (before.control_addr, self.config.advertise_addr);
         let has_changed = before.place.is_some_and(|place| place.configured != configured);
@@ -50,8 +51,8 @@ impl Cluster {
         Ok((joined, description))
     }
 
-    /// An address that is missing at a start may be lost, or its link may be late. So it counts as translated only if the
-    /// host's address was before, or if the settings name both addresses.
+    /// An address that is missing at a start may be lost, or its link may be late. So it counts as behind NAT only if
+    /// the host was behind NAT before, or if the settings name both addresses.
     async fn place_again(&self, advertised: IpAddr, before: &Joined) -> anyhow::Result<Place> {
         let listening = self.listening(advertised);
         let local = match before.place.and_then(|place| place.local) {
@@ -64,13 +65,13 @@ impl Cluster {
         self.place(advertised, local).await
     }
 
-    /// `local`: where packets arrive if no link has the advertised address.
+    /// `local` is the address at which packets arrive if no link has the advertised one.
     async fn place(&self, advertised: IpAddr, local: Option<IpAddr>) -> anyhow::Result<Place> {
         let local = self.host.kernel().locate(advertised, local).await.context("cannot read the host's network")?;
         Ok(Place { local, configured: self.config.advertise_addr })
     }
 
-    /// The one address at which the daemon listens, if others could be translated to it.
+    /// The single address at which the daemon listens, if NAT could map the advertised address to it.
     fn listening(&self, advertised: IpAddr) -> Option<IpAddr> {
         self.config.listens_only_at().filter(|ip| ip.is_ipv4() == advertised.is_ipv4())
     }
@@ -80,8 +81,8 @@ impl Cluster {
             .map_err(|e| Status::failed_precondition(format!("cannot listen on {}: {}", e.addr, e.source)))
     }
 
-    /// Taken from the command line, else from the configuration. Else it is the address from which this host reaches
-    /// `manager`, or that of the default route's link.
+    /// Chooses the address to advertise. The command line comes first, then the configuration, then the address from
+    /// which this host reaches `manager`, and last that of the default route's link.
     pub(super) async fn control_addr(
         &self,
         given: &str,
@@ -106,7 +107,7 @@ impl Cluster {
     }
 }
 
-/// The address that the kernel gives to packets for `other`. Sends nothing.
+/// The source address that the kernel chooses for packets to `other`. Nothing is sent.
 fn source_towards(other: IpAddr) -> anyhow::Result<IpAddr> {
     let any = if other.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { IpAddr::from(Ipv6Addr::UNSPECIFIED) };
     let socket = UdpSocket::bind((any, 0)).context("cannot open a socket")?;

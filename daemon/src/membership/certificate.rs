@@ -1,4 +1,4 @@
-//! Keeps this host's certificate, and the CAs that it trusts, as the cluster wants them.
+//! Renews this host's certificate, and updates the CAs that it trusts.
 
 use anyhow::Context as _;
 use shoal_common::{LogIndex, NodeId};
@@ -39,7 +39,7 @@ impl RoleController {
         self.keep(renewed)
     }
 
-    /// Tells the managers that this host has taken a step of a rotation.
+    /// Tells the managers that this host has completed a step of a CA rotation.
     pub(super) async fn confirm(&self, step: LogIndex) -> anyhow::Result<()> {
         let confirmed = self.ask(|mut authority| async move {
             authority.confirm_trust(pb::ConfirmTrustRequest { step: step.0 }).await.map_err(said)
@@ -57,7 +57,7 @@ impl RoleController {
         Ok(())
     }
 
-    /// The first answer of a manager, and who gave it.
+    /// Asks the managers in turn, and returns the first answer with the manager that gave it.
     async fn ask<T, F>(&self, call: impl Fn(Authority) -> F) -> anyhow::Result<(NodeId, T)>
     where
         F: Future<Output = anyhow::Result<T>>,

@@ -1,4 +1,4 @@
-//! `shoal join`.
+//! Joins a cluster, for `shoal join`.
 
 use shoal_common::node::{Availability, NodeDescription, Role};
 use shoal_proto::pb::{self, certificate_authority_client::CertificateAuthorityClient};
@@ -62,7 +62,7 @@ impl Cluster {
             .map_err(|e| Status::internal(format!("cannot parse the answer of {remote}: {e}")))?;
         let identity = Identity::new(key, reply.certificate_der, reply.ca_der).map_err(failed)?;
         let identity = identity.trusting(&shoal_proto::convert::trust(reply.trust));
-        // After a rotation, the token may name an earlier CA. TLS has checked that this one succeeds it.
+        // After a CA rotation, the token may name an earlier CA. TLS has checked that the current CA is its successor.
         let earlier = identity.trust.lineage.iter().map(|certificate| &certificate.0[..]);
         if !earlier.chain([&identity.ca[..]]).any(|ca| CaDigest::of(ca) == token.ca) {
             return Err(Status::unavailable(format!("{remote} answers with the certificate of another CA")));
@@ -81,7 +81,8 @@ impl Cluster {
             let (credentials, agent) = (present.credentials.clone(), present.agent.clone());
             let manager = self.handle.manager();
             present.end().await;
-            // Now nobody can reach it any more. If the leader just has, this host may be a voter that the others need.
+            // The servers have stopped now. If the leader reached this host just before, it may be a voter that the
+            // others need.
             if manager.is_ok_and(|manager| manager.consensus.leadership().borrow().has_members()) {
                 *active = Some(self.again(credentials).await.map_err(failed)?);
                 return Ok(who);
@@ -115,8 +116,8 @@ impl Cluster {
     }
 }
 
-/// A warning if the manager has seen an address that this host neither has nor advertises. That is no reason to refuse: the
-/// request may have passed a load balancer.
+/// Returns a warning if the manager has seen an address that this host neither has nor advertises, which suggests NAT.
+/// The join is not refused, because the request may have passed a load balancer.
 fn hidden_by_router(description: &NodeDescription, seen_from: &str) -> Option<String> {
     let NodeDescription { vtep, own, .. } = description;
     let seen =

@@ -23,21 +23,21 @@ pub(crate) struct Joined {
     pub(crate) incarnation: Option<String>,
     #[serde(default)]
     pub(crate) stage: Stage,
-    /// `None` in the files of earlier releases.
+    /// It is `None` in the files of earlier releases.
     #[serde(default)]
     pub(crate) place: Option<Place>,
 }
 
-/// How this host came by its address.
+/// Where this host's advertised address came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Place {
-    /// The address on a link to which a router translates it. `None`: a link has the address itself.
+    /// The address to which NAT maps the advertised one. It is `None` if a link has the advertised address itself.
     pub(crate) local: Option<IpAddr>,
-    /// The setting `advertise-addr` at that time. `init` or `join` may have named another address.
+    /// The setting `advertise-addr` when the address was chosen. `init` or `join` may have named another address.
     pub(crate) configured: Option<IpAddr>,
 }
 
-/// Tells a host that has lost its identity from one that has none yet, or none any more.
+/// Distinguishes a host that has lost its identity from one that was interrupted while it joined or left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) enum Stage {
     #[default]

@@ -11,7 +11,7 @@ use std::path::Path;
 struct Joining {
     /// A digest of the token. Another token may be for another role or cluster.
     token: String,
-    /// PKCS #8, DER.
+    /// The private key, as PKCS #8 in DER.
     key: Vec<u8>,
 }
 

@@ -42,10 +42,10 @@ use crate::{
 use active::Active;
 use departure::depart;
 
-/// Joining takes a round of Raft on the manager's side.
+/// How long a manager may take to answer a join, which needs a write to the Raft log.
 const JOIN_LIMIT: Duration = Duration::from_secs(15);
 
-/// How long the leader may take to reach a new manager. Long enough for an election.
+/// How long the leader may take to reach a new manager. It is long enough for an election.
 const REACHED_LIMIT: Duration = Duration::from_secs(15);
 
 /// How long the local socket waits for a manager to open its log, before it answers that this host is not a manager.
@@ -65,7 +65,7 @@ pub(crate) struct Cluster {
     heard: Heard,
     fatal: Fatal,
     threads: Threads,
-    /// To the server for users, which outlives memberships.
+    /// Passes connections of remote users to their server, which outlives memberships.
     users: mpsc::Sender<io::Result<Connection>>,
     active: Mutex<Option<Active>>,
 }
@@ -154,7 +154,7 @@ impl Cluster {
             (Some(_), None) => {
                 anyhow::bail!("{} is missing, but this host has an identity: restore the file", path.display())
             }
-            // Files that a crash left in the middle of `init`, `join` or `leave`. Nothing else needs them.
+            // A crash in the middle of `init`, `join` or `leave` has left these files, and nothing needs them.
             (None, joined) if begun || (joined.is_none() && !self.config.raft_dir().exists()) => {
                 if let Err(error) = self.clear().await {
                     tracing::warn!(error, "cannot remove everything that an earlier cluster left on this host");
@@ -252,7 +252,7 @@ impl Cluster {
         let joined = self.entered(joined).map_err(failed)?;
         let credentials = founded.manager.credentials.clone();
         *active = Some(self.activate(credentials, joined, description, listener, Some(founded.manager)));
-        // The next command may need this manager.
+        // Wait for the manager, because the user's next command may need it.
         self.handle.settled().await;
         Ok(Initialised { node, worker_token: founded.worker_token, manager_token: founded.manager_token, control_addr })
     }
@@ -328,12 +328,12 @@ impl Cluster {
         remove_dir(&self.config.raft_dir()).map_err(|e| text(&e))?;
         self.host.clear().await.map_err(|e| text(&e))?;
         durable::remove(&self.config.joined()).map_err(|e| text(&e))?;
-        // It was about the log that is gone.
+        // Any fault concerned the log that was just removed.
         self.handle.set_fault(None);
         Ok(())
     }
 
-    /// For a host without its identity: removes its membership, and moves its log aside.
+    /// Removes the membership of a host that has lost its identity, and moves its log aside.
     async fn give_up(&self) -> Result<(), Status> {
         let dir = self.config.raft_dir();
         if dir.exists() {
@@ -365,7 +365,7 @@ impl Cluster {
         }
     }
 
-    /// A connection to any manager, with this host's certificate.
+    /// Connects to any manager, with this host's certificate.
     pub(crate) async fn to_a_manager(&self) -> Result<Channel, Status> {
         let (credentials, managers) = {
             let active = self.active.lock().await;
@@ -380,7 +380,7 @@ impl Cluster {
         line(&credentials, managers).await
     }
 
-    /// What somebody should know of this manager before it becomes a fault, or an empty text.
+    /// A warning about this manager for `shoal info`, or an empty text.
     pub(crate) fn warning(&self) -> String {
         let Ok(manager) = self.handle.manager() else { return String::new() };
         if !manager.consensus.is_led() {
@@ -415,7 +415,7 @@ impl Cluster {
         self.active.lock().await.as_ref()?.agent.containers()
     }
 
-    /// A connection to another host, with this manager's certificate. `None` if `node` is this host.
+    /// Connects to another host, with this manager's certificate. Returns `None` if `node` is this host.
     pub(crate) async fn to_node(&self, node: NodeId) -> Result<Option<Channel>, Status> {
         if self.standing().await.is_some_and(|standing| standing.node == node) {
             return Ok(None);
@@ -435,7 +435,7 @@ impl Cluster {
     }
 }
 
-/// An error that is caused by the state of this host, with its causes.
+/// Converts an error that the state of this host has caused into a status, with its chain of causes.
 pub(crate) fn failed(error: impl Into<anyhow::Error>) -> Status {
     Status::failed_precondition(format!("{:#}", error.into()))
 }

@@ -1,4 +1,4 @@
-//! Continues a cluster that has lost its managers: from the log of one that is left, or from a backup.
+//! Continues a cluster that has lost its quorum, from the log of a remaining manager or from a backup.
 
 use shoal_common::{
     Epoch, LogIndex, NodeId,
@@ -32,7 +32,7 @@ pub(crate) struct Continued {
 }
 
 impl Cluster {
-    /// Makes this host the only manager of its cluster. The containers run on.
+    /// Makes this host the only manager of its cluster. The containers keep running.
     pub(crate) async fn continue_alone(&self, advertise_addr: &str) -> Result<Continued, Status> {
         let mut active = self.active.lock().await;
         let refused = |why: String| Err(Status::failed_precondition(why));
@@ -85,11 +85,11 @@ impl Cluster {
             }
             self.again(credentials).await
         };
-        // Also after a failure: then everything is as before.
+        // Start again even after a failure, which has left everything as it was.
         match again.await {
             Ok(present) => *active = Some(present),
             Err(error) => {
-                // The next process begins with what is on the disk.
+                // End the daemon: the next one starts from what is on the disk.
                 self.fatal.report(format!("cannot continue after a change of the managers: {error:#}"));
                 return Err(failed(error));
             }
@@ -103,7 +103,7 @@ impl Cluster {
         Ok(Continued { manager, workers: shown(workers), removed: shown(removed) })
     }
 
-    /// Asks Raft. A host whose demotion is not complete still votes, although it is no manager in the state.
+    /// Asks Raft instead of the state, because a host whose demotion is incomplete still votes.
     async fn has_quorum(&self) -> bool {
         let Ok(manager) = self.handle.manager() else { return false };
         timeout(READ_TIMEOUT, manager.consensus.read()).await.is_ok_and(|read| read.is_ok())
@@ -140,8 +140,8 @@ fn shown(managers: BTreeMap<NodeId, SocketAddr>) -> Vec<String> {
     managers.into_iter().map(|(node, addr)| format!("{node} ({addr})")).collect()
 }
 
-/// Refuses while there is a quorum, and if another manager has continued the cluster already. `manages`: this host has
-/// a log that can be read.
+/// Refuses if there is a quorum, or if another manager has already continued the cluster. `manages` says whether this
+/// host has a readable log.
 fn may_continue(
     others: &BTreeMap<NodeId, SocketAddr>,
     survey: &Survey,

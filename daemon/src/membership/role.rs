@@ -1,5 +1,5 @@
-//! Keeps this host's role. The role follows the certificate, and the certificate follows the role that the cluster
-//! assigns.
+//! The role controller makes this host a manager or a worker. The role follows the certificate, and the certificate
+//! follows the role that the cluster assigns.
 
 use anyhow::Context;
 use shoal_agent::Agent;
@@ -33,13 +33,13 @@ enum Step {
     Renew,
     /// Store the CAs that the assignment names.
     Trust,
-    /// Tell the managers that the host has taken the last step of a rotation of the CA.
+    /// Tell the managers that the host has completed the latest step of a CA rotation.
     Confirm,
     Rest,
 }
 
 /// Decides the next step. Only managers issue certificates, and they issue a worker's only to a node that has left
-/// Raft. `faulty`: this host cannot open its log; a demotion resolves that.
+/// Raft. `faulty` means that this host cannot open its log, which a demotion resolves.
 fn next(wanted: Option<Role>, certified: Role, has_log: bool, faulty: bool, old: bool, removed: bool) -> Step {
     match (certified, has_log) {
         // The cluster has removed this host: nobody renews its certificate, and its log is useless.
@@ -78,7 +78,7 @@ pub(crate) struct RoleController {
 }
 
 impl RoleController {
-    /// `opened`: the manager that `init` has just created.
+    /// Runs until the membership ends. `opened` is the manager that `init` has just created, if any.
     pub(crate) async fn run(self, opened: Option<Manager>) {
         let shutdown = self.tasks.shutdown();
         let (lost, mut losses) = mpsc::channel(1);
@@ -92,7 +92,7 @@ impl RoleController {
             let (wanted, trust) =
                 (told.as_ref().map(|(role, _)| *role), told.map(|(_, trust)| trust).unwrap_or_default());
             let identity = self.credentials.current();
-            // A worker with a log: its demotion was interrupted.
+            // If a worker still has a log, its demotion was interrupted.
             let faulty = self.handle.fault().is_some();
             let left = identity.role == Role::Worker && (faulty || self.config.raft_dir().exists());
             let has_log = leading.is_some() || left;
@@ -349,13 +349,13 @@ mod tests {
             (None, Worker, false, false, Step::Rest),
             (Some(Worker), Worker, false, false, Step::Rest),
             (Some(Manager), Manager, true, false, Step::Rest),
-            // Promoted: first the certificate, then the log.
+            // A promoted host first gets its certificate, and then opens a log.
             (Some(Manager), Worker, false, false, Step::Renew),
             (Some(Manager), Manager, false, false, Step::BecomeManager),
-            // Demoted: it stays a manager until it has a worker's certificate.
+            // A demoted host stays a manager until it has a worker's certificate.
             (Some(Worker), Manager, true, false, Step::Renew),
             (Some(Worker), Worker, true, false, Step::BecomeWorker),
-            // A restarted manager that has heard nothing yet.
+            // A restarted manager opens its log before it has an assignment.
             (None, Manager, false, false, Step::BecomeManager),
             (None, Worker, false, true, Step::Renew),
             (Some(Manager), Manager, true, true, Step::Renew),

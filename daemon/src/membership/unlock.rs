@@ -40,13 +40,13 @@ impl Cluster {
             handle.settled().await;
             handle.manager().map(drop)
         };
-        // The first fault may be that of a try that began before the key was known.
+        // The first failure may come from an attempt that began before the key was known, so try twice.
         if attempt().await.is_ok() { Ok(()) } else { attempt().await }
     }
 }
 
 impl RoleController {
-    /// Whether the log could be unlocked without a user of this host.
+    /// Tries to unlock the log with a key from another manager or from `unlock-command`. Returns whether that worked.
     pub(super) async fn is_unlocked(&self) -> bool {
         let key = match self.offered().await {
             Some(key) => Some(key),

@@ -13,7 +13,8 @@ use tonic::{Code, Status, transport::Channel};
 
 use super::journal::Journal;
 
-/// How long the daemon may take to release a guest before the journal has to do. Runtimes wait for the answer.
+/// How long the daemon may take to release a guest. After that, the release goes to the journal, because the runtime is
+/// waiting.
 const DETACH_LIMIT: Duration = Duration::from_secs(5);
 /// The pause between two attempts to reach a daemon that does not run.
 const RETRY: Duration = Duration::from_millis(50);
@@ -34,7 +35,7 @@ impl From<shoal_client::Error> for CallError {
 
 impl From<Status> for CallError {
     fn from(status: Status) -> Self {
-        // A connection that breaks has various codes.
+        // A broken connection shows as various codes, so only these count as a final refusal.
         let is_refusal = matches!(
             status.code(),
             Code::InvalidArgument | Code::NotFound | Code::AlreadyExists | Code::FailedPrecondition | Code::OutOfRange
@@ -55,7 +56,7 @@ impl From<io::Error> for CallError {
     }
 }
 
-/// The daemon that a configuration names, or the usual one.
+/// The daemon that the plugin's configuration names, or the default one.
 #[derive(Debug, Clone)]
 pub(super) struct Daemon {
     socket: PathBuf,
@@ -77,7 +78,8 @@ impl Daemon {
         attached(self.client().await?.guests().attach(request).await?.into_inner())
     }
 
-    /// Succeeds even if nobody can be told now.
+    /// Releases a guest. If the daemon or the managers cannot be reached, it records the release in the journal and
+    /// succeeds.
     pub(super) async fn detach(&self, container: &str, link: &LinkName) -> Result<(), CallError> {
         let request = pb::DetachGuestRequest { container: container.to_owned(), link: link.to_string() };
         let telling = async {
@@ -94,7 +96,7 @@ impl Daemon {
         }
     }
 
-    /// The connection of a container, and the commands that would repair it. `None`: there is none.
+    /// Returns the connection of a container, if it has one, and the commands that would repair it.
     pub(super) async fn check(
         &self,
         container: &str,
@@ -116,7 +118,7 @@ impl Daemon {
         answer.subnets.into_iter().map(subnet).collect()
     }
 
-    /// The managers, as this host's users reach them.
+    /// Returns a client that reaches the managers through this host's daemon.
     pub(super) async fn managers(&self) -> Result<HostControlClient<Channel>, CallError> {
         Ok(self.client().await?.hosts())
     }
@@ -132,7 +134,7 @@ impl Daemon {
     }
 }
 
-/// For runtimes that have opened the container's network namespace.
+/// Builds the spec of a guest whose runtime has already created its network namespace.
 pub(super) fn spec(wish: &Wish) -> pb::GuestSpec {
     let text = |value: Option<String>| value.unwrap_or_default();
     let attachment = pb::Attachment {

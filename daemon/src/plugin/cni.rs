@@ -36,7 +36,7 @@ fn fail(failure: &Failure, version: cni::Version) -> ExitCode {
     super::say(&failure.json(version), ExitCode::FAILURE)
 }
 
-/// What goes to standard output.
+/// Carries out the request, and returns the text for standard output.
 async fn answer(request: Request, daemon: &Daemon, version: cni::Version) -> Result<String, Failure> {
     let nothing = Ok(String::new());
     match request {

@@ -1,7 +1,7 @@
-//! The plugin that Docker Engine calls, so that its containers can be on Shoal's networks.
+//! The plugin server that Docker Engine calls, so that its containers can be on Shoal's networks.
 //!
-//! It is a process of its own, because Docker repeats each call to a plugin that does not answer for a quarter of a
-//! minute. So `docker stop` works while the daemon is down. The daemon starts the process, and a new daemon replaces it.
+//! Docker retries an unanswered call to a plugin for 15 s, which would block `docker stop` while the daemon is down. So
+//! the server is a process of its own. The daemon starts it, and a new daemon replaces it.
 
 use axum::{
     Router,
@@ -33,16 +33,17 @@ pub const VERB: &str = "docker-plugin";
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the managers may take to release the address of a container that was never connected.
 const RELEASE_LIMIT: Duration = Duration::from_secs(2);
-/// Between the request for an address and the endpoint that has it, Docker prepares the container.
+/// How long an address stays reserved. Docker prepares the container between requesting the address and creating the
+/// endpoint.
 const LEASE: Duration = Duration::from_secs(120);
-/// Tells the leases of this plugin from others.
+/// Distinguishes the leases of this plugin from others.
 const LEASE_PREFIX: &str = "docker-";
-/// The link of an endpoint that Docker moves. Its name in the container is up to Docker.
+/// The name that Shoal records for the link of an endpoint. Docker chooses the real name in the container.
 const LINK: &str = "eth0";
-/// How often a plugin looks if another one has replaced it.
+/// How often a plugin server checks whether another one has replaced it.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Says which plugin serves Docker on this host: the one that has written the file last.
+/// A file that says which plugin server answers Docker on this host: the last one that wrote it.
 #[derive(Debug)]
 pub(crate) struct PluginLease(PathBuf);
 
@@ -51,7 +52,7 @@ impl PluginLease {
         Self(run_dir.join("docker-plugin"))
     }
 
-    /// Ends the plugin.
+    /// Makes the current plugin server exit.
     pub(crate) fn clear(&self) {
         if let Err(error) = fs::remove_file(&self.0)
             && error.kind() != io::ErrorKind::NotFound
@@ -106,7 +107,8 @@ fn identity(file: &Path) -> Option<(u64, u64)> {
 #[derive(Debug, Clone)]
 struct Plugin {
     daemon: Daemon,
-    /// Has a file for each of Docker's networks, with the name of Shoal's. Docker names it only once.
+    /// A directory with one file for each of Docker's networks, which holds the name of Shoal's network. Docker sends
+    /// that name only when it creates the network.
     networks: PathBuf,
 }
 
@@ -139,7 +141,8 @@ impl Plugin {
             Call::ReleaseAddress { network, address } => {
                 match timeout(RELEASE_LIMIT, self.release(network, address)).await {
                     Ok(Err(error)) if !error.is_transient => return Err(error),
-                    // A lease ends by itself. An endpoint had its own address.
+                    // The failure does no harm: an unused lease expires, and an endpoint's address is freed with the
+                    // endpoint.
                     Ok(_) | Err(_) => {}
                 }
             }
@@ -170,7 +173,7 @@ impl Plugin {
         Ok(Answer::Done)
     }
 
-    /// Fails at once if the daemon does not run.
+    /// Frees a leased address. It fails at once if the daemon does not run.
     async fn release(&self, network: String, address: IpAddr) -> Result<(), CallError> {
         let now = Self { daemon: self.daemon.clone().patiently(Duration::ZERO), networks: self.networks.clone() };
         if let Some(key) = now.lease(&network, address).await? {

@@ -1,7 +1,8 @@
-//! Guests whose runtime has released them while no manager could be told. One file for each, beside the daemon's socket.
+//! Records the guests that their runtime has released while no manager could be reached. Each has one file, beside the
+//! daemon's socket.
 //!
-//! A runtime that cannot release a container would try for ever, or forget it. So releasing always succeeds, also while
-//! the daemon is down: then the program that the runtime started writes the file itself.
+//! A runtime that cannot release a container would retry for ever, or forget it. So a release always succeeds. While
+//! the daemon is down, the plugin that the runtime has started writes the file itself.
 
 use shoal_common::guest::GuestKey;
 use std::{
@@ -41,7 +42,7 @@ impl Journal {
         }
     }
 
-    /// Ignores files that are not its own.
+    /// Lists the recorded guests, and ignores files with other names.
     pub(crate) fn all(&self) -> io::Result<BTreeSet<GuestKey>> {
         let entries = match fs::read_dir(&self.0) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeSet::new()),

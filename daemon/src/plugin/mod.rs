@@ -19,7 +19,8 @@ use std::{
 };
 use tokio::runtime;
 
-/// Answers if a runtime has started this process. Podman 5 starts its plugins by their full path.
+/// Acts as a plugin if a runtime has started this process, and otherwise returns `None`. Podman 5 starts its plugins by
+/// their full path.
 pub fn answer() -> Option<ExitCode> {
     let mut arguments = env::args_os();
     let program = arguments.next()?;

@@ -1,4 +1,4 @@
-//! Answers Podman 5.
+//! Answers netavark, the network backend of Podman 5.
 
 use shoal_guest::netavark::{self, Call, Request};
 use std::{env, process::ExitCode};

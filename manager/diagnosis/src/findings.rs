@@ -1,4 +1,4 @@
-//! What is wrong, or about to be. Pure.
+//! The findings of `shoal doctor`: what is wrong in a cluster, or soon will be.
 
 use shoal_common::{
     NodeId, ServiceId, Timestamp, WorkloadId,
@@ -22,24 +22,25 @@ use std::{
 use crate::{ClusterSnapshot, floating, policy::warnings::unmatched, show::host_name};
 
 const DISK_PERCENT: u64 = 85;
-/// A large disk with so much room is not about to be full.
+/// A disk with this much free space is not reported, whatever the percentage.
 const DISK_ROOM_BYTES: u64 = 20 << 30;
-/// More than a heartbeat can be late.
+/// Clocks may differ by this much. It is more than a heartbeat can be delayed.
 const SKEW: Duration = Duration::from_secs(10);
 const CERTIFICATE_NOTICE: Duration = Duration::from_secs(7 * 24 * 3600);
 const ADDRESSES_PERCENT: u128 = 90;
-/// Failures in a row.
+/// This many failures in a row are a crash loop.
 const LOOP: u32 = 3;
 /// How long a failure is shown after its task was replaced.
 const RECENT: Duration = Duration::from_secs(300);
-/// A replacement that has run for so long has ended a loop.
+/// A crash loop is over once the replacement has run for this long.
 const STEADY: Duration = Duration::from_secs(60);
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
-/// A host first asks whether another machine has the address.
+/// How long a new floating address may lack a holder. A host first checks that no other machine uses the address.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
 const RUN_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Errors first. Everybody sees what concerns hosts, as in the list of nodes.
+/// Returns all findings, errors first. Every caller sees the findings about hosts, just as every caller may list the
+/// nodes.
 pub fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Finding> {
     let mut found = Findings { it, rights, all: Vec::new() };
     found.managers();
@@ -59,7 +60,7 @@ pub fn hosts_without_report(it: &ClusterSnapshot) -> Vec<String> {
     nodes.map(|node| node.description.hostname.clone()).collect()
 }
 
-/// Warnings for a deploy: hosts of the service's tasks whose overlays do not work.
+/// Warns a deploy about hosts that run tasks of the service and have a broken path to another host.
 pub fn path_warnings(state: &State, service: ServiceId) -> Vec<String> {
     const MAX_NAMED: usize = 8;
     let nodes: BTreeSet<NodeId> =
@@ -87,7 +88,7 @@ fn with_hostnames(state: &State, message: &str, nodes: impl Iterator<Item = Node
     nodes.fold(format!("{message} "), rename).trim_end().to_owned()
 }
 
-/// The last failed task of each slot that is failing, and whether that is a loop.
+/// Returns the last failed task of each failing slot, and whether that slot is in a crash loop.
 pub fn failing_slots<'a>(state: &'a State, service: &Service, now: Timestamp) -> Vec<(&'a Task, bool)> {
     let mut slots: BTreeMap<Slot, (Option<&Task>, Option<&Task>)> = BTreeMap::new();
     for task in state.tasks_of_service(service.id).filter(|task| task.spec_version == service.spec_version) {
@@ -99,7 +100,8 @@ pub fn failing_slots<'a>(state: &'a State, service: &Service, now: Timestamp) ->
     }
     let failing = |(failed, later): (Option<&'a Task>, Option<&'a Task>)| {
         let failed = failed?;
-        // A slot that was given up keeps its task. One that was scaled away has no task that is wanted.
+        // A slot that is no longer restarted still counts. A slot that was scaled away has no wanted task, and is
+        // skipped.
         let holder =
             Some(later.unwrap_or(failed)).filter(|task| task.desired == DesiredState::Running || later.is_none())?;
         let is_recent = now.since(failed.status.since) < RECENT;
@@ -128,7 +130,7 @@ impl Findings<'_> {
         let all = state.managers().count();
         if !self.it.has_quorum {
             let mut names: Vec<String> = missing.keys().map(|node| host_name(state, Some(*node))).collect();
-            // Ids follow the order of joining, which nobody knows.
+            // Sort by name: the ids follow the order of joining, which means nothing to users.
             names.sort();
             let names = if names.is_empty() {
                 "they answer, and have no leader".to_owned()
@@ -159,7 +161,7 @@ impl Findings<'_> {
     fn host(&mut self, node: &Node) {
         let (state, here) = (&self.it.state, Some(node.id));
         if node.liveness == Liveness::Down {
-            // Whoever drains a host or lets it leave knows that it goes.
+            // A host that was drained or has left is expected to be down.
             if !node.left && node.availability != Availability::Drain {
                 self.add(Code::HostDown, here, "", "it sends no heartbeats".to_owned());
             }
@@ -214,7 +216,7 @@ impl Findings<'_> {
         }
     }
 
-    /// A host speaks only of its own workloads.
+    /// Ignores a condition of a workload that is not on this host, or that the caller may not see.
     fn workload_condition(&mut self, node: NodeId, condition: &pb::Symptom) {
         let (state, id) = (&self.it.state, WorkloadId(condition.workload));
         let Ok(code) = condition.code.parse() else { return };

@@ -41,7 +41,7 @@ pub(crate) fn is_nowhere(state: &State, ip: IpAddr) -> bool {
         && state.nodes.values().all(|node| node.left || lacks_it(node))
 }
 
-/// Each address without a holder, and why it has none.
+/// Returns each floating address that has no holder, with the reason.
 pub(crate) fn unheld(state: &State) -> BTreeMap<IpAddr, String> {
     let all = state.floating.iter().filter(|(address, _)| state.holders(**address).next().is_none());
     all.map(|(address, floating)| (*address, why_unheld(state, *address, floating))).collect()

@@ -1,4 +1,4 @@
-//! The cluster in brief, as far as the caller may see it. Pure.
+//! A summary of the cluster, as far as the caller may see it.
 
 use shoal_common::{
     NetworkId, NodeId, ServiceId,
@@ -20,11 +20,11 @@ use crate::{
     show::{count, host_name, network_names},
 };
 
-/// Tasks, and paths that have passed. Nobody reads a map with more.
+/// How many tasks, and how many working paths, are listed. Nobody can read a map with more.
 const MAX_ROWS: usize = 2000;
-/// Findings, and paths that have failed.
+/// How many findings, failed paths and missing rules are listed.
 const MAX_FAULTS: usize = 1000;
-/// JavaScript counts no further.
+/// Counts of addresses are capped here, because JavaScript's integers are exact only up to 2^53.
 const MAX_ADDRESSES: u64 = 1 << 53;
 
 pub fn of_cluster(it: &ClusterSnapshot, rights: Rights<'_>) -> pb::Overview {
@@ -56,7 +56,7 @@ fn sees(rights: Rights<'_>, container: &Container) -> bool {
     rights.sees(Object::Named(container.spec.name.as_str()))
 }
 
-/// Paths that have passed, and that have failed.
+/// How many paths have passed their probe, and how many have failed.
 type Tally = [u32; 2];
 
 pub fn without_findings(it: &ClusterSnapshot, rights: Rights<'_>) -> pb::Overview {
@@ -80,7 +80,8 @@ pub fn without_findings(it: &ClusterSnapshot, rights: Rights<'_>) -> pb::Overvie
             paths[kind].push((*network, node, path));
         }
         let mut row = host(it, node, own);
-        // The page finds a host's tasks by its name, and a host that has joined again has that of its former node.
+        // The page finds the tasks of a host by its name. If a host has joined again, its former node is shown by its
+        // id.
         if newest.get(&*row.name) != Some(&node.id) && !it.is_up(node.id) {
             row.name.clone_from(&row.id);
         }

@@ -97,7 +97,7 @@ fn a_failure_is_shown_for_five_minutes_after_its_task_was_replaced() {
     assert_eq!(codes(&ClusterSnapshot { now: Timestamp(600_000), ..it }), [""; 0]);
 }
 
-/// From web.1 on m1 to port 80 of web.2 on w2. The packet is seen at the first `seen` places of its way.
+/// Traces from web.1 on m1 to port 80 of web.2 on w2. The packet is captured at the first `seen` hops.
 fn traced(seen: usize, outcome: Outcome, change: impl FnOnce(&mut Evidence)) -> pb::TraceReply {
     traced_in(cluster(), &[], seen, outcome, change)
 }

@@ -51,7 +51,7 @@ fn named(words: &[&str]) -> Result<Option<Mutant>, String> {
     }
 }
 
-/// Returns whether everything held.
+/// Prints the events of one run, and returns whether all properties held.
 fn show(seed: u64, mutant: Option<Mutant>) -> io::Result<bool> {
     let report = run(Plan { seed, mutant, shown: true });
     let mut out = io::stdout().lock();

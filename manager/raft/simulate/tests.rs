@@ -38,7 +38,7 @@ fn all_holds_in_every_seed() {
     let total = many(1, count(), None, false, |_| {});
     let wrong: Vec<String> = total.wrong.iter().map(|r| format!("seed {}: {:?}", r.seed, r.wrong)).collect();
     assert!(wrong.is_empty(), "{wrong:#?}");
-    // The runs have to cover enough.
+    // The runs must have exercised each kind of fault.
     let counts = total.counts;
     assert!(counts.acknowledged > 20 * total.runs, "{counts:?}");
     assert!(counts.power_cuts > total.runs && counts.partitions > 0 && counts.snapshots > total.runs, "{counts:?}");

@@ -1,5 +1,6 @@
-//! Open streams to other members for `AppendEntries`. Each write to the log needs two of these messages for each
-//! member. A separate call for each message would cost more bytes, system calls and wake-ups than the message itself.
+//! Keeps streams to the other members open for `AppendEntries`. Each write to the log needs two of these messages for
+//! each member. A separate call for each message would cost more bytes, system calls and wake-ups than the message
+//! itself.
 
 use shoal_common::NodeId;
 use shoal_proto::pb::{RaftMessage, raft_client::RaftClient};
@@ -58,7 +59,7 @@ impl Appends {
 
     fn take(&self, node: NodeId, addr: SocketAddr) -> Option<Exchange> {
         let mut idle = self.idle();
-        // All of them, because a member that leads no more sends nothing to most others.
+        // Expire the streams to all members, because a former leader sends nothing more to most of them.
         idle.retain(|_, streams| {
             streams.retain(|exchange| exchange.since.elapsed() < AGE && !exchange.messages.is_closed());
             !streams.is_empty()

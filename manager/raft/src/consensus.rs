@@ -52,7 +52,7 @@ const ONE_TRY: Duration = Duration::from_secs(2);
 /// How long the last write may take when a member ends.
 const CLOSE_LIMIT: Duration = Duration::from_secs(2);
 
-/// How often to look whether Raft has failed.
+/// How often to check whether Raft has failed.
 const LOOK: Duration = Duration::from_millis(100);
 
 /// The text of ENOSPC. openraft keeps only the text of an error, not its code.
@@ -239,7 +239,7 @@ impl Consensus {
         }
     }
 
-    /// The error is the reason to report, if there is one.
+    /// Makes one attempt. Its error is the reason to report to the user, if there is one.
     async fn try_propose(&self, logged: &Logged, limit: Duration) -> Result<(LogIndex, Outcome), Option<String>> {
         let (leader, addr) = self.leader().ok_or(None)?;
         if leader == self.0.settings.node() {
@@ -290,8 +290,8 @@ impl Consensus {
         faults
     }
 
-    /// How far each member has the log. The leader knows it. Any other member repeats what the leader reported at the
-    /// last [`Self::read`].
+    /// The last log index that each member has. The leader knows it. Any other member repeats what the leader reported
+    /// at the last [`Self::read`].
     pub fn held(&self) -> BTreeMap<NodeId, LogIndex> {
         match self.metrics().replication {
             Some(members) => {
@@ -356,7 +356,7 @@ impl Consensus {
             {
                 return fatal.to_string();
             }
-            // They change with each write.
+            // The metrics change with each write, so do not wake for every change.
             rt::sleep(LOOK).await;
             if metrics.changed().await.is_err() {
                 if *self.0.ending.borrow() {
@@ -426,7 +426,7 @@ impl Consensus {
         self.led_since(self.0.settings.node()).is_some_and(|since| since < QUORUM_TIMEOUT)
     }
 
-    /// For this long after its last message, a leader counts as leading.
+    /// How long after its last message a leader still counts as leading.
     pub(crate) fn lease(&self) -> Duration {
         self.0.settings.election().0
     }

@@ -1,10 +1,10 @@
-//! The first error of a member, which is final.
+//! Records the first fatal error of a member.
 
 use std::sync::Arc;
 
 use crate::rt::{self, watch};
 
-/// For a directory, it is the first failed sync. Clones share it.
+/// Holds the first error that was noted, such as the first failed sync in a directory. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Failure(Arc<watch::Sender<Option<String>>>);
 

@@ -55,8 +55,8 @@ pub trait Files: fmt::Debug + Send + Sync + 'static {
         Ok(Key::default())
     }
 
-    /// Runs a job that blocks. In production on another thread, unless the present one may block; a simulation runs it in
-    /// place, possibly after a pause.
+    /// Runs a job that blocks. Production runs it on another thread, unless the current one may block. A simulation
+    /// runs it in place, possibly after a pause.
     fn work(&self, job: Job) -> BoxFuture<'static, ()>;
 }
 

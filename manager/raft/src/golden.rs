@@ -117,7 +117,7 @@ fn a_log_of_a_level_that_this_version_does_not_know_is_refused_from_its_first_en
     assert!(refused.starts_with(&format!("E-LEVEL: the managers' log is at feature level {level}")), "{refused}");
 }
 
-/// If serde gets none of the variants, its error names all of them.
+/// serde's error for an unknown variant lists all variants, which gives the complete list of commands.
 #[test]
 fn every_command_is_in_the_golden_files() {
     let refused = serde_json::from_str::<Command>("\"?\"").unwrap_err().to_string();
@@ -138,7 +138,7 @@ fn an_unknown_field_anywhere_in_an_entry_is_refused() {
         for at in objects {
             let mut changed = value.clone();
             let object = changed.pointer_mut(&at).and_then(Value::as_object_mut).unwrap();
-            // None of our maps has such a value.
+            // No map in the state accepts such a value, so only a struct that ignores unknown fields would pass.
             object.insert("9".to_owned(), Value::Array(vec![Value::Bool(true)]));
             let read = serde_json::from_value::<Proposal>(changed);
             assert!(read.is_err(), "{at} of {value} takes an unknown field: it lacks #[serde(deny_unknown_fields)]");

@@ -42,9 +42,9 @@ impl Health {
         }
     }
 
-    /// The member refuses entries that follow one which it had acknowledged, so its log has become shorter. openraft
-    /// repeats them for ever. Letting the member go back instead would count entries as held by a majority when they
-    /// are not.
+    /// Records that a member's log has become shorter: it refuses entries that follow one which it had acknowledged.
+    /// openraft retries them for ever. Accepting the shorter log instead would count entries as stored on a majority
+    /// when they are not.
     pub(crate) fn has_lost(&self, node: NodeId, acknowledged: LogId) {
         let why = format!(
             "{}: its log has lost entry {}, which it had acknowledged: demote it and promote it again",
@@ -57,7 +57,7 @@ impl Health {
         }
     }
 
-    /// The member holds everything that it has acknowledged.
+    /// Records that the member has all entries that it has acknowledged.
     pub(crate) fn follows(&self, node: NodeId) {
         self.lock().remove(&node);
     }

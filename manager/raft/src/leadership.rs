@@ -34,7 +34,7 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    /// Whether the log names any members. That of a new member does not until a leader has reached it.
+    /// Whether the log names any members. The log of a new member names none until a leader has reached it.
     pub fn has_members(&self) -> bool {
         !self.voters.is_empty() || !self.learners.is_empty()
     }
@@ -48,7 +48,8 @@ pub(crate) fn follow(raft: &Raft, settings: &Settings, defect: &Failure) -> watc
     defect.own("leadership", async move {
         loop {
             let now = leadership(&roles.borrow_and_update(), &metrics.borrow_and_update(), &settings);
-            // Only a new leader waits for more: the first answers of a majority. The metrics change with each write.
+            // The metrics change with each write, so only a new leader follows them closely: it waits for the first
+            // answers of a majority.
             let is_new = now.leader == Some(settings.node()) && !now.is_self;
             let changed = async { if is_new { metrics.changed().await } else { roles.changed().await } };
             tx.send_if_modified(|shown| {

@@ -1,4 +1,5 @@
-//! Sends requests to other members and returns their answers, both encoded. The transport is behind a trait.
+//! The transport between members: it sends encoded requests and returns the encoded answers. It is a trait, so that a
+//! simulation can replace it.
 
 use futures::{Stream, StreamExt as _, stream::BoxStream};
 use shoal_common::NodeId;
@@ -19,7 +20,7 @@ use tonic::{Response, Status, transport::Channel};
 
 use crate::{Connector, appends::Appends};
 
-/// Larger than any batch of entries or piece of a snapshot.
+/// The limit of one message. It is larger than any batch of entries or piece of a snapshot.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
 /// Requests that have one message and one answer.
@@ -92,7 +93,8 @@ impl SendError {
 /// The gRPC transport.
 pub(crate) struct Connections {
     connector: Arc<dyn Connector>,
-    /// Where Raft runs. A connection is served by the runtime that opened it, and a caller may be on another one.
+    /// The runtime on which Raft runs. A connection is served by the runtime that opened it, and a caller may be on
+    /// another one.
     threads: Handle,
     channels: Channels,
     appends: Appends,

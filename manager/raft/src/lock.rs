@@ -1,7 +1,7 @@
-//! Locks a store: its file `key` is encrypted with the cluster's unlock key, which is on no disk in the clear.
+//! Locks a store: its file `key` is encrypted with the cluster's unlock key, which is never stored unencrypted.
 //!
-//! So a stolen or discarded disk shows nothing. After each start of the daemon, somebody has to unlock the store. This
-//! process then remembers the opened key, because it may open the store again.
+//! So a stolen or discarded disk reveals nothing. After each start of the daemon, somebody has to unlock the store.
+//! This process then remembers the decrypted key, because it may open the store again.
 
 use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce, aead::Aead as _};
 use shoal_common::UnlockKey;
@@ -17,11 +17,11 @@ use std::{
 use crate::seal::Key;
 
 const FILE: &str = "key";
-/// What a locked key begins with. A key in the clear has 32 random bytes, so it is shorter.
+/// The prefix of a locked key. An unlocked key is 32 random bytes without a prefix.
 const LOCKED: &[u8] = b"shoal locked 1\n";
 const NONCE_BYTES: usize = 24;
 
-/// The opened keys, by the directory of their store.
+/// The decrypted keys, by the directory of their store.
 static OPENED: Mutex<BTreeMap<PathBuf, Vec<u8>>> = Mutex::new(BTreeMap::new());
 
 fn opened() -> MutexGuard<'static, BTreeMap<PathBuf, Vec<u8>>> {
@@ -65,7 +65,7 @@ fn read(dir: &Path) -> io::Result<Option<Vec<u8>>> {
     durable::read(&dir.join(FILE)).map_err(durable::Error::into_io)
 }
 
-/// Opens the store in this directory until the process ends. Returns whether the key fits.
+/// Unlocks the store in this directory until the process ends. Returns whether the key was the right one.
 pub fn unlock(dir: &Path, with: &UnlockKey) -> io::Result<bool> {
     let dir = dir.canonicalize()?;
     let Some(bytes) = read(&dir)?.filter(|bytes| bytes.starts_with(LOCKED)) else { return Ok(true) };
@@ -75,7 +75,7 @@ pub fn unlock(dir: &Path, with: &UnlockKey) -> io::Result<bool> {
     Ok(fits)
 }
 
-/// Brings the file in line with the cluster's unlock key. `None`: the key is in the clear.
+/// Encrypts the file `key` with the cluster's current unlock key, or stores it unencrypted for `None`.
 pub fn keep(dir: &Path, locked_with: Option<&UnlockKey>) -> io::Result<()> {
     let dir = dir.canonicalize()?;
     let Some(old) = read(&dir)? else { return Ok(()) };
@@ -122,7 +122,7 @@ mod tests {
         let [old, new] = [UnlockKey([1; 32]), UnlockKey([2; 32])];
         keep(dir, Some(&old)).unwrap();
         assert!(can_read(), "it was open when it was locked");
-        // As after a restart.
+        // Forgets the decrypted key, as a restart does.
         let restart = || opened().remove(&dir.canonicalize().unwrap());
         restart();
         assert!(is_locked(&key(dir).unwrap_err()));

@@ -22,7 +22,7 @@ use crate::{
     types::{Entry, LogId, TypeConfig, Vote},
 };
 
-/// Entries kept decoded. Nearly all reads for apply and replication are of the newest ones.
+/// How many of the newest entries are kept decoded. Nearly all reads for apply and replication are of those.
 const CACHED_ENTRIES: usize = 2048;
 
 /// Limits of one message to a follower that is far behind. They are far below the size that a message may have.
@@ -108,7 +108,7 @@ impl LogStore {
         Ok(Self { disk, places, writes, inner: Arc::new(Mutex::new(inner)) })
     }
 
-    /// Nothing was ever voted or logged here.
+    /// Whether nothing was ever voted or logged in this store.
     pub(crate) fn is_pristine(&self) -> bool {
         let inner = self.inner();
         inner.vote.is_none() && inner.last.is_none()
@@ -129,7 +129,7 @@ impl LogStore {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The entries, each with its size.
+    /// Reads the entries, each with its encoded size.
     async fn read(&self, range: impl RangeBounds<u64>) -> io::Result<Vec<(Entry, usize)>> {
         let wanted = bounds(&range);
         loop {
@@ -274,7 +274,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 inner.last = last;
             }
         }
-        // Wait: until the truncation is written, the files still show the removed entries.
+        // This must wait, because the files still show the removed entries until the truncation is written.
         self.writes.wait(Op::Truncate(last)).await
     }
 

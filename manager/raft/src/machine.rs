@@ -1,8 +1,8 @@
-//! The state machine: [`State::apply`], entry by entry.
+//! The state machine, which calls [`State::apply`] for each entry.
 //!
-//! Raft has one thread. Brief entries are applied on it, because waking another thread costs more than they do. Others may
-//! take seconds, such as the removal of a service with a million tasks. They are applied beside it, so that heartbeats and
-//! votes go on.
+//! Raft has one thread. Brief entries are applied on it, because waking another thread costs more than they do. Others
+//! may take seconds, such as the removal of a service with a million tasks. They are applied on another thread, so that
+//! heartbeats and votes continue.
 
 use futures::{Stream, StreamExt};
 use openraft::{
@@ -28,9 +28,9 @@ use crate::{
 
 pub(crate) type Raft = openraft::Raft<TypeConfig, Machine>;
 
-/// The new state is published, and proposers are answered, after this many entries, and after this time.
+/// The new state is published, and proposers are answered, at the latest after this many entries or after this time.
 const SHOWN_AFTER: (usize, Duration) = (256, Duration::from_millis(5));
-/// After this time on Raft's thread, brief entries are applied beside it too.
+/// Once a batch has used Raft's thread for this long, its remaining entries are applied on another thread too.
 const HERE: Duration = Duration::from_millis(5);
 
 type Queue = VecDeque<EntryResponder<TypeConfig>>;
@@ -43,7 +43,7 @@ pub(crate) struct Machine {
     applied: Arc<Mutex<Applied>>,
 }
 
-/// What the entries so far have led to.
+/// The result of all entries that were applied so far.
 #[derive(Debug, Default)]
 struct Applied {
     last: Option<LogId>,
@@ -260,7 +260,7 @@ mod tests {
         let (_log, mut machine) = suite::open(dir.path());
         let brief = Command::RemoveNetwork { network: NetworkId(1) };
         let long = Command::RemoveService { service: ServiceId(1) };
-        // The first entry after a snapshot computes what hosts are shown.
+        // The first entry after a snapshot is never brief, because it computes the data for the hosts' assignments.
         for (index, (command, is_here)) in (1..).zip([(&brief, false), (&brief, true), (&long, false)]) {
             let (release, held) = std::sync::mpsc::sync_channel::<()>(0);
             let other_thread = runtime.spawn_blocking(move || held.recv());

@@ -24,9 +24,9 @@ const CAUGHT_UP: u64 = 100;
 /// A change, and whether it is the last.
 type Step = (ChangeMembers<u64, BasicNode>, bool);
 
-/// The next step, once the members that it relies on have answered a message that was sent after this call. One that
-/// answered a moment ago may have lost its power since, and the group could not leave the joint configuration without
-/// it. `patience`: how long an answer may take.
+/// Returns the next step, once the members that it relies on have answered a message that was sent after this call. A
+/// member that answered a moment ago may have lost power since, and the group could not leave the joint configuration
+/// without it. `timeout` is how long an answer may take.
 pub(crate) async fn next_step(raft: &Raft, wanted: &BTreeMap<NodeId, SocketAddr>, patience: Duration) -> Option<Step> {
     let (asked, mut metrics) = (Instant::now(), raft.metrics());
     let likely = next_change(&metrics.borrow_watched(), wanted, |at| at.elapsed() < patience)?;
@@ -43,7 +43,8 @@ pub(crate) async fn next_step(raft: &Raft, wanted: &BTreeMap<NodeId, SocketAddr>
     rt::timeout(patience, confirmed).await.ok()?
 }
 
-/// The next step from the present membership. A member is reachable if the last message that it answered `is_recent`.
+/// Decides the next step from the current membership. A member counts as reachable if `is_recent` accepts its last
+/// answer.
 fn next_change(
     metrics: &Metrics,
     wanted: &BTreeMap<NodeId, SocketAddr>,

@@ -20,7 +20,7 @@ pub async fn create(dir: &Path, owner: Owner) -> Result<Owner, OpenError> {
     create_on(dir, &files, owner).await
 }
 
-/// Brings a store of the first release into today's format, for this owner. Does nothing to any other.
+/// Converts a store of the first release to the current format, for this owner. Any other store is left as it is.
 pub async fn migrate(dir: &Path, owner: Owner) -> Result<(), OpenError> {
     let path = dir.to_owned();
     let done = tokio::task::spawn_blocking(move || store::migration::migrate(&path, &owner)).await;

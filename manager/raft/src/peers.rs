@@ -1,4 +1,4 @@
-//! openraft's messages to other members.
+//! Sends openraft's messages to the other members.
 
 use futures::{Stream, StreamExt as _};
 use openraft::{
@@ -38,7 +38,8 @@ use crate::{
 /// snapshot over a slow link would never arrive.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Heartbeats have their own, much shorter deadline. Entries and votes may wait for a busy disk.
+/// How long entries and votes may take, which may wait for a busy disk. Heartbeats have their own, much shorter
+/// deadline.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// All other members.
@@ -97,7 +98,7 @@ impl Peer {
         self.addresses.lock().unwrap_or_else(PoisonError::into_inner).get(&self.node).cloned().unwrap_or_default()
     }
 
-    /// The member's answer, still encoded.
+    /// Sends a request, and returns the member's encoded answer.
     pub(crate) async fn ask(&self, limit: Duration, kind: Kind, payload: Vec<u8>) -> Result<Vec<u8>, SendError> {
         self.within(limit, self.lines.ask(self.node, &self.addr(), kind, payload)).await
     }
@@ -270,7 +271,7 @@ mod tests {
 
     use crate::{files::Os, types::Entry};
 
-    /// Returns prepared answers.
+    /// A transport that returns prepared answers.
     struct Told(Mutex<Vec<AppendEntriesResponse<TypeConfig>>>);
 
     #[async_trait::async_trait]
@@ -304,13 +305,13 @@ mod tests {
         }
     }
 
-    /// A log that had lost acknowledged entries counted as `Reachable` until the leader changed.
+    /// Even a member that answers heartbeats must be reported if it has lost acknowledged entries.
     #[tokio::test]
     async fn a_member_that_refuses_to_continue_after_an_acknowledged_entry_has_lost_it() {
         use AppendEntriesResponse::{Conflict, Success};
         let dir = tempfile::tempdir().unwrap();
         let disk = Disk::new(Arc::new(Os::open(dir.path()).unwrap())).unwrap();
-        // In reverse order.
+        // The answers are taken from the end.
         let answers = Mutex::new(vec![Success, Conflict, Success, Conflict]);
         let peers = Peers::new(Arc::new(Told(answers)), disk);
         let mut peer = peers.peer(NodeId(2), "");

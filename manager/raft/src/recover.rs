@@ -1,8 +1,8 @@
 //! Continues a group with one member, after the others were lost. The member must not be running.
 //!
 //! The store gets a snapshot, as if another member had sent it. It contains the state, and a membership of this member
-//! alone. The snapshot is at the first index of a new epoch, so it replaces the log. It counts from the moment when its
-//! file has its name: a crash before that changes nothing.
+//! alone. The snapshot is at the first index of a new epoch, so it replaces the log. It takes effect when its file is
+//! renamed, so a crash before that changes nothing.
 
 use openraft::{
     EntryPayload, Membership,
@@ -29,8 +29,8 @@ use crate::{
 /// How many entries are read at once.
 const ENTRIES_AT_ONCE: u64 = 512;
 
-/// Replaces the state in the store by what `change` makes of it, and all members by this one, reached at `addr`.
-/// `change` has to begin a new epoch. If it fails, the store stays as it is.
+/// Replaces the state in the store with the result of `change`, and all members with this one, which is reached at
+/// `addr`. `change` has to begin a new epoch. If it fails, the store stays as it is.
 pub async fn continue_alone<E: Send + 'static>(
     dir: &Path,
     owner: Owner,
@@ -57,8 +57,8 @@ pub async fn continue_alone<E: Send + 'static>(
     work.await
 }
 
-/// The state after every entry in the store. The last ones may never have been committed. But nobody is left who could
-/// say so, and they may have been acknowledged.
+/// Applies every entry in the store. The last ones may never have been committed, but they may also have been
+/// acknowledged, and no other member is left to ask.
 pub(crate) fn newest(opened: &Opened, last: Option<LogId>) -> io::Result<State> {
     let (mut state, mut next) = match opened.snapshots.current()? {
         Some((meta, data)) => (data.decode()?, meta.last_log_id.map_or(0, |id| id.index + 1)),
@@ -69,7 +69,7 @@ pub(crate) fn newest(opened: &Opened, last: Option<LogId>) -> io::Result<State> 
         let upto = end.min(next + ENTRIES_AT_ONCE);
         for (index, bytes) in opened.writer.places().read(next, upto)? {
             if let EntryPayload::Normal(logged) = decode(index, &bytes)?.payload {
-                // A rejection is part of the log.
+                // A rejected proposal is an ordinary entry, so the outcome is ignored.
                 let _ = machine::apply(&mut state, index, &logged.0)?;
             }
         }

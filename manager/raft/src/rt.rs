@@ -17,14 +17,14 @@ mod kind {
         static MAY_BLOCK: Cell<bool> = const { Cell::new(false) };
     }
 
-    /// A number from 0 to 1.
+    /// Returns a random number from 0 to 1.
     pub(crate) fn chance() -> f64 {
         rand::random()
     }
 
     /// Runs a task on a thread of its own, which it may block.
     pub(crate) fn spawn_apart(name: &str, task: impl Future<Output = ()> + Send + 'static) -> io::Result<()> {
-        // Its timers need no other thread either, so it outlives the runtime of its caller.
+        // The thread has its own timers, so the task can outlive the runtime of its caller.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         let run = move || {
             MAY_BLOCK.set(true);
@@ -33,7 +33,7 @@ mod kind {
         thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
     }
 
-    /// Whether the present thread only has one task, which [`spawn_apart`] has started.
+    /// Whether the current thread may block, because [`spawn_apart`] has started it for a single task.
     pub(crate) fn may_block() -> bool {
         MAY_BLOCK.get()
     }
@@ -68,7 +68,7 @@ pub(crate) use kind::{Runtime, chance, compute, may_block, spawn_apart, watch};
 pub(crate) type Instant = <Runtime as AsyncRuntime>::Instant;
 type Elapsed = <Runtime as AsyncRuntime>::TimeoutError;
 
-/// The task runs without being awaited. It has to end by itself when the things that it follows have ended.
+/// Starts a task that nobody awaits. It has to end by itself when its channels close.
 pub(crate) fn spawn<F>(future: F)
 where
     F: Future + Send + 'static,
@@ -93,7 +93,7 @@ pub(crate) async fn timeout_at<F: Future + Send>(deadline: Instant, future: F) -
     Runtime::timeout_at(deadline, future).await
 }
 
-/// The first result. If both are ready, that of the earlier future.
+/// Returns the result of the future that finishes first. If both are ready, `a` wins.
 pub(crate) async fn select2<A: Future + Send, B: Future + Send>(a: A, b: B) -> Select2<A::Output, B::Output> {
     Runtime::select2(a, b).await
 }

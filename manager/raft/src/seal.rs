@@ -19,7 +19,7 @@ const NONCE_BYTES: usize = 24;
 /// Random, and never used twice with the same key.
 pub(crate) type Nonce = [u8; NONCE_BYTES];
 
-/// Without one, nothing is encrypted.
+/// The key of a store. If it is `None`, nothing is encrypted.
 #[derive(Clone, Default)]
 pub struct Key(Option<[u8; Self::BYTES]>);
 
@@ -59,12 +59,13 @@ impl Key {
         opened.map_err(|_| damaged("is not the one that has encrypted the log"))
     }
 
-    /// For a new snapshot.
+    /// Creates the nonce of a new snapshot.
     pub(crate) fn nonce(&self) -> Option<Nonce> {
         self.0.is_some().then(rand::random)
     }
 
-    /// Encrypts or decrypts a part of a snapshot, which begins at this offset. The snapshot's digest shows changes.
+    /// Encrypts or decrypts the part of a snapshot that begins at this offset. The cipher does not authenticate; the
+    /// snapshot's digest detects changes.
     pub(crate) fn stream(&self, nonce: Option<&Nonce>, at: u64, bytes: &mut [u8]) {
         if let (Some(key), Some(nonce)) = (&self.0, nonce) {
             let mut cipher = XChaCha20::new(key.into(), nonce.into());

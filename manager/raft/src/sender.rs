@@ -12,26 +12,27 @@ use tonic::Status;
 
 use crate::types::Vote;
 
-/// How far the term of a message may be beyond this member's own. Elections take a century to reach that. A single
-/// message with the highest term would otherwise prevent all further elections.
+/// How far the term of a message may exceed this member's own. Real elections would take a century to get that far.
+/// Without the limit, a single message with the highest term would prevent all further elections.
 const TERM_JUMP: u64 = 1 << 32;
 
 /// What a member knows about the sender of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Sender {
     pub(crate) node: NodeId,
-    /// It is a voter or learner in the newest membership that this member has.
+    /// Whether the sender is a voter or learner in the newest membership that this member has.
     pub(crate) in_group: bool,
-    /// In the cluster's state, the node is not a manager.
+    /// Whether the cluster's state says that the sender is not a manager.
     pub(crate) is_worker: bool,
-    /// Time since this member led with a majority, or heard another leader. `None`: not since it was opened. The sender
-    /// may be the present leader, promoted again in entries that this member does not have yet.
+    /// The time since this member last led with a majority or heard another leader, or `None` if it has done neither
+    /// since it was opened. The sender may be the current leader, promoted again in entries that this member does not
+    /// have yet.
     pub(crate) led_since: Option<Duration>,
 }
 
 impl Sender {
-    /// Whether its messages are accepted at all. `lease`: for how long after its last message a leader counts as
-    /// leading.
+    /// Checks that the sender's messages are accepted at all. `lease` is how long after its last message a leader
+    /// counts as leading.
     pub(crate) fn is_heard(self, lease: Duration) -> Result<(), Status> {
         let led = self.led_since.is_some_and(|since| since < lease);
         if self.is_worker && !self.in_group && led {
@@ -40,7 +41,7 @@ impl Sender {
         Ok(())
     }
 
-    /// Whether it may send a message with this vote. It has to be its own, as a leader or candidate.
+    /// Checks that the sender may use this vote: it must be the sender's own, as a leader or candidate.
     pub(crate) fn may_claim(self, vote: &Vote, own_term: u64) -> Result<(), Status> {
         let claimed = NodeId(*vote.leader_id().node_id());
         if claimed != self.node {

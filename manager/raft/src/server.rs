@@ -191,7 +191,8 @@ impl RaftService for Server {
         request: Request<Streaming<RaftMessage>>,
     ) -> Result<Response<Self::AppendEntriesStream>, Status> {
         let (member, from) = self.member(&request)?;
-        // The host may leave, and join another cluster. An idle stream would also delay the end of the server.
+        // End the stream with the member: the host may leave and join another cluster, and an idle stream would delay
+        // the end of the server.
         let ended = member.ended();
         let answers = request.into_inner().then(move |message| {
             let member = member.clone();

@@ -39,9 +39,10 @@ impl Settings {
         NodeId(self.owner.node)
     }
 
-    /// A follower starts an election when it has heard no leader for the longer of these (the leader's lease) plus a
-    /// random time between them: by default 0.8 to 1 s. That is at least eight heartbeats, none of which waits for a
-    /// disk. Pre-vote keeps a follower that was itself slow from disturbing the others.
+    /// The shortest and the longest election timeout. A follower starts an election when it has heard no leader for the
+    /// longest (the leader's lease) plus a random time between the two: by default 0.8 to 1 s. That is at least eight
+    /// heartbeats, none of which waits for a disk. Pre-vote keeps a follower that was itself slow from disturbing the
+    /// others.
     pub(crate) fn election(&self) -> (Duration, Duration) {
         (self.heartbeat.0 * 3, self.heartbeat.0 * 5)
     }
@@ -53,7 +54,8 @@ impl Settings {
 pub struct Heartbeat(pub(crate) Duration);
 
 impl Heartbeat {
-    /// A follower with the shortest still follows a leader with the longest. So members can change it one at a time.
+    /// A follower with the shortest period still follows a leader with the longest, so members can change the setting
+    /// one at a time.
     const RANGE: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_millis(500);
 }
 

@@ -26,7 +26,7 @@ use crate::{
 
 pub(crate) type Snapshot = openraft::alias::SnapshotOf<TypeConfig, Data>;
 
-/// Room for the head: a membership of hundreds of members.
+/// The space for the head, which is enough for hundreds of members.
 const HEAD_BYTES: usize = 64 << 10;
 const MAGIC: [u8; 8] = *b"SHOALSNP";
 /// The format of the head. The state behind it has its own format (`codec.rs`).
@@ -52,9 +52,9 @@ fn index_of(name: &str) -> Option<u64> {
 struct Head {
     meta: SnapshotMeta,
     bytes: u64,
-    /// Of the state as it was before it was encrypted.
+    /// The digest of the state before encryption.
     sha256: [u8; 32],
-    /// `None`: it is not encrypted.
+    /// It is `None` if the snapshot is not encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     nonce: Option<Nonce>,
 }
@@ -66,7 +66,7 @@ pub(crate) struct Snapshots {
     current: Arc<Mutex<Option<Current>>>,
     /// Numbers the unfinished files.
     written: Arc<AtomicU64>,
-    /// Another manager is sending a snapshot.
+    /// Whether another manager is sending a snapshot.
     receiving: Arc<AtomicBool>,
     interrupted: Arc<Mutex<Option<Interrupted>>>,
 }
@@ -162,8 +162,8 @@ impl Snapshots {
         self.interrupted().as_ref().filter(|held| held.sha256 == sha256).map_or(0, |held| held.writing.bytes)
     }
 
-    /// Starts receiving the snapshot with this digest from another manager, after the first bytes, which an interrupted
-    /// transfer has left. Only one can be received at a time.
+    /// Starts receiving the snapshot with this digest from another manager. `after` is the number of bytes that an
+    /// interrupted transfer has already delivered. Only one snapshot can be received at a time.
     pub(crate) fn receive(&self, sha256: [u8; 32], after: u64) -> io::Result<Receiving> {
         if self.receiving.swap(true, Ordering::AcqRel) {
             return Err(io::Error::new(io::ErrorKind::ResourceBusy, "another snapshot is being received"));
@@ -371,7 +371,7 @@ impl Write for Writing {
 /// A snapshot that another manager sends. All calls block.
 #[derive(Debug)]
 pub(crate) struct Receiving {
-    /// `None` after a failure, and at the end.
+    /// It is `None` after a failure, and at the end.
     writing: Option<Writing>,
     sha256: [u8; 32],
     interrupted: Arc<Mutex<Option<Interrupted>>>,

@@ -21,9 +21,9 @@ use crate::{
     store::disk::Disk,
 };
 
-/// Warn if at least this much of the file system is used …
+/// A warning needs at least this much of the file system to be used.
 const WARN_PERCENT: u64 = 80;
-/// … and less than this is free. With more, a large disk needs no warning.
+/// There is no warning while this much is free, however large the disk is.
 const ENOUGH_BYTES: u64 = 4 << 30;
 /// The time between two checks.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ const HAND_OVER_PAUSE: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Level {
     Enough,
-    /// Percent of the file system in use.
+    /// The disk is nearly full. The value is the percentage in use.
     Low(u64),
     /// Nothing more can be logged until space is freed.
     Full,

@@ -151,8 +151,8 @@ pub(crate) fn open(files: &Arc<dyn Files>, owner: &Owner) -> io::Result<Opened> 
     let known =
         Known { acked: mark.mark.acked_seq, kept_from: mark.mark.kept_from, first: purged.map(|p| p.index + 1) };
     let mut log = Segments::open(&disk, &owner.incarnation, known)?;
-    // As in `Segments::open`, what was read has to be on the disk before others hear of it. From now on the whole log
-    // counts as acknowledged, because the mark lagged and an idle member writes no newer one.
+    // As in `Segments::open`, what was read must be durable before other members learn of it. From now on the whole log
+    // counts as acknowledged, because the mark may have lagged, and an idle member writes no newer one.
     mark.mark.acked_seq = log.synced();
     mark.keep()?;
     disk.sync_names()?;

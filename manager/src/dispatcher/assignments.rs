@@ -1,4 +1,5 @@
-//! The stream of assignments to one agent: first the whole assignment, unless the host has missed little, then changes.
+//! The stream of assignments to one agent. It begins with the whole assignment, or with a delta if the host has missed
+//! little, and continues with deltas.
 
 use prost::Message as _;
 use shoal_common::{LogIndex, NodeId};
@@ -14,10 +15,10 @@ use super::{
 };
 use crate::removed;
 
-/// Messages that an agent has not read yet. While this is full, changes accumulate in the next message.
+/// How many messages may wait for an agent. While the queue is full, changes accumulate in the next message.
 pub(super) const UNREAD: usize = 4;
 
-/// What was sent last, which is what the agent has.
+/// Remembers the last assignment that was sent, so that the next message can be a delta.
 #[derive(Debug)]
 pub(super) struct Sent {
     held: Held,
@@ -67,15 +68,18 @@ impl Sent {
 #[derive(Debug, PartialEq)]
 struct Message {
     kind: Kind,
-    /// Somebody may wait until the host has applied it: see `departure.rs`.
+    /// Whether the host must confirm that it has applied the message, because another host may wait for that
+    /// (`departure.rs`).
     acknowledge: bool,
 }
 
-/// The host that this stream goes to. A copied host has the same identity, but another address.
+/// The address of the host that a stream goes to. It reveals a cloned host, which has the same identity but another
+/// address.
 #[derive(Debug)]
 pub(super) struct Place {
     vtep: IpAddr,
-    /// This address was seen in the state. Before that, this manager may just be behind.
+    /// Whether the state has had this address yet. Until then, a different address may only mean that this manager
+    /// lags.
     recorded: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Hosts move to this manager while another one is down. Afterwards they are sent back, a few at a time.
+//! Spreads hosts over the managers. While one manager is down, its hosts connect to the others; afterwards these
+//! disconnect their surplus, a few hosts at a time.
 
 use shoal_common::node::Liveness;
 use shoal_state::State;
@@ -9,10 +10,10 @@ use super::streams::Streams;
 use crate::ManagerHandle;
 
 const PERIOD: Duration = Duration::from_secs(1);
-/// Streams that are ended in each period. Each one costs a handshake.
+/// How many streams are ended in each period. Each costs its host a new TLS handshake.
 const AT_ONCE: usize = 5;
-/// How far a manager may exceed its share, in addition to a quarter: hosts choose a manager at random, and small
-/// clusters need no balancing.
+/// A manager may serve a quarter more than its share of hosts, plus this many. Hosts choose a manager at random, and
+/// small clusters need no balancing.
 const SLACK: usize = 10;
 
 pub(super) async fn run(handle: ManagerHandle, streams: Arc<Streams>) {
@@ -28,7 +29,7 @@ pub(super) async fn run(handle: ManagerHandle, streams: Arc<Streams>) {
     }
 }
 
-/// The most hosts that one manager should serve, if there are others.
+/// How many hosts one manager should serve at most. Returns `None` if there is no other manager.
 fn most(state: &State) -> Option<usize> {
     let is_ready = |node: &&shoal_state::Node| node.liveness == Liveness::Ready;
     let managers = state.managers().filter(is_ready).count();

@@ -1,7 +1,7 @@
 //! Confirms that other hosts have stopped sending to the tasks that a host is about to end.
 //!
-//! A message that takes such a destination away asks its host for an acknowledgement, which is a heartbeat at once. Each
-//! manager knows the hosts that it serves, so the manager that is asked asks the others.
+//! An assignment that removes such a task as a destination asks for an acknowledgement, which the host gives with an
+//! immediate heartbeat. Each manager knows only the hosts that it serves, so it asks the other managers about theirs.
 
 use futures::future::join_all;
 use shoal_common::{LogIndex, NodeId};
@@ -14,7 +14,7 @@ use crate::Manager;
 
 /// How long a slow host, or a manager that does not answer, can delay the end of a task on another host.
 const LIMIT: Duration = Duration::from_secs(3);
-/// Between two looks at who has not acknowledged yet.
+/// How often to check which hosts have acknowledged.
 const PACE: Duration = Duration::from_millis(5);
 
 impl Dispatch {
@@ -26,7 +26,7 @@ impl Dispatch {
         tokio::join!(self.departed_here(manager, index), join_all(asked));
     }
 
-    /// The same for the hosts that this manager serves.
+    /// Like [`Self::departed`], but only for the hosts that this manager serves.
     pub(super) async fn departed_here(&self, manager: &Manager, index: LogIndex) {
         let feed = self.feed(manager);
         let all = async {

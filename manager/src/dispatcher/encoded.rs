@@ -11,9 +11,9 @@ use std::{
     sync::{Arc, Mutex, OnceLock, PoisonError},
 };
 
-/// Changes that are kept for streams that have not sent them yet.
+/// How many encoded changes are kept for streams that have not sent them yet.
 const KEPT: usize = 256;
-/// Their total size. Each endpoint takes some 80 bytes.
+/// The limit of their total size. Each endpoint takes about 80 bytes.
 const KEPT_BYTES: usize = 32 << 20;
 
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ struct Change {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Rows {
     pub(super) bytes: Bytes,
-    /// An endpoint does not serve any more.
+    /// Whether an endpoint has stopped serving.
     pub(super) departs: bool,
 }
 

@@ -22,7 +22,7 @@ use super::{
     streams::Streams,
 };
 
-/// Recent states, for hosts that reconnect. Unchanged parts are shared between them.
+/// How many recent states are kept for hosts that reconnect. The states share their unchanged parts.
 const KEPT: usize = 64;
 
 /// The assignment that a host says it has, from an earlier stream of any manager.
@@ -34,14 +34,15 @@ pub(super) struct Held {
 
 #[derive(Debug)]
 pub(super) struct Feed {
-    /// The manager's states. Only used to recognise a new manager in the same process.
+    /// The manager's states. The channel also identifies the manager, because a process may become a manager several
+    /// times.
     source: watch::Receiver<Arc<State>>,
     shown: watch::Sender<Arc<State>>,
     /// The states that streams got, oldest first.
     kept: Mutex<VecDeque<Arc<State>>>,
     encoded: Encoded,
-    /// One less than there are cores: Raft, heartbeats and handshakes use the same cores, and must not wait for a
-    /// thousand streams.
+    /// Limits how many streams compute a message at once, to one less than there are cores. Raft, heartbeats and
+    /// handshakes must not wait for a thousand streams.
     turns: Semaphore,
     pub(super) pace: Pace,
 }
@@ -73,7 +74,7 @@ impl Feed {
             let state = source.borrow_and_update().clone();
             self.keep(Arc::clone(&state));
             let touched = state.touched_since(&self.shown.borrow());
-            // First, so that whoever sees the new state also sees which streams have not dealt with it.
+            // This comes first, so that whoever sees the new state also sees which streams have not handled it.
             streams.expect(touched.as_ref(), state.applied);
             self.shown.send_replace(state);
             let messages = streams.wake(touched.as_ref());
@@ -140,9 +141,9 @@ impl Feed {
 /// The difference between two assignments.
 pub(super) struct Change {
     pub(super) delta: pb::AssignmentDelta,
-    /// More than the generation has changed.
+    /// Whether more than the generation has changed.
     pub(super) is_news: bool,
-    /// The host has to stop sending somewhere.
+    /// Whether the host has to stop sending to some destination.
     pub(super) departs: bool,
 }
 

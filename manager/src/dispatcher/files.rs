@@ -1,4 +1,4 @@
-//! The secrets and configs of a container that is about to start, and the access to registries.
+//! Gives a host the secrets and configs of a container that is about to start, and the credentials of registries.
 
 use shoal_common::{
     NodeId, WorkloadId,
@@ -11,7 +11,8 @@ use shoal_proto::pb;
 use shoal_state::State;
 use tonic::Status;
 
-/// In the order of the container's spec. Only the host of the container gets them, and only while it shall run.
+/// Returns the files in the order of the container's spec. Only its own host gets them, and only while the container
+/// should run.
 pub(super) fn of(state: &State, id: WorkloadId, host: NodeId) -> Result<Vec<pb::SentFile>, Status> {
     let container =
         container(state, id, host).ok_or_else(|| Status::not_found(format!("{id} does not run on {host}")))?;

@@ -1,4 +1,4 @@
-//! What the log lacks of the connections that a host has seen. Pure.
+//! Checks the flows that a host has observed, and selects those that the log lacks. Pure.
 
 use shoal_common::{
     Name, NetworkId, NodeId,
@@ -9,7 +9,7 @@ use shoal_state::{Command, State};
 use std::collections::BTreeSet;
 use tonic::Status;
 
-/// `None` if there is nothing to write. A host speaks only of connections of its own tasks; ended ones count.
+/// Returns `None` if there is nothing to log. A host may report only flows of services that have or had a task on it.
 pub(crate) fn news(state: &State, node: NodeId, report: pb::ReportTalksRequest) -> Result<Option<Command>, Status> {
     let network = NetworkId(report.network);
     if report.talks.len() > ObservedFlow::MAX_PER_REPORT {

@@ -10,9 +10,10 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// Hosts repeat theirs after 10 s, with a heartbeat. Those come more slowly in a large cluster.
+/// An older report is ignored. Hosts repeat theirs with the first heartbeat after 10 s, and heartbeats are rarer in a
+/// large cluster.
 const MAX_AGE: Duration = Duration::from_secs(40);
-/// Paths, and symptoms, of one host.
+/// How many paths, and how many conditions, are kept of one report.
 const MAX: usize = 64;
 const TEXT_MAX_BYTES: usize = 512;
 
@@ -28,7 +29,7 @@ impl HealthReports {
         for text in texts.chain(report.paths.iter_mut().map(|path| &mut path.code)) {
             *text = text::cut(std::mem::take(text), TEXT_MAX_BYTES);
         }
-        // A copy has no spare capacity.
+        // Cloning frees the spare capacity that the truncation has left.
         let heard =
             pb::HeardCheckup { node: node.0, checkup: Some(report.clone()), age_ms: 0, heard_ms: clock::now().0 };
         let mut all = self.all();

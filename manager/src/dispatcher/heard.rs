@@ -9,13 +9,13 @@ use std::{
 };
 use tokio::{sync::Notify, time::Instant};
 
-/// If heartbeats have not reached a leader for this long, new ones are refused. The agent then finds another manager
-/// before the node timeout (5 s), because it sends one each second and connects within 0.1 s. This is longer than an
-/// election, which must not make all agents leave a healthy manager and request their whole assignments elsewhere.
-/// All these times grow with the cluster.
+/// If no heartbeat has reached a leader for this long, new heartbeats are refused. The agent sends one each second and
+/// connects within 0.1 s, so it finds another manager before the node timeout of 5 s. The time is longer than an
+/// election, so that an election does not drive all agents away from a healthy manager. All these times grow with the
+/// cluster.
 const STUCK: Duration = Duration::from_secs(3);
 
-/// Clones share the data. Each node is in it once, however many heartbeats it sent.
+/// The nodes whose heartbeats have not reached the leader yet. Clones share the data.
 #[derive(Debug, Clone, Default)]
 pub struct Heard(Arc<Inner>);
 
@@ -41,7 +41,7 @@ impl Heard {
         self.0.told.notify_one();
     }
 
-    /// Whether the heartbeats do not reach a leader, in a cluster with so many nodes.
+    /// Whether heartbeats have not reached a leader for too long, in a cluster of this size.
     pub fn is_stuck(&self, nodes: usize) -> bool {
         self.waiting().since.is_some_and(|since| since.elapsed() >= STUCK * slowness(nodes))
     }
@@ -58,7 +58,7 @@ impl Heard {
         }
     }
 
-    /// The leader has got the heartbeats of these nodes.
+    /// Records that the leader has received the heartbeats of these nodes.
     pub fn delivered(&self, nodes: &BTreeSet<NodeId>) {
         let mut waiting = self.waiting();
         waiting.nodes.retain(|n| !nodes.contains(n));
@@ -87,7 +87,7 @@ mod tests {
         heard.tell(one);
         assert!(!heard.is_stuck(2));
         assert_eq!(heard.next().await, [one].into());
-        // Not delivered yet.
+        // The heartbeat was not delivered, so it is returned again.
         assert_eq!(heard.next().await, [one].into());
         heard.tell(two);
         heard.delivered(&[one].into());

@@ -1,4 +1,4 @@
-//! Which images of a host services need, so that the host does not collect them.
+//! Tells a host which of its images services still need, so that its garbage collection keeps them.
 
 use shoal_common::{Reference, service::ServiceSpec};
 use shoal_proto::pb;
@@ -10,7 +10,7 @@ pub(super) fn needed(state: &State, asked: Vec<pb::HeldImage>) -> Vec<String> {
     among(&state.services.values().flat_map(images).collect(), asked)
 }
 
-/// `written`: images as their users wrote them, by name or by the beginning of their IDs.
+/// Selects the images that `written` refers to, by name or by a prefix of their ID.
 fn among(written: &BTreeSet<String>, asked: Vec<pb::HeldImage>) -> Vec<String> {
     let names: BTreeSet<String> =
         written.iter().filter_map(|w| Some(w.parse::<Reference>().ok()?.canonical())).collect();
@@ -23,13 +23,14 @@ fn among(written: &BTreeSet<String>, asked: Vec<pb::HeldImage>) -> Vec<String> {
     asked.into_iter().filter(is_needed).map(|image| image.id).collect()
 }
 
-/// How many digits of its ID stand for an image.
+/// How many digits a prefix of an ID must have to identify an image.
 const ID_DIGITS: std::ops::RangeInclusive<usize> = 12..=64;
 
-/// Those of the present version, and of each version that can come back without a user naming it.
+/// Lists the images of the service's current version, and of each version that may run again without a new update.
 fn images(service: &Service) -> Vec<String> {
     let back_to = service.update.as_ref().and_then(|update| update.back_to);
-    // While the present version waits, tasks of earlier ones are still replaced by their like.
+    // While the current version waits for other services, failed tasks are still replaced with their own, earlier
+    // version.
     let is_waiting = !service.awaits.is_empty();
     let earlier = service.versions();
     let earlier = earlier.iter().enumerate().filter(|(n, old)| *n == 0 || Some(old.version) == back_to || is_waiting);

@@ -1,5 +1,5 @@
-//! Limits the reports of one node: only on its own tasks and containers, with a limited number of rows, and one message
-//! at a time.
+//! Limits the status reports of a node. It may report only on its own workloads, with a limited number of rows, and one
+//! message at a time.
 
 use shoal_common::{NodeId, data::Inventory, task::TaskStatus};
 use shoal_proto::{
@@ -15,10 +15,11 @@ use std::{
 };
 use tonic::Status;
 
-/// Rows in one message, tasks, containers and pulls together. An agent sends at most 256; before level 4, as many of each.
+/// How many rows one message may have for tasks, containers and pulls together. An agent sends at most 256, or before
+/// feature level 4 that many of each kind.
 const ROWS: usize = 512;
-/// Messages of one node: a burst, as when a host starts, then ten a second. A row only contains the latest status of a
-/// task, so reports that wait on a host do not pile up.
+/// A node may send a burst of messages, as when it starts, and then ten a second. A row contains only the latest status
+/// of a task, so reports do not pile up on a host that has to wait.
 const PACE: Rate = Rate { at_once: 50, period: Duration::from_millis(100) };
 
 #[derive(Debug, Default)]
@@ -65,8 +66,8 @@ impl Rows {
 }
 
 impl Intake {
-    /// Waits until the node may report again. Only one message at a time is accepted, because one has room for
-    /// everything that a host reports.
+    /// Waits until the node may report again. Only one message is accepted at a time, because a single one can hold all
+    /// that a host has to report.
     pub(super) async fn begin(&self, node: NodeId) -> Result<Turn, Status> {
         if !lock(&self.busy).insert(node) {
             let told = "a report of this node is being written already: send the next one after its answer";
@@ -83,8 +84,8 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Skips rows that are invalid or not of this node. If a host changes to a manager that is behind, a single row must
-/// not cost it a whole message.
+/// Skips rows that are invalid or concern another node. After a host has switched to a manager that lags, one such row
+/// must not make the whole message fail.
 pub(super) fn rows(state: &State, node: NodeId, asked: pb::ReportStatusRequest) -> Result<Rows, Status> {
     let count = asked.reports.len() + asked.containers.len() + asked.pulls.len();
     if count > ROWS {
@@ -161,8 +162,8 @@ pub(super) fn rows(state: &State, node: NodeId, asked: pb::ReportStatusRequest) 
     Ok(rows)
 }
 
-/// A host repeats what its assignment does not show: how far a start has come, and everything while its stream lags.
-/// To log that again would make busy managers busier.
+/// Whether a report only repeats the known status. A host repeats whatever its assignment does not show yet, and
+/// logging that again would add load to managers that are already busy.
 fn repeats(report: &convert::TaskReport, known: &TaskStatus) -> bool {
     report.state == known.state && (report.message.is_empty() || report.message == known.message)
 }
@@ -190,7 +191,7 @@ mod tests {
     #[test]
     fn a_message_has_a_limited_number_of_rows() {
         let asked = |rows| pb::ReportStatusRequest { reports: vec![Default::default(); rows], ..Default::default() };
-        // None of these rows is valid, but that refuses nothing.
+        // None of these rows is valid, but the message is still accepted.
         assert_eq!(rows(&State::default(), NodeId(1), asked(ROWS)).unwrap(), Rows::default());
         let refused = rows(&State::default(), NodeId(1), asked(ROWS + 1)).unwrap_err();
         assert_eq!(refused.message(), "reports: 513 rows in one message: at most 512 are taken");

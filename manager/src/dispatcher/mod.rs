@@ -66,7 +66,7 @@ pub use heard::Heard;
 
 /// How long a pull waits for the newest state.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
-/// Thousands of streams may wait for the next level, so no entry of the log wakes them.
+/// How often a stream checks the feature level. It polls, because thousands of streams must not wake at each log entry.
 const LEVEL_CHECK: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
@@ -83,7 +83,7 @@ pub struct Dispatch {
 
 pub fn service(handle: ManagerHandle, heard: Heard, tasks: &Tasks) -> Boxed<DispatcherServer<Dispatch>> {
     let reports = Reports::new(handle.clone(), tasks);
-    // The limits of requests are in `shoal_proto::access`. This one is for responses, which contain assignments.
+    // The size limits of requests are in `shoal_proto::access`. This limit is for responses, which contain assignments.
     let (intake, feed, others) = Default::default();
     let streams = Arc::<Streams>::default();
     let (shutdown, balancing) = (tasks.shutdown(), balance::run(handle.clone(), Arc::clone(&streams)));
@@ -122,13 +122,14 @@ impl Dispatcher for Dispatch {
         }
         let place = assignments::Place::new(description.vtep);
         describe(&manager, node, from, description.clone()).await?;
-        // Also counts if the host is refused below. It tries again every few seconds, and its tasks run on.
+        // The call counts as a heartbeat even if it is refused below, so the host's tasks keep running while it
+        // retries.
         self.alive(&manager, node)?;
         let state = manager.consensus.state().borrow().clone();
         state.admits(&description).map_err(refused)?;
         let knows = description.level;
         if knows == Level::FIRST {
-            // It would misread its endpoints.
+            // The host's older version would misread the endpoints in its assignment.
             return Err(Status::failed_precondition("the managers run a newer version of Shoal: install it here too"));
         }
         let (tx, rx) = mpsc::channel(assignments::UNREAD);
@@ -237,7 +238,7 @@ impl Dispatcher for Dispatch {
         if !manager.consensus.leadership().borrow().is_self {
             return Err(Status::failed_precondition("this manager does not lead"));
         }
-        // The certificate may be out of date.
+        // The sender may have been demoted since it got its certificate.
         if !manager.consensus.state().borrow().is_manager(sender) {
             return Err(Status::permission_denied(format!("{sender} is not a manager any more")));
         }
@@ -253,7 +254,7 @@ impl Dispatcher for Dispatch {
         let task = TaskId(request.into_inner().task);
         let here = manager.consensus.state().borrow().clone();
         let files = match files::of(&here, task, node) {
-            // This member may be behind.
+            // This manager may lag, so try again with the newest state.
             Err(_) => files::of(&*manager.consensus.read().await.map_err(refused)?, task, node)?,
             Ok(files) => files,
         };
@@ -262,7 +263,7 @@ impl Dispatcher for Dispatch {
 
     async fn get_login(&self, request: Request<pb::GetLoginRequest>) -> Result<Response<pb::GetLoginReply>, Status> {
         let manager = self.handle.manager()?;
-        // A pull may follow a login at once, and this member may be behind. But pulls also go on without a quorum.
+        // A pull may follow a login at once, so prefer the newest state. Without a quorum, use the local one.
         let newest = timeout(READ_TIMEOUT, manager.consensus.read()).await.ok().and_then(Result::ok);
         let state = newest.unwrap_or_else(|| manager.consensus.state().borrow().clone());
         Ok(Response::new(files::access(&state, &request.into_inner().registry)))
@@ -272,7 +273,7 @@ impl Dispatcher for Dispatch {
         &self,
         request: Request<pb::FindNeededImagesRequest>,
     ) -> Result<Response<pb::FindNeededImagesReply>, Status> {
-        // A member that is behind would not know the newest versions.
+        // This needs the newest state: a manager that lags would not know the newest versions of services.
         let state = self.handle.manager()?.consensus.read().await.map_err(refused)?;
         Ok(Response::new(pb::FindNeededImagesReply { ids: images::needed(&state, request.into_inner().images) }))
     }
@@ -308,7 +309,7 @@ impl Dispatcher for Dispatch {
 }
 
 impl Dispatch {
-    /// The feed for the streams of this manager.
+    /// Returns the feed that the streams of this manager share, and creates it if there is none.
     fn feed(&self, manager: &Manager) -> Arc<Feed> {
         let states = manager.consensus.state();
         let mut current = self.feed.lock().unwrap_or_else(PoisonError::into_inner);
@@ -351,7 +352,8 @@ async fn forget(manager: &Manager, node: NodeId) -> Result<Response<pb::Departur
     Ok(Response::new(pb::DepartureReply {}))
 }
 
-/// During an upgrade, the log cannot take all of a description yet. It gets the rest once its `level` has risen.
+/// During an upgrade, the log cannot hold all fields of a description yet. This logs the description again once the
+/// cluster's feature level has risen above `level`.
 async fn describe_at_its_level(
     manager: Manager,
     node: NodeId,
@@ -364,7 +366,7 @@ async fn describe_at_its_level(
         while states.borrow_and_update().level < description.level && states.has_changed().is_ok() {
             sleep(LEVEL_CHECK).await;
         }
-        // After a failure, the host's next session brings it.
+        // If this fails, the host's next session sends the description again.
         let _ = describe(&manager, node, from, description).await;
     }
     std::future::pending().await

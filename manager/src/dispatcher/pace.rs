@@ -1,22 +1,24 @@
-//! How fast hosts get their assignments. While thousands of tasks start, there is a new state each few milliseconds, and
-//! it concerns every host on their network. If each host got each of them at once, no time would be left for heartbeats
-//! and Raft. So messages to hosts take about a quarter of the cores, and changes gather meanwhile.
+//! Limits the rate at which hosts get assignments. While thousands of tasks start, there is a new state every few
+//! milliseconds, and each concerns every host on their network. Sending them all would leave no time for heartbeats and
+//! Raft. So messages to hosts may take about a quarter of the cores, and changes accumulate in between.
 
 use std::time::Duration;
 use tokio::{sync::Semaphore, time::sleep};
 
-/// The fraction of all cores that messages may take.
+/// Messages may take one part in this many of all cores.
 const SHARE: u32 = 4;
-/// The time that one message takes on one core, besides its bytes: 0.11 ms were measured.
+/// The CPU time of one message, without the cost of its bytes. The measured value is 0.11 ms.
 const MESSAGE: Duration = Duration::from_micros(100);
 const BYTE_NANOS: u64 = 2;
-/// The shortest pause between two states. So the streams of one network send the same changes, and share their encoding.
+/// The shortest pause between two states. It makes the streams of one network send the same changes, so they share the
+/// encoding.
 const MIN_PAUSE: Duration = Duration::from_millis(10);
-/// The longest. A task that is about to end waits until all hosts know, but no longer than 3 s.
+/// The longest pause. It is well below the 3 s for which an ending task waits until all hosts have stopped sending to
+/// it.
 const MAX_PAUSE: Duration = Duration::from_millis(500);
 /// The largest factor by which pauses grow while the streams do not keep up.
 const SLOWEST: u32 = 8;
-/// A message that takes less is sent at once.
+/// A message that costs less CPU time than this is sent at once.
 const LONG: Duration = Duration::from_micros(500);
 
 #[derive(Debug)]
@@ -31,26 +33,26 @@ impl Pace {
         Self { cores: u32::try_from(cores).unwrap_or(u32::MAX).max(1), large: Semaphore::new(1) }
     }
 
-    /// Whether a pause follows a state that came after this quiet time. A user's command mostly leads to no message, and
-    /// the decision that follows it should not wait.
+    /// Whether to pause after a state that followed this much quiet time. A user's command usually causes no message,
+    /// and the leader's decision that follows it should not be delayed.
     pub(super) fn pauses(messages: usize, quiet: Duration) -> bool {
         messages > 0 || quiet < MIN_PAUSE
     }
 
-    /// The pause after a state that led to so many messages. `factor`: see [`Self::factor`].
+    /// The pause after a state that caused this many messages. `factor` comes from [`Self::factor`].
     pub(super) fn pause(&self, messages: usize, factor: u32) -> Duration {
         let messages = u32::try_from(messages).unwrap_or(u32::MAX);
         let pause = MESSAGE.saturating_mul(messages).saturating_mul(SHARE) / self.cores;
         pause.max(MIN_PAUSE).saturating_mul(factor).min(MAX_PAUSE)
     }
 
-    /// The factor for the next pause. `lagging`: the streams that have not sent their message yet. Then other programs
-    /// use the cores too. A few hosts that read nothing do not count.
+    /// The factor for the next pause. `lagging` counts the streams that have not sent their message yet. If there are
+    /// many, the cores are busy and the pause grows; a few hosts that read nothing are ignored.
     pub(super) fn factor(before: u32, messages: usize, lagging: usize) -> u32 {
         if messages >= 10 && lagging > messages / 2 { SLOWEST.min(before * 2) } else { 1 }
     }
 
-    /// Sends a message of this size. The large messages of all streams follow each other.
+    /// Sends a message of this size. Only one large message is sent at a time, over all streams.
     pub(super) async fn send(&self, bytes: usize, send: impl FnOnce()) {
         let takes = Duration::from_nanos(BYTE_NANOS.saturating_mul(bytes as u64)) * SHARE / self.cores;
         if takes < LONG {

@@ -12,10 +12,10 @@ use crate::{ManagerHandle, propose::propose};
 
 /// Reports that arrive within this time share a log entry.
 const WINDOW: Duration = Duration::from_millis(10);
-/// Reports that may wait for the next log entry.
+/// How many reports may wait for the next log entry.
 const WAITING: usize = 1024;
-/// An entry of this size takes no more reports: users' writes wait while it is applied. One more message has 700 KiB at
-/// most, and an entry may have 1 MiB.
+/// An entry of this size takes no more reports, because users' writes wait while it is applied. The last message adds
+/// at most 700 KiB, so the entry stays below its limit of 1 MiB.
 const ENTRY_BYTES: usize = 64 << 10;
 /// The size of a row without its message.
 const ROW_BYTES: usize = 256;
@@ -81,7 +81,7 @@ fn bytes(rows: &Rows) -> usize {
 
 async fn write(handle: &ManagerHandle, rows: Rows) -> Result<(), Status> {
     let manager = handle.manager()?;
-    // Volumes come before the tasks that created them: a task that is replaced has to find its data.
+    // Volumes are logged before the tasks that created them, so that the replacement of a task finds its data.
     if !(rows.containers.is_empty() && rows.volumes.is_empty()) {
         propose(&manager, Command::ReportContainers { reports: rows.containers, volumes: rows.volumes }).await?;
     }

@@ -1,8 +1,8 @@
-//! Notices that the state has other conditions of a host than its session.
+//! Notices when the conditions of a host in the state differ from those that its session has reported.
 //!
-//! A host describes itself only when a session begins. The proposal of an earlier session may be committed after that, for example
-//! when a quorum returns. The stream then ends, so that the host says what holds now. To propose again here would let a session
-//! that the host has left overwrite its present one.
+//! A host describes itself only when a session begins. The proposal of an earlier session may be committed later, for
+//! example when a quorum returns. The stream is then ended, so that the host reports its current conditions. Proposing
+//! them again from here would let an abandoned session overwrite the host's current one.
 
 use shoal_common::{Level, NodeId, condition::Condition};
 use shoal_state::State;
@@ -10,10 +10,11 @@ use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::sleep};
 
 const CHECK: Duration = Duration::from_secs(5);
-/// In a row. This manager may lag, and a new level brings the conditions after a moment.
+/// How many checks in a row must differ. This manager may lag, and after a rise of the feature level the conditions are
+/// logged a moment later.
 const CHECKS: u32 = 3;
 
-/// Returns when they have differed for a while.
+/// Returns when the reported and the stored conditions have differed for [`CHECKS`] checks.
 pub(super) async fn conditions(states: watch::Receiver<Arc<State>>, node: NodeId, told: Vec<Condition>) {
     let differ = |state: &State| {
         state.level >= Level::PULLS_FIRST && state.nodes.get(&node).is_some_and(|it| it.description.conditions != told)

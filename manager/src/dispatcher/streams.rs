@@ -16,7 +16,8 @@ use tonic::Status;
 /// The current stream of each node.
 type Newest = Arc<Mutex<BTreeMap<NodeId, Open>>>;
 
-/// A younger stream is not moved. So a host that reaches no other manager can return and stay for a while.
+/// A younger stream is not ended for balancing. So a host that reaches no other manager can return and stay for a
+/// while.
 const SETTLED: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
@@ -46,7 +47,7 @@ impl Progress {
         Progress { due: LogIndex(1), dealt_with: LogIndex(0), sent: LogIndex(0), acknowledged: LogIndex(0) };
 }
 
-/// The streams of a moment that had not followed all states yet, and what each still has to do.
+/// The streams that were lagging at one moment, and what each still has to do.
 #[derive(Debug, Default)]
 pub(super) struct Behind(BTreeMap<NodeId, Step>);
 
@@ -115,7 +116,7 @@ impl Streams {
         }
     }
 
-    /// This state will concern the streams of these nodes. `None`: all streams.
+    /// Records that this state concerns the streams of these nodes, or all streams for `None`.
     pub(super) fn expect(&self, nodes: Option<&BTreeSet<NodeId>>, state: LogIndex) {
         let mut streams = lock(&self.newest);
         match nodes {
@@ -149,21 +150,20 @@ impl Streams {
         }
     }
 
-    /// The host has applied its assignment of this generation.
+    /// Records that the host has applied its assignment of this generation.
     pub(super) fn applied(&self, node: NodeId, generation: LogIndex) {
         if let Some(stream) = lock(&self.newest).get_mut(&node) {
             stream.progress.acknowledged = generation;
         }
     }
 
-    /// The hosts that have not yet followed the states until now.
+    /// Returns the hosts that have not caught up with the current state.
     pub(super) fn behind(&self) -> Behind {
         let streams = lock(&self.newest);
         Behind(streams.iter().map(|(node, stream)| (*node, Step::DealWith(stream.progress.due))).collect())
     }
 
-    /// Whether all of them have followed those states by now. Later states do not count. Hosts that have disconnected do
-    /// not either.
+    /// Whether all these hosts have caught up by now. Later states and disconnected hosts are ignored.
     pub(super) fn have_caught_up(&self, behind: &mut Behind) -> bool {
         let streams = lock(&self.newest);
         behind.0.retain(|node, step| {
@@ -183,8 +183,8 @@ impl Streams {
 }
 
 impl Stream {
-    /// The stream has sent what this state changes for the host, if anything. `acknowledge`: the host has to say when it
-    /// has applied that.
+    /// Records that the stream has sent what this state changes for the host, if anything. With `acknowledge`, the host
+    /// has to confirm that it has applied the change.
     pub(super) fn dealt_with(&self, state: LogIndex, acknowledge: bool) {
         if let Some(stream) = lock(&self.newest).get_mut(&self.node).filter(|stream| stream.number == self.number) {
             stream.progress.dealt_with = state;
@@ -273,14 +273,14 @@ mod tests {
             streams.applied(stream.node, LogIndex(5));
         }
         assert!(streams.have_caught_up(&mut streams.behind()));
-        // A task of node 3 leaves with entry 7. Node 2 is on no network of it.
+        // Entry 7 removes a task of node 3. Node 2 shares no network with that task.
         streams.expect(Some(&[NodeId(1), NodeId(3)].into()), LogIndex(7));
         let mut behind = streams.behind();
         assert!(!streams.have_caught_up(&mut behind));
         one.dealt_with(LogIndex(7), true);
         three.dealt_with(LogIndex(7), false);
         assert!(!streams.have_caught_up(&mut behind), "node 1 still sends to the task");
-        // What comes later does not delay it.
+        // A later state does not delay the departure.
         streams.expect(None, LogIndex(9));
         streams.applied(NodeId(1), LogIndex(7));
         assert!(streams.have_caught_up(&mut behind));

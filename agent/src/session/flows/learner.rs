@@ -1,7 +1,7 @@
-//! From the tracked connections of a network to the rules that they need. Pure.
+//! Derives the rules that a network needs from its tracked connections. Pure.
 //!
-//! Addresses are reused, and the kernel remembers a connection for longer than its task lives. So each connection gets its
-//! names once, when it is first seen.
+//! Addresses are reused, and the kernel remembers a connection for longer than its task lives. So the services of a
+//! connection are looked up only once, when it is first seen.
 
 use ipnet::IpNet;
 use shoal_common::{
@@ -19,7 +19,7 @@ use std::{
 
 use crate::probes::health_report::CLOSED_PORT;
 
-/// Linux gives clients their ports from here on.
+/// The start of Linux's range of ephemeral ports.
 const FIRST_CLIENT_PORT: u16 = 32_768;
 
 /// The client and its port, the server and its port.
@@ -29,21 +29,21 @@ type Tuple = (IpAddr, u16, IpAddr, ExposedPort);
 pub(super) struct Learner {
     subnets: Vec<IpNet>,
     endpoints: Endpoints,
-    /// The service that has an address, or has had it since the last read. `None`: a container without a service, or several
-    /// services in turn.
+    /// The service that has each address, or has had it since the last read. It is `None` for a container without a
+    /// service, and for an address that has passed from one service to another.
     owners: BTreeMap<IpAddr, Option<Name>>,
     /// Addresses that were given up since the last read.
     departed: BTreeSet<IpAddr>,
-    /// Those of the last read.
+    /// The connections of the last read.
     tuples: BTreeSet<Tuple>,
-    /// With whether a manager has it.
+    /// The observed flows, each with whether a manager has acknowledged it.
     flows: BTreeMap<ObservedFlow, bool>,
-    /// How many of these lead out of the network, by service.
+    /// How many outbound flows each service has.
     outside: BTreeMap<Name, usize>,
 }
 
 impl Learner {
-    /// Takes every assignment, so that a task that comes and goes between two reads has a name.
+    /// Must be called with every assignment, so that even a task that lives only between two reads can be named.
     pub(super) fn follow(&mut self, assignment: &Assignment, id: NetworkId) {
         let Some(network) = assignment.networks.get(&id) else { return };
         self.subnets = network.subnets.iter().map(|subnet| subnet.net).collect();
@@ -87,7 +87,7 @@ impl Learner {
         self.flows.extend(flows.iter().map(|flow| (flow.clone(), true)));
     }
 
-    /// Makes all flows unreported.
+    /// Marks all flows as unreported, so that they are sent again.
     pub(super) fn repeat(&mut self) {
         self.flows.values_mut().for_each(|is_reported| *is_reported = false);
     }
@@ -108,7 +108,7 @@ impl Learner {
         Some(ObservedFlow { service, rule: Rule::To(AllowTo { net: server.into(), port }) })
     }
 
-    /// Keeps one more than the managers do, so that they notice the excess.
+    /// Keeps one flow more than the managers do, so that they notice that the limit is exceeded.
     fn add(&mut self, flow: ObservedFlow) {
         if self.flows.contains_key(&flow) || self.flows.len() > ObservedFlow::MAX {
             return;
@@ -124,20 +124,23 @@ impl Learner {
     }
 }
 
-/// A task is called `SERVICE.SLOT`. Its service may have left the network already.
+/// Takes the service from the task's name, `SERVICE.SLOT`, because the service itself may have left the network
+/// already.
 fn service_of(row: &EndpointAssignment) -> Option<Name> {
     row.service.and_then(|_| row.task_name.split_once('.')?.0.parse().ok())
 }
 
-/// `None` if it needs no rule. A ping has none either: only a rule for all ports would allow it.
+/// Returns `None` for a connection that needs no rule. Pings are ignored too: only a rule for all ports would allow
+/// them.
 fn tuple(connection: &Connection) -> Option<Tuple> {
     let Connection { client, client_port, server, port, is_answered } = *connection;
     let port = port?;
-    // Datagrams may go one way only.
+    // An unanswered TCP connection is ignored, but UDP traffic may go one way only.
     if port.protocol != Protocol::Udp && (!is_answered || port.number == CLOSED_PORT) {
         return None;
     }
-    // The kernel meets a connection that is older than the learning at any packet, and takes its sender for the client.
+    // If a connection is older than the learning, conntrack takes the sender of the first packet that it sees for the
+    // client.
     let is_reversed = is_answered && port.number >= FIRST_CLIENT_PORT && (1..FIRST_CLIENT_PORT).contains(&client_port);
     Some(match is_reversed {
         true => (server, port.number, client, ExposedPort { number: client_port, ..port }),
@@ -152,7 +155,8 @@ mod tests {
     use shoal_common::WorkloadId;
     use std::sync::Arc;
 
-    /// Each endpoint as its id, the last byte of its address less ten, and its name. A name without a dot is a container's.
+    /// Each endpoint is given as its id, the last byte of its address minus ten, and its name. A name without a dot is
+    /// that of a standalone container.
     fn follow(learner: &mut Learner, endpoints: &[(u64, u64, &str)]) {
         let row = |(id, at, name): &(u64, u64, &str)| {
             let row = EndpointAssignment::clone(&fixture::row(*at, HERE, true));
@@ -216,7 +220,7 @@ mod tests {
         assert_eq!(learned(learner, &[&first]), ["--allow-from job:10 db"]);
         follow(learner, &[db, (3, 1, "web.1")]);
         assert_eq!(learned(learner, &[&first]), [""; 0]);
-        // Either may have opened it.
+        // The address has changed its owner, so either service may have opened the connection.
         follow(learner, &[db, (4, 1, "api.1")]);
         assert_eq!(learned(learner, &[&first, &second]), [""; 0]);
         assert_eq!(learned(learner, &[&first, &second, &third]), ["--allow-from api:30 db"]);

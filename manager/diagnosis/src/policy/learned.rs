@@ -21,7 +21,7 @@ impl<'a> Learned<'a> {
         let Some(policy) = state.policies.get(&network.id).filter(|it| !it.flows.is_empty()) else { return learned };
         let members: BTreeMap<&Name, (&Service, bool)> =
             state.services_of_network(network.id).map(|it| (&it.spec.name, (it, rights.sees(it)))).collect();
-        // `network inspect` lists all members to such a caller.
+        // `network inspect` already shows all members to a caller who sees the network.
         let knows_all = rights.sees(Object::Network(network));
         for flow in &policy.flows {
             let Some(&(service, true)) = members.get(&flow.service) else { continue };

@@ -1,4 +1,5 @@
-//! What gets around a policy, and what it cuts off. Pure. A caller hears only of what it may see.
+//! Warns of traffic that bypasses a policy, and of traffic that it cuts off. A warning names only what the caller may
+//! see.
 
 use shoal_common::{Name, NetworkId, policy::PolicyMode, service::ServiceSpec};
 use shoal_state::{Network, Object, Rights, StackNetwork, StackService, StackSpec, State};
@@ -6,10 +7,10 @@ use std::collections::BTreeSet;
 
 use super::learned::Learned;
 
-/// Names in one sentence.
+/// How many names one warning lists.
 const MAX_NAMED: usize = 5;
 
-/// For a change to `mode`. `state` is that before it.
+/// The warnings for changing a network to `mode`. `state` is the state before that change.
 pub fn of_network(state: &State, rights: Rights<'_>, network: &Network, mode: PolicyMode) -> Vec<String> {
     if mode.is_open() {
         return Vec::new();
@@ -63,13 +64,13 @@ fn mode_of<'a>(state: &'a State, rights: Rights<'_>, id: NetworkId) -> Option<Mo
     Some((network.name(), state.policy_of(id)))
 }
 
-/// For a service that is created or changed.
+/// The warnings for a service that is created or updated.
 pub fn of_service(state: &State, rights: Rights<'_>, spec: &ServiceSpec) -> Vec<String> {
     let modes: Vec<Mode<'_>> = spec.networks.iter().filter_map(|it| mode_of(state, rights, it.network)).collect();
     around(spec, &modes).chain(unmatched(state, rights, spec, &[])).collect()
 }
 
-/// For a deploy, which replaces rules that were added by other means.
+/// The warnings for a stack deploy. A deploy replaces the rules that were added with `service update`.
 pub fn of_stack(state: &State, rights: Rights<'_>, stack: &StackSpec) -> Vec<String> {
     let peers: Vec<&Name> = stack.services.iter().map(|service| &service.spec.name).collect();
     let mut all = Vec::new();
@@ -99,7 +100,7 @@ pub fn of_stack(state: &State, rights: Rights<'_>, stack: &StackSpec) -> Vec<Str
     all
 }
 
-/// The ways around the service's rules.
+/// Names the ways in which traffic can bypass the rules of a service.
 fn around(spec: &ServiceSpec, modes: &[Mode<'_>]) -> impl Iterator<Item = String> + use<> {
     let known = |enforces: bool| {
         listed(modes.iter().filter(|(_, mode)| (*mode == PolicyMode::Enforce) == enforces).map(|(name, _)| name))
@@ -125,7 +126,8 @@ fn around(spec: &ServiceSpec, modes: &[Mode<'_>]) -> impl Iterator<Item = String
     around.into_iter().flatten()
 }
 
-/// A sentence, if rules name services that do not exist. Of names in other stacks, the caller learns nothing.
+/// Returns a warning if rules name services that do not exist. It reveals nothing about names that the caller may not
+/// see.
 pub fn unmatched(state: &State, rights: Rights<'_>, spec: &ServiceSpec, peers: &[&Name]) -> Option<String> {
     let named: BTreeSet<&Name> = spec.allowed.from.iter().map(|rule| &rule.service).collect();
     let is_unknown = |name: &&Name| {

@@ -1,9 +1,9 @@
-//! `TO[:PORT][/udp]`.
+//! Parses the destination of a trace: `TO[:PORT][/udp]`.
 
 use shoal_common::Invalid;
 use std::{net::IpAddr, num::NonZeroU16, str::FromStr};
 
-/// RFC 1035 §2.3.4.
+/// The limits of a domain name and of each of its labels (RFC 1035 §2.3.4).
 const NAME_MAX_BYTES: usize = 253;
 const LABEL_MAX_BYTES: usize = 63;
 

@@ -1,4 +1,4 @@
-//! The ends of a trace. Pure.
+//! The source or the destination of a trace.
 
 use shoal_common::{
     Invalid, Name, NodeId, WorkloadId, container::Networking, service::ContainerSpec, task::Endpoint, user::Right,
@@ -13,16 +13,16 @@ pub struct End {
     pub node: NodeId,
     pub(crate) host: String,
     pub(crate) vtep: String,
-    /// `None`: a host.
+    /// It is `None` for a host.
     pub(crate) id: Option<WorkloadId>,
-    /// That of the task whose network namespace it has.
+    /// The service of the task whose network namespace this end uses.
     pub(crate) service: Option<Name>,
-    /// The workload whose network namespace it has. `None`: the host's.
+    /// The workload whose network namespace this end uses. It is `None` for the host's namespace.
     pub(crate) namespace: Option<WorkloadId>,
     pub(crate) endpoints: Vec<Endpoint>,
-    /// It may have a firewall of its own.
+    /// Whether it may have a firewall of its own.
     pub(crate) may_filter: bool,
-    /// Those of `--dns`.
+    /// The servers that `--dns` has named.
     pub(crate) name_servers: Vec<IpAddr>,
 }
 
@@ -74,7 +74,8 @@ impl End {
         Self { name: container.spec.name.to_string(), id: Some(container.id), ..stack }.with(&container.spec.container)
     }
 
-    /// The source that a user has named. Of containers with one name, that on `here` comes first.
+    /// Finds the service, task or container that a user has named as the source. If several containers have that name,
+    /// the one on the host `here` is preferred.
     pub fn find(state: &State, rights: Rights<'_>, name: &str, here: NodeId) -> Result<Self, Rejection> {
         let id = name.parse::<WorkloadId>().ok();
         let service = state.find_service(name.split('.').next().unwrap_or(name)).filter(|it| rights.sees(*it));
@@ -89,7 +90,7 @@ impl End {
         let mut containers: Vec<_> =
             containers.filter(|it| rights.sees(Object::Named(it.spec.name.as_str()))).collect();
         containers.sort_by_key(|it| it.node != here);
-        // A task that is not healthy yet may be the very one that cannot reach something.
+        // A task that is not healthy yet is allowed: its network problem may be the reason.
         let has_network =
             |task: &&&Task| task.is_live() && task.status.state >= shoal_common::task::TaskState::Starting;
         let task = tasks.iter().filter(has_network).min_by_key(|task| (!task.is_serving(), task.slot));

@@ -1,4 +1,5 @@
-//! The places that a packet should pass, in order: what shows that it has, and what it means if it has not. Pure.
+//! The hops that a packet should pass, in order. Each says which captured packet proves that it was passed, and what
+//! the fault is if it was not.
 
 use shoal_common::{LinkName, NodeId, Vni, finding::Code};
 use shoal_proto::pb::{self, sighting::Place};
@@ -35,10 +36,10 @@ impl<'a> ExpectedHops<'a> {
         self.all.push(ExpectedHop { hop, nodes: vec![at], test: Box::new(test), lost });
     }
 
-    /// How a host's kernel compares with its assignment.
+    /// Describes how a host's kernel compares with its assignment.
     pub(crate) fn kernel(&self, node: NodeId) -> String {
         let Some(report) = self.evidence.report(node).filter(|report| report.is_compared) else { return String::new() };
-        // The lines with `#` are remarks about paths.
+        // Lines that begin with `#` are remarks, not differences.
         match report.differences.iter().find(|line| !line.starts_with('#')) {
             None => format!("as assigned at entry {}", report.generation),
             Some(first) => format!("it lacks: {first}"),
@@ -66,7 +67,8 @@ impl<'a> ExpectedHops<'a> {
         self.add(pb::Hop { is, ..hop(name, &at.host, should) }, at.node, lost, test);
     }
 
-    /// A host that has sent nothing to another machine has dropped the packet, or has found nobody to send it to.
+    /// Explains why a host has sent nothing to another machine, if the likely cause is a neighbour that does not
+    /// answer.
     fn unsent(&self, route: &Route) -> Option<(Code, String)> {
         let Route { from, address, .. } = route;
         let report = self.evidence.report(from.node).filter(|report| report.firewall.is_empty())?;
@@ -102,8 +104,8 @@ impl<'a> ExpectedHops<'a> {
         self.add(hop("source", &from.host, should), from.node, lost, sent);
     }
 
-    /// Where the policy judges the packet: on the host of `to`, or on that of the source if it leaves the network. The packet
-    /// has passed if it is seen at the next place.
+    /// Adds the hop at which the policy applies: on the host of `to`, or on that of the source if the packet leaves the
+    /// network. The packet has passed if it is captured at the next link.
     pub(crate) fn policy(&mut self, ruling: &Ruling, from: &End, to: Option<&End>) {
         let (at, workload) = (to.unwrap_or(from), to.map(End::workload));
         let is = ruling.rule.clone().unwrap_or_else(|_| "no rule allows it".to_owned());
@@ -123,7 +125,7 @@ impl<'a> ExpectedHops<'a> {
         });
     }
 
-    /// From the link of one container to that of another.
+    /// Adds the hops from one container to another on the same network.
     pub(crate) fn across(&mut self, network: &Common, from: &End, to: &End, backend: Option<&Backend>) {
         let (workload, name) = (to.workload(), &network.name);
         let arrives = move |it: &pb::Sighting| it.workload == workload && !it.is_outgoing;
@@ -170,7 +172,7 @@ impl<'a> ExpectedHops<'a> {
         self.inside_shoal("backend", to, delivers, arrives);
     }
 
-    /// From one host to another. `unpacked`: where the packet comes out.
+    /// Adds the hops of VXLAN from one host to another. `unpacked` recognises the packet after its decapsulation.
     fn vxlan(
         &mut self,
         vni: Vni,
@@ -203,7 +205,7 @@ impl<'a> ExpectedHops<'a> {
         }
     }
 
-    /// From a container to the links of its host that lead to other machines.
+    /// Adds the hops from a container to a link of its host that leads to other machines.
     pub(crate) fn out(&mut self, route: &Route, to: Option<NodeId>) {
         let from = &route.from;
         if !route.leaves_through_host {
@@ -229,7 +231,7 @@ impl<'a> ExpectedHops<'a> {
         }
     }
 
-    /// To a link of one of these hosts.
+    /// Adds the hop over the underlay to one of these hosts.
     pub(crate) fn reach_hosts(&mut self, from: &End, to: &[&End]) {
         let Some(first) = to.first().filter(|_| to.iter().all(|end| end.node != from.node)) else { return };
         let hosts =
@@ -246,7 +248,7 @@ impl<'a> ExpectedHops<'a> {
         });
     }
 
-    /// From a port of a host to a backend, there or on another host.
+    /// Adds the hops from a published port to a backend, which is on the ingress node or on another host.
     pub(crate) fn published(&mut self, route: &Route, ingress: &End, backend: &Backend) {
         let (address, to) = (route.address.to_string(), &backend.end);
         let is_translated = move |it: &pb::Sighting| it.place() == Place::Host && it.is_outgoing && it.to != address;

@@ -1,6 +1,7 @@
-//! Names the first hop that a packet has not passed. Pure.
+//! Finds the first hop that a packet has not passed.
 //!
-//! A hop is good only if a packet was seen there or behind it. Where a host has not reported, it is unknown.
+//! A hop is `ok` only if the packet was captured there or at a later hop. The hops of a host that has not reported are
+//! `unknown`.
 
 use shoal_common::{NodeId, finding::Code};
 use shoal_proto::pb::{self, probe_result::Outcome, sighting::Place};
@@ -15,7 +16,7 @@ use super::{
     verdict::{BROKEN, OK, UNKNOWN, UNREACHED, Verdict, hop},
 };
 
-/// Sockets that a sentence names.
+/// How many listening sockets a message names.
 const MAX_SOCKETS: usize = 4;
 
 pub fn judge(route: &Route, evidence: &Evidence) -> Verdict {
@@ -43,7 +44,7 @@ pub fn judge(route: &Route, evidence: &Evidence) -> Verdict {
     let mut verdict = Verdict { backends, untried: route.untried, ..Verdict::default() };
     if let (Way::Vip(_, service), Some(probe)) = (&route.way, probes.last()) {
         let (hop, fault) = probe.vip(service);
-        // A VIP that has chosen a broken backend works.
+        // If the backend itself is broken, the VIP is not to blame.
         verdict.push(hop, fault.filter(|_| direct.fault.is_none()));
     }
     if verdict.fault.is_none() {
@@ -53,11 +54,11 @@ pub fn judge(route: &Route, evidence: &Evidence) -> Verdict {
     verdict
 }
 
-/// One packet, and what came of it.
+/// One packet of a trace, and its result.
 struct Probe<'a> {
     route: &'a Route,
     evidence: &'a Evidence,
-    /// Its source port.
+    /// The source port, which identifies the packet in the captures.
     port: u32,
     result: &'a pb::ProbeResult,
 }
@@ -69,7 +70,7 @@ impl<'a> Probe<'a> {
         all.filter(move |it| it.port == port && it.is_answer == is_answer)
     }
 
-    /// The backend to which the hosts have led it, or would have.
+    /// The backend that the packet has reached, or else one whose host it has reached, or else the first.
     fn chosen(&self) -> Option<&'a Backend> {
         let progress = |backend: &&Backend| {
             let at_its_host = || self.sightings(backend.end.node, false).filter(|it| !it.is_outgoing);
@@ -152,7 +153,8 @@ impl<'a> Probe<'a> {
             (Way::Outside, _) => hops.out(route, None),
             _ => {}
         }
-        // A host may change the source port on the way to a published port. The refusal then shows that the packet has arrived.
+        // A host may change the source port on the way to a published port, which hides the packet from the captures. A
+        // refusal then proves that the packet has arrived.
         let is_deaf = backend.and_then(|to| self.sockets(to)).is_none_or(|(fitting, _)| !fitting);
         let has_refused = outcome == Outcome::Refused
             && is_deaf
@@ -179,7 +181,7 @@ impl<'a> Probe<'a> {
         verdict
     }
 
-    /// Whatever else is on its way, such a packet should not arrive.
+    /// Judges a packet that the policy should drop. It is a fault if the packet arrives.
     fn denied(&self, hops: ExpectedHops<'_>, ruling: &Ruling) -> Verdict {
         let mut verdict = Verdict::default();
         self.walk(hops.all, false, self.result.outcome() == Outcome::Answered, &mut verdict);
@@ -205,7 +207,8 @@ impl<'a> Probe<'a> {
         conditions.find(is_its).map(|it| it.message.clone())
     }
 
-    /// `is_delivered`: the answer has shown that the packet has passed them all.
+    /// Adds these hops to the verdict. `is_delivered` means that an answer has proved that the packet passed all of
+    /// them.
     fn walk(&self, hops: Vec<ExpectedHop>, is_answer: bool, is_delivered: bool, verdict: &mut Verdict) {
         let seen = |expected: &ExpectedHop| {
             expected.nodes.iter().flat_map(|node| self.sightings(*node, is_answer)).find(|it| (expected.test)(it))
@@ -232,7 +235,7 @@ impl<'a> Probe<'a> {
         }
     }
 
-    /// Whether a socket of the backend takes the packet, and all its sockets of that protocol.
+    /// Returns whether a socket of the backend accepts the packet, and all its listening sockets of that protocol.
     fn sockets(&self, to: &Backend) -> Option<(bool, Vec<(IpAddr, u32)>)> {
         let all = self.evidence.report(to.end.node)?.sockets.iter();
         let own = all.filter(|it| it.workload == to.end.workload() && it.is_udp == self.route.is_udp);
@@ -307,7 +310,7 @@ impl<'a> Probe<'a> {
         }
     }
 
-    /// Of the way back, only the hop at which the answer is lost is shown.
+    /// Adds the hop at which the answer was lost. The other hops of the return path are not shown.
     fn way_back(&self, to: &Backend, verdict: &mut Verdict) {
         let (from, mut hops, mut back) = (&self.route.from, ExpectedHops::new(self.evidence), Verdict::default());
         if let Some(network) = self.route.common() {
@@ -353,7 +356,8 @@ impl<'a> Probe<'a> {
     }
 }
 
-/// `to`: `None` for other machines, which may drop large pings on purpose.
+/// Adds the hop that checks the path MTU. `to` is `None` for machines outside the cluster, which may drop large pings
+/// on purpose.
 fn size(result: &pb::ProbeResult, from: &End, to: Option<&End>, verdict: &mut Verdict) {
     let pb::ProbeResult { mtu_bytes: mtu @ 1.., largest_bytes: largest, .. } = *result else { return };
     if to.is_some_and(|to| to.node == from.node) {

@@ -1,4 +1,4 @@
-//! The first hop: what a name should lead to, and what the resolver has said. Pure.
+//! The first hop of a trace: what a name should resolve to, and what the resolver has answered.
 
 use shoal_common::{NetworkId, finding::Code, network::Driver, task::Endpoint};
 use shoal_proto::pb;
@@ -13,21 +13,21 @@ use super::{
 };
 use crate::show::network_names;
 
-/// Names that differ by more are no slips.
+/// How similar a name must be, from 0 to 1, to be suggested for a misspelt one.
 const LIKENESS: f64 = 0.6;
 
 #[derive(Debug)]
 pub enum Expected {
-    /// `idle`: why it has no address to give.
+    /// The name exists on a network of the source. `idle` says why it has no address now.
     Here {
         object: String,
         what: String,
         addresses: Vec<IpAddr>,
         idle: Option<String>,
     },
-    /// It exists on other networks. A sentence.
+    /// The name exists only on other networks. The text says on which.
     Elsewhere(String),
-    /// A single label that the cluster does not have, and the most similar name.
+    /// The name has no dot, and the cluster does not have it. The value is the most similar name.
     Unknown(Option<String>),
     Outside,
 }
@@ -43,7 +43,7 @@ fn is_named(task: &Task) -> bool {
 }
 
 pub fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str) -> Expected {
-    // As in Docker, the default bridge has no names.
+    // As in Docker, names are not resolved on the default bridge.
     let has_names = |id: &NetworkId| {
         state.networks.get(id).is_some_and(|it| !matches!(&it.spec.driver, Driver::Bridge(bridge) if bridge.is_default))
     };
@@ -118,7 +118,7 @@ pub fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str) -> Ex
     }
 }
 
-/// The hop and the addresses, or the end of the trace.
+/// Returns the hop and the resolved addresses. If the name does not resolve as it should, the verdict ends the trace.
 pub fn judge(
     state: &State,
     from: &End,

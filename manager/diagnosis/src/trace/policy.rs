@@ -1,4 +1,4 @@
-//! What the policy of a network does with a connection. Pure.
+//! Predicts whether the policy of a network allows a connection.
 
 use shoal_common::{
     NetworkId,
@@ -10,7 +10,7 @@ use std::net::IpAddr;
 
 use super::end::End;
 
-/// What a network that enforces its policy says.
+/// The decision of a network that enforces its policy.
 #[derive(Debug, Clone)]
 pub(crate) struct Ruling {
     pub(crate) network: String,
@@ -29,7 +29,7 @@ fn rules<'a>(state: &'a State, of: &End) -> Option<&'a Allowed> {
 }
 
 impl Ruling {
-    /// For a connection within a network. `port`: `None` if the user has named none.
+    /// Decides on a connection within a network. `port` is `None` if the user has named none.
     pub(crate) fn within(
         state: &State,
         network: NetworkId,
@@ -48,7 +48,8 @@ impl Ruling {
         Some(Self::of(network, rules(state, to), needed(port), &needed(None)))
     }
 
-    /// For a connection that leaves by the default route. That is on the first network that has a way out for the family.
+    /// Decides on a connection that leaves by the default route. That route is on the first network that is not
+    /// internal and has a subnet of the address family.
     pub(crate) fn outwards(state: &State, from: &End, to: IpAddr, port: ExposedPort) -> Option<Self> {
         let networks = || from.endpoints.iter().filter_map(|it| state.networks.get(&it.network));
         if to.is_loopback() || networks().flat_map(Network::subnets).any(|subnet| subnet.net.contains(&to)) {
@@ -82,7 +83,8 @@ impl Ruling {
     }
 }
 
-/// A port that a rule opens to the source. A trace without a port tries it, because the policy would drop one to a closed port.
+/// Returns a port that a rule opens to the source. A trace without a port uses it, because the policy would drop a
+/// probe to any other port.
 pub(crate) fn open_port(state: &State, network: NetworkId, from: &End, to: &End, protocol: Protocol) -> Option<u16> {
     let (allowed, client) = (rules(state, to)?, from.service.as_ref()?);
     enforcing(state, network).filter(|_| !allowed.admits(client, None))?;
@@ -90,7 +92,8 @@ pub(crate) fn open_port(state: &State, network: NetworkId, from: &End, to: &End,
     ports.find(|port| port.protocol == protocol).map(|port| port.number)
 }
 
-/// The resolver asks the servers of `--dns` from the container's namespace. Says why it reaches none of them.
+/// Says why the policy blocks all the servers of `--dns`, if it does. The resolver calls them from the container's
+/// namespace.
 pub(crate) fn closed_name_servers(state: &State, from: &End) -> Option<String> {
     let port = ExposedPort { number: 53, protocol: Protocol::Udp };
     let denials = from.name_servers.iter().map(|server| Ruling::outwards(state, from, *server, port)?.denial());

@@ -1,4 +1,4 @@
-//! Where the packets of a trace should go, according to the state. Pure.
+//! Predicts from the state where the packets of a trace should go.
 
 use shoal_common::{
     NetworkId, NodeId, ServiceId, Vni,
@@ -20,11 +20,12 @@ use super::{
 };
 use crate::{floating, show::network_names};
 
-/// Of one service. Those on different hosts come first.
+/// How many backends of one service are probed. Backends on different hosts are preferred.
 const MAX_BACKENDS: usize = 16;
-/// Without a port, a trace goes to one at which nothing listens: the refusal shows that the packet has arrived.
+/// A trace without a port uses this one. Nothing listens there, so a refusal proves that the packet has arrived.
 const CLOSED_PORT: u16 = 1;
-/// Other machines mostly drop what comes to such a port.
+/// Outside the cluster, a trace without a port uses this one, because most firewalls silently drop packets to closed
+/// ports.
 const OUTSIDE_PORT: u16 = 443;
 
 #[derive(Debug, Clone)]
@@ -32,14 +33,14 @@ pub(crate) struct Backend {
     pub(crate) end: End,
     pub(crate) address: IpAddr,
     pub(crate) port: u16,
-    /// Of the common network, if it enforces its policy.
+    /// The decision of the shared network, if it enforces its policy.
     pub(crate) ruling: Option<Ruling>,
 }
 
-/// How a host without a task passes a published port on.
+/// How an ingress node that has no task of the service forwards a published port.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Mesh {
-    /// The hosts with tasks that it reaches in VXLAN. It reaches the others at the published port, with its own address.
+    /// The hosts that it reaches through the routing mesh. It reaches the others at the published port, with NAT.
     pub(crate) peers: BTreeSet<NodeId>,
     pub(crate) is_encrypted: bool,
 }
@@ -49,22 +50,22 @@ pub(crate) struct Mesh {
 pub(crate) struct Common {
     pub(crate) id: NetworkId,
     pub(crate) name: String,
-    /// `None`: it is no overlay.
+    /// It is `None` unless the network is an overlay.
     pub(crate) vni: Option<Vni>,
     pub(crate) is_encrypted: bool,
 }
 
 #[derive(Debug, Clone)]
 pub(crate) enum Way {
-    /// Through the VIP of this service.
+    /// The packet goes to the VIP of the service with this name.
     Vip(Common, String),
     Direct(Common),
-    /// Through a port of a host, for a service or for the only backend.
+    /// The packet goes to a published port of a service, or of a single container.
     Published {
         ingress: End,
         service: Option<ServiceId>,
     },
-    /// To a program of a host, or to the source's own loopback. That is the only backend.
+    /// The packet goes to a program of a host, or to the source's own loopback. That is the only backend.
     Host,
     Outside,
 }
@@ -75,16 +76,16 @@ pub struct Route {
     pub(crate) way: Way,
     pub(crate) address: IpAddr,
     pub(crate) port: u16,
-    /// Otherwise only the path is tried.
+    /// Whether the port matters. If it does not, only the path is checked.
     pub(crate) has_port: bool,
     pub(crate) is_udp: bool,
     pub(crate) backends: Vec<Backend>,
     pub(crate) untried: usize,
-    /// What leaves the source's networks passes the host's firewall. Not so on a macvlan.
+    /// Whether packets that leave the source's networks pass the host's firewall. On a macvlan they do not.
     pub(crate) leaves_through_host: bool,
-    /// The address is on a link of the source's host, so its own machine has to answer ARP.
+    /// Whether the address is on a link of the source's host. Then the destination itself has to answer ARP.
     pub(crate) is_neighbour: bool,
-    /// Of the network that the packet leaves, if that enforces its policy.
+    /// The decision of the network that the packet leaves, if it enforces its policy.
     pub(crate) ruling: Option<Ruling>,
     pub(crate) mesh: Mesh,
 }
@@ -93,7 +94,8 @@ fn protocol(is_udp: bool) -> Protocol {
     if is_udp { Protocol::Udp } else { Protocol::Tcp }
 }
 
-/// A host is on no overlay, so it reaches a service at its own address and the published port.
+/// Returns the address and the published port at which a host reaches a service. A host is on no overlay, so it cannot
+/// use the VIP.
 pub fn through_own_host(
     state: &State,
     rights: Rights<'_>,
@@ -113,7 +115,7 @@ pub(crate) fn no_backend(state: &State, service: &Service) -> String {
     format!("no task of {} runs and is healthy{why}", service.spec.name)
 }
 
-/// Serving tasks and containers that the caller sees.
+/// Lists the tasks and the serving containers of a network that the caller may see, and whose endpoints match.
 fn members(state: &State, rights: Rights<'_>, network: NetworkId, is_wanted: impl Fn(&[Endpoint]) -> bool) -> Vec<End> {
     let tasks = state.tasks_of_network(network).filter(|it| is_wanted(&it.endpoints) && rights.sees(*it));
     let containers = state.containers_of_network(network).filter(|it| is_wanted(&it.endpoints) && it.is_serving());
@@ -122,7 +124,8 @@ fn members(state: &State, rights: Rights<'_>, network: NetworkId, is_wanted: imp
 }
 
 impl Route {
-    /// `addresses`: at least one. To the caller, what it may not see is outside.
+    /// Predicts the route to `addresses`, which must not be empty. A destination that the caller may not see is treated
+    /// as if it were outside the cluster.
     pub fn to(
         state: &State,
         rights: Rights<'_>,
@@ -177,7 +180,7 @@ impl Route {
             }
         }
         let mut hosts = BTreeSet::new();
-        // The first backend of each other host, then the rest.
+        // Order the backends so that each host gets a probe before any gets a second one, and other hosts come first.
         route.backends.sort_by_key(|it| it.end.node == route.from.node);
         let (mut first, rest): (Vec<_>, Vec<_>) = route.backends.drain(..).partition(|it| hosts.insert(it.end.node));
         first.extend(rest);
@@ -255,7 +258,7 @@ impl Route {
                 message,
             ));
         }
-        // The rest of a macvlan is a LAN. Elsewhere, only the gateway and guests remain.
+        // Any other address of a macvlan is on the LAN. On other networks, it belongs to the gateway or to a guest.
         self.leaves_through_host = false;
         Ok(())
     }
@@ -285,7 +288,7 @@ impl Route {
         });
         let (service, ends, port) = if let Some((service, target)) = of_service {
             let mut ends = self.serving(state, service)?;
-            // A host that has tasks passes nothing on.
+            // A host that has tasks of the service does not forward to other hosts.
             if ends.iter().any(|end| end.node == node.id) {
                 ends.retain(|end| end.node == node.id);
             }
@@ -306,7 +309,7 @@ impl Route {
             let containers = containers.filter_map(|it| Some((target(&it.ports)?, End::of_container(state, it))));
             let Some((target, end)) = tasks.chain(containers).next() else {
                 if !self.has_port && !self.is_udp {
-                    // The one port that a host's firewall has to let pass.
+                    // Probe the control port, because it is the only one that every host's firewall must allow.
                     self.port = node.description.control_addr.port();
                 }
                 let host = Backend { end: ingress, address, port: self.port, ruling: None };
@@ -324,13 +327,13 @@ impl Route {
         Ok(())
     }
 
-    /// An address of a network that the source is not on would be lost.
+    /// Prepares a route to the outside. It fails if the address belongs to a network that the source is not on.
     fn beyond(&mut self, state: &State, rights: Rights<'_>) -> Result<(), Verdict> {
         if !self.has_port {
             (self.port, self.has_port) = (OUTSIDE_PORT, true);
         }
         let own = || self.from.endpoints.iter().map(|it| it.network);
-        // A host itself reaches its bridges.
+        // A host can reach its own bridges, but its containers cannot reach each other's.
         let is_apart = |it: &Network| {
             it.vni.is_some() || (it.spec.driver.node() == Some(self.from.node) && self.from.namespace.is_some())
         };
@@ -382,7 +385,8 @@ impl Route {
         Some((ingress.node, pb::ProbeRequest { workload: 0, targets: others.into_iter().map(target).collect() }))
     }
 
-    /// On a common network, one probe for each backend, and then one for the VIP. Otherwise a single one.
+    /// On a shared network, there is one probe for each backend, and then one for the VIP. Any other route has a single
+    /// probe.
     pub(crate) fn targets(&self, first_port: u32) -> Vec<pb::ProbeTarget> {
         let may_ping = |ruling: &Option<Ruling>| ruling.as_ref().is_none_or(|it| it.allows_pings);
         let direct =
@@ -402,7 +406,7 @@ impl Route {
         (first_port..).zip(direct.chain(whole)).map(target).collect()
     }
 
-    /// The host of a published port, and the other hosts to which it passes connections on.
+    /// Returns the ingress node of a published port, and the other hosts to which it forwards connections.
     pub(crate) fn mesh_hosts(&self) -> Option<(&End, Vec<&End>)> {
         let Way::Published { ingress, .. } = &self.way else { return None };
         let mut hosts = BTreeSet::from([ingress.node]);

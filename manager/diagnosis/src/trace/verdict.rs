@@ -66,7 +66,7 @@ impl Verdict {
         }
     }
 
-    /// The first fault counts, and no hop behind it was reached.
+    /// Adds a hop. Only the first fault counts, and all later hops are `unreached`.
     pub(crate) fn push(&mut self, mut hop: pb::Hop, fault: Option<(Code, String)>) {
         if self.fault.is_some() {
             hop = pb::Hop { state: UNREACHED.to_owned(), saw: String::new(), ..hop };

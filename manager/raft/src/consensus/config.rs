@@ -18,7 +18,7 @@ pub(super) fn config(settings: &Settings) -> Config {
         replication_lag_threshold: settings.snapshot_every,
         install_snapshot_timeout: 30_000,
         enable_pre_vote: Some(true),
-        // See `stand`.
+        // If the member must catch up first, `leadership::stand` enables elections later.
         enable_elect: settings.stands_from == LogIndex(0),
         // The leader retries an unreachable member at least every 500 ms.
         backoff: "50ms 100ms 200ms ...500ms".to_owned(),

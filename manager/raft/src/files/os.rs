@@ -38,7 +38,8 @@ impl Os {
         Ok(Self { dir, failure })
     }
 
-    /// Also adds the path to errors, because those of the operating system do not name it.
+    /// Returns the path of a file, and a function that adds the path to an error, which the operating system does not
+    /// do.
     fn at(&self, name: &str) -> (PathBuf, impl Fn(io::Error) -> io::Error + use<>) {
         let path = self.dir.join(name);
         let shown = path.clone();

@@ -1,4 +1,4 @@
-//! The hosts of one run. Each has a disk and a network, and some of the time a member of the group.
+//! The hosts of one run. Each has a disk and a network, and runs a member of the group while it is up.
 
 use futures::future::BoxFuture;
 use openraft::{
@@ -300,14 +300,14 @@ impl Cluster {
         }
     }
 
-    /// Whether the last acknowledged entry survives on a majority if the power of all hosts is cut now.
+    /// Checks that the last acknowledged entry would survive on a majority if all hosts lost power now.
     pub(super) fn majority_holds(&self) -> Result<(), String> {
         let Some(id) = oracle::agreed(oracle::floor()) else { return Ok(()) };
         let holding: BTreeSet<u64> = self
             .hosts
             .iter()
-            // A disk that has lost data once held the entry. Its member does not vote, so the others are still a
-            // majority.
+            // A disk that has lost data counts as holding the entry: its member does not vote, so it cannot help to
+            // lose the entry.
             .filter(|(_, host)| host.rotten || host.refused || holds(&host.disk, &host.owner, id))
             .map(|(node, _)| node.0)
             .collect();

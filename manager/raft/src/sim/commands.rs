@@ -121,12 +121,12 @@ fn pick(dice: &mut Dice, ids: impl Iterator<Item = u64>) -> Option<u64> {
     dice.pick(&ids).copied()
 }
 
-/// A command that only managers of a newer level know. No digest is compared here.
+/// A command that only managers of a newer level know. The simulation does not compare its digest.
 fn checkpoint(dice: &mut Dice, node: NodeId) -> Command {
     Command::Checkpoint { node, checkpoint: Checkpoint { index: LogIndex(dice.below(1000)), digest: String::new() } }
 }
 
-/// A register: a read returns the last written value.
+/// Writes a label, which serves as a register: a read must return the last written value.
 fn label(dice: &mut Dice, node: NodeId) -> Command {
     let (key, value) = (format!("key-{}", dice.below(3)), dice.next().to_string());
     Command::UpdateNode {

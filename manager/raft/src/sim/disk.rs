@@ -1,5 +1,5 @@
 //! The disk of a simulated host: files that keep the promises of [`Files`], and nothing more. At a power cut, unsynced
-//! sectors and names may be lost one by one. Synced data stays, unless the disk rots.
+//! sectors and names may be lost one by one. Synced data stays, unless a run damages it on purpose.
 
 mod files;
 
@@ -48,7 +48,7 @@ struct Host {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Slowness {
     pub(crate) usual: (Duration, Duration),
-    /// The chance in percent, and the duration.
+    /// The chance of a stall in percent, and its duration.
     pub(crate) stall: (u64, Duration),
 }
 
@@ -101,7 +101,7 @@ impl Disk {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The files, for the present life of the host.
+    /// The files, as the host sees them until its next restart.
     pub(crate) fn files(&self) -> Arc<dyn Files> {
         let life = self.host().life;
         Arc::new(Model { disk: self.clone(), life })
@@ -130,7 +130,7 @@ impl Disk {
         self.host().slowness = slowness;
     }
 
-    /// Stops all writes of the present life.
+    /// Stops all writes until the host restarts.
     pub(crate) fn stop(&self) {
         self.host().off = true;
     }

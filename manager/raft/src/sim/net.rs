@@ -26,7 +26,7 @@ use crate::{
 
 /// A connection without answers breaks after this time (`common/rt/src/connect.rs`).
 const KEEPALIVE: Duration = Duration::from_secs(4);
-/// One of so many streams with pieces of a snapshot breaks before its end.
+/// One in this many snapshot streams breaks before its end.
 const SNAPSHOT_BREAKS: u64 = 3;
 
 /// Clones share the network.
@@ -40,7 +40,7 @@ struct Wires {
     /// Cut connections: sender and receiver.
     cut: BTreeSet<(NodeId, NodeId)>,
     weather: Weather,
-    /// Streams with pieces of snapshots so far.
+    /// How many snapshot streams there have been.
     snapshots: u64,
 }
 
@@ -66,7 +66,7 @@ impl Weather {
         Weather { delay: (Duration::from_micros(200), Duration::from_millis(2)), lost: 0, twice: 0 };
 }
 
-/// Sends the messages of one host, during one of its lives.
+/// Sends the messages of one host, between one start and the next crash.
 #[derive(Debug, Clone)]
 struct Caller {
     net: Net,
@@ -89,7 +89,7 @@ impl Net {
         Arc::new(Caller { net: self.clone(), me, disk: disk.clone(), life: disk.life() })
     }
 
-    /// Makes this member reachable on its host, for the present life of the host.
+    /// Makes this member reachable on its host, until the host restarts.
     pub(crate) fn join(&self, disk: &Disk, owner: &Owner, member: Consensus) {
         let host = Host { disk: disk.clone(), life: disk.life(), owner: owner.clone(), member };
         self.wires().hosts.insert(NodeId(owner.node), host);

@@ -32,7 +32,7 @@ struct Agreed {
     state: Arc<State>,
 }
 
-/// A digest of the state at each entry would take a fifth of the simulation's time.
+/// How often states are compared. A digest at each entry would take a fifth of the simulation's time.
 const DIGEST_EVERY: u64 = 16;
 
 impl Agreed {
@@ -116,7 +116,7 @@ pub(super) fn describe(line: String) {
     });
 }
 
-/// Records that something does not hold. The first one is reported.
+/// Records a violated property. Only the first one is reported.
 pub(super) fn wrong(what: String) {
     note(&format!("WRONG {what}"));
     with(|oracle| oracle.wrong = oracle.wrong.take().or(Some(what)));

@@ -32,9 +32,10 @@ use crate::{Consensus, ProposeError, rt};
 
 /// The time between two checks of the cluster.
 const TICK: Duration = Duration::from_millis(50);
-/// Ten election timeouts, plus the time for a member to learn of the leader.
+/// How long the managers may take to have a leader again: ten election timeouts, plus the time for a member to learn of
+/// it.
 const HEAL_TIMEOUT: Duration = Duration::from_millis(12_500);
-/// By then, members that lag have received their snapshots and entries.
+/// How long lagging members may take to receive their snapshots and entries.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The time to add the first members, or one that returns.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -52,7 +53,7 @@ pub struct Report {
     pub seed: u64,
     pub voters: u64,
     pub counts: Counts,
-    /// Equal for equal runs.
+    /// A digest of all events, which is equal for equal runs.
     pub trace: String,
     /// The simulated time.
     pub took: Duration,
@@ -107,7 +108,7 @@ pub fn run(plan: Plan) -> Report {
     Report { seed: plan.seed, voters, counts, trace: oracle::digest_of_run(), took, wrong, events: oracle::events() }
 }
 
-/// Ends early if something does not hold.
+/// Plays one run. It ends early if a property is violated.
 async fn story(mut dice: Dice, told: Arc<Mutex<(u64, Counts)>>) -> Duration {
     let begun = now();
     let voters = *dice.pick(&[3, 3, 5, 5, 7]).unwrap_or(&3);
@@ -292,7 +293,7 @@ impl Story {
     }
 
     async fn next_step(&mut self, node: NodeId, step: Step) -> Option<Step> {
-        // Not every time, because a change without a leader takes its whole deadline.
+        // Retry only now and then, because a change without a leader takes its whole deadline.
         let try_again = self.dice.percent(10);
         Some(match step {
             Step::Demoting if !oracle::state().is_manager(node) => Step::Leaving,

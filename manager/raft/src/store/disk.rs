@@ -14,7 +14,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub(crate) struct Disk {
     files: Arc<dyn Files>,
-    /// Callers encrypt with it what nobody else may read.
+    /// The key with which callers encrypt the log and the snapshots.
     pub(crate) key: Key,
     failure: Failure,
 }

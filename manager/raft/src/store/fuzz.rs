@@ -1,5 +1,5 @@
-//! A store whose files were changed: by damage, which the checksums show, and with checksums that fit. The files are in
-//! memory and not encrypted.
+//! Fuzzes a store with changed files: some with damage that the checksums detect, and some with matching checksums. The
+//! files are in memory and not encrypted.
 
 use futures::future::BoxFuture;
 use shoal_state::State;
@@ -45,13 +45,13 @@ fn read(files: &Arc<dyn Files>) -> io::Result<Content> {
     content(&open(files, &owner())?)
 }
 
-/// Each five bytes of an input are one damage: the file, the kind, the place and a value.
+/// Every five bytes of the input describe one change: its file, its kind, its position and a value.
 #[test]
 fn store_damage() {
     let whole = story(10 << 10);
     let expected = read(&(Memory::of(&whole) as _)).unwrap();
     assert_eq!((whole.len(), expected.2.len()), (4, 4), "two segments, and the entries 2 to 5");
-    // Most bytes are zeros or the filling of entries. A place is one of the others, or soon behind one.
+    // Most bytes are zeros or filler, so choose positions at or shortly after the other bytes.
     let places = |bytes: &[u8]| -> Vec<usize> {
         let is_near =
             |at: &usize| bytes[at.saturating_sub(HEAD_BYTES)..=*at].iter().any(|byte| ![0, b's'].contains(byte));
@@ -96,7 +96,7 @@ fn store_content() {
         String::from_utf8(shoal_fuzz::files(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata")).concat()).unwrap();
     let entries = golden.lines().filter_map(|line| line.strip_prefix("entry-")?.split_once('-')?.1.split_once(' '));
     let by_command: BTreeMap<&str, &str> = entries.collect();
-    // As many files as entries.
+    // Use as many seeds for files as for entries.
     seeds = seeds.into_iter().cycle().take(by_command.len()).collect();
     seeds.extend(by_command.values().map(|hex| [b"e", &crate::golden::bytes(hex)[..]].concat()));
 

@@ -1,8 +1,8 @@
-//! What this member has promised: its vote, and how far it has acknowledged the log. Stored apart from the log, so that
-//! a loss in the log is detected.
+//! The mark records what this member has promised: its vote, and how far it has acknowledged the log. It is stored
+//! apart from the log, so that a loss in the log is detected.
 //!
 //! The file has two slots. A new mark goes to the older slot, so a torn write leaves the other one intact. A vote
-//! counts only once it is in both: a flipped bit in one slot then does no harm, and in both it is detected.
+//! counts only once it is in both. A flipped bit in one slot then does no harm, and damage to both is detected.
 
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -52,7 +52,7 @@ pub(crate) struct MarkFile {
 }
 
 impl MarkFile {
-    /// The last step of creating a store: only with the mark does it exist.
+    /// Writes the first mark. This is the last step of creating a store, which exists only once it has a mark.
     pub(super) fn create(disk: &Disk, owner: Owner) -> io::Result<()> {
         let mark =
             Mark { seq: 1, owner, vote: None, acked: None, acked_seq: 0, purged: None, kept_from: 1, committed: None };
@@ -130,7 +130,7 @@ fn decode(bytes: &[u8]) -> Option<Mark> {
     }
     let body = bytes.get(HEAD_BYTES..)?.get(..word(8)? as usize)?;
     let mark: Mark = (crc32c::crc32c(body) == word(12)?).then(|| codec::decode(body).ok())??;
-    // No store counts this far, and the next numbers would overflow.
+    // No real store counts this far, and the next numbers would overflow.
     (mark.seq < u64::MAX / 2 && mark.purged.is_none_or(|last| last.index < u64::MAX)).then_some(mark)
 }
 

@@ -1,9 +1,11 @@
-//! Turns the store of the release 65deef2, a sled database, into one of today's format.
+//! Converts the store of the release 65deef2, a sled database, to the current format.
 //!
-//! Vote, snapshot and entries keep their ids. So each manager migrates by itself, and Raft goes on as after a restart.
+//! Vote, snapshot and entries keep their ids. So each manager migrates by itself, and Raft continues as after a
+//! restart.
 //!
 //! The new store is built beside the old one, as `DIR.new`. Two renames finish it: `DIR` becomes `DIR.new/sled`, and
-//! `DIR.new` becomes `DIR`. After a crash before the first, all is done again. After one between them, only the second is.
+//! `DIR.new` becomes `DIR`. After a crash before the first rename, the migration starts again. After a crash between
+//! them, only the second rename is repeated.
 
 mod sled;
 
@@ -22,7 +24,7 @@ use crate::{
 };
 use sled::Content;
 
-/// In the new store: the old one, unchanged.
+/// The directory in the new store that keeps the old one, unchanged.
 const KEPT: &str = "sled";
 /// sled's main file. In the new store it is a directory, so that the old program fails there. Otherwise it would begin
 /// an empty log, and vote with it.
@@ -45,7 +47,7 @@ fn has_old_store(dir: &Path) -> bool {
     dir.join(DATABASE).is_file() && !dir.join(mark::NAME).exists()
 }
 
-/// Does nothing to a store of today's format. After an error, the old store is as it was. Blocks.
+/// Migrates the store, unless it has the current format. After an error, the old store is unchanged. Blocks.
 pub(crate) fn migrate(dir: &Path, owner: &Owner) -> io::Result<()> {
     let new = dir.with_extension("new");
     if has_old_store(dir) {
@@ -60,7 +62,7 @@ pub(crate) fn migrate(dir: &Path, owner: &Owner) -> io::Result<()> {
 }
 
 fn build(old: &Path, new: &Path, owner: &Owner) -> io::Result<()> {
-    // An old store is never deleted, also not if the old program has begun another one beside it.
+    // An old store is never deleted, even if the old program has begun another one beside it.
     if new.join(KEPT).exists() {
         let why = format!("{} has the log of an interrupted migration: remove {}", new.display(), old.display());
         return Err(io::Error::new(io::ErrorKind::AlreadyExists, why));
@@ -107,7 +109,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Durably.
+/// Renames a directory durably.
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     for dir in [to, from].into_iter().filter_map(Path::parent) {

@@ -314,7 +314,7 @@ impl Segments {
             written.push((entry.index, place));
         }
         self.write()?;
-        // Not earlier, because readers would find zeros.
+        // Publish the positions only after the write, or readers would find zeros.
         self.places.lock().extend(written);
         Ok(())
     }

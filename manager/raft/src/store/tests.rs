@@ -103,7 +103,7 @@ fn used(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|b| *b != 0).map_or(0, |last| last + 1)
 }
 
-/// At every 512 bytes a flipped bit, the end of the file, or a block of zeros.
+/// Tries three kinds of damage at every 512 bytes: a flipped bit, a truncation, and a block of zeros.
 #[test]
 fn damage_is_refused_or_harmless_and_never_loses_a_vote_or_an_entry() {
     let whole = story();
@@ -377,7 +377,7 @@ fn a_full_disk_keeps_acknowledged_entries_and_writes_resume_with_space() {
     assert_eq!((vote, entries.len() as u64), (Some(Vote::new(1, 1)), acknowledged + 9));
 }
 
-/// After the truncation the cache was empty, and that was taken for "complete".
+/// An empty cache after a truncation must not be taken for a complete one.
 #[tokio::test]
 async fn entries_are_read_after_a_truncation_of_more_than_the_cache() {
     use openraft::{

@@ -25,12 +25,12 @@ use crate::{
     types::{LogId, TypeConfig, Vote},
 };
 
-/// Waiting writes. openraft has far fewer at a time.
+/// How many writes may wait. openraft has far fewer at a time.
 const WAITING_WRITES: usize = 4096;
-/// Limit of what one sync covers. An entry never waits for more than this, which takes 160 ms on a disk of 50 MB/s.
+/// How much one sync covers at most. An entry never waits for more than this, which takes 160 ms on a disk of 50 MB/s.
 const GROUP_BYTES: usize = 8 << 20;
-/// The mark contains what was acknowledged, durably, after this time. Younger parts of the log that are damaged by a
-/// power cut could be taken for a torn write. A shorter delay would cost more syncs.
+/// How long the mark may lag behind what was acknowledged. Damage to younger records could be taken for a torn write. A
+/// shorter delay would cost more syncs.
 const MARK_DELAY: Duration = Duration::from_millis(100);
 
 /// The time between attempts to prepare a segment on a full disk.
@@ -92,7 +92,7 @@ struct Asked {
 #[derive(Debug, Clone)]
 pub(crate) struct Writes {
     queue: mpsc::Sender<Asked>,
-    /// Passed to the writer outside of the queue, and written with the next write.
+    /// The committed index bypasses the queue, and is stored with the next write.
     committed: Arc<Mutex<Option<LogId>>>,
     short_of_space: Arc<AtomicBool>,
 }
@@ -119,8 +119,8 @@ impl Writes {
         Arc::clone(&self.short_of_space)
     }
 
-    /// Not durable at once. If it is lost, the member starts from an older value and learns the newer one from the
-    /// leader.
+    /// Records the committed index lazily. If it is lost, the member starts from an older value and learns the newer
+    /// one from the leader.
     pub(crate) fn committed(&self, committed: Option<LogId>) {
         *self.committed.lock().unwrap_or_else(PoisonError::into_inner) = committed;
     }
@@ -135,7 +135,7 @@ fn ended() -> io::Error {
 pub(crate) struct Writer {
     mark: MarkFile,
     log: Segments,
-    /// The segments before `kept_from` in the mark can be removed.
+    /// Whether the segments before the mark's `kept_from` can be removed.
     purge: bool,
     /// The next segment could not be prepared, most likely because the disk is full. The current one still has room,
     /// which is the reserve: enough to hand leadership over.

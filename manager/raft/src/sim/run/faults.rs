@@ -1,4 +1,4 @@
-//! What goes wrong in a run.
+//! Injects the faults of a run: crashes, partitions, disk errors and changes of the members.
 
 use shoal_common::{Level, NodeId};
 use std::time::Duration;
@@ -28,7 +28,7 @@ impl Story {
                 self.cluster.crash(node, loss);
             }
             2 => {
-                // Several hosts at once, sometimes all.
+                // Several hosts crash at once, sometimes all of them.
                 let loss = self.loss();
                 let chance = *self.dice.pick(&[40, 70, 100]).unwrap_or(&100);
                 for node in self.cluster.hosts.keys().copied().collect::<Vec<_>>() {
@@ -90,13 +90,13 @@ impl Story {
         for (from, from_left) in hosts.iter().zip(&left) {
             for (to, to_left) in hosts.iter().zip(&left) {
                 let cut = match kind {
-                    // Two halves.
+                    // The network splits into two halves.
                     0 => from_left != to_left,
                     // One host is isolated.
                     1 => (Some(*from) == one) != (Some(*to) == one),
                     // One host can send nothing.
                     2 => Some(*from) == one,
-                    // Random connections, in one direction each.
+                    // Random connections are cut, each in one direction.
                     _ => *from_left && self.dice.percent(40),
                 };
                 if cut {
@@ -109,7 +109,7 @@ impl Story {
     /// Damages or removes synced data on a minority of the disks. With more damage, nothing can be guaranteed.
     async fn rot(&mut self, node: NodeId) {
         let rotten = self.cluster.hosts.values().filter(|h| h.rotten || h.refused).count();
-        // A minority of the voters. While the members change, there are fewer voters than managers.
+        // Damage only a minority of the voters. While the members change, there are fewer voters than managers.
         let few = (rotten + 1) * 2 < self.cluster.managers().len();
         if !few || !self.changing.is_empty() || !self.is_settled() || !self.cluster.is_up(node) {
             return;

@@ -25,7 +25,7 @@ pub(super) struct Content {
     pub(super) committed: Option<LogId>,
     pub(super) purged: Option<LogId>,
     pub(super) snapshot: Option<(SnapshotMeta, State)>,
-    /// All after `purged`, without a gap.
+    /// All entries after `purged`, without a gap.
     pub(super) entries: Vec<Entry>,
 }
 
@@ -38,7 +38,7 @@ struct Pointer {
 }
 
 impl Content {
-    /// Changes the files in `dir`.
+    /// Reads the database. sled changes the files in `dir` when it opens them.
     pub(super) fn read(dir: &Path) -> io::Result<Self> {
         // sled panics on some damaged files.
         catch_unwind(|| Self::of(&sled::Config::new().path(dir).flush_every_ms(None).open().map_err(unreadable)?))
@@ -75,7 +75,7 @@ fn snapshot(tree: &sled::Tree, pointer: Pointer) -> io::Result<(SnapshotMeta, St
     Ok((pointer.meta, decoded::<FirstState>(&bytes, "its snapshot")?.into()))
 }
 
-/// The whole values with the numbers from `from` to before `to`.
+/// Joins the pieces of the values with the numbers `from..to`.
 fn joined(tree: &sled::Tree, from: u64, to: u64) -> io::Result<BTreeMap<u64, Vec<u8>>> {
     let mut values: BTreeMap<u64, Vec<u8>> = BTreeMap::new();
     let mut begun = None;

@@ -1,4 +1,4 @@
-//! With the stores that the program of 65deef2 has written: `tests/testdata/releases`.
+//! Migrates stores that the release 65deef2 has written, from `tests/testdata/releases`.
 
 use openraft::EntryPayload;
 use shoal_common::{Level, LogIndex, finding::Code};
@@ -105,7 +105,7 @@ fn a_kill_at_any_moment_loses_nothing_and_the_old_files_are_kept() {
     assert!(migrated(&raft) == whole);
     assert!(fs::read(raft.join(KEPT).join(DATABASE)).unwrap() == old);
 
-    // The moment between the two renames is too short to be hit.
+    // A kill rarely hits the moment between the two renames, so recreate that state.
     fs::rename(&raft, raft.with_extension("new")).unwrap();
     assert!(is_due(&raft) && migrated(&raft) == whole);
 }
