@@ -92,12 +92,12 @@ async fn sizes(from: &NetNs, to: IpAddr) -> io::Result<(u16, u16)> {
     let below = (0..=20).map(|step| mtu.saturating_sub(step * 10)).chain([1450, 1400, 1350, 1300, 1200, 1000, 576]);
     let ladder = below.filter(|bytes| (SMALL_BYTES..=mtu).contains(bytes)).chain([SMALL_BYTES]).collect();
     let (mut largest, mut buffer) = (0, [0; packet::CAPTURED_BYTES]);
-    for (sizes, patience) in [vec![mtu], ladder].into_iter().zip(PING_TIMEOUT) {
+    for (sizes, wait) in [vec![mtu], ladder].into_iter().zip(PING_TIMEOUT) {
         for bytes in sizes {
             // A packet that cannot be sent counts as lost.
             let _ = socket.send(&packet::echo(is_v4, id, bytes));
         }
-        let (end, mut pause) = (Instant::now() + patience, Duration::from_millis(1));
+        let (end, mut pause) = (Instant::now() + wait, Duration::from_millis(1));
         loop {
             // Read once more after the deadline, so that a busy daemon misses no answer.
             let is_last = Instant::now() >= end;

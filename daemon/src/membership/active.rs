@@ -12,7 +12,7 @@ use super::{Cluster, joined::Joined, role::RoleController};
 use crate::{STREAMS_END, disk};
 
 /// How long the parts of a membership may take to end.
-const END_LIMIT: Duration = Duration::from_secs(5);
+const END_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The running parts of a membership.
 pub(super) struct Active {
@@ -24,9 +24,9 @@ pub(super) struct Active {
 
 impl Active {
     pub(super) async fn end(self) {
-        let late = self.tasks.end(END_LIMIT).await;
+        let late = self.tasks.end(END_TIMEOUT).await;
         if !late.is_empty() {
-            tracing::warn!(?late, "some tasks of the daemon did not end within {END_LIMIT:?}");
+            tracing::warn!(?late, "some tasks of the daemon did not end within {END_TIMEOUT:?}");
         }
     }
 }
@@ -41,7 +41,7 @@ impl Cluster {
         opened: Option<Manager>,
     ) -> Active {
         self.handle.set_member(true);
-        let local = joined.place.and_then(|place| place.local);
+        let local = joined.origin.and_then(|origin| origin.local);
         credentials.reach_itself_at(local.map(|ip| (ip, self.config.listen_addr.port()).into()));
         let tasks = Tasks::new(self.fatal.clone());
         let hostname = description.hostname.clone();
@@ -51,7 +51,7 @@ impl Cluster {
         self.disk.follow(&agent);
         let (assigned, first) = (agent.node(), joined.managers);
         let is_manager = move |node: NodeId| match &*assigned.borrow() {
-            Some(told) => told.managers.contains_key(&node),
+            Some(assignment) => assignment.managers.contains_key(&node),
             None => first.contains_key(&node),
         };
         let known = access::Known::new(self.handle.clone(), Arc::new(is_manager));

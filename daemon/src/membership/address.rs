@@ -10,13 +10,17 @@ use tonic::Status;
 
 use super::{
     Cluster, failed,
-    joined::{Joined, Place},
+    joined::{AddressOrigin, Joined},
 };
 
 impl Cluster {
-    pub(super) async fn describe(&self, control_addr: SocketAddr, place: Place) -> anyhow::Result<NodeDescription> {
+    pub(super) async fn describe(
+        &self,
+        control_addr: SocketAddr,
+        origin: AddressOrigin,
+    ) -> anyhow::Result<NodeDescription> {
         let hostname = nix::unistd::gethostname().context("cannot read the host's name")?;
-        self.host.kernel().translate(control_addr.ip(), place.local);
+        self.host.kernel().translate(control_addr.ip(), origin.local);
         let described = self.host.describe(hostname.to_string_lossy().into_owned(), control_addr, control_addr.ip());
         let (default_bridge, generic) = (self.config.default_bridge.clone(), self.config.generic.clone());
         Ok(NodeDescription { default_bridge, generic, ..described.await? })
@@ -27,18 +31,18 @@ impl Cluster {
     /// may still come up, and there may be several.
     pub(super) async fn located(&self, before: Joined) -> anyhow::Result<(Joined, NodeDescription)> {
         let (was, configured) = (before.control_addr, self.config.advertise_addr);
-        let has_changed = before.place.is_some_and(|place| place.configured != configured);
+        let has_changed = before.origin.is_some_and(|origin| origin.configured != configured);
         let mut ip = configured.filter(|_| has_changed).unwrap_or(was.ip());
-        let mut place = self.place_again(ip, &before).await;
-        if let Some(other) = configured.filter(|other| *other != ip && place.is_err()) {
-            (ip, place) = (other, self.place_again(other, &before).await);
+        let mut origin = self.origin_at_restart(ip, &before).await;
+        if let Some(other) = configured.filter(|other| *other != ip && origin.is_err()) {
+            (ip, origin) = (other, self.origin_at_restart(other, &before).await);
         }
-        let place = place.context(
+        let origin = origin.context(
             "if the address of this host has changed, set advertise-addr in its configuration (if a router \
              translates it, also set listen-addr to the private one)",
         )?;
-        let joined = Joined { control_addr: (ip, was.port()).into(), place: Some(place), ..before.clone() };
-        let description = self.describe(joined.control_addr, place).await?;
+        let joined = Joined { control_addr: (ip, was.port()).into(), origin: Some(origin), ..before.clone() };
+        let description = self.describe(joined.control_addr, origin).await?;
         if ip != was.ip() {
             joined.store(&self.config.joined()).context("cannot record the new address")?;
             tracing::warn!(before = %was, now = %joined.control_addr, "the address of this host has changed");
@@ -53,22 +57,22 @@ impl Cluster {
 
     /// An address that is missing at a start may be lost, or its link may be late. So it counts as behind NAT only if
     /// the host was behind NAT before, or if the settings name both addresses.
-    async fn place_again(&self, advertised: IpAddr, before: &Joined) -> anyhow::Result<Place> {
+    async fn origin_at_restart(&self, advertised: IpAddr, before: &Joined) -> anyhow::Result<AddressOrigin> {
         let listening = self.listening(advertised);
-        let local = match before.place.and_then(|place| place.local) {
+        let local = match before.origin.and_then(|origin| origin.local) {
             Some(local) => {
                 let is_here = local.is_ipv4() == advertised.is_ipv4() && UdpSocket::bind((local, 0)).is_ok();
                 listening.or(is_here.then_some(local)).or_else(|| source_towards(advertised).ok())
             }
             None => listening.filter(|_| self.config.advertise_addr == Some(advertised)),
         };
-        self.place(advertised, local).await
+        self.origin(advertised, local).await
     }
 
     /// `local` is the address at which packets arrive if no link has the advertised one.
-    async fn place(&self, advertised: IpAddr, local: Option<IpAddr>) -> anyhow::Result<Place> {
+    async fn origin(&self, advertised: IpAddr, local: Option<IpAddr>) -> anyhow::Result<AddressOrigin> {
         let local = self.host.kernel().locate(advertised, local).await.context("cannot read the host's network")?;
-        Ok(Place { local, configured: self.config.advertise_addr })
+        Ok(AddressOrigin { local, configured: self.config.advertise_addr })
     }
 
     /// The single address at which the daemon listens, if NAT could map the advertised address to it.
@@ -87,7 +91,7 @@ impl Cluster {
         &self,
         given: &str,
         manager: Option<SocketAddr>,
-    ) -> Result<(SocketAddr, Place), Status> {
+    ) -> Result<(SocketAddr, AddressOrigin), Status> {
         let (port, manager) = (self.config.listen_addr.port(), manager.map(|manager| manager.ip()));
         let control_addr = match (given, self.config.advertise_addr, manager) {
             ("", Some(ip), _) => (ip, port).into(),
@@ -103,7 +107,7 @@ impl Cluster {
         let ip = control_addr.ip();
         let towards = manager.filter(|manager| manager.is_ipv4() == ip.is_ipv4()).unwrap_or(ip);
         let local = self.listening(ip).or_else(|| source_towards(towards).ok());
-        Ok((control_addr, self.place(ip, local).await.map_err(failed)?))
+        Ok((control_addr, self.origin(ip, local).await.map_err(failed)?))
     }
 }
 

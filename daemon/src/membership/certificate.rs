@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 use super::role::RoleController;
 
 /// How long one manager may take to answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Authority = CertificateAuthorityClient<Channel>;
 
@@ -67,7 +67,7 @@ impl RoleController {
             let asked = async {
                 call(Authority::new(shoal_rt::connect(addr, Expect::Node(node), &self.credentials).await?)).await
             };
-            match tokio::time::timeout(ANSWER_LIMIT, asked).await {
+            match tokio::time::timeout(ANSWER_TIMEOUT, asked).await {
                 Ok(Ok(answer)) => return Ok((node, answer)),
                 Ok(Err(error)) => last = error.context(node),
                 Err(_) => last = anyhow::anyhow!("{node} does not answer"),

@@ -9,15 +9,15 @@ use tonic::Status;
 use crate::dial::line;
 
 /// How long the managers may take to record that a host leaves.
-const DEPART_LIMIT: Duration = Duration::from_secs(3);
+const DEPART_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long the tasks of a leaving host may take to end.
-const MOVE_LIMIT: Duration = Duration::from_secs(30);
+const MOVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Lets the managers move this host's tasks elsewhere before they end here, so that no connection goes to a stopped
 /// task. If no manager answers or there is no quorum, the host leaves anyway.
 pub(super) async fn depart(credentials: &Credentials, agent: &Agent) {
-    let told = async |gone| {
+    let reported = async |gone| {
         let mut last = Status::unavailable("no manager is known");
         // A node that has just been promoted or demoted refuses; another manager may accept.
         for (node, addr) in agent.managers() {
@@ -25,7 +25,7 @@ pub(super) async fn depart(credentials: &Credentials, agent: &Agent) {
                 let channel = line(credentials, BTreeMap::from([(node, addr)])).await?;
                 DispatcherClient::new(channel).leave(pb::DepartureRequest { gone }).await
             };
-            match tokio::time::timeout(DEPART_LIMIT, asked).await {
+            match tokio::time::timeout(DEPART_TIMEOUT, asked).await {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(status)) => last = status,
                 Err(_) => last = Status::deadline_exceeded(format!("{node} does not answer")),
@@ -33,28 +33,28 @@ pub(super) async fn depart(credentials: &Credentials, agent: &Agent) {
         }
         Err(last)
     };
-    if let Err(status) = told(false).await {
-        tracing::warn!(told = status.message(), "could not tell any manager that this host is leaving");
+    if let Err(status) = reported(false).await {
+        tracing::warn!(reported = status.message(), "could not tell any manager that this host is leaving");
         return;
     }
-    if tokio::time::timeout(MOVE_LIMIT, agent.without_tasks()).await.is_err() {
-        tracing::warn!("some containers of this host did not end within {MOVE_LIMIT:?}");
+    if tokio::time::timeout(MOVE_TIMEOUT, agent.without_tasks()).await.is_err() {
+        tracing::warn!("some containers of this host did not end within {MOVE_TIMEOUT:?}");
     }
-    if let Err(status) = told(true).await {
-        tracing::warn!(told = status.message(), "could not tell any manager that this host has left");
+    if let Err(status) = reported(true).await {
+        tracing::warn!(reported = status.message(), "could not tell any manager that this host has left");
     }
 }
 
 /// Tells the managers that a host that has just joined leaves again.
 pub(super) async fn withdraw(credentials: &Credentials, agent: &Agent) {
-    let told = async {
+    let reported = async {
         let channel = line(credentials, agent.managers()).await?;
         DispatcherClient::new(channel).leave(pb::DepartureRequest { gone: true }).await
     };
-    match tokio::time::timeout(DEPART_LIMIT, told).await {
+    match tokio::time::timeout(DEPART_TIMEOUT, reported).await {
         Ok(Ok(_)) => {}
         Ok(Err(status)) => {
-            tracing::warn!(told = status.message(), "could not tell any manager that this host has left")
+            tracing::warn!(reported = status.message(), "could not tell any manager that this host has left")
         }
         Err(_) => tracing::warn!("could not tell any manager that this host has left: none answers"),
     }

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use tonic::Status;
 
 use super::{
-    Cluster, JOIN_LIMIT, REACHED_LIMIT,
+    Cluster, JOIN_TIMEOUT, REACHED_TIMEOUT,
     departure::withdraw,
     failed,
     joined::{Joined, Stage},
@@ -27,9 +27,9 @@ impl Cluster {
         let mut active = self.active.lock().await;
         self.not_yet_in(active.as_ref())?;
         let manager = resolve(remote).await?;
-        let (control_addr, place) = self.control_addr(advertise_addr, Some(manager)).await?;
+        let (control_addr, origin) = self.control_addr(advertise_addr, Some(manager)).await?;
         let listener = self.listen()?;
-        let description = self.describe(control_addr, place).await.map_err(failed)?;
+        let description = self.describe(control_addr, origin).await.map_err(failed)?;
         let (key, signing_request_der) = joining::key(&self.config.joining(), token).map_err(failed)?;
         let request = pb::JoinRequest {
             secret: token.secret.clone(),
@@ -48,11 +48,11 @@ impl Cluster {
             })?;
             CertificateAuthorityClient::new(channel).join(request).await.map_err(refuses)
         };
-        let reply = tokio::time::timeout(JOIN_LIMIT, asked)
+        let reply = tokio::time::timeout(JOIN_TIMEOUT, asked)
             .await
             .map_err(|_| {
                 Status::deadline_exceeded(format!(
-                    "{} did not answer within {JOIN_LIMIT:?}",
+                    "{} did not answer within {JOIN_TIMEOUT:?}",
                     understood(remote, manager)
                 ))
             })??
@@ -67,7 +67,7 @@ impl Cluster {
         if !earlier.chain([&identity.ca[..]]).any(|ca| CaDigest::of(ca) == token.ca) {
             return Err(Status::unavailable(format!("{remote} answers with the certificate of another CA")));
         }
-        let joined = Joined { control_addr, managers, incarnation: None, stage: Stage::Entering, place: Some(place) };
+        let joined = Joined { control_addr, managers, incarnation: None, stage: Stage::Entering, origin: Some(origin) };
         self.host.delete_stored_assignment().map_err(failed)?;
         remove_dir(&self.config.raft_dir()).map_err(failed)?;
         joined.store(&self.config.joined()).map_err(failed)?;
@@ -93,7 +93,7 @@ impl Cluster {
             return Err(Status::unavailable(format!(
                 "no manager has reached this host at {control_addr} within {} s, so it has left the cluster again: open \
                  that port to all managers, or name another address with --advertise-addr",
-                REACHED_LIMIT.as_secs()
+                REACHED_TIMEOUT.as_secs()
             )));
         }
         *active = Some(present);
@@ -112,7 +112,7 @@ impl Cluster {
                 std::future::pending().await
             }
         };
-        tokio::time::timeout(REACHED_LIMIT, heard).await.is_ok()
+        tokio::time::timeout(REACHED_TIMEOUT, heard).await.is_ok()
     }
 }
 

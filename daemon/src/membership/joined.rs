@@ -24,13 +24,13 @@ pub(crate) struct Joined {
     #[serde(default)]
     pub(crate) stage: Stage,
     /// It is `None` in the files of earlier releases.
-    #[serde(default)]
-    pub(crate) place: Option<Place>,
+    #[serde(default, rename = "place")]
+    pub(crate) origin: Option<AddressOrigin>,
 }
 
 /// Where this host's advertised address came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct Place {
+pub(crate) struct AddressOrigin {
     /// The address to which NAT maps the advertised one. It is `None` if a link has the advertised address itself.
     pub(crate) local: Option<IpAddr>,
     /// The setting `advertise-addr` when the address was chosen. `init` or `join` may have named another address.

@@ -35,7 +35,7 @@ use crate::{
     config::Config,
     dial::{line, line_to},
     membership::{
-        joined::{Joined, Place, Stage},
+        joined::{AddressOrigin, Joined, Stage},
         role::remove_dir,
     },
 };
@@ -43,16 +43,16 @@ use active::Active;
 use departure::depart;
 
 /// How long a manager may take to answer a join, which needs a write to the Raft log.
-const JOIN_LIMIT: Duration = Duration::from_secs(15);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long the leader may take to reach a new manager. It is long enough for an election.
-const REACHED_LIMIT: Duration = Duration::from_secs(15);
+const REACHED_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long the local socket waits for a manager to open its log, before it answers that this host is not a manager.
-const OPEN_LIMIT: Duration = Duration::from_secs(10);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long the other managers may take to demote a manager that leaves.
-const STEP_DOWN_LIMIT: Duration = Duration::from_secs(15);
+const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(15);
 /// The answer to calls on a host that was removed from its cluster.
 pub(crate) const REMOVED: &str = "this host was removed from its cluster: run shoal leave";
 
@@ -127,11 +127,11 @@ impl Cluster {
         &self.config
     }
 
-    /// Waits until a manager has read its log, for at most [`OPEN_LIMIT`]. Calls that need a manager wait until then
+    /// Waits until a manager has read its log, for at most [`OPEN_TIMEOUT`]. Calls that need a manager wait until then
     /// too.
     pub(crate) async fn settle(&self, role: Option<Role>) {
         if role == Some(Role::Manager) {
-            let _ = tokio::time::timeout(OPEN_LIMIT, self.handle.settled()).await;
+            let _ = tokio::time::timeout(OPEN_TIMEOUT, self.handle.settled()).await;
         }
         self.handle.set_known();
     }
@@ -201,8 +201,8 @@ impl Cluster {
     pub(crate) async fn init(&self, init: Init) -> Result<Initialised, Status> {
         let mut active = self.active.lock().await;
         self.not_yet_in(active.as_ref())?;
-        let (control_addr, place) = self.control_addr(&init.advertise_addr, None).await?;
-        let description = self.describe(control_addr, place).await.map_err(failed)?;
+        let (control_addr, origin) = self.control_addr(&init.advertise_addr, None).await?;
+        let description = self.describe(control_addr, origin).await.map_err(failed)?;
         let founding = bootstrap::Founding {
             incarnation: bootstrap::new_incarnation(),
             description: description.clone(),
@@ -215,7 +215,7 @@ impl Cluster {
         let incarnation = founding.incarnation.clone();
         let (dir, heartbeat) = (self.config.raft_dir(), self.config.raft_heartbeat);
         let founded = async move { bootstrap::found(&dir, founding, heartbeat).await };
-        self.enter_first(&mut active, bootstrap::FIRST, description, place, incarnation, founded).await
+        self.enter_first(&mut active, bootstrap::FIRST, description, origin, incarnation, founded).await
     }
 
     /// Makes this host the first manager of a cluster, which `founded` creates in the directory of the log.
@@ -224,7 +224,7 @@ impl Cluster {
         active: &mut Option<Active>,
         first: NodeId,
         description: NodeDescription,
-        place: Place,
+        origin: AddressOrigin,
         incarnation: String,
         founded: impl Future<Output = Result<bootstrap::Founded, bootstrap::Error>> + Send + 'static,
     ) -> Result<Initialised, Status> {
@@ -237,7 +237,7 @@ impl Cluster {
             managers: BTreeMap::from([(first, control_addr)]),
             incarnation: Some(incarnation),
             stage: Stage::Entering,
-            place: Some(place),
+            origin: Some(origin),
         };
         joined.store(&self.config.joined()).map_err(failed)?;
         let founded = apart::on(&self.threads.raft, founded).await.map_err(|error| {
@@ -307,10 +307,10 @@ impl Cluster {
             let mut now = credentials.changes();
             now.wait_for(|identity| identity.role == Role::Worker).await.map(drop).map_err(|e| e.to_string())
         };
-        let why = match tokio::time::timeout(STEP_DOWN_LIMIT, stepped).await {
+        let why = match tokio::time::timeout(STEP_DOWN_TIMEOUT, stepped).await {
             Ok(Ok(())) => return,
             Ok(Err(why)) => why,
-            Err(_) => format!("timed out after {STEP_DOWN_LIMIT:?}"),
+            Err(_) => format!("timed out after {STEP_DOWN_TIMEOUT:?}"),
         };
         tracing::warn!(why, "this manager leaves, but the others have not demoted it");
     }

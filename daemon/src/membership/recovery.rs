@@ -50,10 +50,10 @@ impl Cluster {
         if let Some(why) = self.config.retired().map_err(failed)? {
             return refused(why);
         }
-        let (control_addr, place) = if advertise_addr.is_empty() {
+        let (control_addr, origin) = if advertise_addr.is_empty() {
             (present.control_addr, None)
         } else {
-            self.control_addr(advertise_addr, None).await.map(|(addr, place)| (addr, Some(place)))?
+            self.control_addr(advertise_addr, None).await.map(|(addr, origin)| (addr, Some(origin)))?
         };
         let mut others = present.agent.managers();
         others.remove(&node);
@@ -67,7 +67,7 @@ impl Cluster {
 
         let path = self.config.joined();
         let before = Joined::load(&path).map_err(failed)?;
-        let joined = Joined { control_addr, place: place.or(before.place), ..before };
+        let joined = Joined { control_addr, origin: origin.or(before.origin), ..before };
         let Some(incarnation) = joined.incarnation.clone() else {
             return refused(format!("{node} has no log of the managers yet, so it cannot continue the cluster"));
         };
@@ -113,7 +113,7 @@ impl Cluster {
     pub(super) async fn again(&self, credentials: Credentials) -> anyhow::Result<Active> {
         let joined = Joined::load(&self.config.joined())?;
         let listener = incoming::listen(self.config.listen_addr)?;
-        let description = self.describe(joined.control_addr, joined.place.unwrap_or_default()).await?;
+        let description = self.describe(joined.control_addr, joined.origin.unwrap_or_default()).await?;
         Ok(self.activate(credentials, joined, description, listener, None))
     }
 
@@ -126,13 +126,13 @@ impl Cluster {
     ) -> Result<Initialised, Status> {
         let mut active = self.active.lock().await;
         self.not_yet_in(active.as_ref())?;
-        let (control_addr, place) = self.control_addr(advertise_addr, None).await?;
-        let description = self.describe(control_addr, place).await.map_err(failed)?;
+        let (control_addr, origin) = self.control_addr(advertise_addr, None).await?;
+        let description = self.describe(control_addr, origin).await.map_err(failed)?;
         let restoring = Restoring::new(backup, description.clone(), availability)?;
         let (first, incarnation, dir) = (restoring.node, bootstrap::new_incarnation(), self.config.raft_dir());
         let (named, heartbeat) = (incarnation.clone(), self.config.raft_heartbeat);
         let founded = async move { bootstrap::restore(&dir, restoring, named, heartbeat).await };
-        self.enter_first(&mut active, first, description, place, incarnation, founded).await
+        self.enter_first(&mut active, first, description, origin, incarnation, founded).await
     }
 }
 

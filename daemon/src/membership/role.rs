@@ -22,7 +22,7 @@ const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_
 /// How often to check the certificate's age.
 const AGE_CHECK: Duration = Duration::from_secs(60);
 /// How long the leader's tasks may take to end before they are aborted.
-const END_LIMIT: Duration = Duration::from_secs(2);
+const END_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
@@ -88,9 +88,9 @@ impl RoleController {
         let mut backoff = Backoff::new(RETRY.0, RETRY.1);
         let mut confirmed = LogIndex(0);
         loop {
-            let told = assigned.borrow_and_update().as_ref().map(|n| (n.role, n.trust.clone()));
+            let assignment = assigned.borrow_and_update().as_ref().map(|n| (n.role, n.trust.clone()));
             let (wanted, trust) =
-                (told.as_ref().map(|(role, _)| *role), told.map(|(_, trust)| trust).unwrap_or_default());
+                (assignment.as_ref().map(|(role, _)| *role), assignment.map(|(_, trust)| trust).unwrap_or_default());
             let identity = self.credentials.current();
             // If a worker still has a log, its demotion was interrupted.
             let faulty = self.handle.fault().is_some();
@@ -115,7 +115,7 @@ impl RoleController {
                 },
                 Step::BecomeWorker => {
                     if let Some(leading) = leading.take() {
-                        leading.end(END_LIMIT).await;
+                        leading.end(END_TIMEOUT).await;
                     }
                     self.become_worker().await
                 }
@@ -143,7 +143,7 @@ impl RoleController {
                 _ = unlocks.changed() => {}
                 Some(fault) = losses.recv() => {
                     if let Some(leading) = leading.take() {
-                        leading.end(END_LIMIT).await;
+                        leading.end(END_TIMEOUT).await;
                     }
                     self.manager_stopped(fault).await;
                 }
@@ -151,7 +151,7 @@ impl RoleController {
             }
         }
         if let Some(leading) = leading {
-            leading.end(END_LIMIT).await;
+            leading.end(END_TIMEOUT).await;
             let manager = self.slot.send_replace(None);
             if let Some(manager) = manager {
                 manager.consensus.shutdown().await;

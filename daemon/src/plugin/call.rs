@@ -15,7 +15,7 @@ use super::journal::Journal;
 
 /// How long the daemon may take to release a guest. After that, the release goes to the journal, because the runtime is
 /// waiting.
-const DETACH_LIMIT: Duration = Duration::from_secs(5);
+const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between two attempts to reach a daemon that does not run.
 const RETRY: Duration = Duration::from_millis(50);
 
@@ -61,16 +61,16 @@ impl From<io::Error> for CallError {
 pub(super) struct Daemon {
     socket: PathBuf,
     /// How long to wait for a daemon that does not run, except to release a guest.
-    patience: Duration,
+    connect_timeout: Duration,
 }
 
 impl Daemon {
     pub(super) fn at(socket: Option<PathBuf>) -> Self {
-        Self { socket: socket.unwrap_or_else(|| DEFAULT_SOCKET.into()), patience: Duration::ZERO }
+        Self { socket: socket.unwrap_or_else(|| DEFAULT_SOCKET.into()), connect_timeout: Duration::ZERO }
     }
 
-    pub(super) fn patiently(self, patience: Duration) -> Self {
-        Self { patience, ..self }
+    pub(super) fn patiently(self, connect_timeout: Duration) -> Self {
+        Self { connect_timeout, ..self }
     }
 
     pub(super) async fn attach(&self, spec: pb::GuestSpec) -> Result<Attached, CallError> {
@@ -86,7 +86,7 @@ impl Daemon {
             let client = Client::connect(&self.socket).await?;
             Ok::<_, CallError>(client.guests().detach(request).await?)
         };
-        match timeout(DETACH_LIMIT, telling).await {
+        match timeout(DETACH_TIMEOUT, telling).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) if !error.is_transient => Err(error),
             Ok(Err(_)) | Err(_) => {
@@ -124,7 +124,7 @@ impl Daemon {
     }
 
     async fn client(&self) -> Result<Client, shoal_client::Error> {
-        let end = Instant::now() + self.patience;
+        let end = Instant::now() + self.connect_timeout;
         loop {
             match Client::connect(&self.socket).await {
                 Err(_) if Instant::now() < end => sleep(RETRY).await,

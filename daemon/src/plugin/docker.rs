@@ -32,7 +32,7 @@ pub const VERB: &str = "docker-plugin";
 /// How long a request may wait for a daemon that starts again.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the managers may take to release the address of a container that was never connected.
-const RELEASE_LIMIT: Duration = Duration::from_secs(2);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an address stays reserved. Docker prepares the container between requesting the address and creating the
 /// endpoint.
 const LEASE: Duration = Duration::from_secs(120);
@@ -41,7 +41,7 @@ const LEASE_PREFIX: &str = "docker-";
 /// The name that Shoal records for the link of an endpoint. Docker chooses the real name in the container.
 const LINK: &str = "eth0";
 /// How often a plugin server checks whether another one has replaced it.
-const LOOK: Duration = Duration::from_secs(1);
+const LEASE_CHECK: Duration = Duration::from_secs(1);
 
 /// A file that says which plugin server answers Docker on this host: the last one that wrote it.
 #[derive(Debug)]
@@ -62,14 +62,14 @@ impl PluginLease {
     }
 
     /// Returns when another plugin has taken the lease, or a daemon has cleared it.
-    async fn hold(&self) {
+    async fn until_lost(&self) {
         let name = format!("{:016x}", rand::random::<u64>());
         while let Err(error) = fs::write(&self.0, &name) {
             tracing::warn!(%error, "cannot tell other plugins for Docker to end");
-            sleep(LOOK).await;
+            sleep(LEASE_CHECK).await;
         }
         while fs::read_to_string(&self.0).is_ok_and(|holder| holder == name) {
-            sleep(LOOK).await;
+            sleep(LEASE_CHECK).await;
         }
     }
 }
@@ -92,7 +92,7 @@ pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
         let file = identity(&socket);
         let lease = PluginLease::of(&run_dir);
         // Docker repeats a request whose connection broke, but without its body (`callWithRetry` in moby's pkg/plugins).
-        http::serve_until("Docker", listener, Router::new().fallback(answer), lease.hold()).await;
+        http::serve_until("Docker", listener, Router::new().fallback(answer), lease.until_lost()).await;
         if identity(&socket) == file {
             let _ = fs::remove_file(&socket);
         }
@@ -139,7 +139,7 @@ impl Plugin {
                 return self.address(pool, address, is_gateway).await;
             }
             Call::ReleaseAddress { network, address } => {
-                match timeout(RELEASE_LIMIT, self.release(network, address)).await {
+                match timeout(RELEASE_TIMEOUT, self.release(network, address)).await {
                     Ok(Err(error)) if !error.is_transient => return Err(error),
                     // The failure does no harm: an unused lease expires, and an endpoint's address is freed with the
                     // endpoint.

@@ -23,13 +23,13 @@ use crate::{ClusterSnapshot, floating, policy::warnings::unmatched, show::host_n
 
 const DISK_PERCENT: u64 = 85;
 /// A disk with this much free space is not reported, whatever the percentage.
-const DISK_ROOM_BYTES: u64 = 20 << 30;
+const ENOUGH_FREE_BYTES: u64 = 20 << 30;
 /// Clocks may differ by this much. It is more than a heartbeat can be delayed.
-const SKEW: Duration = Duration::from_secs(10);
+const MAX_SKEW: Duration = Duration::from_secs(10);
 const CERTIFICATE_NOTICE: Duration = Duration::from_secs(7 * 24 * 3600);
 const ADDRESSES_PERCENT: u128 = 90;
 /// This many failures in a row are a crash loop.
-const LOOP: u32 = 3;
+const CRASH_LOOP_FAILURES: u32 = 3;
 /// How long a failure is shown after its task was replaced.
 const RECENT: Duration = Duration::from_secs(300);
 /// A crash loop is over once the replacement has run for this long.
@@ -108,7 +108,8 @@ pub fn failing_slots<'a>(state: &'a State, service: &Service, now: Timestamp) ->
         let is_mended = holder.is_serving() || holder.status.state == TaskState::Complete;
         let is_open = holder.desired == DesiredState::Running && !is_mended;
         let is_steady = is_mended && (now.since(holder.status.since) >= STEADY || !holder.is_serving());
-        (is_recent || is_open).then_some((failed, !is_steady && failed.failures.is_some_and(|n| n >= LOOP)))
+        (is_recent || is_open)
+            .then_some((failed, !is_steady && failed.failures.is_some_and(|n| n >= CRASH_LOOP_FAILURES)))
     };
     let is_wanted = |slots: &Vec<_>| !slots.is_empty() && wanted_slots(state, service) > 0;
     Some(slots.into_values().filter_map(failing).collect()).filter(is_wanted).unwrap_or_default()
@@ -194,13 +195,13 @@ impl Findings<'_> {
         let pb::Checkup { disk_total_bytes: total, disk_free_bytes: free, .. } = *report;
         let percent = total.saturating_sub(free).saturating_mul(100).checked_div(total).unwrap_or(0);
         let is_low = node.description.conditions.iter().any(|it| it.is(Code::DiskLow));
-        if percent >= DISK_PERCENT && free < DISK_ROOM_BYTES && !is_low {
+        if percent >= DISK_PERCENT && free < ENOUGH_FREE_BYTES && !is_low {
             let message = format!("the disk of its data directory is {percent} % full; {} MiB are free", free >> 20);
             self.add(Code::DiskFilling, Some(node.id), "", message);
         }
         let heard_ms = self.it.health_reports.get(&node.id).map_or(report.time_ms, |heard| heard.heard_ms);
         let skew = Duration::from_millis(heard_ms.abs_diff(report.time_ms));
-        if skew > SKEW {
+        if skew > MAX_SKEW {
             let way = if report.time_ms > heard_ms { "ahead of" } else { "behind" };
             self.add(
                 Code::ClockSkew,
@@ -324,7 +325,7 @@ impl Findings<'_> {
             let (status, name) = (&container.status, container.spec.name.as_str());
             let is_brief = status.phase == Phase::Running && self.it.now.since(status.since) < STEADY;
             let loops = container.wanted == Wanted::Running
-                && status.restarts >= LOOP
+                && status.restarts >= CRASH_LOOP_FAILURES
                 && (status.phase == Phase::Restarting || is_brief);
             if container.is_serving()
                 && status.health == Some(Health::Unhealthy)

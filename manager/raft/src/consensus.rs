@@ -29,9 +29,8 @@ use crate::{
     failure::Failure,
     files::Files,
     leadership::{Leadership, QUORUM_TIMEOUT, follow, stand},
-    lines::{Connections, Kind, Lines},
     log_store::{self, LogStore},
-    machine::{Machine, Raft, Shown},
+    machine::{Machine, Published, Raft},
     membership::next_step,
     open::{OpenError, files_in, on_disk},
     peers::Peers,
@@ -39,21 +38,22 @@ use crate::{
     snapshot::Snapshots,
     space,
     store::{self, disk::Disk},
+    transport::{Connections, Kind, Transport},
     types::{LogId, Logged, Metrics},
 };
 use config::config;
 use tries::Tries;
 
 /// How long a proposal waits for a newly elected leader to hear from a majority. After that, it is refused.
-const NEW_LEADER: Duration = Duration::from_millis(500);
+const NEW_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time limit of one request to the leader. A proposal or read repeats the request until its own deadline.
-const ONE_TRY: Duration = Duration::from_secs(2);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long the last write may take when a member ends.
-const CLOSE_LIMIT: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often to check whether Raft has failed.
-const LOOK: Duration = Duration::from_millis(100);
+const FAILURE_CHECK: Duration = Duration::from_millis(100);
 
 /// The text of ENOSPC. openraft keeps only the text of an error, not its code.
 const NO_SPACE: &str = "No space left on device";
@@ -73,10 +73,10 @@ struct Inner {
     disk: Disk,
     snapshots: Snapshots,
     peers: Peers,
-    shown: Shown,
+    published: Published,
     leadership: watch::Receiver<Leadership>,
     /// What another leader last reported of the members. See [`Consensus::faults`] and [`Consensus::held`].
-    told: Mutex<ReadIndexReply>,
+    leader_report: Mutex<ReadIndexReply>,
     space: watch::Receiver<space::Level>,
     /// Set when a background task of this member has panicked.
     defect: Failure,
@@ -103,7 +103,7 @@ impl Consensus {
     pub(crate) async fn open_on(
         settings: Settings,
         files: Arc<dyn Files>,
-        lines: Arc<dyn Lines>,
+        transport: Arc<dyn Transport>,
     ) -> Result<Self, OpenError> {
         let owner = settings.owner.clone();
         let opened = on_disk(&settings.dir, &files, move |files| {
@@ -114,9 +114,9 @@ impl Consensus {
         let (opened, inner) = opened.await?;
         let started = LogStore::start(opened.disk.clone(), opened.writer, inner);
         let log = started.map_err(|error| OpenError::of(&settings.dir, &error))?;
-        let shown = Shown::default();
-        let machine = Machine::new(opened.disk.clone(), opened.snapshots.clone(), shown.clone());
-        let peers = Peers::new(lines, opened.disk.clone());
+        let published = Published::default();
+        let machine = Machine::new(opened.disk.clone(), opened.snapshots.clone(), published.clone());
+        let peers = Peers::new(transport, opened.disk.clone());
         let config = config(&settings).validate().map_err(|e| OpenError::Raft(e.to_string()))?;
         let raft = Raft::new(settings.owner.node, Arc::new(config), peers.clone(), log.clone(), machine)
             .await
@@ -132,9 +132,9 @@ impl Consensus {
             disk: opened.disk,
             snapshots: opened.snapshots,
             peers,
-            shown,
+            published,
             leadership,
-            told: Mutex::default(),
+            leader_report: Mutex::default(),
             space,
             defect,
             ending: watch::Sender::new(false),
@@ -258,19 +258,19 @@ impl Consensus {
         } else {
             let reply = self.0.peers.peer(leader, &addr).read_index(limit).await.map_err(reason)?;
             let index = reply.index;
-            *self.told() = reply;
+            *self.leader_report() = reply;
             index
         };
-        let mut applied = self.0.shown.applied.subscribe();
+        let mut applied = self.0.published.applied.subscribe();
         match applied.wait_for(|at| at.is_some_and(|at| at >= index)).await {
-            Ok(_) => Ok(self.0.shown.state.borrow().clone()),
+            Ok(_) => Ok(self.0.published.state.borrow().clone()),
             Err(_) => Err(Some("the state machine has ended".to_owned())),
         }
     }
 
     /// The state that this member has applied. The receiver is notified when it changes.
     pub fn state(&self) -> watch::Receiver<Arc<State>> {
-        self.0.shown.state.subscribe()
+        self.0.published.state.subscribe()
     }
 
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
@@ -284,7 +284,7 @@ impl Consensus {
         let mut faults = if leadership.is_self {
             self.0.peers.health().faults()
         } else {
-            self.told().faults.iter().map(|(node, why)| (NodeId(*node), why.clone())).collect()
+            self.leader_report().faults.iter().map(|(node, why)| (NodeId(*node), why.clone())).collect()
         };
         faults.retain(|node, _| leadership.voters.contains(node) || leadership.learners.contains(node));
         faults
@@ -298,12 +298,12 @@ impl Consensus {
                 let index = |held: Option<LogId>| LogIndex(held.map_or(0, |id| id.index));
                 members.into_iter().map(|(node, held)| (NodeId(node), index(held))).collect()
             }
-            None => self.told().held.iter().map(|(node, index)| (NodeId(*node), LogIndex(*index))).collect(),
+            None => self.leader_report().held.iter().map(|(node, index)| (NodeId(*node), LogIndex(*index))).collect(),
         }
     }
 
-    fn told(&self) -> MutexGuard<'_, ReadIndexReply> {
-        self.0.told.lock().unwrap_or_else(PoisonError::into_inner)
+    fn leader_report(&self) -> MutexGuard<'_, ReadIndexReply> {
+        self.0.leader_report.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// How much space there is for the log.
@@ -357,7 +357,7 @@ impl Consensus {
                 return fatal.to_string();
             }
             // The metrics change with each write, so do not wake for every change.
-            rt::sleep(LOOK).await;
+            rt::sleep(FAILURE_CHECK).await;
             if metrics.changed().await.is_err() {
                 if *self.0.ending.borrow() {
                     std::future::pending::<()>().await;
@@ -378,7 +378,7 @@ impl Consensus {
         if let Err(error) = self.0.raft.shutdown().await {
             tracing::warn!(%error, "Raft did not shut down cleanly");
         }
-        if rt::timeout(CLOSE_LIMIT, self.0.log.close()).await.is_err() {
+        if rt::timeout(CLOSE_TIMEOUT, self.0.log.close()).await.is_err() {
             tracing::warn!("the disk does not answer, so the log may still be written");
         }
     }
@@ -455,7 +455,7 @@ impl Consensus {
 
     pub(crate) async fn read_index_as_leader(&self) -> Result<u64, LeaderError> {
         let work = self.0.raft.get_read_linearizer(ReadPolicy::ReadIndex);
-        match rt::timeout(ONE_TRY, work).await {
+        match rt::timeout(ATTEMPT_TIMEOUT, work).await {
             Ok(Ok(linearizer)) => Ok(linearizer.read_log_id().index()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => Err(LeaderError::NotLeader),
             Ok(Err(RaftError::Fatal(e))) => Err(LeaderError::Unsure(e.to_string())),
@@ -469,7 +469,7 @@ impl Consensus {
     async fn is_answered(&self) -> bool {
         let mut leadership = self.leadership();
         let answered = async { leadership.wait_for(|now| now.is_self).await.is_ok() };
-        matches!(rt::timeout(NEW_LEADER, answered).await, Ok(true))
+        matches!(rt::timeout(NEW_LEADER_TIMEOUT, answered).await, Ok(true))
     }
 
     fn metrics(&self) -> Metrics {
@@ -492,7 +492,7 @@ impl Consensus {
             end: rt::Instant::now() + self.0.settings.deadline,
             backoff: Backoff::new(Duration::from_millis(10), Duration::from_millis(200)),
             asked: None,
-            told: None,
+            leader_report: None,
         })
     }
 }

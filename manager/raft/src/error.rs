@@ -5,7 +5,7 @@ use shoal_common::Level;
 use std::time::Duration;
 use tonic::Code;
 
-use crate::{lines::SendError, types::TypeConfig};
+use crate::{transport::SendError, types::TypeConfig};
 
 /// Size limit of one log entry. An entry must reach every manager within a second, in addition to the heartbeats, and
 /// each manager keeps it in memory.

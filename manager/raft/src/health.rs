@@ -11,14 +11,14 @@ use std::{
 use crate::{rt::Instant, types::LogId};
 
 /// Shorter failures are not reported: a single message may be lost, and a member may restart.
-const TOLD_AFTER: Duration = Duration::from_secs(1);
+const REPORT_AFTER: Duration = Duration::from_secs(1);
 
 /// Clones share the data.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Health(Arc<Mutex<BTreeMap<NodeId, Ill>>>);
+pub(crate) struct Health(Arc<Mutex<BTreeMap<NodeId, MemberFault>>>);
 
 #[derive(Debug)]
-struct Ill {
+struct MemberFault {
     since: Instant,
     why: String,
     /// The member has lost entries that it had acknowledged. It may still answer.
@@ -26,19 +26,20 @@ struct Ill {
 }
 
 impl Health {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Ill>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, MemberFault>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn answers(&self, node: NodeId) {
-        self.lock().retain(|ill, how| *ill != node || how.lost);
+        self.lock().retain(|fault, how| *fault != node || how.lost);
     }
 
     pub(crate) fn fails(&self, node: NodeId, why: String) {
         let mut all = self.lock();
-        let ill = all.entry(node).or_insert_with(|| Ill { since: Instant::now(), why: String::new(), lost: false });
-        if !ill.lost {
-            ill.why = why;
+        let fault =
+            all.entry(node).or_insert_with(|| MemberFault { since: Instant::now(), why: String::new(), lost: false });
+        if !fault.lost {
+            fault.why = why;
         }
     }
 
@@ -51,7 +52,7 @@ impl Health {
             Code::LogBehind,
             acknowledged.index
         );
-        let before = self.lock().insert(node, Ill { since: Instant::now(), why: why.clone(), lost: true });
+        let before = self.lock().insert(node, MemberFault { since: Instant::now(), why: why.clone(), lost: true });
         if before.is_none_or(|before| !before.lost) {
             tracing::error!(%node, why, "a manager has lost log entries that it had acknowledged");
         }
@@ -63,7 +64,11 @@ impl Health {
     }
 
     pub(crate) fn faults(&self) -> BTreeMap<NodeId, String> {
-        let told = |ill: &Ill| ill.lost || ill.since.elapsed() >= TOLD_AFTER;
-        self.lock().iter().filter(|(_, ill)| told(ill)).map(|(node, ill)| (*node, ill.why.clone())).collect()
+        let is_reported = |fault: &MemberFault| fault.lost || fault.since.elapsed() >= REPORT_AFTER;
+        self.lock()
+            .iter()
+            .filter(|(_, fault)| is_reported(fault))
+            .map(|(node, fault)| (*node, fault.why.clone()))
+            .collect()
     }
 }

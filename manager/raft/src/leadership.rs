@@ -89,8 +89,8 @@ fn leadership(roles: &Roles, metrics: &Metrics, settings: &Settings) -> Leadersh
     let ids = |ids: &mut dyn Iterator<Item = u64>| ids.map(NodeId).collect::<BTreeSet<_>>();
     let membership = roles.membership_config.membership();
     let voters = ids(&mut membership.voter_ids());
-    let patience = QUORUM_TIMEOUT.max(settings.election().1 * 2);
-    let answered = voters.len() == 1 || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < patience);
+    let timeout = QUORUM_TIMEOUT.max(settings.election().1 * 2);
+    let answered = voters.len() == 1 || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < timeout);
     Leadership {
         term: metrics.current_term,
         leader: roles.current_leader.map(NodeId),

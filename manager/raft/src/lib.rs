@@ -27,7 +27,6 @@ pub mod files;
 mod golden;
 mod health;
 pub mod leadership;
-mod lines;
 pub mod lock;
 mod log_store;
 mod machine;
@@ -47,6 +46,7 @@ pub mod space;
 pub mod store;
 #[cfg(test)]
 mod suite;
+mod transport;
 mod types;
 
 pub use consensus::Consensus;

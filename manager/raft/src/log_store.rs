@@ -16,7 +16,7 @@ use crate::{
     codec,
     store::{
         disk::Disk,
-        segments::{Pending, Places},
+        segments::{EntryIndex, Pending},
         writer::{Done, Op, Writer, Writes},
     },
     types::{Entry, LogId, TypeConfig, Vote},
@@ -33,7 +33,7 @@ const BYTES_AT_ONCE: usize = 8 << 20;
 #[derive(Debug, Clone)]
 pub(crate) struct LogStore {
     disk: Disk,
-    places: Places,
+    positions: EntryIndex,
     writes: Writes,
     inner: Arc<Mutex<Inner>>,
 }
@@ -69,9 +69,9 @@ impl Inner {
             cache: BTreeMap::new(),
             cached_from: mark.purged.map_or(0, |p| p.index + 1),
         };
-        if let Some((first, last)) = writer.places().bounds() {
+        if let Some((first, last)) = writer.positions().bounds() {
             inner.cached_from = first.max((last + 1).saturating_sub(CACHED_ENTRIES as u64));
-            for (index, bytes) in writer.places().read(inner.cached_from, last + 1)? {
+            for (index, bytes) in writer.positions().read(inner.cached_from, last + 1)? {
                 let entry = decode(index, &bytes)?;
                 inner.last = Some(entry.log_id);
                 inner.cache.insert(index, Cached { entry, bytes: bytes.len() });
@@ -103,9 +103,9 @@ pub(crate) fn decode(index: u64, bytes: &[u8]) -> io::Result<Entry> {
 
 impl LogStore {
     pub(crate) fn start(disk: Disk, writer: Writer, inner: Inner) -> io::Result<Self> {
-        let places = writer.places();
+        let positions = writer.positions();
         let writes = writer.start(disk.clone())?;
-        Ok(Self { disk, places, writes, inner: Arc::new(Mutex::new(inner)) })
+        Ok(Self { disk, positions, writes, inner: Arc::new(Mutex::new(inner)) })
     }
 
     /// Whether nothing was ever voted or logged in this store.
@@ -144,9 +144,9 @@ impl LogStore {
             if from == split {
                 return Ok(cached);
             }
-            let places = self.places.clone();
+            let positions = self.positions.clone();
             let read = self.disk.blocking(move || {
-                let read = places.read(from, split)?;
+                let read = positions.read(from, split)?;
                 read.iter()
                     .map(|(index, bytes)| Ok((decode(*index, bytes)?, bytes.len())))
                     .collect::<io::Result<Vec<_>>>()
@@ -192,11 +192,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let found = self.read(start..end.min(start + ENTRIES_AT_ONCE)).await?;
-        let mut room = Some(BYTES_AT_ONCE);
+        let mut budget = Some(BYTES_AT_ONCE);
         // Always send at least one entry, even if it exceeds the limit.
         let fits = found.into_iter().take_while(|(_, bytes)| {
-            let goes = room.is_some();
-            room = room.and_then(|room| room.checked_sub(*bytes));
+            let goes = budget.is_some();
+            budget = budget.and_then(|budget| budget.checked_sub(*bytes));
             goes
         });
         Ok(fits.map(|(entry, _)| entry).collect())
@@ -254,7 +254,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             inner.cache.extend(cached);
             // Keep entries that are not in a file yet.
             while inner.cache.len() > CACHED_ENTRIES
-                && inner.cache.first_key_value().is_some_and(|(index, _)| self.places.has(*index))
+                && inner.cache.first_key_value().is_some_and(|(index, _)| self.positions.has(*index))
             {
                 if let Some((index, _)) = inner.cache.pop_first() {
                     inner.cached_from = index + 1;

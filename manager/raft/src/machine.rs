@@ -29,7 +29,7 @@ use crate::{
 pub(crate) type Raft = openraft::Raft<TypeConfig, Machine>;
 
 /// The new state is published, and proposers are answered, at the latest after this many entries or after this time.
-const SHOWN_AFTER: (usize, Duration) = (256, Duration::from_millis(5));
+const PUBLISH_AFTER: (usize, Duration) = (256, Duration::from_millis(5));
 /// Once a batch has used Raft's thread for this long, its remaining entries are applied on another thread too.
 const HERE: Duration = Duration::from_millis(5);
 
@@ -49,26 +49,26 @@ struct Applied {
     last: Option<LogId>,
     membership: StoredMembership,
     state: Arc<State>,
-    shown: Shown,
+    published: Published,
 }
 
 /// What others can see of the state machine. The state is updated first, then the index.
 #[derive(Debug, Clone)]
-pub(crate) struct Shown {
+pub(crate) struct Published {
     pub(crate) state: watch::Sender<Arc<State>>,
     /// The index of the last applied entry, including Raft's own entries.
     pub(crate) applied: watch::Sender<Option<u64>>,
 }
 
-impl Default for Shown {
+impl Default for Published {
     fn default() -> Self {
         Self { state: watch::Sender::new(Arc::default()), applied: watch::Sender::new(None) }
     }
 }
 
 impl Machine {
-    pub(crate) fn new(disk: Disk, snapshots: Snapshots, shown: Shown) -> Self {
-        Self { disk, snapshots, applied: Arc::new(Mutex::new(Applied { shown, ..Applied::default() })) }
+    pub(crate) fn new(disk: Disk, snapshots: Snapshots, published: Published) -> Self {
+        Self { disk, snapshots, applied: Arc::new(Mutex::new(Applied { published, ..Applied::default() })) }
     }
 }
 
@@ -80,7 +80,7 @@ impl Applied {
     /// Takes entries from the queue and applies them, as long as `may` allows the next one.
     fn advance(&mut self, queue: &mut Queue, may: impl Fn(&State, &Entry) -> bool) -> io::Result<()> {
         let mut answers = Vec::with_capacity(queue.len());
-        let mut shown = rt::Instant::now();
+        let mut published = rt::Instant::now();
         while let Some((entry, responder)) = queue.pop_front_if(|(entry, _)| may(&self.state, entry)) {
             self.last = Some(entry.log_id);
             #[cfg(feature = "sim")]
@@ -98,29 +98,29 @@ impl Applied {
             #[cfg(feature = "sim")]
             crate::sim::oracle::applied(entry.log_id, fingerprint, &answer, &self.state);
             answers.extend(responder.map(|r| (r, answer)));
-            if rt::Instant::now() - shown > SHOWN_AFTER.1 {
+            if rt::Instant::now() - published > PUBLISH_AFTER.1 {
                 self.answer(&mut answers);
-                shown = rt::Instant::now();
+                published = rt::Instant::now();
             }
         }
         self.answer(&mut answers);
         Ok(())
     }
 
-    fn show(&self) {
-        self.shown.state.send_if_modified(|shown| {
-            let changed = !Arc::ptr_eq(shown, &self.state);
+    fn publish(&self) {
+        self.published.state.send_if_modified(|published| {
+            let changed = !Arc::ptr_eq(published, &self.state);
             if changed {
-                *shown = Arc::clone(&self.state);
+                *published = Arc::clone(&self.state);
             }
             changed
         });
-        self.shown.applied.send_replace(self.last.map(|id| id.index));
+        self.published.applied.send_replace(self.last.map(|id| id.index));
     }
 
     /// Publishes first, so that a proposer that is answered can see its change.
     fn answer(&self, answers: &mut Vec<(ApplyResponder<TypeConfig>, Answer)>) {
-        self.show();
+        self.publish();
         for (responder, answer) in answers.drain(..) {
             responder.send(answer);
         }
@@ -140,7 +140,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let mut entries = entries.ready_chunks(SHOWN_AFTER.0);
+        let mut entries = entries.ready_chunks(PUBLISH_AFTER.0);
         let begun = rt::Instant::now();
         let here = |state: &State, entry: &Entry| match &entry.payload {
             EntryPayload::Normal(logged) => rt::Instant::now() - begun < HERE && state.is_brief(&logged.0.command),
@@ -183,7 +183,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         applied.state = Arc::new(state);
         applied.last = meta.last_log_id;
         applied.membership = meta.last_membership.clone();
-        applied.show();
+        applied.publish();
         Ok(())
     }
 

@@ -27,9 +27,9 @@ type Step = (ChangeMembers<u64, BasicNode>, bool);
 /// Returns the next step, once the members that it relies on have answered a message that was sent after this call. A
 /// member that answered a moment ago may have lost power since, and the group could not leave the joint configuration
 /// without it. `timeout` is how long an answer may take.
-pub(crate) async fn next_step(raft: &Raft, wanted: &BTreeMap<NodeId, SocketAddr>, patience: Duration) -> Option<Step> {
+pub(crate) async fn next_step(raft: &Raft, wanted: &BTreeMap<NodeId, SocketAddr>, timeout: Duration) -> Option<Step> {
     let (asked, mut metrics) = (Instant::now(), raft.metrics());
-    let likely = next_change(&metrics.borrow_watched(), wanted, |at| at.elapsed() < patience)?;
+    let likely = next_change(&metrics.borrow_watched(), wanted, |at| at.elapsed() < timeout)?;
     raft.trigger().heartbeat().await.ok()?;
     let confirmed = async {
         loop {
@@ -40,7 +40,7 @@ pub(crate) async fn next_step(raft: &Raft, wanted: &BTreeMap<NodeId, SocketAddr>
             metrics.changed().await.ok()?;
         }
     };
-    rt::timeout(patience, confirmed).await.ok()?
+    rt::timeout(timeout, confirmed).await.ok()?
 }
 
 /// Decides the next step from the current membership. A member counts as reachable if `is_recent` accepts its last

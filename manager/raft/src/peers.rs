@@ -27,10 +27,10 @@ use std::{
 use crate::{
     codec,
     health::Health,
-    lines::{Kind, Lines, Pieces, SendError},
     rt,
     snapshot::{Data, Snapshot},
     store::disk::Disk,
+    transport::{Kind, Pieces, SendError, Transport},
     types::{Announced, LogId, TypeConfig, Vote},
 };
 
@@ -47,7 +47,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Peers {
     /// Where each member was last known to be. Shared, because Raft keeps a [`Peer`] when the member's address changes.
     addresses: Arc<Mutex<BTreeMap<NodeId, String>>>,
-    lines: Arc<dyn Lines>,
+    transport: Arc<dyn Transport>,
     disk: Disk,
     health: Health,
 }
@@ -57,7 +57,7 @@ pub(crate) struct Peers {
 pub(crate) struct Peer {
     node: NodeId,
     addresses: Arc<Mutex<BTreeMap<NodeId, String>>>,
-    lines: Arc<dyn Lines>,
+    transport: Arc<dyn Transport>,
     disk: Disk,
     health: Health,
     /// The last entry that the member has acknowledged to this one. Not shared: a member that leaves and returns starts
@@ -67,8 +67,8 @@ pub(crate) struct Peer {
 
 impl Peers {
     /// `disk` reads snapshots while they are sent.
-    pub(crate) fn new(lines: Arc<dyn Lines>, disk: Disk) -> Self {
-        Self { addresses: Arc::default(), lines, disk, health: Health::default() }
+    pub(crate) fn new(transport: Arc<dyn Transport>, disk: Disk) -> Self {
+        Self { addresses: Arc::default(), transport, disk, health: Health::default() }
     }
 
     pub(crate) fn health(&self) -> &Health {
@@ -85,7 +85,7 @@ impl Peers {
         Peer {
             node,
             addresses: Arc::clone(&self.addresses),
-            lines: Arc::clone(&self.lines),
+            transport: Arc::clone(&self.transport),
             disk: self.disk.clone(),
             health: self.health.clone(),
             matched: None,
@@ -100,11 +100,11 @@ impl Peer {
 
     /// Sends a request, and returns the member's encoded answer.
     pub(crate) async fn ask(&self, limit: Duration, kind: Kind, payload: Vec<u8>) -> Result<Vec<u8>, SendError> {
-        self.within(limit, self.lines.ask(self.node, &self.addr(), kind, payload)).await
+        self.within(limit, self.transport.ask(self.node, &self.addr(), kind, payload)).await
     }
 
     pub(crate) async fn read_index(&self, limit: Duration) -> Result<ReadIndexReply, SendError> {
-        self.within(limit, self.lines.read_index(self.node, &self.addr())).await
+        self.within(limit, self.transport.read_index(self.node, &self.addr())).await
     }
 
     async fn within<T: Send>(
@@ -139,7 +139,7 @@ impl Peer {
         let payload = codec::encode(question).map_err(|e| RPCError::Unreachable(Unreachable::new(&e)))?;
         let answer = self.ask(option.soft_ttl().max(TIMEOUT), kind, payload).await;
         if let (Err(error), Kind::AppendEntries) = (&answer, kind) {
-            self.health.fails(self.node, error.told());
+            self.health.fails(self.node, error.reason());
         }
         answer.and_then(|payload| self.decode(&payload)).map_err(|e| RPCError::Unreachable(Unreachable::new(&e)))
     }
@@ -210,12 +210,12 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let sending = async {
             // An earlier transfer may have been interrupted.
             let asked = Pieces::new(futures::stream::iter([self.encode(&announced)?]));
-            let held = self.lines.install_snapshot(self.node, &self.addr(), asked).await?;
+            let held = self.transport.install_snapshot(self.node, &self.addr(), asked).await?;
             let held = self.decode(&held)?;
             announced.after = Some(held);
             let rest = pieces(self.disk.clone(), data, held, Arc::clone(&taken));
             let pieces = Pieces::new(futures::stream::iter([self.encode(&announced)?]).chain(rest));
-            self.lines.install_snapshot(self.node, &self.addr(), pieces).await
+            self.transport.install_snapshot(self.node, &self.addr(), pieces).await
         };
         match rt::select3(cancel, sending, stuck(&taken)).await {
             Select3::First(closed) => Err(closed.into()),
@@ -272,10 +272,10 @@ mod tests {
     use crate::{files::Os, types::Entry};
 
     /// A transport that returns prepared answers.
-    struct Told(Mutex<Vec<AppendEntriesResponse<TypeConfig>>>);
+    struct ScriptedTransport(Mutex<Vec<AppendEntriesResponse<TypeConfig>>>);
 
     #[async_trait::async_trait]
-    impl Lines for Told {
+    impl Transport for ScriptedTransport {
         async fn ask(&self, to: NodeId, _: &str, _: Kind, _: Vec<u8>) -> Result<Vec<u8>, SendError> {
             match self.0.lock().unwrap().pop() {
                 Some(answer) => Ok(codec::encode(&answer).unwrap()),
@@ -313,7 +313,7 @@ mod tests {
         let disk = Disk::new(Arc::new(Os::open(dir.path()).unwrap())).unwrap();
         // The answers are taken from the end.
         let answers = Mutex::new(vec![Success, Conflict, Success, Conflict]);
-        let peers = Peers::new(Arc::new(Told(answers)), disk);
+        let peers = Peers::new(Arc::new(ScriptedTransport(answers)), disk);
         let mut peer = peers.peer(NodeId(2), "");
         let option = || RPCOption::new(TIMEOUT);
         // The leader is still searching for the member's last entry, so this is no fault.
@@ -321,11 +321,11 @@ mod tests {
         peer.append_entries(request(4, 9), option()).await.unwrap();
         assert!(peers.health().faults().is_empty());
         peer.append_entries(request(9, 9), option()).await.unwrap();
-        let told = peers.health().faults();
-        assert!(told[&NodeId(2)].contains("E-LOG-BEHIND") && told[&NodeId(2)].contains("entry 9"), "{told:?}");
+        let faults = peers.health().faults();
+        assert!(faults[&NodeId(2)].contains("E-LOG-BEHIND") && faults[&NodeId(2)].contains("entry 9"), "{faults:?}");
         // An answered heartbeat changes nothing. An acknowledged entry ends the fault.
         peers.health().answers(NodeId(2));
-        assert_eq!(peers.health().faults(), told);
+        assert_eq!(peers.health().faults(), faults);
         peer.append_entries(request(9, 10), option()).await.unwrap();
         assert!(peers.health().faults().is_empty());
         // A member that does not answer is reported after a second.

@@ -67,7 +67,7 @@ pub(crate) fn newest(opened: &Opened, last: Option<LogId>) -> io::Result<State> 
     let end = last.map_or(0, |id| id.index + 1);
     while next < end {
         let upto = end.min(next + ENTRIES_AT_ONCE);
-        for (index, bytes) in opened.writer.places().read(next, upto)? {
+        for (index, bytes) in opened.writer.positions().read(next, upto)? {
             if let EntryPayload::Normal(logged) = decode(index, &bytes)?.payload {
                 // A rejected proposal is an ordinary entry, so the outcome is ignored.
                 let _ = machine::apply(&mut state, index, &logged.0)?;

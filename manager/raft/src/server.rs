@@ -18,10 +18,10 @@ use crate::{
     codec,
     consensus::Consensus,
     error::{LeaderError, fits},
-    lines::{Kind, MAX_MESSAGE_BYTES},
     rt,
     sender::Sender,
     snapshot::Snapshot,
+    transport::{Kind, MAX_MESSAGE_BYTES},
     types::{Announced, Logged, TypeConfig},
 };
 

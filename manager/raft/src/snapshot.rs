@@ -132,17 +132,17 @@ impl Snapshots {
     }
 
     /// Locks the current snapshot while it is replaced: one may be built while another is installed.
-    fn hold(&self) -> MutexGuard<'_, Option<Current>> {
+    fn lock_current(&self) -> MutexGuard<'_, Option<Current>> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn last_log_id(&self) -> Option<LogId> {
-        self.hold().as_ref().and_then(|current| current.meta.last_log_id)
+        self.lock_current().as_ref().and_then(|current| current.meta.last_log_id)
     }
 
     /// Returns the current snapshot after checking it. Blocks.
     pub(crate) fn current(&self) -> io::Result<Option<(SnapshotMeta, Data)>> {
-        let Some(current) = self.hold().clone() else { return Ok(None) };
+        let Some(current) = self.lock_current().clone() else { return Ok(None) };
         current.check()?;
         Ok(Some((current.meta, current.data)))
     }
@@ -184,7 +184,7 @@ impl Snapshots {
 
     /// Makes this snapshot the current one, durably, and removes the previous one. Blocks.
     pub(crate) fn keep(&self, meta: &SnapshotMeta, data: &Data) -> io::Result<()> {
-        let mut held = self.hold();
+        let mut held = self.lock_current();
         let before = held.as_ref().and_then(|current| current.meta.last_log_id);
         if held.is_some() && before >= meta.last_log_id {
             // This is the current snapshot itself, as at a start, or an older one.

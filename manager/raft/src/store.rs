@@ -35,7 +35,7 @@ use crate::{
 };
 use disk::Disk;
 use mark::MarkFile;
-use segments::{Known, Segments};
+use segments::{MarkedRange, Segments};
 use writer::Writer;
 
 /// The manager that a store belongs to.
@@ -149,7 +149,7 @@ pub(crate) fn open(files: &Arc<dyn Files>, owner: &Owner) -> io::Result<Opened> 
         ));
     }
     let known =
-        Known { acked: mark.mark.acked_seq, kept_from: mark.mark.kept_from, first: purged.map(|p| p.index + 1) };
+        MarkedRange { acked: mark.mark.acked_seq, kept_from: mark.mark.kept_from, first: purged.map(|p| p.index + 1) };
     let mut log = Segments::open(&disk, &owner.incarnation, known)?;
     // As in `Segments::open`, what was read must be durable before other members learn of it. From now on the whole log
     // counts as acknowledged, because the mark may have lagged, and an idle member writes no newer one.

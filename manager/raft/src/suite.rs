@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use crate::{
     files::{Files, Os},
     log_store::{Inner, LogStore},
-    machine::{Machine, Shown},
+    machine::{Machine, Published},
     store::{self, Owner},
     types::TypeConfig,
 };
@@ -28,7 +28,7 @@ pub(crate) fn open(dir: &Path) -> (LogStore, Machine) {
     let opened = store::open(&files, &owner()).unwrap();
     let inner = Inner::read(&opened.writer).unwrap();
     let log = LogStore::start(opened.disk.clone(), opened.writer, inner).unwrap();
-    (log, Machine::new(opened.disk, opened.snapshots, Shown::default()))
+    (log, Machine::new(opened.disk, opened.snapshots, Published::default()))
 }
 
 struct Builder;

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::{
-    feed::{Change, Feed, Held},
+    feed::{AssignmentVersion, Change, Feed},
     streams::Stream,
 };
 use crate::removed;
@@ -20,26 +20,26 @@ pub(super) const UNREAD: usize = 4;
 
 /// Remembers the last assignment that was sent, so that the next message can be a delta.
 #[derive(Debug)]
-pub(super) struct Sent {
-    held: Held,
+pub(super) struct DeltaEncoder {
+    held: AssignmentVersion,
     last: Option<View>,
     /// The last state that was examined.
-    looked: LogIndex,
+    examined: LogIndex,
 }
 
-impl Sent {
+impl DeltaEncoder {
     /// The first state of the stream must not be older than `since`.
-    pub(super) fn new(held: Held, since: LogIndex) -> Self {
-        Self { held, last: None, looked: since }
+    pub(super) fn new(held: AssignmentVersion, since: LogIndex) -> Self {
+        Self { held, last: None, examined: since }
     }
 
     /// The next message for this state, if there is one. The first call always returns one.
     fn next(&mut self, feed: &Feed, state: &State, node: NodeId) -> Result<Option<Message>, Status> {
         if let Some(last) = &self.last
             && state.nodes.contains_key(&node)
-            && state.changed_at(node, last.networks()) <= self.looked
+            && state.changed_at(node, last.networks()) <= self.examined
         {
-            self.looked = state.applied;
+            self.examined = state.applied;
             return Ok(None);
         }
         let now = match &self.last {
@@ -47,7 +47,7 @@ impl Sent {
             None => view(state, node),
         };
         let now = now.ok_or_else(|| removed(node))?;
-        self.looked = state.applied;
+        self.examined = state.applied;
         let is_first = self.last.is_none();
         let message = match self.last.take().or_else(|| feed.recall(node, self.held)) {
             None => Message { kind: Kind::Complete(feed.whole(&now)), acknowledge: true },
@@ -76,14 +76,14 @@ struct Message {
 /// The address of the host that a stream goes to. It reveals a cloned host, which has the same identity but another
 /// address.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct StreamAddress {
     vtep: IpAddr,
     /// Whether the state has had this address yet. Until then, a different address may only mean that this manager
     /// lags.
     recorded: bool,
 }
 
-impl Place {
+impl StreamAddress {
     pub(super) fn new(vtep: IpAddr) -> Self {
         Self { vtep, recorded: false }
     }
@@ -109,8 +109,8 @@ impl Place {
 /// cases the agent gets the reason.
 pub(super) async fn send(
     mut stream: Stream,
-    mut place: Place,
-    mut sent: Sent,
+    mut address: StreamAddress,
+    mut sent: DeltaEncoder,
     feed: Arc<Feed>,
     vacated: impl Future<Output = ()>,
     agent: mpsc::Sender<Result<pb::AssignmentsReply, Status>>,
@@ -118,14 +118,14 @@ pub(super) async fn send(
     tokio::pin!(vacated);
     let (node, wake) = (stream.node, Arc::clone(&stream.wake));
     loop {
-        let ready = async { Some((agent.reserve().await.ok()?, feed.turn(sent.looked).await?)) };
+        let ready = async { Some((agent.reserve().await.ok()?, feed.turn(sent.examined).await?)) };
         let ready = tokio::select! {
             ready = ready => ready,
             () = &mut vacated => return,
-            told = stream.ended() => return end(&agent, told),
+            status = stream.ended() => return end(&agent, status),
         };
-        let Some((room, (state, turn))) = ready else { return };
-        let next = place.check(&state, node).and_then(|()| sent.next(&feed, &state, node));
+        let Some((permit, (state, turn))) = ready else { return };
+        let next = address.check(&state, node).and_then(|()| sent.next(&feed, &state, node));
         drop(turn);
         match next {
             Ok(Some(Message { kind, acknowledge })) => {
@@ -133,28 +133,28 @@ pub(super) async fn send(
                 let bytes = message.encoded_len();
                 let send = || {
                     stream.dealt_with(state.applied, acknowledge);
-                    room.send(Ok(message));
+                    permit.send(Ok(message));
                 };
                 feed.pace.send(bytes, send).await;
             }
             Ok(None) => {
                 stream.dealt_with(state.applied, false);
-                drop(room);
+                drop(permit);
             }
-            Err(status) => return room.send(Err(status)),
+            Err(status) => return permit.send(Err(status)),
         }
         tokio::select! {
             () = wake.notified() => {}
             () = agent.closed() => return,
             () = &mut vacated => return,
-            told = stream.ended() => return end(&agent, told),
+            status = stream.ended() => return end(&agent, status),
         }
     }
 }
 
-fn end(agent: &mpsc::Sender<Result<pb::AssignmentsReply, Status>>, told: Status) {
+fn end(agent: &mpsc::Sender<Result<pb::AssignmentsReply, Status>>, status: Status) {
     // If the agent reads nothing this fails, but the agent still sees the end of the stream.
-    let _ = agent.try_send(Err(told));
+    let _ = agent.try_send(Err(status));
 }
 
 #[cfg(test)]
@@ -230,9 +230,9 @@ mod tests {
         Feed::new(watch::channel(Arc::new(log.0.clone())).1)
     }
 
-    fn sent(held: Option<&pb::Assignment>) -> Sent {
+    fn sent(held: Option<&pb::Assignment>) -> DeltaEncoder {
         let held = held.map_or((0, 0), |held| (held.generation, digest(held)));
-        Sent::new(Held { generation: LogIndex(held.0), digest: held.1 }, LogIndex(0))
+        DeltaEncoder::new(AssignmentVersion { generation: LogIndex(held.0), digest: held.1 }, LogIndex(0))
     }
 
     /// Changes the assignments of all hosts.
@@ -328,14 +328,14 @@ mod tests {
     fn a_copy_of_a_host_takes_the_stream_wherever_it_connects() {
         let mut log = Log::begun();
         let of = |vtep: &str| NodeDescription { vtep: vtep.parse().unwrap(), ..*description("192.0.2.1:1") };
-        let mut place = Place::new("192.0.2.7".parse().unwrap());
+        let mut address = StreamAddress::new("192.0.2.7".parse().unwrap());
         // This manager does not know the node yet.
-        assert!(place.check(&log.0, NODE).is_ok());
+        assert!(address.check(&log.0, NODE).is_ok());
         log.add(Command::DescribeNode { node: NODE, description: of("192.0.2.7") });
-        assert!(place.check(&log.0, NODE).is_ok());
+        assert!(address.check(&log.0, NODE).is_ok());
         log.add(Command::DescribeNode { node: NODE, description: of("192.0.2.8") });
-        let told = place.check(&log.0, NODE).unwrap_err();
-        assert!(told.message().contains("192.0.2.7") && told.message().contains("192.0.2.8"), "{told}");
+        let status = address.check(&log.0, NODE).unwrap_err();
+        assert!(status.message().contains("192.0.2.7") && status.message().contains("192.0.2.8"), "{status}");
     }
 
     #[test]

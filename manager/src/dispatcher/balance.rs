@@ -23,14 +23,14 @@ pub(super) async fn run(handle: ManagerHandle, streams: Arc<Streams>) {
         period.tick().await;
         let Ok(manager) = handle.manager() else { continue };
         let state = manager.consensus.state().borrow().clone();
-        if let Some(most) = most(&state) {
-            streams.pass_on(streams.len().saturating_sub(most).min(AT_ONCE));
+        if let Some(max_hosts) = max_hosts(&state) {
+            streams.pass_on(streams.len().saturating_sub(max_hosts).min(AT_ONCE));
         }
     }
 }
 
 /// How many hosts one manager should serve at most. Returns `None` if there is no other manager.
-fn most(state: &State) -> Option<usize> {
+fn max_hosts(state: &State) -> Option<usize> {
     let is_ready = |node: &&shoal_state::Node| node.liveness == Liveness::Ready;
     let managers = state.managers().filter(is_ready).count();
     let share = state.nodes.values().filter(is_ready).count().div_ceil(managers.max(1));

@@ -13,12 +13,12 @@ use super::Dispatch;
 use crate::Manager;
 
 /// How long a slow host, or a manager that does not answer, can delay the end of a task on another host.
-const LIMIT: Duration = Duration::from_secs(3);
+const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often to check which hosts have acknowledged.
-const PACE: Duration = Duration::from_millis(5);
+const POLL_PERIOD: Duration = Duration::from_millis(5);
 
 impl Dispatch {
-    /// Returns when all hosts have applied the departures up to this entry of the log, or after [`LIMIT`].
+    /// Returns when all hosts have applied the departures up to this entry of the log, or after [`DEPARTURE_TIMEOUT`].
     pub(super) async fn departed(&self, manager: &Manager, index: LogIndex) {
         let state = manager.consensus.state().borrow().clone();
         let others = state.managers().filter(|other| other.id != manager.node);
@@ -35,10 +35,10 @@ impl Dispatch {
             }
             let mut behind = self.streams.behind();
             while !self.streams.have_caught_up(&mut behind) {
-                sleep(PACE).await;
+                sleep(POLL_PERIOD).await;
             }
         };
-        if timeout(LIMIT, all).await.is_err() {
+        if timeout(DEPARTURE_TIMEOUT, all).await.is_err() {
             tracing::debug!(%index, "some hosts did not acknowledge in time that tasks are about to end");
         }
     }
@@ -46,7 +46,7 @@ impl Dispatch {
     async fn ask(&self, manager: &Manager, other: NodeId, index: LogIndex) {
         let request = AwaitDepartureRequest { index: index.0 };
         let call = |mut other: DispatcherClient<_>| async move { other.await_departure_here(request).await };
-        if let Err(why) = self.others.call(manager, other, LIMIT, call).await {
+        if let Err(why) = self.others.call(manager, other, DEPARTURE_TIMEOUT, call).await {
             tracing::debug!(%other, why, "a manager does not say whether its hosts know which tasks are about to end");
         }
     }

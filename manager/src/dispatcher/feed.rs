@@ -27,7 +27,7 @@ const KEPT: usize = 64;
 
 /// The assignment that a host says it has, from an earlier stream of any manager.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Held {
+pub(super) struct AssignmentVersion {
     pub(super) generation: LogIndex,
     pub(super) digest: u64,
 }
@@ -109,7 +109,7 @@ impl Feed {
     }
 
     /// The assignment that the host has, if this manager can compute the same one.
-    pub(super) fn recall(&self, node: NodeId, held: Held) -> Option<View> {
+    pub(super) fn recall(&self, node: NodeId, held: AssignmentVersion) -> Option<View> {
         let state = {
             let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
             kept.iter().find(|state| state.applied >= held.generation).cloned()?

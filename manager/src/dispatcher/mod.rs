@@ -56,8 +56,8 @@ use crate::{
     propose::{propose, propose_once},
     refused, removed,
 };
-use assignments::Sent;
-use feed::{Feed, Held};
+use assignments::DeltaEncoder;
+use feed::{AssignmentVersion, Feed};
 use intake::Intake;
 use reports::Reports;
 use streams::Streams;
@@ -120,7 +120,7 @@ impl Dispatcher for Dispatch {
                 r.have_generation
             )));
         }
-        let place = assignments::Place::new(description.vtep);
+        let address = assignments::StreamAddress::new(description.vtep);
         describe(&manager, node, from, description.clone()).await?;
         // The call counts as a heartbeat even if it is refused below, so the host's tasks keep running while it
         // retries.
@@ -134,13 +134,13 @@ impl Dispatcher for Dispatch {
         }
         let (tx, rx) = mpsc::channel(assignments::UNREAD);
         let (handle, open, feed) = (self.handle.clone(), self.streams.open(node, from), self.feed(&manager));
-        let held = Held { generation: LogIndex(r.have_generation), digest: r.have_digest };
-        let (sent, level) = (Sent::new(held, state.applied), state.level);
+        let held = AssignmentVersion { generation: LogIndex(r.have_generation), digest: r.have_digest };
+        let (sent, level) = (DeltaEncoder::new(held, state.applied), state.level);
         tasks::detached("assignments of one agent", async move {
             let conditions = stale::conditions(manager.consensus.state(), node, description.conditions.clone());
             tokio::select! {
                 () = conditions => {}
-                () = assignments::send(open, place, sent, feed, handle.vacated(), tx) => {}
+                () = assignments::send(open, address, sent, feed, handle.vacated(), tx) => {}
                 never = describe_at_its_level(manager, node, from, description, level) => match never {},
             }
         });

@@ -15,9 +15,10 @@ const CHECK: Duration = Duration::from_secs(5);
 const CHECKS: u32 = 3;
 
 /// Returns when the reported and the stored conditions have differed for [`CHECKS`] checks.
-pub(super) async fn conditions(states: watch::Receiver<Arc<State>>, node: NodeId, told: Vec<Condition>) {
+pub(super) async fn conditions(states: watch::Receiver<Arc<State>>, node: NodeId, reported: Vec<Condition>) {
     let differ = |state: &State| {
-        state.level >= Level::PULLS_FIRST && state.nodes.get(&node).is_some_and(|it| it.description.conditions != told)
+        state.level >= Level::PULLS_FIRST
+            && state.nodes.get(&node).is_some_and(|it| it.description.conditions != reported)
     };
     let mut differing = 0;
     while differing < CHECKS {
@@ -37,7 +38,7 @@ mod tests {
         let mut state = crate::fixture::cluster();
         state.level = Level::KNOWN;
         let (_sender, states) = watch::channel(Arc::new(state));
-        let ends = |told| timeout(CHECK * 100, conditions(states.clone(), NodeId(2), told));
+        let ends = |reported| timeout(CHECK * 100, conditions(states.clone(), NodeId(2), reported));
         assert!(ends(Vec::new()).await.is_err());
         assert!(ends(vec![Condition::new("PathBroken", "", Effect::Warning).unwrap()]).await.is_ok());
     }

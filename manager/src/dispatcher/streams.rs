@@ -241,8 +241,8 @@ mod tests {
         let mut other = streams.open(NodeId(2), at(2));
         assert!(first.ended().now_or_never().is_none());
         let second = streams.open(NodeId(1), at(3));
-        let told = first.ended().await;
-        assert!(told.message().contains("192.0.2.1:1") && told.message().contains("192.0.2.3:1"), "{told}");
+        let status = first.ended().await;
+        assert!(status.message().contains("192.0.2.1:1") && status.message().contains("192.0.2.3:1"), "{status}");
         assert!(other.ended().now_or_never().is_none());
         // Dropping the old stream does not remove the newer one.
         drop(first);

@@ -7,8 +7,8 @@ use shoal_proto::pb::{self, sighting::Place};
 use super::{
     end::End,
     evidence::Evidence,
-    policy::Ruling,
-    route::{Backend, Common, Route},
+    policy::PolicyDecision,
+    route::{Backend, Route, SharedNetwork},
     verdict::hop,
 };
 
@@ -106,10 +106,10 @@ impl<'a> ExpectedHops<'a> {
 
     /// Adds the hop at which the policy applies: on the host of `to`, or on that of the source if the packet leaves the
     /// network. The packet has passed if it is captured at the next link.
-    pub(crate) fn policy(&mut self, ruling: &Ruling, from: &End, to: Option<&End>) {
+    pub(crate) fn policy(&mut self, decision: &PolicyDecision, from: &End, to: Option<&End>) {
         let (at, workload) = (to.unwrap_or(from), to.map(End::workload));
-        let is = ruling.rule.clone().unwrap_or_else(|_| "no rule allows it".to_owned());
-        let lost = match ruling.denial() {
+        let is = decision.rule.clone().unwrap_or_else(|_| "no rule allows it".to_owned());
+        let lost = match decision.denial() {
             Some(why) => (Code::PolicyDenies, why),
             None => {
                 let kernel = self.kernel(at.node);
@@ -119,14 +119,14 @@ impl<'a> ExpectedHops<'a> {
                 )
             }
         };
-        let hop = pb::Hop { is, ..hop("policy", &at.host, format!("the policy of {} lets it pass", ruling.network)) };
+        let hop = pb::Hop { is, ..hop("policy", &at.host, format!("the policy of {} lets it pass", decision.network)) };
         self.add(hop, at.node, lost, move |it| {
             !it.is_outgoing && workload.map_or(it.place() == Place::Host, |workload| it.workload == workload)
         });
     }
 
     /// Adds the hops from one container to another on the same network.
-    pub(crate) fn across(&mut self, network: &Common, from: &End, to: &End, backend: Option<&Backend>) {
+    pub(crate) fn across(&mut self, network: &SharedNetwork, from: &End, to: &End, backend: Option<&Backend>) {
         let (workload, name) = (to.workload(), &network.name);
         let arrives = move |it: &pb::Sighting| it.workload == workload && !it.is_outgoing;
         let delivers = format!("the bridge of {name} passes it to {}", to.name);
@@ -166,8 +166,8 @@ impl<'a> ExpectedHops<'a> {
                     (Code::KernelDiffers, format!("{} does not know where {} is", from.host, to.name));
             }
         }
-        if let Some(ruling) = backend.and_then(|it| it.ruling.as_ref()) {
-            self.policy(ruling, from, Some(to));
+        if let Some(decision) = backend.and_then(|it| it.decision.as_ref()) {
+            self.policy(decision, from, Some(to));
         }
         self.inside_shoal("backend", to, delivers, arrives);
     }
@@ -211,8 +211,8 @@ impl<'a> ExpectedHops<'a> {
         if !route.leaves_through_host {
             return;
         }
-        if let Some(ruling) = &route.ruling {
-            self.policy(ruling, from, None);
+        if let Some(decision) = &route.decision {
+            self.policy(decision, from, None);
         }
         self.inside_shoal("sandbox", from, "its gateway passes it to the host".to_owned(), |it| {
             it.place() == Place::Host && !it.is_outgoing

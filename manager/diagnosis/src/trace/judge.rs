@@ -11,8 +11,8 @@ use super::{
     end::End,
     evidence::Evidence,
     hops::{ExpectedHop, ExpectedHops},
-    policy::Ruling,
-    route::{Backend, Route, Way},
+    policy::PolicyDecision,
+    route::{Backend, Route, RouteKind},
     verdict::{BROKEN, OK, UNKNOWN, UNREACHED, Verdict, hop},
 };
 
@@ -27,7 +27,7 @@ pub fn judge(route: &Route, evidence: &Evidence) -> Verdict {
     };
     let probes: Vec<Probe<'_>> =
         (evidence.first_port..).zip(results).map(|(port, result)| Probe { route, evidence, port, result }).collect();
-    if route.common().is_none() {
+    if route.shared_network().is_none() {
         return probes[0].judge(probes[0].chosen());
     }
     let mut verdicts: Vec<Verdict> =
@@ -42,7 +42,7 @@ pub fn judge(route: &Route, evidence: &Evidence) -> Verdict {
     let shown = verdicts.iter().position(|verdict| verdict.fault.is_some()).unwrap_or(0);
     let direct = verdicts.swap_remove(shown);
     let mut verdict = Verdict { backends, untried: route.untried, ..Verdict::default() };
-    if let (Way::Vip(_, service), Some(probe)) = (&route.way, probes.last()) {
+    if let (RouteKind::Vip(_, service), Some(probe)) = (&route.kind, probes.last()) {
         let (hop, fault) = probe.vip(service);
         // If the backend itself is broken, the VIP is not to blame.
         verdict.push(hop, fault.filter(|_| direct.fault.is_none()));
@@ -125,16 +125,18 @@ impl<'a> Probe<'a> {
         }
         let mut hops = ExpectedHops::new(self.evidence);
         hops.source(route);
-        let ruling = route.ruling.as_ref().or(backend.and_then(|to| to.ruling.as_ref()));
-        if let Some(ruling) = ruling.filter(|it| it.rule.is_err()) {
-            hops.policy(ruling, &route.from, backend.filter(|_| route.ruling.is_none()).map(|to| &to.end));
-            return self.denied(hops, ruling);
+        let decision = route.decision.as_ref().or(backend.and_then(|to| to.decision.as_ref()));
+        if let Some(decision) = decision.filter(|it| it.rule.is_err()) {
+            hops.policy(decision, &route.from, backend.filter(|_| route.decision.is_none()).map(|to| &to.end));
+            return self.denied(hops, decision);
         }
-        match (&route.way, backend) {
-            (Way::Vip(network, _) | Way::Direct(network), Some(to)) if to.end.namespace != route.from.namespace => {
+        match (&route.kind, backend) {
+            (RouteKind::Vip(network, _) | RouteKind::Direct(network), Some(to))
+                if to.end.namespace != route.from.namespace =>
+            {
                 hops.across(network, &route.from, &to.end, Some(to));
             }
-            (Way::Published { ingress, service }, Some(to)) => {
+            (RouteKind::Published { ingress, service }, Some(to)) => {
                 if let Some(taken) = self.taken(ingress, service.map_or(0, |id| id.0), to) {
                     let hop = pb::Hop {
                         is: taken.clone(),
@@ -146,11 +148,11 @@ impl<'a> Probe<'a> {
                 hops.reach_hosts(&route.from, &[ingress]);
                 hops.published(route, ingress, to);
             }
-            (Way::Host, Some(to)) => {
+            (RouteKind::Host, Some(to)) => {
                 hops.out(route, Some(to.end.node));
                 hops.reach_hosts(&route.from, &[&to.end]);
             }
-            (Way::Outside, _) => hops.out(route, None),
+            (RouteKind::Outside, _) => hops.out(route, None),
             _ => {}
         }
         // A host may change the source port on the way to a published port, which hides the packet from the captures. A
@@ -158,15 +160,19 @@ impl<'a> Probe<'a> {
         let is_deaf = backend.and_then(|to| self.sockets(to)).is_none_or(|(fitting, _)| !fitting);
         let has_refused = outcome == Outcome::Refused
             && is_deaf
-            && (matches!(route.way, Way::Published { .. }) || route.common().is_some_and(|it| it.vni.is_some()));
+            && (matches!(route.kind, RouteKind::Published { .. })
+                || route.shared_network().is_some_and(|it| it.vni.is_some()));
         self.walk(hops.all, false, outcome == Outcome::Answered || has_refused, &mut verdict);
         match backend {
             Some(to) => self.listener(to, &mut verdict),
             None => self.outside(&mut verdict),
         }
         if !route.address.is_loopback() {
-            let far =
-                if let Way::Published { ingress, .. } = &route.way { Some(ingress) } else { backend.map(|to| &to.end) };
+            let far = if let RouteKind::Published { ingress, .. } = &route.kind {
+                Some(ingress)
+            } else {
+                backend.map(|to| &to.end)
+            };
             size(self.result, &route.from, far, &mut verdict);
         }
         if let Some((ingress, others)) = route.mesh_hosts() {
@@ -182,15 +188,15 @@ impl<'a> Probe<'a> {
     }
 
     /// Judges a packet that the policy should drop. It is a fault if the packet arrives.
-    fn denied(&self, hops: ExpectedHops<'_>, ruling: &Ruling) -> Verdict {
+    fn denied(&self, hops: ExpectedHops<'_>, decision: &PolicyDecision) -> Verdict {
         let mut verdict = Verdict::default();
         self.walk(hops.all, false, self.result.outcome() == Outcome::Answered, &mut verdict);
         if verdict.fault.is_none()
             && let Some(hop) = verdict.hops.pop()
         {
             let message =
-                format!("{} lets the packet pass, although no rule of {} allows it", hop.host, ruling.network);
-            let should = format!("the policy of {} drops it", ruling.network);
+                format!("{} lets the packet pass, although no rule of {} allows it", hop.host, decision.network);
+            let should = format!("the policy of {} drops it", decision.network);
             verdict.push(pb::Hop { should, ..hop }, Some((Code::KernelDiffers, message)));
         }
         verdict
@@ -313,7 +319,7 @@ impl<'a> Probe<'a> {
     /// Adds the hop at which the answer was lost. The other hops of the return path are not shown.
     fn way_back(&self, to: &Backend, verdict: &mut Verdict) {
         let (from, mut hops, mut back) = (&self.route.from, ExpectedHops::new(self.evidence), Verdict::default());
-        if let Some(network) = self.route.common() {
+        if let Some(network) = self.route.shared_network() {
             hops.across(network, &to.end, from, None);
         }
         self.walk(hops.all, true, false, &mut back);

@@ -12,7 +12,7 @@ use super::end::End;
 
 /// The decision of a network that enforces its policy.
 #[derive(Debug, Clone)]
-pub(crate) struct Ruling {
+pub(crate) struct PolicyDecision {
     pub(crate) network: String,
     /// The rule that allows the connection, or why none does.
     pub(crate) rule: Result<String, String>,
@@ -28,7 +28,7 @@ fn rules<'a>(state: &'a State, of: &End) -> Option<&'a Allowed> {
     Some(&state.find_service(of.service.as_ref()?.as_str())?.spec.allowed)
 }
 
-impl Ruling {
+impl PolicyDecision {
     /// Decides on a connection within a network. `port` is `None` if the user has named none.
     pub(crate) fn within(
         state: &State,
@@ -96,6 +96,6 @@ pub(crate) fn open_port(state: &State, network: NetworkId, from: &End, to: &End,
 /// namespace.
 pub(crate) fn closed_name_servers(state: &State, from: &End) -> Option<String> {
     let port = ExposedPort { number: 53, protocol: Protocol::Udp };
-    let denials = from.name_servers.iter().map(|server| Ruling::outwards(state, from, *server, port)?.denial());
+    let denials = from.name_servers.iter().map(|server| PolicyDecision::outwards(state, from, *server, port)?.denial());
     denials.collect::<Option<Vec<_>>>()?.into_iter().next()
 }

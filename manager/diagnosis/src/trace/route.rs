@@ -15,7 +15,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use super::{
     destination::Destination,
     end::End,
-    policy::{self, Ruling},
+    policy::{self, PolicyDecision},
     verdict::{Verdict, hop},
 };
 use crate::{floating, show::network_names};
@@ -34,7 +34,7 @@ pub(crate) struct Backend {
     pub(crate) address: IpAddr,
     pub(crate) port: u16,
     /// The decision of the shared network, if it enforces its policy.
-    pub(crate) ruling: Option<Ruling>,
+    pub(crate) decision: Option<PolicyDecision>,
 }
 
 /// How an ingress node that has no task of the service forwards a published port.
@@ -47,7 +47,7 @@ pub(crate) struct Mesh {
 
 /// The network that both ends are on.
 #[derive(Debug, Clone)]
-pub(crate) struct Common {
+pub(crate) struct SharedNetwork {
     pub(crate) id: NetworkId,
     pub(crate) name: String,
     /// It is `None` unless the network is an overlay.
@@ -56,10 +56,10 @@ pub(crate) struct Common {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) enum Way {
+pub(crate) enum RouteKind {
     /// The packet goes to the VIP of the service with this name.
-    Vip(Common, String),
-    Direct(Common),
+    Vip(SharedNetwork, String),
+    Direct(SharedNetwork),
     /// The packet goes to a published port of a service, or of a single container.
     Published {
         ingress: End,
@@ -73,7 +73,7 @@ pub(crate) enum Way {
 #[derive(Debug, Clone)]
 pub struct Route {
     pub from: End,
-    pub(crate) way: Way,
+    pub(crate) kind: RouteKind,
     pub(crate) address: IpAddr,
     pub(crate) port: u16,
     /// Whether the port matters. If it does not, only the path is checked.
@@ -86,7 +86,7 @@ pub struct Route {
     /// Whether the address is on a link of the source's host. Then the destination itself has to answer ARP.
     pub(crate) is_neighbour: bool,
     /// The decision of the network that the packet leaves, if it enforces its policy.
-    pub(crate) ruling: Option<Ruling>,
+    pub(crate) decision: Option<PolicyDecision>,
     pub(crate) mesh: Mesh,
 }
 
@@ -145,26 +145,26 @@ impl Route {
                 .get(&from.node)
                 .is_some_and(|it| it.description.underlay.iter().any(|link| link.contains(&address))),
             from,
-            way: Way::Outside,
+            kind: RouteKind::Outside,
             address,
             port: port.unwrap_or(CLOSED_PORT),
             has_port: port.is_some(),
             is_udp,
             backends: Vec::new(),
             untried: 0,
-            ruling: None,
+            decision: None,
             mesh: Mesh::default(),
         };
         let has_address = |it: &&Network| it.subnets().any(|subnet| subnet.net.contains(&address));
         let is_host = |it: &&Node| it.description.vtep == address || it.description.addresses.contains(&address);
         let own = state.nodes.get(&route.from.node).filter(|_| address.is_loopback() && route.from.namespace.is_none());
         if address.is_loopback() && own.is_none() {
-            let itself = Backend { end: route.from.clone(), address, port: route.port, ruling: None };
-            (route.way, route.backends, route.leaves_through_host) = (Way::Host, vec![itself], false);
+            let itself = Backend { end: route.from.clone(), address, port: route.port, decision: None };
+            (route.kind, route.backends, route.leaves_through_host) = (RouteKind::Host, vec![itself], false);
         } else if let Some(network) = networks.into_iter().find(has_address) {
             route.within(state, rights, network, addresses)?;
         }
-        if matches!(route.way, Way::Outside) {
+        if matches!(route.kind, RouteKind::Outside) {
             let holder = state.holders(address).min_by_key(|node| node.liveness != Liveness::Ready);
             match own.or(holder).or_else(|| state.nodes.values().find(is_host)) {
                 Some(node) => route.at_host(state, rights, node)?,
@@ -193,9 +193,9 @@ impl Route {
 
     fn consult_policies(&mut self, state: &State) {
         let protocol = protocol(self.is_udp);
-        let Some(network) = self.common().map(|it| it.id) else {
-            self.ruling =
-                Ruling::outwards(state, &self.from, self.address, ExposedPort { number: self.port, protocol });
+        let Some(network) = self.shared_network().map(|it| it.id) else {
+            self.decision =
+                PolicyDecision::outwards(state, &self.from, self.address, ExposedPort { number: self.port, protocol });
             return;
         };
         let open =
@@ -205,8 +205,8 @@ impl Route {
         }
         let port = self.has_port.then_some(ExposedPort { number: self.port, protocol });
         for backend in &mut self.backends {
-            (backend.port, backend.ruling) =
-                (self.port, Ruling::within(state, network, &self.from, &backend.end, port));
+            (backend.port, backend.decision) =
+                (self.port, PolicyDecision::within(state, network, &self.from, &backend.end, port));
         }
     }
 
@@ -217,7 +217,7 @@ impl Route {
         network: &Network,
         addresses: &[IpAddr],
     ) -> Result<(), Verdict> {
-        let common = Common {
+        let shared_network = SharedNetwork {
             id: network.id,
             name: network.name().to_string(),
             vni: network.vni,
@@ -236,19 +236,22 @@ impl Route {
                 .get(&network.id)
                 .is_some_and(|vip| [vip.v4.map(IpAddr::from), vip.v6.map(IpAddr::from)].contains(&Some(self.address)))
         };
-        let (way, ends) = match state.services_of_network(network.id).find(has_vip).filter(|it| rights.sees(*it)) {
-            Some(service) => (Way::Vip(common, service.spec.name.to_string()), self.serving(state, service)?),
+        let (kind, ends) = match state.services_of_network(network.id).find(has_vip).filter(|it| rights.sees(*it)) {
+            Some(service) => {
+                (RouteKind::Vip(shared_network, service.spec.name.to_string()), self.serving(state, service)?)
+            }
             None => (
-                Way::Direct(common),
+                RouteKind::Direct(shared_network),
                 members(state, rights, network.id, |it| on_it(it).is_some_and(|ip| addresses.contains(&ip))),
             ),
         };
-        let backend = |end: End| Some(Backend { address: on_it(&end.endpoints)?, port: self.port, ruling: None, end });
+        let backend =
+            |end: End| Some(Backend { address: on_it(&end.endpoints)?, port: self.port, decision: None, end });
         self.backends = ends.into_iter().filter_map(backend).collect();
         let is_held =
             network.pools.iter().any(|pool| pool.is_used(self.address) || pool.subnet().gateway == self.address);
         if !self.backends.is_empty() {
-            self.way = way;
+            self.kind = kind;
         } else if !is_held && !matches!(network.spec.driver, Driver::Macvlan(_)) {
             let (address, name) = (self.address, network.name());
             let message = format!("nothing on {name} has the address {address}; a task that had it may have ended");
@@ -312,8 +315,8 @@ impl Route {
                     // Probe the control port, because it is the only one that every host's firewall must allow.
                     self.port = node.description.control_addr.port();
                 }
-                let host = Backend { end: ingress, address, port: self.port, ruling: None };
-                (self.way, self.backends) = (Way::Host, vec![host]);
+                let host = Backend { end: ingress, address, port: self.port, decision: None };
+                (self.kind, self.backends) = (RouteKind::Host, vec![host]);
                 return Ok(());
             };
             (None, vec![end], target)
@@ -321,9 +324,10 @@ impl Route {
         let backend = |end: End| {
             let own =
                 end.endpoints.iter().flat_map(Endpoint::addresses).min_by_key(|ip| ip.is_ipv4() != address.is_ipv4());
-            Backend { address: own.unwrap_or(address), port, ruling: None, end }
+            Backend { address: own.unwrap_or(address), port, decision: None, end }
         };
-        (self.way, self.backends) = (Way::Published { ingress, service }, ends.into_iter().map(backend).collect());
+        (self.kind, self.backends) =
+            (RouteKind::Published { ingress, service }, ends.into_iter().map(backend).collect());
         Ok(())
     }
 
@@ -355,16 +359,16 @@ impl Route {
         ))
     }
 
-    pub(crate) fn common(&self) -> Option<&Common> {
-        match &self.way {
-            Way::Vip(common, _) | Way::Direct(common) => Some(common),
-            Way::Published { .. } | Way::Host | Way::Outside => None,
+    pub(crate) fn shared_network(&self) -> Option<&SharedNetwork> {
+        match &self.kind {
+            RouteKind::Vip(shared_network, _) | RouteKind::Direct(shared_network) => Some(shared_network),
+            RouteKind::Published { .. } | RouteKind::Host | RouteKind::Outside => None,
         }
     }
 
     /// Whether the packets go to anything but a workload of the cluster.
     pub fn leaves_cluster(&self) -> bool {
-        matches!(self.way, Way::Outside | Way::Host)
+        matches!(self.kind, RouteKind::Outside | RouteKind::Host)
     }
 
     /// The probes that the host of the source has to send.
@@ -388,13 +392,18 @@ impl Route {
     /// On a shared network, there is one probe for each backend, and then one for the VIP. Any other route has a single
     /// probe.
     pub(crate) fn targets(&self, first_port: u32) -> Vec<pb::ProbeTarget> {
-        let may_ping = |ruling: &Option<Ruling>| ruling.as_ref().is_none_or(|it| it.allows_pings);
-        let direct =
-            self.backends.iter().filter(|_| self.common().is_some()).map(|it| (it.address, may_ping(&it.ruling)));
-        let whole = match self.way {
-            Way::Direct(_) => None,
-            Way::Vip(..) => Some((self.address, false)),
-            Way::Published { .. } | Way::Host | Way::Outside => Some((self.address, may_ping(&self.ruling))),
+        let may_ping = |decision: &Option<PolicyDecision>| decision.as_ref().is_none_or(|it| it.allows_pings);
+        let direct = self
+            .backends
+            .iter()
+            .filter(|_| self.shared_network().is_some())
+            .map(|it| (it.address, may_ping(&it.decision)));
+        let whole = match self.kind {
+            RouteKind::Direct(_) => None,
+            RouteKind::Vip(..) => Some((self.address, false)),
+            RouteKind::Published { .. } | RouteKind::Host | RouteKind::Outside => {
+                Some((self.address, may_ping(&self.decision)))
+            }
         };
         let target = |(source_port, (address, tries_sizes)): (u32, (IpAddr, bool))| pb::ProbeTarget {
             address: address.to_string(),
@@ -408,7 +417,7 @@ impl Route {
 
     /// Returns the ingress node of a published port, and the other hosts to which it forwards connections.
     pub(crate) fn mesh_hosts(&self) -> Option<(&End, Vec<&End>)> {
-        let Way::Published { ingress, .. } = &self.way else { return None };
+        let RouteKind::Published { ingress, .. } = &self.kind else { return None };
         let mut hosts = BTreeSet::from([ingress.node]);
         let others: Vec<&End> = self.backends.iter().map(|it| &it.end).filter(|end| hosts.insert(end.node)).collect();
         (!others.is_empty()).then_some((ingress, others))
@@ -416,7 +425,7 @@ impl Route {
 
     /// The hosts that should see the packets.
     pub fn nodes(&self) -> BTreeSet<NodeId> {
-        let ingress = if let Way::Published { ingress, .. } = &self.way { Some(ingress) } else { None };
+        let ingress = if let RouteKind::Published { ingress, .. } = &self.kind { Some(ingress) } else { None };
         self.ends().chain(ingress).map(|end| end.node).collect()
     }
 
@@ -426,11 +435,11 @@ impl Route {
 
     pub fn capture_request(&self, node: NodeId, first_port: u32) -> pb::WitnessRequest {
         let workloads: BTreeSet<u64> = self.ends().filter(|end| end.node == node).map(End::workload).collect();
-        let is_overlay = self.common().is_some_and(|it| it.vni.is_some());
+        let is_overlay = self.shared_network().is_some_and(|it| it.vni.is_some());
         let remote = self.backends.iter().filter(|it| is_overlay && node == self.from.node && it.end.node != node);
         pb::WitnessRequest {
             first_port,
-            networks: self.common().map(|it| it.id.0).into_iter().collect(),
+            networks: self.shared_network().map(|it| it.id.0).into_iter().collect(),
             workloads: workloads.into_iter().collect(),
             addresses: remote.map(|it| it.address.to_string()).collect(),
         }

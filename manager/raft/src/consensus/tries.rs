@@ -5,7 +5,7 @@ use shoal_common::NodeId;
 use shoal_rt::Backoff;
 use std::time::Duration;
 
-use super::{Consensus, ONE_TRY};
+use super::{ATTEMPT_TIMEOUT, Consensus};
 use crate::{
     error::{ProposeError, stopped},
     rt,
@@ -19,12 +19,12 @@ pub(super) struct Tries<'a> {
     /// The leader at the last attempt.
     pub(super) asked: Option<NodeId>,
     /// The last reason that an attempt gave for its failure.
-    pub(super) told: Option<String>,
+    pub(super) last_reason: Option<String>,
 }
 
 impl Tries<'_> {
     pub(super) fn limit(&self) -> Duration {
-        (self.end - rt::Instant::now()).min(ONE_TRY)
+        (self.end - rt::Instant::now()).min(ATTEMPT_TIMEOUT)
     }
 
     /// Runs one attempt. It also ends when another member becomes the leader, because the old one may never answer.
@@ -48,7 +48,7 @@ impl Tries<'_> {
 
     /// Waits before the next attempt. Fails if the deadline has passed or Raft has ended.
     pub(super) async fn again(&mut self, why: Option<String>) -> Result<(), ProposeError> {
-        self.told = why.or(self.told.take());
+        self.last_reason = why.or(self.last_reason.take());
         if let Err(fatal) = &self.member.0.raft.metrics().borrow_watched().running_state {
             return Err(stopped(fatal));
         }
@@ -56,9 +56,9 @@ impl Tries<'_> {
         if rt::Instant::now() >= self.end {
             // A leader that has fallen silent stays in the metrics until another one is elected.
             let leader = self.member.leader().filter(|_| self.member.is_led());
-            return Err(match (leader, self.told.take()) {
-                (None, told) => ProposeError::NoLeader {
-                    reachable: told.unwrap_or_else(|| format!("waited {limit:?} for an election")),
+            return Err(match (leader, self.last_reason.take()) {
+                (None, last_reason) => ProposeError::NoLeader {
+                    reachable: last_reason.unwrap_or_else(|| format!("waited {limit:?} for an election")),
                 },
                 (Some(_), Some(why)) => ProposeError::Unconfirmed { why },
                 (Some(_), None) => ProposeError::late(limit),

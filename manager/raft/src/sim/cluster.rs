@@ -46,7 +46,7 @@ const ALIGN: Duration = Duration::from_millis(150);
 pub(super) struct Cluster {
     pub(super) net: Net,
     pub(super) dice: Dice,
-    pub(super) hosts: BTreeMap<NodeId, Host>,
+    pub(super) hosts: BTreeMap<NodeId, SimHost>,
     snapshot_every: u64,
     pub(super) counts: Counts,
 }
@@ -84,7 +84,7 @@ impl Counts {
 }
 
 #[derive(Debug)]
-pub(super) struct Host {
+pub(super) struct SimHost {
     pub(super) disk: Disk,
     /// The owner of its store, once the host has become a manager.
     owner: Owner,
@@ -114,7 +114,7 @@ impl Cluster {
         oracle::knows(node, level);
         let disk = Disk::new(self.dice.fork(node.0));
         let owner = Owner { cluster: "simulated".to_owned(), node: node.0, incarnation: "1".to_owned() };
-        let host = Host {
+        let host = SimHost {
             disk,
             owner,
             member: None,
@@ -155,7 +155,7 @@ impl Cluster {
         }
     }
 
-    fn settings(&self, host: &Host) -> Settings {
+    fn settings(&self, host: &SimHost) -> Settings {
         let mut settings = Settings::new(host.owner.clone(), PathBuf::from(format!("host-{}", host.owner.node)));
         settings.stands_from = host.stands_from;
         settings.snapshot_every = self.snapshot_every;
@@ -171,7 +171,7 @@ impl Cluster {
             // Create missing files, as if the host had never been a member.
             let _ = store::create(&disk.files(), host.owner.clone());
         }
-        let opened = Consensus::open_on(settings, disk.files(), self.net.lines(node, &disk)).await;
+        let opened = Consensus::open_on(settings, disk.files(), self.net.transport(node, &disk)).await;
         let Some(host) = self.hosts.get_mut(&node) else { return };
         match opened {
             Ok(member) => {
@@ -368,7 +368,7 @@ fn holds(disk: &Disk, owner: &Owner, id: crate::types::LogId) -> bool {
     if opened.snapshots.last_log_id().is_some_and(|last| last.index >= id.index) {
         return true;
     }
-    let found = opened.writer.places().read(id.index, id.index + 1).unwrap_or_default();
+    let found = opened.writer.positions().read(id.index, id.index + 1).unwrap_or_default();
     found.iter().any(|(_, bytes)| crate::codec::decode::<crate::types::Entry>(bytes).is_ok_and(|e| e.log_id == id))
 }
 

@@ -21,10 +21,10 @@ const CAPACITY: u64 = 64 << 20;
 
 /// Clones share the disk.
 #[derive(Debug, Clone)]
-pub(crate) struct Disk(Arc<Mutex<Host>>);
+pub(crate) struct Disk(Arc<Mutex<DiskState>>);
 
 #[derive(Debug)]
-struct Host {
+struct DiskState {
     dice: Dice,
     /// How often the host was started. Handles from an earlier start can write nothing.
     life: u64,
@@ -81,7 +81,7 @@ pub(crate) enum Loss {
 
 impl Disk {
     pub(crate) fn new(dice: Dice) -> Self {
-        Self(Arc::new(Mutex::new(Host {
+        Self(Arc::new(Mutex::new(DiskState {
             dice,
             life: 0,
             off: false,
@@ -97,7 +97,7 @@ impl Disk {
         })))
     }
 
-    fn host(&self) -> MutexGuard<'_, Host> {
+    fn host(&self) -> MutexGuard<'_, DiskState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -222,7 +222,7 @@ impl Disk {
     }
 }
 
-impl Host {
+impl DiskState {
     /// Called before each operation.
     fn operate(&mut self, life: u64) -> io::Result<()> {
         if self.life == life && !self.off {
@@ -376,7 +376,7 @@ impl Content {
     }
 }
 
-impl Host {
+impl DiskState {
     fn takes(&mut self) -> Duration {
         let Slowness { usual: (least, most), stall: (chance, long) } = self.slowness;
         if self.dice.percent(chance) {

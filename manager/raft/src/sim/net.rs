@@ -17,10 +17,9 @@ use tonic::Status;
 
 use super::{dice::Dice, disk::Disk, oracle};
 use crate::{
-    Consensus, codec,
-    lines::{Kind, Lines, Pieces, SendError},
-    rt, server,
+    Consensus, codec, rt, server,
     store::{self, Owner},
+    transport::{Kind, Pieces, SendError, Transport},
     types::TypeConfig,
 };
 
@@ -36,7 +35,7 @@ pub(crate) struct Net(Arc<Mutex<Wires>>);
 #[derive(Debug)]
 struct Wires {
     dice: Dice,
-    hosts: BTreeMap<NodeId, Host>,
+    hosts: BTreeMap<NodeId, Listener>,
     /// Cut connections: sender and receiver.
     cut: BTreeSet<(NodeId, NodeId)>,
     weather: Weather,
@@ -45,7 +44,7 @@ struct Wires {
 }
 
 #[derive(Debug, Clone)]
-struct Host {
+struct Listener {
     disk: Disk,
     life: u64,
     owner: Owner,
@@ -85,13 +84,13 @@ impl Net {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn lines(&self, me: NodeId, disk: &Disk) -> Arc<dyn Lines> {
+    pub(crate) fn transport(&self, me: NodeId, disk: &Disk) -> Arc<dyn Transport> {
         Arc::new(Caller { net: self.clone(), me, disk: disk.clone(), life: disk.life() })
     }
 
     /// Makes this member reachable on its host, until the host restarts.
     pub(crate) fn join(&self, disk: &Disk, owner: &Owner, member: Consensus) {
-        let host = Host { disk: disk.clone(), life: disk.life(), owner: owner.clone(), member };
+        let host = Listener { disk: disk.clone(), life: disk.life(), owner: owner.clone(), member };
         self.wires().hosts.insert(NodeId(owner.node), host);
     }
 
@@ -135,12 +134,12 @@ impl Net {
         wires.dice.percent(chance)
     }
 
-    fn member(&self, node: NodeId) -> Option<Host> {
+    fn member(&self, node: NodeId) -> Option<Listener> {
         self.wires().hosts.get(&node).filter(|host| host.is_alive()).cloned()
     }
 }
 
-impl Host {
+impl Listener {
     fn is_alive(&self) -> bool {
         self.life == self.disk.life() && !self.disk.is_off()
     }
@@ -253,14 +252,14 @@ impl Caller {
     }
 }
 
-async fn gone(host: &Host) {
+async fn gone(host: &Listener) {
     while host.is_alive() {
         rt::sleep(KEEPALIVE).await;
     }
 }
 
 /// Records what a member tells another that it holds. Its vote has to be durable by then.
-fn promise(host: &Host, question: &Question, answer: &Answer) {
+fn promise(host: &Listener, question: &Question, answer: &Answer) {
     let node = NodeId(host.owner.node);
     let (Question::One(kind, question), Answer::Payload(answer)) = (question, answer) else { return };
     match kind {
@@ -284,7 +283,7 @@ fn promise(host: &Host, question: &Question, answer: &Answer) {
 }
 
 #[async_trait::async_trait]
-impl Lines for Caller {
+impl Transport for Caller {
     async fn ask(&self, to: NodeId, _: &str, kind: Kind, payload: Vec<u8>) -> Result<Vec<u8>, SendError> {
         self.payload(to, Question::One(kind, payload)).await
     }

@@ -98,7 +98,7 @@ pub fn run(plan: Plan) -> Report {
     let mut runtime = SimRuntime::with_seed(dice.next());
     let begun = Arc::new(Mutex::new((0, Counts::default())));
     let told = Arc::clone(&begun);
-    let ended = catch_unwind(AssertUnwindSafe(|| runtime.block_on(story(dice, told))));
+    let ended = catch_unwind(AssertUnwindSafe(|| runtime.block_on(scenario(dice, told))));
     let took = ended.as_ref().map_or(Duration::ZERO, |took| *took);
     // Drops the remaining tasks inside of the runtime.
     drop(runtime);
@@ -109,10 +109,10 @@ pub fn run(plan: Plan) -> Report {
 }
 
 /// Plays one run. It ends early if a property is violated.
-async fn story(mut dice: Dice, told: Arc<Mutex<(u64, Counts)>>) -> Duration {
+async fn scenario(mut dice: Dice, told: Arc<Mutex<(u64, Counts)>>) -> Duration {
     let begun = now();
     let voters = *dice.pick(&[3, 3, 5, 5, 7]).unwrap_or(&3);
-    let mut story = Story {
+    let mut scenario = Scenario {
         cluster: Cluster::new(dice.fork(2)),
         changes_members: dice.percent(50),
         old: if dice.percent(50) { Level(0) } else { Level::KNOWN },
@@ -123,19 +123,19 @@ async fn story(mut dice: Dice, told: Arc<Mutex<(u64, Counts)>>) -> Duration {
         registered: voters,
         changing: Vec::new(),
     };
-    let clients = story.tell(voters, &mut dice).await;
-    story.ending.store(true, Ordering::Relaxed);
+    let clients = scenario.tell(voters, &mut dice).await;
+    scenario.ending.store(true, Ordering::Relaxed);
     drop(clients);
     if is_wrong() {
-        story.cluster.describe();
+        scenario.cluster.describe();
     }
-    let mut counts = story.cluster.counts;
-    counts.add(*story.counts.lock().unwrap_or_else(PoisonError::into_inner));
+    let mut counts = scenario.cluster.counts;
+    counts.add(*scenario.counts.lock().unwrap_or_else(PoisonError::into_inner));
     *told.lock().unwrap_or_else(PoisonError::into_inner) = (voters, counts);
     now() - begun
 }
 
-struct Story {
+struct Scenario {
     cluster: Cluster,
     dice: Dice,
     changes_members: bool,
@@ -167,7 +167,7 @@ fn is_wrong() -> bool {
     oracle::is_wrong().is_some() || PANIC.with_borrow(Option::is_some)
 }
 
-impl Story {
+impl Scenario {
     async fn tell(&mut self, voters: u64, dice: &mut Dice) -> Vec<oneshot::Receiver<()>> {
         if !self.found(voters).await {
             return Vec::new();
@@ -216,7 +216,7 @@ impl Story {
         }
         let ready = self.cluster.hosts.keys().map(|n| (*n, shoal_common::node::Liveness::Ready)).collect();
         let _ = propose(Command::SetLiveness { nodes: ready }).await;
-        self.until(MEMBERSHIP_TIMEOUT, "all managers vote", |story| story.is_settled()).await
+        self.until(MEMBERSHIP_TIMEOUT, "all managers vote", |scenario| scenario.is_settled()).await
     }
 
     /// All wanted managers vote, and no others do; and the last change of the members is committed.
@@ -350,13 +350,14 @@ impl Story {
             }
         }
         self.step().await;
-        let led = |story: &Self| {
-            story.cluster.net.members().iter().filter(|(_, m)| m.leadership().borrow().is_self).count() == 1
+        let led = |scenario: &Self| {
+            scenario.cluster.net.members().iter().filter(|(_, m)| m.leadership().borrow().is_self).count() == 1
         };
         if !self.until(HEAL_TIMEOUT, "one member leads", led).await || !self.write_everywhere().await {
             return;
         }
-        let settled = |story: &Self| story.changing.is_empty() && story.is_settled() && !story.is_any_refused();
+        let settled =
+            |scenario: &Self| scenario.changing.is_empty() && scenario.is_settled() && !scenario.is_any_refused();
         if !self.until(MEMBERSHIP_TIMEOUT, "the members are as they are wanted", settled).await {
             return;
         }

@@ -25,7 +25,7 @@ const SEGMENT: &str = "log-00000000000000000001";
 const SNAPSHOT: &str = "snapshot-00000000000000000002";
 
 /// A store with a vote, a truncation, a snapshot and a purge. All of it was acknowledged.
-fn story(entry_bytes: usize) -> Image {
+fn sample_store(entry_bytes: usize) -> Image {
     let memory = Memory::of(&Image::new());
     let files: Arc<dyn Files> = memory.clone();
     create(&files, owner()).unwrap();
@@ -48,7 +48,7 @@ fn read(files: &Arc<dyn Files>) -> io::Result<Content> {
 /// Every five bytes of the input describe one change: its file, its kind, its position and a value.
 #[test]
 fn store_damage() {
-    let whole = story(10 << 10);
+    let whole = sample_store(10 << 10);
     let expected = read(&(Memory::of(&whole) as _)).unwrap();
     assert_eq!((whole.len(), expected.2.len()), (4, 4), "two segments, and the entries 2 to 5");
     // Most bytes are zeros or filler, so choose positions at or shortly after the other bytes.
@@ -84,7 +84,7 @@ fn store_damage() {
 /// The first byte of an input says what the rest is: the mark, the head of the snapshot, the records, or an entry.
 #[test]
 fn store_content() {
-    let whole = story(1);
+    let whole = sample_store(1);
     let word = |bytes: &[u8], at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap()) as usize;
     let (mark, snapshot, segment) = (&whole[mark::NAME], &whole[SNAPSHOT], &whole[SEGMENT]);
     let mut seeds = vec![

@@ -40,10 +40,10 @@ pub(super) fn is_segment(name: &str) -> bool {
 
 /// The position of each entry, for readers. Clones share the data.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Places(Arc<Mutex<BTreeMap<u64, Place>>>);
+pub(crate) struct EntryIndex(Arc<Mutex<BTreeMap<u64, EntryPosition>>>);
 
 #[derive(Debug, Clone)]
-struct Place {
+struct EntryPosition {
     file: Handle,
     offset: u64,
     /// The size of the payload, as it is in the file.
@@ -52,16 +52,16 @@ struct Place {
     term: u64,
 }
 
-impl Places {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Place>> {
+impl EntryIndex {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, EntryPosition>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reads and checks the payloads of the entries `from..to`. A missing entry is damage. Blocks.
     pub(crate) fn read(&self, from: u64, to: u64) -> io::Result<Vec<(u64, Vec<u8>)>> {
-        let places: Vec<(u64, Place)> = self.lock().range(from..to).map(|(i, p)| (*i, p.clone())).collect();
-        if places.len() as u64 != to.saturating_sub(from) {
-            let found: Vec<u64> = places.iter().map(|(index, _)| *index).collect();
+        let positions: Vec<(u64, EntryPosition)> = self.lock().range(from..to).map(|(i, p)| (*i, p.clone())).collect();
+        if positions.len() as u64 != to.saturating_sub(from) {
+            let found: Vec<u64> = positions.iter().map(|(index, _)| *index).collect();
             return Err(Damage::new(format!(
                 "the log has {} of the entries {from} to {} ({:?} to {:?})",
                 found.len(),
@@ -71,7 +71,7 @@ impl Places {
             ))
             .into());
         }
-        places.into_iter().map(|(index, place)| Ok((index, place.read(index)?))).collect()
+        positions.into_iter().map(|(index, position)| Ok((index, position.read(index)?))).collect()
     }
 
     /// Whether the entry is in a file. It may not be durable yet.
@@ -81,12 +81,12 @@ impl Places {
 
     /// The first and the last index in the log.
     pub(crate) fn bounds(&self) -> Option<(u64, u64)> {
-        let places = self.lock();
-        Some((*places.first_key_value()?.0, *places.last_key_value()?.0))
+        let positions = self.lock();
+        Some((*positions.first_key_value()?.0, *positions.last_key_value()?.0))
     }
 }
 
-impl Place {
+impl EntryPosition {
     fn read(&self, index: u64) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; record::size(self.bytes)];
         let read = self.file.read_at(&mut bytes, self.offset)?;
@@ -117,7 +117,7 @@ struct Segment {
 
 /// What the mark says about the log.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Known {
+pub(crate) struct MarkedRange {
     /// The number of the last record that was acknowledged.
     pub(crate) acked: u64,
     /// The first record of the oldest segment that must be there.
@@ -151,7 +151,7 @@ pub(crate) struct Segments {
     synced: u64,
     /// A prepared segment.
     spare: Option<Handle>,
-    places: Places,
+    positions: EntryIndex,
     /// Appended records that are not written yet.
     buffer: Vec<u8>,
 }
@@ -164,8 +164,8 @@ impl Segments {
     }
 
     /// Reads and checks the whole log.
-    pub(super) fn open(disk: &Disk, incarnation: &str, known: Known) -> io::Result<Self> {
-        let Known { acked, kept_from, first: first_index } = known;
+    pub(super) fn open(disk: &Disk, incarnation: &str, known: MarkedRange) -> io::Result<Self> {
+        let MarkedRange { acked, kept_from, first: first_index } = known;
         let (old, mut first): (Vec<u64>, Vec<u64>) =
             disk.list()?.iter().filter_map(|name| first_seq(name)).partition(|seq| *seq < kept_from);
         first.sort_unstable();
@@ -188,7 +188,7 @@ impl Segments {
             next: None,
             synced: 0,
             spare: None,
-            places: Places::default(),
+            positions: EntryIndex::default(),
             buffer: Vec::new(),
         };
         for number in first {
@@ -203,7 +203,7 @@ impl Segments {
         log.synced = log.seq;
         if let Some(first_index) = first_index {
             log.forget_before(first_index);
-            if let Some((first, _)) = log.places.bounds()
+            if let Some((first, _)) = log.positions.bounds()
                 && first != first_index
             {
                 return Err(
@@ -259,13 +259,18 @@ impl Segments {
                     };
                     self.next = Some(next);
                     end = end.max(next);
-                    let place =
-                        Place { file: file.clone(), offset: at as u64, bytes: payload, seq: head.seq, term: head.term };
-                    self.places.lock().insert(head.index, place);
+                    let position = EntryPosition {
+                        file: file.clone(),
+                        offset: at as u64,
+                        bytes: payload,
+                        seq: head.seq,
+                        term: head.term,
+                    };
+                    self.positions.lock().insert(head.index, position);
                 }
                 Kind::Truncation => {
                     self.next = Some(head.index);
-                    self.places.lock().split_off(&head.index);
+                    self.positions.lock().split_off(&head.index);
                 }
             }
             self.seq = head.seq;
@@ -282,8 +287,8 @@ impl Segments {
         Ok(())
     }
 
-    pub(crate) fn places(&self) -> Places {
-        self.places.clone()
+    pub(crate) fn positions(&self) -> EntryIndex {
+        self.positions.clone()
     }
 
     /// The number of the last durable record.
@@ -310,12 +315,12 @@ impl Segments {
             let active = self.active()?;
             active.end = active.end.max(entry.index + 1);
             let file = active.file.clone();
-            let place = Place { file, offset, bytes: payload.len(), seq: self.seq, term: entry.term };
-            written.push((entry.index, place));
+            let position = EntryPosition { file, offset, bytes: payload.len(), seq: self.seq, term: entry.term };
+            written.push((entry.index, position));
         }
         self.write()?;
         // Publish the positions only after the write, or readers would find zeros.
-        self.places.lock().extend(written);
+        self.positions.lock().extend(written);
         Ok(())
     }
 
@@ -323,7 +328,7 @@ impl Segments {
     pub(super) fn truncate(&mut self, index: u64) -> io::Result<()> {
         self.record(Kind::Truncation, index, 0, &[])?;
         self.next = Some(index);
-        self.places.lock().split_off(&index);
+        self.positions.lock().split_off(&index);
         self.write()
     }
 
@@ -352,8 +357,8 @@ impl Segments {
     }
 
     pub(super) fn forget_before(&self, first: u64) {
-        let mut places = self.places.lock();
-        *places = places.split_off(&first);
+        let mut positions = self.positions.lock();
+        *positions = positions.split_off(&first);
     }
 
     /// Prepares the next segment if there is none yet.

@@ -62,8 +62,8 @@ pub(super) type Content = (Option<Vote>, Option<LogId>, Vec<(u64, Vec<u8>)>, Opt
 
 pub(super) fn content(opened: &Opened) -> io::Result<Content> {
     let mark = opened.writer.mark();
-    let places = opened.writer.places();
-    let entries = places.bounds().map_or(Ok(Vec::new()), |(first, last)| places.read(first, last + 1))?;
+    let positions = opened.writer.positions();
+    let entries = positions.bounds().map_or(Ok(Vec::new()), |(first, last)| positions.read(first, last + 1))?;
     let snapshot = opened.snapshots.current()?.map(|(_, data)| data.decode()).transpose()?;
     let snapshot = snapshot.map(|state| codec::encode(&state).unwrap());
     Ok((mark.vote, mark.purged, entries, snapshot))
@@ -83,7 +83,7 @@ fn code_of(opened: io::Result<Opened>) -> Option<Code> {
 }
 
 /// A store with entries in three segments, a truncation, a vote, a snapshot, and a purge of some entries in it.
-fn story() -> TempDir {
+fn sample_store() -> TempDir {
     let (dir, mut writer) = created();
     writer.write(vec![Op::Vote(Vote::new(1, 1)), append(1, 0..30, 700)], None).unwrap();
     writer.write(vec![append(1, 30..36, 9 << 10)], Some(log_id(1, 20))).unwrap();
@@ -106,7 +106,7 @@ fn used(bytes: &[u8]) -> usize {
 /// Tries three kinds of damage at every 512 bytes: a flipped bit, a truncation, and a block of zeros.
 #[test]
 fn damage_is_refused_or_harmless_and_never_loses_a_vote_or_an_entry() {
-    let whole = story();
+    let whole = sample_store();
     let expected = content(&open_in(whole.path()).unwrap()).unwrap();
     assert_eq!(expected.2.len(), 46, "entries 34 to 79");
     let (mut refused, mut unharmed) = (0, 0);
@@ -151,7 +151,7 @@ fn a_member_does_not_start_with_an_empty_log_or_a_foreign_one() {
     let empty = tempfile::tempdir().unwrap();
     assert_eq!(code_of(open_in(empty.path())), Some(Code::LogMissing));
 
-    let whole = story();
+    let whole = sample_store();
     for other in [
         Owner { cluster: "another".to_owned(), ..owner() },
         Owner { node: 2, ..owner() },

@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use super::{
     disk::Disk,
     mark::{Mark, MarkFile},
-    segments::{Pending, Places, Segments},
+    segments::{EntryIndex, Pending, Segments},
 };
 use crate::{
     rt::{self, Instant},
@@ -151,8 +151,8 @@ impl Writer {
         &self.mark.mark
     }
 
-    pub(crate) fn places(&self) -> Places {
-        self.log.places()
+    pub(crate) fn positions(&self) -> EntryIndex {
+        self.log.positions()
     }
 
     /// The task ends when the last of the [`Writes`] is dropped. It has its own thread, because each write needs the disk.

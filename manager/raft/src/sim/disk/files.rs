@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use super::{CAPACITY, Content, Disk, Host, Naming};
+use super::{CAPACITY, Content, Disk, DiskState, Naming};
 use crate::{
     files::{Failure, File, Files, Job, Space},
     rt,
@@ -20,7 +20,7 @@ pub(super) struct Model {
 }
 
 impl Model {
-    fn host(&self) -> io::Result<MutexGuard<'_, Host>> {
+    fn host(&self) -> io::Result<MutexGuard<'_, DiskState>> {
         let mut host = self.disk.host();
         host.operate(self.life)?;
         Ok(host)
@@ -116,7 +116,7 @@ struct ModelFile {
 }
 
 impl ModelFile {
-    fn host(&self) -> io::Result<MutexGuard<'_, Host>> {
+    fn host(&self) -> io::Result<MutexGuard<'_, DiskState>> {
         let mut host = self.disk.host();
         host.operate(self.life)?;
         Ok(host)

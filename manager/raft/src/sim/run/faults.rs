@@ -3,14 +3,14 @@
 use shoal_common::{Level, NodeId};
 use std::time::Duration;
 
-use super::{Changing, Step, Story, oracle};
+use super::{Changing, Scenario, Step, oracle};
 use crate::sim::{
     commands,
     disk::{Loss, Slowness},
     net::Weather,
 };
 
-impl Story {
+impl Scenario {
     fn any_host(&mut self) -> Option<NodeId> {
         let hosts: Vec<NodeId> = self.cluster.hosts.keys().copied().collect();
         self.dice.pick(&hosts).copied()

@@ -6,10 +6,10 @@ use std::{
     time::Duration,
 };
 
-use super::{Counts, Dice, Net, Story, oracle};
+use super::{Counts, Dice, Net, Scenario, oracle};
 use crate::{rt, sim::commands};
 
-impl Story {
+impl Scenario {
     /// A user that sends requests to random managers, and repeats an unanswered one with the same id.
     pub(super) fn client(&self, nth: u64, mut dice: Dice) -> oneshot::Receiver<()> {
         let (net, ending, counts) = (self.cluster.net.clone(), Arc::clone(&self.ending), Arc::clone(&self.counts));

@@ -52,7 +52,7 @@ impl Stream for Pieces {
 
 /// Connections to all other members. The caller sets time limits.
 #[async_trait::async_trait]
-pub(crate) trait Lines: Send + Sync + 'static {
+pub(crate) trait Transport: Send + Sync + 'static {
     async fn ask(&self, to: NodeId, addr: &str, kind: Kind, payload: Vec<u8>) -> Result<Vec<u8>, SendError>;
 
     async fn read_index(&self, to: NodeId, addr: &str) -> Result<ReadIndexReply, SendError>;
@@ -78,7 +78,7 @@ pub(crate) enum SendError {
 
 impl SendError {
     /// The member's own message, if it answered.
-    pub(crate) fn told(&self) -> String {
+    pub(crate) fn reason(&self) -> String {
         match self {
             Self::Status { status, .. } if std::error::Error::source(status).is_none() => status.message().to_owned(),
             Self::Address { .. }
@@ -145,7 +145,7 @@ fn message(payload: Vec<u8>) -> RaftMessage {
 }
 
 #[async_trait::async_trait]
-impl Lines for Connections {
+impl Transport for Connections {
     async fn ask(&self, to: NodeId, addr: &str, kind: Kind, payload: Vec<u8>) -> Result<Vec<u8>, SendError> {
         let message = RaftMessage { payload };
         let sent = self.call(to, addr, |mut client, at| async move {
