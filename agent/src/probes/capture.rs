@@ -2,15 +2,13 @@
 
 use nix::sys::socket::{LinkAddr, recvfrom};
 use shoal_common::{NetworkId, WorkloadId, finding::Code};
-use shoal_dns::RESOLVER_ADDRESS;
-use shoal_kernel::NetNs;
 use shoal_plan::{Ns, names};
 use shoal_proto::pb::{self, sighting::ListenAddress};
 use socket2::{Domain, Socket, Type};
 use std::{collections::BTreeMap, io, net::SocketAddr, os::fd::AsRawFd as _, time::Duration};
 use tokio::time::timeout;
 
-use super::{health_report::paused, namespace, packet};
+use super::{health_report::paused, listening, namespace, packet};
 use crate::Host;
 
 /// `ETH_P_ALL` in network byte order. Such a socket sees incoming packets before any firewall, and outgoing ones after
@@ -123,11 +121,6 @@ impl PacketCapture {
         };
         Some(self.asked.addresses.iter().filter_map(vtep).collect())
     }
-}
-
-/// Lists the listening sockets of a namespace, except those of the resolver.
-pub(super) async fn listening(ns: &NetNs, is_udp: bool) -> io::Result<Vec<SocketAddr>> {
-    Ok(ns.listening(is_udp).await?.into_iter().filter(|at| at.ip() != RESOLVER_ADDRESS).collect())
 }
 
 impl Tap {

@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use super::{capture::listening, namespace, send::Probe};
+use super::{listening, namespace, send::Probe};
 use crate::{
     Host, containers,
     health::{HealthReport, Paths, WorkloadCondition},

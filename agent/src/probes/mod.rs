@@ -10,12 +10,19 @@ mod packet;
 pub(crate) mod send;
 
 use shoal_common::WorkloadId;
+use shoal_dns::RESOLVER_ADDRESS;
 use shoal_kernel::NetNs;
 use shoal_plan::Ns;
+use std::{io, net::SocketAddr};
 
 use crate::{Host, containers};
 
 /// Opens the network namespace of a workload, or that of the host for `None`.
 pub(crate) fn namespace(host: &Host, workload: Option<WorkloadId>) -> Result<NetNs, shoal_kernel::Error> {
     host.kernel().netns(workload.map_or(Ns::Host, |id| containers::ns(&host.assignment(), id)))
+}
+
+/// Lists the listening sockets of a namespace, except those of the resolver.
+async fn listening(ns: &NetNs, is_udp: bool) -> io::Result<Vec<SocketAddr>> {
+    Ok(ns.listening(is_udp).await?.into_iter().filter(|at| at.ip() != RESOLVER_ADDRESS).collect())
 }

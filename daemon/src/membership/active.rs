@@ -1,15 +1,8 @@
-//! What runs while this host is in a cluster: the agent, the manager if there is one, and the servers for other hosts.
+//! What runs while this host is in a cluster.
 
-use futures::StreamExt as _;
-use shoal_agent::{Agent, Membership};
-use shoal_common::{NodeId, node::NodeDescription};
-use shoal_manager::{Manager, access, ca::service, dispatcher};
-use shoal_rt::{Credentials, Incoming, Tasks, apart, incoming, tasks::Outcome};
-use std::{net::SocketAddr, sync::Arc, time::Duration};
-use tokio::net::TcpListener;
-
-use super::{Cluster, joined::Joined, role::RoleController};
-use crate::{STREAMS_END, disk};
+use shoal_agent::Agent;
+use shoal_rt::{Credentials, Tasks};
+use std::{net::SocketAddr, time::Duration};
 
 /// How long the parts of a membership may take to end.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,101 +22,4 @@ impl Active {
             tracing::warn!(?late, "some tasks of the daemon did not end within {END_TIMEOUT:?}");
         }
     }
-}
-
-impl Cluster {
-    pub(super) fn activate(
-        &self,
-        credentials: Credentials,
-        joined: Joined,
-        description: NodeDescription,
-        listener: TcpListener,
-        opened: Option<Manager>,
-    ) -> Active {
-        self.handle.set_member(true);
-        let local = joined.origin.and_then(|origin| origin.local);
-        credentials.reach_itself_at(local.map(|ip| (ip, self.config.listen_addr.port()).into()));
-        let tasks = Tasks::new(self.fatal.clone());
-        let hostname = description.hostname.clone();
-        let membership =
-            Membership { credentials: credentials.clone(), description, managers: joined.managers.clone() };
-        let agent = Agent::start(self.host.clone(), membership, &tasks);
-        self.disk.follow(&agent);
-        let (assigned, first) = (agent.node(), joined.managers);
-        let is_manager = move |node: NodeId| match &*assigned.borrow() {
-            Some(assignment) => assignment.managers.contains_key(&node),
-            None => first.contains_key(&node),
-        };
-        let known = access::Known::new(self.handle.clone(), Arc::new(is_manager));
-        let threads = self.threads.clone();
-        let incoming::Divided { calls, raft, heartbeats, mut users } =
-            Incoming::divided(listener, credentials.clone(), tasks.shutdown(), threads);
-        let departed = access::close_departed(known.clone(), calls.connections());
-        let ended = tasks.shutdown();
-        tasks.forever("closing of connections", async move {
-            ended.run_until_cancelled(departed).await;
-        });
-        let (ended, revoked) = (tasks.shutdown(), access::close_revoked(self.handle.clone(), users.connections()));
-        let server = self.users.clone();
-        tasks.forever("connections of users", async move {
-            let passed = async {
-                while let Some(connection) = users.next().await {
-                    // This fails if the daemon is ending. The connection is then closed.
-                    let _ = server.send(connection).await;
-                }
-            };
-            ended.run_until_cancelled(futures::future::join(passed, revoked)).await;
-            users.connections().close_users();
-        });
-        let dispatcher = dispatcher::service(self.handle.clone(), self.heard.clone(), &tasks);
-        let server = incoming::server()
-            .layer(access::Guard::new(known.clone()))
-            .add_service(self.handle.raft_service())
-            // Other managers forward heartbeats over their Raft connections.
-            .add_service(dispatcher.clone())
-            .serve_with_incoming_shutdown(raft, tasks.shutdown().cancelled_owned());
-        serve(&tasks, "server for Raft", apart::on(&self.threads.raft, server));
-        let server = incoming::server()
-            .layer(access::Guard::new(known.clone()))
-            .add_service(dispatcher.clone())
-            .serve_with_incoming_shutdown(heartbeats, tasks.shutdown().cancelled_owned());
-        serve(&tasks, "server for heartbeats", apart::on(&self.threads.heartbeats, server));
-        let server = incoming::server()
-            .layer(access::Guard::new(known))
-            .add_service(dispatcher)
-            .add_service(service::service(self.handle.clone()))
-            .add_service(shoal_manager::api::for_hosts(self.handle.clone()))
-            .add_service(shoal_manager::api::service(self.handle.clone()))
-            .add_service(shoal_agent::logs_service(self.host.clone()))
-            .add_service(shoal_agent::containers_service(self.host.clone()))
-            .add_service(shoal_agent::probes_service(self.host.clone()))
-            .add_service(disk::service(self.disk.clone()))
-            .serve_with_incoming_shutdown(calls, tasks.shutdown().cancelled_owned());
-        serve(&tasks, "server for other hosts", apart::on(&self.threads.hosts, server));
-        let controller = RoleController {
-            config: self.config.clone(),
-            credentials: credentials.clone(),
-            hostname,
-            agent: agent.clone(),
-            slot: self.slot.clone(),
-            handle: self.handle.clone(),
-            heard: self.heard.clone(),
-            raft_threads: self.threads.raft.clone(),
-            tasks: tasks.clone(),
-        };
-        tasks.forever("role controller", controller.run(opened));
-        Active { credentials, control_addr: joined.control_addr, agent, tasks }
-    }
-}
-
-/// Runs a server until it is asked to end.
-fn serve<T: Outcome>(tasks: &Tasks, name: &'static str, server: impl Future<Output = T> + Send + 'static) {
-    let ended = tasks.shutdown();
-    tasks.forever(name, async move {
-        tokio::select! {
-            done = server => done.failure().map_or(Ok(()), Err),
-            // Do not wait for streams whose client reads nothing.
-            () = async { ended.cancelled().await; tokio::time::sleep(STREAMS_END).await } => Ok(()),
-        }
-    });
 }

@@ -1,5 +1,6 @@
 //! This host's membership in a cluster. `init`, `join` and `leave` change it, one at a time.
 
+mod activate;
 mod active;
 mod address;
 mod certificate;

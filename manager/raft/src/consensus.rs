@@ -13,7 +13,6 @@ use openraft::{
 };
 use shoal_common::{LogIndex, NodeId};
 use shoal_proto::pb::ReadIndexReply;
-use shoal_rt::Backoff;
 use shoal_state::{Outcome, Proposal, State};
 use std::{
     collections::BTreeMap,
@@ -42,7 +41,6 @@ use crate::{
     types::{LogId, Logged, Metrics},
 };
 use config::config;
-use tries::Tries;
 
 /// How long a proposal waits for a newly elected leader to hear from a majority. After that, it is refused.
 const NEW_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -481,18 +479,5 @@ impl Consensus {
         let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader?;
         Some((NodeId(leader), metrics.membership_config.get_node(&leader)?.addr.clone()))
-    }
-
-    fn tries(&self) -> Result<Tries<'_>, ProposeError> {
-        if !self.is_initialised() {
-            return Err(ProposeError::NotInitialised);
-        }
-        Ok(Tries {
-            member: self,
-            end: rt::Instant::now() + self.0.settings.deadline,
-            backoff: Backoff::new(Duration::from_millis(10), Duration::from_millis(200)),
-            asked: None,
-            leader_report: None,
-        })
     }
 }

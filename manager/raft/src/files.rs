@@ -1,4 +1,4 @@
-//! The files that hold log, vote and snapshots, behind a trait. Production uses the real ones ([`Os`]). The simulation
+//! The files that hold log, vote and snapshots, behind a trait. Production uses the real ones ([`os::Os`]). The simulation
 //! uses model files, which lose any subset of the unsynced writes, tear writes and flip bits.
 //!
 //! An implementation promises this, and nothing more:
@@ -14,10 +14,9 @@ use std::{fmt, io, sync::Arc};
 
 use crate::seal::Key;
 
-mod os;
+pub mod os;
 
 pub use crate::failure::Failure;
-pub use os::Os;
 
 /// One directory without subdirectories. All calls block.
 pub trait Files: fmt::Debug + Send + Sync + 'static {

@@ -8,9 +8,10 @@ use std::{
 
 use crate::{
     codec::NEWER,
-    files::{self, Files, Os},
+    files::{self, Files, os::Os},
     lock,
-    store::{self, Owner, Refusal},
+    refusal::{Refusal, refusal},
+    store::{self, Owner},
 };
 
 /// Creates an empty store, durably, for a host that becomes a manager. An existing store that was never used is kept,
@@ -84,7 +85,7 @@ impl OpenError {
 
     pub(crate) fn of(dir: &Path, error: &std::io::Error) -> Self {
         let dir = dir.to_owned();
-        match store::refusal(error) {
+        match refusal(error) {
             Some(refusal) => Self::Refused { dir, refusal: refusal.clone() },
             None if lock::is_locked(error) => Self::Locked,
             None if error.kind() == std::io::ErrorKind::StorageFull => Self::Full { dir },

@@ -269,7 +269,7 @@ mod tests {
     use openraft::{entry::RaftEntry as _, impls::leader_id_std::LeaderId, vote::RaftLeaderId as _};
     use std::sync::Mutex;
 
-    use crate::{files::Os, types::Entry};
+    use crate::{files::os::Os, types::Entry};
 
     /// A transport that returns prepared answers.
     struct ScriptedTransport(Mutex<Vec<AppendEntriesResponse<TypeConfig>>>);

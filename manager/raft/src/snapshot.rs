@@ -18,7 +18,7 @@ use std::{
 
 use crate::{
     codec,
-    damage::Damage,
+    refusal::damaged,
     seal::Nonce,
     store::disk::{Disk, Handle},
     types::{LogId, SnapshotMeta, TypeConfig},
@@ -218,7 +218,7 @@ impl Snapshots {
         io::copy(&mut data.reading(), &mut writing)?;
         let copied = writing.finish()?;
         if copied.sha256 != data.sha256 {
-            return Err(Damage::new("the digest of a snapshot does not match, so it is damaged".to_owned()).into());
+            return Err(damaged("the digest of a snapshot does not match, so it is damaged".to_owned()));
         }
         Ok((copied, aside))
     }
@@ -236,7 +236,7 @@ impl Snapshots {
 impl Current {
     fn open(disk: &Disk, name: String) -> io::Result<Self> {
         let file = disk.open(&name)?;
-        let head = read_head(&file).ok_or_else(|| Damage::new(format!("{name}: its head is unreadable")))?;
+        let head = read_head(&file).ok_or_else(|| damaged(format!("{name}: its head is unreadable")))?;
         let data = Data { file, bytes: head.bytes, sha256: head.sha256, nonce: head.nonce, aside: None };
         let current = Self { name, meta: head.meta, data };
         current.check()?;
@@ -247,7 +247,7 @@ impl Current {
         if self.data.is_whole()? {
             return Ok(());
         }
-        Err(Damage::new(format!("{}: its digest does not match, so it is damaged", self.name)).into())
+        Err(damaged(format!("{}: its digest does not match, so it is damaged", self.name)))
     }
 }
 
@@ -257,7 +257,7 @@ impl Data {
         let left = usize::try_from(self.bytes.saturating_sub(at)).unwrap_or(usize::MAX);
         let mut piece = vec![0; left.min(PIECE_BYTES)];
         if self.file.read_at(&mut piece, HEAD_BYTES as u64 + at)? != piece.len() {
-            return Err(Damage::new(format!("a snapshot ends before its {} bytes", self.bytes)).into());
+            return Err(damaged(format!("a snapshot ends before its {} bytes", self.bytes)));
         }
         self.file.key.stream(self.nonce.as_ref(), at, &mut piece);
         Ok(piece)
@@ -280,7 +280,7 @@ impl Data {
         // Read the rest: extra bytes behind the state are damage too.
         let rest = io::copy(&mut reading, &mut io::sink())?;
         if rest > 0 || !reading.into_inner().ends_well() {
-            return Err(Damage::new("the digest of a snapshot does not match, so it is damaged".to_owned()).into());
+            return Err(damaged("the digest of a snapshot does not match, so it is damaged".to_owned()));
         }
         of_known_level(state)
     }

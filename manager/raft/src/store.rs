@@ -11,9 +11,8 @@
 //!
 //! A store is created each time that a host becomes a manager (`create`), and opened many times (`open`). Opening never
 //! creates: a member that has voted must not vote again with an empty log. If something cannot be read, it is left as
-//! it is, and the member does not start ([`Refusal`]).
+//! it is, and the member does not start ([`crate::Refusal`]).
 
-use serde::{Deserialize, Serialize};
 use shoal_common::finding::Code;
 use std::{io, sync::Arc};
 
@@ -29,52 +28,19 @@ mod tests;
 pub(crate) mod writer;
 
 use crate::{
-    damage::Damage,
     files::Files,
+    refusal::refuse,
     snapshot::{self, Snapshots},
 };
 use disk::Disk;
 use mark::MarkFile;
+pub use mark::Owner;
 use segments::{MarkedRange, Segments};
 use writer::Writer;
 
-/// The manager that a store belongs to.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Owner {
-    /// The digest of the cluster's CA.
-    pub cluster: String,
-    pub node: u64,
-    /// Random, and new each time the host becomes a manager: after a demotion and a promotion it differs.
-    pub incarnation: String,
-}
-
-/// Why a member does not start with the files that it finds. If it started, it could lose acknowledged entries or vote
-/// twice.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{code}: {why}")]
-pub struct Refusal {
-    pub code: Code,
-    pub why: String,
-}
-
-impl From<Damage> for io::Error {
-    fn from(damage: Damage) -> Self {
-        refuse(Code::LogDamaged, damage.to_string())
-    }
-}
-
-fn refuse(code: Code, why: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, Refusal { code, why })
-}
-
-fn behind(why: String) -> io::Error {
-    refuse(Code::LogBehind, why)
-}
-
-/// The refusal in an error, if it is one.
-pub(crate) fn refusal(error: &io::Error) -> Option<&Refusal> {
-    error.get_ref()?.downcast_ref()
-}
+/// sled's main file. In a migrated store it is a directory, so that the old program fails there. Otherwise it would begin
+/// an empty log, and vote with it.
+const DATABASE: &str = "db";
 
 /// A store that was opened and checked.
 #[derive(Debug)]
@@ -161,8 +127,14 @@ pub(crate) fn open(files: &Arc<dyn Files>, owner: &Owner) -> io::Result<Opened> 
     Ok(Opened { disk, writer: Writer::new(mark, log), snapshots })
 }
 
+/// Whether these are the files of the first release.
+fn is_sled(names: &[String]) -> bool {
+    let has = |name| names.iter().any(|other| other == name);
+    has(DATABASE) && !has(mark::NAME)
+}
+
 fn of_this_format(names: &[String]) -> io::Result<()> {
-    if !migration::is_sled(names) {
+    if !is_sled(names) {
         return Ok(());
     }
     Err(refuse(

@@ -8,7 +8,7 @@ use std::{path::Path, sync::Arc};
 use tempfile::TempDir;
 
 use crate::{
-    files::{Files, Os},
+    files::{Files, os::Os},
     log_store::{Inner, LogStore},
     machine::{Machine, Published},
     store::{self, Owner},

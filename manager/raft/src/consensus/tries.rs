@@ -13,13 +13,28 @@ use crate::{
 
 /// The attempts of one proposal or read.
 pub(super) struct Tries<'a> {
-    pub(super) member: &'a Consensus,
-    pub(super) end: rt::Instant,
-    pub(super) backoff: Backoff,
+    member: &'a Consensus,
+    end: rt::Instant,
+    backoff: Backoff,
     /// The leader at the last attempt.
-    pub(super) asked: Option<NodeId>,
+    asked: Option<NodeId>,
     /// The last reason that an attempt gave for its failure.
-    pub(super) last_reason: Option<String>,
+    last_reason: Option<String>,
+}
+
+impl Consensus {
+    pub(super) fn tries(&self) -> Result<Tries<'_>, ProposeError> {
+        if !self.is_initialised() {
+            return Err(ProposeError::NotInitialised);
+        }
+        Ok(Tries {
+            member: self,
+            end: rt::Instant::now() + self.0.settings.deadline,
+            backoff: Backoff::new(Duration::from_millis(10), Duration::from_millis(200)),
+            asked: None,
+            leader_report: None,
+        })
+    }
 }
 
 impl Tries<'_> {

@@ -1,4 +1,4 @@
-//! The disk of a simulated host: files that keep the promises of [`Files`], and nothing more. At a power cut, unsynced
+//! The disk of a simulated host: files that keep the promises of [`crate::files::Files`], and nothing more. At a power cut, unsynced
 //! sectors and names may be lost one by one. Synced data stays, unless a run damages it on purpose.
 
 mod files;
@@ -11,8 +11,7 @@ use std::{
 };
 
 use super::dice::Dice;
-use crate::files::{Failure, Files};
-use files::Model;
+use crate::files::Failure;
 
 /// A disk writes such a sector completely or not at all (`files.rs`).
 const SECTOR: usize = 512;
@@ -99,12 +98,6 @@ impl Disk {
 
     fn host(&self) -> MutexGuard<'_, DiskState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The files, as the host sees them until its next restart.
-    pub(crate) fn files(&self) -> Arc<dyn Files> {
-        let life = self.host().life;
-        Arc::new(Model { disk: self.clone(), life })
     }
 
     /// Whether the power was cut, by [`Self::cut_at`] or by [`Self::stop`].

@@ -9,7 +9,11 @@ use std::{
     time::Duration,
 };
 
-use super::{Counts, Mutant, Plan, Report, run};
+use super::{
+    cluster::Counts,
+    mutant::Mutant,
+    run::{Plan, Report, run},
+};
 
 #[derive(Debug, Default)]
 pub struct Total {

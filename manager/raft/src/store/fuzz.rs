@@ -14,6 +14,7 @@ use super::{
 use crate::{
     codec,
     files::{Failure, File, Job, Space},
+    refusal::refusal,
     suite::owner,
     types::{Entry, SnapshotMeta, Vote},
 };

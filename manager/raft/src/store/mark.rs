@@ -7,13 +7,10 @@
 use serde::{Deserialize, Serialize};
 use std::io;
 
-use super::{
-    Owner,
-    disk::{Disk, Handle},
-};
+use super::disk::{Disk, Handle};
 use crate::{
     codec,
-    damage::Damage,
+    refusal::damaged,
     types::{LogId, Vote},
 };
 
@@ -23,6 +20,16 @@ const MAGIC: [u8; 8] = *b"SHOALMRK";
 /// Each slot has its own disk block, so that writing one cannot damage the other.
 const SLOT_BYTES: usize = 4096;
 const HEAD_BYTES: usize = 16;
+
+/// The manager that a store belongs to.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Owner {
+    /// The digest of the cluster's CA.
+    pub cluster: String,
+    pub node: u64,
+    /// Random, and new each time the host becomes a manager: after a demotion and a promotion it differs.
+    pub incarnation: String,
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
@@ -74,7 +81,7 @@ impl MarkFile {
             found.extend(decode(&bytes[..read]).map(|mark| (slot, mark)));
         }
         let Some((newest, mark)) = found.into_iter().max_by_key(|(_, mark)| mark.seq) else {
-            return Err(Damage::new("neither copy in the file mark can be read".to_owned()).into());
+            return Err(damaged("neither copy in the file mark can be read".to_owned()));
         };
         let mut opened = Self { file, mark, slot: 1 - newest, unsynced: false };
         // The mark may be unsynced, or one slot unreadable. From now on both slots hold it durably.

@@ -17,26 +17,17 @@ use std::{
     sync::Arc,
 };
 
-use super::{Owner, mark, segments::Pending, writer::Op};
+use super::{DATABASE, Owner, is_sled, mark, segments::Pending, writer::Op};
 use crate::{
     codec,
-    files::{Files, Os},
+    files::{Files, os::Os},
 };
 use sled::Content;
 
 /// The directory in the new store that keeps the old one, unchanged.
 const KEPT: &str = "sled";
-/// sled's main file. In the new store it is a directory, so that the old program fails there. Otherwise it would begin
-/// an empty log, and vote with it.
-const DATABASE: &str = "db";
 /// sled writes when it opens a database, so it gets a copy.
 const COPY: &str = "copy";
-
-/// Whether these are the files of the first release.
-pub(super) fn is_sled(names: &[String]) -> bool {
-    let has = |name| names.iter().any(|other| other == name);
-    has(DATABASE) && !has(mark::NAME)
-}
 
 /// Whether the store has yet to be migrated, or its migration was interrupted.
 pub fn is_due(dir: &Path) -> bool {

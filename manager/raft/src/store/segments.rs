@@ -14,7 +14,7 @@ use super::{
     disk::{Disk, Handle},
     record::{self, Found, HEAD_BYTES, Head, Kind, SEGMENT_HEAD_BYTES},
 };
-use crate::damage::Damage;
+use crate::refusal::{behind, damaged};
 
 /// The size of a segment: small enough for a disk of 16 MiB, large enough that new segments are rare. In tests they are
 /// frequent.
@@ -62,14 +62,13 @@ impl EntryIndex {
         let positions: Vec<(u64, EntryPosition)> = self.lock().range(from..to).map(|(i, p)| (*i, p.clone())).collect();
         if positions.len() as u64 != to.saturating_sub(from) {
             let found: Vec<u64> = positions.iter().map(|(index, _)| *index).collect();
-            return Err(Damage::new(format!(
+            return Err(damaged(format!(
                 "the log has {} of the entries {from} to {} ({:?} to {:?})",
                 found.len(),
                 to.saturating_sub(1),
                 found.first(),
                 found.last(),
-            ))
-            .into());
+            )));
         }
         positions.into_iter().map(|(index, position)| Ok((index, position.read(index)?))).collect()
     }
@@ -101,7 +100,7 @@ impl EntryPosition {
                 self.file.key.open(payload)
             }
             Found::Record { .. } | Found::Nothing | Found::Unreadable => {
-                Err(Damage::new(format!("entry {index} of the log is unreadable")).into())
+                Err(damaged(format!("entry {index} of the log is unreadable")))
             }
         }
     }
@@ -170,10 +169,10 @@ impl Segments {
             disk.list()?.iter().filter_map(|name| first_seq(name)).partition(|seq| *seq < kept_from);
         first.sort_unstable();
         let Some((oldest, newest)) = first.first().copied().zip(first.last().copied()) else {
-            return Err(super::behind("the log has no file".to_owned()));
+            return Err(behind("the log has no file".to_owned()));
         };
         if oldest != kept_from {
-            return Err(Damage::new(format!("the file {} of the log is missing", name(kept_from))).into());
+            return Err(damaged(format!("the file {} of the log is missing", name(kept_from))));
         }
         // A purge was interrupted. A snapshot contains all entries of these segments.
         for seq in old {
@@ -195,7 +194,7 @@ impl Segments {
             log.read_segment(number, number == newest, acked)?;
         }
         if log.seq < acked && !mutant!(ShorterAccepted | LogReversion) {
-            return Err(super::behind(format!(
+            return Err(behind(format!(
                 "the log ends at record {}, but this manager has acknowledged record {acked}",
                 log.seq
             )));
@@ -206,9 +205,7 @@ impl Segments {
             if let Some((first, _)) = log.positions.bounds()
                 && first != first_index
             {
-                return Err(
-                    Damage::new(format!("the log begins with entry {first}, and not with {first_index}")).into()
-                );
+                return Err(damaged(format!("the log begins with entry {first}, and not with {first_index}")));
             }
         }
         Ok(log)
@@ -218,7 +215,7 @@ impl Segments {
         let name = name(number);
         let file = self.disk.open(&name)?;
         let bytes = file.read_all()?;
-        let damaged = |why: String| io::Error::from(Damage::new(format!("{name}: {why}")));
+        let damaged = |why: String| damaged(format!("{name}: {why}"));
         if !record::is_segment(&bytes, number, &self.incarnation) {
             return Err(damaged("its head is not that of this segment of this store".to_owned()));
         }

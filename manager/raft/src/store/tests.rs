@@ -18,8 +18,9 @@ use super::{
 };
 use crate::{
     codec,
-    files::{Failure, File, Job, Os, Space},
+    files::{Failure, File, Job, Space, os::Os},
     log_store::{Inner, LogStore},
+    refusal::refusal,
     suite::owner,
     types::{Entry, LogId, Logged, SnapshotMeta, Vote},
 };

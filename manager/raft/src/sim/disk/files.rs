@@ -14,9 +14,9 @@ use crate::{
 };
 
 #[derive(Debug)]
-pub(super) struct Model {
-    pub(super) disk: Disk,
-    pub(super) life: u64,
+struct Model {
+    disk: Disk,
+    life: u64,
 }
 
 impl Model {
@@ -28,6 +28,14 @@ impl Model {
 
     fn file(&self, inode: u64) -> Arc<dyn File> {
         Arc::new(ModelFile { disk: self.disk.clone(), life: self.life, inode })
+    }
+}
+
+impl Disk {
+    /// The files, as the host sees them until its next restart.
+    pub(crate) fn files(&self) -> Arc<dyn Files> {
+        let life = self.host().life;
+        Arc::new(Model { disk: self.clone(), life })
     }
 }
 

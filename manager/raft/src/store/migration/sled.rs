@@ -15,7 +15,7 @@ use std::{collections::BTreeMap, fmt::Display, io, panic::catch_unwind, path::Pa
 
 use crate::{
     codec,
-    damage::Damage,
+    refusal::damaged,
     types::{Entry, LogId, SnapshotMeta, Vote},
 };
 
@@ -110,5 +110,5 @@ fn unreadable(error: sled::Error) -> io::Error {
 }
 
 fn damaged(why: impl Display) -> io::Error {
-    Damage::new(format!("the log in sled cannot be migrated: {why}")).into()
+    damaged(format!("the log in sled cannot be migrated: {why}"))
 }

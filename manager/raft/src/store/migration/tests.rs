@@ -16,7 +16,8 @@ use super::*;
 use crate::{
     log_store::Inner,
     recover::newest,
-    store::{self, refusal},
+    refusal::refusal,
+    store,
     types::{LogId, Vote},
 };
 
