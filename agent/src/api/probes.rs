@@ -126,11 +126,12 @@ impl node_probes_server::NodeProbes for Probes {
         let asked = requests.message().await?.filter(|asked| asked.networks.len() + asked.workloads.len() <= MAX);
         let asked = asked.ok_or_else(|| Status::invalid_argument(format!("expected at most {MAX} namespaces")))?;
         let permit = Arc::clone(&self.captures).try_acquire_owned();
-        let permit =
-            permit.map_err(|_| Status::resource_exhausted(format!("it watches {MAX_CAPTURES} traces already")))?;
+        let permit = permit.map_err(|_| {
+            Status::resource_exhausted(format!("it is already capturing {MAX_CAPTURES} traces, which is the limit"))
+        })?;
         let capture = PacketCapture::open(self.host.clone(), asked).await;
         let capture =
-            capture.map_err(|error| Status::failed_precondition(format!("it cannot watch packets: {error}")))?;
+            capture.map_err(|error| Status::failed_precondition(format!("it cannot capture packets: {error}")))?;
         let report = async move {
             let _permit = permit;
             Ok(capture.report(timeout(CAPTURE_TIMEOUT, requests.message()).map(drop)).await)

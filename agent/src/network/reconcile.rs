@@ -17,8 +17,7 @@ use shoal_common::{
 };
 use shoal_kernel::{Kernel, OpError};
 use shoal_plan::{
-    Desired, HostFacts, Ns, Op, SelfManaged, World, expected, is_same_network, listeners, lost_leads, plan,
-    recognise,
+    Desired, HostFacts, Ns, Op, SelfManaged, World, expected, is_same_network, listeners, lost_leads, plan, recognise,
 };
 use shoal_rt::Backoff;
 use shoal_runtime::Runtime;

@@ -28,7 +28,7 @@ pub(super) async fn run(client: &Client, a: &Doctor) -> Result<ExitCode, Failure
     if !unexamined.is_empty() {
         let named = unexamined.iter().take(MAX_NAMED).map(String::as_str).collect::<Vec<_>>().join(", ");
         out::note(format!(
-            "note: {} hosts have sent no health report, so only their conditions are known: {named}",
+            "note: {} hosts have sent no health report, so their findings may be incomplete: {named}",
             unexamined.len()
         ));
     }

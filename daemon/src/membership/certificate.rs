@@ -48,7 +48,7 @@ impl RoleController {
     }
 
     pub(super) fn keep(&self, identity: Identity) -> anyhow::Result<()> {
-        identity.store(&self.config.identity()).context("cannot keep the new certificate")?;
+        identity.store(&self.config.identity()).context("cannot store the new certificate")?;
         match identity.certificate == self.credentials.current().certificate {
             true => tracing::info!(roots = identity.trust.roots.len(), "the CAs that this host trusts have changed"),
             false => tracing::info!(role = %identity.role, "this host has a new certificate"),

@@ -27,14 +27,14 @@ pub(crate) fn key(path: &Path, token: &JoinToken) -> anyhow::Result<(Vec<u8>, Ve
     }
     let (key, request) = ca::signing_request()?;
     let joining = Joining { token, key: key.clone() };
-    durable::replace(path, &serde_json::to_vec(&joining)?).context("cannot keep the key of this host")?;
+    durable::replace(path, &serde_json::to_vec(&joining)?).context("cannot store the key of this host")?;
     Ok((key, request))
 }
 
 /// Deletes the key once the join has been answered.
 pub(crate) fn forget(path: &Path) {
     if let Err(error) = durable::remove(path) {
-        tracing::warn!(%error, "the key of a join that is done stays on disk");
+        tracing::warn!(%error, "cannot remove the temporary key of a completed join");
     }
 }
 

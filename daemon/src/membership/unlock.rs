@@ -29,9 +29,11 @@ impl Cluster {
         let (dir, with) = (self.config().raft_dir(), key.clone());
         let fits = tokio::task::spawn_blocking(move || unlock(&dir, &with)).await;
         let fits = fits.map_err(|error| Status::internal(error.to_string()))?;
-        if !fits.map_err(|error| Status::failed_precondition(format!("this host has no log of a manager: {error}")))? {
+        if !fits
+            .map_err(|error| Status::failed_precondition(format!("cannot read a Raft log on this host: {error}")))?
+        {
             return Err(Status::permission_denied(
-                "the key does not fit: it may have changed while this manager was down, and then the former one opens it",
+                "the key does not fit this manager's log: if the unlock key was rotated while this manager was down, use the previous one",
             ));
         }
         let attempt = async || {
@@ -51,7 +53,7 @@ impl RoleController {
         let key = match self.offered().await {
             Some(key) => Some(key),
             None => self.printed().await.unwrap_or_else(|error| {
-                tracing::warn!(error = format!("{error:#}"), "unlock-command has given no key");
+                tracing::warn!(error = format!("{error:#}"), "unlock-command did not print a key");
                 None
             }),
         };

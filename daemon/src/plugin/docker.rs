@@ -57,7 +57,7 @@ impl PluginLease {
         if let Err(error) = fs::remove_file(&self.0)
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(%error, "cannot end the plugin for Docker");
+            tracing::warn!(%error, "cannot stop the plugin server for Docker");
         }
     }
 
@@ -65,7 +65,7 @@ impl PluginLease {
     async fn until_lost(&self) {
         let name = format!("{:016x}", rand::random::<u64>());
         while let Err(error) = fs::write(&self.0, &name) {
-            tracing::warn!(%error, "cannot tell other plugins for Docker to end");
+            tracing::warn!(%error, "cannot tell earlier plugin servers for Docker to stop");
             sleep(LEASE_CHECK).await;
         }
         while fs::read_to_string(&self.0).is_ok_and(|holder| holder == name) {
@@ -184,8 +184,9 @@ impl Plugin {
 
     async fn create(&self, endpoint: Endpoint) -> Result<Answer, CallError> {
         let file = self.networks.join(&endpoint.network);
-        let network = fs::read_to_string(&file)
-            .map_err(|error| refused(format!("this network of Docker is unknown ({}: {error})", file.display())))?;
+        let network = fs::read_to_string(&file).map_err(|error| {
+            refused(format!("this Docker network was not created through Shoal's plugin ({}: {error})", file.display()))
+        })?;
         let mut leases = Vec::new();
         for address in [Some(endpoint.v4.into()), endpoint.v6.map(IpAddr::V6)].into_iter().flatten() {
             leases.extend(self.lease(&network, address).await?);
@@ -218,7 +219,9 @@ impl Plugin {
         let (network, prefix_len) = (pool.network.clone(), subnet.prefix_len());
         if is_gateway {
             return match wish.filter(|wish| *wish != gateway) {
-                Some(other) => Err(refused(format!("network {network} has the gateway {gateway}, not {other}"))),
+                Some(other) => {
+                    Err(refused(format!("expected {gateway}, the gateway of network {network}, but got {other}")))
+                }
                 None => Ok(Answer::Address { address: gateway, prefix_len }),
             };
         }

@@ -134,12 +134,12 @@ impl Findings<'_> {
             // Sort by name: the ids follow the order of joining, which means nothing to users.
             names.sort();
             let names = if names.is_empty() {
-                "they answer, and have no leader".to_owned()
+                "they answer, but have not elected a leader".to_owned()
             } else {
                 format!("missing: {}", names.join(", "))
             };
             let message = format!(
-                "{} of {all} managers are needed; {names}. All else is as of entry {}",
+                "{} of {all} managers are needed; {names}. The other findings describe the state at log entry {}",
                 all / 2 + 1,
                 state.applied
             );
@@ -149,7 +149,7 @@ impl Findings<'_> {
         let margin = match margin {
             None => String::new(),
             Some(0) => "; if one more manager fails, the quorum is lost".to_owned(),
-            Some(more) => format!("; {more} more may fail"),
+            Some(more) => format!("; {more} more may fail without a loss of the quorum"),
         };
         for (node, why) in missing {
             self.add(Code::ManagerMissing, Some(*node), "", format!("{why}{margin}"));
@@ -212,7 +212,7 @@ impl Findings<'_> {
         }
         let left = Timestamp(report.certificate_expires_ms).since(self.it.now);
         if left < CERTIFICATE_NOTICE {
-            let message = format!("its certificate ends in {} hours", left.as_secs() / 3600);
+            let message = format!("its certificate expires in {} hours", left.as_secs() / 3600);
             self.add(Code::CertificateExpiring, Some(node.id), "", message);
         }
     }

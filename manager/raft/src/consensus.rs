@@ -377,7 +377,7 @@ impl Consensus {
             tracing::warn!(%error, "Raft did not shut down cleanly");
         }
         if rt::timeout(CLOSE_TIMEOUT, self.0.log.close()).await.is_err() {
-            tracing::warn!("the disk does not answer, so the log may still be written");
+            tracing::warn!("timed out waiting for the last write to the log, which may still be in progress");
         }
     }
 

@@ -97,5 +97,5 @@ pub(crate) async fn blocking<T: Send + 'static>(
             let _ = tx.send(work());
         }))
         .await;
-    rx.await.unwrap_or_else(|_| Err(io::Error::other("an operation on the disk did not finish")))
+    rx.await.unwrap_or_else(|_| Err(io::Error::other("a disk operation was dropped before it finished")))
 }

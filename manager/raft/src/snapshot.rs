@@ -173,7 +173,11 @@ impl Snapshots {
         let writing = match held {
             Some(held) => held.writing,
             None if after == 0 => self.write()?,
-            None => return Err(io::Error::other(format!("the first {after} bytes of the snapshot are gone"))),
+            None => {
+                return Err(io::Error::other(format!(
+                    "cannot resume the transfer of the snapshot: its first {after} bytes are no longer here"
+                )));
+            }
         };
         Ok(Receiving { writing: Some(writing), sha256, interrupted: Arc::clone(&self.interrupted), _turn: turn })
     }

@@ -63,10 +63,16 @@ pub(crate) fn create(files: &Arc<dyn Files>, owner: Owner) -> io::Result<Owner> 
             return Ok(found.owner);
         }
         let whose = if ours { "an earlier incarnation of this manager" } else { "another cluster or node" };
-        return Err(refuse(Code::LogForeign, format!("cannot create a log, because there is one of {whose}")));
+        return Err(refuse(
+            Code::LogForeign,
+            format!("cannot create a Raft log, because the directory already holds the log of {whose}"),
+        ));
     }
     if let Some(name) = names.iter().find(|name| snapshot::is_snapshot(name)) {
-        return Err(refuse(Code::LogDamaged, format!("there is {name}, but the file {} is missing", mark::NAME)));
+        return Err(refuse(
+            Code::LogDamaged,
+            format!("the file {name} exists, but the file '{}' is missing", mark::NAME),
+        ));
     }
     files.create_key()?;
     Segments::create(&disk, &owner.incarnation)?;
@@ -83,9 +89,9 @@ pub(crate) fn open(files: &Arc<dyn Files>, owner: &Owner) -> io::Result<Opened> 
         let left: Vec<&String> =
             names.iter().filter(|name| segments::is_segment(name) || snapshot::is_snapshot(name)).collect();
         return Err(if left.is_empty() {
-            refuse(Code::LogMissing, "this manager had a log, and it is gone".to_owned())
+            refuse(Code::LogMissing, "this manager's Raft log is gone".to_owned())
         } else {
-            refuse(Code::LogDamaged, format!("there is {}, but the file {} is missing", left[0], mark::NAME))
+            refuse(Code::LogDamaged, format!("the file {} exists, but the file '{}' is missing", left[0], mark::NAME))
         });
     }
     let mut mark = MarkFile::open(&disk)?;
@@ -139,6 +145,6 @@ fn of_this_format(names: &[String]) -> io::Result<()> {
     }
     Err(refuse(
         Code::LogOlderFormat,
-        "the log is in sled, as the first release kept it, and was not migrated".to_owned(),
+        "the log has the format of the first release (sled), and was not migrated".to_owned(),
     ))
 }

@@ -94,7 +94,7 @@ pub(super) fn rows(state: &State, node: NodeId, asked: pb::ReportStatusRequest) 
         )));
     }
     let left_out = |kind: &str, nth: usize, why: &dyn std::fmt::Display| {
-        tracing::warn!(%node, row = nth, "a row of a report on {kind} is left out: {why}");
+        tracing::warn!(%node, row = nth, "an invalid row of a report on {kind} was skipped: {why}");
     };
     let mut rows = Rows::default();
     match asked.volumes.map(Inventory::try_from) {

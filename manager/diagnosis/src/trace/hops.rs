@@ -97,7 +97,7 @@ impl<'a> ExpectedHops<'a> {
             0 => self.unsent(route).unwrap_or_else(|| stays(Code::FirewallBlocks)),
             _ if from.may_filter => stays(Code::ContainerBlocks),
             _ => {
-                let why = "nobody has the address, or the network keeps the two apart";
+                let why = "no container has the address, or the network isolates its containers";
                 (Code::NoAnswer, format!("no neighbour of {} answers for {}: {why}", from.name, route.address))
             }
         };

@@ -22,7 +22,7 @@ const MAX_SOCKETS: usize = 4;
 pub fn judge(route: &Route, evidence: &Evidence) -> Verdict {
     let results = match &evidence.results {
         Ok(results) if results.len() == route.targets(0).len() => results,
-        Ok(_) => return Verdict::silent_source(&route.from, "it has left out probes"),
+        Ok(_) => return Verdict::silent_source(&route.from, "it did not report all probes"),
         Err(why) => return Verdict::silent_source(&route.from, why),
     };
     let probes: Vec<Probe<'_>> =
@@ -230,11 +230,13 @@ impl<'a> Probe<'a> {
                 (Some(sighting), _) => (OK, sighted(sighting), None),
                 (None, Some(why)) => {
                     let host = Some(expected.hop.host.as_str()).filter(|host| !host.is_empty()).unwrap_or("a host");
-                    let fault =
-                        (Code::HostSilent, format!("the packet is lost here or later, and {host} cannot tell: {why}"));
+                    let fault = (
+                        Code::HostSilent,
+                        format!("the packet is lost here or later, and {host} has not reported: {why}"),
+                    );
                     (UNKNOWN, format!("{host} has not reported: {why}"), Some(fault).filter(|_| at >= passed))
                 }
-                (None, None) if at < passed => (OK, "it has come further".to_owned(), None),
+                (None, None) if at < passed => (OK, "it was seen at a later hop".to_owned(), None),
                 (None, None) => (BROKEN, "nothing".to_owned(), Some(expected.lost)),
             };
             verdict.push(pb::Hop { state: state.to_owned(), saw, ..expected.hop }, fault);

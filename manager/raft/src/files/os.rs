@@ -108,14 +108,14 @@ impl Files for Os {
     fn work(&self, job: Job) -> BoxFuture<'static, ()> {
         if rt::may_block() {
             if catch_unwind(AssertUnwindSafe(job)).is_err() {
-                tracing::error!("work on the disk has panicked");
+                tracing::error!("a disk operation has panicked");
             }
             return Box::pin(ready(()));
         }
         let run = tokio::task::spawn_blocking(job);
         Box::pin(async move {
             if let Err(error) = run.await {
-                tracing::error!(%error, "work on the disk has panicked");
+                tracing::error!(%error, "a disk operation has panicked");
             }
         })
     }

@@ -81,7 +81,7 @@ impl MarkFile {
             found.extend(decode(&bytes[..read]).map(|mark| (slot, mark)));
         }
         let Some((newest, mark)) = found.into_iter().max_by_key(|(_, mark)| mark.seq) else {
-            return Err(damaged("neither copy in the file mark can be read".to_owned()));
+            return Err(damaged("both copies of the vote in the file 'mark' are unreadable".to_owned()));
         };
         let mut opened = Self { file, mark, slot: 1 - newest, unsynced: false };
         // The mark may be unsynced, or one slot unreadable. From now on both slots hold it durably.
@@ -119,7 +119,10 @@ impl MarkFile {
 fn encode(mark: &Mark) -> io::Result<Vec<u8>> {
     let body = codec::encode(mark)?;
     if HEAD_BYTES + body.len() > SLOT_BYTES {
-        return Err(io::Error::other(format!("the mark takes {} bytes, more than {SLOT_BYTES}", body.len())));
+        return Err(io::Error::other(format!(
+            "the vote record needs {} bytes, and its slot in the file 'mark' has {SLOT_BYTES}",
+            body.len()
+        )));
     }
     let mut bytes = Vec::with_capacity(SLOT_BYTES);
     bytes.extend_from_slice(&MAGIC);

@@ -205,7 +205,7 @@ impl Segments {
             if let Some((first, _)) = log.positions.bounds()
                 && first != first_index
             {
-                return Err(damaged(format!("the log begins with entry {first}, and not with {first_index}")));
+                return Err(damaged(format!("the log begins with entry {first}: expected entry {first_index}")));
             }
         }
         Ok(log)
@@ -302,7 +302,10 @@ impl Segments {
                 && entry.index != next
             {
                 if first != Some(entry.index) || next > entry.index {
-                    return Err(io::Error::other(format!("entry {} cannot be where {next} should be", entry.index)));
+                    return Err(io::Error::other(format!(
+                        "cannot append entry {} to the log: expected entry {next}",
+                        entry.index
+                    )));
                 }
                 self.record(Kind::Truncation, entry.index, 0, &[])?;
             }

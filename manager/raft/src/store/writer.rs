@@ -312,6 +312,6 @@ async fn work(
 async fn refuse_all(mut asked: mpsc::Receiver<Asked>, error: &io::Error) {
     tracing::error!(%error, "the log cannot be written: this manager ends");
     while let Some(Asked { done, .. }) = asked.recv().await {
-        done.tell(&Err(io::Error::new(error.kind(), format!("the log could not be written before: {error}"))));
+        done.tell(&Err(io::Error::new(error.kind(), format!("an earlier write to the log has failed: {error}"))));
     }
 }

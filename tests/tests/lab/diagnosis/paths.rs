@@ -44,7 +44,7 @@ fn a_trace_names_the_hop_and_the_host_at_which_a_packet_is_lost() -> anyhow::Res
             names.join(" ") == "name vip source sandbox tunnel underlay firewall backend listener size",
             "{trace:#}"
         );
-        ensure!(hops.iter().all(|hop| hop["Saw"] != "it has come further"), "{trace:#}");
+        ensure!(hops.iter().all(|hop| hop["Saw"] != "it was seen at a later hop"), "{trace:#}");
         let vip =
             shoal(lab, "service inspect api --format json")?.parse::<Value>()?["Endpoint"]["VirtualIPs"][0]["IPv6"]
                 .take();
