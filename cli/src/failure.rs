@@ -230,7 +230,7 @@ mod tests {
     #[test]
     fn errors_name_the_flag_instead_of_the_api_field() {
         for (told, shown) in [
-            ("subnets[0].ip_range: \"x\" is not accepted: a.b", "ip-range: \"x\" is not accepted: a.b"),
+            ("subnets[0].ip_range: \"x\" is invalid: a.b", "ip-range: \"x\" is invalid: a.b"),
             ("container.image: bad", "image: bad"),
             ("networks[1]: bad", "network: bad"),
             ("container.mounts[0].source: bad", "mount source: bad"),

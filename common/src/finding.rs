@@ -261,7 +261,7 @@ impl FromStr for Code {
     type Err = Invalid;
     fn from_str(text: &str) -> Result<Self, Invalid> {
         let found = Self::ALL.iter().find(|code| code.as_str().eq_ignore_ascii_case(text));
-        found.copied().ok_or_else(|| Invalid::new("code", text, "one of those that 'shoal explain' lists"))
+        found.copied().ok_or_else(|| Invalid::new("code", text, "one of the codes that 'shoal explain' lists"))
     }
 }
 

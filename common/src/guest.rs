@@ -123,7 +123,7 @@ impl FromStr for Wiring {
         [Self::Ours, Self::Theirs, Self::Moved]
             .into_iter()
             .find(|wiring| wiring.to_string() == s)
-            .ok_or_else(|| Invalid::new("wiring", s, "nothing, theirs or moved"))
+            .ok_or_else(|| Invalid::new("wiring", s, "one of: nothing, theirs, moved"))
     }
 }
 

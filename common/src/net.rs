@@ -156,7 +156,11 @@ impl FromStr for MacAddr {
         }
         // is_valid_ether_addr() of linux/etherdevice.h.
         if bytes == [0; 6] || bytes[0] & 1 == 1 {
-            return Err(Invalid::new("mac address", s, "a unicast address: not all zeros, and its first byte even"));
+            return Err(Invalid::new(
+                "mac address",
+                s,
+                "a unicast address: not all zeros, and with an even first byte",
+            ));
         }
         Ok(Self(bytes))
     }
@@ -196,7 +200,7 @@ impl LinkName {
         let Some((parent, id)) = parts else { return Ok(None) };
         match id.parse().ok().filter(|id| VLAN_IDS.contains(id)) {
             Some(id) => Ok(Some((parent.parse()?, id))),
-            None => Err(Invalid::new("link name", self, "a VLAN id from 1 to 4094 behind the dot, as in eth0.50")),
+            None => Err(Invalid::new("link name", self, "a VLAN id from 1 to 4094 after the dot, as in eth0.50")),
         }
     }
 }

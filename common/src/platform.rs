@@ -24,7 +24,11 @@ impl Platform {
         };
         if os.is_empty() || architecture.is_empty() || ![os, architecture, variant].into_iter().all(fits) {
             let text = crate::text::cut(format!("{os}/{architecture}/{variant}"), 100);
-            return Err(Invalid::new("platform", text.trim_end_matches('/'), "OS/ARCHITECTURE[/VARIANT]: linux/amd64"));
+            return Err(Invalid::new(
+                "platform",
+                text.trim_end_matches('/'),
+                "OS/ARCHITECTURE[/VARIANT], such as linux/amd64",
+            ));
         }
         let architecture = architecture.to_ascii_lowercase();
         let architecture = match architecture.as_str() {

@@ -80,7 +80,7 @@ impl FromStr for Reference {
         };
         let letter = |c: char| c.is_ascii_alphanumeric() || c == '[';
         if !host.starts_with(letter) || !host.chars().all(|c| letter(c) || matches!(c, '.' | '-' | ':' | ']')) {
-            return Err(bad("a registry that is a host name or an address, and a port where it is not the usual one"));
+            return Err(bad("a registry as HOST or HOST:PORT"));
         }
         let host = if host == "index.docker.io" { DEFAULT_HOST } else { host };
         let part = |p: &str| {
@@ -91,7 +91,7 @@ impl FromStr for Reference {
         };
         if !path.split('/').all(part) {
             return Err(bad(
-                "a repository of a-z, 0-9, '_', '.' and '-', in parts divided by '/', such as nginx or registry:5000/team/app:v2",
+                "a repository of a-z, 0-9, '_', '.' and '-', in parts separated by '/', such as nginx or registry:5000/team/app:v2",
             ));
         }
         let repository = if host == DEFAULT_HOST && !path.contains('/') {

@@ -75,7 +75,7 @@ impl RegistrySettings {
             }
         }
         if self.mirrors.len() > Self::MAX_MIRRORS {
-            return Err(Invalid::new("mirror", format!("{} of them", self.mirrors.len()), "at most 8"));
+            return Err(Invalid::new("mirror", format!("{} mirrors", self.mirrors.len()), "at most 8"));
         }
         match self.mirrors.iter().find(|url| url.len() > Self::URL_MAX_BYTES || url.contains(char::is_control)) {
             Some(url) => Err(Invalid::new("mirror", text::cut(url.clone(), 100), "a URL of at most 512 bytes")),

@@ -37,7 +37,7 @@ impl SubnetSpec {
     pub fn settle(&self) -> Result<Subnet, Invalid> {
         let net = self.net;
         if net.trunc() != net {
-            return Err(Invalid::new("subnet", net, format!("a base address: {}", net.trunc())));
+            return Err(Invalid::new("subnet", net, format!("the base address {}", net.trunc())));
         }
         let (longest, hint) = match net {
             // Room for the gateway and one more address.
@@ -61,21 +61,21 @@ impl SubnetSpec {
             if net.contains(&ip) && ip != net.network() && !(ip.is_ipv4() && ip == net.broadcast()) {
                 Ok(())
             } else {
-                Err(Invalid::new(field, ip, format!("a host address inside of {net}")))
+                Err(Invalid::new(field, ip, format!("a host address inside {net}")))
             }
         };
         usable("gateway", gateway)?;
         if let Some(range) = self.ip_range
             && (!net.contains(&range) || range.trunc() != range)
         {
-            return Err(Invalid::new("ip-range", range, format!("a subnet inside of {net}")));
+            return Err(Invalid::new("ip-range", range, format!("a subnet inside {net}")));
         }
         let mut holders = BTreeMap::from([(gateway, "the gateway".to_owned())]);
         for (name, ip) in &self.aux {
-            let wrong = |expected: String| Invalid::new("aux-address", format!("{name}={ip}"), expected);
-            usable("aux-address", *ip).map_err(|e| wrong(e.expected))?;
+            let wrong = |reason: String| Invalid::because("aux-address", format!("{name}={ip}"), reason);
+            usable("aux-address", *ip).map_err(|e| wrong(e.reason))?;
             if let Some(holder) = holders.insert(*ip, format!("aux-address {name}")) {
-                return Err(wrong(format!("another address of {net}: this one is {holder}'s")));
+                return Err(wrong(format!("{holder} has this address already")));
             }
         }
         Ok(Subnet { net, gateway, ip_range: self.ip_range, aux: self.aux.clone() })
@@ -114,7 +114,7 @@ mod tests {
         ] {
             let refused = with(aux).settle().expect_err("refused");
             assert!(
-                refused.field == "aux-address" && refused.value.starts_with("x=") && refused.expected.contains(holder),
+                refused.field == "aux-address" && refused.value.starts_with("x=") && refused.reason.contains(holder),
                 "{refused}"
             );
         }

@@ -112,10 +112,12 @@ impl FromStr for Grant {
         let Some(right) = Right::ALL.into_iter().find(|right| right.word() == word) else {
             return Err(bad(&format!("ROLE:STACKS, where ROLE is one of {}", Right::ALL.map(Right::word).join(", "))));
         };
-        let of_stacks = || bad("ROLE:STACKS, where STACKS is a name such as shop, a beginning such as shop*, or *");
+        let of_stacks = || bad("ROLE:STACKS, where STACKS is a name such as shop, a prefix such as shop*, or *");
         let stacks = match (stacks, right.is_global()) {
             (Some("*"), _) | (None, true) => Stacks::All,
-            (Some(_), true) => return Err(bad(&format!("{right} alone, because it concerns all stacks"))),
+            (Some(_), true) => {
+                return Err(bad(&format!("{right} without a stack, because this role applies to all stacks")));
+            }
             (None, false) => return Err(of_stacks()),
             (Some(stacks), false) => match stacks.strip_suffix('*') {
                 Some(beginning) if format!("{beginning}a").parse::<Name>().is_ok() => {

@@ -75,8 +75,8 @@ impl Views {
     }
 }
 
-const EXPECTED: &str = "kubernetes, mesos or both, separated by a comma, each with its domain if it is not the usual \
-                        one: kubernetes=cluster.local,mesos=mesos";
+const EXPECTED: &str = "kubernetes, mesos or both, separated by a comma, each with an optional domain, as in \
+                        kubernetes=cluster.local,mesos=mesos";
 
 impl FromStr for Views {
     type Err = Invalid;
@@ -101,7 +101,7 @@ impl FromStr for Views {
         if let (Some(one), Some(other)) = (&views.kubernetes, &views.mesos)
             && (one.is_within(other) || other.is_within(one))
         {
-            return Err(Invalid::new("names", text, "two domains of which neither is a part of the other"));
+            return Err(Invalid::new("names", text, "two domains, neither inside the other"));
         }
         Ok(views)
     }
@@ -144,11 +144,11 @@ mod tests {
             ("kubernetes=", "kubernetes", "a host name"),
             ("mesos=a..b", "mesos", "a host name"),
             ("mesos,mesos=dcos", "names", "mesos only once"),
-            ("kubernetes=mesos,mesos", "names", "neither is a part of the other"),
-            ("kubernetes=k8s.mesos,mesos", "names", "neither is a part of the other"),
+            ("kubernetes=mesos,mesos", "names", "neither inside the other"),
+            ("kubernetes=k8s.mesos,mesos", "names", "neither inside the other"),
         ] {
             let invalid = text.parse::<Views>().unwrap_err();
-            assert!(invalid.field == field && invalid.expected.contains(expected), "{text}: {invalid}");
+            assert!(invalid.field == field && invalid.reason.contains(expected), "{text}: {invalid}");
         }
     }
 }

@@ -18,8 +18,9 @@ const DETECTION_TIMEOUT_MS: u64 = 3_000;
 /// Refuses a schedule that no cron would understand, or that never comes.
 pub(crate) fn check(spec: &ServiceSpec) -> Result<(), Invalid> {
     let Some(schedule) = spec.job.as_ref().and_then(|job| job.schedule.as_ref()) else { return Ok(()) };
-    let refused =
-        |why: String| Invalid::new("schedule", schedule, format!("such as '0 3 * * *' (daily at 3:00 UTC): {why}"));
+    let refused = |why: String| {
+        Invalid::new("schedule", schedule, format!("a cron expression such as '0 3 * * *' (daily at 3:00 UTC): {why}"))
+    };
     let cron = parsed(schedule).map_err(refused)?;
     after(&cron, Timestamp(0)).map(drop).ok_or_else(|| refused("it never comes".to_owned()))
 }

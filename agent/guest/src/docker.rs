@@ -137,16 +137,16 @@ const POOL: &str = "the id of a pool that Shoal has given out";
 const HOW: &str = "the name of one of Shoal's networks; use the command that 'shoal network export docker' prints";
 
 fn id(body: &Fields<'_>, key: &str) -> Result<String, Invalid> {
-    let id = body.required(key, "an id of Docker's")?;
+    let id = body.required(key, "a Docker id")?;
     let fits = id.len() <= 64 && id.bytes().all(|b| b.is_ascii_alphanumeric());
-    if fits { Ok(id.to_owned()) } else { Err(body.invalid(key, "an id of Docker's")) }
+    if fits { Ok(id.to_owned()) } else { Err(body.invalid(key, "a Docker id")) }
 }
 
 fn request_pool(body: &Fields<'_>) -> Result<Call, Invalid> {
     let is_v6 = body.get("V6").and_then(Value::as_bool) == Some(true);
     let network = body.object("Options")?.required(NETWORK, HOW)?.to_owned();
     if let Some(part) = body.text("SubPool")? {
-        return Err(Invalid::new("ip-range", part, "nothing: this is a setting of Shoal's network"));
+        return Err(Invalid::because("ip-range", part, "set it on Shoal's network instead"));
     }
     Ok(Call::RequestPool { pool: Pool { network, is_v6 }, subnet: body.text("Pool")?.map(str::to_owned) })
 }

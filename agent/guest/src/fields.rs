@@ -166,7 +166,7 @@ mod tests {
         }
         for bad in [&b"["[..], b"null", b"[]", b"{\"a\":", b"\xff", &text.as_bytes()[..4000]] {
             let error = parse(bad).unwrap_err();
-            assert!(error.field == "stdin" && error.value.len() <= SHOWN_BYTES && error.expected.contains("JSON"));
+            assert!(error.field == "stdin" && error.value.len() <= SHOWN_BYTES && error.reason.contains("JSON"));
         }
     }
 }

@@ -41,7 +41,7 @@ pub enum Error {
         source: io::Error,
     },
     #[error(
-        "--change {0:?} is not accepted: expected CMD, ENTRYPOINT, ENV, WORKDIR, USER, EXPOSE, VOLUME, LABEL or \
+        "--change {0:?} is invalid: expected CMD, ENTRYPOINT, ENV, WORKDIR, USER, EXPOSE, VOLUME, LABEL or \
          STOPSIGNAL"
     )]
     Change(String),

@@ -63,7 +63,7 @@ impl Canonical<'_> {
             (Shape::Path, Value::Text { text, plain }) => Value::Text { text: self.directory.resolve(&text), plain },
             (Shape::Command, Value::Text { text: line, .. }) => match shlex::split(&line) {
                 Some(words) => Value::List(words.iter().map(|word| text(word)).collect()),
-                None => self.refuse(&node.at, Invalid::new(rule.name, line, "text whose quotation marks are closed")),
+                None => self.refuse(&node.at, Invalid::because(rule.name, line, "a quotation mark is not closed")),
             },
             (Shape::Test, Value::Text { text: line, .. }) => Value::List(vec![text("CMD-SHELL"), text(&line)]),
             (Shape::List | Shape::Paths, Value::Text { text: item, .. }) if item.is_empty() => Value::List(Vec::new()),

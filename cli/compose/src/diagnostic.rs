@@ -141,5 +141,5 @@ pub(crate) fn error(at: &Position, problem: impl Into<String>, advice: impl Into
 
 pub(crate) fn refusal(at: &Position, invalid: Invalid) -> Diagnostic {
     let value = text::cut(invalid.value, MAX_SHOWN_BYTES);
-    error(at, format!("{}: {value:?} is not accepted", invalid.field), invalid.expected)
+    error(at, format!("{}: {value:?} is invalid", invalid.field), invalid.reason)
 }

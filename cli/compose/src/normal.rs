@@ -151,7 +151,7 @@ fn environment(service: &mut Node, loader: &mut Loader<'_>) {
             "" => Format::Compose,
             "raw" => Format::Raw,
             other => {
-                loader.report.invalid(&file.at, Invalid::new("format", other, "raw, or nothing"));
+                loader.report.invalid(&file.at, Invalid::new("format", other, "raw, or no value"));
                 continue;
             }
         };

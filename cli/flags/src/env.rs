@@ -52,7 +52,7 @@ fn add(out: &mut BTreeMap<String, String>, text: &str, here: impl Fn(&str) -> Op
         None => (text, here(text)),
     };
     if name.is_empty() || name.contains(char::is_whitespace) {
-        return Err(Usage::new(format!("env: {text:?} is not accepted; expected NAME=VALUE")));
+        return Err(Usage::new(format!("env: {text:?} is invalid: expected NAME=VALUE")));
     }
     // As in Docker, a variable that is not set here is not set in the container.
     out.extend(value.map(|v| (name.to_owned(), v)));

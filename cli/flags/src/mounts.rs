@@ -24,7 +24,7 @@ fn source(kind: &str, name: &str) -> Result<MountSource, Usage> {
         ("volume", "") => Ok(MountSource::of_each_task()),
         ("volume", name) => Ok(MountSource::volume(name).map_err(|wrong| wrong.at("mounts.source"))?),
         ("tmpfs", _) => Ok(MountSource::Tmpfs),
-        _ => Err(Usage::new(format!("mount type: {kind:?} is not accepted; expected bind, volume or tmpfs"))),
+        _ => Err(Usage::new(format!("mount type: {kind:?} is invalid: expected bind, volume or tmpfs"))),
     }
 }
 
@@ -33,7 +33,7 @@ fn volume(text: &str) -> Result<Mount, Usage> {
     let bad = || {
         let expected =
             "SOURCE:TARGET[:ro], where SOURCE is an absolute path on the host or a volume's name, or TARGET alone";
-        Usage::new(format!("volume: {text:?} is not accepted; expected {expected}"))
+        Usage::new(format!("volume: {text:?} is invalid: expected {expected}"))
     };
     let mut parts = text.split(':');
     let (source, target, options) = match (parts.next(), parts.next(), parts.next(), parts.next()) {
@@ -64,7 +64,7 @@ fn volume(text: &str) -> Result<Mount, Usage> {
 
 /// Parses `--mount KEY=VALUE,…`.
 fn mount(text: &str) -> Result<Mount, Usage> {
-    let bad = |why: &str| Usage::new(format!("mount: {text:?} is not accepted: {why}"));
+    let bad = |why: &str| Usage::new(format!("mount: {text:?} is invalid: {why}"));
     let mut mount = Mount::new(MountSource::Tmpfs, "");
     let (mut kind, mut name, mut options) = ("volume".to_owned(), String::new(), BTreeMap::new());
     for part in fields(text).ok_or_else(|| bad("a quotation mark is not closed"))? {
@@ -127,7 +127,7 @@ fn in_memory(text: &str) -> Result<Mount, Usage> {
     for option in options.split(',').filter(|option| !option.is_empty()) {
         let bad = || {
             let expected = "TARGET[:OPTION,…], with size=64m, mode=1770, uid=…, gid=…, exec or ro";
-            Usage::new(format!("tmpfs: {text:?} is not accepted; expected {expected}"))
+            Usage::new(format!("tmpfs: {text:?} is invalid: expected {expected}"))
         };
         match option.split_once('=').unwrap_or((option, "")) {
             ("rw" | "nosuid" | "nodev" | "noexec", "") => {}

@@ -32,7 +32,7 @@ pub fn spec(c: &Create) -> Result<pb::NetworkSpec, Usage> {
     for KeyValue { key, value } in &c.aux_address {
         let ip: std::net::IpAddr = value.parse().map_err(|_| {
             let given = if value.is_empty() { key.clone() } else { format!("{key}={value}") };
-            Usage::new(format!("aux-address: {given:?} is not accepted; expected NAME=ADDRESS, such as nas=10.0.1.9"))
+            Usage::new(format!("aux-address: {given:?} is invalid: expected NAME=ADDRESS, such as nas=10.0.1.9"))
         })?;
         let subnet = owner(&mut subnets, "aux-address", &ip, |net| net.contains(&ip))?;
         subnet.aux_addresses.insert(key.clone(), ip.to_string());
@@ -73,7 +73,7 @@ fn check_scope(driver: &str, scope: &str) -> Result<(), Usage> {
         // Scripts for Docker pass `local`, because a macvlan network in Docker belongs to one host.
         _ => return Ok(()),
     };
-    Err(Usage::new(format!("scope: {scope:?} is not accepted for driver {driver}: {why}")))
+    Err(Usage::new(format!("scope: {scope:?} is invalid for driver {driver}: {why}")))
 }
 
 fn owner<'a>(
@@ -170,9 +170,9 @@ mod tests {
             ("--gateway 10.0.2.1 --subnet 10.0.1.0/24 n", "gateway: no --subnet contains 10.0.2.1"),
             ("--ip-range 10.0.0.0/16 --subnet 10.0.1.0/24 n", "ip-range: no --subnet contains"),
             ("--aux-address a=10.0.2.1 --subnet 10.0.1.0/24 n", "aux-address"),
-            ("--aux-address a=10.0.1.1 --subnet 10.0.1.0/24 n", "aux-address: \"a=10.0.1.1\" is not accepted"),
+            ("--aux-address a=10.0.1.1 --subnet 10.0.1.0/24 n", "aux-address: \"a=10.0.1.1\" is invalid"),
             ("--aux-address a=x --subnet 10.0.1.0/24 n", "aux-address"),
-            ("-d overlay -o encrypted=perhaps n", "opt encrypted: \"perhaps\" is not accepted: true or false"),
+            ("-d overlay -o encrypted=perhaps n", "opt encrypted: \"perhaps\" is invalid: true or false"),
             ("-o encrypted n", "not an option of bridge networks"),
             ("-o parent=eth0 n", "opt parent"),
             ("-d overlay -o com.docker.network.bridge.name=x n", "expected mtu"),
@@ -185,7 +185,7 @@ mod tests {
             ("-o com.docker.network.bridge.name=shp9-0 n", "begin with shb, shp or shx"),
             ("-o com.docker.network.bridge.name=shx1000 n", "begin with shb, shp or shx"),
             ("-o com.docker.network.bridge.name=shx~1 n", "begin with shb, shp or shx"),
-            ("-d macvlan -o parent=eth0.5000 n", "opt parent: \"eth0.5000\" is not accepted: a VLAN id from 1 to 4094"),
+            ("-d macvlan -o parent=eth0.5000 n", "opt parent: \"eth0.5000\" is invalid: a VLAN id from 1 to 4094"),
             ("-d macvlan -o parent=eth0.0 n", "1 to 4094"),
             ("-d macvlan -o parent@w1=eth0.4095 n", "opt parent@w1"),
             ("-o mtu=big n", "opt mtu"),

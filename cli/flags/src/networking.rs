@@ -49,7 +49,7 @@ pub(super) fn joined(s: &Networking) -> Result<Joined, Usage> {
             }
             Some(_) if asks => {
                 return Err(Usage::new(format!(
-                    "network: {text:?} is not accepted with --ip, --ip6, --mac-address or --network-alias: the container \
+                    "network: {text:?} is invalid with --ip, --ip6, --mac-address or --network-alias: the container \
                      gets no address of its own then"
                 )));
             }
@@ -125,7 +125,7 @@ fn attachment(text: &str) -> Result<pb::Attachment, Usage> {
     if !text.contains('=') {
         return Ok(pb::Attachment { network: text.to_owned(), ..Default::default() });
     }
-    let bad = |why: &str| Usage::new(format!("network: {text:?} is not accepted: {why}"));
+    let bad = |why: &str| Usage::new(format!("network: {text:?} is invalid: {why}"));
     let mut out = pb::Attachment::default();
     for part in text.split(',') {
         let (key, value) = part.split_once('=').ok_or_else(|| bad("expected KEY=VALUE, separated by commas"))?;
@@ -167,7 +167,7 @@ pub fn link(text: &str) -> pb::ContainerLink {
 }
 
 pub fn extra_host(text: &str) -> Result<(String, HostAddress), Usage> {
-    let bad = || Usage::new(format!("add-host: {text:?} is not accepted; expected NAME:ADDRESS, or NAME:host-gateway"));
+    let bad = || Usage::new(format!("add-host: {text:?} is invalid: expected NAME:ADDRESS, or NAME:host-gateway"));
     let (name, address) = text.split_once('=').or_else(|| text.split_once(':')).ok_or_else(bad)?;
     let address: HostAddress = ports::unbracketed(address).and_then(|a| a.parse().ok()).ok_or_else(bad)?;
     Ok((name.to_owned(), address))

@@ -15,7 +15,7 @@ const OF_SERVICE: &str = "expected [IP:][PUBLISHED:]TARGET[/tcp|udp|sctp], such 
 
 /// Parses a container's `--publish`: one spec for each port.
 pub fn published(text: &str) -> Result<Vec<pb::PortSpec>, Usage> {
-    let bad = |why: &str| Usage::new(format!("publish: {text:?} is not accepted: {why}"));
+    let bad = |why: &str| Usage::new(format!("publish: {text:?} is invalid: {why}"));
     if text.contains('=') {
         let Publish { published, target, protocol, mode, host_ip } = long(text, PublishMode::Host)?;
         if mode == PublishMode::Ingress {
@@ -63,7 +63,7 @@ pub fn published(text: &str) -> Result<Vec<pb::PortSpec>, Usage> {
 
 /// Parses a service's `--publish`: `8080:80`, or `published=8080,target=80,protocol=tcp,mode=ingress`.
 pub fn of_service(text: &str) -> Result<Vec<Publish>, Usage> {
-    let bad = |why: &str| Usage::new(format!("publish: {text:?} is not accepted: {why}"));
+    let bad = |why: &str| Usage::new(format!("publish: {text:?} is invalid: {why}"));
     if !text.contains('=') {
         // Replace the message for containers: it suggests forms that services do not accept.
         let all = published(text).map_err(|_| bad(OF_SERVICE))?;
@@ -85,7 +85,7 @@ pub fn of_service(text: &str) -> Result<Vec<Publish>, Usage> {
 
 /// Parses `published=8080,target=80,protocol=tcp,mode=ingress`. `mode` applies if the text has none.
 fn long(text: &str, mode: PublishMode) -> Result<Publish, Usage> {
-    let bad = || Usage::new(format!("publish: {text:?} is not accepted; expected {LONG}"));
+    let bad = || Usage::new(format!("publish: {text:?} is invalid: expected {LONG}"));
     let port = |text: &str| text.parse::<u16>().map_err(|_| bad());
     let mut publish = Publish { published: None, target: 0, protocol: Protocol::default(), mode, host_ip: None };
     for part in text.split(',') {
@@ -104,7 +104,7 @@ fn long(text: &str, mode: PublishMode) -> Result<Publish, Usage> {
 /// Parses `80/tcp` or `80-82`; each port is published on a free one.
 pub fn exposed(text: &str) -> Result<Vec<pb::PortSpec>, Usage> {
     let expected = "PORT[/tcp|udp|sctp] or a range of ports";
-    let bad = || Usage::new(format!("expose: {text:?} is not accepted; expected {expected}"));
+    let bad = || Usage::new(format!("expose: {text:?} is invalid: expected {expected}"));
     if text.contains([':', '=']) { Err(bad()) } else { published(text).map_err(|_| bad()) }
 }
 

@@ -123,7 +123,7 @@ pub fn volumes_from(text: &str) -> Result<(&str, bool), Usage> {
     match text.split_once(':') {
         None => Ok((text, false)),
         Some((name, mode @ ("ro" | "rw"))) => Ok((name, mode == "ro")),
-        Some(_) => Err(Usage::new(format!("volumes-from: {text:?} is not accepted; expected CONTAINER[:ro|rw]"))),
+        Some(_) => Err(Usage::new(format!("volumes-from: {text:?} is invalid: expected CONTAINER[:ro|rw]"))),
     }
 }
 
@@ -192,7 +192,7 @@ pub fn refuse_without_command(c: &Create, image: &pb::InspectImageReply) -> Resu
 /// Parses `80/tcp`, or 80 alone.
 pub fn port_and_protocol(text: &str) -> Result<(u32, String), Usage> {
     let (port, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-    let bad = || Usage::new(format!("port: {text:?} is not accepted; expected PORT[/tcp|udp|sctp]"));
+    let bad = || Usage::new(format!("port: {text:?} is invalid: expected PORT[/tcp|udp|sctp]"));
     let protocol: Protocol = protocol.parse().map_err(|_| bad())?;
     Ok((port.parse().map_err(|_| bad())?, protocol.to_string()))
 }
@@ -300,7 +300,7 @@ mod tests {
             ("--network host --network blue web", "network"),
             ("--network name=a,speed=9 web", "gw-priority"),
             ("--network a --network b --ip 10.0.0.9 web", "one network"),
-            ("--network host --ip 10.0.0.9 web", "\"host\" is not accepted with --ip"),
+            ("--network host --ip 10.0.0.9 web", "\"host\" is invalid with --ip"),
             ("--network none --network-alias db web", "--network-alias"),
             ("--network container:db -p 80 web", "publish"),
             ("--network container:db --ip 10.0.0.5 web", "gets no address of its own"),

@@ -7,8 +7,7 @@ use crate::{Usage, remove};
 
 /// `NAME`, or `source=NAME,target=PATH,uid=UID,gid=GID,mode=MODE,on-change=SIGNAL`.
 pub fn mount(kind: FileKind, text: &str) -> Result<FileMount, Usage> {
-    let refused =
-        |what: &str, expected: &str| Usage::new(format!("{kind}: {what:?} is not accepted; expected {expected}"));
+    let refused = |what: &str, expected: &str| Usage::new(format!("{kind}: {what:?} is invalid: expected {expected}"));
     let named = |name: &str| name.parse().map_err(|wrong: shoal_common::Invalid| wrong.at(kind.to_string()));
     if !text.contains('=') {
         return Ok(FileMount::new(kind, named(text)?, None));

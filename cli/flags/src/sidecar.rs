@@ -6,7 +6,7 @@ use shoal_proto::pb;
 use crate::{Usage, args::container::Create, run, units::Words};
 
 pub(super) fn sidecar(Words(words): &Words) -> Result<Sidecar, Usage> {
-    let bad = |why: &str| Usage::new(format!("sidecar: {:?} is not accepted: {why}", words.join(" ")));
+    let bad = |why: &str| Usage::new(format!("sidecar: {:?} is invalid: {why}", words.join(" ")));
     let create: Create = crate::parse(words).map_err(|error| {
         // Drop what follows the first empty line, because it is the usage of `create`.
         let text = error.to_string();

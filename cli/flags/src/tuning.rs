@@ -98,7 +98,7 @@ pub struct Changes {
 }
 
 fn is_hosts(value: &str) -> Result<bool, String> {
-    HostNamespaces::is_hosts(value).map_err(|invalid| format!("expected {}", invalid.expected))
+    HostNamespaces::is_hosts(value).map_err(|invalid| invalid.reason)
 }
 
 impl Tuning {

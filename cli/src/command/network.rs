@@ -139,7 +139,7 @@ fn check(filter: &KeyValue) -> Result<(), Failure> {
         return Ok(());
     }
     let known = "expected dangling=true|false, driver, id, label, name, scope=swarm|local or type=builtin|custom";
-    Err(Failure::usage(format!("filter: \"{}={}\" is not accepted: {known}", filter.key, filter.value)))
+    Err(Failure::usage(format!("filter: \"{}={}\" is invalid: {known}", filter.key, filter.value)))
 }
 
 async fn connect(client: &Client, c: &Connect, wish: Option<pb::Attachment>) -> Result<(), Failure> {

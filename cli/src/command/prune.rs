@@ -75,7 +75,7 @@ async fn on_nodes(
 fn choice(given: &[KeyValue], now: Timestamp) -> Result<Choice, Failure> {
     let mut choice = Choice::default();
     for KeyValue { key, value } in given {
-        let refused = |why: &str| Failure::usage(format!("filter: \"{key}={value}\" is not accepted: {why}"));
+        let refused = |why: &str| Failure::usage(format!("filter: \"{key}={value}\" is invalid: {why}"));
         match key.as_str() {
             "until" if choice.created_before_ms.is_some() => return Err(refused("until is given twice")),
             "until" => choice.created_before_ms = Some(units::since(value).map_err(|why| refused(&why))?.epoch_ms(now)),

@@ -119,7 +119,7 @@ fn check(filter: &KeyValue) -> Result<(), Failure> {
         ("name" | "label" | "driver", _) | ("dangling", "true" | "false" | "1" | "0") => Ok(()),
         (key, value) => {
             let known = "expected dangling=true|false, driver, label or name";
-            Err(Failure::usage(format!("filter: \"{key}={value}\" is not accepted: {known}")))
+            Err(Failure::usage(format!("filter: \"{key}={value}\" is invalid: {known}")))
         }
     }
 }

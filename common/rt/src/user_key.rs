@@ -86,7 +86,7 @@ impl FromStr for UserKey {
             Some(Self { kind, ca: CaDigest(from_base32(ca)?), seed: from_base32(seed)? })
         };
         // Do not repeat the value: it may be almost right, and many people read the logs of a pipeline.
-        let expected = "all of what 'shoal token create' or 'shoal user create' has printed";
+        let expected = "the whole text that 'shoal token create' or 'shoal user create' printed";
         let found = [KeyKind::Invitation, KeyKind::Certificate, KeyKind::Token].into_iter().find_map(read);
         found.ok_or_else(|| Invalid::new("key", "(not shown)", expected))
     }

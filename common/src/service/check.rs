@@ -19,7 +19,11 @@ impl ServiceSpec<String> {
 
     fn check_networks(&self) -> Result<(), Invalid> {
         if self.networks.iter().any(|attachment| attachment.network == "none") {
-            return Err(Invalid::new("network", "none", "an overlay that is internal: every task has a network"));
+            return Err(Invalid::because(
+                "network",
+                "none",
+                "every task needs a network; use an internal overlay to isolate it",
+            ));
         }
         if !self.container.tuning.host.network {
             return Ok(());
@@ -28,7 +32,7 @@ impl ServiceSpec<String> {
             ("network", self.networks.first().map(|other| other.network.clone()), "no other network"),
             ("publish", self.publish.first().map(|port| port.target.to_string()), "no published ports"),
             ("sidecar", self.sidecars.first().map(|sidecar| sidecar.name.to_string()), "no sidecars"),
-            ("sysctl", self.container.tuning.network_sysctl().map(str::to_owned), "no settings of the network"),
+            ("sysctl", self.container.tuning.network_sysctl().map(str::to_owned), "no net.* settings"),
         ];
         match conflicts.into_iter().find_map(|(field, value, expected)| Some((field, value?, expected))) {
             Some((field, value, expected)) => {

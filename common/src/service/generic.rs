@@ -62,7 +62,8 @@ fn pairs(text: &str) -> impl Iterator<Item = Option<(&str, &str)>> {
 impl FromStr for Offer {
     type Err = Invalid;
     fn from_str(s: &str) -> Result<Self, Invalid> {
-        let expected = format!("KIND=THING for each, or KIND=NUMBER with at most {THINGS}: gpu=/dev/nvidia0,licence=3");
+        let expected =
+            format!("KIND=NAME for each resource, or KIND=NUMBER up to {THINGS}, such as gpu=/dev/nvidia0,licence=3");
         let bad = || Invalid::new("generic-resource", s, &expected);
         let mut offer = Self::default();
         for pair in pairs(s) {

@@ -22,17 +22,17 @@ impl<N> ServiceSpec<N> {
     pub(super) fn check_job(&self) -> Result<(), Invalid> {
         let Some(job) = &self.job else { return Ok(()) };
         if job.max_concurrent > 0 && self.mode == Mode::Global {
-            let expected = "none for mode global-job: it has one task on every host";
-            return Err(Invalid::new("max-concurrent", job.max_concurrent, expected));
+            let reason = "a global job always has one task on every host";
+            return Err(Invalid::because("max-concurrent", job.max_concurrent, reason));
         }
         if self.restart.condition == RestartCondition::Any {
-            let expected = "none or on-failure: a job does not start a complete task again";
+            let expected = "none or on-failure, because a job does not restart a completed task";
             return Err(Invalid::new("restart-condition", self.restart.condition, expected));
         }
         for (field, policy) in [("update", self.update), ("rollback", self.rollback)] {
             if policy != UpdatePolicy::default() {
-                let expected = "no such settings for a job: a change ends its tasks and runs all of them again";
-                return Err(Invalid::new(field, format!("--{field}-…"), expected));
+                let reason = "a job has no such settings: a change stops its tasks and runs all of them again";
+                return Err(Invalid::because(field, format!("--{field}-…"), reason));
             }
         }
         Ok(())

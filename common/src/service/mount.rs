@@ -140,7 +140,7 @@ impl FromStr for Propagation {
             "" | "rslave" | "slave" => Ok(Self::Slave),
             "rprivate" | "private" => Ok(Self::Private),
             _ => {
-                let expected = "rslave or rprivate: a container's mounts never reach its host";
+                let expected = "rslave or rprivate, because a container's mounts never propagate to its host";
                 Err(Invalid::new("bind-propagation", s, expected))
             }
         }
@@ -199,7 +199,7 @@ impl Backing {
         let given = |key: &str| options.get(key).cloned().unwrap_or_default();
         let required = |key: &str| match given(key) {
             value if value.is_empty() => {
-                Err(Invalid::new("volume-opt", format!("{key}="), format!("{key}=…, which mount(8) needs too")))
+                Err(Invalid::new("volume-opt", format!("{key}="), format!("a value for {key}, which mount(8) needs")))
             }
             value => Ok(value),
         };
@@ -259,7 +259,7 @@ impl Mount {
             return Err(Invalid::new(
                 "volume-subpath",
                 subpath,
-                "a path inside the volume, without a leading / and ..",
+                "a path inside the volume, without a leading '/' and without '..'",
             ));
         }
         match (&self.source, self.tmpfs.mode) {

@@ -58,11 +58,7 @@ impl ContainerSpec {
         let targets = self.mounts.iter().map(|mount| &mount.target).chain(self.files.iter().map(|file| &file.target));
         let mut taken = BTreeSet::new();
         if let Some(twice) = targets.into_iter().find(|target| !taken.insert(target.trim_end_matches('/'))) {
-            return Err(Invalid::new(
-                "target",
-                twice,
-                "each path of the container once, for mounts, secrets and configs",
-            ));
+            return Err(Invalid::because("target", twice, "more than one mount, secret or config uses this path"));
         }
         self.tuning.check()?;
         let is_known = |cap: &String| cap == "ALL" || CAPABILITIES.iter().any(|known| known[4..] == **cap);

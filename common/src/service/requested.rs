@@ -53,7 +53,9 @@ impl ServiceSpec<String> {
         for (n, NetworkAttachment { network: name, aliases }) in self.networks.into_iter().enumerate() {
             let network = resolve(&name)?;
             if networks.iter().any(|other| other.network == network) {
-                return Err(Invalid::new(format!("networks[{n}].network"), name, "each network once").into());
+                return Err(
+                    Invalid::because(format!("networks[{n}].network"), name, "this network is given twice").into()
+                );
             }
             networks.push(NetworkAttachment { network, aliases });
         }

@@ -61,7 +61,11 @@ impl HostNamespaces {
         match value {
             "host" => Ok(true),
             "" | "private" | "shareable" => Ok(false),
-            _ => Err(Invalid::new("namespace", value, "host or private: containers do not share it with each other")),
+            _ => Err(Invalid::new(
+                "namespace",
+                value,
+                "host or private; containers cannot share this namespace with each other",
+            )),
         }
     }
 }
@@ -77,14 +81,14 @@ impl Tuning {
 
     /// Applies one of Docker's security options.
     pub fn secure(&mut self, option: &str) -> Result<(), Invalid> {
-        let bad = |why: &str| Err(Invalid::new("security-opt", option, why));
+        let bad = |why: &str| Err(Invalid::because("security-opt", option, why));
         // Docker takes a colon, too.
         match option.split_once(['=', ':']).unwrap_or((option, "")) {
             ("no-new-privileges", "" | "true") => self.no_new_privileges = true,
             ("no-new-privileges", "false") => self.no_new_privileges = false,
             ("seccomp", "unconfined") => self.unconfined = true,
             ("seccomp", "builtin") => self.unconfined = false,
-            ("seccomp", _) => return bad("profiles of your own are not supported: expected unconfined or builtin"),
+            ("seccomp", _) => return bad("custom profiles are not supported; expected unconfined or builtin"),
             ("apparmor", "") => return bad("expected unconfined, or the name of a profile"),
             // Shoal's own profile takes its place.
             ("apparmor", "docker-default") => self.apparmor = None,
@@ -100,11 +104,9 @@ impl Tuning {
     pub fn check_swap(&self, resources: &Resources) -> Result<(), Invalid> {
         let memory = resources.limits.memory_bytes;
         match self.memory_swap_bytes {
-            Some(both) if both != u64::MAX && (memory == 0 || both < memory) => Err(Invalid::new(
-                "memory-swap",
-                both,
-                "at least the limit of memory, which it needs and includes; or -1",
-            )),
+            Some(both) if both != u64::MAX && (memory == 0 || both < memory) => {
+                Err(Invalid::new("memory-swap", both, "-1, or at least the memory limit, which must be set too"))
+            }
             Some(_) | None => Ok(()),
         }
     }
@@ -115,7 +117,7 @@ impl Tuning {
             return Err(Invalid::new("ulimit", limit, "a soft limit that is not above the hard limit"));
         }
         if let Some(name) = self.sysctls.keys().find(|name| !is_own_sysctl(name)) {
-            let expected = "a setting that each container has for itself: net.…, fs.mqueue.…, kernel.shm…, kernel.msg… or \
+            let expected = "a namespaced setting: net.…, fs.mqueue.…, kernel.shm…, kernel.msg… or \
                             kernel.sem";
             return Err(Invalid::new("sysctl", name, expected));
         }
@@ -135,7 +137,11 @@ impl Tuning {
             return Err(Invalid::new("cpu-shares", shares, "a weight from 2 to 262144"));
         }
         if let Some(name) = self.sysctls.keys().find(|name| self.host.ipc && !name.starts_with("net.")) {
-            return Err(Invalid::new("sysctl", name, "no settings of the IPC namespace, which is the host's own"));
+            return Err(Invalid::because(
+                "sysctl",
+                name,
+                "the container uses the host's IPC namespace, and cannot change its settings",
+            ));
         }
         if !(-1000..=1000).contains(&self.oom_score_adj) {
             return Err(Invalid::new("oom-score-adj", self.oom_score_adj, "a number from -1000 to 1000"));

@@ -75,13 +75,13 @@ impl<N> ServiceSpec<N> {
     /// Refuses policies that could never be carried out.
     pub fn check_updates(&self) -> Result<(), Invalid> {
         if self.rollback.failure_action == FailureAction::Rollback {
-            let expected = "pause or continue: a rollback is never rolled back";
+            let expected = "pause or continue, because a rollback is never rolled back";
             return Err(Invalid::new("rollback-failure-action", self.rollback.failure_action, expected));
         }
         let Some(port) = self.published(PublishMode::Host).find_map(|publish| publish.published) else { return Ok(()) };
         for (field, policy) in [("update-order", &self.update), ("rollback-order", &self.rollback)] {
             if policy.order == UpdateOrder::StartFirst {
-                let expected = format!("stop-first: the old task holds port {port} of its host until it ends");
+                let expected = format!("stop-first, because the old task holds port {port} of its host until it ends");
                 return Err(Invalid::new(field, policy.order, expected));
             }
         }

@@ -60,6 +60,10 @@ fn value(text: &str, facts: &Value, budget: &mut Budget) -> Result<String, Inval
     let value = Template::parse(text).and_then(|template| template.render_within(facts, budget));
     let literal = r#"if the braces are meant for the program, write {{"{{"}} for {{"#;
     value.map_err(|why| {
-        Invalid::new("template", cut(text.to_owned(), SHOWN_BYTES), format!("it has no value: {why}; {literal}"))
+        Invalid::because(
+            "template",
+            cut(text.to_owned(), SHOWN_BYTES),
+            format!("it cannot be evaluated: {why}; {literal}"),
+        )
     })
 }

@@ -61,10 +61,10 @@ fn refusal(parser: &Command, name: &str, value: &str, e: &clap::Error) -> anyhow
     let flag = parser.get_arguments().find(|flag| flag.get_long() == Some(name));
     match (flag, e.source()) {
         (None, _) => anyhow!("{name}: there is no such setting; expected one of {}", names().join(", ")),
-        (Some(_), Some(why)) => Invalid::new(name, value, why.to_string()).into(),
+        (Some(_), Some(why)) => Invalid::because(name, value, why.to_string()).into(),
         (Some(flag), None) => {
             let accepted: Vec<_> = flag.get_possible_values().iter().map(|value| value.get_name().to_owned()).collect();
-            Invalid::new(name, value, format!("expected {}", accepted.join(" or "))).into()
+            Invalid::new(name, value, accepted.join(" or ")).into()
         }
     }
 }

@@ -126,7 +126,7 @@ fn percent(text: &str) -> Result<u8, String> {
 }
 
 fn offer(text: &str) -> Result<Offer, String> {
-    text.parse().map_err(|invalid: shoal_common::Invalid| invalid.expected)
+    text.parse().map_err(|invalid: shoal_common::Invalid| invalid.reason)
 }
 
 fn ip_port(s: &str) -> Result<SocketAddr, String> {

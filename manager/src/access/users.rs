@@ -189,9 +189,7 @@ fn unknown_key() -> Status {
 /// All that can be said before the request is read.
 fn permit(rights: Rights<'_>, call: Call) -> Result<(), Rejection> {
     match call.needs() {
-        Needs::Host => {
-            Err(Invalid::new("call", call.path(), "a call for users, because only hosts make this one").into())
-        }
+        Needs::Host => Err(Invalid::because("call", call.path(), "only hosts make this call").into()),
         Needs::Key => Ok(()),
         Needs::Somewhere(right) | Needs::Named(right) if rights.has_somewhere(right) => Ok(()),
         Needs::Somewhere(right) | Needs::Named(right) => {

@@ -18,11 +18,10 @@ pub(super) fn visible_service<'a>(state: &'a State, rights: Rights<'_>, name: &s
 pub(super) fn network<'a>(state: &'a State, name: &str, on: NodeId) -> Result<&'a Network, Rejection> {
     state.find_network(name, Some(on)).ok_or_else(|| match name {
         "host" | "none" => {
-            let expected = format!(
-                "a network's name or id: {name} is not a network, but an option of run and create that replaces \
-                 all networks (--network {name})"
+            let reason = format!(
+                "{name} is not a network, but a mode of run and create that replaces all networks (--network {name})"
             );
-            Invalid::new("network", name, expected).into()
+            Invalid::because("network", name, reason).into()
         }
         _ => unknown("network", name),
     })
@@ -43,8 +42,8 @@ pub(super) fn node<'a>(state: &'a State, name: &str) -> Result<&'a Node, Rejecti
         if bearers.is_empty() {
             unknown("node", name)
         } else {
-            let expected = format!("an id, because several nodes have that hostname: {}", bearers.join(", "));
-            Invalid::new("node", name, expected).into()
+            let reason = format!("several nodes have that hostname; use an id: {}", bearers.join(", "));
+            Invalid::because("node", name, reason).into()
         }
     })
 }

@@ -15,7 +15,7 @@ pub(super) fn check_size(state: &State, spec: &ServiceSpec, before: Option<&Serv
         && before.is_none_or(|before| before.containers().find_map(too_long).is_none())
     {
         let expected =
-            format!("at most {ARGUMENT_MAX_BYTES} bytes, as Linux demands, and this has {bytes}; use a config");
+            format!("at most {ARGUMENT_MAX_BYTES} bytes (a limit of Linux), but it has {bytes}; use a config");
         return Err(Invalid::new(field, name, expected));
     }
     let each = |spec: &ServiceSpec| pb::ServiceSpec::from(spec.clone()).encoded_len();
@@ -47,7 +47,7 @@ pub(super) fn check_count<'a>(state: &State, specs: impl Iterator<Item = &'a Ser
     let others = all.saturating_sub(replaced);
     let most = tasks_max(state.nodes.len());
     if others + wanted > most {
-        let expected = format!("at most {most} tasks in the whole cluster, and other services have {others}");
+        let expected = format!("at most {most} tasks in the whole cluster, of which other services have {others}");
         return Err(Invalid::new("replicas", wanted, expected));
     }
     Ok(())

@@ -25,26 +25,26 @@ pub(super) fn check(state: &State, spec: &ServiceSpec, before: Option<&ServiceSp
     if running.is_empty() {
         return Ok(());
     }
-    let refused = |expected: String| {
+    let refused = |reason: String| {
         let all: Vec<String> = constraints.iter().map(ToString::to_string).collect();
-        Err(Invalid::new("constraint", all.join(", "), format!("{expected}; or scale the service to 0 first")))
+        Err(Invalid::because("constraint", all.join(", "), format!("{reason}; or scale the service to 0 first")))
     };
     let meets = |node: &&Node| !node.left && meets_constraints(node, &spec.placement);
     let capacities = || state.nodes.values().filter(meets).map(|node| node.description.capacity);
     if capacities().next().is_none() {
-        return refused("constraints that a host meets: with these, all tasks would stop".to_owned());
+        return refused("no host meets these constraints, so all tasks would stop; change them".to_owned());
     }
     if !capacities().any(|has| needs.memory_bytes <= has.memory_bytes && needs.nano_cpus <= has.nano_cpus) {
         let asked = format!("{} CPUs and {} MiB", needs.nano_cpus as f64 / 1e9, needs.memory_bytes >> 20);
-        return Err(Invalid::new("reservations", asked, "no more than one of the service's hosts has in all"));
+        return Err(Invalid::because("reservations", asked, "no host that the service may use has that much"));
     }
     let stays = |task: &&&Task| is_constrained_anew && matches!(task.slot, Slot::Replica(n) if n <= replicas);
     for task in running.iter().filter(stays) {
         let is_cut_off = |data: &&Data| state.nodes.get(&data.node).is_some_and(|node| !meets(&node));
         if let Some(Data { volume, host, .. }) = state.data_of(task.slot_name(), spec).find(is_cut_off) {
             return refused(format!(
-                "constraints that {host} meets, which has volume {volume} of {}. Move it ('shoal volume move') under \
-                 constraints that both hosts meet",
+                "{host} has volume {volume} of {} and does not meet these constraints; move the volume first ('shoal \
+                 volume move'), under constraints that both hosts meet",
                 task.name()
             ));
         }

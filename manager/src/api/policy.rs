@@ -57,9 +57,9 @@ fn suggestion(
 ) -> Result<pb::SuggestPolicyReply, Invalid> {
     let policy = state.policies.get(&network.id);
     let Some((policy, since)) = policy.and_then(|policy| Some((policy, policy.learned_since?))) else {
-        let expected =
-            format!("it has learned nothing; begin with: shoal network update --policy learn {}", network.name());
-        return Err(Invalid::new("network", network.name(), expected));
+        let reason =
+            format!("no flows were learned on it; begin with: shoal network update --policy learn {}", network.name());
+        return Err(Invalid::because("network", network.name(), reason));
     };
     let learned = Learned::on(state, rights, network);
     let watched = policy.learned_until.unwrap_or(now).since(since);

@@ -67,8 +67,8 @@ fn check_rollback(service: &Service, to: &ServiceSpec) -> Result<(), Rejection> 
     let Some(last) = service.earlier.first().filter(|last| last.has_failed && !last.spec.is_other_version(to)) else {
         return Ok(());
     };
-    let expected = "a version that has not failed; a newer client of Shoal finds one, or takes this one with --to";
-    Err(Invalid::new("rollback", last.version, expected).into())
+    let reason = "this version has failed; a newer Shoal client skips it, or selects it with --to";
+    Err(Invalid::because("rollback", last.version, reason).into())
 }
 
 pub(super) async fn list(

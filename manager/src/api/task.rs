@@ -21,7 +21,7 @@ pub(super) async fn list(
             view::tasks(&state, state.tasks_of_service(find::visible_service(&state, rights, service)?.id))
         }
         ("", node) => view::tasks(&state, state.tasks_of_node(find::node(&state, node)?.id).filter(sees)),
-        (_, node) => return Err(Invalid::new("node", node, "no node together with a service").into()),
+        (_, node) => return Err(Invalid::because("node", node, "give a node or a service, not both").into()),
     };
     Ok(pb::ListTasksReply { tasks })
 }

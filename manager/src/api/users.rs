@@ -168,7 +168,9 @@ fn key(state: &State, typed: &str) -> Result<KeyDigest, Refusal> {
             Err(Invalid::new("key", typed, format!("at least {KEY_DIGITS} digits")).into())
         }
         (Some(only), None) => Ok(*only),
-        (Some(_), Some(_)) => Err(Invalid::new("key", typed, "more digits, because several keys begin so").into()),
+        (Some(_), Some(_)) => {
+            Err(Invalid::new("key", typed, "more digits, because several keys begin with these").into())
+        }
         // It may be the token itself, by mistake.
         (None, _) => Err(find::unknown("key", &typed.chars().take(KEY_DIGITS).collect::<String>()).into()),
     }

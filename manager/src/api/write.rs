@@ -86,7 +86,13 @@ pub(super) fn request(
     if text.is_empty() {
         return Ok(new_request());
     }
-    let bad = || Invalid::new("request_id", text, "32 hexadecimal digits, drawn at random once for each intent");
+    let bad = || {
+        Invalid::new(
+            "request_id",
+            text,
+            "32 hexadecimal digits, chosen at random for each request and reused for its retries",
+        )
+    };
     if text.len() != 32 || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
         return Err(bad());
     }

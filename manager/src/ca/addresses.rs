@@ -31,11 +31,11 @@ pub(crate) fn check(
     // Hosts know each other by their keys. With a stolen one, a host would take the traffic of its owner.
     let taken = |key: &PublicKey| others.iter().any(|other| other.description.keys.values().any(|has| has == key));
     if let Some(key) = description.keys.values().find(|key| taken(key)) {
-        return Err(Invalid::new("keys", key, "keys that this host has drawn: another one has this key"));
+        return Err(Invalid::because("keys", key, "another host has this key already"));
     }
     for (field, address) in claims(description).collect::<BTreeSet<_>>() {
         if !is_of_a_host(address, from) {
-            let expected = "an address of this host that others reach";
+            let expected = "an address of this host that other hosts can reach";
             return Err(Invalid::new(field, address, expected));
         }
         if let Some(holder) = others.iter().find(|other| has(other, address)) {

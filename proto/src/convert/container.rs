@@ -132,7 +132,7 @@ impl TryFrom<pb::ContainerSpec> for ContainerSpec {
         }
         let tuning = Tuning::try_from(&c)?;
         if !c.has_entrypoint && !c.entrypoint.is_empty() {
-            return Err(Invalid::new("entrypoint", c.entrypoint.join(" "), "nothing, unless has_entrypoint is set"));
+            return Err(Invalid::new("entrypoint", c.entrypoint.join(" "), "no value unless has_entrypoint is set"));
         }
         for (key, value) in &c.env {
             if key.is_empty() || key.contains('=') {

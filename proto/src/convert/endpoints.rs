@@ -38,7 +38,7 @@ pub(super) fn endpoints(networks: Vec<Bytes>) -> Result<BTreeMap<NetworkId, Rows
         let upsert = map("endpoints", rows.endpoints, |e| endpoint(network, e)).inside(&field)?;
         let remove = gone("gone", rows.gone, |task| id("id", task, WorkloadId)).inside(&field)?;
         if all.insert(network, Rows { upsert, remove }).is_some() {
-            return Err(Invalid::new(field, network, "each network once"));
+            return Err(Invalid::because(field, network, "this network is given twice"));
         }
     }
     Ok(all)

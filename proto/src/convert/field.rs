@@ -74,7 +74,7 @@ impl<T> Inside for Result<T, Invalid> {
 }
 
 pub(super) fn required<T>(field: &str, value: Option<T>) -> Result<T, Invalid> {
-    value.ok_or_else(|| Invalid::new(field, "", "a value"))
+    value.ok_or_else(|| Invalid::because(field, "", "a value is required"))
 }
 
 /// Reads a required inner message.
@@ -160,7 +160,7 @@ pub(super) fn map<M, K: Ord + Debug, V>(
     for (i, entry) in entries.into_iter().enumerate() {
         let (key, value) = read(entry).inside(format!("{field}[{i}]"))?;
         if out.contains_key(&key) {
-            return Err(Invalid::new(format!("{field}[{i}]"), format!("{key:?}"), "each key once"));
+            return Err(Invalid::because(format!("{field}[{i}]"), format!("{key:?}"), "this key is given twice"));
         }
         out.insert(key, value);
     }

@@ -52,7 +52,7 @@ pub(super) fn mounts(files: Vec<pb::FileMount>) -> Result<Vec<FileMount>, Invali
     let found: Vec<FileMount> = files.into_iter().enumerate().map(read).collect::<Result<_, _>>()?;
     let mut targets = BTreeSet::new();
     match found.iter().find(|file| !targets.insert(file.target.as_str())) {
-        Some(twice) => Err(Invalid::new("files.target", &twice.target, "each target once")),
+        Some(twice) => Err(Invalid::because("files.target", &twice.target, "this target is given twice")),
         None => Ok(found),
     }
 }

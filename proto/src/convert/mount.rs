@@ -13,7 +13,7 @@ pub(super) fn mounts(mounts: Vec<pb::Mount>) -> Result<Vec<Mount>, Invalid> {
     let mut targets = BTreeSet::new();
     let found: Vec<Mount> = each("mounts", mounts, |field, m| Mount::try_from(m).inside(field))?;
     match found.iter().find(|m| !targets.insert(m.target.as_str())) {
-        Some(twice) => Err(Invalid::new("mounts.target", &twice.target, "each target once")),
+        Some(twice) => Err(Invalid::because("mounts.target", &twice.target, "this target is given twice")),
         None => Ok(found),
     }
 }

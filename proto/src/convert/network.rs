@@ -114,7 +114,7 @@ fn driver<E: From<Invalid>>(
     macvlan: Option<pb::MacvlanOptions>,
     node: impl Fn(&str) -> Result<NodeId, E>,
 ) -> Result<Driver, E> {
-    let odd = |field| Invalid::new(field, "", format!("nothing, because the driver is {driver}")).into();
+    let odd = |field| Invalid::because(field, "", format!("the driver {driver} does not have this setting")).into();
     match driver {
         "overlay" if bridge.is_some() => Err(odd("bridge")),
         "overlay" | "bridge" if macvlan.is_some() => Err(odd("macvlan")),
@@ -126,16 +126,15 @@ fn driver<E: From<Invalid>>(
             let options = bridge_options(options, id).inside("bridge")?;
             match options.link.as_ref().filter(|link| link.is_reserved()) {
                 Some(link) => {
-                    let expected =
-                        "another name: those that begin with shb, shp or shx are reserved for Shoal's own links";
-                    Err(Invalid::new(BRIDGE_NAME, link, expected).inside("bridge").into())
+                    let reason = "names that begin with shb, shp or shx are reserved for Shoal's own links";
+                    Err(Invalid::because(BRIDGE_NAME, link, reason).inside("bridge").into())
                 }
                 None => Ok(Driver::Bridge(options)),
             }
         }
         "macvlan" => {
             let options = macvlan.unwrap_or_default();
-            let expected = "the host's link to create it on, such as eth0 or eth0.50: -o parent=LINK, or \
+            let expected = "the host interface to create the network on, such as eth0 or eth0.50: -o parent=LINK, or \
                             -o parent@HOST=LINK for that host only";
             if options.parent.is_empty() && options.parents.is_empty() {
                 return Err(Invalid::new("parent", "", expected).into());

@@ -25,10 +25,20 @@ pub fn run_spec<E: From<Invalid>>(
     spec.container.check_names()?;
     spec.container.tuning.check_swap(&spec.resources)?;
     if spec.container.tuning.host.network {
-        return Err(Invalid::new("host_network", true, "false: a container asks for it with the stack host").into());
+        return Err(Invalid::because(
+            "host_network",
+            true,
+            "a standalone container selects the host's network with stack=host",
+        )
+        .into());
     }
     if let Some(sysctl) = spec.container.tuning.network_sysctl().filter(|_| spec.networking == Networking::Host) {
-        return Err(Invalid::new("sysctl", sysctl, "no settings of the network, which is the host's own").into());
+        return Err(Invalid::because(
+            "sysctl",
+            sysctl,
+            "the container uses the host's network, and cannot change its settings",
+        )
+        .into());
     }
     Ok(spec)
 }
@@ -59,15 +69,18 @@ pub(super) fn recorded<E: From<Invalid>>(
     match kind {
         Kind::Container | Kind::Sidecar => drop(spec.image.parse::<Reference>().inside("container")?),
         Kind::Pod if spec.image.is_empty() => {}
-        Kind::Pod => return Err(Invalid::new("image", spec.image, "nothing: a pod runs no program").into()),
+        Kind::Pod => {
+            return Err(Invalid::because("image", spec.image, "a pod runs no program, so it has no image").into());
+        }
     }
     if networking.shared().is_some() {
         refuse_own_stack(&r.ports, &spec)?;
     }
     let links = links(r.links)?;
     if let Some(link) = links.first().filter(|_| !matches!(networking, Networking::Own(_))) {
-        let expected = format!("no links on the network {}: its containers have no addresses of their own", r.stack);
-        return Err(Invalid::new("link", &link.container, &expected).into());
+        let reason =
+            format!("there are no links on the network {}: its containers have no addresses of their own", r.stack);
+        return Err(Invalid::because("link", &link.container, &reason).into());
     }
     let ports = r.ports.into_iter().enumerate();
     let resources: Resources = r.resources.unwrap_or_default().try_into().inside("resources")?;
@@ -99,7 +112,7 @@ pub(super) fn refuse_own_stack(ports: &[pb::PortSpec], spec: &ContainerSpec) -> 
     ];
     match set.into_iter().find_map(|(field, value)| Some((field, value?))) {
         Some((field, value)) => {
-            Err(Invalid::new(field, value, "it is that of the container or pod whose network is shared"))
+            Err(Invalid::because(field, value, "this setting comes from the container or pod whose network is shared"))
         }
         None => Ok(()),
     }
@@ -112,8 +125,8 @@ fn links(links: Vec<pb::ContainerLink>) -> Result<Vec<ContainerLink>, Invalid> {
         let link = ContainerLink { container: parsed("link", &l.container)?, alias: parsed("link", &l.alias)? };
         if let Some(other) = out.iter().find(|other| other.alias == link.alias) {
             let text = format!("{}:{}", link.container, link.alias);
-            let expected = format!("each alias once: {} leads to {} already", other.alias, other.container);
-            return Err(Invalid::new("link", text, &expected));
+            let reason = format!("the alias {} refers to {} already", other.alias, other.container);
+            return Err(Invalid::because("link", text, &reason));
         }
         out.push(link);
     }

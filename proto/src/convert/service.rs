@@ -101,7 +101,7 @@ fn sidecars(all: Vec<pb::Sidecar>) -> Result<Vec<Sidecar>, Invalid> {
     for (n, sidecar) in all.into_iter().enumerate() {
         let sidecar = Sidecar::try_from(sidecar).inside(format!("sidecars[{n}]"))?;
         if found.iter().any(|other| other.name == sidecar.name) {
-            return Err(Invalid::new("sidecar", &sidecar.name, "each name once"));
+            return Err(Invalid::because("sidecar", &sidecar.name, "this name is given twice"));
         }
         found.push(sidecar);
     }

@@ -128,7 +128,7 @@ fn data_survives_a_prune_moves_a_host_that_leaves_and_a_restore() -> anyhow::Res
         let elsewhere = on("m1", "service update --constraint-add node.role==worker db")?;
         ensure!(!elsewhere.status.success() && elsewhere.stderr.contains("has volume data of db.1"), "{elsewhere}");
         for (change, why) in
-            [("--constraint-add node.hostname==w9", "would stop"), ("--reserve-memory 9000g", "has in all")]
+            [("--constraint-add node.hostname==w9", "would stop"), ("--reserve-memory 9000g", "has that much")]
         {
             let nowhere = on("m1", &format!("service update {change} db"))?;
             ensure!(!nowhere.status.success() && nowhere.stderr.contains(why), "{nowhere}");

@@ -82,7 +82,7 @@ mod tests {
             assert!(version <= Version::LATEST);
         }
         for bad in ["", "1.0", "1.2.0", "v1.0.0"] {
-            assert!(bad.parse::<Version>().unwrap_err().expected.ends_with("1.0.0, 1.1.0"), "{bad}");
+            assert!(bad.parse::<Version>().unwrap_err().reason.ends_with("1.0.0, 1.1.0"), "{bad}");
         }
     }
 

@@ -26,11 +26,11 @@ impl Creation {
         };
         let settings = ["subnets", "ipv6_enabled", "routes", "internal", "network_dns_servers", "network_interface"];
         if let Some(key) = settings.into_iter().find(|key| podman.get(key).is_some_and(is_set)) {
-            return Err(podman.invalid(key, "nothing, because this is a setting of Shoal's network"));
+            return Err(podman.invalid(key, "no value, because this is a setting of Shoal's network"));
         }
         let ipam = podman.object("ipam_options")?;
         if ipam.text("driver")?.is_some_and(|driver| driver != "none") {
-            return Err(ipam.invalid("driver", "none or nothing, because Shoal's managers hand out the addresses"));
+            return Err(ipam.invalid("driver", "none or no value, because Shoal's managers hand out the addresses"));
         }
         let options = podman.object("options")?;
         if let Some(key) = options.keys().find(|key| !["network", "socket"].contains(key)) {

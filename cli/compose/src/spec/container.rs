@@ -105,7 +105,7 @@ fn tuning(service: &Service, report: &mut Report) -> Result<Tuning, Diagnostic> 
 fn is_hosts(namespace: &Option<Spanned<String>>, report: &mut Report) -> bool {
     let Some(namespace) = namespace else { return false };
     HostNamespaces::is_hosts(namespace).unwrap_or_else(|invalid| {
-        report.note(&namespace.at, format!("{} has no effect", namespace.value), invalid.expected);
+        report.note(&namespace.at, format!("{} has no effect", namespace.value), invalid.reason);
         false
     })
 }

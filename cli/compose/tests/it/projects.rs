@@ -171,7 +171,7 @@ fn names_in_a_stack_are_those_of_swarm() {
     assert_eq!(stack.services["app_db"].deploy.mode.value, Mode::Global);
 
     let wrong = project("services:\n  my.web: {image: nginx}").in_stack("app").unwrap_err();
-    assert!(wrong[0].to_string().starts_with("compose.yaml:2:3: name: \"app_my.web\" is not accepted"), "{}", wrong[0]);
+    assert!(wrong[0].to_string().starts_with("compose.yaml:2:3: name: \"app_my.web\" is invalid"), "{}", wrong[0]);
 }
 
 #[test]

@@ -62,7 +62,7 @@ pub struct UnlockKey {
 }
 
 fn views(text: &str) -> Result<Views, String> {
-    text.parse().map_err(|invalid: shoal_common::Invalid| invalid.expected)
+    text.parse().map_err(|invalid: shoal_common::Invalid| invalid.reason)
 }
 
 #[derive(Debug, Args)]

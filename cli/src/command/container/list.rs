@@ -81,7 +81,7 @@ const HEALTHS: [&str; 4] = ["starting", "healthy", "unhealthy", "none"];
 /// Rejects unknown filters. [`fits`] knows every filter that passes.
 fn check(filter: &KeyValue) -> Result<(), Failure> {
     let KeyValue { key, value } = filter;
-    let bad = |known: &str| Err(Failure::usage(format!("filter: \"{key}={value}\" is not accepted: {known}")));
+    let bad = |known: &str| Err(Failure::usage(format!("filter: \"{key}={value}\" is invalid: {known}")));
     match key.as_str() {
         "name" | "id" | "network" | "ancestor" | "label" | "node" => Ok(()),
         "status" if STATUSES.contains(&value.as_str()) => Ok(()),

@@ -101,7 +101,7 @@ impl Creation {
         }
         let of_image = image.entrypoint.iter().chain(&image.cmd).filter(|_| !container.has_entrypoint);
         if container.entrypoint.iter().chain(&container.args).chain(of_image).next().is_none() {
-            return Err(Invalid::new("Cmd", "", "no command specified, and the image has none"));
+            return Err(Invalid::because("Cmd", "", "no command specified, and the image has none"));
         }
         refuse_unset(&sent.unset_env, &image.env)?;
         for (n, mount) in container.mounts.iter_mut().filter(|mount| mount.anonymous).enumerate() {

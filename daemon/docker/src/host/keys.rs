@@ -33,8 +33,7 @@ impl Keys {
             (_, _) => None,
         };
         let keys = text.split(',').map(key).collect::<Option<_>>();
-        let keys =
-            keys.ok_or_else(|| Invalid::new("detach-keys", text, "expected keys such as ctrl-p,ctrl-q or a,b"))?;
+        let keys = keys.ok_or_else(|| Invalid::new("detach-keys", text, "keys such as ctrl-p,ctrl-q or a,b"))?;
         Ok(Self { keys, pressed: 0 })
     }
 

@@ -49,8 +49,8 @@ pub(super) fn share(
     // A volume that only the image declares cannot be shared. Refuse it, or a backup of that path would be empty.
     match image.volumes.iter().find(|path| !is_mounted(own, path)) {
         Some(path) => {
-            let expected = format!("its volume at {path} is declared only by its image, and cannot be shared");
-            Err(Invalid::new("HostConfig.VolumesFrom", other.name, expected))
+            let reason = format!("its volume at {path} is declared only by its image, and cannot be shared");
+            Err(Invalid::because("HostConfig.VolumesFrom", other.name, reason))
         }
         None => Ok(()),
     }

@@ -68,5 +68,5 @@ fn known(driver: &str) -> String {
         "macvlan" => "mtu, parent, parent@HOST or macvlan_mode",
         _ => "mtu or encrypted",
     };
-    format!("not an option of {driver} networks: expected {known}")
+    format!("an option of {driver} networks: {known}")
 }

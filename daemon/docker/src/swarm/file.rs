@@ -40,10 +40,14 @@ pub fn parse_update(
     let (sent, shown) = (parse_create(kind, body)?, inspected(present));
     check_version(version, shown.version.index)?;
     if !sent.name.is_empty() && sent.name != present.name {
-        return Err(Invalid::new("Name", sent.name, format!("{}: a {kind} keeps its name", present.name)).into());
+        return Err(
+            Invalid::new("Name", sent.name, format!("{}, because a {kind} keeps its name", present.name)).into()
+        );
     }
     if sent.template != shown.spec.templating.is_some() {
-        return Err(Invalid::new("Templating", sent.template, format!("what the {kind} was created with")).into());
+        return Err(
+            Invalid::new("Templating", sent.template, format!("the value that the {kind} was created with")).into()
+        );
     }
     Ok(pb::UpdateFileRequest {
         kind: sent.kind,

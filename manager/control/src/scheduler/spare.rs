@@ -25,8 +25,8 @@ pub fn check_spare_place(state: &State, spec: &ServiceSpec) -> Result<(), Invali
     for (field, policy) in [("update-order", &spec.update), ("rollback-order", &spec.rollback)] {
         if policy.order == UpdateOrder::StartFirst {
             let expected = format!(
-                "stop-first, or fewer replicas: {nodes} hosts with at most {most} tasks each have no place for a new task \
-                 beside the {replicas} old ones"
+                "stop-first, or fewer replicas: {nodes} hosts with at most {most} tasks each have no capacity for a new \
+             task beside the {replicas} old ones"
             );
             return Err(Invalid::new(field, policy.order, expected));
         }

@@ -382,5 +382,5 @@ fn start_first_is_refused_where_no_place_is_left() {
         assert_eq!(refused(replicas, most, order), None);
     }
     let why = refused(3, 1, start).unwrap();
-    assert!(why.contains("3 hosts with at most 1 tasks each have no place for a new task"), "{why}");
+    assert!(why.contains("3 hosts with at most 1 tasks each have no capacity for a new task"), "{why}");
 }

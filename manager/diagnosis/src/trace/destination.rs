@@ -24,8 +24,9 @@ pub enum Target {
 impl FromStr for Destination {
     type Err = Invalid;
     fn from_str(text: &str) -> Result<Self, Invalid> {
-        parse(text)
-            .ok_or_else(|| Invalid::new("to", text, "a name, an address or node:NAME, then :PORT and /udp if you like"))
+        parse(text).ok_or_else(|| {
+            Invalid::new("to", text, "a name, an address or node:NAME, optionally followed by :PORT and /udp")
+        })
     }
 }
 

@@ -100,9 +100,12 @@ impl End {
             None if tasks.is_empty() && containers.is_empty() && service.is_none() => {
                 Err(Rejection::NotFound { kind: "service, task or container".into(), name: name.to_owned() })
             }
-            None => {
-                Err(Invalid::new("from", name, "something that runs: packets leave from its network namespace").into())
-            }
+            None => Err(Invalid::new(
+                "from",
+                name,
+                "a running container or task, because packets leave from its network namespace",
+            )
+            .into()),
         }
     }
 

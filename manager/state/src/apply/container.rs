@@ -29,20 +29,20 @@ impl State {
         if let Networking::Own(attachments) = &mut spec.networking
             && attachments.is_empty()
         {
-            let default = self
-                .default_bridge(node)
-                .ok_or_else(|| Invalid::new("network", "", "the name of a network: this host has no default bridge"))?;
+            let default = self.default_bridge(node).ok_or_else(|| {
+                Invalid::new("network", "", "the name of a network, because this host has no default bridge")
+            })?;
             attachments.push(Attachment::to(default));
         }
         if let Networking::Of(other) = spec.networking {
             spec.networking = self.shared_stack(node, other)?;
         }
         if spec.kind == Kind::Sidecar {
-            return Err(Invalid::new("kind", spec.kind, "container or pod: sidecars belong to services").into());
+            return Err(Invalid::because("kind", spec.kind, "only a service can have sidecars").into());
         }
         if spec.kind == Kind::Pod && !spec.networking.is_own() {
-            let expected = "a pod needs networks of its own, or none, for its containers to share";
-            return Err(Invalid::new("network", &spec.name, expected).into());
+            let reason = "a pod needs networks of its own, or the network none, for its containers to share";
+            return Err(Invalid::because("network", &spec.name, reason).into());
         }
         let has_stack = matches!(spec.networking, Networking::Own(_));
         if let Some(port) = spec.ports.first().filter(|_| !has_stack) {
@@ -56,9 +56,8 @@ impl State {
         if let Some((name, at)) = spec.container.extra_hosts.iter().find(is_gateway)
             && self.default_bridge(node).is_none()
         {
-            let expected =
-                format!("an address for {name}: this host has no default bridge, whose address that would be");
-            return Err(Invalid::new("add-host", at, expected).into());
+            let reason = format!("it means the default bridge, and this host has none; give {name} an IP address");
+            return Err(Invalid::because("add-host", at, reason).into());
         }
         let status = RunStatus {
             phase: Phase::Created,

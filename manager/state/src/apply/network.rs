@@ -33,8 +33,8 @@ impl State {
             Driver::Overlay | Driver::Macvlan(_) => false,
         };
         if PREDEFINED.contains(&spec.name.as_str()) && !predefined {
-            let expected = "another name: every host has networks called bridge, host and none";
-            return Err(Invalid::new("name", &spec.name, expected).into());
+            let reason = "this name is reserved: every host has networks called bridge, host and none";
+            return Err(Invalid::because("name", &spec.name, reason).into());
         }
         // Two networks may have the same name only if they are local to different hosts.
         let holder = match node {
@@ -73,7 +73,7 @@ impl State {
                 Ok(spec.encrypted.or(by_default.then_some(true)))
             }
             Driver::Bridge(_) | Driver::Macvlan(_) if spec.is_encrypted() => {
-                Err(Invalid::new("encrypted", true, "an option of overlay networks only"))
+                Err(Invalid::because("encrypted", true, "only overlay networks have this option"))
             }
             Driver::Bridge(_) | Driver::Macvlan(_) => Ok(None),
         }
@@ -142,8 +142,8 @@ impl State {
         };
         match (self.networks.local_to(new.node).find(clash), &new.link) {
             (Some(holder), Some(link)) => {
-                let expected = format!("another link: that is the bridge of network {}", holder.name());
-                Err(Invalid::new("com.docker.network.bridge.name", link, expected).into())
+                let reason = format!("this link is the bridge of network {}", holder.name());
+                Err(Invalid::because("com.docker.network.bridge.name", link, reason).into())
             }
             (Some(_) | None, _) => Ok(()),
         }

@@ -136,8 +136,8 @@ impl State {
         if spec.networks.is_empty() || spec.networks.iter().any(|a| has_way_out(a.network)) {
             return Ok(());
         }
-        let expected = "no published port: every network of the service is --internal";
-        Err(Invalid::new("publish", publish.target, expected).into())
+        let reason = "the service cannot publish a port, because all of its networks are --internal";
+        Err(Invalid::because("publish", publish.target, reason).into())
     }
 
     fn taken_on(&self, node: NodeId, except: impl Fn(&Container) -> bool) -> Taken {
@@ -209,7 +209,7 @@ fn ports_of_service(service: &Service) -> impl Iterator<Item = (PublishedPort, S
 /// The refusal of a port that `who` wants and `holder` has.
 fn clash(port: String, holder: &str, who: &str) -> Rejection {
     if holder == who {
-        return Invalid::new("publish", port, "each port of the host once: this one is given twice").into();
+        return Invalid::because("publish", port, "this host port is given twice").into();
     }
     Rejection::PortTaken { port, holder: holder.to_owned() }
 }

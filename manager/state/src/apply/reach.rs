@@ -19,7 +19,7 @@ impl State {
     pub(super) fn set_policy(&mut self, entry: Entry, id: NetworkId, mode: PolicyMode) -> Outcome {
         let network = self.network(id)?;
         if network.spec.driver != Driver::Overlay {
-            let expected = format!("an overlay, because a {} has no policy", network.spec.driver);
+            let expected = format!("an overlay, because a {} network has no policy", network.spec.driver);
             return Err(Invalid::new("network", network.name(), expected).into());
         }
         let before = self.policies.get(&id).map(|policy| Policy::clone(policy)).unwrap_or_default();
@@ -50,7 +50,7 @@ impl State {
     }
 
     pub(super) fn create_address(&mut self, entry: Entry, address: IpAddr, spec: &FloatingSpec) -> Outcome {
-        let refuse = |expected: String| Err(Invalid::new("address", address, expected).into());
+        let refuse = |reason: String| Err(Invalid::because("address", address, reason).into());
         if self.floating.contains_key(&address) {
             return refuse("it is a floating address already".to_owned());
         }
@@ -63,7 +63,7 @@ impl State {
             return refuse(format!("it belongs to {}", node.description.hostname));
         }
         if !present().any(|node| node.is_on_link_of(address)) {
-            return refuse("choose an address for a machine in one of the hosts' subnets".to_owned());
+            return refuse("it is not a usable address in any host's subnet".to_owned());
         }
         if let Some((network, _)) = self.networks.overlapping(address.into(), None)
             && network.subnets().any(|subnet| subnet.ip_range.unwrap_or(subnet.net).contains(&address))

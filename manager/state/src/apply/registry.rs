@@ -20,8 +20,10 @@ impl State {
         settings.check()?;
         self.registries.insert(name.clone(), Arc::new(settings.clone()));
         if self.registries.len() > MAX_REGISTRIES {
-            let expected = format!("settings for at most {MAX_REGISTRIES} registries; remove one with 'registry rm'");
-            return Err(Invalid::new("registry", name, expected).into());
+            let reason = format!(
+                "a cluster has settings for at most {MAX_REGISTRIES} registries; remove one with 'registry rm'"
+            );
+            return Err(Invalid::because("registry", name, reason).into());
         }
         Ok(Reply::Done)
     }

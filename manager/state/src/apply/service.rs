@@ -60,19 +60,18 @@ impl State {
             return Err(Rejection::VersionConflict { service: old.name, given: version, current: service.version });
         }
         if old.name != spec.name {
-            return Err(Invalid::new("name", &spec.name, format!("{}: a service keeps its name", old.name)).into());
+            return Err(
+                Invalid::new("name", &spec.name, format!("{}, because a service keeps its name", old.name)).into()
+            );
         }
         if std::mem::discriminant(&old.mode) != std::mem::discriminant(&spec.mode) {
-            return Err(Invalid::new(
-                "mode",
-                format!("{:?}", spec.mode),
-                "the mode it was created with: replicated and global have other slots",
-            )
-            .into());
+            return Err(
+                Invalid::new("mode", format!("{:?}", spec.mode), "the mode that the service was created with").into()
+            );
         }
         if old.job.is_some() != spec.job.is_some() {
             let given = if spec.job.is_some() { "a job" } else { "no job" };
-            return Err(Invalid::new("mode", given, "the mode it was created with").into());
+            return Err(Invalid::new("mode", given, "the mode that the service was created with").into());
         }
         let spec = self.with_versions(spec)?;
         let spec = &*spec;

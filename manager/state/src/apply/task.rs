@@ -227,7 +227,6 @@ impl State {
             }
             Err(why) => {
                 task.networks.retain(|network| Some(network) != default.as_ref());
-                // This text is replicated state: if two versions word a rejection differently, their managers diverge.
                 task.status.message = why.to_string();
             }
         }

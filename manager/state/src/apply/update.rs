@@ -1,14 +1,17 @@
 //! Updates of services: when one begins, and the steps that it takes by itself.
 
 use shoal_common::{
-    Level, LogIndex, ServiceId, TaskId, Timestamp,
+    Invalid, Level, LogIndex, ServiceId, TaskId, Timestamp,
     service::{ServiceSpec, UpdateState},
     task::{DesiredState, TaskState},
 };
 use std::sync::Arc;
 
 use super::Entry;
-use crate::state::{Service, State, Task, UpdateStatus};
+use crate::{
+    reply::Rejection,
+    state::{Service, State, Task, UpdateStatus},
+};
 
 impl State {
     /// The version of tasks that still run and were created from an equal spec. So a rollback keeps them. `None` if there
@@ -115,7 +118,7 @@ impl State {
         let ServiceSpec { labels, mode, forced, .. } = service.spec.clone();
         let spec = ServiceSpec { labels, mode, forced, ..earlier.spec.clone() };
         let version = service.version;
-        self.update_service(entry, id, version, &spec, true).map_err(|refused| refused.to_string())?;
+        self.update_service(entry, id, version, &spec, true).map_err(|refused| stored_wording(&refused))?;
         let keeps_failures = self.level >= Level::KNOWS_FAILURES;
         let replaced = self.services.get_mut(&id).and_then(|service| service.earlier.first_mut());
         if let Some(replaced) = replaced.filter(|replaced| keeps_failures && replaced.version == version) {
@@ -146,5 +149,42 @@ impl State {
         *update = UpdateStatus { state, since, message, ..update.clone() };
         self.forget_pulls(id);
         true
+    }
+}
+
+/// The words in which the refusal of an automatic rollback is stored. They are part of the digest, so managers of
+/// different releases would take each other for diverged if they wrote different ones.
+fn stored_wording(refused: &Rejection) -> String {
+    let Rejection::Invalid(Invalid { field, value, reason }) = refused else { return refused.to_string() };
+    format!("{field}: {value:?} is not accepted: {}", reason.trim_start_matches("expected "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// These can refuse a spec that was accepted once. To reword one, keep its present text in `stored_wording`.
+    #[test]
+    fn the_wording_of_a_refused_rollback_never_changes() {
+        let text = str::to_owned;
+        let (network, subnet, holders) = ("blue".parse().unwrap(), text("10.0.1.0/29"), text("service web 5"));
+        for (refused, stored) in [
+            (Rejection::NotFound { kind: text("network"), name: text("net-7") }, "there is no network net-7"),
+            (
+                Rejection::PortTaken { port: text("80/tcp"), holder: text("service web") },
+                "port 80/tcp of the host is in use by service web",
+            ),
+            (
+                Rejection::IngressExhausted,
+                "no port from 30000 to 32767 is free on all hosts; name one with published=PORT",
+            ),
+            (
+                Rejection::AddressesExhausted { network, subnet, total: 5, holders },
+                "network blue has no free address: all 5 of 10.0.1.0/29 are in use (service web 5); remove tasks or \
+                 create a larger network",
+            ),
+        ] {
+            assert_eq!(stored_wording(&refused), stored);
+        }
     }
 }

@@ -49,7 +49,7 @@ impl State {
 
     fn create_user(&mut self, entry: Entry, name: &Name, grants: &BTreeSet<Grant>) -> Result<(), Rejection> {
         if RESERVED.contains(&name.as_str()) {
-            return Err(Invalid::new("name", name, format!("another name than {}", RESERVED.join(", "))).into());
+            return Err(Invalid::new("name", name, format!("a name other than {}", RESERVED.join(", "))).into());
         }
         if let Some(holder) = self.find_user(name.as_str()) {
             let holder = holder.id.to_string();

@@ -144,8 +144,8 @@ impl State {
             [("ip", wanted4.map(IpAddr::V4), has(false)), ("ip6", wanted6.map(IpAddr::V6), has(true))]
         {
             if let Some(wanted) = wanted.filter(|_| !there) {
-                let expected = format!("none: network {} has no subnet of that family", network.spec.name);
-                return Err(Invalid::new(field, wanted, expected).into());
+                let reason = format!("network {} has no subnet of that address family", network.spec.name);
+                return Err(Invalid::because(field, wanted, reason).into());
             }
         }
         let (mut v4, mut v6) = (None, None);
@@ -237,7 +237,7 @@ impl State {
                 return Err(Rejection::LocalNetwork { network: network.name().clone(), driver });
             }
             if seen.iter().any(|other| other.id == network.id) {
-                return Err(Invalid::new("network", network.name(), "each network once").into());
+                return Err(Invalid::because("network", network.name(), "this network is given twice").into());
             }
             for other in &seen {
                 self.refuse_overlapping(other.id, network.id)?;

@@ -95,7 +95,7 @@ impl Pool {
 
     /// Describes the addresses that users can request, for messages.
     pub fn has(&self) -> String {
-        format!("inside of {}, and neither its base nor broadcast address, its gateway or reserved", self.subnet.net)
+        format!("inside {} that is not its base, broadcast or gateway address, and not reserved", self.subnet.net)
     }
 
     /// Frees an address, which then rests. Returns false, and changes nothing, if it was not in use.

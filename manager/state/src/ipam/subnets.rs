@@ -42,7 +42,9 @@ impl State {
             }
             let pool = Pool::new(subnet);
             if pool.total() == 0 {
-                return Err(Invalid::new("ip-range", pool.subnet().net, "a range with an address to hand out").into());
+                return Err(
+                    Invalid::new("ip-range", pool.subnet().net, "a range with at least one usable address").into()
+                );
             }
             *family = Some(pool);
         }

@@ -223,7 +223,7 @@ fn a_service_is_checked_before_it_is_made() {
     nameless.container.image.clear();
     let cases = [
         (service("web", 1, &[]), "name web is taken by svc-5"),
-        (service("b", 1, &[blue, blue]), "each network once"),
+        (service("b", 1, &[blue, blue]), "this network is given twice"),
         (service("b", 1, &[shoal_common::NetworkId(99)]), "there is no network net-99"),
         (service("b", 50_001, &[]), "replicas"),
         (nameless, "image"),

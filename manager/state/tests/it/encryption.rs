@@ -74,5 +74,5 @@ fn the_cluster_may_encrypt_every_overlay_that_does_not_say_otherwise() {
     }
     let spec = NetworkSpec { driver: bridge, ..sealed("e") };
     let refused = w.apply(Command::CreateNetwork { spec }).unwrap_err().to_string();
-    assert!(refused.contains("overlay networks only"), "{refused}");
+    assert!(refused.contains("only overlay networks"), "{refused}");
 }

@@ -3,9 +3,9 @@
 use shoal_common::{
     LogIndex, ServiceId,
     file::{Content, FileKind, FileMount, FileName, OnChange},
-    service::ServiceSpec,
+    service::{ServiceSpec, UpdateState},
 };
-use shoal_state::{Command, Outcome, Rejection, Reply};
+use shoal_state::{Command, Outcome, Rejection, Reply, TaskChange};
 
 use crate::world::{World, service as of};
 
@@ -105,6 +105,25 @@ fn a_rollback_finds_the_old_content_and_what_nobody_can_need_is_forgotten() {
     assert_eq!(versions(&w), [3]);
     w.apply(Command::RemoveFiles { kind: KIND, names: vec![name()] }).unwrap();
     assert!(w.state.files.is_empty());
+}
+
+#[test]
+fn a_refused_rollback_is_stored_in_the_words_of_earlier_releases() {
+    let mut w = World::with_files();
+    create(&mut w, "one").unwrap();
+    update(&mut w, "two").unwrap();
+    let db = create_service(&mut w, with_secret("db"));
+    let version = w.state.services[&db].version;
+    w.apply(Command::UpdateService { service: db, version, spec: Box::new(service("db")), rollback: false }).unwrap();
+    w.apply(Command::RemoveFiles { kind: KIND, names: vec![name()] }).unwrap();
+    create(&mut w, "again").unwrap();
+    let (version, to) = (w.state.services[&db].version, UpdateState::RollbackStarted);
+    w.orchestrate(vec![TaskChange::StepUpdate { service: db, version, to, why: "db.1 failed".into() }]);
+    assert_eq!(
+        w.state.services[&db].update.as_ref().unwrap().message,
+        "db.1 failed; it cannot be rolled back: version: \"2\" is not accepted: a version of secret db.password that the \
+         managers still have"
+    );
 }
 
 #[test]

@@ -69,10 +69,16 @@ fn a_link_sets_variables_of_the_image_and_bad_links_are_refused() -> anyhow::Res
             ensure!(!env.contains(foreign), "{foreign} is in {env}");
         }
         for (args, why) in [
-            (["--network", "host", "--link", "mydb"], "link: \"mydb\" is not accepted: no links on the network host"),
-            (["--network", "none", "--link", "mydb"], "link: \"mydb\" is not accepted: no links on the network none"),
-            (["--link", "mydb:a", "--link", "myweb:a"], "each alias once: a leads to mydb already"),
-            (["--link", "mydb:", "--name", "x"], "link: \"\" is not accepted"),
+            (
+                ["--network", "host", "--link", "mydb"],
+                "link: \"mydb\" is invalid: there are no links on the network host",
+            ),
+            (
+                ["--network", "none", "--link", "mydb"],
+                "link: \"mydb\" is invalid: there are no links on the network none",
+            ),
+            (["--link", "mydb:a", "--link", "myweb:a"], "the alias a refers to mydb already"),
+            (["--link", "mydb:", "--name", "x"], "link: \"\" is invalid"),
         ] {
             let refused = lab.shoal("m1", [&["create"][..], &args, &["page"]].concat())?;
             ensure!(!refused.status.success() && refused.stderr.contains(why), "{refused}");
@@ -107,7 +113,7 @@ fn a_link_on_a_network_is_an_alias_for_one_container_only() -> anyhow::Result<()
         unknown(lab, "m1", "web", "db", &address)?;
         let line = ["network", "connect", "--link", "mydb:a", "--link", "other:a", "net1", "web"];
         let twice = lab.shoal("m1", line)?;
-        ensure!(!twice.status.success() && twice.stderr.contains("each alias once"), "{twice}");
+        ensure!(!twice.status.success() && twice.stderr.contains("refers to"), "{twice}");
         Ok(())
     })
 }

@@ -91,7 +91,7 @@ pub(super) fn reference(query: &Query, key: &str) -> Result<String, Invalid> {
     let untagged = name.split('@').next().unwrap_or(name);
     let untagged = untagged.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(untagged, |(rest, _)| rest);
     match (name, tag) {
-        ("", _) => Err(Invalid::new(key, "", "a name: every image of Shoal has one")),
+        ("", _) => Err(Invalid::new(key, "", "a name, because every image in Shoal has one")),
         (_, "") => Ok(name.to_owned()),
         (_, digest) if digest.contains(':') => Ok(format!("{untagged}@{digest}")),
         (_, _) => Ok(format!("{untagged}:{tag}")),

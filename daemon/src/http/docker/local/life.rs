@@ -129,7 +129,7 @@ fn grace(query: &Query) -> Result<Option<Duration>, Invalid> {
 /// Fails if the request sets a parameter that Shoal does not support.
 pub(super) fn refuse(query: &Query, name: &str) -> Result<(), Invalid> {
     match query.is_set(name) {
-        true => Err(Invalid::new(name, query.text(name), "Shoal does not support this parameter: leave it out")),
+        true => Err(Invalid::because(name, query.text(name), "Shoal does not support this parameter: leave it out")),
         false => Ok(()),
     }
 }
