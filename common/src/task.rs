@@ -174,8 +174,8 @@ impl fmt::Display for Slot {
 pub fn default_hostname(task_name: &str) -> String {
     let (service, slot) = task_name.split_once('.').unwrap_or((task_name, ""));
     let slot = if slot.is_empty() { String::new() } else { format!("-{}", slot.replace('.', "-")) };
-    let room = Name::MAX_BYTES.saturating_sub(slot.len());
-    let service = service.get(..room).map_or(service, |cut| cut.trim_end_matches(['-', '_']));
+    let free_bytes = Name::MAX_BYTES.saturating_sub(slot.len());
+    let service = service.get(..free_bytes).map_or(service, |cut| cut.trim_end_matches(['-', '_']));
     format!("{service}{slot}")
 }
 

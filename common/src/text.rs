@@ -6,8 +6,8 @@ pub fn cut(text: String, bytes: usize) -> String {
         return text;
     }
     let mark = format!(" … (cut: {} bytes in all)", text.len());
-    let room = bytes.saturating_sub(mark.len());
-    let end = (0..=room).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
+    let free_bytes = bytes.saturating_sub(mark.len());
+    let end = (0..=free_bytes).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
     format!("{}{mark}", &text[..end])
 }
 

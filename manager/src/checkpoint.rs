@@ -14,14 +14,14 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub async fn run(manager: Manager) -> String {
     let mut states = Paced::new(manager.consensus.state(), PAUSE);
     let mut own: Option<Checkpoint> = None;
-    let mut told = Verdict::Open;
+    let mut reported = Verdict::Open;
     loop {
         let state = states.borrow_and_update().clone();
         if let Some((index, then)) = state.boundary()
             && own.as_ref().is_none_or(|own| own.index < index)
         {
             own = take(&manager, index, then).await.or(own);
-            told = Verdict::Open;
+            reported = Verdict::Open;
         }
         if let Some(own) = &own {
             let verdict = state.verdict(own);
@@ -36,7 +36,7 @@ pub async fn run(manager: Manager) -> String {
                          To recover: 'shoal node demote {node}' on another manager, then 'shoal node promote {node}'"
                     );
                 }
-                Verdict::Split if told == verdict => {}
+                Verdict::Split if reported == verdict => {}
                 Verdict::Split => tracing::error!(
                     index = %own.index,
                     digest = own.digest,
@@ -44,7 +44,7 @@ pub async fn run(manager: Manager) -> String {
                      report this"
                 ),
             }
-            told = verdict;
+            reported = verdict;
         }
         if states.changed().await.is_err() {
             // The member has ended.

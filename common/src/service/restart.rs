@@ -22,7 +22,7 @@ impl RestartPolicy {
     pub const MAX_ATTEMPTS: u32 = 100;
 
     /// Refuses a limit that could never be reached. A service that keeps failing would be restarted for ever.
-    pub fn holds(&self) -> Result<(), Invalid> {
+    pub fn check(&self) -> Result<(), Invalid> {
         if self.max_attempts > Self::MAX_ATTEMPTS {
             let expected = format!("1 to {}, or 0 for no limit", Self::MAX_ATTEMPTS);
             return Err(Invalid::new("max_attempts", self.max_attempts, expected));

@@ -76,7 +76,7 @@ impl Loads {
 
 /// A task and its node.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Seen<'a> {
+pub(crate) struct TaskView<'a> {
     pub(crate) task: &'a Task,
     /// `None` while it is pending, and when its node was removed from the cluster.
     pub(crate) node: Option<&'a Node>,
@@ -84,7 +84,7 @@ pub(crate) struct Seen<'a> {
     pub(crate) lost: bool,
 }
 
-impl<'a> Seen<'a> {
+impl<'a> TaskView<'a> {
     pub(crate) fn of(state: &'a State, task: &'a Task) -> Self {
         let node = task.node.and_then(|id| state.nodes.get(&id));
         let gone = task.node.is_some() && node.is_none_or(|node| node.liveness == Liveness::Down);
@@ -121,8 +121,8 @@ pub(crate) struct Board<'a> {
     given: BTreeMap<NodeId, Vec<Given>>,
     /// See [`Board::suppose_ended`].
     ended: BTreeSet<TaskId>,
-    /// See [`Board::take_room_changed`].
-    room_changed: bool,
+    /// See [`Board::take_capacity_changed`].
+    capacity_changed: bool,
 }
 
 impl<'a> Board<'a> {
@@ -133,7 +133,7 @@ impl<'a> Board<'a> {
             ports: BTreeMap::new(),
             given: BTreeMap::new(),
             ended: BTreeSet::new(),
-            room_changed: false,
+            capacity_changed: false,
         }
     }
 
@@ -171,18 +171,18 @@ impl<'a> Board<'a> {
         let ports: Vec<PublishedPort> = ports(spec).collect();
         let of = self.state.nodes.get(&node).filter(|_| !spec.generic.is_empty());
         if let Some(Ok(given)) = of.map(|node| self.choose(node, &spec.generic)) {
-            self.room_changed = true;
+            self.capacity_changed = true;
             self.given.entry(node).or_default().push(given);
         }
         if reserved != Amount::default() || !ports.is_empty() {
-            self.room_changed = true;
+            self.capacity_changed = true;
             self.ports.entry(node).or_default().extend(ports);
         }
     }
 
     /// A task that this decision ends no longer counts for spreading.
-    pub(crate) fn leave(&mut self, seen: &Seen<'_>) {
-        if let Some(node) = seen.node {
+    pub(crate) fn leave(&mut self, view: &TaskView<'_>) {
+        if let Some(node) = view.node {
             self.loads.remove(node.id, Load { live: 1, reserved: Amount::default() });
         }
     }
@@ -194,8 +194,8 @@ impl<'a> Board<'a> {
     }
 
     /// Whether any node has got less room since the last call.
-    pub(crate) fn take_room_changed(&mut self) -> bool {
-        std::mem::take(&mut self.room_changed)
+    pub(crate) fn take_capacity_changed(&mut self) -> bool {
+        std::mem::take(&mut self.capacity_changed)
     }
 }
 

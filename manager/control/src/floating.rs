@@ -49,10 +49,10 @@ fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
     for (_, other) in state.floating.iter().filter(|(other, _)| **other != address) {
         other.hosts.first().into_iter().for_each(|node| *load.entry(*node).or_default() += 1);
     }
-    let place = |node: &Node| floating.hosts.iter().position(|id| *id == node.id);
-    let has_it = |node: &Node| place(node).is_some() && node.description.floating.contains(&address);
+    let position = |node: &Node| floating.hosts.iter().position(|id| *id == node.id);
+    let has_it = |node: &Node| position(node).is_some() && node.description.floating.contains(&address);
     let is_up = |node: &Node| node.liveness == Liveness::Ready;
-    let has_task = |node: &Node| tasks.get(&node.id).is_some_and(|serves| *serves || place(node).is_some());
+    let has_task = |node: &Node| tasks.get(&node.id).is_some_and(|serves| *serves || position(node).is_some());
 
     let all = suitable(state, address, floating);
     // If a host were named again before it has let go, it might miss that it was not named, and keep the address.
@@ -67,7 +67,7 @@ fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
         all.retain(|node| is_up(node));
     }
     all.sort_by_key(|node| {
-        (!has_it(node), !has_task(node), place(node).unwrap_or(usize::MAX), load.get(&node.id).copied(), node.id)
+        (!has_it(node), !has_task(node), position(node).unwrap_or(usize::MAX), load.get(&node.id).copied(), node.id)
     });
     all.into_iter().take(2).map(|node| node.id).collect()
 }

@@ -17,13 +17,13 @@ extern crate self as shoal_control;
 mod board;
 mod draft;
 pub mod floating;
+mod history;
 pub mod keys;
 #[cfg(test)]
 #[path = "../tests/decide/lab.rs"]
 mod lab;
 pub mod liveness;
 mod orchestrator;
-mod place;
 mod reaper;
 mod scheduler;
 mod slots;
@@ -37,7 +37,7 @@ pub use keys::Keys;
 pub use liveness::Liveness;
 pub use orchestrator::{job::run_is_over, order::waits_for, update::pull::pulling};
 pub use reaper::HISTORY_PER_SLOT;
-pub use scheduler::{check_spare_place, sharing, uneven};
+pub use scheduler::{check_spare_capacity, sharing, uneven};
 pub use slots::{completed_slots, wanted_slots};
 pub use survey::Survey;
 

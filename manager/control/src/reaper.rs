@@ -3,7 +3,7 @@
 use shoal_common::service::RestartPolicy;
 use shoal_state::{Service, TaskChange};
 
-use crate::{board::Seen, draft::Draft, orchestrator::restart::counts, place::Place};
+use crate::{board::TaskView, draft::Draft, history::SlotHistory, orchestrator::restart::counts};
 
 /// Ended tasks kept per slot, the newest ones.
 pub const HISTORY_PER_SLOT: usize = 5;
@@ -14,12 +14,12 @@ const RUNS_PER_SLOT: usize = 10;
 pub(crate) fn clear<'s, 'a: 's>(
     service: &Service,
     limit: Option<u32>,
-    kept: impl Iterator<Item = &'s Place<'s, 'a>>,
-    surplus: impl Iterator<Item = &'s Place<'s, 'a>>,
+    kept: impl Iterator<Item = &'s SlotHistory<'s, 'a>>,
+    surplus: impl Iterator<Item = &'s SlotHistory<'s, 'a>>,
     draft: &mut Draft,
 ) {
-    for place in surplus {
-        forget_ended(place.history(), draft);
+    for history in surplus {
+        forget_ended(history.tasks(), draft);
     }
     let max_attempts = service.spec.restart.max_attempts;
     // One more than the restarts, because the first attempt is no restart.
@@ -27,13 +27,13 @@ pub(crate) fn clear<'s, 'a: 's>(
         if max_attempts == 0 || max_attempts > RestartPolicy::MAX_ATTEMPTS { 0 } else { max_attempts as usize + 1 };
     let usual = if service.spec.job.is_some() { RUNS_PER_SLOT } else { HISTORY_PER_SLOT };
     // The last task says whether its slot starts another one.
-    let history = limit.map_or(usual, |limit| limit.max(1) as usize);
-    for place in kept.filter(|place| place.history().len() > history) {
+    let limit_per_slot = limit.map_or(usual, |limit| limit.max(1) as usize);
+    for history in kept.filter(|history| history.tasks().len() > limit_per_slot) {
         let (mut ended, mut counted) = (0, 0);
-        for seen in place.history().iter().rev().filter(|seen| seen.task.status.state.is_terminal()) {
-            let an_attempt = counts(service, seen);
-            if ended >= history && !(an_attempt && counted < attempts) {
-                draft.forget(TaskChange::Forget { task: seen.task.id });
+        for view in history.tasks().iter().rev().filter(|view| view.task.status.state.is_terminal()) {
+            let an_attempt = counts(service, view);
+            if ended >= limit_per_slot && !(an_attempt && counted < attempts) {
+                draft.forget(TaskChange::Forget { task: view.task.id });
             }
             ended += 1;
             counted += usize::from(an_attempt);
@@ -42,15 +42,15 @@ pub(crate) fn clear<'s, 'a: 's>(
 }
 
 /// Tasks of a removed service: ends the live ones and forgets the ended ones.
-pub(crate) fn clear_removed_service(tasks: &[Seen<'_>], draft: &mut Draft) {
-    for seen in tasks.iter().filter(|seen| seen.is_live()) {
-        draft.push(TaskChange::Shutdown { task: seen.task.id, why: "its service was removed".to_owned() });
+pub(crate) fn clear_removed_service(tasks: &[TaskView<'_>], draft: &mut Draft) {
+    for view in tasks.iter().filter(|view| view.is_live()) {
+        draft.push(TaskChange::Shutdown { task: view.task.id, why: "its service was removed".to_owned() });
     }
     forget_ended(tasks, draft);
 }
 
-fn forget_ended(tasks: &[Seen<'_>], draft: &mut Draft) {
-    for seen in tasks.iter().filter(|seen| seen.task.status.state.is_terminal()) {
-        draft.forget(TaskChange::Forget { task: seen.task.id });
+fn forget_ended(tasks: &[TaskView<'_>], draft: &mut Draft) {
+    for view in tasks.iter().filter(|view| view.task.status.state.is_terminal()) {
+        draft.forget(TaskChange::Forget { task: view.task.id });
     }
 }

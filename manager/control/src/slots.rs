@@ -24,7 +24,7 @@ pub fn wanted_slots(state: &State, service: &Service) -> u32 {
         Mode::Global => {
             let live: BTreeSet<Slot> =
                 state.tasks_of_service(service.id).filter(|t| t.is_live()).map(|t| t.slot).collect();
-            state.nodes.values().filter(|n| has_place(n, &service.spec, &live)).count() as u32
+            state.nodes.values().filter(|n| wants_global_task(n, &service.spec, &live)).count() as u32
         }
     }
 }
@@ -37,7 +37,7 @@ pub fn completed_slots(state: &State, service: &Service) -> u32 {
     tasks.into_iter().flatten().map(|task| task.slot).collect::<BTreeSet<_>>().len() as u32
 }
 
-fn has_place(node: &Node, spec: &ServiceSpec, live: &BTreeSet<Slot>) -> bool {
+fn wants_global_task(node: &Node, spec: &ServiceSpec, live: &BTreeSet<Slot>) -> bool {
     let keeps = node.availability != Availability::Drain
         && node.liveness != Liveness::Down
         && live.contains(&Slot::Node(node.id));

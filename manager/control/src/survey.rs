@@ -22,7 +22,7 @@ use shoal_state::{
 
 use crate::{
     Decision,
-    board::{Board, Load, Loads, Seen},
+    board::{Board, Load, Loads, TaskView},
     draft::{BATCH_CHANGES, Draft},
     orchestrator, reaper,
 };
@@ -95,7 +95,7 @@ impl Survey {
             && let Some(service) = queue.pop_first()
         {
             self.look(service, &mut board, &mut draft);
-            if board.take_room_changed() {
+            if board.take_capacity_changed() {
                 queue.extend(self.waiting.range((Bound::Excluded(service), Bound::Unbounded)));
             }
         }
@@ -112,7 +112,7 @@ impl Survey {
 
     fn look(&mut self, id: ServiceId, board: &mut Board<'_>, draft: &mut Draft) {
         let state = board.state;
-        let mut tasks: Vec<Seen<'_>> = state.tasks_of_service(id).map(|task| Seen::of(state, task)).collect();
+        let mut tasks: Vec<TaskView<'_>> = state.tasks_of_service(id).map(|task| TaskView::of(state, task)).collect();
         let asked = draft.asked;
         let waits = match board.state.services.get(&id) {
             Some(service) => orchestrator::decide(service, &mut tasks, board, self.now, draft),
@@ -125,7 +125,7 @@ impl Survey {
         self.delays.set(id, draft.take_wake());
         put(&mut self.waiting, id, waits);
         // The state may refuse the changes, and some may not have fitted in the batch.
-        let is_done = draft.asked == asked && !(waits && draft.is_full()) && !tasks.iter().any(|seen| seen.lost);
+        let is_done = draft.asked == asked && !(waits && draft.is_full()) && !tasks.iter().any(|view| view.lost);
         put(&mut self.dirty, id, !is_done);
         let is_steady =
             state.services.get(&id).is_some_and(|service| !orchestrator::follows_starts(service, &tasks, state));
@@ -140,7 +140,7 @@ impl Survey {
         }
         self.now = now;
         let before = std::mem::replace(&mut self.state, state.clone());
-        let (mut room_changed, mut moved) = (false, BTreeSet::new());
+        let (mut capacity_changed, mut moved) = (false, BTreeSet::new());
         for row in before.tasks.diff(&state.tasks) {
             let [old, new] = sides(&row);
             if let Some(service) = old.or(new).map(|task| task.service) {
@@ -149,7 +149,7 @@ impl Survey {
                     self.dirty.insert(service);
                 }
             }
-            put(&mut self.lost, key(&row), new.is_some_and(|task| Seen::of(state, task).lost));
+            put(&mut self.lost, key(&row), new.is_some_and(|task| TaskView::of(state, task).lost));
             let [was, is] = [old, new].map(|task| Load::of(task?));
             if was != is {
                 was.into_iter().for_each(|(node, load)| self.loads.remove(node, load));
@@ -158,11 +158,11 @@ impl Survey {
             let reserved = |load: Option<(NodeId, Load)>| {
                 load.map(|(node, load)| (node, load.reserved)).filter(|(_, reserved)| *reserved != Amount::default())
             };
-            room_changed |= reserved(was) != reserved(is) || things(old) != things(new);
+            capacity_changed |= reserved(was) != reserved(is) || things(old) != things(new);
         }
         for row in before.containers.diff(&state.containers) {
             let [old, new] = sides(&row);
-            room_changed |= old.map(|container| &container.ports) != new.map(|container| &container.ports);
+            capacity_changed |= old.map(|container| &container.ports) != new.map(|container| &container.ports);
         }
         for row in before.services.diff(&state.services) {
             let [old, new] = sides(&row);
@@ -186,19 +186,19 @@ impl Survey {
         };
         self.dirty.extend(self.awaiting.iter().filter(awaits_moved));
         // Tasks wait for the hosts that have their data.
-        room_changed |= before.volumes.diff(&state.volumes).next().is_some();
-        room_changed |= before.copies.diff(&state.copies).next().is_some();
+        capacity_changed |= before.volumes.diff(&state.volumes).next().is_some();
+        capacity_changed |= before.copies.diff(&state.copies).next().is_some();
         for row in before.claims.diff(&state.claims) {
             let names = sides(&row).into_iter().flatten().map(|claim| claim.of.service.as_str());
             self.dirty.extend(names.filter_map(|name| state.find_service(name)).map(|service| service.id));
         }
-        room_changed |= self.follow_nodes(&before, state);
+        capacity_changed |= self.follow_nodes(&before, state);
         let networks: BTreeSet<NetworkId> = before.networks.diff(&state.networks).map(|row| key(&row)).collect();
         let is_on_one = |id: &ServiceId| {
             let service = state.services.get(id);
             service.is_some_and(|service| service.spec.networks.iter().any(|a| networks.contains(&a.network)))
         };
-        self.dirty.extend(self.waiting.iter().copied().filter(|id| room_changed || is_on_one(id)));
+        self.dirty.extend(self.waiting.iter().copied().filter(|id| capacity_changed || is_on_one(id)));
         let ended = self.delays.by_end.iter().take_while(|(end, _)| *end <= now);
         self.dirty.extend(ended.map(|(_, service)| *service));
     }
@@ -212,7 +212,7 @@ impl Survey {
         self.known_by_all = state.known_by_all();
         for task in changed.into_iter().flat_map(|node| state.tasks_of_node(node)) {
             self.dirty.insert(task.service);
-            put(&mut self.lost, task.id, Seen::of(state, task).lost);
+            put(&mut self.lost, task.id, TaskView::of(state, task).lost);
         }
         // The node that pulls for a slot may take no tasks any more.
         self.dirty.extend(state.pulls.keys().map(|(service, _)| *service));

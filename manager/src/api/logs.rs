@@ -54,13 +54,13 @@ pub(super) async fn service(
 /// Reports an unreachable host once, not for each task or attempt. If a line of the host arrives in between, the next
 /// failure is reported again.
 fn each_gap_once(lines: BoxStream<'static, pb::ServiceLogsReply>) -> BoxStream<'static, pb::ServiceLogsReply> {
-    let mut told: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    let mut reported: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     let news = move |line: pb::ServiceLogsReply| {
         let news = if line.gap.is_empty() {
-            told.remove(&line.node);
+            reported.remove(&line.node);
             true
         } else {
-            told.entry(line.node.clone()).or_default().insert(line.gap.clone())
+            reported.entry(line.node.clone()).or_default().insert(line.gap.clone())
         };
         ready(news.then_some(line))
     };

@@ -42,8 +42,8 @@ pub(super) async fn create(
         let own = state.networks.local_to(caller.node).count();
         if caller.role == Role::Worker && own >= NETWORKS {
             let node = caller.node;
-            let told = format!("{node} already has {NETWORKS} networks, and cannot create more itself");
-            return Err(Refusal::TooMuch(told));
+            let message = format!("{node} already has {NETWORKS} networks, and cannot create more itself");
+            return Err(Refusal::TooMuch(message));
         }
         Ok((Command::CreateNetwork { spec }, ()))
     };

@@ -1,7 +1,7 @@
 //! Services.
 
 use shoal_common::{Invalid, Level, LogIndex, NodeId, docker_socket::DockerSocket, service::ServiceSpec};
-use shoal_control::{check_spare_place, sharing, uneven::steps};
+use shoal_control::{check_spare_capacity, sharing, uneven::steps};
 use shoal_proto::{Call, convert::service_spec, pb};
 use shoal_state::{Command, Rejection, Reply, Service, State};
 
@@ -177,6 +177,6 @@ pub(super) fn accepted(
     schedule::check(&spec)?;
     volume::check(state, &spec, before)?;
     placement::check(state, &spec, before)?;
-    check_spare_place(state, &spec)?;
+    check_spare_capacity(state, &spec)?;
     Ok(spec)
 }

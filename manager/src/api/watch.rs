@@ -31,13 +31,13 @@ pub(super) async fn service(
 struct Watch {
     states: watch::Receiver<Arc<State>>,
     /// The last state that was sent.
-    told: Option<Arc<State>>,
+    last_sent: Option<Arc<State>>,
     /// The final message was sent.
     ended: bool,
 }
 
 fn changes(id: ServiceId, states: watch::Receiver<Arc<State>>) -> Changes {
-    let watch = Watch { states, told: None, ended: false };
+    let watch = Watch { states, last_sent: None, ended: false };
     stream::unfold(watch, move |mut watch| async move {
         if watch.ended {
             return None;
@@ -51,7 +51,7 @@ fn changes(id: ServiceId, states: watch::Receiver<Arc<State>>) -> Changes {
         };
         watch.ended = !state.services.contains_key(&id);
         let reply = reply(&state, id);
-        watch.told = Some(state);
+        watch.last_sent = Some(state);
         Some((Ok(reply), watch))
     })
     .boxed()
@@ -62,7 +62,7 @@ impl Watch {
     async fn next(&mut self, id: ServiceId) -> Result<Arc<State>, Status> {
         loop {
             let state = self.states.borrow_and_update().clone();
-            if self.told.as_ref().is_none_or(|told| differs(told, &state, id)) {
+            if self.last_sent.as_ref().is_none_or(|last_sent| differs(last_sent, &state, id)) {
                 return Ok(state);
             }
             self.states.changed().await.map_err(|_| Status::unavailable("this host is not a manager any more"))?;
@@ -70,10 +70,10 @@ impl Watch {
     }
 }
 
-fn differs(told: &State, now: &State, id: ServiceId) -> bool {
-    told.services.get(&id) != now.services.get(&id)
-        || !told.pulls_of_service(id).eq(now.pulls_of_service(id))
-        || !told.tasks_of_service(id).eq(now.tasks_of_service(id))
+fn differs(last_sent: &State, now: &State, id: ServiceId) -> bool {
+    last_sent.services.get(&id) != now.services.get(&id)
+        || !last_sent.pulls_of_service(id).eq(now.pulls_of_service(id))
+        || !last_sent.tasks_of_service(id).eq(now.tasks_of_service(id))
 }
 
 /// After the service is removed, it is missing here, but its remaining tasks are not.

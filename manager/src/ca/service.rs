@@ -58,8 +58,9 @@ impl Authority {
         let wait = lock(&self.wrong).take(from);
         if !wait.is_zero() {
             tracing::warn!(%from, "too many joins with a wrong token: refused without a check");
-            let told = format!("too many joins with a wrong token from {from}: try again in {} s", wait.as_secs() + 1);
-            return Err(Status::resource_exhausted(told));
+            let message =
+                format!("too many joins with a wrong token from {from}: try again in {} s", wait.as_secs() + 1);
+            return Err(Status::resource_exhausted(message));
         }
         if lock(&self.asked).wait(&()).is_zero() {
             let _ = lock(&self.asked).take(());

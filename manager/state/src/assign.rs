@@ -260,7 +260,7 @@ pub(crate) fn ingress(state: &State, service: &Service) -> IngressAssignment {
     let mut row = IngressAssignment { ports: service.ingress.clone(), ..IngressAssignment::default() };
     row.encrypted = encrypts_mesh(state, service.spec.networks.iter().map(|attachment| attachment.network));
     for task in state.tasks_of_service(service.id) {
-        let Some((node, serves)) = task.ingress_place() else { continue };
+        let Some((node, serves)) = task.ingress_backend() else { continue };
         let Some(node) = state.nodes.get(&node) else { continue };
         let host = row.hosts.entry(node.id).or_insert_with(|| {
             row.own.extend(own_addresses(node));

@@ -36,6 +36,6 @@ impl State {
             _ => false,
         };
         // After any entry, `apply` may remove the services that a stack has pruned.
-        changes_little && self.pruned.is_empty() && self.tasks.len() <= READ && self.visible.is_made()
+        changes_little && self.pruned.is_empty() && self.tasks.len() <= READ && self.visible.is_computed()
     }
 }

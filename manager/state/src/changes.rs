@@ -142,7 +142,7 @@ impl State {
             if old.map(shown) != new.map(shown) {
                 for network in both([old, new]) {
                     let on = network.spec.driver.node();
-                    visible.look_at_network(self, network.id);
+                    visible.update_network(self, network.id);
                     touched.networks.insert(network.id);
                     touched.nodes.extend(on);
                 }
@@ -169,7 +169,7 @@ impl State {
             stale.ingress.extend(&self.publishing);
         }
         for (network, id) in stale.endpoints {
-            if visible.look_at_endpoint(self, network, id) {
+            if visible.update_endpoint(self, network, id) {
                 touched.endpoints.insert(network);
             }
         }
@@ -177,19 +177,19 @@ impl State {
         touched.networks.extend(touched.endpoints.iter().filter(has_other_mtu));
         for (network, node) in stale.underlays {
             let is_overlay = self.networks.get(&network).is_some_and(|it| it.spec.driver == Driver::Overlay);
-            if visible.look_at_underlay(self, network, node) && is_overlay {
+            if visible.update_underlay(self, network, node) && is_overlay {
                 touched.networks.insert(network);
             }
         }
         for service in stale.ingress {
-            touched.all |= visible.look_at_ingress(self, service);
+            touched.all |= visible.update_ingress(self, service);
         }
         if stale.managers {
-            visible.look_at_managers(self);
+            visible.update_managers(self);
             touched.all = true;
         }
         for node in stale.tunnels {
-            if visible.look_at_tunnel(self, node) {
+            if visible.update_tunnel(self, node) {
                 touched.networks.extend(visible.encrypted());
                 touched.all |= visible.encrypts_ingress();
             }
@@ -263,7 +263,7 @@ impl State {
             touched.nodes.extend(both(sides).filter_map(|task| task.node));
         }
         stale.endpoints.extend(both(sides).flat_map(|task| task.endpoints.iter().map(|e| (e.network, task.id))));
-        let place = |task: Option<&Arc<Task>>| task.and_then(|task| task.ingress_place());
+        let place = |task: Option<&Arc<Task>>| task.and_then(|task| task.ingress_backend());
         if place(old) != place(new) {
             let publishes = |id: &ServiceId| self.publishing.contains(id) || before.publishing.contains(id);
             stale.ingress.extend(both(sides).map(|task| task.service).filter(publishes));

@@ -152,14 +152,14 @@ fn addresses(state: &State, found: &mut Vec<String>) {
             vip.v4.map(IpAddr::V4).into_iter().chain(vip.v6.map(IpAddr::V6)).map(move |ip| (*n, ip))
         })
     });
-    let by_hand = state
+    let standalone = state
         .containers
         .values()
         .flat_map(|c| c.endpoints.iter().flat_map(move |e| e.addresses().map(move |ip| (e.network, ip))));
     let guests = state.guests.values().map(|guest| &guest.assigned.endpoint);
     let guests = guests.flat_map(|e| e.addresses().map(move |ip| (e.network, ip)));
     let leases = state.leases.iter().flat_map(|((on, _), lease)| lease.addresses().map(move |ip| (*on, ip)));
-    for (network, ip) in endpoints.chain(by_hand).chain(guests).chain(leases).chain(vips) {
+    for (network, ip) in endpoints.chain(standalone).chain(guests).chain(leases).chain(vips) {
         if !held.entry(network).or_default().insert(ip) {
             found.push(format!("{ip} is held twice on {network}"));
         }
@@ -271,8 +271,8 @@ fn indexes(state: &State, found: &mut Vec<String>) {
     found
         .extend(orphans.map(|(service, slot)| format!("slot {slot} of {service} has a pull, and its service is gone")));
     let containers = || state.containers.values();
-    let by_hand: BTreeSet<(NodeId, WorkloadId)> = containers().map(|c| (c.node, c.id)).collect();
-    agree("containers by node", &by_hand, state.containers_by_node.iter(), found);
+    let standalone: BTreeSet<(NodeId, WorkloadId)> = containers().map(|c| (c.node, c.id)).collect();
+    agree("containers by node", &standalone, state.containers_by_node.iter(), found);
     let by_network = tasks().flat_map(|t| t.endpoints.iter().map(|e| (e.network, t.id)));
     let guests = || state.guests.values();
     agree("guests by node", &guests().map(|g| (g.node, g.id)).collect(), state.guests_by_node.iter(), found);

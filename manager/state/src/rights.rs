@@ -98,13 +98,13 @@ impl<'a> Rights<'a> {
 
     /// Whether the caller has the right for any stack at all.
     pub fn has_somewhere(self, right: Right) -> bool {
-        self.holds(right, |_| true)
+        self.has_grant(right, |_| true)
     }
 
     pub fn has(self, right: Right, object: Object<'_>) -> bool {
         // Placing an object reads all stacks, which most callers do not need.
-        self.holds(right, |stacks| *stacks == Stacks::All)
-            || self.stacks_of(object).into_iter().any(|stack| self.holds(right, |stacks| stacks.contain(stack)))
+        self.has_grant(right, |stacks| *stacks == Stacks::All)
+            || self.stacks_of(object).into_iter().any(|stack| self.has_grant(right, |stacks| stacks.contain(stack)))
     }
 
     pub fn sees<'o>(self, object: impl Into<Object<'o>>) -> bool {
@@ -131,9 +131,9 @@ impl<'a> Rights<'a> {
         Err(Rejection::Forbidden { caller, grant: Grant { right, stacks }, what: what.to_string() })
     }
 
-    fn holds(self, right: Right, fits: impl Fn(&Stacks) -> bool) -> bool {
+    fn has_grant(self, right: Right, fits: impl Fn(&Stacks) -> bool) -> bool {
         match self.holder {
-            Holder::Socket(held) => held.includes(right),
+            Holder::Socket(granted) => granted.includes(right),
             Holder::User(user) => user.grants.iter().any(|grant| grant.right.includes(right) && fits(&grant.stacks)),
             Holder::Nobody => false,
         }

@@ -48,7 +48,7 @@ use crate::{
     reply::Outcome,
     rows::Rows,
     table::{Index, Table},
-    visible::Made,
+    visible::LazyVisible,
 };
 
 pub use claim::{Claim, ClaimKey, Data, Hold};
@@ -171,7 +171,7 @@ pub struct State {
     #[serde(skip)]
     pub(crate) changes: Changes,
     #[serde(skip)]
-    pub(crate) visible: Made,
+    pub(crate) visible: LazyVisible,
     #[serde(skip)]
     pub(crate) history: History,
     /// The last digest of each manager.

@@ -24,13 +24,13 @@ use crate::{
 #[derive(Debug, Clone, Default, PartialEq)]
 struct OnNetwork {
     endpoints: Endpoints,
-    hosts: Table<NodeId, Host>,
+    hosts: Table<NodeId, NetworkHost>,
     /// How many of the hosts have each underlay MTU. So the smallest one is known without a look at every host.
     underlays: Table<Mtu, u32>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-struct Host {
+struct NetworkHost {
     endpoints: u32,
     underlay: Mtu,
 }
@@ -53,22 +53,22 @@ pub(crate) struct Visible {
 
 /// Empty in a state that was read from a snapshot, until the first use. All clones share it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Made(Arc<OnceLock<Visible>>);
+pub(crate) struct LazyVisible(Arc<OnceLock<Visible>>);
 
-impl Made {
-    pub(crate) fn is_made(&self) -> bool {
+impl LazyVisible {
+    pub(crate) fn is_computed(&self) -> bool {
         self.0.get().is_some()
     }
 }
 
 /// Always equal, because it follows from the rest of the state.
-impl PartialEq for Made {
+impl PartialEq for LazyVisible {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl From<Visible> for Made {
+impl From<Visible> for LazyVisible {
     fn from(visible: Visible) -> Self {
         Self(Arc::new(visible.into()))
     }
@@ -84,19 +84,19 @@ impl Visible {
     /// Computes all rows from the state.
     pub(crate) fn of(state: &State) -> Self {
         let mut visible = Self::default();
-        visible.look_at_managers(state);
+        visible.update_managers(state);
         for (network, id) in &state.tasks_by_network {
-            visible.look_at_endpoint(state, *network, *id);
+            visible.update_endpoint(state, *network, *id);
         }
         for service in &state.publishing {
-            visible.look_at_ingress(state, *service);
+            visible.update_ingress(state, *service);
         }
         for node in state.nodes.values() {
-            visible.look_at_tunnel(state, node.id);
+            visible.update_tunnel(state, node.id);
             visible.update_mesh_peer(None, Some(node));
         }
         for network in state.networks.values() {
-            visible.look_at_network(state, network.id);
+            visible.update_network(state, network.id);
         }
         visible
     }
@@ -109,7 +109,7 @@ impl Visible {
         &self.managers
     }
 
-    pub(crate) fn look_at_managers(&mut self, state: &State) {
+    pub(crate) fn update_managers(&mut self, state: &State) {
         self.managers = Arc::new(state.managers().map(|m| (m.id, m.description.control_addr)).collect());
     }
 
@@ -128,7 +128,7 @@ impl Visible {
     }
 
     /// Updates an endpoint. Returns whether hosts see a difference.
-    pub(crate) fn look_at_endpoint(&mut self, state: &State, network: NetworkId, id: WorkloadId) -> bool {
+    pub(crate) fn update_endpoint(&mut self, state: &State, network: NetworkId, id: WorkloadId) -> bool {
         let now = assign::endpoint(state, network, id).map(Arc::new);
         if self.networks.get(&network).and_then(|on| on.endpoints.get(&id)) == now.as_ref() {
             return false;
@@ -149,13 +149,13 @@ impl Visible {
     }
 
     /// Updates the underlay MTU of a host. Returns whether hosts see a difference.
-    pub(crate) fn look_at_underlay(&mut self, state: &State, network: NetworkId, node: NodeId) -> bool {
+    pub(crate) fn update_underlay(&mut self, state: &State, network: NetworkId, node: NodeId) -> bool {
         let Some(mut on) = self.networks.get(&network).cloned() else { return false };
         let (Some(host), Some(now)) = (on.hosts.get(&node).copied(), underlay(state, node)) else { return false };
         let before = on.underlay();
         take_one(&mut on.underlays, host.underlay);
         *on.underlays.entry(now).or_default() += 1;
-        on.hosts.insert(node, Host { underlay: now, ..host });
+        on.hosts.insert(node, NetworkHost { underlay: now, ..host });
         let is_other = on.underlay() != before;
         self.put(network, on);
         is_other
@@ -169,7 +169,7 @@ impl Visible {
     }
 
     /// Updates where the ports of this service lead. Returns whether hosts see a difference.
-    pub(crate) fn look_at_ingress(&mut self, state: &State, service: ServiceId) -> bool {
+    pub(crate) fn update_ingress(&mut self, state: &State, service: ServiceId) -> bool {
         let publishing = state.services.get(&service).filter(|s| state.publishing.contains(&s.id));
         let now = publishing.map(|service| assign::ingress(state, service));
         if self.ingress.get(&service).map(Arc::as_ref) == now.as_ref() {
@@ -217,7 +217,7 @@ impl Visible {
     }
 
     /// Updates the keys of a host. Returns whether the hosts of encrypted networks see a difference.
-    pub(crate) fn look_at_tunnel(&mut self, state: &State, node: NodeId) -> bool {
+    pub(crate) fn update_tunnel(&mut self, state: &State, node: NodeId) -> bool {
         let now = state.nodes.get(&node).and_then(assign::tunnel).map(Arc::new);
         if self.tunnels.get(&node) == now.as_ref() {
             return false;
@@ -238,7 +238,7 @@ impl Visible {
         state.cluster.as_ref().map(|cluster| cluster.keys.turn).filter(|_| !self.encrypted.is_empty())
     }
 
-    pub(crate) fn look_at_network(&mut self, state: &State, network: NetworkId) {
+    pub(crate) fn update_network(&mut self, state: &State, network: NetworkId) {
         match state.networks.get(&network).is_some_and(|network| network.spec.is_encrypted()) {
             true => drop(self.encrypted.insert(network)),
             false => drop(self.encrypted.remove(&network)),
@@ -257,7 +257,7 @@ impl OnNetwork {
         if let Some(host) = self.hosts.get_mut(&node) {
             host.endpoints += 1;
         } else if let Some(underlay) = underlay(state, node) {
-            self.hosts.insert(node, Host { endpoints: 1, underlay });
+            self.hosts.insert(node, NetworkHost { endpoints: 1, underlay });
             *self.underlays.entry(underlay).or_default() += 1;
         }
     }

@@ -19,7 +19,7 @@ impl TryFrom<pb::RestartPolicy> for RestartPolicy {
             max_attempts: p.max_attempts,
             window: Duration::from_millis(p.window_ms),
         };
-        policy.holds()?;
+        policy.check()?;
         Ok(policy)
     }
 }

@@ -3,15 +3,15 @@
 use shoal_common::{Level, Timestamp};
 use shoal_state::{Service, State, Task, TaskChange};
 
-use crate::{board::Seen, draft::Draft, scheduler::data::volumes_of_task};
+use crate::{board::TaskView, draft::Draft, scheduler::data::volumes_of_task};
 
 /// Returns whether anything was claimed. Then no task of the service may be placed before the next decision.
 ///
 /// The newest tasks come first: after an upgrade, a slot gets the copy that it has used last.
-pub(crate) fn claim(tasks: &[Seen<'_>], state: &State, draft: &mut Draft) -> bool {
+pub(crate) fn claim(tasks: &[TaskView<'_>], state: &State, draft: &mut Draft) -> bool {
     let before = draft.asked;
-    for seen in tasks.iter().rev().filter(|seen| is_unclaimed(seen.task, state) && seen.task.has_run()) {
-        draft.push(TaskChange::Claim { task: seen.task.id, volumes: volumes_of_task(seen.task) });
+    for view in tasks.iter().rev().filter(|view| is_unclaimed(view.task, state) && view.task.has_run()) {
+        draft.push(TaskChange::Claim { task: view.task.id, volumes: volumes_of_task(view.task) });
     }
     draft.asked > before
 }

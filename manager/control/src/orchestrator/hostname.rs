@@ -4,24 +4,24 @@ use shoal_common::{Level, service::ContainerSpec, text};
 use shoal_state::{Node, State, Task, TaskChange};
 use shoal_template::{Budget, Named, TaskFacts, Template};
 
-use crate::{board::Seen, draft::Draft};
+use crate::{board::TaskView, draft::Draft};
 
 /// The longest domain name. A longer hostname is of no use.
 const HOSTNAME_MAX_BYTES: usize = 253;
 
 /// Names the tasks that have got their nodes.
-pub(super) fn name(tasks: &[Seen<'_>], state: &State, draft: &mut Draft) {
+pub(super) fn name(tasks: &[TaskView<'_>], state: &State, draft: &mut Draft) {
     if state.level < Level::PULLS_FIRST {
         return;
     }
-    for seen in tasks.iter().filter(|seen| seen.is_live() && seen.task.hostname.is_none()) {
-        let template = seen.task.spec.container.hostname.as_ref().filter(|text| ContainerSpec::is_template(text));
-        if let (Some(template), Some(node)) = (template, seen.node) {
+    for view in tasks.iter().filter(|view| view.is_live() && view.task.hostname.is_none()) {
+        let template = view.task.spec.container.hostname.as_ref().filter(|text| ContainerSpec::is_template(text));
+        if let (Some(template), Some(node)) = (template, view.node) {
             // A template without a value fails the task on its host, which says why.
             let value = Template::parse(template)
-                .and_then(|template| template.render_within(&facts(seen.task, node).into(), &mut Budget::of_name()));
+                .and_then(|template| template.render_within(&facts(view.task, node).into(), &mut Budget::of_name()));
             let hostname = text::cut(value.unwrap_or_default(), HOSTNAME_MAX_BYTES);
-            draft.push(TaskChange::NameTask { task: seen.task.id, hostname });
+            draft.push(TaskChange::NameTask { task: view.task.id, hostname });
         }
     }
 }

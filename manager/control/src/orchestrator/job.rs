@@ -9,22 +9,23 @@ use shoal_state::{Service, State, TaskChange};
 
 use super::{
     Batch, Want,
-    restart::{Refill, refill},
+    restart::{Replace, when_to_replace},
 };
-use crate::{board::Seen, draft::Draft, place::Place, scheduler::filter};
+use crate::{board::TaskView, draft::Draft, history::SlotHistory, scheduler::filter};
 
 /// After a change, all tasks of the former run end. Then all slots run again, also those that were complete.
-pub(super) fn all_old(service: &Service, places: &[Place<'_, '_>]) -> Batch {
-    let live = places.iter().flat_map(Place::live).filter(|seen| seen.task.spec_version != service.spec_version);
-    Batch { end: live.map(|seen| seen.task.id).collect(), ..Batch::default() }
+pub(super) fn all_old(service: &Service, histories: &[SlotHistory<'_, '_>]) -> Batch {
+    let live =
+        histories.iter().flat_map(SlotHistory::live).filter(|view| view.task.spec_version != service.spec_version);
+    Batch { end: live.map(|view| view.task.id).collect(), ..Batch::default() }
 }
 
 /// Leaves out the new tasks that have to wait until others have ended.
-pub(super) fn limit(job: &Job, tasks: &[Seen<'_>], wants: &mut Vec<Want<'_>>) {
+pub(super) fn limit(job: &Job, tasks: &[TaskView<'_>], wants: &mut Vec<Want<'_>>) {
     if job.max_concurrent == 0 {
         return;
     }
-    let present = tasks.iter().filter(|seen| !seen.lost && !seen.task.status.state.is_terminal()).count();
+    let present = tasks.iter().filter(|view| !view.lost && !view.task.status.state.is_terminal()).count();
     let mut left = (job.max_concurrent as usize).saturating_sub(present);
     wants.retain(|want| {
         let fits = want.pending.is_some() || left > 0;
@@ -45,22 +46,23 @@ pub(super) fn end_run(service: &Service, state: &State, now: Timestamp, draft: &
 
 /// Whether each slot of the last run is complete or given up. Between two of its tasks, a run has no live one either.
 pub fn run_is_over(service: &Service, state: &State, now: Timestamp) -> bool {
-    let mut tasks: Vec<Seen<'_>> = state.tasks_of_service(service.id).map(|task| Seen::of(state, task)).collect();
-    if tasks.iter().any(Seen::is_live) {
+    let mut tasks: Vec<TaskView<'_>> =
+        state.tasks_of_service(service.id).map(|task| TaskView::of(state, task)).collect();
+    if tasks.iter().any(TaskView::is_live) {
         return false;
     }
     if service.waits_for_its_time() || service.rests() {
         return true;
     }
-    tasks.sort_by_key(|seen| (seen.task.slot, seen.task.id));
-    let mut places = tasks.chunk_by(|a, b| a.task.slot == b.task.slot).map(Place::new);
-    let is_over = |place: &Place<'_, '_>| refill(service, place, now) == Refill::Never;
+    tasks.sort_by_key(|view| (view.task.slot, view.task.id));
+    let mut histories = tasks.chunk_by(|a, b| a.task.slot == b.task.slot).map(SlotHistory::new);
+    let is_over = |history: &SlotHistory<'_, '_>| when_to_replace(service, history, now) == Replace::Never;
     match service.spec.mode {
-        Mode::Replicated { replicas } => places.filter(is_over).count() >= replicas as usize,
-        Mode::Global => places.all(|place| {
-            let Slot::Node(node) = place.slot() else { return true };
+        Mode::Replicated { replicas } => histories.filter(is_over).count() >= replicas as usize,
+        Mode::Global => histories.all(|history| {
+            let Slot::Node(node) = history.slot() else { return true };
             let takes_it = |node| filter::standing(state, node, &service.spec.placement).is_ok();
-            is_over(&place) || !state.nodes.get(&node).is_some_and(takes_it)
+            is_over(&history) || !state.nodes.get(&node).is_some_and(takes_it)
         }),
     }
 }

@@ -20,14 +20,14 @@ use shoal_common::{NodeId, TaskId, Timestamp, service::Mode, task::Slot};
 use shoal_state::{Service, State, TaskChange};
 
 use crate::{
-    board::{Board, Seen},
+    board::{Board, TaskView},
     draft::Draft,
-    place::Place,
+    history::SlotHistory,
     reaper,
     scheduler::{Data, Spread, data::has_data},
 };
 use order::Turn;
-use restart::Refill;
+use restart::Replace;
 use update::Batch;
 
 /// A slot that should be filled now.
@@ -35,7 +35,7 @@ use update::Batch;
 struct Want<'a> {
     slot: Slot,
     /// The pending task in it, if there is one.
-    pending: Option<Seen<'a>>,
+    pending: Option<TaskView<'a>>,
     /// The live task that the new one will replace later.
     beside: Option<TaskId>,
     /// The node, if it is chosen already.
@@ -54,13 +54,13 @@ impl Want<'_> {
 #[derive(Debug, Default)]
 struct Slots<'s, 'a> {
     /// Should have a task.
-    filled: Vec<Place<'s, 'a>>,
+    filled: Vec<SlotHistory<'s, 'a>>,
     /// Stay as they are: a present task stays, and no new one is created.
-    held: Vec<Place<'s, 'a>>,
+    pinned: Vec<SlotHistory<'s, 'a>>,
     /// Should be empty for now, and why. Their history stays.
-    vacated: Vec<(Place<'s, 'a>, String)>,
+    vacated: Vec<(SlotHistory<'s, 'a>, String)>,
     /// Should not exist, and why.
-    surplus: Vec<(Place<'s, 'a>, String)>,
+    surplus: Vec<(SlotHistory<'s, 'a>, String)>,
     /// Should have a task, and have none on record.
     fresh: Vec<Slot>,
     /// There would be more fresh ones, but the cluster has as many tasks as it may have.
@@ -70,7 +70,7 @@ struct Slots<'s, 'a> {
 /// Returns whether the service has slots that wait for a node. Whether they get one depends on the room on all nodes.
 pub(crate) fn decide<'a>(
     service: &Service,
-    tasks: &mut [Seen<'a>],
+    tasks: &mut [TaskView<'a>],
     board: &mut Board<'a>,
     now: Timestamp,
     draft: &mut Draft,
@@ -90,39 +90,39 @@ pub(crate) fn decide<'a>(
 
 /// Whether a decision on the service depends on how far the starts of its tasks have come. An update and a move go on when
 /// new tasks run, and these claim their volumes.
-pub(crate) fn follows_starts(service: &Service, tasks: &[Seen<'_>], state: &State) -> bool {
+pub(crate) fn follows_starts(service: &Service, tasks: &[TaskView<'_>], state: &State) -> bool {
     let leaves =
-        |seen: &Seen<'_>| seen.task.spec_version != service.spec_version || moves::reason(service, seen).is_some();
+        |view: &TaskView<'_>| view.task.spec_version != service.spec_version || moves::reason(service, view).is_some();
     service.rebalances_after.is_some()
         || service.update.as_ref().is_some_and(|update| update.state.is_under_way())
-        || tasks.iter().any(|seen| seen.is_live() && (leaves(seen) || claim::is_unclaimed(seen.task, state)))
+        || tasks.iter().any(|view| view.is_live() && (leaves(view) || claim::is_unclaimed(view.task, state)))
 }
 
 /// `waits`: why no task of the service may start yet.
 fn adapt<'a>(
     service: &Service,
     waits: Option<String>,
-    tasks: &mut [Seen<'a>],
+    tasks: &mut [TaskView<'a>],
     board: &mut Board<'a>,
     now: Timestamp,
     draft: &mut Draft,
 ) -> bool {
-    tasks.sort_by_key(|seen| (seen.task.slot, seen.task.id));
-    let places = tasks.chunk_by(|a, b| a.task.slot == b.task.slot).map(Place::new);
+    tasks.sort_by_key(|view| (view.task.slot, view.task.id));
+    let histories = tasks.chunk_by(|a, b| a.task.slot == b.task.slot).map(SlotHistory::new);
     let slots = match service.spec.mode {
-        Mode::Replicated { replicas } => replicated::slots(service, places, replicas, board.state, now),
-        Mode::Global => global::slots(service, places, board.state),
+        Mode::Replicated { replicas } => replicated::slots(service, histories, replicas, board.state, now),
+        Mode::Global => global::slots(service, histories, board.state),
     };
 
-    let mut ending: Vec<(Seen<'a>, String)> = Vec::new();
+    let mut ending: Vec<(TaskView<'a>, String)> = Vec::new();
     let mut wants: Vec<Want<'a>> = Vec::new();
-    for (place, why) in slots.surplus.iter().chain(&slots.vacated) {
-        ending.extend(place.live().map(|seen| (seen, why.clone())));
+    for (history, why) in slots.surplus.iter().chain(&slots.vacated) {
+        ending.extend(history.live().map(|view| (view, why.clone())));
     }
-    for place in &slots.held {
+    for history in &slots.pinned {
         // So that its message is up to date.
-        let waiting = place.live().filter(Seen::is_pending);
-        wants.extend(waiting.map(|seen| Want { pending: Some(seen), ..Want::empty(place.slot()) }));
+        let waiting = history.live().filter(TaskView::is_pending);
+        wants.extend(waiting.map(|view| Want { pending: Some(view), ..Want::empty(history.slot()) }));
     }
     // A new slot may replace one above the replica count, so it has to run before the update goes on.
     let settled = slots.fresh.is_empty() || service.spec.update.parallelism == 0;
@@ -135,57 +135,58 @@ fn adapt<'a>(
     };
     let moves = moves::next(service, &slots.filled, board, now, draft);
     let state = board.state;
-    let pulled = |place: &Place<'_, '_>| update::pull::of(service, place.newest().task, state).map(|pull| pull.node);
-    for place in &slots.filled {
-        match place.current() {
-            Some(seen) => {
-                let stale = seen.task.spec_version != service.spec_version;
-                let moved = moves.end.get(&seen.task.id).cloned();
-                if let Some(why) = moved.or_else(|| evict::reason(service, &seen, state)) {
-                    ending.push((seen, why));
+    let pulled =
+        |history: &SlotHistory<'_, '_>| update::pull::of(service, history.newest().task, state).map(|pull| pull.node);
+    for history in &slots.filled {
+        match history.current() {
+            Some(view) => {
+                let stale = view.task.spec_version != service.spec_version;
+                let moved = moves.end.get(&view.task.id).cloned();
+                if let Some(why) = moved.or_else(|| evict::reason(service, &view, state)) {
+                    ending.push((view, why));
                     // A task of an older version stops before its replacement starts, as in an update.
-                    if !stale && place.successor().is_none() {
-                        wants.push(Want::empty(place.slot()));
+                    if !stale && history.successor().is_none() {
+                        wants.push(Want::empty(history.slot()));
                     }
-                } else if seen.is_pending() && stale {
-                    ending.push((seen, UPDATED.to_owned()));
-                    if place.successor().is_none() {
-                        wants.push(Want::empty(place.slot()));
+                } else if view.is_pending() && stale {
+                    ending.push((view, UPDATED.to_owned()));
+                    if history.successor().is_none() {
+                        wants.push(Want::empty(history.slot()));
                     }
-                } else if seen.is_pending() {
-                    wants.push(Want { pending: Some(seen), ..Want::empty(place.slot()) });
-                } else if let Some(on) = moves.succeed.get(&seen.task.id) {
-                    wants.push(Want { beside: Some(seen.task.id), on: *on, ..Want::empty(place.slot()) });
-                } else if update.end.contains(&seen.task.id) {
-                    ending.push((seen, UPDATED.to_owned()));
-                } else if update.succeed.contains(&seen.task.id) {
-                    wants.push(Want { beside: Some(seen.task.id), ..Want::empty(place.slot()) });
+                } else if view.is_pending() {
+                    wants.push(Want { pending: Some(view), ..Want::empty(history.slot()) });
+                } else if let Some(on) = moves.succeed.get(&view.task.id) {
+                    wants.push(Want { beside: Some(view.task.id), on: *on, ..Want::empty(history.slot()) });
+                } else if update.end.contains(&view.task.id) {
+                    ending.push((view, UPDATED.to_owned()));
+                } else if update.succeed.contains(&view.task.id) {
+                    wants.push(Want { beside: Some(view.task.id), ..Want::empty(history.slot()) });
                 }
-                match place.successor() {
-                    Some(_) if moves.end.contains_key(&seen.task.id) || moves.followed.contains(&seen.task.id) => {}
+                match history.successor() {
+                    Some(_) if moves.end.contains_key(&view.task.id) || moves.followed.contains(&view.task.id) => {}
                     Some(next) if !stale || next.task.spec_version != service.spec_version => {
                         ending.push((next, UPDATED.to_owned()));
                     }
                     Some(next) => match evict::reason(service, &next, state) {
                         Some(why) => ending.push((next, why)),
                         None if next.is_pending() => {
-                            let beside = Some(seen.task.id);
-                            wants.push(Want { pending: Some(next), beside, ..Want::empty(place.slot()) });
+                            let beside = Some(view.task.id);
+                            wants.push(Want { pending: Some(next), beside, ..Want::empty(history.slot()) });
                         }
                         None => {}
                     },
                     None => {}
                 }
             }
-            None => match restart::refill(service, place, now) {
-                Refill::Now => wants.push(Want { pulled: pulled(place), ..Want::empty(place.slot()) }),
-                Refill::At(at) => draft.wake(at),
-                Refill::AfterItsEnd | Refill::Never => {}
+            None => match restart::when_to_replace(service, history, now) {
+                Replace::Now => wants.push(Want { pulled: pulled(history), ..Want::empty(history.slot()) }),
+                Replace::At(at) => draft.wake(at),
+                Replace::AfterItsEnd | Replace::Never => {}
             },
         }
     }
     // A task whose number is above the replica count is replaced in a new slot.
-    let mut renumbered = slots.surplus.iter().filter_map(|(place, _)| pulled(place));
+    let mut renumbered = slots.surplus.iter().filter_map(|(history, _)| pulled(history));
     wants.extend(slots.fresh.iter().map(|slot| Want { pulled: renumbered.next(), ..Want::empty(*slot) }));
     wants.retain(|want| want.pending.is_some() || want.beside.is_some() || is_open(service, want.slot, state));
     wants.sort_by_key(|want| want.slot);
@@ -193,30 +194,31 @@ fn adapt<'a>(
         job::limit(job, tasks, &mut wants);
     }
 
-    for (seen, why) in &ending {
-        draft.push(TaskChange::Shutdown { task: seen.task.id, why: why.clone() });
-        board.leave(seen);
+    for (view, why) in &ending {
+        draft.push(TaskChange::Shutdown { task: view.task.id, why: why.clone() });
+        board.leave(view);
     }
     if !wants.is_empty() && !draft.is_full() {
-        let gone: BTreeSet<TaskId> = ending.iter().map(|(seen, _)| seen.task.id).collect();
-        let staying = tasks.iter().filter(|seen| seen.is_live() && !gone.contains(&seen.task.id)).copied();
-        let has_successor = slots.filled.iter().filter_map(|place| place.successor().and(place.current()));
+        let gone: BTreeSet<TaskId> = ending.iter().map(|(view, _)| view.task.id).collect();
+        let staying = tasks.iter().filter(|view| view.is_live() && !gone.contains(&view.task.id)).copied();
+        let has_successor = slots.filled.iter().filter_map(|history| history.successor().and(history.current()));
         let replaced =
-            wants.iter().filter_map(|want| want.beside).chain(has_successor.map(|seen| seen.task.id)).collect();
+            wants.iter().filter_map(|want| want.beside).chain(has_successor.map(|view| view.task.id)).collect();
         let refused = tasks
             .chunk_by(|a, b| a.task.slot == b.task.slot)
-            .flat_map(|slot| Place::new(slot).unstarted(service))
-            .filter_map(|seen| Some(seen.node?.id));
+            .flat_map(|slot| SlotHistory::new(slot).unstarted(service))
+            .filter_map(|view| Some(view.node?.id));
         // A number that is used again continues its earlier history.
-        let again = slots.surplus.iter().map(|(place, _)| place).filter(|place| slots.fresh.contains(&place.slot()));
-        let data = Data::of(service, slots.filled.iter().chain(&slots.held).chain(again), board.state);
+        let again =
+            slots.surplus.iter().map(|(history, _)| history).filter(|history| slots.fresh.contains(&history.slot()));
+        let data = Data::of(service, slots.filled.iter().chain(&slots.pinned).chain(again), board.state);
         let spread = Spread::new(board, service, staying, &replaced, refused, data);
         fill(service, waits, &wants, spread, draft);
     }
 
-    let kept = slots.filled.iter().chain(&slots.held).chain(slots.vacated.iter().map(|(place, _)| place));
+    let kept = slots.filled.iter().chain(&slots.pinned).chain(slots.vacated.iter().map(|(history, _)| history));
     let limit = board.state.cluster.as_ref().and_then(|cluster| cluster.history_limit);
-    reaper::clear(service, limit, kept, slots.surplus.iter().map(|(place, _)| place), draft);
+    reaper::clear(service, limit, kept, slots.surplus.iter().map(|(history, _)| history), draft);
     if wants.is_empty() {
         job::end_run(service, state, now, draft);
     }
@@ -242,13 +244,14 @@ fn fill<'a>(
     mut spread: Spread<'_, 'a>,
     draft: &mut Draft,
 ) {
-    let room = || spread.state().room(&service.spec.networks).map_err(|rejection| rejection.to_string());
-    let room = waits.map_or_else(room, Err);
+    let may_start =
+        || spread.state().check_free_addresses(&service.spec.networks).map_err(|rejection| rejection.to_string());
+    let may_start = waits.map_or_else(may_start, Err);
     for want in wants {
         if draft.is_full() {
             return;
         }
-        let placed = room.clone().and_then(|()| match (want.on, want.pulled) {
+        let placed = may_start.clone().and_then(|()| match (want.on, want.pulled) {
             (Some(node), _) => {
                 spread.put_on(node);
                 Ok(node)
@@ -268,10 +271,10 @@ fn fill<'a>(
                     None => TaskChange::Create { service: service.id, spec_version, slot, node, why_pending },
                 });
             }
-            (Some(seen), Ok(node)) => draft.push(TaskChange::Assign { task: seen.task.id, node }),
-            (Some(seen), Err(why)) => {
-                if seen.task.status.message != why {
-                    draft.push(TaskChange::Pend { task: seen.task.id, why });
+            (Some(view), Ok(node)) => draft.push(TaskChange::Assign { task: view.task.id, node }),
+            (Some(view), Err(why)) => {
+                if view.task.status.message != why {
+                    draft.push(TaskChange::Pend { task: view.task.id, why });
                 }
             }
         }

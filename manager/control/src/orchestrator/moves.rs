@@ -14,13 +14,13 @@ use shoal_state::{Service, TaskChange};
 
 use super::{
     evict,
-    restart::{self, Refill},
+    restart::{self, Replace},
     update::waits,
 };
 use crate::{
-    board::{Board, Seen},
+    board::{Board, TaskView},
     draft::Draft,
-    place::Place,
+    history::SlotHistory,
     scheduler::uneven,
 };
 
@@ -43,7 +43,7 @@ pub(super) struct Moves {
 
 pub(super) fn next(
     service: &Service,
-    places: &[Place<'_, '_>],
+    histories: &[SlotHistory<'_, '_>],
     board: &Board<'_>,
     now: Timestamp,
     draft: &mut Draft,
@@ -52,20 +52,22 @@ pub(super) fn next(
     if service.spec.job.is_some() {
         return moves;
     }
-    let placed: Vec<(&Place<'_, '_>, Seen<'_>)> =
-        places.iter().filter_map(|place| Some((place, place.current().filter(|seen| !seen.is_pending())?))).collect();
+    let placed: Vec<(&SlotHistory<'_, '_>, TaskView<'_>)> = histories
+        .iter()
+        .filter_map(|history| Some((history, history.current().filter(|view| !view.is_pending())?)))
+        .collect();
     let (leaving, staying): (Vec<_>, Vec<_>) =
-        placed.into_iter().partition(|(_, seen)| reason(service, seen).is_some());
+        placed.into_iter().partition(|(_, view)| reason(service, view).is_some());
     if leaving.is_empty() && service.rebalances_after.is_none() {
         return moves;
     }
     let mut starting = 0;
-    for seen in staying.iter().map(|(_, seen)| *seen).chain(places.iter().filter_map(Place::successor)) {
-        let patience = seen.task.created + START_TIMEOUT;
-        if !seen.is_running() && !seen.is_pending() && now < patience {
+    for view in staying.iter().map(|(_, view)| *view).chain(histories.iter().filter_map(SlotHistory::successor)) {
+        let patience = view.task.created + START_TIMEOUT;
+        if !view.is_running() && !view.is_pending() && now < patience {
             draft.wake(patience);
             starting += 1;
-        } else if seen.is_running() && !has_taken_over(service, &seen, now, draft) {
+        } else if view.is_running() && !has_taken_over(service, &view, now, draft) {
             starting += 1;
         }
     }
@@ -73,26 +75,26 @@ pub(super) fn next(
         0 => usize::MAX,
         n => (n as usize).saturating_sub(starting),
     };
-    for (place, seen) in &leaving {
-        let why = || reason(service, seen).unwrap_or_default();
-        let next = place.successor().filter(|next| next.task.spec_version == service.spec_version);
+    for (history, view) in &leaving {
+        let why = || reason(service, view).unwrap_or_default();
+        let next = history.successor().filter(|next| next.task.spec_version == service.spec_version);
         match next {
             // Nobody uses it, or its successor has taken over, or no node has room for one.
-            _ if !seen.is_running() => drop(moves.end.insert(seen.task.id, why())),
+            _ if !view.is_running() => drop(moves.end.insert(view.task.id, why())),
             Some(next) if has_taken_over(service, &next, now, draft) || next.is_pending() => {
-                drop(moves.end.insert(seen.task.id, why()))
+                drop(moves.end.insert(view.task.id, why()))
             }
-            Some(_) => drop(moves.followed.insert(seen.task.id)),
+            Some(_) => drop(moves.followed.insert(view.task.id)),
             None if free == 0 => {}
             None => {
                 free -= 1;
                 match service.spec.update.order {
-                    UpdateOrder::StopFirst => drop(moves.end.insert(seen.task.id, why())),
+                    UpdateOrder::StopFirst => drop(moves.end.insert(view.task.id, why())),
                     // An earlier successor may have failed.
-                    UpdateOrder::StartFirst => match restart::refill(service, place, now) {
-                        Refill::Now | Refill::AfterItsEnd => drop(moves.succeed.insert(seen.task.id, None)),
-                        Refill::At(at) => draft.wake(at),
-                        Refill::Never => drop(moves.end.insert(seen.task.id, why())),
+                    UpdateOrder::StartFirst => match restart::when_to_replace(service, history, now) {
+                        Replace::Now | Replace::AfterItsEnd => drop(moves.succeed.insert(view.task.id, None)),
+                        Replace::At(at) => draft.wake(at),
+                        Replace::Never => drop(moves.end.insert(view.task.id, why())),
                     },
                 }
             }
@@ -106,50 +108,50 @@ pub(super) fn next(
 
 /// Why a task has to leave its node. One of an older version that fails a constraint is left to the update, which pulls first
 /// and stops at failures.
-pub(super) fn reason(service: &Service, seen: &Seen<'_>) -> Option<String> {
-    match seen.node? {
+pub(super) fn reason(service: &Service, view: &TaskView<'_>) -> Option<String> {
+    match view.node? {
         node if node.availability == Availability::Drain => Some(format!("{} is drained", node.id)),
-        _ if seen.task.spec_version != service.spec_version => None,
-        _ => evict::unmet(service, seen),
+        _ if view.task.spec_version != service.spec_version => None,
+        _ => evict::unmet(service, view),
     }
 }
 
-fn has_taken_over(service: &Service, seen: &Seen<'_>, now: Timestamp, draft: &mut Draft) -> bool {
-    let since = seen.task.started.unwrap_or(seen.task.status.since);
-    seen.is_running() && (service.ingress.is_empty() || !waits(since, OVERLAP, now, draft))
+fn has_taken_over(service: &Service, view: &TaskView<'_>, now: Timestamp, draft: &mut Draft) -> bool {
+    let since = view.task.started.unwrap_or(view.task.status.since);
+    view.is_running() && (service.ingress.is_empty() || !waits(since, OVERLAP, now, draft))
 }
 
 /// `after`: tasks with a higher id were created since the user asked.
 fn spread(
     service: &Service,
     after: TaskId,
-    places: &[(&Place<'_, '_>, Seen<'_>)],
+    histories: &[(&SlotHistory<'_, '_>, TaskView<'_>)],
     starting: usize,
     board: &Board<'_>,
     moves: &mut Moves,
     draft: &mut Draft,
 ) {
     let done = TaskChange::Rebalanced { service: service.id, version: service.version };
-    let is_old = |seen: &Seen<'_>| seen.task.spec_version != service.spec_version;
-    if places.iter().any(|(_, seen)| is_old(seen)) {
+    let is_old = |view: &TaskView<'_>| view.task.spec_version != service.spec_version;
+    if histories.iter().any(|(_, view)| is_old(view)) {
         // An update comes first.
         return;
     }
-    let followed = places.iter().find_map(|(place, seen)| Some((seen, place.successor()?)));
-    let has_failed = |(place, seen): &(&Place<'_, '_>, Seen<'_>)| {
-        let newest = place.newest();
-        newest.task.id > after && newest.task.id > seen.task.id && newest.ended_by_itself()
+    let followed = histories.iter().find_map(|(history, view)| Some((view, history.successor()?)));
+    let has_failed = |(history, view): &(&SlotHistory<'_, '_>, TaskView<'_>)| {
+        let newest = history.newest();
+        newest.task.id > after && newest.task.id > view.task.id && newest.ended_by_itself()
     };
     match followed {
-        Some((seen, next)) if next.is_running() && starting == 0 => {
-            moves.end.insert(seen.task.id, "moved to spread the tasks evenly".to_owned());
+        Some((view, next)) if next.is_running() && starting == 0 => {
+            moves.end.insert(view.task.id, "moved to spread the tasks evenly".to_owned());
         }
         // It got no address, so the main loop ends it.
         Some((_, next)) if next.is_pending() => draft.push(done),
-        Some((seen, _)) => drop(moves.followed.insert(seen.task.id)),
+        Some((view, _)) => drop(moves.followed.insert(view.task.id)),
         None if starting > 0 => {}
-        None if places.iter().any(has_failed) => draft.push(done),
-        None => match uneven::next(service, places.iter().map(|(_, seen)| *seen), board) {
+        None if histories.iter().any(has_failed) => draft.push(done),
+        None => match uneven::next(service, histories.iter().map(|(_, view)| *view), board) {
             Some(step) => drop(moves.succeed.insert(step.task, Some(step.to))),
             None => draft.push(done),
         },

@@ -10,7 +10,7 @@ use shoal_common::{
 use shoal_state::{Service, State, Task, TaskChange};
 use std::collections::BTreeMap;
 
-use crate::{board::Seen, draft::Draft};
+use crate::{board::TaskView, draft::Draft};
 
 /// What a service is to be for now.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub(crate) enum Turn {
     AsBefore(Box<Service>),
 }
 
-pub(crate) fn turn(service: &Service, tasks: &[Seen<'_>], state: &State, draft: &mut Draft) -> Turn {
+pub(crate) fn turn(service: &Service, tasks: &[TaskView<'_>], state: &State, draft: &mut Draft) -> Turn {
     if service.rests() {
         return Turn::Idle;
     }
@@ -86,8 +86,8 @@ fn has_come(service: &Service, until: Milestone, state: &State) -> bool {
 }
 
 /// The service with tasks as they are. Everything that needs no new tasks, such as the scale, is that of the new version.
-fn former(service: &Service, tasks: &[Seen<'_>]) -> Option<Service> {
-    let newest = tasks.iter().filter(|seen| seen.task.node.is_some()).max_by_key(|seen| seen.task.id)?;
+fn former(service: &Service, tasks: &[TaskView<'_>]) -> Option<Service> {
+    let newest = tasks.iter().filter(|view| view.task.node.is_some()).max_by_key(|view| view.task.id)?;
     let earlier = service.earlier.iter().find(|earlier| earlier.spec_version == newest.task.spec_version)?;
     let ServiceSpec { container, sidecars, networks, resources, publish, .. } = earlier.spec.clone();
     let spec = ServiceSpec { container, sidecars, networks, resources, publish, ..service.spec.clone() };

@@ -30,10 +30,10 @@ use shoal_state::{Service, State};
 
 use super::{
     Slots,
-    restart::{self, Refill},
+    restart::{self, Replace},
 };
 use crate::{
-    place::Place,
+    history::SlotHistory,
     scheduler::{
         branch::{self, Path},
         data::has_data,
@@ -49,51 +49,54 @@ enum Rank {
 
 pub(super) fn slots<'s, 'a>(
     service: &Service,
-    places: impl Iterator<Item = Place<'s, 'a>>,
+    histories: impl Iterator<Item = SlotHistory<'s, 'a>>,
     replicas: u32,
     state: &State,
     now: Timestamp,
 ) -> Slots<'s, 'a> {
     let mut slots = Slots::default();
     let wanted = replicas as usize;
-    let mut ours: Vec<(Rank, Place<'s, 'a>)> = Vec::new();
+    let mut ours: Vec<(Rank, SlotHistory<'s, 'a>)> = Vec::new();
     // A scale-down before level 5 may have left data in a slot above the count, instead of in one within it.
     let has_gap = LazyCell::new(|| (1..=replicas).any(|n| !has_data(service, Slot::Replica(n), state)));
-    for place in places {
-        let slot = place.slot();
+    for history in histories {
+        let slot = history.slot();
         let keeps_number = is_within(slot, replicas) || (has_data(service, slot, state) && *has_gap);
-        match (slot, rank(service, &place, keeps_number, now)) {
-            (Slot::Replica(_), Some(rank)) => ours.push((rank, place)),
-            (Slot::Replica(_), None) => slots.surplus.push((place, String::new())),
-            (Slot::Node(_), _) => slots.surplus.push((place, "the service is not global any more".to_owned())),
+        match (slot, rank(service, &history, keeps_number, now)) {
+            (Slot::Replica(_), Some(rank)) => ours.push((rank, history)),
+            (Slot::Replica(_), None) => slots.surplus.push((history, String::new())),
+            (Slot::Node(_), _) => slots.surplus.push((history, "the service is not global any more".to_owned())),
         }
     }
     if ours.len() > wanted {
-        for place in surplus(service, &mut ours, wanted) {
-            slots.surplus.push((place, format!("the service was scaled down to {replicas}")));
+        for history in surplus(service, &mut ours, wanted) {
+            slots.surplus.push((history, format!("the service was scaled down to {replicas}")));
         }
     }
     let taken: BTreeSet<Slot> =
-        if ours.len() < wanted { ours.iter().map(|(_, place)| place.slot()).collect() } else { BTreeSet::new() };
+        if ours.len() < wanted { ours.iter().map(|(_, history)| history.slot()).collect() } else { BTreeSet::new() };
     // The API refuses more tasks than the limit, but the log of an earlier release may ask for millions.
-    let (missing, room) =
+    let (missing, free_capacity) =
         (wanted.saturating_sub(ours.len()), tasks_max(state.nodes.len()).saturating_sub(state.filled_slots()));
-    slots.are_too_few = missing > room;
-    slots.fresh =
-        (1..=u32::MAX).map(Slot::Replica).filter(|slot| !taken.contains(slot)).take(missing.min(room)).collect();
-    slots.filled = ours.into_iter().map(|(_, place)| place).collect();
-    slots.filled.sort_by_key(Place::slot);
+    slots.are_too_few = missing > free_capacity;
+    slots.fresh = (1..=u32::MAX)
+        .map(Slot::Replica)
+        .filter(|slot| !taken.contains(slot))
+        .take(missing.min(free_capacity))
+        .collect();
+    slots.filled = ours.into_iter().map(|(_, history)| history).collect();
+    slots.filled.sort_by_key(SlotHistory::slot);
     slots
 }
 
 /// `None` for a slot that does not belong to the service (any more).
-fn rank(service: &Service, place: &Place<'_, '_>, keeps_number: bool, now: Timestamp) -> Option<Rank> {
-    if let Some(current) = place.current() {
+fn rank(service: &Service, history: &SlotHistory<'_, '_>, keeps_number: bool, now: Timestamp) -> Option<Rank> {
+    if let Some(current) = history.current() {
         return Some(if current.is_running() { Rank::Running } else { Rank::OnItsWay });
     }
-    let newest = place.newest().task;
+    let newest = history.newest().task;
     let awaits = newest.desired == DesiredState::Running || newest.spec_version != service.spec_version;
-    let moves = !keeps_number && restart::refill(service, place, now) == Refill::Now;
+    let moves = !keeps_number && restart::when_to_replace(service, history, now) == Replace::Now;
     (awaits && !moves).then_some(Rank::Empty)
 }
 
@@ -106,27 +109,31 @@ pub(super) fn is_within(slot: Slot, replicas: u32) -> bool {
 }
 
 /// Cuts `ours` down to the best `wanted` and returns the rest.
-fn surplus<'s, 'a>(service: &Service, ours: &mut Vec<(Rank, Place<'s, 'a>)>, wanted: usize) -> Vec<Place<'s, 'a>> {
+fn surplus<'s, 'a>(
+    service: &Service,
+    ours: &mut Vec<(Rank, SlotHistory<'s, 'a>)>,
+    wanted: usize,
+) -> Vec<SlotHistory<'s, 'a>> {
     if service.spec.keeps_data() {
-        ours.sort_by_key(|(_, place)| place.slot());
-        return ours.split_off(wanted).into_iter().map(|(_, place)| place).collect();
+        ours.sort_by_key(|(_, history)| history.slot());
+        return ours.split_off(wanted).into_iter().map(|(_, history)| history).collect();
     }
-    ours.sort_by_key(|(rank, place)| (*rank, place.slot()));
+    ours.sort_by_key(|(rank, history)| (*rank, history.slot()));
     let mut on_node: BTreeMap<Option<NodeId>, usize> = BTreeMap::new();
-    let mut ordered: Vec<(Rank, usize, Place<'s, 'a>)> = ours
+    let mut ordered: Vec<(Rank, usize, SlotHistory<'s, 'a>)> = ours
         .drain(..)
-        .map(|(rank, place)| {
-            let nth = on_node.entry(place.current().and_then(|seen| seen.node).map(|node| node.id)).or_default();
+        .map(|(rank, history)| {
+            let nth = on_node.entry(history.current().and_then(|view| view.node).map(|node| node.id)).or_default();
             *nth += 1;
-            (rank, *nth, place)
+            (rank, *nth, history)
         })
         .collect();
-    ordered.sort_by_key(|(rank, nth, place)| (*rank, *nth, place.slot()));
+    ordered.sort_by_key(|(rank, nth, history)| (*rank, *nth, history.slot()));
     let placement = &service.spec.placement;
     if !placement.preferences.is_empty() {
         let mut in_branch: BTreeMap<Option<Path>, usize> = BTreeMap::new();
-        for (_, nth, place) in &mut ordered {
-            let node = place.current().and_then(|seen| seen.node);
+        for (_, nth, history) in &mut ordered {
+            let node = history.current().and_then(|view| view.node);
             let in_this = in_branch.entry(node.map(|node| branch::path(node, placement))).or_default();
             *in_this += 1;
             *nth = *in_this;
@@ -135,6 +142,6 @@ fn surplus<'s, 'a>(service: &Service, ours: &mut Vec<(Rank, Place<'s, 'a>)>, wan
         ordered.sort_by_key(|(rank, nth, _)| (*rank, *nth));
     }
     let rest = ordered.split_off(wanted);
-    ours.extend(ordered.into_iter().map(|(rank, _, place)| (rank, place)));
-    rest.into_iter().map(|(_, _, place)| place).collect()
+    ours.extend(ordered.into_iter().map(|(rank, _, history)| (rank, history)));
+    rest.into_iter().map(|(_, _, history)| history).collect()
 }

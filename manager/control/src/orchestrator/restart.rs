@@ -9,7 +9,7 @@ use shoal_common::{
 };
 use shoal_state::Service;
 
-use crate::place::Place;
+use crate::history::SlotHistory;
 
 /// The longest pause between two attempts of a task whose image cannot be fetched, unless the service's own delay is
 /// longer. A registry may be back at any time.
@@ -25,7 +25,7 @@ const CRASHES_FREE: u32 = 3;
 const SHORTEST: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Refill {
+pub(super) enum Replace {
     Now,
     /// At the end of the restart delay.
     At(Timestamp),
@@ -37,34 +37,34 @@ pub(super) enum Refill {
 
 /// For a slot without a live task. A task that we ended, that was lost with its node or that had an older version is
 /// replaced at once. For a task that ended by itself, the service's policy decides.
-pub(super) fn refill(service: &Service, place: &Place<'_, '_>, now: Timestamp) -> Refill {
-    let newest = place.newest();
+pub(super) fn when_to_replace(service: &Service, history: &SlotHistory<'_, '_>, now: Timestamp) -> Replace {
+    let newest = history.newest();
     let ours = newest.task.desired == DesiredState::Shutdown;
     if newest.lost {
-        return Refill::Now;
+        return Replace::Now;
     }
     if newest.task.spec_version != service.spec_version {
-        return if newest.task.status.state.is_terminal() { Refill::Now } else { Refill::AfterItsEnd };
+        return if newest.task.status.state.is_terminal() { Replace::Now } else { Replace::AfterItsEnd };
     }
     let policy = &service.spec.restart;
     let retry = match newest.task.status.state {
-        TaskState::Orphaned => return Refill::Now,
+        TaskState::Orphaned => return Replace::Now,
         TaskState::Pending
         | TaskState::Assigned
         | TaskState::Preparing
         | TaskState::Starting
         | TaskState::Running
-        | TaskState::Unhealthy => return Refill::Now,
+        | TaskState::Unhealthy => return Replace::Now,
         TaskState::Complete | TaskState::Shutdown | TaskState::Failed | TaskState::Rejected if ours => {
-            return Refill::Now;
+            return Replace::Now;
         }
         TaskState::Complete => policy.condition == RestartCondition::Any,
         TaskState::Shutdown | TaskState::Failed | TaskState::Rejected => policy.condition != RestartCondition::None,
     };
-    if !retry || exhausted(service, policy, place) {
-        return Refill::Never;
+    if !retry || exhausted(service, policy, history) {
+        return Replace::Never;
     }
-    let unstarted = place.unstarted(service).count();
+    let unstarted = history.unstarted(service).count();
     let pause = match (newest.task.status.state, newest.task.failures) {
         (TaskState::Rejected, _) => pause(policy.delay, unstarted, MAX_BACKOFF_WITHOUT_IMAGE),
         // With a limit of attempts, longer pauses could keep them out of its window for ever.
@@ -74,8 +74,8 @@ pub(super) fn refill(service: &Service, place: &Place<'_, '_>, now: Timestamp) -
         _ => pause(policy.delay, unstarted, MAX_BACKOFF),
     };
     match due(newest.task.status.since, pause, now) {
-        Some(at) => Refill::At(at),
-        None => Refill::Now,
+        Some(at) => Replace::At(at),
+        None => Replace::Now,
     }
 }
 
@@ -92,31 +92,31 @@ fn pause(delay: Duration, failures: usize, longest: Duration) -> Duration {
 /// Whether the task was restarted too often within the window before its last end. Each earlier end on record counts as
 /// a restart. The window ends at the last end and not at `now`, so that a task that was given up stays so until the
 /// service is updated.
-fn exhausted(service: &Service, policy: &RestartPolicy, place: &Place<'_, '_>) -> bool {
+fn exhausted(service: &Service, policy: &RestartPolicy, history: &SlotHistory<'_, '_>) -> bool {
     if policy.max_attempts == 0 || policy.max_attempts > RestartPolicy::MAX_ATTEMPTS {
         return false;
     }
-    let last = place.newest().task;
+    let last = history.newest().task;
     // Their pauses grow longer than any window, so they always count.
-    let unstarted: BTreeSet<TaskId> = place.unstarted(service).map(|seen| seen.task.id).collect();
-    let restarts = place
-        .history()
+    let unstarted: BTreeSet<TaskId> = history.unstarted(service).map(|view| view.task.id).collect();
+    let restarts = history
+        .tasks()
         .iter()
-        .filter(|seen| seen.task.id != last.id && counts(service, seen))
-        .filter(|seen| {
+        .filter(|view| view.task.id != last.id && counts(service, view))
+        .filter(|view| {
             policy.window.is_zero()
-                || unstarted.contains(&seen.task.id)
-                || last.status.since.since(seen.task.status.since) < policy.window
+                || unstarted.contains(&view.task.id)
+                || last.status.since.since(view.task.status.since) < policy.window
         })
         .count();
     restarts >= policy.max_attempts as usize
 }
 
 /// Whether an ended task counts as an attempt: it ended by itself, at the present version.
-pub(crate) fn counts(service: &Service, seen: &crate::board::Seen<'_>) -> bool {
-    seen.ended_by_itself()
-        && seen.task.status.state != TaskState::Orphaned
-        && seen.task.spec_version == service.spec_version
+pub(crate) fn counts(service: &Service, view: &crate::board::TaskView<'_>) -> bool {
+    view.ended_by_itself()
+        && view.task.status.state != TaskState::Orphaned
+        && view.task.spec_version == service.spec_version
 }
 
 /// When `delay` after `since` ends; `None` if it has ended. If `since` is later than `now + delay`, a leader wrote it

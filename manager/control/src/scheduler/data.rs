@@ -20,7 +20,7 @@ use super::{
     filter::Refusal,
     sentence::{Tally, clause},
 };
-use crate::{board::Board, place::Place};
+use crate::{board::Board, history::SlotHistory};
 
 #[derive(Debug)]
 pub(crate) struct Data<'v> {
@@ -37,10 +37,10 @@ pub(crate) struct Data<'v> {
 }
 
 impl<'v> Data<'v> {
-    /// `places`: the slots of the service that stay.
+    /// `histories`: the slots of the service that stay.
     pub(crate) fn of<'s, 'a: 's>(
         service: &'v Service,
-        places: impl Iterator<Item = &'s Place<'s, 'a>>,
+        histories: impl Iterator<Item = &'s SlotHistory<'s, 'a>>,
         state: &'v State,
     ) -> Self {
         let volumes = volumes(service, Slot::Replica(1));
@@ -55,16 +55,16 @@ impl<'v> Data<'v> {
         data.resting = claims.filter_map(|claim| Some((claim.of.slot, claim.data.as_ref()?.node))).collect();
         let claimed = data.resting.clone();
         data.free = with_any(&volumes, state);
-        for place in places {
-            let mut nodes = place.history().iter().rev().filter_map(|seen| seen.task.node);
-            if claimed.contains_key(&place.slot()) {
-                if place.current().is_some_and(|seen| !seen.is_pending()) {
-                    data.resting.remove(&place.slot());
+        for history in histories {
+            let mut nodes = history.tasks().iter().rev().filter_map(|view| view.task.node);
+            if claimed.contains_key(&history.slot()) {
+                if history.current().is_some_and(|view| !view.is_pending()) {
+                    data.resting.remove(&history.slot());
                 }
-            } else if !data.has_abandoned(place.slot())
+            } else if !data.has_abandoned(history.slot())
                 && let Some(home) = nodes.find(|node| data.free.contains_key(node))
             {
-                data.homes.insert(place.slot(), home);
+                data.homes.insert(history.slot(), home);
             }
         }
         for node in claimed.values().chain(data.homes.values()) {

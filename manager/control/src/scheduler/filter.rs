@@ -64,7 +64,7 @@ pub(crate) fn standing(state: &State, node: &Node, placement: &Placement) -> Res
 }
 
 /// The rules on what each placed task uses up.
-pub(crate) fn room(board: &Board<'_>, node: &Node, spec: &ServiceSpec) -> Result<(), Refusal> {
+pub(crate) fn check_capacity(board: &Board<'_>, node: &Node, spec: &ServiceSpec) -> Result<(), Refusal> {
     let (left, needs) = (board.left(node), spec.resources.reservations);
     // Of the networks that services can use, only a macvlan may be missing on a node.
     let is_beyond = |id: &NetworkId| {
@@ -93,11 +93,11 @@ pub(crate) fn room(board: &Board<'_>, node: &Node, spec: &ServiceSpec) -> Result
 
 /// The first constraint that the node does not meet.
 pub(crate) fn unmet(node: &Node, placement: &Placement) -> Option<usize> {
-    placement.constraints.iter().position(|constraint| !holds(constraint, node))
+    placement.constraints.iter().position(|constraint| !is_met(constraint, node))
 }
 
 /// If a node lacks the label, its value differs from every other. As in Swarm, case does not count.
-fn holds(constraint: &Constraint, node: &Node) -> bool {
+fn is_met(constraint: &Constraint, node: &Node) -> bool {
     let value = match constraint.key {
         ConstraintKey::PlatformArch => arch(&constraint.value),
         ConstraintKey::NodeId

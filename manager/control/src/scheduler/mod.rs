@@ -12,5 +12,5 @@ pub mod uneven;
 
 pub(crate) use data::Data;
 pub use sharing::sharing;
-pub use spare::check_spare_place;
+pub use spare::check_spare_capacity;
 pub(crate) use spread::Spread;

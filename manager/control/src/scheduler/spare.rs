@@ -11,7 +11,7 @@ use super::filter;
 
 /// Refuses `start-first` if the limit of tasks per node leaves no place for one more than the service has. Nodes that are
 /// down count, because they may return.
-pub fn check_spare_place(state: &State, spec: &ServiceSpec) -> Result<(), Invalid> {
+pub fn check_spare_capacity(state: &State, spec: &ServiceSpec) -> Result<(), Invalid> {
     let (Mode::Replicated { replicas }, most) = (spec.mode, spec.placement.max_replicas_per_node) else {
         return Ok(());
     };

@@ -16,7 +16,7 @@ use super::{
     filter::{self, Refusal},
     sentence::Refusals,
 };
-use crate::board::{Board, Seen};
+use crate::board::{Board, TaskView};
 
 /// Places the tasks of one service in one call.
 #[derive(Debug)]
@@ -38,14 +38,14 @@ impl<'b, 'a> Spread<'b, 'a> {
     pub(crate) fn new(
         board: &'b mut Board<'a>,
         service: &'b Service,
-        staying: impl Iterator<Item = Seen<'a>> + Clone,
+        staying: impl Iterator<Item = TaskView<'a>> + Clone,
         replaced: &BTreeSet<TaskId>,
         unstarted: impl Iterator<Item = NodeId>,
         data: Data<'b>,
     ) -> Self {
-        let present = count(staying.clone().filter_map(|seen| Some(seen.node?.id)));
-        let lasting = staying.filter(|seen| !replaced.contains(&seen.task.id));
-        let of_service = count(lasting.filter_map(|seen| Some(seen.node?.id)).chain(data.resting()));
+        let present = count(staying.clone().filter_map(|view| Some(view.node?.id)));
+        let lasting = staying.filter(|view| !replaced.contains(&view.task.id));
+        let of_service = count(lasting.filter_map(|view| Some(view.node?.id)).chain(data.resting()));
         let unstarted = count(unstarted);
         let mut refusals = Refusals::default();
         let (mut choices, mut last_resort) = (Branch::default(), Branch::default());
@@ -114,7 +114,7 @@ impl<'b, 'a> Spread<'b, 'a> {
             let choice = self.choices.get(node.id).or_else(|| self.last_resort.get(node.id));
             let fits = filter::standing(state, node, &self.service.spec.placement).and_then(|()| match choice {
                 Some(choice) if self.is_full(&choice) => Err(Refusal::Full),
-                Some(_) | None => filter::room(self.board, node, &self.service.spec),
+                Some(_) | None => filter::check_capacity(self.board, node, &self.service.spec),
             });
             match (fits, choice) {
                 (Ok(()), Some(choice)) => best = Some(best.map_or(choice, |best| best.min(choice))),
@@ -153,7 +153,11 @@ impl<'b, 'a> Spread<'b, 'a> {
         while let Some(choice) = self.choices.pop().or_else(|| self.last_resort.pop()) {
             let Some(node) = self.state().nodes.get(&choice.node) else { continue };
             let is_full = self.is_full(&choice);
-            match if is_full { Err(Refusal::Full) } else { filter::room(self.board, node, &self.service.spec) } {
+            match if is_full {
+                Err(Refusal::Full)
+            } else {
+                filter::check_capacity(self.board, node, &self.service.spec)
+            } {
                 Ok(()) => {
                     self.put(choice);
                     return Ok(node.id);
@@ -168,7 +172,7 @@ impl<'b, 'a> Spread<'b, 'a> {
         let mut refusals = Refusals::default();
         if let Some(node) = self.state().nodes.get(&id) {
             match filter::standing(self.state(), node, &self.service.spec.placement)
-                .and_then(|()| filter::room(self.board, node, &self.service.spec))
+                .and_then(|()| filter::check_capacity(self.board, node, &self.service.spec))
             {
                 Ok(()) => {
                     self.board.place(id, &self.service.spec);

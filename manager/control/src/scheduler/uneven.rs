@@ -12,7 +12,7 @@ use super::{
     branch::{self, Path},
     filter,
 };
-use crate::board::{Board, Load, Loads, Seen};
+use crate::board::{Board, Load, Loads, TaskView};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Step {
@@ -28,10 +28,14 @@ struct Spot {
     path: Path,
     tasks: Vec<TaskId>,
     /// How many more it takes.
-    room: usize,
+    free_capacity: usize,
 }
 
-pub(crate) fn next<'a>(service: &Service, tasks: impl Iterator<Item = Seen<'a>>, board: &Board<'_>) -> Option<Step> {
+pub(crate) fn next<'a>(
+    service: &Service,
+    tasks: impl Iterator<Item = TaskView<'a>>,
+    board: &Board<'_>,
+) -> Option<Step> {
     step(&spots(service, tasks, board))
 }
 
@@ -42,7 +46,7 @@ pub fn steps(service: &Service, state: &State) -> Vec<Step> {
         loads.add(node, load);
     }
     let board = Board::new(state, loads);
-    let tasks = state.tasks_of_service(service.id).map(|task| Seen::of(state, task)).filter(Seen::is_live);
+    let tasks = state.tasks_of_service(service.id).map(|task| TaskView::of(state, task)).filter(TaskView::is_live);
     let mut spots = spots(service, tasks, &board);
     let mut all = Vec::new();
     while let Some(next) = step(&spots) {
@@ -51,7 +55,7 @@ pub fn steps(service: &Service, state: &State) -> Vec<Step> {
                 spot.tasks.retain(|task| *task != next.task);
             } else if spot.node == next.to {
                 spot.tasks.push(next.task);
-                spot.room -= 1;
+                spot.free_capacity -= 1;
             }
         }
         all.push(next);
@@ -60,24 +64,24 @@ pub fn steps(service: &Service, state: &State) -> Vec<Step> {
 }
 
 /// The nodes that may have tasks of the service.
-fn spots<'a>(service: &Service, tasks: impl Iterator<Item = Seen<'a>>, board: &Board<'_>) -> Vec<Spot> {
+fn spots<'a>(service: &Service, tasks: impl Iterator<Item = TaskView<'a>>, board: &Board<'_>) -> Vec<Spot> {
     if service.spec.mode == Mode::Global || service.spec.keeps_data() {
         return Vec::new();
     }
     let mut on: BTreeMap<NodeId, Vec<TaskId>> = BTreeMap::new();
-    for seen in tasks {
-        on.entry(seen.node.map_or(NodeId(0), |node| node.id)).or_default().push(seen.task.id);
+    for view in tasks {
+        on.entry(view.node.map_or(NodeId(0), |node| node.id)).or_default().push(view.task.id);
     }
     let (spec, state) = (&service.spec, board.state);
     let fits = state.nodes.values().filter(|node| filter::standing(state, node, &spec.placement).is_ok());
     let spot = |node: &shoal_state::Node| {
         let tasks = on.remove(&node.id).unwrap_or_default();
-        let room = match spec.placement.max_replicas_per_node {
-            _ if node.description.is_avoided() || filter::room(board, node, spec).is_err() => 0,
+        let free_capacity = match spec.placement.max_replicas_per_node {
+            _ if node.description.is_avoided() || filter::check_capacity(board, node, spec).is_err() => 0,
             0 => usize::MAX,
             most => (most as usize).saturating_sub(tasks.len()),
         };
-        Spot { node: node.id, path: branch::path(node, &spec.placement), tasks, room }
+        Spot { node: node.id, path: branch::path(node, &spec.placement), tasks, free_capacity }
     };
     fits.map(spot).collect()
 }
@@ -91,7 +95,7 @@ fn step(spots: &[Spot]) -> Option<Step> {
 fn differ<'s>(spots: &[&'s Spot], level: usize) -> Option<(&'s Spot, &'s Spot)> {
     let most = |spots: &[&'s Spot]| spots.iter().copied().max_by_key(|spot| (spot.tasks.len(), Reverse(spot.node)));
     let least = |spots: &[&'s Spot]| {
-        spots.iter().copied().filter(|spot| spot.room > 0).min_by_key(|spot| (spot.tasks.len(), spot.node))
+        spots.iter().copied().filter(|spot| spot.free_capacity > 0).min_by_key(|spot| (spot.tasks.len(), spot.node))
     };
     if spots.first().is_none_or(|spot| spot.path.len() == level) {
         let (from, to) = (most(spots)?, least(spots)?);

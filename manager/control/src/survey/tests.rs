@@ -61,7 +61,7 @@ fn a_start_dirties_its_service_only_if_something_waits_for_it() {
 }
 
 #[test]
-fn services_with_pending_tasks_are_examined_when_there_may_be_room() {
+fn services_with_pending_tasks_are_examined_when_capacity_may_be_free() {
     let mut lab = Lab::new(1);
     let reserving = |amount| move |spec: &mut shoal_common::service::ServiceSpec| spec.resources.reservations = amount;
     let small = lab.create("small", 1, reserving(mib(600)));

@@ -34,7 +34,7 @@ const SERVICES: [&str; 4] = ["db", "dump", "shard", "agent"];
 type Used = BTreeMap<(SlotName, VolumeName), CopyId>;
 
 #[derive(Debug, Default)]
-struct Host {
+struct SimulatedHost {
     node: Option<NodeId>,
     disk: Copies,
     /// What a disk that is not mounted has.
@@ -52,7 +52,7 @@ enum Planted {
 
 struct History {
     lab: Lab,
-    hosts: Vec<Host>,
+    hosts: Vec<SimulatedHost>,
     used: Used,
     backup: Option<(State, Used)>,
     planted: Option<Planted>,
@@ -65,7 +65,8 @@ struct History {
 
 impl History {
     fn new(seed: u64, planted: Option<Planted>) -> Self {
-        let hosts = (1..=HOSTS as u64).map(|n| Host { node: Some(NodeId(n)), ..Host::default() }).collect();
+        let hosts =
+            (1..=HOSTS as u64).map(|n| SimulatedHost { node: Some(NodeId(n)), ..SimulatedHost::default() }).collect();
         let lab = Lab::new(HOSTS as u64);
         Self { lab, hosts, used: Used::new(), backup: None, planted, random: seed, returns: 0, steps: Vec::new() }
     }
@@ -127,7 +128,7 @@ impl History {
             (8..=14, _, None) => self.join(host),
             (14, _, Some(node)) => self.remove_lost_host(host, node),
             (15, ..) => {
-                let Host { disk, unmounted, .. } = &mut self.hosts[host];
+                let SimulatedHost { disk, unmounted, .. } = &mut self.hosts[host];
                 std::mem::swap(disk, unmounted);
                 self.end_tasks(host);
             }
@@ -275,7 +276,7 @@ impl History {
     }
 
     fn report(&mut self, host: usize) {
-        let Host { node: Some(node), disk, removed, .. } = &self.hosts[host] else { return };
+        let SimulatedHost { node: Some(node), disk, removed, .. } = &self.hosts[host] else { return };
         let volumes = disk.keys().map(|name| (name.clone(), None)).collect();
         self.lab.has(*node, Inventory { volumes, copies: disk.clone(), removed: removed.clone() });
     }
@@ -303,7 +304,7 @@ impl History {
 
     fn start(&mut self, host: usize, task: &Task) -> Result<TaskState, String> {
         let (new, volume) = (CopyId(self.random()), volume_of(task));
-        let Host { disk, removed, .. } = &mut self.hosts[host];
+        let SimulatedHost { disk, removed, .. } = &mut self.hosts[host];
         let is_other =
             |(volume, copy): (&VolumeName, &CopyId)| disk.get(volume) != Some(copy) && !removed.contains(copy);
         if self.planted != Some(Planted::HostsCheckNothing) && task.copies.iter().any(is_other) {
@@ -347,7 +348,7 @@ fn a_slot_that_had_data_starts_on_no_other() {
 }
 
 #[test]
-fn the_law_notices_planted_faults() {
+fn the_property_test_notices_planted_faults() {
     for planted in [Planted::ClaimsEndWithTheirService, Planted::ClaimsEndWithTheirNode, Planted::HostsCheckNothing] {
         assert!((0..200).any(|seed| History::run(seed, Some(planted)).is_err()), "{planted:?}");
     }

@@ -145,7 +145,7 @@ fn only_data_that_one_host_has_alone_ties_a_task() {
 }
 
 #[test]
-fn a_task_goes_where_most_of_its_volumes_are_and_waits_for_room() {
+fn a_task_goes_where_most_of_its_volumes_are_and_waits_for_capacity() {
     let mut lab = Lab::new(3);
     let volumes = |names: &[&str]| names.iter().map(|name| (name.parse().unwrap(), None)).collect::<HostVolumes>();
     lab.has_volumes(2, volumes(&["conf"]));

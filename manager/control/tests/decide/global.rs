@@ -66,7 +66,7 @@ fn constraints_choose_the_nodes() {
 }
 
 #[test]
-fn a_node_without_room_has_a_pending_task_that_says_why() {
+fn a_node_without_free_capacity_has_a_pending_task_that_says_why() {
     let mut lab = Lab::new(2);
     lab.create("big", 1, |spec| spec.resources.reservations = mib(1000));
     lab.settle();

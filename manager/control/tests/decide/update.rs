@@ -370,12 +370,12 @@ fn a_check_that_can_only_fail_later_lengthens_the_watch() {
 }
 
 #[test]
-fn start_first_is_refused_where_no_place_is_left() {
+fn start_first_is_refused_where_no_capacity_is_left() {
     let lab = Lab::new(3);
     let refused = |replicas, most, order| {
         let mut spec = crate::lab::spec("web", replicas);
         (spec.placement.max_replicas_per_node, spec.update.order) = (most, order);
-        shoal_control::check_spare_place(&lab.state, &spec).err().map(|e| e.to_string())
+        shoal_control::check_spare_capacity(&lab.state, &spec).err().map(|e| e.to_string())
     };
     let (stop, start) = (UpdateOrder::StopFirst, UpdateOrder::StartFirst);
     for (replicas, most, order) in [(3, 1, stop), (2, 1, start), (50, 0, start), (5, 2, start)] {

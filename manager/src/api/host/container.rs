@@ -53,7 +53,7 @@ pub(super) async fn start(
     asked: pb::StartContainerRequest,
 ) -> Result<pb::ContainerReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::HostControlStartContainer, &asked)?;
-    let container = by_hand(manager, caller, asked.container, "started").await?.0;
+    let container = standalone(manager, caller, asked.container, "started").await?.0;
     reply(manager, caller, request, Command::StartContainer { container, again: asked.again }).await
 }
 
@@ -94,7 +94,7 @@ pub(super) async fn rename(
     asked: pb::RenameContainerRequest,
 ) -> Result<pb::ContainerReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::HostControlRenameContainer, &asked)?;
-    let container = by_hand(manager, caller, asked.container, "renamed").await?.0;
+    let container = standalone(manager, caller, asked.container, "renamed").await?.0;
     let name = asked.name.parse().map_err(|e: Invalid| e.at("name"))?;
     reply(manager, caller, request, Command::RenameContainer { container, name }).await
 }
@@ -105,7 +105,7 @@ pub(super) async fn connect(
     asked: pb::ConnectContainerRequest,
 ) -> Result<pb::ContainerReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::HostControlConnectContainer, &asked)?;
-    let (container, node) = by_hand(manager, caller, asked.container, "connected to a network").await?;
+    let (container, node) = standalone(manager, caller, asked.container, "connected to a network").await?;
     let wish = asked.attachment.ok_or_else(|| Invalid::new("attachment", "", "the network to connect to"))?;
     find::refuse_stack(&wish.network, Refusal::StackJoined)?;
     let state = manager.consensus.read().await?;
@@ -119,7 +119,7 @@ pub(super) async fn disconnect(
     asked: pb::DisconnectContainerRequest,
 ) -> Result<pb::ContainerReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::HostControlDisconnectContainer, &asked)?;
-    let (container, node) = by_hand(manager, caller, asked.container, "disconnected from a network").await?;
+    let (container, node) = standalone(manager, caller, asked.container, "disconnected from a network").await?;
     find::refuse_stack(&asked.network, Refusal::StackLeft)?;
     let network = find::network(&*manager.consensus.read().await?, &asked.network, node)?.id;
     reply(manager, caller, request, Command::DisconnectContainer { container, network }).await
@@ -230,7 +230,7 @@ async fn named(manager: &Manager, caller: Caller, asked: Option<pb::ContainerRef
 }
 
 /// Like [`named`], for operations that a task of a service does not have.
-async fn by_hand(
+async fn standalone(
     manager: &Manager,
     caller: Caller,
     asked: Option<pb::ContainerRef>,

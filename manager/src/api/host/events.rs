@@ -27,7 +27,7 @@ struct Watch {
     consensus: Consensus,
     states: watch::Receiver<Arc<State>>,
     /// The events of all entries up to this one were sent.
-    told: LogIndex,
+    last_sent: LogIndex,
     since: Timestamp,
     until: Option<Timestamp>,
     /// The next message is the first.
@@ -43,7 +43,7 @@ pub(super) async fn watch(manager: &Manager, caller: Caller, asked: pb::WatchEve
         caller,
         consensus: manager.consensus.clone(),
         states: manager.consensus.state(),
-        told: match (asked.after, asked.since_ms) {
+        last_sent: match (asked.after, asked.since_ms) {
             (0, 0) => state.applied,
             (after, _) => LogIndex(after),
         },
@@ -87,7 +87,7 @@ impl Watch {
     }
 
     fn message(&mut self, state: &State) -> pb::WatchEventsReply {
-        let happened = state.happened_after(self.told);
+        let happened = state.happened_after(self.last_sent);
         let is_wanted = |happened: &&Arc<Happened>| {
             happened.at >= self.since && self.until.is_none_or(|until| happened.at <= until)
         };
@@ -98,10 +98,10 @@ impl Watch {
         let reaches_back = happened.first().is_some_and(|oldest| oldest.at < self.since);
         let message = pb::WatchEventsReply {
             events: events.collect(),
-            incomplete: self.told < state.history_begins() && !reaches_back,
-            index: self.told.max(state.applied).0,
+            incomplete: self.last_sent < state.history_begins() && !reaches_back,
+            index: self.last_sent.max(state.applied).0,
         };
-        self.told = LogIndex(message.index);
+        self.last_sent = LogIndex(message.index);
         message
     }
 }

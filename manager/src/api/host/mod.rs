@@ -79,13 +79,13 @@ impl std::fmt::Debug for HostControl {
 }
 
 /// Where a request is answered.
-enum Place {
+enum Responder {
     Here(Manager, Caller),
     Forwarded(HostControlClient<Channel>),
 }
 
 impl HostControl {
-    async fn place<T>(&self, request: &Request<T>) -> Result<Place, Status> {
+    async fn responder<T>(&self, request: &Request<T>) -> Result<Responder, Status> {
         let manager = match &self.local {
             Some(_) => self.handle.manager_once_known().await,
             None => self.handle.manager(),
@@ -93,7 +93,7 @@ impl HostControl {
         match (manager, &self.local) {
             (Ok(manager), Some(_)) => {
                 let caller = Caller::user(&manager, request);
-                Ok(Place::Here(manager, caller))
+                Ok(Responder::Here(manager, caller))
             }
             (Ok(manager), None) => {
                 let identity = peer::node(request)?;
@@ -102,13 +102,13 @@ impl HostControl {
                     true => identity.role,
                     false => Role::Worker,
                 };
-                Ok(Place::Here(manager, Caller::host(identity.node, role)))
+                Ok(Responder::Here(manager, Caller::host(identity.node, role)))
             }
             (Err(_), Some(local)) => {
                 let client = HostControlClient::new((local.beyond)().await?)
                     .max_decoding_message_size(MAX_MESSAGE_BYTES)
                     .max_encoding_message_size(MAX_MESSAGE_BYTES);
-                Ok(Place::Forwarded(client))
+                Ok(Responder::Forwarded(client))
             }
             (Err(status), None) => Err(status),
         }
@@ -117,9 +117,11 @@ impl HostControl {
 
 macro_rules! answer {
     ($self:ident, $request:ident, $method:ident, $call:path) => {
-        match $self.place(&$request).await? {
-            Place::Here(manager, caller) => Ok(Response::new($call(&manager, caller, $request.into_inner()).await?)),
-            Place::Forwarded(mut client) => client.$method($request.into_inner()).await.map_err(passed_on),
+        match $self.responder(&$request).await? {
+            Responder::Here(manager, caller) => {
+                Ok(Response::new($call(&manager, caller, $request.into_inner()).await?))
+            }
+            Responder::Forwarded(mut client) => client.$method($request.into_inner()).await.map_err(passed_on),
         }
     };
 }
@@ -180,9 +182,9 @@ impl host_control_server::HostControl for HostControl {
     }
 
     async fn watch_events(&self, r: Request<pb::WatchEventsRequest>) -> Answer<events::Events> {
-        let events = match self.place(&r).await? {
-            Place::Here(manager, caller) => events::watch(&manager, caller, r.into_inner()).await?,
-            Place::Forwarded(mut client) => {
+        let events = match self.responder(&r).await? {
+            Responder::Here(manager, caller) => events::watch(&manager, caller, r.into_inner()).await?,
+            Responder::Forwarded(mut client) => {
                 let events = client.watch_events(r.into_inner()).await.map_err(passed_on)?.into_inner();
                 events.map_err(passed_on).boxed()
             }

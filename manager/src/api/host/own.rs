@@ -113,15 +113,15 @@ mod tests {
     type Answered = Answer<pb::ListContainersReply>;
 
     /// The source of the answer, or its error code, and how long it took.
-    async fn told(
+    async fn answered(
         answer: impl Future<Output = Answered>,
         asked: &pb::ListContainersRequest,
         knows: bool,
     ) -> (Result<String, Code>, Duration) {
-        told_again(answer, asked, knows, &AtomicBool::new(false)).await
+        answered_again(answer, asked, knows, &AtomicBool::new(false)).await
     }
 
-    async fn told_again(
+    async fn answered_again(
         answer: impl Future<Output = Answered>,
         asked: &pb::ListContainersRequest,
         knows: bool,
@@ -129,8 +129,8 @@ mod tests {
     ) -> (Result<String, Code>, Duration) {
         let own: LocalContainers = Arc::new(move || Box::pin(ready(knows.then(known))));
         let begun = Instant::now();
-        let told = unless_answered(answer, asked, &own, silent).await;
-        (told.map(|r| r.into_inner().known_by).map_err(|s| s.code()), begun.elapsed())
+        let answered = unless_answered(answer, asked, &own, silent).await;
+        (answered.map(|r| r.into_inner().known_by).map_err(|s| s.code()), begun.elapsed())
     }
 
     async fn after(seconds: u64, answer: Result<(), Status>) -> Answered {
@@ -144,15 +144,15 @@ mod tests {
         let (by_managers, by_itself) = (Ok(String::new()), Ok("w1".to_owned()));
         let lost = || Err(Status::unavailable("no quorum"));
         let secs = Duration::from_secs;
-        assert_eq!(told(after(1, Ok(())), &web, true).await, (by_managers.clone(), secs(1)));
-        assert_eq!(told(after(0, lost()), &web, true).await, (by_itself.clone(), secs(0)));
-        assert_eq!(told(pending(), &web, true).await, (by_itself, TIMEOUT));
+        assert_eq!(answered(after(1, Ok(())), &web, true).await, (by_managers.clone(), secs(1)));
+        assert_eq!(answered(after(0, lost()), &web, true).await, (by_itself.clone(), secs(0)));
+        assert_eq!(answered(pending(), &web, true).await, (by_itself, TIMEOUT));
         // If the host cannot answer itself, it waits for the managers, however long they take.
-        assert_eq!(told(after(4, Ok(())), &others, true).await, (by_managers.clone(), secs(4)));
-        assert_eq!(told(after(4, Ok(())), &web, false).await, (by_managers, secs(4)));
-        assert_eq!(told(after(5, lost()), &others, true).await, (Err(Code::Unavailable), secs(5)));
+        assert_eq!(answered(after(4, Ok(())), &others, true).await, (by_managers.clone(), secs(4)));
+        assert_eq!(answered(after(4, Ok(())), &web, false).await, (by_managers, secs(4)));
+        assert_eq!(answered(after(5, lost()), &others, true).await, (Err(Code::Unavailable), secs(5)));
         let refused = Err(Status::not_found("there is no container web"));
-        assert_eq!(told(after(0, refused), &web, true).await, (Err(Code::NotFound), secs(0)));
+        assert_eq!(answered(after(0, refused), &web, true).await, (Err(Code::NotFound), secs(0)));
     }
 
     #[tokio::test(start_paused = true)]
@@ -161,7 +161,7 @@ mod tests {
         let mut waited = Vec::new();
         for answers in [false, false, true, false] {
             let answer = async { if answers { after(0, Ok(())).await } else { pending().await } };
-            waited.push(told_again(answer, &web, true, &silent).await.1);
+            waited.push(answered_again(answer, &web, true, &silent).await.1);
         }
         assert_eq!(waited, [TIMEOUT, SHORT_TIMEOUT, Duration::ZERO, TIMEOUT]);
     }

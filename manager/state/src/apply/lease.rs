@@ -35,7 +35,7 @@ impl State {
             }
             None if spec.renew_only => return Err(not_found("lease", &spec.key)),
             None => {
-                let (v4, v6) = self.take_place(network, &holder(&spec.key), spec.v4, spec.v6)?;
+                let (v4, v6) = self.take_addresses(network, &holder(&spec.key), spec.v4, spec.v6)?;
                 Lease { v4, v6, since: entry.at, until }
             }
         };
@@ -49,7 +49,7 @@ impl State {
         let row = (network, key.to_owned());
         let Some(lease) = self.leases.remove(&row) else { return };
         self.lease_ends.remove(&(lease.until, row));
-        self.release_place(network, &holder(key), lease.addresses());
+        self.release_addresses(network, &holder(key), lease.addresses());
     }
 
     /// Releases the leases whose time is over.

@@ -39,7 +39,7 @@ impl State {
     pub(super) fn learn_flows(&mut self, id: NetworkId, flows: &[ObservedFlow]) -> Outcome {
         if let Some(policy) = self.policies.get_mut(&id).map(Arc::make_mut) {
             for flow in flows {
-                match (policy.lacks(flow), policy.has_room_for(flow)) {
+                match (policy.lacks(flow), policy.has_space_for(flow)) {
                     (true, true) => drop(policy.flows.insert(flow.clone())),
                     (true, false) => policy.is_incomplete = true,
                     (false, _) => {}

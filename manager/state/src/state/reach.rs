@@ -38,10 +38,12 @@ pub struct Policy {
 impl Policy {
     /// Whether a report of this would change anything.
     pub fn lacks(&self, flow: &ObservedFlow) -> bool {
-        self.mode == PolicyMode::Learn && !self.flows.contains(flow) && (self.has_room_for(flow) || !self.is_incomplete)
+        self.mode == PolicyMode::Learn
+            && !self.flows.contains(flow)
+            && (self.has_space_for(flow) || !self.is_incomplete)
     }
 
-    pub(crate) fn has_room_for(&self, flow: &ObservedFlow) -> bool {
+    pub(crate) fn has_space_for(&self, flow: &ObservedFlow) -> bool {
         let is_outside = |flow: &ObservedFlow| matches!(flow.rule, Rule::To(_));
         let outside = || self.flows.iter().filter(|other| other.service == flow.service && is_outside(other)).count();
         self.flows.len() < ObservedFlow::MAX && !(is_outside(flow) && outside() >= ObservedFlow::MAX_OUTSIDE)

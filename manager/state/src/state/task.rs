@@ -92,7 +92,7 @@ impl Task {
 
     /// The host that connections to its published ports go to, and whether new ones do: a task that is shutting down
     /// only finishes the connections that it has. An orphaned task has none.
-    pub(crate) fn ingress_place(&self) -> Option<(NodeId, bool)> {
+    pub(crate) fn ingress_backend(&self) -> Option<(NodeId, bool)> {
         let is_up = self.status.state >= TaskState::Running && !self.status.state.is_terminal();
         self.node.filter(|_| is_up).map(|node| (node, self.is_serving()))
     }

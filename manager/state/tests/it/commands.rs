@@ -377,7 +377,7 @@ fn a_full_network_names_its_users_and_a_freed_address_goes_to_a_pending_task() {
     let status = &w.state.tasks[&waiting].status;
     assert_eq!((status.state, status.message.as_str()), (TaskState::Pending, why));
     let networks = w.state.services[&web].spec.networks.clone();
-    assert_eq!(w.state.room(&networks).unwrap_err().to_string(), why);
+    assert_eq!(w.state.check_free_addresses(&networks).unwrap_err().to_string(), why);
     assert_eq!(w.orchestrate(vec![TaskChange::Assign { task: waiting, node: NodeId(2) }]), 0, "nothing has changed");
     let mut more = service("more", 1, &[tiny]);
     let refused = w.apply(Command::CreateService { spec: Box::new(more.clone()) });
@@ -386,7 +386,7 @@ fn a_full_network_names_its_users_and_a_freed_address_goes_to_a_pending_task() {
     w.service(more);
     let freed = w.address(last);
     assert_eq!(w.report(3, last, TaskState::Failed), 1);
-    assert_eq!(w.state.room(&networks), Ok(()));
+    assert_eq!(w.state.check_free_addresses(&networks), Ok(()));
     assert_eq!(w.orchestrate(vec![TaskChange::Assign { task: waiting, node: NodeId(2) }]), 1);
     assert_eq!(w.address(waiting), freed);
 }

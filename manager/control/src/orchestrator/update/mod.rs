@@ -22,8 +22,8 @@ use shoal_common::{
 };
 use shoal_state::{Service, TaskChange, UpdateStatus};
 
-use super::restart::{self, Refill};
-use crate::{board::Board, draft::Draft, place::Place};
+use super::restart::{self, Replace};
+use crate::{board::Board, draft::Draft, history::SlotHistory};
 use slot::Progress;
 
 /// What an update does now.
@@ -48,14 +48,14 @@ struct Rules {
 /// Pending tasks of an older spec are not in the batch: they serve nobody and are replaced anyway.
 pub(super) fn next_batch<'a>(
     service: &Service,
-    places: &[Place<'_, 'a>],
+    histories: &[SlotHistory<'_, 'a>],
     board: &Board<'a>,
     now: Timestamp,
     draft: &mut Draft,
 ) -> Batch {
     let status = service.update.as_ref();
     let is_under_way = status.is_some_and(|update| update.state.is_under_way());
-    if !is_under_way && !places.iter().any(|place| is_old(service, place)) {
+    if !is_under_way && !histories.iter().any(|history| is_old(service, history)) {
         return Batch::default();
     }
     let is_rollback = status.is_some_and(|update| update.state.is_rollback());
@@ -63,28 +63,28 @@ pub(super) fn next_batch<'a>(
     let after = status.map_or(TaskId(0), |update| update.after);
     let rules = Rules { policy, watch: service.spec.watched_for(&policy), after };
 
-    let slots: Vec<Progress> = places.iter().map(|place| slot::progress(service, place, &rules)).collect();
-    let mut batch = Batch { end: proven(service, places, &policy, now, draft), ..Batch::default() };
-    let mut old: Vec<_> = places
+    let slots: Vec<Progress> = histories.iter().map(|history| slot::progress(service, history, &rules)).collect();
+    let mut batch = Batch { end: proven(service, histories, &policy, now, draft), ..Batch::default() };
+    let mut old: Vec<_> = histories
         .iter()
         .zip(&slots)
-        .filter(|(place, progress)| {
-            **progress == Progress::Old && is_old(service, place) && place.successor().is_none()
+        .filter(|(history, progress)| {
+            **progress == Progress::Old && is_old(service, history) && history.successor().is_none()
         })
-        .filter_map(|(place, _)| place.current())
+        .filter_map(|(history, _)| history.current())
         .collect();
     let pause = if old.is_empty() { Duration::ZERO } else { policy.delay.max(policy.monitor) };
-    let mut seen = Seen::of(places, &slots, &rules, pause, now, draft);
+    let mut summary = Summary::of(histories, &slots, &rules, pause, now, draft);
     let mut unpulled = Vec::new();
     old.retain(|old| {
         let failure = pull::failure(service, old.task, &policy, board, now, draft);
         failure.map(|why| unpulled.push(why)).is_none()
     });
-    seen.failures.extend(unpulled.iter().cloned());
-    let too_many = policy.max_failure_ratio.is_exceeded(seen.failures.len(), places.len());
+    summary.failures.extend(unpulled.iter().cloned());
+    let too_many = policy.max_failure_ratio.is_exceeded(summary.failures.len(), histories.len());
     if too_many && policy.failure_action != FailureAction::Continue {
         if let Some(update) = status.filter(|_| is_under_way) {
-            draft.push(stop(service, update, &policy, &seen.failures));
+            draft.push(stop(service, update, &policy, &summary.failures));
         }
         return batch;
     }
@@ -92,31 +92,31 @@ pub(super) fn next_batch<'a>(
     if status.is_some_and(|update| update.state.is_paused()) {
         return batch;
     }
-    let is_retrying = retry(service, places, now, draft, &mut batch);
-    let is_replacing = places.iter().any(|place| is_old(service, place) && place.successor().is_some());
-    if !old.is_empty() && !seen.is_waiting {
+    let is_retrying = retry(service, histories, now, draft, &mut batch);
+    let is_replacing = histories.iter().any(|history| is_old(service, history) && history.successor().is_some());
+    if !old.is_empty() && !summary.is_waiting {
         let next = match policy.parallelism {
             0 => &old[..],
             n => &old[..old.len().min(n as usize)],
         };
         let ids = next.iter().map(|old| old.task.id);
         match policy.order {
-            UpdateOrder::StopFirst if pull::are_done(service, places, next, board, draft) => batch.end.extend(ids),
+            UpdateOrder::StopFirst if pull::are_done(service, histories, next, board, draft) => batch.end.extend(ids),
             UpdateOrder::StopFirst => {}
             UpdateOrder::StartFirst => batch.succeed.extend(ids),
         }
     }
     // Its last task was of another version, so it gets a new one whatever the restart policy says.
-    let is_emptied = |place: &Place<'_, '_>| {
-        let last = place.newest().task;
-        place.current().is_none() && last.spec_version != service.spec_version && last.node.is_some()
+    let is_emptied = |history: &SlotHistory<'_, '_>| {
+        let last = history.newest().task;
+        history.current().is_none() && last.spec_version != service.spec_version && last.node.is_some()
     };
-    let is_replacing = is_replacing || places.iter().any(is_emptied);
-    if is_under_way && old.is_empty() && !is_replacing && !is_retrying && !seen.is_watching {
+    let is_replacing = is_replacing || histories.iter().any(is_emptied);
+    if is_under_way && old.is_empty() && !is_replacing && !is_retrying && !summary.is_watching {
         // Even if the policy tolerates these failures, an update that has left old tasks is not complete.
         let (to, failures) = match (unpulled.is_empty(), is_rollback) {
-            (true, false) => (UpdateState::Completed, &seen.failures),
-            (true, true) => (UpdateState::RollbackCompleted, &seen.failures),
+            (true, false) => (UpdateState::Completed, &summary.failures),
+            (true, true) => (UpdateState::RollbackCompleted, &summary.failures),
             (false, false) => (UpdateState::Paused, &unpulled),
             (false, true) => (UpdateState::RollbackPaused, &unpulled),
         };
@@ -126,14 +126,14 @@ pub(super) fn next_batch<'a>(
 }
 
 /// Whether the slot has a task of an older spec that has a node.
-fn is_old(service: &Service, place: &Place<'_, '_>) -> bool {
-    let old = place.current().filter(|seen| seen.task.spec_version != service.spec_version);
-    old.is_some_and(|seen| !seen.is_pending())
+fn is_old(service: &Service, history: &SlotHistory<'_, '_>) -> bool {
+    let old = history.current().filter(|view| view.task.spec_version != service.spec_version);
+    old.is_some_and(|view| !view.is_pending())
 }
 
 /// What all slots together say about the update.
 #[derive(Debug, Default)]
-struct Seen {
+struct Summary {
     /// By slot, in order, each with its reason.
     failures: Vec<String>,
     /// The next batch must wait.
@@ -142,10 +142,10 @@ struct Seen {
     is_watching: bool,
 }
 
-impl Seen {
+impl Summary {
     /// `pause`: how long new tasks have to run before the next batch.
     fn of(
-        places: &[Place<'_, '_>],
+        histories: &[SlotHistory<'_, '_>],
         slots: &[Progress],
         rules: &Rules,
         pause: Duration,
@@ -154,38 +154,38 @@ impl Seen {
     ) -> Self {
         let policy = &rules.policy;
         let all_at_once = policy.parallelism == 0;
-        let mut seen = Self::default();
-        let mut displaced: Vec<(Timestamp, &Place<'_, '_>)> = Vec::new();
+        let mut summary = Self::default();
+        let mut displaced: Vec<(Timestamp, &SlotHistory<'_, '_>)> = Vec::new();
         let mut gained = 0;
-        for (place, progress) in places.iter().zip(slots) {
+        for (history, progress) in histories.iter().zip(slots) {
             match progress {
                 Progress::Old | Progress::New => {}
                 Progress::Failed { since, why } => {
-                    seen.failures.push(why.clone());
-                    seen.is_waiting |= waits(*since, pause.min(policy.delay), now, draft) && !all_at_once;
+                    summary.failures.push(why.clone());
+                    summary.is_waiting |= waits(*since, pause.min(policy.delay), now, draft) && !all_at_once;
                 }
-                Progress::UnderWay { since } => match late(place, *since, policy, now, draft) {
-                    Some(why) => seen.failures.push(why),
-                    None => (seen.is_waiting, seen.is_watching) = (seen.is_waiting || !all_at_once, true),
+                Progress::UnderWay { since } => match late(history, *since, policy, now, draft) {
+                    Some(why) => summary.failures.push(why),
+                    None => (summary.is_waiting, summary.is_watching) = (summary.is_waiting || !all_at_once, true),
                 },
-                Progress::Displaced { since } => displaced.push((*since, place)),
+                Progress::Displaced { since } => displaced.push((*since, history)),
                 Progress::Running { since, gained: more } => {
                     gained += usize::from(*more);
-                    seen.is_waiting |= waits(*since, pause, now, draft) && !all_at_once;
-                    seen.is_watching |= waits(*since, rules.watch, now, draft);
+                    summary.is_waiting |= waits(*since, pause, now, draft) && !all_at_once;
+                    summary.is_watching |= waits(*since, rules.watch, now, draft);
                 }
             }
         }
         // With room for only some of the slots, a pending and a running slot may have swapped. Then no fewer tasks run
         // than before.
         displaced.sort_by_key(|(since, _)| *since);
-        for (since, place) in displaced.into_iter().skip(gained) {
-            match late(place, Some(since), policy, now, draft) {
-                Some(why) => seen.failures.push(why),
-                None => (seen.is_waiting, seen.is_watching) = (seen.is_waiting || !all_at_once, true),
+        for (since, history) in displaced.into_iter().skip(gained) {
+            match late(history, Some(since), policy, now, draft) {
+                Some(why) => summary.failures.push(why),
+                None => (summary.is_waiting, summary.is_watching) = (summary.is_waiting || !all_at_once, true),
             }
         }
-        seen
+        summary
     }
 }
 
@@ -198,7 +198,7 @@ pub(super) fn waits(since: Timestamp, time: Duration, now: Timestamp, draft: &mu
 
 /// Why a slot has failed that is without its new task for too long.
 fn late(
-    place: &Place<'_, '_>,
+    history: &SlotHistory<'_, '_>,
     since: Option<Timestamp>,
     policy: &UpdatePolicy,
     now: Timestamp,
@@ -209,7 +209,7 @@ fn late(
         draft.wake(end);
         return None;
     }
-    let task = place.newest().task;
+    let task = history.newest().task;
     let state = task.status.state.to_string().to_lowercase();
     let why = if task.status.message.is_empty() { String::new() } else { format!(": {}", task.status.message) };
     Some(format!("{} does not run after {:?}: it is {state}{why}", task.name(), policy.timeout))
@@ -218,14 +218,14 @@ fn late(
 /// Old tasks whose successors have run long enough, or are complete.
 fn proven(
     service: &Service,
-    places: &[Place<'_, '_>],
+    histories: &[SlotHistory<'_, '_>],
     policy: &UpdatePolicy,
     now: Timestamp,
     draft: &mut Draft,
 ) -> BTreeSet<TaskId> {
     let mut end = BTreeSet::new();
-    for place in places.iter().filter(|place| is_old(service, place)) {
-        let next = place.newest();
+    for history in histories.iter().filter(|history| is_old(service, history)) {
+        let next = history.newest();
         let is_proven = match next.task.status.state {
             _ if next.task.spec_version != service.spec_version => false,
             TaskState::Running if next.is_live() => {
@@ -244,7 +244,7 @@ fn proven(
             | TaskState::Orphaned => false,
         };
         if is_proven {
-            end.extend(place.current().map(|old| old.task.id));
+            end.extend(history.current().map(|old| old.task.id));
         }
     }
     end
@@ -252,21 +252,27 @@ fn proven(
 
 /// While the update goes on, the restart policy decides about successors that have failed. Returns whether any gets
 /// another one.
-fn retry(service: &Service, places: &[Place<'_, '_>], now: Timestamp, draft: &mut Draft, batch: &mut Batch) -> bool {
+fn retry(
+    service: &Service,
+    histories: &[SlotHistory<'_, '_>],
+    now: Timestamp,
+    draft: &mut Draft,
+    batch: &mut Batch,
+) -> bool {
     let mut any = false;
-    for place in places {
-        let Some(old) = place.current().filter(|_| is_old(service, place) && place.successor().is_none()) else {
+    for history in histories {
+        let Some(old) = history.current().filter(|_| is_old(service, history) && history.successor().is_none()) else {
             continue;
         };
-        if place.newest().task.id == old.task.id {
+        if history.newest().task.id == old.task.id {
             continue;
         }
-        match restart::refill(service, place, now) {
-            Refill::Now => {
+        match restart::when_to_replace(service, history, now) {
+            Replace::Now => {
                 batch.succeed.insert(old.task.id);
             }
-            Refill::At(at) => draft.wake(at),
-            Refill::AfterItsEnd | Refill::Never => continue,
+            Replace::At(at) => draft.wake(at),
+            Replace::AfterItsEnd | Replace::Never => continue,
         }
         any = true;
     }

@@ -12,9 +12,9 @@ use shoal_common::{Level, NodeId, TaskId, Timestamp, pull::PullStatus, service::
 use shoal_state::{Pull, Service, State, Task, TaskChange};
 
 use crate::{
-    board::{Board, Seen},
+    board::{Board, TaskView},
     draft::Draft,
-    place::Place,
+    history::SlotHistory,
     scheduler::{Data, Spread, filter},
 };
 
@@ -57,7 +57,7 @@ fn fits_in_place(service: &Service, old: &Task, board: &Board<'_>) -> bool {
     let mut board = board.clone();
     board.suppose_ended(old);
     filter::standing(board.state, node, &service.spec.placement).is_ok()
-        && filter::room(&board, node, &service.spec).is_ok()
+        && filter::check_capacity(&board, node, &service.spec).is_ok()
 }
 
 /// `w1 is pulling web:2: 12 of 80 MB`, once a pull has taken a while.
@@ -75,8 +75,8 @@ fn host(pull: &Pull, state: &State) -> String {
 /// Whether the old tasks of the batch may stop. Asks for the pulls that are missing.
 pub(super) fn are_done<'a>(
     service: &Service,
-    places: &[Place<'_, 'a>],
-    batch: &[Seen<'a>],
+    histories: &[SlotHistory<'_, 'a>],
+    batch: &[TaskView<'a>],
     board: &Board<'a>,
     draft: &mut Draft,
 ) -> bool {
@@ -105,8 +105,8 @@ pub(super) fn are_done<'a>(
     if open.is_empty() {
         return are_done;
     }
-    let with_images = with_images(service, places);
-    for (old, node) in choose(service, places, &planned, &open, board.clone()) {
+    let with_images = with_images(service, histories);
+    for (old, node) in choose(service, histories, &planned, &open, board.clone()) {
         are_done &= match of(service, old, state).filter(|pull| pull.node == node) {
             Some(same) => same.status == PullStatus::Done,
             None => {
@@ -123,9 +123,9 @@ pub(super) fn are_done<'a>(
 /// have room once that has ended.
 fn choose<'a>(
     service: &Service,
-    places: &[Place<'_, 'a>],
-    planned: &[(Seen<'a>, &Pull)],
-    open: &[Seen<'a>],
+    histories: &[SlotHistory<'_, 'a>],
+    planned: &[(TaskView<'a>, &Pull)],
+    open: &[TaskView<'a>],
     mut board: Board<'a>,
 ) -> Vec<(&'a Task, NodeId)> {
     let state = board.state;
@@ -133,21 +133,23 @@ fn choose<'a>(
     leaving().for_each(|task| board.suppose_ended(task));
     planned.iter().for_each(|(_, pull)| board.place(pull.node, &service.spec));
     let gone: BTreeSet<TaskId> = leaving().map(|task| task.id).collect();
-    let moved = planned.iter().map(|(old, pull)| Seen { node: state.nodes.get(&pull.node), ..*old });
-    let staying = places.iter().flat_map(Place::live).filter(|seen| !gone.contains(&seen.task.id)).chain(moved);
-    let staying: Vec<Seen<'a>> = staying.collect();
-    let unstarted = places.iter().flat_map(|place| place.unstarted(service)).filter_map(|seen| Some(seen.node?.id));
-    let data = Data::of(service, places.iter(), state);
+    let moved = planned.iter().map(|(old, pull)| TaskView { node: state.nodes.get(&pull.node), ..*old });
+    let staying =
+        histories.iter().flat_map(SlotHistory::live).filter(|view| !gone.contains(&view.task.id)).chain(moved);
+    let staying: Vec<TaskView<'a>> = staying.collect();
+    let unstarted =
+        histories.iter().flat_map(|history| history.unstarted(service)).filter_map(|view| Some(view.node?.id));
+    let data = Data::of(service, histories.iter(), state);
     let mut spread = Spread::new(&mut board, service, staying.iter().copied(), &BTreeSet::new(), unstarted, data);
     open.iter().filter_map(|old| Some((old.task, spread.place(old.task.slot).ok().or(old.task.node)?))).collect()
 }
 
 /// The nodes on which a task with the new images runs already.
-fn with_images(service: &Service, places: &[Place<'_, '_>]) -> BTreeSet<NodeId> {
-    let has_them = |seen: &Seen<'_>| {
-        let spec = &seen.task.spec;
+fn with_images(service: &Service, histories: &[SlotHistory<'_, '_>]) -> BTreeSet<NodeId> {
+    let has_them = |view: &TaskView<'_>| {
+        let spec = &view.task.spec;
         let sidecars = spec.sidecars.iter().map(|sidecar| &sidecar.container.image);
-        seen.is_running() && [&spec.container.image].into_iter().chain(sidecars).eq(service.spec.images())
+        view.is_running() && [&spec.container.image].into_iter().chain(sidecars).eq(service.spec.images())
     };
-    places.iter().flat_map(Place::live).filter(has_them).filter_map(|seen| seen.task.node).collect()
+    histories.iter().flat_map(SlotHistory::live).filter(has_them).filter_map(|view| view.task.node).collect()
 }

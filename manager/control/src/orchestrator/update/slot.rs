@@ -10,7 +10,7 @@ use shoal_common::{
 use shoal_state::Service;
 
 use super::{Rules, restart};
-use crate::{board::Seen, place::Place};
+use crate::{board::TaskView, history::SlotHistory};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Progress {
@@ -30,19 +30,19 @@ pub(super) enum Progress {
 
 /// Only a failure within the watched time counts: after it, the task has proved itself. Tasks that ended before this
 /// update began do not count.
-pub(super) fn progress(service: &Service, place: &Place<'_, '_>, rules: &Rules) -> Progress {
-    let is_old = |seen: &Seen<'_>| seen.task.spec_version != service.spec_version;
-    let is_recent = |seen: &Seen<'_>| seen.task.id > rules.after;
-    let news = || place.history().iter().filter(|seen| !is_old(seen) && (is_recent(seen) || seen.is_live()));
-    if let Some(seen) = news().find(|seen| has_failed(service, seen)) {
-        let since = seen.task.status.since;
-        let ran = seen.task.started.map(|started| since.since(started));
+pub(super) fn progress(service: &Service, history: &SlotHistory<'_, '_>, rules: &Rules) -> Progress {
+    let is_old = |view: &TaskView<'_>| view.task.spec_version != service.spec_version;
+    let is_recent = |view: &TaskView<'_>| view.task.id > rules.after;
+    let news = || history.tasks().iter().filter(|view| !is_old(view) && (is_recent(view) || view.is_live()));
+    if let Some(view) = news().find(|view| has_failed(service, view)) {
+        let since = view.task.status.since;
+        let ran = view.task.started.map(|started| since.since(started));
         let is_proven = ran.is_some_and(|ran| ran >= rules.watch);
-        return if is_proven { Progress::New } else { Progress::Failed { since, why: why(seen, ran) } };
+        return if is_proven { Progress::New } else { Progress::Failed { since, why: why(view, ran) } };
     }
     let (Some(first), Some(newest)) = (news().next(), news().next_back()) else {
         // Until the old task has ended, there is no new one.
-        let last = place.newest();
+        let last = history.newest();
         let stops = last.task.desired == DesiredState::Shutdown && last.task.node.is_some();
         return match is_old(&last) {
             true if stops => Progress::UnderWay { since: None },
@@ -52,7 +52,7 @@ pub(super) fn progress(service: &Service, place: &Place<'_, '_>, rules: &Rules) 
         };
     };
     let task = newest.task;
-    let had_node = place.history().iter().rev().find(|seen| is_old(seen)).map(|seen| seen.task.node.is_some());
+    let had_node = history.tasks().iter().rev().find(|view| is_old(view)).map(|view| view.task.node.is_some());
     let since = first.task.created;
     match task.status.state {
         TaskState::Running if newest.is_live() => {
@@ -60,7 +60,7 @@ pub(super) fn progress(service: &Service, place: &Place<'_, '_>, rules: &Rules) 
             Progress::Running { since, gained: had_node == Some(false) && is_recent(newest) }
         }
         TaskState::Complete => Progress::New,
-        TaskState::Pending if newest.is_live() && place.successor().is_none() => match had_node {
+        TaskState::Pending if newest.is_live() && history.successor().is_none() => match had_node {
             None | Some(false) => Progress::New,
             Some(true) => Progress::Displaced { since },
         },
@@ -78,20 +78,20 @@ pub(super) fn progress(service: &Service, place: &Place<'_, '_>, rules: &Rules) 
 }
 
 /// Whether a task of the new version did not stay. Exit code 0 is no failure if the policy counts it as complete.
-pub(super) fn has_failed(service: &Service, seen: &Seen<'_>) -> bool {
-    let done = seen.task.status.state == TaskState::Complete && service.spec.restart.condition != RestartCondition::Any;
-    seen.task.status.state == TaskState::Unhealthy || restart::counts(service, seen) && !done
+pub(super) fn has_failed(service: &Service, view: &TaskView<'_>) -> bool {
+    let done = view.task.status.state == TaskState::Complete && service.spec.restart.condition != RestartCondition::Any;
+    view.task.status.state == TaskState::Unhealthy || restart::counts(service, view) && !done
 }
 
-fn why(seen: &Seen<'_>, ran: Option<Duration>) -> String {
-    let status = &seen.task.status;
+fn why(view: &TaskView<'_>, ran: Option<Duration>) -> String {
+    let status = &view.task.status;
     let reason = match (status.message.as_str(), status.exit_code) {
         ("", Some(code)) => format!("exit code {code}"),
         ("", None) => status.state.to_string().to_lowercase(),
         (message, _) => message.to_owned(),
     };
     match ran {
-        Some(ran) => format!("{} failed {ran:?} after its start: {reason}", seen.task.name()),
-        None => format!("{} did not start: {reason}", seen.task.name()),
+        Some(ran) => format!("{} failed {ran:?} after its start: {reason}", view.task.name()),
+        None => format!("{} did not start: {reason}", view.task.name()),
     }
 }

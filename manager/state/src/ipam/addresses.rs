@@ -23,12 +23,12 @@ const NETWORKS: usize = 255;
 
 impl State {
     /// Whether a task with these networks would get its addresses now.
-    pub fn room(&self, networks: &[NetworkAttachment]) -> Result<(), Rejection> {
-        networks.iter().try_for_each(|attachment| self.room_in(attachment.network, &[]))
+    pub fn check_free_addresses(&self, networks: &[NetworkAttachment]) -> Result<(), Rejection> {
+        networks.iter().try_for_each(|attachment| self.check_free_address(attachment.network, &[]))
     }
 
     /// Checks that each subnet has a free address, except those that a `spared` address is in.
-    fn room_in(&self, id: NetworkId, spared: &[IpAddr]) -> Result<(), Rejection> {
+    fn check_free_address(&self, id: NetworkId, spared: &[IpAddr]) -> Result<(), Rejection> {
         let network = self.network(id)?;
         let is_spared = |pool: &Pool| spared.iter().any(|ip| pool.subnet().net.contains(ip));
         match network.pools.iter().find(|pool| pool.free() == 0 && !is_spared(pool)) {
@@ -66,9 +66,9 @@ impl State {
 
     /// Takes all of a task's endpoints, or none.
     pub(crate) fn take_endpoints(&mut self, task: &mut Task) -> Result<(), Rejection> {
-        self.room(&task.networks)?;
+        self.check_free_addresses(&task.networks)?;
         for attachment in &task.networks {
-            let (v4, v6) = self.take_place(attachment.network, &holder(&task.service_name), None, None)?;
+            let (v4, v6) = self.take_addresses(attachment.network, &holder(&task.service_name), None, None)?;
             let mac = match (v4, v6) {
                 (Some(ip), _) => MacAddr::of_v4(ip),
                 (None, Some(ip)) => MacAddr::of_v6(ip),
@@ -87,7 +87,7 @@ impl State {
         task.ports.clear();
         for endpoint in std::mem::take(&mut task.endpoints) {
             self.tasks_by_network.remove(&(endpoint.network, task.id));
-            self.release_place(endpoint.network, &holder(&task.service_name), endpoint.addresses());
+            self.release_addresses(endpoint.network, &holder(&task.service_name), endpoint.addresses());
         }
     }
 
@@ -100,7 +100,7 @@ impl State {
         link: u8,
         wish: &Attachment,
     ) -> Result<Endpoint, Rejection> {
-        let (v4, v6) = self.take_place(wish.network, holder, wish.v4, wish.v6)?;
+        let (v4, v6) = self.take_addresses(wish.network, holder, wish.v4, wish.v6)?;
         let mac = wish.mac.or(v4.map(MacAddr::of_v4)).or(v6.map(MacAddr::of_v6)).expect("every network has a subnet");
         self.tasks_by_network.insert((wish.network, id));
         Ok(Endpoint { network: wish.network, link, mac, v4, v6 })
@@ -108,7 +108,7 @@ impl State {
 
     pub(crate) fn release_endpoint(&mut self, id: WorkloadId, holder: &str, endpoint: &Endpoint) {
         self.tasks_by_network.remove(&(endpoint.network, id));
-        self.release_place(endpoint.network, holder, endpoint.addresses());
+        self.release_addresses(endpoint.network, holder, endpoint.addresses());
     }
 
     pub fn tasks_of_network(&self, id: NetworkId) -> impl Iterator<Item = &Task> {
@@ -118,18 +118,18 @@ impl State {
     }
 
     pub(crate) fn take_vip(&mut self, id: NetworkId, service: &Name) -> Result<Vip, Rejection> {
-        let (v4, v6) = self.take_place(id, &holder(service), None, None)?;
+        let (v4, v6) = self.take_addresses(id, &holder(service), None, None)?;
         Ok(Vip { v4, v6 })
     }
 
     pub(crate) fn release_vip(&mut self, id: NetworkId, service: &Name, vip: Vip) {
         let addresses = vip.v4.map(IpAddr::V4).into_iter().chain(vip.v6.map(IpAddr::V6));
-        self.release_place(id, &holder(service), addresses);
+        self.release_addresses(id, &holder(service), addresses);
     }
 
     /// Takes an address of each family that the network has: the wanted one, or else the next. A refusal may leave
     /// addresses taken, so the caller has to refuse its whole command.
-    pub(crate) fn take_place(
+    pub(crate) fn take_addresses(
         &mut self,
         id: NetworkId,
         holder: &str,
@@ -137,7 +137,7 @@ impl State {
         wanted6: Option<Ipv6Addr>,
     ) -> Result<(Option<Ipv4Addr>, Option<Ipv6Addr>), Rejection> {
         let wanted: Vec<IpAddr> = wanted4.map(IpAddr::V4).into_iter().chain(wanted6.map(IpAddr::V6)).collect();
-        self.room_in(id, &wanted)?;
+        self.check_free_address(id, &wanted)?;
         let network = self.networks.get_mut(&id).expect("a network with room exists");
         let has = |v6: bool| network.pools.iter().any(|p| p.subnet().net.addr().is_ipv6() == v6);
         for (field, wanted, there) in
@@ -196,7 +196,7 @@ impl State {
         }
     }
 
-    pub(crate) fn release_place(&mut self, id: NetworkId, holder: &str, addresses: impl Iterator<Item = IpAddr>) {
+    pub(crate) fn release_addresses(&mut self, id: NetworkId, holder: &str, addresses: impl Iterator<Item = IpAddr>) {
         let network = self.networks.get_mut(&id).expect("a network outlives the addresses in use on it");
         for ip in addresses {
             let was_used = network.pools.iter_mut().any(|pool| pool.release(ip));

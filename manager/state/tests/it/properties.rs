@@ -381,9 +381,9 @@ proptest! {
                     let endpoints: BTreeMap<_, _> = endpoints.filter(|(_, rows)| !rows.is_empty()).collect();
                     prop_assert_eq!(endpoints, delta.endpoints, "{:?}", proposal);
                 }
-                let by_hand = cut.containers.values().flat_map(|c| c.endpoints.iter());
+                let standalone = cut.containers.values().flat_map(|c| c.endpoints.iter());
                 let guests = cut.guests.values().map(|guest| &guest.endpoint);
-                for e in cut.tasks.values().flat_map(|t| &t.endpoints).chain(by_hand).chain(guests) {
+                for e in cut.tasks.values().flat_map(|t| &t.endpoints).chain(standalone).chain(guests) {
                     prop_assert!(cut.networks.contains_key(&e.network));
                 }
             }
