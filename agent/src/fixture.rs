@@ -27,7 +27,7 @@ fn endpoint(task: u64) -> Endpoint {
 
 pub(crate) fn task(id: u64) -> TaskAssignment {
     TaskAssignment {
-        copies: Default::default(),
+        instances: Default::default(),
         service: SERVICE,
         service_name: "web".parse().unwrap(),
         slot: Slot::Replica(u32::try_from(id).unwrap()),

@@ -2,7 +2,7 @@
 
 use shoal_common::{
     assignment::Assignment,
-    data::{CopyId, Inventory},
+    data::{Inventory, VolumeInstanceId},
     name::Labels,
     service::{Backing, ContainerSpec, MountSource, VolumeName},
 };
@@ -21,7 +21,7 @@ pub(crate) const ANONYMOUS: &str = "shoal.volume.anonymous";
 
 /// The named volumes, which the managers must know so that tasks find their data again. If there are too many, those
 /// that are in use come first, then the newest.
-fn inventory(known: &Volumes, removed: &[CopyId], assignment: &Assignment) -> Inventory {
+fn inventory(known: &Volumes, removed: &[VolumeInstanceId], assignment: &Assignment) -> Inventory {
     let mut named: Vec<_> = known.iter().filter(|(_, about)| !about.labels.contains_key(ANONYMOUS)).collect();
     if named.len() > Inventory::VOLUMES_MAX {
         named.sort_by_cached_key(|(name, about)| (assigned(assignment, name).is_empty(), Reverse(about.created_at_ms)));
@@ -29,7 +29,7 @@ fn inventory(known: &Volumes, removed: &[CopyId], assignment: &Assignment) -> In
     }
     let mut inventory = Inventory { removed: removed.iter().copied().collect(), ..Inventory::default() };
     for (name, about) in named.into_iter().filter_map(|(name, about)| Some((name.parse::<VolumeName>().ok()?, about))) {
-        inventory.copies.extend(about.copy.map(|copy| (name.clone(), copy)));
+        inventory.instances.extend(about.copy.map(|copy| (name.clone(), copy)));
         let backing = about.backing.as_ref().map(|backing| Backing { options: String::new(), ..backing.clone() });
         inventory.volumes.insert(name, backing);
     }
@@ -161,7 +161,7 @@ const RESEND_EVERY: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct InventoryReporter {
     known: watch::Receiver<Arc<Volumes>>,
-    removed: watch::Receiver<Vec<CopyId>>,
+    removed: watch::Receiver<Vec<VolumeInstanceId>>,
     assignment: watch::Receiver<Arc<Assignment>>,
     sent: Option<Inventory>,
     at: Instant,
@@ -170,7 +170,7 @@ pub(crate) struct InventoryReporter {
 impl InventoryReporter {
     pub(crate) fn new(
         mut known: watch::Receiver<Arc<Volumes>>,
-        removed: watch::Receiver<Vec<CopyId>>,
+        removed: watch::Receiver<Vec<VolumeInstanceId>>,
         assignment: watch::Receiver<Arc<Assignment>>,
     ) -> Self {
         known.mark_changed();

@@ -18,7 +18,7 @@ use crate::{
     Alias, Generation, LinkName, LogIndex, Mtu, Name, NetworkId, NodeId, ServiceId, Subnet, Timestamp, Vni, Vtep,
     WorkloadId,
     container::{RunSpec, RunStatus, Wanted},
-    data::{Claimed, Copies},
+    data::{Claimed, VolumeInstances},
     floating::Duty,
     guest::GuestSpec,
     mesh::{MeshBackend, MeshConfig, MeshPeer},
@@ -223,8 +223,8 @@ pub struct TaskAssignment {
     #[serde(default, skip_serializing_if = "Labels::is_empty")]
     pub service_labels: Labels,
     /// The data of its slot. The task does not start with other copies of these volumes.
-    #[serde(default, skip_serializing_if = "Copies::is_empty")]
-    pub copies: Copies,
+    #[serde(rename = "copies", default, skip_serializing_if = "VolumeInstances::is_empty")]
+    pub instances: VolumeInstances,
     /// Its service would replace it after a reboot. So its host may start it again if no manager answers then.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resumes: bool,

@@ -15,15 +15,15 @@ use crate::{
 
 /// Drawn at random by the host that creates a volume, and stored beside it. So it outlives the host's membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct CopyId(pub u64);
+pub struct VolumeInstanceId(pub u64);
 
-impl fmt::Display for CopyId {
+impl fmt::Display for VolumeInstanceId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
     }
 }
 
-pub type Copies = BTreeMap<VolumeName, CopyId>;
+pub type VolumeInstances = BTreeMap<VolumeName, VolumeInstanceId>;
 
 /// The volumes of a host that hold the data of services, and the slots that return to each.
 pub type Claimed = BTreeMap<VolumeName, BTreeSet<SlotName>>;
@@ -32,9 +32,9 @@ pub type Claimed = BTreeMap<VolumeName, BTreeSet<SlotName>>;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Inventory {
     pub volumes: HostVolumes,
-    pub copies: Copies,
+    pub instances: VolumeInstances,
     /// The copies that users have removed lately. A copy that is missing and not among them was lost.
-    pub removed: BTreeSet<CopyId>,
+    pub removed: BTreeSet<VolumeInstanceId>,
 }
 
 impl Inventory {

@@ -14,7 +14,7 @@ mod start;
 mod volumes;
 
 use futures::stream::BoxStream;
-use shoal_common::{data::CopyId, name::Labels};
+use shoal_common::{data::VolumeInstanceId, name::Labels};
 use shoal_image::ids::Ids;
 use shoal_rt::mutex::lock;
 use std::{
@@ -71,7 +71,7 @@ struct Inner {
     /// What is recorded about each volume. Locked while volumes are created or removed.
     volumes: Mutex<watch::Sender<Arc<Volumes>>>,
     /// The copies that users have removed lately. It changes before `volumes`.
-    removed_copies: watch::Sender<Vec<CopyId>>,
+    removed_copies: watch::Sender<Vec<VolumeInstanceId>>,
     /// How many starts each volume was mounted for, by this process.
     mounted: Mutex<BTreeMap<String, u64>>,
     /// That number, as it was when a volume was last exported for a move.

@@ -9,7 +9,7 @@ mod fill;
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    data::{CopyId, Inventory},
+    data::{Inventory, VolumeInstanceId},
     name::Labels,
     service::{Backing, VolumeName, VolumeOptions},
 };
@@ -51,12 +51,12 @@ pub struct AboutVolume {
     pub created_at_ms: u64,
     /// `None` only while the record cannot be read or written.
     #[serde(default)]
-    pub copy: Option<CopyId>,
+    pub copy: Option<VolumeInstanceId>,
 }
 
 impl AboutVolume {
     fn new(backing: Option<Backing>, labels: Labels) -> Self {
-        Self { backing, labels, created_at_ms: now_ms(), copy: Some(CopyId(rand::random())) }
+        Self { backing, labels, created_at_ms: now_ms(), copy: Some(VolumeInstanceId(rand::random())) }
     }
 }
 
@@ -93,7 +93,7 @@ fn with_id(dir: &Path, name: &str, about: AboutVolume) -> AboutVolume {
     if about.copy.is_some() {
         return about;
     }
-    let identified = AboutVolume { copy: Some(CopyId(rand::random())), ..about.clone() };
+    let identified = AboutVolume { copy: Some(VolumeInstanceId(rand::random())), ..about.clone() };
     match json::write(&dir.join(ABOUT).join(name), &identified) {
         Ok(()) => identified,
         Err(error) => {
@@ -104,11 +104,11 @@ fn with_id(dir: &Path, name: &str, about: AboutVolume) -> AboutVolume {
 }
 
 /// The copies that users have removed, oldest first. If the list is lost, slots wait for data that is gone, and say so.
-pub(crate) fn removed(dir: &Path) -> Vec<CopyId> {
+pub(crate) fn removed(dir: &Path) -> Vec<VolumeInstanceId> {
     json::read(&dir.join(REMOVED), "the removed volumes").ok().flatten().unwrap_or_default()
 }
 
-pub(crate) fn note_removed(dir: &Path, removed: &mut Vec<CopyId>, copy: CopyId) {
+pub(crate) fn note_removed(dir: &Path, removed: &mut Vec<VolumeInstanceId>, copy: VolumeInstanceId) {
     removed.push(copy);
     removed.drain(..removed.len().saturating_sub(Inventory::REMOVED_MAX));
     // Users remove volumes when the disk is full. The list in memory still reaches the managers.
@@ -118,7 +118,7 @@ pub(crate) fn note_removed(dir: &Path, removed: &mut Vec<CopyId>, copy: CopyId) 
 }
 
 /// The id of a volume, as the disk has it now. `None` if there is no such volume.
-pub(crate) fn copy_of(dir: &Path, name: &str) -> Result<Option<CopyId>, Error> {
+pub(crate) fn copy_of(dir: &Path, name: &str) -> Result<Option<VolumeInstanceId>, Error> {
     check(name)?;
     if dir.join(name).is_dir() { Ok(about(dir, name)?.copy) } else { Ok(None) }
 }

@@ -90,7 +90,7 @@ pub(crate) struct Session {
     /// The client of this session's manager, for other parts of the agent that need to call it.
     pub(crate) manager: watch::Sender<ManagerClient>,
     pub(crate) volumes: watch::Receiver<Arc<Volumes>>,
-    pub(crate) removed_copies: watch::Receiver<Vec<shoal_common::data::CopyId>>,
+    pub(crate) removed_copies: watch::Receiver<Vec<shoal_common::data::VolumeInstanceId>>,
 }
 
 /// Why a session ended.

@@ -3,7 +3,7 @@
 //! A task waits for the task that it replaces to release their volume. A host that was cut off learns of the new task
 //! together with the order to stop the old one, and two databases on the same files would destroy them.
 
-use shoal_common::{assignment::Assignment, chain, data::Copies};
+use shoal_common::{assignment::Assignment, chain, data::VolumeInstances};
 use shoal_runtime::{ContainerConfig, MountSource, Runtime};
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::timeout};
@@ -14,7 +14,7 @@ use super::{activity::Activity, assigned::Assigned};
 const RECHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Fails if a volume is missing, or is not the instance that the slot used before. The managers may not know that yet.
-pub(super) async fn check_instances(runtime: &Runtime, copies: &Copies) -> Result<(), String> {
+pub(super) async fn check_instances(runtime: &Runtime, copies: &VolumeInstances) -> Result<(), String> {
     for (volume, copy) in copies {
         let found = runtime.copy_of(volume.as_str()).await.map_err(|e| chain(&e))?;
         if found != Some(*copy) && !runtime.removed_copies().borrow().contains(copy) {

@@ -175,7 +175,7 @@ impl Tasks {
                 Err(why) => return Outcome::Started(Err(Unstarted::other(why))),
             }
             activity.set("preparing its container");
-            let copies = assignment.borrow().tasks.get(&id).map(|task| task.copies.clone()).unwrap_or_default();
+            let copies = assignment.borrow().tasks.get(&id).map(|task| task.instances.clone()).unwrap_or_default();
             if let Err(why) = volumes::check_instances(&runtime, &copies).await {
                 return Outcome::Started(Err(Unstarted::other(why)));
             }

@@ -1,7 +1,7 @@
 //! Volumes of hosts.
 
 use serde::Serialize;
-use shoal_common::data::CopyId;
+use shoal_common::data::VolumeInstanceId;
 use shoal_proto::pb;
 use std::collections::BTreeMap;
 
@@ -94,5 +94,5 @@ pub fn claim(c: pb::Claim) -> Claim {
 }
 
 fn copy(id: Option<u64>) -> String {
-    id.map(|id| CopyId(id).to_string()).unwrap_or_default()
+    id.map(|id| VolumeInstanceId(id).to_string()).unwrap_or_default()
 }

@@ -187,7 +187,7 @@ impl Survey {
         self.dirty.extend(self.awaiting.iter().filter(awaits_moved));
         // Tasks wait for the hosts that have their data.
         capacity_changed |= before.volumes.diff(&state.volumes).next().is_some();
-        capacity_changed |= before.copies.diff(&state.copies).next().is_some();
+        capacity_changed |= before.instances.diff(&state.instances).next().is_some();
         for row in before.claims.diff(&state.claims) {
             let names = sides(&row).into_iter().flatten().map(|claim| claim.of.service.as_str());
             self.dirty.extend(names.filter_map(|name| state.find_service(name)).map(|service| service.id));

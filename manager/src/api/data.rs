@@ -32,7 +32,7 @@ pub(super) async fn list(
 }
 
 fn shown(state: &State, claim: &Claim, data: &Data) -> pb::Claim {
-    let condition = match (state.is_present(data), data.hold) {
+    let condition = match (state.is_present(data), data.lease) {
         (false, _) => "missing",
         (true, Some(_)) => "moving",
         (true, None) => "present",
@@ -40,7 +40,7 @@ fn shown(state: &State, claim: &Claim, data: &Data) -> pb::Claim {
     pb::Claim {
         slot: claim.of.to_string(),
         volume: data.volume.to_string(),
-        copy: data.copy.map(|copy| copy.0),
+        copy: data.instance.map(|instance| instance.0),
         node: data.node.0,
         host: data.host.clone(),
         state: condition.to_owned(),
@@ -74,21 +74,21 @@ pub(super) async fn step(
     let request = request(&asked.request_id, caller, Call::ControlMoveData, &asked)?;
     let (token, from, to) = (asked.token, NodeId(asked.from), NodeId(asked.to));
     let volumes = asked.volumes.iter().map(|name| name.parse()).collect::<Result<BTreeSet<VolumeName>, _>>()?;
-    let hold = |renews| DataChange::Hold { token, node: from, volumes: volumes.clone(), renews };
+    let lease = |renews| DataChange::Lease { token, node: from, volumes: volumes.clone(), renews };
     let change = match asked.step() {
         Step::Unspecified => return Err(Invalid::new("step", asked.step, "begin, renew, cancel or finish").into()),
         Step::Begin => {
             check_move(&*manager.consensus.read().await?, from, to, &volumes)?;
-            hold(false)
+            lease(false)
         }
-        Step::Renew => hold(true),
+        Step::Renew => lease(true),
         Step::Cancel => DataChange::Release { token, node: from },
-        Step::Finish => DataChange::Move { token, from, to, copies: convert::copies(&asked.copies)? },
+        Step::Finish => DataChange::Move { token, from, to, instances: convert::instances(&asked.copies)? },
     };
     write(manager, caller, request, Command::ChangeData { change }).await?;
     let state = manager.consensus.read().await?;
-    let held = state.claims_on(from).filter(|(_, data)| data.hold.is_some_and(|hold| hold.token == token));
-    let slots: BTreeSet<_> = held.filter(|(claim, _)| state.is_used(claim)).map(|(claim, _)| &claim.of).collect();
+    let leased = state.claims_on(from).filter(|(_, data)| data.lease.is_some_and(|lease| lease.token == token));
+    let slots: BTreeSet<_> = leased.filter(|(claim, _)| state.is_used(claim)).map(|(claim, _)| &claim.of).collect();
     let up = state.tasks_of_node(from).filter(|task| !task.status.state.is_terminal()).map(|task| task.slot_name());
     let up: BTreeSet<_> = up.collect();
     Ok(pb::MoveDataReply {

@@ -343,7 +343,7 @@ pub(crate) fn task_assignment(level: Level, task: &Task) -> TaskAssignment {
         spec_version: task.spec_version,
         ports: task.ports.clone(),
         service_labels: task.spec.labels.clone(),
-        copies: task.copies.clone(),
+        instances: task.instances.clone(),
         resumes: task.resumes,
     }
 }

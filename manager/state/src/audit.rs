@@ -106,7 +106,7 @@ impl State {
             Command::ChangeData { change: DataChange::Abandon { slot, .. } } => {
                 return Some(("AbandonData", slot.to_string()));
             }
-            Command::ChangeData { change: DataChange::Hold { volumes, renews: false, .. } } => {
+            Command::ChangeData { change: DataChange::Lease { volumes, renews: false, .. } } => {
                 return Some(("MoveData", listed(volumes)));
             }
             Command::Orchestrate { changes } => {

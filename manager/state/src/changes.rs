@@ -243,7 +243,7 @@ impl State {
             }
         }
         nodes.extend(before.volumes.diff(&self.volumes).map(|row| key(&row)));
-        nodes.extend(before.copies.diff(&self.copies).map(|row| key(&row)));
+        nodes.extend(before.instances.diff(&self.instances).map(|row| key(&row)));
         nodes.retain(|node| before.claimed_on(*node) != self.claimed_on(*node));
         nodes
     }

@@ -103,7 +103,7 @@ fn names(state: &State, found: &mut Vec<String>) {
     if let Some(node) = state.volumes.keys().find(|node| !state.nodes.contains_key(*node)) {
         found.push(format!("{node} has volumes and does not exist"));
     }
-    if let Some(node) = state.copies.keys().find(|node| !state.volumes.contains_key(*node)) {
+    if let Some(node) = state.instances.keys().find(|node| !state.volumes.contains_key(*node)) {
         found.push(format!("{node} has ids of copies and no volumes"));
     }
     let mounts: BTreeSet<_> = state.claims.values().map(|claim| (&claim.of, &claim.source)).collect();

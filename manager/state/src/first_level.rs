@@ -99,7 +99,7 @@ impl From<FirstState> for State {
                 ports: old.ports,
                 given: Default::default(),
                 hostname: None,
-                copies: Default::default(),
+                instances: Default::default(),
                 has_claimed: false,
                 resumes: false,
                 failures: None,

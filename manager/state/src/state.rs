@@ -24,7 +24,7 @@ use ipnet::{Ipv4Net, Ipv6Net};
 use shoal_common::{
     Level, LogIndex, Name, NetworkId, NodeId, ServiceId, TaskId, Timestamp, UnlockKey, UserId, Vni, WorkloadId,
     assignment::GuestAssignment,
-    data::Copies,
+    data::VolumeInstances,
     file::{FileKind, FileName},
     node::Role,
     registry::{RegistryName, RegistrySettings},
@@ -51,7 +51,7 @@ use crate::{
     visible::LazyVisible,
 };
 
-pub use claim::{Claim, ClaimKey, Data, Hold};
+pub use claim::{Claim, ClaimKey, Data, MoveLease};
 pub use container::Container;
 pub use deploy::{Deploy, Deploys};
 pub use file::{File, FileVersion};
@@ -88,8 +88,8 @@ pub struct State {
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub volumes: Table<NodeId, Arc<HostVolumes>>,
     /// Their ids.
-    #[serde(default, skip_serializing_if = "Table::is_empty")]
-    pub copies: Table<NodeId, Arc<Copies>>,
+    #[serde(rename = "copies", default, skip_serializing_if = "Table::is_empty")]
+    pub instances: Table<NodeId, Arc<VolumeInstances>>,
     #[serde(default, skip_serializing_if = "Rows::is_empty")]
     pub claims: Rows<Claim>,
     /// The last id that was given out, over all kinds.

@@ -41,4 +41,4 @@ pub use report::{Report, RunReport, TaskReport};
 pub use run::{attachment, run_spec};
 pub use service::{checked_service, service_spec};
 pub use trust::{trust, trust_message};
-pub use volume::copies;
+pub use volume::instances;

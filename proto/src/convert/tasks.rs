@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::{
     field::{Inside, enumerated, id, map, message, not_empty, parsed},
     run::published,
-    volume::copies,
+    volume::instances,
 };
 use crate::pb;
 
@@ -46,7 +46,7 @@ fn task(t: pb::TaskAssignment, container: Arc<ContainerSpec>) -> Result<(Workloa
         spec_version: LogIndex(t.spec_version),
         service_labels: t.service_labels,
         ports: published("ports", t.ports)?,
-        copies: copies(&t.copies)?,
+        instances: instances(&t.copies)?,
         resumes: t.resumes,
     };
     Ok((id("id", t.id, WorkloadId)?, Arc::new(value)))
@@ -78,7 +78,7 @@ fn entry(key: WorkloadId, t: &TaskAssignment, container_of: Option<WorkloadId>) 
         spec_version: t.spec_version.0,
         service_labels: t.service_labels.clone(),
         ports: t.ports.iter().copied().map(Into::into).collect(),
-        copies: t.copies.iter().map(|(volume, copy)| (volume.to_string(), copy.0)).collect(),
+        copies: t.instances.iter().map(|(volume, id)| (volume.to_string(), id.0)).collect(),
         resumes: t.resumes,
     }
 }

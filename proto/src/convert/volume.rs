@@ -3,7 +3,7 @@
 use crate::pb;
 use shoal_common::{
     Invalid,
-    data::{Claimed, Copies, CopyId, Inventory},
+    data::{Claimed, Inventory, VolumeInstanceId, VolumeInstances},
     service::{Backing, VolumeName},
 };
 use std::collections::BTreeMap;
@@ -26,9 +26,12 @@ impl TryFrom<pb::VolumesReport> for Inventory {
             Ok((parsed("name", &volume.name)?, (Some(backing).filter(|b| !b.kind.is_empty()), volume.copy)))
         })?;
         Ok(Self {
-            copies: all.iter().filter_map(|(name, (_, copy))| Some((name.clone(), CopyId((*copy)?)))).collect(),
+            instances: all
+                .iter()
+                .filter_map(|(name, (_, copy))| Some((name.clone(), VolumeInstanceId((*copy)?))))
+                .collect(),
             volumes: all.into_iter().map(|(name, (backing, _))| (name, backing)).collect(),
-            removed: report.removed.into_iter().map(CopyId).collect(),
+            removed: report.removed.into_iter().map(VolumeInstanceId).collect(),
         })
     }
 }
@@ -37,7 +40,7 @@ impl From<&Inventory> for pb::VolumesReport {
     fn from(inventory: &Inventory) -> Self {
         let volumes = inventory.volumes.iter().map(|(name, backing)| {
             let (r#type, device) = backing.clone().map(|backing| (backing.kind, backing.device)).unwrap_or_default();
-            let copy = inventory.copies.get(name).map(|copy| copy.0);
+            let copy = inventory.instances.get(name).map(|copy| copy.0);
             pb::VolumeReport { name: name.to_string(), r#type, device, copy }
         });
         Self { volumes: volumes.collect(), removed: inventory.removed.iter().map(|copy| copy.0).collect() }
@@ -45,8 +48,8 @@ impl From<&Inventory> for pb::VolumesReport {
 }
 
 /// The ids of copies, by the names of their volumes.
-pub fn copies(on_wire: &BTreeMap<String, u64>) -> Result<Copies, Invalid> {
-    on_wire.iter().map(|(name, copy)| Ok((parsed("copies", name)?, CopyId(*copy)))).collect()
+pub fn instances(on_wire: &BTreeMap<String, u64>) -> Result<VolumeInstances, Invalid> {
+    on_wire.iter().map(|(name, copy)| Ok((parsed("copies", name)?, VolumeInstanceId(*copy)))).collect()
 }
 
 pub(super) fn claimed(on_wire: Vec<pb::ClaimedVolume>) -> Result<Claimed, Invalid> {

@@ -1,6 +1,6 @@
 //! The volumes of this host, and the containers that use them.
 
-use shoal_common::{data::CopyId, name::Labels, service::VolumeOptions};
+use shoal_common::{data::VolumeInstanceId, name::Labels, service::VolumeOptions};
 use shoal_image::ids::Ids;
 use shoal_rt::mutex::lock;
 use std::{
@@ -31,12 +31,12 @@ impl Runtime {
     }
 
     /// The copies that users have removed lately.
-    pub fn removed_copies(&self) -> watch::Receiver<Vec<CopyId>> {
+    pub fn removed_copies(&self) -> watch::Receiver<Vec<VolumeInstanceId>> {
         self.0.removed_copies.subscribe()
     }
 
     /// The id of the volume, read from the disk. `None` if there is no such volume.
-    pub async fn copy_of(&self, name: &str) -> Result<Option<CopyId>, Error> {
+    pub async fn copy_of(&self, name: &str) -> Result<Option<VolumeInstanceId>, Error> {
         let (dir, name) = (self.volumes_dir(), name.to_owned());
         blocking("read the id of a volume", move || volumes::copy_of(&dir, &name)).await
     }
@@ -77,7 +77,7 @@ impl Runtime {
         name: &str,
         labels: Labels,
         archive: impl Read + Send + 'static,
-    ) -> Result<CopyId, Error> {
+    ) -> Result<VolumeInstanceId, Error> {
         let (this, name) = (self.clone(), name.to_owned());
         blocking("import a volume", move || {
             let ids = Ids::read().map_err(Error::file("read", "/proc/self/uid_map"))?;

@@ -24,11 +24,13 @@ pub(super) fn is_unclaimed(task: &Task, state: &State) -> bool {
         && task.spec.mounts().any(|mount| mount.kept_source().is_some())
 }
 
-pub(super) fn end_holds(service: &Service, state: &State, now: Timestamp, draft: &mut Draft) {
+pub(super) fn end_move_leases(service: &Service, state: &State, now: Timestamp, draft: &mut Draft) {
     for claim in state.claims_of_service(&service.spec.name) {
-        match claim.data.as_ref().and_then(|data| data.hold) {
-            Some(hold) if hold.until <= now => draft.push(TaskChange::EndHold { claim: claim.id, until: hold.until }),
-            Some(hold) => draft.wake(hold.until),
+        match claim.data.as_ref().and_then(|data| data.lease) {
+            Some(lease) if lease.until <= now => {
+                draft.push(TaskChange::EndMoveLease { claim: claim.id, until: lease.until })
+            }
+            Some(lease) => draft.wake(lease.until),
             None => {}
         }
     }

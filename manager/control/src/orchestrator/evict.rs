@@ -9,10 +9,10 @@ use crate::{board::TaskView, scheduler::filter};
 /// that serve leave in turn ([`super::moves`]).
 pub(super) fn reason(service: &Service, view: &TaskView<'_>, state: &State) -> Option<String> {
     let node = view.node?;
-    if view.task.has_claimed || !view.task.copies.is_empty() {
+    if view.task.has_claimed || !view.task.instances.is_empty() {
         let mut data = state.claims_of_slot(view.task.slot_name()).filter(|c| c.counts_for(&service.spec));
-        if let Some(held) = data.find_map(|claim| claim.data.as_ref().filter(|data| data.hold.is_some())) {
-            return Some(format!("its volume {} is moved", held.volume));
+        if let Some(leased) = data.find_map(|claim| claim.data.as_ref().filter(|data| data.lease.is_some())) {
+            return Some(format!("its volume {} is moved", leased.volume));
         }
     }
     if node.availability == Availability::Drain && service.spec.job.is_some() {

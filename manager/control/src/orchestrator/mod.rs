@@ -78,7 +78,7 @@ pub(crate) fn decide<'a>(
     if claim::claim(tasks, board.state, draft) {
         return false;
     }
-    claim::end_holds(service, board.state, now, draft);
+    claim::end_move_leases(service, board.state, now, draft);
     hostname::name(tasks, board.state, draft);
     match order::turn(service, tasks, board.state, draft) {
         Turn::Now => adapt(service, None, tasks, board, now, draft),

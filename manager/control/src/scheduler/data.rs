@@ -120,9 +120,9 @@ impl<'v> Data<'v> {
         let name = self.name(slot);
         let mut first: Option<&shoal_state::Data> = None;
         for data in self.state.data_of(name.clone(), &self.service.spec) {
-            let shoal_state::Data { volume, host, node, hold, .. } = data;
+            let shoal_state::Data { volume, host, node, lease, .. } = data;
             let why = match first {
-                _ if hold.is_some() => return Err(format!("waits for volume {volume}, which is being moved")),
+                _ if lease.is_some() => return Err(format!("waits for volume {volume}, which is being moved")),
                 _ if self.state.nodes.get(node).is_none_or(|node| node.left) => {
                     format!("its host {host} is not in the cluster, and has to join again")
                 }

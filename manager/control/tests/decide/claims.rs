@@ -11,7 +11,7 @@ use std::{
 
 use shoal_common::{
     NodeId, ServiceId,
-    data::{Copies, CopyId, Inventory, SlotName},
+    data::{Inventory, SlotName, VolumeInstanceId, VolumeInstances},
     node::{Availability, Liveness},
     service::{Mode, MountSource, VolumeName},
     task::{DesiredState, TaskState},
@@ -31,15 +31,15 @@ const REPORTS_MAX: usize = 10;
 const SERVICES: [&str; 4] = ["db", "dump", "shard", "agent"];
 
 /// The copy that each slot has used last.
-type Used = BTreeMap<(SlotName, VolumeName), CopyId>;
+type Used = BTreeMap<(SlotName, VolumeName), VolumeInstanceId>;
 
 #[derive(Debug, Default)]
 struct SimulatedHost {
     node: Option<NodeId>,
-    disk: Copies,
+    disk: VolumeInstances,
     /// What a disk that is not mounted has.
-    unmounted: Copies,
-    removed: BTreeSet<CopyId>,
+    unmounted: VolumeInstances,
+    removed: BTreeSet<VolumeInstanceId>,
 }
 
 /// A fault that the law has to notice.
@@ -133,8 +133,8 @@ impl History {
                 self.end_tasks(host);
             }
             (16, ..) => {
-                let copy = CopyId(self.random());
-                self.hosts[host].disk.entry(volume).or_insert(copy);
+                let instance = VolumeInstanceId(self.random());
+                self.hosts[host].disk.entry(volume).or_insert(instance);
                 self.report(host);
             }
             (17, _, Some(node)) => self.prune(host, node),
@@ -204,8 +204,9 @@ impl History {
         let mounted = |volume: &VolumeName| self.tasks(node).iter().any(|task| volume_of(task) == *volume);
         let is_free =
             |volume: &VolumeName| !assigned.node.as_ref().unwrap().claimed.contains_key(volume) && !mounted(volume);
-        let (free, kept): (Copies, Copies) = self.hosts[host].disk.clone().into_iter().partition(|(v, _)| is_free(v));
-        for ((slot, _), _) in self.used.extract_if(.., |_, used| free.values().any(|copy| copy == used)) {
+        let (free, kept): (VolumeInstances, VolumeInstances) =
+            self.hosts[host].disk.clone().into_iter().partition(|(v, _)| is_free(v));
+        for ((slot, _), _) in self.used.extract_if(.., |_, used| free.values().any(|instance| instance == used)) {
             let has_left = matches!(slot.slot, shoal_common::task::Slot::Node(of) if of != node);
             assert!(has_left || self.lab.state.find_service(slot.service.as_str()).is_none(), "{slot} lost its data");
         }
@@ -229,21 +230,21 @@ impl History {
         let target = self.hosts[other].node.filter(|_| !self.hosts[other].disk.contains_key(&volume));
         let (Some(to), Some(&old)) = (target, self.hosts[host].disk.get(&volume)) else { return };
         self.report(host);
-        let hold = DataChange::Hold { token, node: from, volumes: [volume.clone()].into(), renews: false };
-        if self.lab.propose(Command::ChangeData { change: hold }).is_err() {
+        let lease = DataChange::Lease { token, node: from, volumes: [volume.clone()].into(), renews: false };
+        if self.lab.propose(Command::ChangeData { change: lease }).is_err() {
             return;
         }
         let seconds = [0, 0, 40][self.below(3)];
         self.lab.pass(Duration::from_secs(seconds));
         self.lab.lead_on();
         self.end_tasks(host);
-        let new = CopyId(self.random());
+        let new = VolumeInstanceId(self.random());
         self.hosts[other].disk.insert(volume.clone(), new);
-        let finish = DataChange::Move { token, from, to, copies: [(volume, new)].into() };
+        let finish = DataChange::Move { token, from, to, instances: [(volume, new)].into() };
         if self.below(4) > 0 && self.lab.propose(Command::ChangeData { change: finish }).is_ok() {
-            self.used.values_mut().filter(|copy| **copy == old).for_each(|copy| *copy = new);
+            self.used.values_mut().filter(|instance| **instance == old).for_each(|instance| *instance = new);
             if self.below(4) > 0 {
-                self.hosts[host].disk.retain(|_, copy| *copy != old);
+                self.hosts[host].disk.retain(|_, instance| *instance != old);
             }
         }
     }
@@ -278,7 +279,7 @@ impl History {
     fn report(&mut self, host: usize) {
         let SimulatedHost { node: Some(node), disk, removed, .. } = &self.hosts[host] else { return };
         let volumes = disk.keys().map(|name| (name.clone(), None)).collect();
-        self.lab.has(*node, Inventory { volumes, copies: disk.clone(), removed: removed.clone() });
+        self.lab.has(*node, Inventory { volumes, instances: disk.clone(), removed: removed.clone() });
     }
 
     fn agents(&mut self) -> Result<(), String> {
@@ -303,20 +304,21 @@ impl History {
     }
 
     fn start(&mut self, host: usize, task: &Task) -> Result<TaskState, String> {
-        let (new, volume) = (CopyId(self.random()), volume_of(task));
+        let (new, volume) = (VolumeInstanceId(self.random()), volume_of(task));
         let SimulatedHost { disk, removed, .. } = &mut self.hosts[host];
-        let is_other =
-            |(volume, copy): (&VolumeName, &CopyId)| disk.get(volume) != Some(copy) && !removed.contains(copy);
-        if self.planted != Some(Planted::HostsCheckNothing) && task.copies.iter().any(is_other) {
+        let is_other = |(volume, instance): (&VolumeName, &VolumeInstanceId)| {
+            disk.get(volume) != Some(instance) && !removed.contains(instance)
+        };
+        if self.planted != Some(Planted::HostsCheckNothing) && task.instances.iter().any(is_other) {
             return Ok(TaskState::Failed);
         }
-        let copy = *disk.entry(volume.clone()).or_insert(new);
-        self.steps.push(format!("    {} starts on host {host} with {copy}", task.name()));
-        match self.used.insert((task.slot_name(), volume), copy) {
-            Some(before) if before == copy => self.returns += 1,
+        let instance = *disk.entry(volume.clone()).or_insert(new);
+        self.steps.push(format!("    {} starts on host {host} with {instance}", task.name()));
+        match self.used.insert((task.slot_name(), volume), instance) {
+            Some(before) if before == instance => self.returns += 1,
             // A user has removed it, which a backup may not know.
             Some(before) if self.hosts.iter().any(|host| host.removed.contains(&before)) => {}
-            Some(before) => return Err(format!("{} had {before}, and starts on {copy}", task.name())),
+            Some(before) => return Err(format!("{} had {before}, and starts on {instance}", task.name())),
             None => {}
         }
         Ok(TaskState::Running)

@@ -2,7 +2,7 @@
 
 use shoal_common::{
     Level, NodeId, ServiceId,
-    data::CopyId,
+    data::VolumeInstanceId,
     node::{Availability, Liveness},
     service::{Backing, HostVolumes, Mount, MountSource, ServiceSpec},
     task::TaskState,
@@ -223,28 +223,28 @@ fn a_move_holds_the_task_and_one_that_is_not_renewed_leaves_it_where_it_was() {
     lab.settle();
     let from = NodeId(node(&lab, db));
     let (to, data) = (NodeId(3 - from.0), || "data".parse().unwrap());
-    let hold = |token, renews| DataChange::Hold { token, node: from, volumes: [data()].into(), renews };
-    let finish = |token, copy| DataChange::Move { token, from, to, copies: [(data(), copy)].into() };
-    change(&mut lab, hold(1, false)).unwrap();
+    let lease = |token, renews| DataChange::Lease { token, node: from, volumes: [data()].into(), renews };
+    let finish = |token, instance| DataChange::Move { token, from, to, instances: [(data(), instance)].into() };
+    change(&mut lab, lease(1, false)).unwrap();
     lab.settle();
     assert_eq!(waits(&lab, db), "waits for volume data, which is being moved");
-    assert!(matches!(change(&mut lab, hold(2, false)), Err(Rejection::VolumeMoves { .. })));
+    assert!(matches!(change(&mut lab, lease(2, false)), Err(Rejection::VolumeMoves { .. })));
     lab.pass(Duration::from_secs(20));
-    change(&mut lab, hold(1, true)).unwrap();
+    change(&mut lab, lease(1, true)).unwrap();
     lab.pass(Duration::from_secs(20));
     lab.settle();
     assert_eq!(node(&lab, db), 0);
     lab.settle_in_time();
     assert_eq!(node(&lab, db), from.0);
-    for late in [hold(1, true), finish(1, CopyId(7))] {
+    for late in [lease(1, true), finish(1, VolumeInstanceId(7))] {
         assert!(matches!(change(&mut lab, late), Err(Rejection::MoveOvertaken { .. })));
     }
 
-    change(&mut lab, hold(2, false)).unwrap();
+    change(&mut lab, lease(2, false)).unwrap();
     lab.settle();
     lab.has_volumes(to.0, [(data(), None)].into());
-    let copy = lab.state.copies[&to][&data()];
-    change(&mut lab, finish(2, copy)).unwrap();
+    let instance = lab.state.instances[&to][&data()];
+    change(&mut lab, finish(2, instance)).unwrap();
     lab.settle();
     assert_eq!(node(&lab, db), to.0);
     let claimed = |node| shoal_state::assignment(&lab.state, node).unwrap().node.unwrap().claimed.len();
@@ -252,7 +252,7 @@ fn a_move_holds_the_task_and_one_that_is_not_renewed_leaves_it_where_it_was() {
 }
 
 #[test]
-fn a_cluster_of_an_earlier_level_adopts_its_copies_and_keeps_the_numbers_of_their_slots() {
+fn a_cluster_of_an_earlier_level_adopts_its_volumes_and_keeps_the_numbers_of_their_slots() {
     let mut lab = Lab::new(3);
     lab.describe(1, |node| node.level = Level::STARTS_QUIETLY);
     lab.state.level = Level::STARTS_QUIETLY;
@@ -271,7 +271,8 @@ fn a_cluster_of_an_earlier_level_adopts_its_copies_and_keeps_the_numbers_of_thei
 
     lab.describe(1, |node| node.level = Level::KNOWN);
     lab.settle();
-    let ids = |lab: &Lab| lab.state.claims.values().filter(|claim| claim.data.as_ref().unwrap().copy.is_some()).count();
+    let ids =
+        |lab: &Lab| lab.state.claims.values().filter(|claim| claim.data.as_ref().unwrap().instance.is_some()).count();
     assert_eq!((lab.state.claims.len(), ids(&lab)), (2, 0));
     lab.update(db, |spec| spec.forced += 1);
     lab.settle_in_time();
@@ -304,7 +305,7 @@ fn a_volume_that_was_removed_while_its_host_was_away_is_not_waited_for() {
     lab.has_volumes(2, [("data".parse().unwrap(), None)].into());
     let db = lab.create("db", 1, with_data);
     lab.settle();
-    let removed = lab.state.copies[&NodeId(2)].values().copied().collect();
+    let removed = lab.state.instances[&NodeId(2)].values().copied().collect();
     lab.propose(Command::LeaveCluster { node: NodeId(2) }).unwrap();
     lab.settle();
     assert!(waits(&lab, db).contains("has to join again"));

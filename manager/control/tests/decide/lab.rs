@@ -6,7 +6,7 @@ use std::{cell::RefCell, time::Duration};
 
 use shoal_common::{
     Level, LogIndex, NodeId, ServiceId, TaskId, Timestamp,
-    data::{CopyId, Inventory},
+    data::{Inventory, VolumeInstanceId},
     name::Labels,
     network::{Driver, NetworkSpec},
     node::{Availability, Liveness, NodeDescription, Role},
@@ -255,13 +255,13 @@ impl Lab {
     }
 
     pub fn has_volumes(&mut self, node: u64, volumes: HostVolumes) {
-        let known = self.state.copies.get(&NodeId(node));
-        let copy = |(name, nth): (&VolumeName, u64)| {
-            let new = CopyId(self.state.applied.0 << 16 | nth);
+        let known = self.state.instances.get(&NodeId(node));
+        let instance = |(name, nth): (&VolumeName, u64)| {
+            let new = VolumeInstanceId(self.state.applied.0 << 16 | nth);
             (name.clone(), known.and_then(|known| known.get(name)).copied().unwrap_or(new))
         };
-        let copies = volumes.keys().zip(0..).map(copy).collect();
-        self.has(NodeId(node), Inventory { volumes, copies, ..Inventory::default() });
+        let instances = volumes.keys().zip(0..).map(instance).collect();
+        self.has(NodeId(node), Inventory { volumes, instances, ..Inventory::default() });
     }
 
     pub fn has(&mut self, node: NodeId, inventory: Inventory) {

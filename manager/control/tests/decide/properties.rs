@@ -251,7 +251,7 @@ fn check_decision(lab: &Lab) {
                 | TaskChange::Pull { .. }
                 | TaskChange::NameTask { .. }
                 | TaskChange::Claim { .. }
-                | TaskChange::EndHold { .. }
+                | TaskChange::EndMoveLease { .. }
                 | TaskChange::EndRun { .. }
                 | TaskChange::Begin { .. }
                 | TaskChange::Rebalanced { .. }

@@ -2,7 +2,7 @@
 
 use shoal_common::{
     Name, NodeId, TaskId, Timestamp,
-    data::{CopyId, SlotName},
+    data::{SlotName, VolumeInstanceId},
     service::{Backing, VolumeName},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use super::{Entry, not_found};
 use crate::{
     command::DataChange,
     reply::{Outcome, Rejection, Reply},
-    state::{Claim, ClaimKey, Data, Hold, State},
+    state::{Claim, ClaimKey, Data, MoveLease, State},
 };
 
 /// The claims of removed services that one copy keeps, the newest ones. Pipelines create services with ever new names on
@@ -29,18 +29,18 @@ impl State {
             let has_one =
                 self.claim_for(&of, source).and_then(|c| c.data.as_ref()).is_some_and(|d| d.volume == *volume);
             if is_local && !has_one {
-                let (copy, host) = (self.copy_on(node, volume), self.hostname(node));
-                self.set_claim(&of, source, Some(Data { volume: volume.clone(), copy, node, host, hold: None }));
+                let (instance, host) = (self.instance_on(node, volume), self.hostname(node));
+                self.set_claim(&of, source, Some(Data { volume: volume.clone(), instance, node, host, lease: None }));
             }
         }
         self.change_task(task, |task| task.has_claimed = true)
     }
 
-    pub(super) fn end_hold(&mut self, id: u64, until: Timestamp) -> bool {
-        let hold = self.claims.get(&id).and_then(|claim| claim.data.as_ref()?.hold);
-        let ends = hold.is_some_and(|hold| hold.until <= until);
+    pub(super) fn end_move_lease(&mut self, id: u64, until: Timestamp) -> bool {
+        let lease = self.claims.get(&id).and_then(|claim| claim.data.as_ref()?.lease);
+        let ends = lease.is_some_and(|lease| lease.until <= until);
         if ends {
-            self.change_claim(id, |_, data| data.hold = None);
+            self.change_claim(id, |_, data| data.lease = None);
         }
         ends
     }
@@ -48,24 +48,26 @@ impl State {
     pub(super) fn change_data(&mut self, entry: Entry, change: &DataChange) -> Outcome {
         match change {
             DataChange::Abandon { slot, volume } => self.abandon(slot, volume.as_ref())?,
-            DataChange::Hold { token, node, volumes, renews } => {
-                let hold = Some(Hold { token: *token, until: entry.at + Hold::LIFE });
-                let is_free = |held: Option<Hold>| !renews && held.is_none_or(|held| held.until <= entry.at);
+            DataChange::Lease { token, node, volumes, renews } => {
+                let lease = Some(MoveLease { token: *token, until: entry.at + MoveLease::LIFE });
+                let is_free =
+                    |leased: Option<MoveLease>| !renews && leased.is_none_or(|leased| leased.until <= entry.at);
                 for id in self.claims_of_move(*token, *node, volumes, is_free)? {
-                    self.change_claim(id, |_, data| data.hold = hold);
+                    self.change_claim(id, |_, data| data.lease = lease);
                 }
             }
             DataChange::Release { token, node } => {
-                let held = self.claims_on(*node).filter(|(_, data)| data.hold.is_some_and(|hold| hold.token == *token));
-                for id in held.map(|(claim, _)| claim.id).collect::<Vec<_>>() {
-                    self.change_claim(id, |_, data| data.hold = None);
+                let leased =
+                    self.claims_on(*node).filter(|(_, data)| data.lease.is_some_and(|lease| lease.token == *token));
+                for id in leased.map(|(claim, _)| claim.id).collect::<Vec<_>>() {
+                    self.change_claim(id, |_, data| data.lease = None);
                 }
             }
-            DataChange::Move { token, from, to, copies } => {
+            DataChange::Move { token, from, to, instances } => {
                 self.nodes.get(to).filter(|node| !node.left).ok_or_else(|| not_found("node", to))?;
-                for id in self.claims_of_move(*token, *from, &copies.keys().cloned().collect(), |_| false)? {
+                for id in self.claims_of_move(*token, *from, &instances.keys().cloned().collect(), |_| false)? {
                     self.change_claim(id, |state, data| {
-                        (data.copy, data.hold) = (copies.get(&data.volume).copied(), None);
+                        (data.instance, data.lease) = (instances.get(&data.volume).copied(), None);
                         (data.node, data.host) = (*to, state.hostname(*to));
                     });
                 }
@@ -80,12 +82,12 @@ impl State {
         token: u64,
         node: NodeId,
         volumes: &BTreeSet<VolumeName>,
-        is_free: impl Fn(Option<Hold>) -> bool,
+        is_free: impl Fn(Option<MoveLease>) -> bool,
     ) -> Result<Vec<u64>, Rejection> {
         let moved = self.claims_on(node).filter(|(_, data)| volumes.contains(&data.volume) && self.is_present(data));
-        let checked = moved.map(|(claim, data)| match data.hold {
-            Some(hold) if hold.token == token => Ok(claim.id),
-            hold if is_free(hold) => Ok(claim.id),
+        let checked = moved.map(|(claim, data)| match data.lease {
+            Some(lease) if lease.token == token => Ok(claim.id),
+            lease if is_free(lease) => Ok(claim.id),
             Some(_) => Err(Rejection::VolumeMoves { volume: data.volume.to_string() }),
             None => Err(Rejection::MoveOvertaken { volume: data.volume.to_string(), slot: claim.of.to_string() }),
         });
@@ -122,11 +124,14 @@ impl State {
     pub(super) fn trim_claims(&mut self, service: &Name) {
         let claims = || self.claims_of_service(service);
         let mut ended: Vec<u64> = claims().filter(|claim| claim.data.is_none()).map(|claim| claim.id).collect();
-        let copies: BTreeSet<CopyId> = claims().filter_map(|claim| claim.data.as_ref()?.copy).collect();
-        for copy in copies {
-            let on_copy = self.claims.with(ClaimKey::Copy(copy));
-            let unused: Vec<u64> =
-                on_copy.filter(|claim| claim.of.service != *service && !self.is_used(claim)).map(|c| c.id).collect();
+        let instances: BTreeSet<VolumeInstanceId> =
+            claims().filter_map(|claim| claim.data.as_ref()?.instance).collect();
+        for instance in instances {
+            let on_instance = self.claims.with(ClaimKey::Instance(instance));
+            let unused: Vec<u64> = on_instance
+                .filter(|claim| claim.of.service != *service && !self.is_used(claim))
+                .map(|c| c.id)
+                .collect();
             ended.extend(unused.into_iter().rev().skip(UNUSED_CLAIMS_MAX));
         }
         for id in ended {

@@ -2,7 +2,7 @@
 
 use shoal_common::{
     LogIndex, NodeId, ServiceId, TaskId,
-    data::{Copies, SlotName},
+    data::{SlotName, VolumeInstances},
     node::Liveness,
     service::{Mode, NetworkAttachment, ServiceSpec},
     task::{Actor, DesiredState, Slot, TaskState, TaskStatus},
@@ -42,7 +42,7 @@ impl State {
                     && self.change_task(*task, |t| t.hostname = Some(hostname.clone()))
             }
             TaskChange::Claim { task, volumes } => self.claim(*task, volumes),
-            TaskChange::EndHold { claim, until } => self.end_hold(*claim, *until),
+            TaskChange::EndMoveLease { claim, until } => self.end_move_lease(*claim, *until),
             TaskChange::StepUpdate { service, version, to, why } => {
                 self.step_update(entry, *service, *version, *to, why)
             }
@@ -129,9 +129,9 @@ impl State {
         why_pending: &str,
     ) -> Option<TaskId> {
         let spec = self.services.get(&service)?.spec_at(spec_version)?;
-        let copies = match node {
+        let instances = match node {
             Some(node) => self.may_place(spec, slot, node)?,
-            None => Copies::new(),
+            None => VolumeInstances::new(),
         };
         let mut task = Task {
             id: TaskId(0),
@@ -154,7 +154,7 @@ impl State {
             ports: Vec::new(),
             given: Default::default(),
             hostname: None,
-            copies: Copies::new(),
+            instances: VolumeInstances::new(),
             has_claimed: false,
             resumes: self.resumes(spec),
             failures: None,
@@ -164,7 +164,7 @@ impl State {
         task.id = TaskId(self.next_id());
         task.sidecars = task.spec.sidecars.iter().map(|_| TaskId(self.next_id())).collect();
         if let Some(node) = node {
-            self.place(entry, &mut task, node, copies);
+            self.place(entry, &mut task, node, instances);
         }
         let id = task.id;
         self.tasks_by_service.insert((service, id));
@@ -177,9 +177,9 @@ impl State {
         let may = old.status.state.may_become(TaskState::Assigned, Actor::Manager);
         let service = self.services.get(&old.service).filter(|_| may && old.is_live());
         let spec = service.map(|service| service.spec_at(old.spec_version).unwrap_or(&service.spec));
-        let Some(copies) = spec.and_then(|spec| self.may_place(spec, old.slot, node)) else { return false };
+        let Some(instances) = spec.and_then(|spec| self.may_place(spec, old.slot, node)) else { return false };
         let mut task = Task::clone(&old);
-        self.place(entry, &mut task, node, copies);
+        self.place(entry, &mut task, node, instances);
         if task == *old {
             return false;
         }
@@ -189,18 +189,18 @@ impl State {
 
     /// The slot's data on the node. `None` unless the node takes new tasks, has all of that data and, for a slot that names
     /// a node, is that node.
-    fn may_place(&self, spec: &ServiceSpec, slot: Slot, node: NodeId) -> Option<Copies> {
+    fn may_place(&self, spec: &ServiceSpec, slot: Slot, node: NodeId) -> Option<VolumeInstances> {
         let fits = match slot {
             Slot::Replica(_) => true,
             Slot::Node(named) => named == node,
         };
         self.nodes.get(&node).filter(|node| fits && node.is_schedulable())?;
-        self.copies_for(SlotName { service: spec.name.clone(), slot }, spec, node)
+        self.instances_for(SlotName { service: spec.name.clone(), slot }, spec, node)
     }
 
     /// Gives a pending task its node, addresses and ports. If any of them is missing, the task stays pending and says
     /// why.
-    fn place(&mut self, entry: Entry, task: &mut Task, node: NodeId, copies: Copies) {
+    fn place(&mut self, entry: Entry, task: &mut Task, node: NodeId, instances: VolumeInstances) {
         // Like a standalone container, a task without a network is on its host's default bridge.
         let default =
             self.default_bridge(node).filter(|_| task.networks.is_empty() && !task.spec.container.tuning.host.network);
@@ -218,7 +218,7 @@ impl State {
         });
         match taken {
             Ok((ports, given)) => {
-                (task.ports, task.given, task.copies) = (ports, given, copies);
+                (task.ports, task.given, task.instances) = (ports, given, instances);
                 task.node = Some(node);
                 task.status.state = TaskState::Assigned;
                 task.status.since = entry.at;

@@ -1,6 +1,6 @@
 //! The volumes of hosts. They belong to their hosts; the state only knows where they are.
 
-use shoal_common::{NodeId, data::Copies, node::Liveness, task::Slot};
+use shoal_common::{NodeId, data::VolumeInstances, node::Liveness, task::Slot};
 use std::sync::Arc;
 
 use crate::{
@@ -11,11 +11,11 @@ use crate::{
 impl State {
     /// Ignores nodes that have left or were removed.
     pub(super) fn note_volumes(&mut self, reports: &[VolumesReport]) {
-        for VolumesReport { node, volumes, copies, removed } in reports {
+        for VolumesReport { node, volumes, instances, removed } in reports {
             if self.nodes.get(node).is_none_or(|node| node.left) {
                 continue;
             }
-            let ended = removed.iter().flat_map(|copy| self.ended_by_removal(*node, *copy));
+            let ended = removed.iter().flat_map(|instance| self.ended_by_removal(*node, *instance));
             for id in ended.collect::<Vec<_>>() {
                 self.claims.remove(&id);
             }
@@ -23,34 +23,36 @@ impl State {
                 true => drop(self.volumes.remove(node)),
                 false => drop(self.volumes.insert(*node, Arc::new(volumes.clone()))),
             }
-            let before = match copies.is_empty() {
-                true => self.copies.remove(node),
-                false => self.copies.insert(*node, Arc::new(copies.clone())),
+            let before = match instances.is_empty() {
+                true => self.instances.remove(node),
+                false => self.instances.insert(*node, Arc::new(instances.clone())),
             };
-            self.follow_copies(*node, &before.unwrap_or_default(), copies);
+            self.follow_instances(*node, &before.unwrap_or_default(), instances);
         }
     }
 
     /// Points claims to the copies that a node reports for the first time. It may be a host that has joined again, or one
     /// that has got the disk of another.
-    fn follow_copies(&mut self, node: NodeId, before: &Copies, now: &Copies) {
-        let without_id = self.claims_on(node).filter(|(_, data)| data.copy.is_none());
+    fn follow_instances(&mut self, node: NodeId, before: &VolumeInstances, now: &VolumeInstances) {
+        let without_id = self.claims_on(node).filter(|(_, data)| data.instance.is_none());
         let mut found: Vec<_> =
             without_id.filter_map(|(claim, data)| Some((claim.id, *now.get(&data.volume)?))).collect();
         let is_down = |id: NodeId| self.nodes.get(&id).is_none_or(|node| node.liveness == Liveness::Down);
         let host = self.nodes.get(&node).map(|node| &node.description.hostname);
-        for (volume, copy) in now.iter().filter(|(volume, copy)| before.get(*volume) != Some(*copy)) {
+        for (volume, instance) in now.iter().filter(|(volume, instance)| before.get(*volume) != Some(*instance)) {
             // The clone of a machine has the same ids. The original keeps the claim while it is there.
             let follows = |data: &Data| {
                 data.volume == *volume && (!self.is_present(data) || is_down(data.node) || Some(&data.host) == host)
             };
-            let claims =
-                self.claims.with(ClaimKey::Copy(*copy)).filter(|claim| claim.data.as_ref().is_some_and(follows));
-            found.extend(claims.map(|claim| (claim.id, *copy)));
+            let claims = self
+                .claims
+                .with(ClaimKey::Instance(*instance))
+                .filter(|claim| claim.data.as_ref().is_some_and(follows));
+            found.extend(claims.map(|claim| (claim.id, *instance)));
         }
-        for (id, copy) in found {
+        for (id, instance) in found {
             self.change_claim(id, |state, data| {
-                (data.copy, data.node, data.host) = (Some(copy), node, state.hostname(node));
+                (data.instance, data.node, data.host) = (Some(instance), node, state.hostname(node));
             });
         }
     }
@@ -59,14 +61,16 @@ impl State {
     /// their data.
     pub(super) fn forget_volumes_of(&mut self, node: NodeId) {
         self.volumes.remove(&node);
-        self.copies.remove(&node);
+        self.instances.remove(&node);
         for Claim { id, of, data, .. } in self.claims_on(node).map(|(claim, _)| claim.clone()).collect::<Vec<_>>() {
-            let has_it = |copies: &Copies| {
-                data.as_ref().is_some_and(|d| d.copy.is_some() && copies.get(&d.volume) == d.copy.as_ref())
+            let has_it = |instances: &VolumeInstances| {
+                data.as_ref().is_some_and(|d| d.instance.is_some() && instances.get(&d.volume) == d.instance.as_ref())
             };
             if of.slot == Slot::Node(node) {
                 self.claims.remove(&id);
-            } else if let Some(other) = self.copies.iter().find(|(_, copies)| has_it(copies)).map(|(other, _)| *other) {
+            } else if let Some(other) =
+                self.instances.iter().find(|(_, instances)| has_it(instances)).map(|(other, _)| *other)
+            {
                 self.change_claim(id, |state, data| (data.node, data.host) = (other, state.hostname(other)));
             }
         }

@@ -28,7 +28,8 @@ pub enum TaskChange {
     /// The task has run with these volumes, by their sources in its spec. Its slot keeps them, unless it has others.
     Claim { task: TaskId, volumes: BTreeMap<String, VolumeName> },
     /// Nobody has renewed the hold of this claim. Skipped if it lasts longer than `until` by now.
-    EndHold { claim: u64, until: Timestamp },
+    #[serde(rename = "EndHold")]
+    EndMoveLease { claim: u64, until: Timestamp },
     /// The update of the service takes a step by itself; a rollback also changes the service's spec. Skipped unless the
     /// service is still at `version`.
     StepUpdate { service: ServiceId, version: LogIndex, to: UpdateState, why: String },
@@ -57,7 +58,7 @@ impl TaskChange {
                 Level::HAS_GUESTS
             }
             Self::Pull { .. } | Self::NameTask { .. } => Level::PULLS_FIRST,
-            Self::Claim { .. } | Self::EndHold { .. } => Level::KEEPS_DATA,
+            Self::Claim { .. } | Self::EndMoveLease { .. } => Level::KEEPS_DATA,
             Self::EndRun { .. } => Level::ENDS_RUNS,
             Self::Create { .. }
             | Self::Assign { .. }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use shoal_common::{
     NodeId,
-    data::{Copies, SlotName},
+    data::{SlotName, VolumeInstances},
     service::VolumeName,
 };
 use std::collections::BTreeSet;
@@ -14,9 +14,16 @@ pub enum DataChange {
     /// The slot may start without this volume's data; `None`: without that of all its volumes.
     Abandon { slot: SlotName, volume: Option<VolumeName> },
     /// Stops the slots that use these volumes of the node. If it `renews`, they must all be held by `token` already.
-    Hold { token: u64, node: NodeId, volumes: BTreeSet<VolumeName>, renews: bool },
+    #[serde(rename = "Hold")]
+    Lease { token: u64, node: NodeId, volumes: BTreeSet<VolumeName>, renews: bool },
     /// Lets them start again.
     Release { token: u64, node: NodeId },
     /// They start with these copies from now on. Refused if one of them may have run since the hold began.
-    Move { token: u64, from: NodeId, to: NodeId, copies: Copies },
+    Move {
+        token: u64,
+        from: NodeId,
+        to: NodeId,
+        #[serde(rename = "copies")]
+        instances: VolumeInstances,
+    },
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use shoal_common::{
     Level, NodeId, TaskId, WorkloadId,
     container::Phase,
-    data::{Copies, CopyId, Inventory},
+    data::{Inventory, VolumeInstanceId, VolumeInstances},
     health::Health,
     pull::PullStatus,
     service::HostVolumes,
@@ -41,30 +41,30 @@ pub struct PullReport {
 pub struct VolumesReport {
     pub node: NodeId,
     pub volumes: HostVolumes,
-    #[serde(default, skip_serializing_if = "Copies::is_empty")]
-    pub copies: Copies,
+    #[serde(rename = "copies", default, skip_serializing_if = "VolumeInstances::is_empty")]
+    pub instances: VolumeInstances,
     /// Claimed copies that a user has removed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub removed: BTreeSet<CopyId>,
+    pub removed: BTreeSet<VolumeInstanceId>,
 }
 
 impl VolumesReport {
     /// What the log needs to know of a host's report. `None` if nothing in it is new.
     pub fn news(state: &State, node: NodeId, inventory: Inventory) -> Option<Self> {
-        let Inventory { volumes, mut copies, mut removed } = inventory;
+        let Inventory { volumes, mut instances, mut removed } = inventory;
         if state.level < Level::KEEPS_DATA {
             // The host repeats its report now and then.
-            copies.clear();
+            instances.clear();
         }
-        removed.retain(|copy| state.ended_by_removal(node, *copy).next().is_some());
+        removed.retain(|instance| state.ended_by_removal(node, *instance).next().is_some());
         let is_known = state.volumes.get(&node).map_or(volumes.is_empty(), |known| **known == volumes)
-            && state.copies.get(&node).map_or(copies.is_empty(), |known| **known == copies)
+            && state.instances.get(&node).map_or(instances.is_empty(), |known| **known == instances)
             && removed.is_empty();
-        (!is_known && state.level >= Level::HAS_GUESTS).then_some(Self { node, volumes, copies, removed })
+        (!is_known && state.level >= Level::HAS_GUESTS).then_some(Self { node, volumes, instances, removed })
     }
 
     pub(crate) fn level(&self) -> Level {
-        if self.copies.is_empty() && self.removed.is_empty() { Level::HAS_GUESTS } else { Level::KEEPS_DATA }
+        if self.instances.is_empty() && self.removed.is_empty() { Level::HAS_GUESTS } else { Level::KEEPS_DATA }
     }
 }
 

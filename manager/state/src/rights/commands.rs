@@ -168,10 +168,10 @@ impl Rights<'_> {
                 let object = self.state.object_of_service(slot.service.as_str());
                 self.need(Right::Deploy, object, &format_args!("the data of {slot}"))
             }
-            DataChange::Hold { volumes, .. } => volumes.iter().try_for_each(|name| volume(name.as_str())),
+            DataChange::Lease { volumes, .. } => volumes.iter().try_for_each(|name| volume(name.as_str())),
             // Only the caller that holds the volumes knows the token.
             DataChange::Release { .. } => Ok(()),
-            DataChange::Move { copies, .. } => copies.keys().try_for_each(|name| volume(name.as_str())),
+            DataChange::Move { instances, .. } => instances.keys().try_for_each(|name| volume(name.as_str())),
         }
     }
 }

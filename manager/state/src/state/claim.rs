@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use shoal_common::{
     Name, NodeId, Timestamp,
-    data::{Claimed, Copies, CopyId, SlotName},
+    data::{Claimed, SlotName, VolumeInstanceId, VolumeInstances},
     service::{ServiceSpec, VolumeName},
 };
 use std::time::Duration;
@@ -28,22 +28,24 @@ pub struct Claim {
 pub struct Data {
     pub volume: VolumeName,
     /// `None`: the one on `node`, which has not reported ids since the level was raised.
-    pub copy: Option<CopyId>,
+    #[serde(rename = "copy")]
+    pub instance: Option<VolumeInstanceId>,
     /// Where it was reported last. The node may be gone.
     pub node: NodeId,
     pub host: String,
-    pub hold: Option<Hold>,
+    #[serde(rename = "hold")]
+    pub lease: Option<MoveLease>,
 }
 
 /// Keeps a slot stopped while a client copies its data. The leader ends it at `until`, in case the client is gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Hold {
+pub struct MoveLease {
     pub token: u64,
     pub until: Timestamp,
 }
 
-impl Hold {
+impl MoveLease {
     /// Longer than an election, and than the clocks of managers usually differ.
     pub(crate) const LIFE: Duration = Duration::from_secs(30);
 }
@@ -53,7 +55,7 @@ pub enum ClaimKey {
     Service(Name),
     Slot(SlotName),
     Node(NodeId),
-    Copy(CopyId),
+    Instance(VolumeInstanceId),
 }
 
 impl Row for Claim {
@@ -63,7 +65,7 @@ impl Row for Claim {
     fn keys(&self) -> Vec<ClaimKey> {
         let mut keys = vec![ClaimKey::Service(self.of.service.clone()), ClaimKey::Slot(self.of.clone())];
         keys.extend(self.data.as_ref().map(|data| ClaimKey::Node(data.node)));
-        keys.extend(self.data.as_ref().and_then(|data| data.copy).map(ClaimKey::Copy));
+        keys.extend(self.data.as_ref().and_then(|data| data.instance).map(ClaimKey::Instance));
         keys
     }
 }
@@ -102,32 +104,35 @@ impl State {
     /// Whether its node still reports it.
     pub fn is_present(&self, data: &Data) -> bool {
         self.volumes.get(&data.node).is_some_and(|volumes| volumes.contains_key(&data.volume))
-            && self.copy_on(data.node, &data.volume) == data.copy
+            && self.instance_on(data.node, &data.volume) == data.instance
     }
 
     /// The claims that end because a user has removed this copy from this node. The host may have been another node then. A
     /// clone of a machine does not speak for the original.
-    pub(crate) fn ended_by_removal(&self, node: NodeId, copy: CopyId) -> impl Iterator<Item = u64> {
+    pub(crate) fn ended_by_removal(&self, node: NodeId, instance: VolumeInstanceId) -> impl Iterator<Item = u64> {
         let ends = move |data: &Data| data.node == node || !self.is_present(data);
-        self.claims.with(ClaimKey::Copy(copy)).filter(move |claim| claim.data.as_ref().is_some_and(ends)).map(|c| c.id)
+        self.claims
+            .with(ClaimKey::Instance(instance))
+            .filter(move |claim| claim.data.as_ref().is_some_and(ends))
+            .map(|c| c.id)
     }
 
-    pub(crate) fn copy_on(&self, node: NodeId, volume: &VolumeName) -> Option<CopyId> {
-        self.copies.get(&node)?.get(volume).copied()
+    pub(crate) fn instance_on(&self, node: NodeId, volume: &VolumeName) -> Option<VolumeInstanceId> {
+        self.instances.get(&node)?.get(volume).copied()
     }
 
     /// The copies that a task gets in this slot on this node. `None` if it must not start there.
-    pub(crate) fn copies_for(&self, slot: SlotName, spec: &ServiceSpec, node: NodeId) -> Option<Copies> {
-        let mut copies = Copies::new();
+    pub(crate) fn instances_for(&self, slot: SlotName, spec: &ServiceSpec, node: NodeId) -> Option<VolumeInstances> {
+        let mut instances = VolumeInstances::new();
         if spec.keeps_data() {
             for data in self.data_of(slot, spec) {
-                if data.node != node || data.hold.is_some() || !self.is_present(data) {
+                if data.node != node || data.lease.is_some() || !self.is_present(data) {
                     return None;
                 }
-                copies.extend(data.copy.map(|copy| (data.volume.clone(), copy)));
+                instances.extend(data.instance.map(|instance| (data.volume.clone(), instance)));
             }
         }
-        Some(copies)
+        Some(instances)
     }
 
     pub(crate) fn claimed_on(&self, node: NodeId) -> Claimed {

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use shoal_common::{
     LogIndex, Name, NodeId, ServiceId, TaskId, Timestamp, WorkloadId,
     container::PublishedPort,
-    data::{Copies, SlotName},
+    data::{SlotName, VolumeInstances},
     service::{NetworkAttachment, Sidecar, generic::Given},
     task::{DesiredState, Endpoint, Slot, TaskState, TaskStatus},
 };
@@ -44,8 +44,8 @@ pub struct Task {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
     /// The data that its slot had when it got its node.
-    #[serde(default, skip_serializing_if = "Copies::is_empty")]
-    pub copies: Copies,
+    #[serde(rename = "copies", default, skip_serializing_if = "VolumeInstances::is_empty")]
+    pub instances: VolumeInstances,
     /// It has run, and its slot has claimed its volumes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_claimed: bool,

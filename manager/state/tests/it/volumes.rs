@@ -16,7 +16,7 @@ fn report(node: u64, names: &[&str]) -> Command {
         volumes: vec![VolumesReport {
             node: NodeId(node),
             volumes,
-            copies: Default::default(),
+            instances: Default::default(),
             removed: Default::default(),
         }],
     }
