@@ -24,7 +24,7 @@ pub(super) async fn line(credentials: &Credentials, managers: BTreeMap<NodeId, S
     loop {
         match untried.next() {
             Some((node, addr)) => tried
-                .push(async move { line_to(credentials, node, addr).await.map_err(|why| format!("{node}: {why}")) }),
+                .push(async move { line_to(credentials, node, addr).await.map_err(|why| format!("{addr}: {why}")) }),
             None if tried.is_empty() => {
                 return Err(Status::unavailable(format!("no manager can be reached: {last}")));
             }

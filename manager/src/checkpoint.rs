@@ -29,7 +29,7 @@ pub async fn run(manager: Manager) -> String {
                 Verdict::Open | Verdict::Agrees => {}
                 Verdict::Differs => {
                     let (code, node, index, digest) =
-                        (Code::StateDiverged, state.hostname(manager.node), own.index, &own.digest);
+                        (Code::StateDiverged, state.node_name(manager.node), own.index, &own.digest);
                     return format!(
                         "{code}: {node} holds another state than most managers after entry {index} of the log \
                          ({digest}), so it stops being a manager before it hands out an address or id a second time. \

@@ -54,10 +54,6 @@ impl Caller {
     }
 
     pub(crate) fn may(self, node: NodeId) -> Result<(), Refusal> {
-        if self.role == Role::Manager || self.node == node {
-            Ok(())
-        } else {
-            Err(Refusal::NotYours { asker: self.node, node })
-        }
+        if self.role == Role::Manager || self.node == node { Ok(()) } else { Err(Refusal::NotYours) }
     }
 }

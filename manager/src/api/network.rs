@@ -42,6 +42,7 @@ pub(super) async fn create(
         let own = state.networks.local_to(caller.node).count();
         if caller.role == Role::Worker && own >= NETWORKS {
             let node = caller.node;
+            let node = state.node_name(node);
             let message = format!("{node} already has {NETWORKS} networks, and cannot create more itself");
             return Err(Refusal::TooMuch(message));
         }

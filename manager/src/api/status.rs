@@ -1,12 +1,12 @@
 //! Why a call is refused, and the only map from refusals to gRPC statuses.
 
-use shoal_common::{Invalid, Name, NodeId, WorkloadId};
+use shoal_common::{Invalid, Name, WorkloadId};
 use shoal_raft::ProposeError;
 use shoal_state::Rejection;
 use std::time::Duration;
 use tonic::{Code, Status};
 
-/// Why a call fails. The text is for the user.
+/// Why a call fails. The text is for the user, so no variant has the id of a node: see `State::node_name`.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
     #[error(transparent)]
@@ -17,8 +17,8 @@ pub(crate) enum Refusal {
     #[error("{0}")]
     TooMuch(String),
     /// A worker's users asked about another host.
-    #[error("{asker} is not a manager: its users can only access its own containers and networks, not those of {node}")]
-    NotYours { asker: NodeId, node: NodeId },
+    #[error("a worker's users can only access its own containers and networks: run the command on a manager")]
+    NotYours,
     #[error("{0} belongs to the whole cluster: run the command on a manager")]
     ManagersOnly(String),
     #[error("network {0} cannot be joined after a container is created: create a new one with --network {0}")]
@@ -32,9 +32,9 @@ pub(crate) enum Refusal {
     #[error(
         "{leaving} has to stay a manager, or the managers lose their quorum, because {} does not answer: start it \
          again, or demote it first (shoal node demote {})",
-        listed(.silent), .silent.first().map(ToString::to_string).unwrap_or_default()
+        .silent.join(" and "), .silent.first().map_or("", String::as_str)
     )]
-    LosesQuorum { leaving: NodeId, silent: Vec<NodeId> },
+    LosesQuorum { leaving: String, silent: Vec<String> },
     #[error("timed out after {0:?} waiting for the container")]
     TooLate(Duration),
     #[error("this host is not a manager any more: try again")]
@@ -45,10 +45,6 @@ pub(crate) enum Refusal {
     PlanOutdated,
     #[error("the cluster's CA certificate cannot be read: {0}")]
     BadCertificate(String),
-}
-
-fn listed(nodes: &[NodeId]) -> String {
-    nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ")
 }
 
 impl From<Invalid> for Refusal {
@@ -63,7 +59,7 @@ impl Refusal {
             Refusal::Rejected(rejection) => of_rejection(rejection),
             Refusal::Unanswered(error) => of_propose(error),
             Refusal::TooMuch(_) => Code::ResourceExhausted,
-            Refusal::NotYours { .. } | Refusal::ManagersOnly(_) => Code::PermissionDenied,
+            Refusal::NotYours | Refusal::ManagersOnly(_) => Code::PermissionDenied,
             Refusal::StackJoined(_)
             | Refusal::StackLeft(_)
             | Refusal::TaskRuns(_)
@@ -149,7 +145,7 @@ fn of_propose(error: &ProposeError) -> Code {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_common::{LogIndex, Name, WorkloadId};
+    use shoal_common::{LogIndex, NodeId};
 
     fn name(text: &str) -> Name {
         text.parse().unwrap()

@@ -24,8 +24,9 @@ pub(crate) fn check(
     let wrong = |other: &&&Node| other.description.vtep.is_ipv4() != description.vtep.is_ipv4();
     if let Some(other) = others.iter().find(wrong) {
         let family = if description.vtep.is_ipv4() { "IPv6" } else { "IPv4" };
-        let Node { id, description: NodeDescription { vtep, .. }, .. } = other;
-        let expected = format!("an {family} address, because all hosts of a cluster use one family ({id} has {vtep})");
+        let (name, vtep) = (state.node_name(other.id), other.description.vtep);
+        let expected =
+            format!("an {family} address, because all hosts of a cluster use one family ({name} has {vtep})");
         return Err(Invalid::new("advertise-addr", description.vtep, expected));
     }
     // Hosts know each other by their keys. With a stolen one, a host would take the traffic of its owner.
@@ -39,9 +40,9 @@ pub(crate) fn check(
             return Err(Invalid::new(field, address, expected));
         }
         if let Some(holder) = others.iter().find(|other| has(other, address)) {
-            let (id, name) = (holder.id, &holder.description.hostname);
-            let expected = format!("an address of this host: {id} ({name}) has it (if it is gone: shoal node rm {id})");
-            return Err(Invalid::new(field, address, expected));
+            let name = state.node_name(holder.id);
+            let reason = format!("node {name} has this address; if that host is gone, run: shoal node rm {name}");
+            return Err(Invalid::because(field, address, reason));
         }
     }
     Ok(())

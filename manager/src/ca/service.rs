@@ -137,6 +137,7 @@ impl CertificateAuthority for Authority {
         let state = manager.consensus.read().await.map_err(refused)?;
         // A host that is up has a valid certificate. Somebody else may have found its old one.
         if expired.is_some() && state.nodes.get(&node).is_some_and(|n| n.liveness == Liveness::Ready) {
+            let node = state.node_name(node);
             return Err(Status::permission_denied(format!(
                 "this certificate of {node} has expired, and {node} is up with another one"
             )));
@@ -174,7 +175,7 @@ fn granted(
 fn still_votes(node: NodeId, role: Role, leadership: &Leadership) -> Result<(), Status> {
     let member = leadership.voters.contains(&node) || leadership.learners.contains(&node);
     if role == Role::Worker && member {
-        return Err(Status::failed_precondition(format!("{node} is still leaving the managers: try again")));
+        return Err(Status::failed_precondition("this host is still leaving the managers: try again"));
     }
     Ok(())
 }

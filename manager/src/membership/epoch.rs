@@ -32,9 +32,9 @@ pub async fn replaced(manager: Manager) -> String {
         let (manager, others) = (&manager, &others);
         let asked = managers.into_iter().map(|(node, name)| async move {
             let call = |mut to: DispatcherClient<_>| async move { to.get_epoch(GetEpochRequest {}).await };
-            (node, name, others.call(manager, node, TIMEOUT, call).await)
+            (name, others.call(manager, node, TIMEOUT, call).await)
         });
-        for (node, name, reply) in join_all(asked).await {
+        for (name, reply) in join_all(asked).await {
             let Some(reply) = reply.ok().filter(|reply| Epoch(reply.epoch) > state.applied.epoch()) else { continue };
             let now = if reply.is_member {
                 "This host becomes a worker"
@@ -42,7 +42,7 @@ pub async fn replaced(manager: Manager) -> String {
                 "To use this host again, run 'shoal leave --force' here, and join it like a new one"
             };
             return format!(
-                "{}: {name} ({node}) has continued this cluster as its only manager. {now}",
+                "{}: {name} has continued this cluster as its only manager. {now}",
                 finding::Code::ClusterReplaced
             );
         }

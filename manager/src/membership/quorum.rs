@@ -28,7 +28,10 @@ pub(crate) async fn keeps_without(manager: &Manager, state: &State, leaving: Nod
     let others = others.map(|other| (other.id, other.liveness != Liveness::Down && !faults.contains_key(&other.id)));
     match silent_majority(&others.collect::<Vec<_>>()) {
         None => Ok(()),
-        Some(silent) => Err(Refusal::LosesQuorum { leaving, silent }),
+        Some(silent) => {
+            let silent = silent.into_iter().map(|node| state.node_name(node)).collect();
+            Err(Refusal::LosesQuorum { leaving: state.node_name(leaving), silent })
+        }
     }
 }
 

@@ -50,7 +50,7 @@ impl State {
             (_, Err(_)) => return None,
         };
         let (action, target) = self.deed(command)?;
-        let host = self.host_name(by.node);
+        let host = self.hostname(by.node);
         Some(Record {
             number: self.audit.back().map_or(0, |last| last.number) + 1,
             entry: entry.index,
@@ -90,10 +90,6 @@ impl State {
             (None, Some(task)) => task.name(),
             (None, None) => id.to_string(),
         }
-    }
-
-    fn host_name(&self, node: NodeId) -> String {
-        self.nodes.get(&node).map_or_else(|| node.to_string(), |node| node.description.hostname.clone())
     }
 
     /// What a command does, and to what.
@@ -137,7 +133,7 @@ impl State {
             | Command::RenameContainer { container, .. }
             | Command::ConnectContainer { container, .. }
             | Command::DisconnectContainer { container, .. } => self.workload_name(*container),
-            Command::UpdateNode { node, .. } | Command::RemoveNode { node, .. } => self.host_name(*node),
+            Command::UpdateNode { node, .. } | Command::RemoveNode { node, .. } => self.hostname(*node),
             Command::SetRegistry { name, .. } | Command::RemoveRegistry { name } => name.to_string(),
             Command::RotateJoinToken { role, .. } => role.to_string(),
             Command::RotateCa { step: CaStep::Force } => "--force".to_owned(),

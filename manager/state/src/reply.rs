@@ -65,31 +65,32 @@ impl std::fmt::Display for Did {
 }
 
 /// Why a change was refused. Each variant has its own message and its own gRPC status.
+///
+/// A message names things as a user types them, and never by id: nodes by [`crate::State::node_name`]. A property test
+/// checks this. The variants and their fields are stored, so some keep an id that the message leaves out.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum Rejection {
-    #[error("this cluster was initialised already")]
+    #[error("this cluster is already initialised")]
     AlreadyInitialised,
     /// The host would not carry out the change.
     #[error("host {node} is down: retry once it is back (rm -f removes a container of a host that does not come back)")]
     NodeDown { node: String },
-    #[error("this cluster was not initialised yet: run shoal init")]
+    #[error("this cluster is not initialised yet: run 'shoal init'")]
     NotInitialised,
     #[error(transparent)]
     Invalid(#[from] Invalid),
     #[error("there is no {kind} {name}")]
     NotFound { kind: String, name: String },
-    #[error("the {kind} name {name} is taken by {holder}; choose another, or remove that one first")]
+    #[error("the {kind} name {name} is taken by {holder}; choose another name, or remove that one first")]
     NameTaken { kind: String, name: Name, holder: String },
-    #[error(
-        "subnet {subnet} overlaps {other} of {holder}; choose another subnet, or pass --allow-overlap if it is meant"
-    )]
+    #[error("subnet {subnet} overlaps {other} of {holder}; choose another subnet, or pass --allow-overlap to allow it")]
     SubnetOverlap { subnet: String, other: String, holder: String },
-    #[error("subnet {subnet} overlaps {other}, which is on a link of node {node}; choose another subnet")]
+    #[error("subnet {subnet} overlaps {other}, which is on an interface of node {node}; choose another subnet")]
     UnderlayOverlap { subnet: String, other: String, node: String },
     #[error("no subnet is left in the address pool {pool}: {used} are in use; name one with --subnet")]
     PoolExhausted { pool: String, used: usize },
-    #[error("every VNI is in use")]
+    #[error("all VXLAN network identifiers (VNIs) are in use; remove an overlay network")]
     VniExhausted,
     #[error(
         "network {network} has no free address: all {total} of {subnet} are in use ({holders}); remove tasks or create a larger network"
@@ -105,7 +106,7 @@ pub enum Rejection {
         "service {service} has changed in the meantime (version {current}, not {given}); inspect it again and retry"
     )]
     VersionConflict { service: Name, given: LogIndex, current: LogIndex },
-    #[error("node {node} is ready; stop its daemon or drain it and take it down first, or pass --force")]
+    #[error("node {node} is still ready; drain it and stop its daemon first, or pass --force")]
     NodeIsReady { node: String },
     #[error("node {node} is a manager; demote it first: shoal node demote {node}")]
     NodeIsManager { node: String },
@@ -119,10 +120,10 @@ pub enum Rejection {
     #[error("container {container} is running; stop it first, or pass --force")]
     ContainerRuns { container: Name },
     #[error(
-        "container {user} runs, and uses the network of {container}; stop it first, or pass --force, which ends both"
+        "container {user} is running, and uses the network of {container}; stop it first, or pass --force to stop both"
     )]
     StackInUse { container: Name, user: Name },
-    #[error("container {container} has the network of another one, which is gone; create it again")]
+    #[error("container {container} shares the network of a container that was removed; create it again")]
     StackGone { container: Name },
     #[error("container {container} is not connected to network {network}")]
     NotConnected { container: Name, network: Name },
@@ -132,7 +133,7 @@ pub enum Rejection {
     ConnectedAlready { container: Name, network: Name },
     #[error("network {network} is not attachable: create it with --attachable, or run a service on it")]
     NotAttachable { network: Name },
-    #[error("network {network} belongs to another host, not to {node}; a bridge network exists on one host only")]
+    #[error("network {network} belongs to another host; a bridge network exists on one host only")]
     NetworkElsewhere { network: Name, node: NodeId },
     #[error("address {address} is in use by {holder}")]
     AddressTaken { address: String, holder: String },
@@ -140,7 +141,7 @@ pub enum Rejection {
     PortTaken { port: String, holder: String },
     #[error("host {node} has too few {kind} left")]
     ResourceTaken { node: String, kind: String },
-    #[error("{node} has no free port left")]
+    #[error("the host has no free port left")]
     PortsExhausted { node: NodeId },
     #[error("no port from 30000 to 32767 is free on all hosts; name one with published=PORT")]
     IngressExhausted,
@@ -155,14 +156,14 @@ pub enum Rejection {
     FileExists { kind: FileKind, name: FileName },
     #[error("{kind} {name} is in use by service {users}; remove it from there first")]
     FileInUse { kind: FileKind, name: FileName, users: String },
-    #[error("task {task} does not belong to node {node}")]
+    #[error("{task} is not assigned to this node")]
     NotYourTask { task: TaskId, node: NodeId },
     #[error(
         "network {network} has no parent on host {node}: it was created for other hosts, without \
          --opt parent@{node}=LINK and without --opt parent=LINK"
     )]
     NoParent { network: Name, node: String },
-    #[error("{slot} runs with its data on {host}; only a task that waits, or none, can give its data up")]
+    #[error("{slot} runs with its data on {host}; data can be abandoned only while its task is waiting or stopped")]
     DataInUse { slot: String, host: String },
     #[error("volume {volume} is being moved already; a move that was interrupted ends after 30 s")]
     VolumeMoves { volume: String },
@@ -170,14 +171,14 @@ pub enum Rejection {
     MoveOvertaken { volume: String, slot: String },
     #[error("{}", not_of_stack(.kind, .name, .stack, .owner.as_ref()))]
     NotOfStack { kind: String, name: String, stack: Name, owner: Option<Name> },
-    #[error("no earlier deploy of stack {stack} is on record that has not failed; deploy the file that you want")]
+    #[error("stack {stack} has no earlier successful deploy to roll back to; deploy a stack file instead")]
     NoEarlierDeploy { stack: Name },
     #[error("{caller} lacks the grant {grant} for {what}")]
     Forbidden { caller: String, grant: Grant, what: String },
     #[error("the CA is being rotated already")]
     Rotating,
     #[error(
-        "the names {stack}_… would pass to a new stack {stack}, but {holder} of user {user} has or uses one of them; \
+        "a new stack {stack} would own all names {stack}_…, but {holder} of user {user} has or uses one of them; \
          remove that first, grant deploy:{stack} to {user}, or give the stack a name without '_'"
     )]
     NamesInUse { stack: Name, holder: String, user: String },

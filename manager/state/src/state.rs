@@ -358,6 +358,18 @@ impl State {
         }
     }
 
+    /// The hostname of a node, or its id if the node is gone.
+    pub fn hostname(&self, node: NodeId) -> String {
+        self.nodes.get(&node).map_or_else(|| node.to_string(), |node| node.description.hostname.clone())
+    }
+
+    /// The name of a node in an error and in its remedy. It is the hostname if [`State::find_node`] finds the node by
+    /// it, and otherwise the id: the node is gone, or another one has the same hostname.
+    pub fn node_name(&self, node: NodeId) -> String {
+        let hostname = self.hostname(node);
+        if self.find_node(&hostname).is_some_and(|found| found.id == node) { hostname } else { node.to_string() }
+    }
+
     /// Whether the node was in the cluster once. Ids are not reused, so this stays true.
     pub fn was_removed(&self, node: NodeId) -> bool {
         node.0 <= self.last_id && !self.nodes.contains_key(&node)

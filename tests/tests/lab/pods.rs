@@ -62,7 +62,7 @@ fn the_containers_of_a_pod_share_an_address_that_outlives_them() -> anyhow::Resu
         eventually("the pod works after a restart of the daemon", SETTLE_TIMEOUT, works)?;
 
         let refused = lab.shoal("w1", ["pod", "rm", "shop"])?.failure(4)?;
-        ensure!(refused.contains("runs, and uses the network of shop"), "{refused}");
+        ensure!(refused.contains("is running, and uses the network of shop"), "{refused}");
         lab.shoal("w1", ["pod", "stop", "shop"])?.success()?;
         let listed = lab.shoal("w1", ["ps", "-q"])?.success()?;
         ensure!(listed.is_empty(), "{listed}");

@@ -35,7 +35,7 @@ fn each_mistake_gives_a_clear_error_and_changes_nothing() -> anyhow::Result<()> 
         let table: Vec<(&str, Vec<&str>, i32, &[&str])> = vec![
             // Networks.
             ("m1", overlay(&["--subnet", "10.5.0.128/25", "red"]), CONFLICT, &["overlaps", "blue", "--allow-overlap"]),
-            ("m1", overlay(&["--subnet", "172.31.0.0/16", "red"]), CONFLICT, &["172.31.0.0/24", "node-1", "m1"]),
+            ("m1", overlay(&["--subnet", "172.31.0.0/16", "red"]), CONFLICT, &["172.31.0.0/24", "node m1"]),
             (
                 "m1",
                 overlay(&["--subnet", "10.6.0.0/24", "--gateway", "10.7.0.1", "red"]),

@@ -16,7 +16,7 @@ pub(super) fn reason(service: &Service, view: &TaskView<'_>, state: &State) -> O
         }
     }
     if node.availability == Availability::Drain && service.spec.job.is_some() {
-        return Some(format!("{} is drained", node.id));
+        return Some(format!("{} is drained", node.description.hostname));
     }
     unmet(service, view).filter(|_| service.spec.job.is_some() || !view.is_running())
 }
@@ -25,5 +25,5 @@ pub(super) fn reason(service: &Service, view: &TaskView<'_>, state: &State) -> O
 pub(super) fn unmet(service: &Service, view: &TaskView<'_>) -> Option<String> {
     let node = view.node?;
     let constraint = service.spec.placement.constraints.get(filter::unmet(node, &service.spec.placement)?)?;
-    Some(format!("{} does not meet {constraint}", node.id))
+    Some(format!("{} does not meet {constraint}", node.description.hostname))
 }

@@ -35,7 +35,9 @@ pub(super) fn slots<'s, 'a>(
         // A task that has its node stays: an update to an image for another platform fails there before it stops the task.
         let is_placed = history.and_then(|history| history.current()).is_some_and(|view| !view.is_pending());
         if !is_placed && !node.description.runs_any(&service.spec.placement.platforms) {
-            slots.vacated.extend(history.map(|history| (history, format!("{} cannot run its image", node.id))));
+            slots.vacated.extend(
+                history.map(|history| (history, format!("{} cannot run its image", node.description.hostname))),
+            );
             continue;
         }
         match (history, unmet) {
@@ -44,15 +46,15 @@ pub(super) fn slots<'s, 'a>(
             (Some(history), Some(index)) => {
                 let what = service.spec.placement.constraints.get(index);
                 let what = what.map_or_else(String::new, |constraint| constraint.to_string());
-                slots.vacated.push((history, format!("{} does not meet {what}", node.id)));
+                slots.vacated.push((history, format!("{} does not meet {what}", node.description.hostname)));
             }
             (Some(history), None) if node.availability == Availability::Drain => {
-                slots.vacated.push((history, format!("{} is drained", node.id)));
+                slots.vacated.push((history, format!("{} is drained", node.description.hostname)));
             }
             (Some(history), None) if usable => slots.filled.push(history),
             // Its task is lost, and a pending one must not go on waiting for the node.
             (Some(history), None) if node.liveness == Liveness::Down && history.current().is_some() => {
-                slots.vacated.push((history, format!("{} is down", node.id)));
+                slots.vacated.push((history, format!("{} is down", node.description.hostname)));
             }
             (Some(history), None) => slots.pinned.push(history),
         }

@@ -110,7 +110,7 @@ pub(super) fn next(
 /// and stops at failures.
 pub(super) fn reason(service: &Service, view: &TaskView<'_>) -> Option<String> {
     match view.node? {
-        node if node.availability == Availability::Drain => Some(format!("{} is drained", node.id)),
+        node if node.availability == Availability::Drain => Some(format!("{} is drained", node.description.hostname)),
         _ if view.task.spec_version != service.spec_version => None,
         _ => evict::unmet(service, view),
     }

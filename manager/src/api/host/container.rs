@@ -34,7 +34,8 @@ pub(super) async fn create(
     let node = caller.node(&state, &asked.node)?;
     if caller.role == Role::Worker && state.containers_of_node(node).count() >= CONTAINERS {
         return Err(Refusal::TooMuch(format!(
-            "{node} already has {CONTAINERS} containers, and cannot create more itself"
+            "{} already has {CONTAINERS} containers, and cannot create more itself",
+            state.node_name(node)
         )));
     }
     let spec = asked.spec.ok_or_else(|| Invalid::new("spec", "", "the spec of a container"))?;

@@ -24,6 +24,7 @@ pub(super) async fn take(
     let spec = asked.spec.ok_or_else(|| Invalid::new("spec", "", "the spec of a guest"))?;
     let make = |state: &State| {
         if state.guests_of_node(node).count() >= CONTAINERS {
+            let node = state.node_name(node);
             return Err(Refusal::TooMuch(format!("{node} already has {CONTAINERS} containers of other runtimes")));
         }
         let spec = guest_spec(spec.clone(), |name| find::network(state, name, node).map(|n| n.id))?;

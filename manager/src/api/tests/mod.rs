@@ -252,12 +252,14 @@ async fn nodes_are_found_by_id_or_by_a_unique_hostname() {
             ..Default::default()
         }))
     };
-    refused(update("m1", pb::Role::Worker).await, Code::FailedPrecondition, "last manager");
+    refused(update("node-1", pb::Role::Worker).await, Code::FailedPrecondition, "node m1 is the last manager");
     update("node-2", pb::Role::Manager).await.unwrap();
     let remove = |node: &str| {
         stage.control.remove_node(Request::new(pb::RemoveNodeRequest { node: node.to_owned(), ..Default::default() }))
     };
-    refused(remove("node-2").await, Code::FailedPrecondition, "demote");
+    refused(remove("node-1").await, Code::FailedPrecondition, "shoal node demote m1");
+    // Two nodes are called w, so only the id makes a remedy that works.
+    refused(remove("node-2").await, Code::FailedPrecondition, "shoal node demote node-2");
     refused(remove("node-3").await, Code::FailedPrecondition, "ready");
 }
 

@@ -98,7 +98,7 @@ impl State {
         let service = self.services.named(of.service.as_str());
         let live = service.and_then(|service| self.tasks.get(self.slots.get(&(service.id, of.slot))?));
         if let Some(node) = live.and_then(|task| task.node) {
-            return Err(Rejection::DataInUse { slot: of.to_string(), host: self.hostname(node) });
+            return Err(Rejection::DataInUse { slot: of.to_string(), host: self.node_name(node) });
         }
         let is_meant = |source: &str, data: Option<&Data>| {
             volume.is_none_or(|volume| source == volume.as_str() || data.is_some_and(|data| data.volume == *volume))
@@ -154,10 +154,5 @@ impl State {
             change(self, data);
         }
         self.claims.insert(id, claim);
-    }
-
-    /// The name of a host, or its id if the node was removed.
-    pub fn hostname(&self, node: NodeId) -> String {
-        self.nodes.get(&node).map_or_else(|| node.to_string(), |node| node.description.hostname.clone())
     }
 }

@@ -315,10 +315,10 @@ impl State {
 
     fn refuse_container_name(&self, node: NodeId, name: &Name) -> Result<(), Rejection> {
         match self.containers_of_node(node).find(|c| c.spec.name == *name) {
-            Some(holder) => Err(Rejection::NameTaken {
+            Some(_) => Err(Rejection::NameTaken {
                 kind: "container".to_owned(),
                 name: name.clone(),
-                holder: holder.id.to_string(),
+                holder: format!("a container on {}", self.node_name(node)),
             }),
             None => Ok(()),
         }
@@ -330,7 +330,11 @@ impl State {
             Some(other) => Err(Rejection::NameTaken {
                 kind: "container".to_owned(),
                 name: name.clone(),
-                holder: format!("{} of {} on network {}", other.id, other.node, self.network(network)?.name()),
+                holder: format!(
+                    "a container of {} on network {}",
+                    self.node_name(other.node),
+                    self.network(network)?.name()
+                ),
             }),
             None => Ok(()),
         }

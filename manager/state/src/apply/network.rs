@@ -45,7 +45,7 @@ impl State {
             return Err(Rejection::NameTaken {
                 kind: "network".to_owned(),
                 name: spec.name.clone(),
-                holder: holder.id.to_string(),
+                holder: format!("another {} network", holder.spec.driver),
             });
         }
         let pools = self.take_subnets(spec)?;
@@ -105,8 +105,11 @@ impl State {
             .tasks_of_network(id)
             .filter(move |t| !self.services_by_network.contains(&(id, t.service)))
             .map(|t| format!("task {} (still ending)", t.name()));
-        let containers = self.containers_of_network(id).map(|c| format!("container {} of {}", c.spec.name, c.node));
-        let guests = self.guests_of_network(id).map(|g| format!("{} of {}", guest::holder(&g.assigned.spec), g.node));
+        let containers =
+            self.containers_of_network(id).map(|c| format!("container {} of {}", c.spec.name, self.node_name(c.node)));
+        let guests = self
+            .guests_of_network(id)
+            .map(|g| format!("{} of {}", guest::holder(&g.assigned.spec), self.node_name(g.node)));
         let leases = self.leases_of(id).map(|(key, _)| lease::holder(key));
         services.chain(leaving).chain(containers).chain(guests).chain(leases)
     }
@@ -129,8 +132,7 @@ impl State {
         if network.spec.driver.reaches(node) {
             return Ok(());
         }
-        let node = self.nodes.get(&node).map_or_else(|| node.to_string(), |n| n.description.hostname.clone());
-        Err(Rejection::NoParent { network: network.name().clone(), node })
+        Err(Rejection::NoParent { network: network.name().clone(), node: self.node_name(node) })
     }
 
     /// Refuses a bridge link name that another bridge of the host already has.

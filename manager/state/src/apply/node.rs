@@ -102,7 +102,7 @@ impl State {
         let is_last_manager = self.managers().all(|n| n.id == id);
         let node = self.nodes.get(&id).ok_or_else(|| not_found("node", id))?;
         if role == Some(Role::Worker) && node.role == Role::Manager && is_last_manager {
-            return Err(Rejection::LastManager { node: id.to_string() });
+            return Err(Rejection::LastManager { node: self.node_name(id) });
         }
         if role == Some(Role::Manager) && node.role == Role::Worker {
             let description = node.description.clone();
@@ -136,18 +136,19 @@ impl State {
     pub(super) fn remove_node(&mut self, entry: Entry, id: NodeId, force: bool) -> Outcome {
         let node = self.nodes.get(&id).ok_or_else(|| not_found("node", id))?;
         if node.role == Role::Manager {
-            return Err(Rejection::NodeIsManager { node: id.to_string() });
+            return Err(Rejection::NodeIsManager { node: self.node_name(id) });
         }
         if node.liveness == Liveness::Ready && !force {
-            return Err(Rejection::NodeIsReady { node: id.to_string() });
+            return Err(Rejection::NodeIsReady { node: self.node_name(id) });
         }
         let tasks: Vec<WorkloadId> =
             self.tasks_of_node(id).filter(|t| !t.status.state.is_terminal()).map(|t| t.id).collect();
+        let hostname = self.hostname(id);
         for task in tasks {
             self.change_task(task, |task| {
                 task.status.state = TaskState::Orphaned;
                 task.status.since = entry.at;
-                task.status.message = format!("{id} was removed from the cluster");
+                task.status.message = format!("{hostname} was removed from the cluster");
             });
         }
         let containers: Vec<WorkloadId> = self.containers_of_node(id).map(|c| c.id).collect();

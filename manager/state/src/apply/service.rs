@@ -17,11 +17,11 @@ impl State {
         let spec = self.with_versions(spec)?;
         let spec = &*spec;
         self.check_service(spec)?;
-        if let Some(holder) = self.services.named(spec.name.as_str()) {
+        if self.services.named(spec.name.as_str()).is_some() {
             return Err(Rejection::NameTaken {
                 kind: "service".to_owned(),
                 name: spec.name.clone(),
-                holder: holder.id.to_string(),
+                holder: "another service".to_owned(),
             });
         }
         let id = ServiceId(self.next_id());

@@ -19,7 +19,8 @@ impl State {
         }
         let other = self.living_container(other)?;
         if other.node != node {
-            let expected = format!("a container of {node}: that one is on {}", other.node);
+            let (here, there) = (self.node_name(node), self.node_name(other.node));
+            let expected = format!("a container on {here}, but that one is on {there}");
             return Err(Invalid::new("network", format!("container:{}", other.spec.name), expected).into());
         }
         Ok(match other.spec.networking {

@@ -255,13 +255,11 @@ impl State {
         if ready.is_some() || !task.status.state.may_become(TaskState::Orphaned, Actor::Manager) {
             return false;
         }
+        let why = task.node.map(|node| format!("the task was given up because {} was down", self.hostname(node)));
         self.change_task(id, |task| {
             task.status.state = TaskState::Orphaned;
             task.status.since = entry.at;
-            task.status.message = match task.node {
-                Some(node) => format!("{node} was down when this was given up"),
-                None => String::new(),
-            };
+            task.status.message = why.unwrap_or_default();
         })
     }
 

@@ -51,8 +51,8 @@ impl State {
         if RESERVED.contains(&name.as_str()) {
             return Err(Invalid::new("name", name, format!("a name other than {}", RESERVED.join(", "))).into());
         }
-        if let Some(holder) = self.find_user(name.as_str()) {
-            let holder = holder.id.to_string();
+        if self.find_user(name.as_str()).is_some() {
+            let holder = "another user".to_owned();
             return Err(Rejection::NameTaken { kind: "user".to_owned(), name: name.clone(), holder });
         }
         check_count("users", self.users.len() + 1, User::MAX)?;

@@ -67,11 +67,10 @@ impl State {
         let on_the_underlay = matches!(driver, Driver::Macvlan(_));
         let links = if on_the_underlay { Vec::new() } else { self.links_met(here) };
         if let Some((node, other)) = links.into_iter().find(|(_, other)| overlap(net, *other)) {
-            let hostname = self.nodes.get(&node).map_or("", |n| n.description.hostname.as_str());
             return Err(Rejection::UnderlayOverlap {
                 subnet: net.to_string(),
                 other: other.to_string(),
-                node: format!("{node} ({hostname})"),
+                node: self.node_name(node),
             });
         }
         if allowed {

@@ -135,7 +135,7 @@ fn subnets_that_users_name_are_checked() {
     let overlap = w.apply(create(network("red", &["10.50.0.128/25"]))).unwrap_err();
     assert_eq!(
         overlap.to_string(),
-        "subnet 10.50.0.128/25 overlaps 10.50.0.0/24 of network blue; choose another subnet, or pass --allow-overlap if it is meant"
+        "subnet 10.50.0.128/25 overlaps 10.50.0.0/24 of network blue; choose another subnet, or pass --allow-overlap to allow it"
     );
     let underlay = |mut spec: shoal_common::network::NetworkSpec| {
         spec.allow_overlap = true;
@@ -222,7 +222,7 @@ fn a_service_is_checked_before_it_is_made() {
     let mut nameless = service("b", 1, &[]);
     nameless.container.image.clear();
     let cases = [
-        (service("web", 1, &[]), "name web is taken by svc-5"),
+        (service("web", 1, &[]), "name web is taken by another service"),
         (service("b", 1, &[blue, blue]), "this network is given twice"),
         (service("b", 1, &[shoal_common::NetworkId(99)]), "there is no network net-99"),
         (service("b", 50_001, &[]), "replicas"),

@@ -98,7 +98,7 @@ fn a_guest_is_an_endpoint_like_any_other() {
     let seen = &there.endpoints[&blue][&id];
     assert_eq!((seen.node, seen.aliases.join(" "), seen.serving), (NodeId(2), "db db-0 c1".to_owned(), true));
     let refused = w.apply(Command::RemoveNetwork { network: blue }).unwrap_err().to_string();
-    assert!(refused.contains("guest db (c1) of node-2"), "{refused}");
+    assert!(refused.contains("guest db (c1) of w2"), "{refused}");
     let green = w.network(NetworkSpec { attachable: true, ..network("green", &[]) });
     let again = GuestSpec { ports: spec.ports.clone(), ..guest("c1", "eth1", "boot", Attachment::to(green)) };
     let again = taken(&mut w, 2, again);

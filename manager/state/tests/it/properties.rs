@@ -15,8 +15,8 @@ use shoal_common::{
     tunnel::{PublicKey, Turn},
 };
 use shoal_state::{
-    Command, ContainerReport, LeaseSpec, Proposal, Pull, PullReport, RequestId, State, TaskChange, TaskReport, View,
-    digest, violations,
+    Command, ContainerReport, LeaseSpec, Node, Proposal, Pull, PullReport, RequestId, State, TaskChange, TaskReport,
+    View, digest, violations,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -323,6 +323,17 @@ fn reworded(state: &State) -> State {
     state
 }
 
+/// An id in `message` of a node, service or network that could have been named instead.
+fn id_in(state: &State, message: &str) -> Option<String> {
+    let has_own_name = |node: &&Node| state.find_node(&node.description.hostname).is_some_and(|n| n.id == node.id);
+    let nodes = state.nodes.values().filter(has_own_name).map(|node| node.id.to_string());
+    let services = state.services.keys().map(ToString::to_string);
+    let mut ids = nodes.chain(services).chain(state.networks.keys().map(ToString::to_string));
+    // A dot belongs to a word, because a task of a global service is called `agent.node-3`.
+    let words: Vec<&str> = message.split(|c: char| !c.is_alphanumeric() && !"-.".contains(c)).collect();
+    ids.find(|id| words.contains(&id.as_str()))
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
 
@@ -346,7 +357,10 @@ proptest! {
             let before = state.clone();
             let outcome = state.apply(index, &proposal);
             prop_assert_eq!(violations(&state), Vec::<String>::new(), "after {:?}", proposal);
-            if known || (request.is_none() && outcome.is_err()) {
+            if let (Err(rejection), false) = (&outcome, known) {
+prop_assert_eq!(id_in(&before, &rejection.to_string()), None, "{}", rejection);
+}
+if known || (request.is_none() && outcome.is_err()) {
                 let mut unmoved = before.clone();
                 unmoved.applied = index;
                 prop_assert_eq!(digest(&unmoved), digest(&state), "{:?} changed something", proposal);

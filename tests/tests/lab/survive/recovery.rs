@@ -179,7 +179,6 @@ fn a_change_that_would_lose_the_quorum_is_refused_with_the_way_out() -> anyhow::
     story(Shape { managers: 3, workers: 0 }, |lab| {
         let lost = if leader(lab, "m1")? == "m2" { "m3" } else { "m2" };
         let other = if lost == "m3" { "m2" } else { "m3" };
-        let id = nodes(lab, "m1")?[lost].id.clone();
         lab.lab(["power-off", lost])?.success()?;
         // Nobody has noticed the loss yet.
         thread::scope(|scope| {
@@ -194,7 +193,7 @@ fn a_change_that_would_lose_the_quorum_is_refused_with_the_way_out() -> anyhow::
         })?;
         for refused in [lab.shoal("m1", ["node", "demote", other])?, lab.shoal(other, ["leave", "--force"])?] {
             let refused = refused.failure(4)?;
-            ensure!(refused.contains(&format!("shoal node demote {id}")), "{refused}");
+            ensure!(refused.contains(&format!("shoal node demote {lost}")), "{refused}");
         }
         let demoted = lab.shoal("m1", ["node", "demote", lost])?;
         ensure!(demoted.stderr.contains("with two managers"), "{}", demoted.stderr);
