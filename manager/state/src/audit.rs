@@ -3,9 +3,8 @@
 //! `apply` writes a record for each entry that has an actor, so every manager has the same records, each once. The state
 //! keeps the newest ones, and the managers copy them into files. A record has names, and never a content.
 
-use serde::{Deserialize, Serialize};
 use shoal_common::{
-    LogIndex, NodeId, Timestamp, WorkloadId,
+    WorkloadId,
     user::{Actor, KeyDigest, Origin, Principal},
 };
 use std::{fmt::Display, sync::Arc};
@@ -13,31 +12,8 @@ use std::{fmt::Display, sync::Arc};
 use crate::{
     command::{CaStep, Command, DataChange, Entry, TaskChange, UserChange},
     reply::{Outcome, Rejection},
-    state::State,
+    state::{Record, State},
 };
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Record {
-    /// Counts the records, so that a reader notices a gap.
-    pub number: u64,
-    pub entry: LogIndex,
-    pub at: Timestamp,
-    pub user: String,
-    /// The host that took the call, and where it came from.
-    pub from: String,
-    /// The name of the command or the call: `CreateService`.
-    pub action: String,
-    pub target: String,
-    pub refusal: Option<String>,
-}
-
-impl Record {
-    /// Records in the state. A manager that misses more than these has a gap in its file.
-    pub const KEPT: usize = 2048;
-    /// Longer texts are cut.
-    pub const TEXT_CHARS: usize = 200;
-}
 
 impl State {
     /// The record of a command that is about to be applied to this state. `None`: it is routine.

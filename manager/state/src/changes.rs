@@ -8,35 +8,12 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     assign::{self, container_assignment, for_templates, ingress_host, known, on_network, task_assignment, tunnel},
-    state::{Claim, Container, Network, Node, Service, State, Task},
-    table::{Table, key, sides},
-    visible::Visible,
+    state::{
+        Claim, Container, Network, Node, Service, State, Task,
+        derived::{NetworkChanges, Visible},
+    },
+    table::{key, sides},
 };
-
-/// The entry that last touched each node and network. If a row is missing, none did.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Changes {
-    /// The last change that touched every node, such as a manager's new address. `None` in a state that was read from a
-    /// snapshot: earlier changes are not known.
-    all: Option<LogIndex>,
-    nodes: Table<NodeId, LogIndex>,
-    networks: Table<NetworkId, NetworkChanges>,
-}
-
-/// The last changes of the rows that the hosts of a network share.
-#[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub(crate) struct NetworkChanges {
-    any: LogIndex,
-    /// Of something else than its endpoints.
-    pub(crate) rest: LogIndex,
-}
-
-/// Always equal: managers that started from different snapshots know different changes of the same state.
-impl PartialEq for Changes {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
 
 /// The nodes that one entry touches: all, some, or those on some networks.
 #[derive(Debug, Default)]

@@ -10,8 +10,7 @@ use std::{
 use crate::{
     apply::{guest, lease},
     ipam::overlap,
-    state::{Network, State, Task},
-    visible::Visible,
+    state::{Network, State, Task, derived::Visible},
 };
 
 /// The broken invariants, as sentences. None in any state that `apply` can reach.

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use crate::{
     command::Checkpoint,
     reply::{Outcome, Reply},
-    state::State,
+    state::{State, derived::Boundary},
 };
 
 /// Entries of the log between two digests of a small state. If a digest is not finished when the next one is due, that
@@ -24,17 +24,6 @@ const TASKS_PER_ENTRY: u64 = 10;
 /// Entries between two digests. It doubles, so that managers with different numbers of tasks still meet.
 fn period(tasks: usize) -> u64 {
     EVERY * (tasks as u64).div_ceil(EVERY * TASKS_PER_ENTRY).next_power_of_two()
-}
-
-/// The state at the last entry at which a digest was due, once this process has passed one.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Boundary(Option<(LogIndex, Arc<State>)>);
-
-/// Always equal: a process that has just read a snapshot has no boundary yet, although its state is the same.
-impl PartialEq for Boundary {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
 }
 
 /// How a manager's digest compares with those of the others.

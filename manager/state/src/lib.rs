@@ -16,7 +16,6 @@ pub mod checkpoint;
 pub mod command;
 pub mod digest;
 mod first_level;
-mod history;
 pub mod ipam;
 mod level;
 pub mod reply;
@@ -30,7 +29,6 @@ mod visible;
 
 pub use apply::epoch::Founder;
 pub use assign::network_mtu;
-pub use audit::Record;
 pub use check::violations;
 pub use checkpoint::Verdict;
 pub use command::{
@@ -40,13 +38,12 @@ pub use command::{
 };
 pub use digest::digest;
 pub use first_level::FirstState;
-pub use history::{Event, Happened, Subject, Workload};
 pub use reply::{Did, Outcome, Rejection, Reply, StackChange};
 pub use rights::{Object, Rights};
 pub use specs::TaskSpec;
 pub use state::{
-    Claim, Cluster, Container, Data, File, FileVersion, Floating, Guest, Key, Network, Node, Policy, Pull, Rotation,
-    Service, Stack, State, Task, UpdateStatus, User, called,
+    Claim, Cluster, Container, Data, Event, File, FileVersion, Floating, Guest, Happened, Key, Network, Node, Policy,
+    Pull, Record, Rotation, Service, Stack, State, Subject, Task, UpdateStatus, User, Workload, called,
 };
 pub use table::Table;
 pub use view::{View, assignment, view, view_after};

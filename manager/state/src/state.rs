@@ -3,11 +3,14 @@
 mod claim;
 mod container;
 mod deploy;
+pub(crate) mod derived;
 mod file;
+mod history;
 mod network;
 mod node;
 mod pull;
 mod reach;
+mod record;
 mod service;
 mod task;
 mod user;
@@ -40,25 +43,24 @@ use shoal_common::{
 };
 
 use crate::{
-    audit::Record,
-    changes::Changes,
-    checkpoint::Boundary,
     command::{CaSecrets, Checkpoint, ClusterSettings, RequestId},
-    history::History,
     reply::Outcome,
     rows::Rows,
     table::{Index, Table},
-    visible::LazyVisible,
 };
 
 pub use claim::{Claim, ClaimKey, Data, MoveLease};
 pub use container::Container;
 pub use deploy::{Deploy, Deploys};
+use derived::{Boundary, Changes, LazyVisible};
 pub use file::{File, FileVersion};
+use history::History;
+pub use history::{Event, Happened, Subject, Workload};
 pub use network::{Network, NetworkKey};
 pub use node::{Node, NodeKey};
 pub use pull::Pull;
 pub use reach::{Floating, Policy};
+pub use record::Record;
 pub use service::{Earlier, Run, Service, ServiceKey, UpdateStatus, Vip};
 pub use task::Task;
 pub use user::{Key, User};

@@ -9,70 +9,16 @@ use shoal_common::{
     mesh::MeshConfig,
     tunnel::Turn,
 };
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    sync::{Arc, OnceLock},
-};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use crate::{
     assign,
-    state::{Node, State},
+    state::{
+        Node, State,
+        derived::{NetworkHost, OnNetwork, Visible},
+    },
     table::{Index, Table},
 };
-
-#[derive(Debug, Clone, Default, PartialEq)]
-struct OnNetwork {
-    endpoints: Endpoints,
-    hosts: Table<NodeId, NetworkHost>,
-    /// How many of the hosts have each underlay MTU. So the smallest one is known without a look at every host.
-    underlays: Table<Mtu, u32>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq)]
-struct NetworkHost {
-    endpoints: u32,
-    underlay: Mtu,
-}
-
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Visible {
-    networks: Table<NetworkId, OnNetwork>,
-    ingress: Table<ServiceId, Arc<IngressAssignment>>,
-    /// Where each manager listens.
-    managers: Arc<BTreeMap<NodeId, SocketAddr>>,
-    /// The hosts that have keys.
-    tunnels: Tunnels,
-    /// Networks that hosts encrypt.
-    encrypted: Index<NetworkId>,
-    /// The hosts of the routing mesh.
-    ingress_nodes: IngressNodes,
-    /// Their underlay MTUs, in order.
-    mesh_underlays: Index<(Mtu, NodeId)>,
-}
-
-/// Empty in a state that was read from a snapshot, until the first use. All clones share it.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct LazyVisible(Arc<OnceLock<Visible>>);
-
-impl LazyVisible {
-    pub(crate) fn is_computed(&self) -> bool {
-        self.0.get().is_some()
-    }
-}
-
-/// Always equal, because it follows from the rest of the state.
-impl PartialEq for LazyVisible {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl From<Visible> for LazyVisible {
-    fn from(visible: Visible) -> Self {
-        Self(Arc::new(visible.into()))
-    }
-}
 
 impl State {
     pub(crate) fn visible(&self) -> &Visible {

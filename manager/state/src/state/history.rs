@@ -13,12 +13,8 @@ use imbl::ordmap::DiffItem;
 use shoal_common::{LogIndex, Timestamp};
 use std::sync::Arc;
 
-use crate::{
-    audit::Record,
-    command::Entry,
-    state::{Container, State, Task},
-    table::sides,
-};
+use super::{Container, Record, State, Task};
+use crate::{command::Entry, table::sides};
 pub use event::{Event, Subject, Workload};
 
 /// Changes that are kept. A task that is created and starts makes three.
