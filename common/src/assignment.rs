@@ -37,18 +37,20 @@ use crate::{
 pub use crate::delta::{MapDelta, Row, Table};
 pub use tables::Store;
 
-/// The endpoints of one network. Copies share what they have in common, so copying and comparing them costs what differs.
+/// The endpoints of one network. Clones share their common rows, so cloning and comparing cost only as much as they
+/// differ.
 pub type Endpoints = OrdMap<WorkloadId, Arc<EndpointAssignment>>;
 
-/// The tunnels of other hosts. Shared like [`Endpoints`].
+/// The tunnels of other hosts. Clones share their rows, as with [`Endpoints`].
 pub type Tunnels = OrdMap<NodeId, Arc<TunnelAssignment>>;
 
-/// The hosts that may pass connections on to this one. Shared like [`Endpoints`].
+/// The hosts that may forward connections to this one. Clones share their rows, as with [`Endpoints`].
 pub type IngressNodes = OrdMap<NodeId, MeshPeer>;
 
 type ByNetwork<K, V> = BTreeMap<NetworkId, OrdMap<K, V>>;
 
-// A new kind of row is one more line here, and its message in `proto`. The letter begins its keys on the disks of hosts.
+// To add a table, add one line here and a message in `proto`. The letter is the prefix of the table's keys on a host's
+// disk.
 tables::assignment! {
     /// The networks of this node's tasks and containers, and its own bridges.
     b'n' networks: BTreeMap<NetworkId, NetworkAssignment>,
@@ -77,33 +79,33 @@ tables::assignment! {
 #[serde(deny_unknown_fields)]
 pub struct NodeAssignment {
     pub id: NodeId,
-    /// The role that its certificate should have. If it changes, the daemon renews the certificate, and starts or stops
-    /// being a manager.
+    /// The role that the node's certificate should have. If it changes, the daemon renews the certificate, and starts
+    /// or stops being a manager.
     pub role: Role,
     /// UDP port of VXLAN, the same on every host of the cluster.
     pub data_path_port: u16,
-    /// Where managers listen, so that the agent finds another one.
+    /// The addresses of all managers, so that the agent can fail over to another one.
     pub managers: BTreeMap<NodeId, std::net::SocketAddr>,
     #[cfg(feature = "next-level")]
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub next_level: String,
-    /// The turn of the keys of its WireGuard links. `None`: no network of the cluster is encrypted, and it has none.
+    /// The current key rotation of the WireGuard links. `None`: no network is encrypted, so the node has no such links.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_turn: Option<Turn>,
-    /// In which other schemas its resolver shows names.
+    /// The other DNS schemas (Kubernetes, Mesos) in which the node's resolver also answers.
     #[serde(default, skip_serializing_if = "Views::is_off")]
     pub views: Views,
-    /// For templates in the specs of services.
+    /// The node's hostname, which templates in service specs can use.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub hostname: String,
     #[serde(default, skip_serializing_if = "Labels::is_empty")]
     pub labels: Labels,
-    /// Nobody may remove these volumes.
+    /// The volumes that hold the data of services. The host refuses to remove them.
     #[serde(default, skip_serializing_if = "Claimed::is_empty")]
     pub claimed: Claimed,
     #[serde(default, skip_serializing_if = "Trust::is_empty")]
     pub trust: Trust,
-    /// `None`: it has no node index, or no service has ports on every host.
+    /// The node's part in the routing mesh. `None`: it has no node index, or no service publishes an ingress port.
     #[serde(rename = "relaying", default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<MeshConfig>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -114,11 +116,11 @@ pub struct NodeAssignment {
 #[serde(deny_unknown_fields)]
 pub struct NetworkAssignment {
     pub name: Name,
-    /// Contains only this host's part of the options.
+    /// The driver, with only those options that apply to this host.
     pub kind: NetworkKind,
     pub subnets: Vec<Subnet>,
     pub internal: bool,
-    /// The MTU of the network's links. `None`: that of the underlay, in an overlay less VXLAN's overhead.
+    /// The MTU of the network's links. `None`: the underlay's MTU, minus VXLAN's overhead in an overlay.
     pub mtu: Option<Mtu>,
     /// The smallest underlay MTU of the hosts on an overlay; `None` for other networks. A host that sends larger
     /// packets than the link of another host carries loses them, and gets no error.
@@ -164,15 +166,15 @@ pub struct EndpointAssignment {
     pub service: Option<ServiceId>,
     /// The name by which the container is found, such as `web.1`. Unique among live tasks of the network.
     pub task_name: String,
-    /// Further names: hostname, if the user gave one, and aliases of this network.
+    /// Additional names of the endpoint: the hostname, if the user gave one, and the aliases on this network.
     pub aliases: Vec<String>,
     /// Whether names and VIPs lead to it: it runs, and is meant to. Other endpoints still get packets, so that existing
     /// connections can finish.
     pub serving: bool,
-    /// It may have a firewall of its own, so its silence says nothing about the path to its host.
+    /// The container may have its own firewall, so a missing answer does not prove that the path to its host is broken.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_filter: bool,
-    /// Names lead to it, although it does not serve yet.
+    /// DNS names resolve to this endpoint although it does not serve yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub early: bool,
 }
@@ -189,11 +191,11 @@ pub struct ServiceAssignment {
     pub name: Name,
     pub aliases: Vec<Alias>,
     pub mode: EndpointMode,
-    /// Present in mode `vip`, one per address family of the network.
+    /// In mode `vip`, a service has one virtual IP for each address family of the network.
     pub vip4: Option<Ipv4Addr>,
     pub vip6: Option<Ipv6Addr>,
     pub ports: Vec<NamedPort>,
-    /// Empty unless the network enforces them.
+    /// The service's policy rules. Empty unless the network enforces them.
     #[serde(default, skip_serializing_if = "Allowed::is_empty")]
     pub allowed: Allowed,
 }
@@ -204,28 +206,28 @@ pub struct TaskAssignment {
     pub service: ServiceId,
     pub service_name: Name,
     pub slot: Slot,
-    /// `web.1`.
+    /// The task's name, such as `web.1`.
     pub name: String,
-    /// Shared by the tasks of one version: a host may have thousands, and a spec up to 1 MiB.
+    /// The tasks of one version share this spec, because a host may have thousands of tasks and a spec up to 1 MiB.
     pub container: Arc<ContainerSpec>,
     pub resources: Resources,
-    /// In the order in which the user named the networks: eth0, eth1, …
+    /// The endpoints, in the order in which the user named the networks: eth0, eth1, …
     pub endpoints: Vec<Endpoint>,
     pub desired: DesiredState,
     /// The state that the managers know ([`TaskState::for_host`]). The agent's reports continue from here.
     pub known: TaskState,
     /// The log index of the service's last change of spec.
     pub spec_version: LogIndex,
-    /// Ports on its host.
+    /// The ports that the task publishes on its host.
     #[serde(default)]
     pub ports: Vec<PublishedPort>,
-    /// Empty, unless a template in the spec needs them.
+    /// The service's labels. Empty unless a template in the spec needs them.
     #[serde(default, skip_serializing_if = "Labels::is_empty")]
     pub service_labels: Labels,
-    /// The data of its slot. The task does not start with other copies of these volumes.
+    /// The volume instances that hold the slot's data. The task does not start with other instances of these volumes.
     #[serde(rename = "copies", default, skip_serializing_if = "VolumeInstances::is_empty")]
     pub instances: VolumeInstances,
-    /// Its service would replace it after a reboot. So its host may start it again if no manager answers then.
+    /// The service would replace this task after a reboot, so the host may restart it if no manager answers then.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resumes: bool,
 }
@@ -237,14 +239,15 @@ pub struct PullAssignment {
     pub images: BTreeSet<String>,
 }
 
-/// Where the ports that a service has on every host lead.
+/// The ingress ports of a service, and the hosts to which they lead.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct IngressAssignment {
     pub ports: Vec<IngressPort>,
     /// The hosts with tasks that serve, or that are finishing existing connections.
     pub hosts: BTreeMap<NodeId, IngressHost>,
-    /// All addresses of those hosts that are in the routing mesh. A host cannot answer its own address through another one.
+    /// All addresses of those hosts that are in the routing mesh. Connections from these addresses cannot be answered
+    /// through another host.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub own: BTreeSet<IpAddr>,
     /// Whether the routing mesh has to encrypt its connections.
@@ -259,7 +262,8 @@ pub struct IngressHost {
     pub v6: Option<Ipv6Addr>,
     /// How many tasks serve there.
     pub tasks: u32,
-    /// `None`: it has no node index, so it is reached at the published port itself.
+    /// How the routing mesh reaches the host. `None`: it has no node index, so it is reached at the published port
+    /// itself.
     #[serde(rename = "relayed", default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<MeshBackend>,
 }
@@ -271,9 +275,9 @@ pub struct ContainerAssignment {
     /// The user's spec, with the networks that the container is on now.
     pub spec: RunSpec,
     pub created: Timestamp,
-    /// One for each of its networks, ordered by preference for the default route.
+    /// One endpoint for each of the container's networks, ordered by preference for the default route.
     pub endpoints: Vec<Endpoint>,
-    /// Ports on its host, while it is to run.
+    /// The ports that the container publishes on its host while it should run.
     pub ports: Vec<PublishedPort>,
     pub links: Vec<LinkAssignment>,
     /// The addresses for `host-gateway`.
@@ -305,13 +309,13 @@ pub struct LinkAssignment {
     pub image: String,
 }
 
-/// A link of a container that another runtime has started.
+/// One network interface of a container that another runtime has started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GuestAssignment {
     pub spec: GuestSpec,
     pub endpoint: Endpoint,
-    /// Ports on its host.
+    /// The ports that the guest publishes on its host.
     pub ports: Vec<PublishedPort>,
 }
 
@@ -320,8 +324,8 @@ pub struct GuestAssignment {
 pub enum Refused {
     #[error("received an assignment of generation {got} after one of {have}")]
     Older { have: Generation, got: Generation },
-    /// Two managers have different states, or one of them has a version that computes another assignment at the same
-    /// level.
+    /// The same generation arrived with other content. Either two managers have different states, or their versions
+    /// compute different assignments at the same level.
     #[error("received another assignment of generation {have} than before")]
     Other { have: Generation },
     #[error("received a change from generation {from}, but this host has {have}: some changes were missed")]
@@ -329,12 +333,12 @@ pub enum Refused {
 }
 
 impl Assignment {
-    /// In which other schemas the node's resolver shows names.
+    /// The other DNS schemas in which the node's resolver also answers.
     pub fn views(&self) -> Views {
         self.node.as_ref().map(|node| node.views.clone()).unwrap_or_default()
     }
 
-    /// The container whose network stack this one has: mostly its own.
+    /// The container whose network stack this one uses, which is usually the container itself.
     pub fn stack(&self, id: WorkloadId) -> WorkloadId {
         self.containers.get(&id).and_then(|container| container.spec.networking.shared()).unwrap_or(id)
     }
@@ -353,8 +357,8 @@ impl Assignment {
         task.or_else(container).or_else(guest).unwrap_or_default()
     }
 
-    /// Whether a guest gets default routes through its network. All links of a container are in one namespace, and the
-    /// first that can has them.
+    /// Whether a guest gets default routes through its network. All interfaces of a container are in one namespace, and
+    /// the first one that can have default routes gets them.
     pub fn routes_guest(&self, id: WorkloadId) -> bool {
         let Some(container) = self.guests.get(&id).map(|guest| &guest.spec.key.container) else { return false };
         let has_way_out = |guest: &GuestAssignment| {
@@ -377,7 +381,7 @@ impl Assignment {
         Ok(())
     }
 
-    /// Lets the tasks of a change use the equal specs that this assignment holds already.
+    /// Makes the tasks in `delta` share the equal specs that this assignment already has, to save memory.
     pub fn share_specs_with(&self, delta: &mut AssignmentDelta) {
         if delta.tasks.upsert.is_empty() {
             return;

@@ -1,4 +1,4 @@
-//! Errors as text.
+//! Formats an error and its causes as one line.
 
 /// An error with its causes, in one line. Skips a cause that the line already contains: libcontainer and other crates
 /// repeat causes in their own messages.

@@ -17,7 +17,7 @@ use crate::{
 
 pub use crate::port::{ExposedPort, PortSpec, PublishedPort};
 
-/// `shoal create`, parsed.
+/// The parsed arguments of `shoal create`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RunSpec {
@@ -26,7 +26,8 @@ pub struct RunSpec {
     pub resources: Resources,
     pub networking: Networking,
     pub ports: Vec<PortSpec>,
-    /// `--expose`: ports that linked containers learn of, in addition to those above and those of the image.
+    /// `--expose`: ports that linked containers are told about, in addition to the published ones and those of the
+    /// image.
     #[serde(default)]
     pub exposed: BTreeSet<ExposedPort>,
     pub restart: RestartMode,
@@ -38,14 +39,14 @@ pub struct RunSpec {
     pub kind: Kind,
 }
 
-/// What is behind a [`RunSpec`].
+/// What a [`RunSpec`] describes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
     #[default]
     Container,
     /// A network stack without a program. Containers share it, and start and end with it.
     Pod,
-    /// A container beside that of a task, whose network it shares. Only assignments have these.
+    /// A container that runs beside a task and shares its network. This kind occurs only in assignments.
     Sidecar,
 }
 
@@ -89,13 +90,13 @@ impl RunSpec {
 /// Which network stack a container has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Networking {
-    /// Loopback alone.
+    /// The container has only a loopback interface.
     None,
-    /// The host's own.
+    /// The container uses the host's network stack.
     Host,
-    /// Its own, on these networks. They can change later.
+    /// The container has its own stack, on these networks. They can change later.
     Own(Vec<Attachment>),
-    /// That of another container or pod of the same host, which has its own.
+    /// The container uses the stack of another container or pod on the same host.
     Of(WorkloadId),
 }
 
@@ -117,13 +118,13 @@ impl Networking {
 pub struct Attachment {
     pub network: NetworkId,
     pub aliases: Vec<Name>,
-    /// `None`: the next free address.
+    /// The requested address. `None`: the next free one.
     pub v4: Option<Ipv4Addr>,
     pub v6: Option<Ipv6Addr>,
     pub mac: Option<MacAddr>,
     /// The default route uses the network with the highest priority; among equals, the one that was joined first.
     pub gw_priority: i32,
-    /// Containers of the network, under names that only this one knows. They may not exist yet.
+    /// Other containers on the network, under aliases that only this container resolves. They need not exist yet.
     #[serde(default)]
     pub links: Vec<ContainerLink>,
 }
@@ -134,7 +135,7 @@ impl Attachment {
     }
 }
 
-/// `--link CONTAINER:ALIAS`.
+/// One `--link CONTAINER:ALIAS` option.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ContainerLink {
@@ -148,7 +149,7 @@ pub struct ContainerLink {
 pub enum RestartMode {
     #[default]
     No,
-    /// After an exit code other than 0, with at most this many restarts in a row. 0 means no limit.
+    /// Restart after an exit code other than 0, at most this many times in a row. 0 means no limit.
     OnFailure {
         most: u32,
     },
@@ -264,15 +265,15 @@ impl FromStr for Phase {
 #[serde(deny_unknown_fields)]
 pub struct RunStatus {
     pub phase: Phase,
-    /// The number of the user's start that this is about; 0 before the first.
+    /// Which of the user's starts this status belongs to; 0 before the first.
     pub start: u64,
     pub since: Timestamp,
-    /// The reason, for people. For a running container: the output of its last health check. Can be empty.
+    /// A human-readable reason, which may be empty. For a running container, it is the output of the last health check.
     pub message: String,
     pub exit_code: Option<i32>,
-    /// Restarts by its policy since the user's last start.
+    /// How often the restart policy has restarted the container since the user last started it.
     pub restarts: u32,
-    /// Set while it runs and has a health check.
+    /// The result of the health check, while the container runs and has one.
     #[serde(default)]
     pub health: Option<Health>,
     /// It could not be started: `message` contains the reason, and `exit_code` the kind of reason.

@@ -1,4 +1,4 @@
-//! The identity of data. Hosts may each have a volume `data`; each of these is a *copy*, and has an id of its own.
+//! The identity of data. Several hosts may have a volume called `data`; each is a *volume instance* with its own id.
 
 use serde::{Deserialize, Serialize};
 use std::{
@@ -13,7 +13,8 @@ use crate::{
     task::Slot,
 };
 
-/// Drawn at random by the host that creates a volume, and stored beside it. So it outlives the host's membership.
+/// The id of a volume instance. The host that creates the volume picks it at random and stores it beside the volume, so
+/// it outlives the host's membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct VolumeInstanceId(pub u64);
 
@@ -25,7 +26,7 @@ impl fmt::Display for VolumeInstanceId {
 
 pub type VolumeInstances = BTreeMap<VolumeName, VolumeInstanceId>;
 
-/// The volumes of a host that hold the data of services, and the slots that return to each.
+/// The volumes of a host that hold the data of services, each with the slots that use it.
 pub type Claimed = BTreeMap<VolumeName, BTreeSet<SlotName>>;
 
 /// All that a host reports about its volumes.
@@ -33,18 +34,19 @@ pub type Claimed = BTreeMap<VolumeName, BTreeSet<SlotName>>;
 pub struct Inventory {
     pub volumes: HostVolumes,
     pub instances: VolumeInstances,
-    /// The copies that users have removed lately. A copy that is missing and not among them was lost.
+    /// The instances that users removed recently. An instance that is missing and not listed here was lost.
     pub removed: BTreeSet<VolumeInstanceId>,
 }
 
 impl Inventory {
-    /// The volumes of one host that its managers know of. A report is one entry of the log.
+    /// How many volumes of one host the managers track. A report must fit into one log entry.
     pub const VOLUMES_MAX: usize = 1_000;
-    /// The removals that a host remembers. Managers usually hear of each within a second.
+    /// How many removals a host remembers. Managers usually learn of each within a second.
     pub const REMOVED_MAX: usize = 1_000;
 }
 
-/// A slot by the name of its service, such as `db.1`. It stays the same if the service is removed and created again.
+/// A slot, identified by the name of its service, such as `db.1`. It stays the same if the service is removed and
+/// created again.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SlotName {
@@ -53,7 +55,7 @@ pub struct SlotName {
 }
 
 impl SlotName {
-    /// Whether it is of a global service, whose slots belong to their hosts.
+    /// Whether the slot belongs to a global service, which has one slot for each host.
     pub fn is_global(&self) -> bool {
         matches!(self.slot, Slot::Node(_))
     }

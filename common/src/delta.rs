@@ -26,7 +26,7 @@ impl<K: Ord + Clone, V: Clone + PartialEq> MapDelta<K, V> {
         }
     }
 
-    /// Skips what the maps share.
+    /// Computes the difference without visiting the subtrees that the maps share.
     pub fn between_shared(old: &OrdMap<K, V>, new: &OrdMap<K, V>) -> Self {
         let mut delta = Self::default();
         for row in old.diff(new) {
@@ -59,9 +59,9 @@ pub trait Table {
     type Row: Row;
     type Delta;
 
-    /// What turns this table into `new`.
+    /// The delta that turns this table into `new`.
     fn delta(&self, new: &Self) -> Self::Delta;
-    /// Each row that a delta writes, and without a value each row that it removes.
+    /// The rows that a delta writes, and the rows that it removes. The latter have no value.
     fn changes(delta: &Self::Delta) -> impl Iterator<Item = (Self::Key, Option<&Self::Row>)>;
     /// Writes a row, or removes it.
     fn put(&mut self, key: Self::Key, row: Option<Self::Row>);
@@ -104,7 +104,7 @@ macro_rules! table {
 table!(BTreeMap, between);
 table!(OrdMap, between_shared);
 
-/// Rows in groups. Neither the table nor its delta has an empty group.
+/// A table whose rows are grouped. Neither the table nor its delta has an empty group.
 impl<G: Ord + Copy, K: Ord + Copy, V: Row> Table for BTreeMap<G, OrdMap<K, V>> {
     type Key = (G, K);
     type Row = V;

@@ -1,4 +1,4 @@
-//! What a container gets that mounts Docker's socket.
+//! Decides which socket a container gets when it mounts Docker's socket.
 //!
 //! The choice is a label of the container, so that it also passes through Docker's own clients, which drop the
 //! extensions of a stack file.
@@ -17,11 +17,11 @@ const PATHS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DockerSocket {
-    /// Without the label: the socket of Docker if the host has one, else one of its own that can read.
+    /// The default without the label: Docker's socket if the host has one, and otherwise a read-only socket of Shoal.
     Any,
-    /// A socket of its own.
+    /// The container gets its own socket, which Shoal serves.
     Own(Access),
-    /// What the host has at the path.
+    /// The container gets whatever the host has at that path.
     Host,
 }
 
@@ -39,8 +39,8 @@ impl FromStr for DockerSocket {
 }
 
 impl DockerSocket {
-    /// `None` if the container does not mount the socket. A label with another value counts as none: releases have stored
-    /// any labels.
+    /// The container's choice, or `None` if it does not mount the socket. An unknown label value is ignored, because
+    /// earlier releases stored any value.
     pub fn of(container: &ContainerSpec) -> Option<Self> {
         let chosen = || container.labels.get(LABEL).and_then(|value| value.parse().ok()).unwrap_or(Self::Any);
         container.mounts.iter().any(Self::is_mounted_by).then(chosen)
@@ -54,7 +54,7 @@ impl DockerSocket {
         PATHS.contains(&path)
     }
 
-    /// For a user who has not said which socket a container is to get.
+    /// A note for a user who has not chosen which socket a container gets.
     pub fn note(service: &ServiceSpec) -> Option<String> {
         let note = || {
             format!(

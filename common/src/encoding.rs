@@ -2,7 +2,7 @@
 
 use std::io;
 
-/// UTF-8, or UTF-16 with a byte order mark. The text has no such mark.
+/// Decodes UTF-8, or UTF-16 with a byte order mark. The mark is removed.
 pub fn text(bytes: Vec<u8>) -> io::Result<String> {
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| match rest.as_chunks() {
         (pairs, []) => char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>().ok(),

@@ -10,15 +10,15 @@ use crate::{Invalid, signal};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum FileKind {
-    /// The managers show its content to nobody but the hosts that need it.
+    /// The managers send its content only to the hosts that need it.
     Secret,
     Config,
-    /// The login for a registry. Its name is that of the registry.
+    /// The login for a registry. It is named after the registry.
     Login,
 }
 
 impl FileKind {
-    /// Docker's limits.
+    /// The size limit of the content, which is the same as in Docker.
     pub fn max_bytes(self) -> usize {
         match self {
             Self::Secret | Self::Login => 500 << 10,
@@ -26,7 +26,7 @@ impl FileKind {
         }
     }
 
-    /// Where a container has a file if its user does not say.
+    /// The path of the file in a container if the user gives none.
     pub fn default_target(self, name: &str) -> String {
         match self {
             Self::Secret | Self::Login => format!("{}{name}", Self::SECRETS),
@@ -60,8 +60,8 @@ impl FromStr for FileKind {
     }
 }
 
-/// The name of a secret or a config. Stacks name some after files, so it may contain dots. That of a login is a registry
-/// with its port.
+/// The name of a secret or a config. It may contain dots, because stacks name some after files. The name of a login is
+/// a registry with its port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct FileName(String);
@@ -122,9 +122,9 @@ impl fmt::Debug for Content {
 pub struct FileMount {
     pub kind: FileKind,
     pub name: FileName,
-    /// 0 in a request: the newest one.
+    /// The version of the file. In a request, 0 means the newest.
     pub version: u64,
-    /// Absolute.
+    /// The absolute path in the container.
     pub target: String,
     pub uid: u32,
     pub gid: u32,
@@ -133,15 +133,15 @@ pub struct FileMount {
     pub on_change: OnChange,
 }
 
-/// What a new version of a file means for containers that run.
+/// What happens to running containers when a file gets a new version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OnChange {
-    /// New tasks replace them, as in every update.
+    /// New tasks replace the containers, as in every update.
     #[default]
     Restart,
-    /// Their file gets the new content.
+    /// The file in each container gets the new content.
     Nothing,
-    /// Their file gets the new content, then their first process gets this signal.
+    /// The file in each container gets the new content, and then the first process gets this signal.
     Signal(String),
 }
 
@@ -174,7 +174,8 @@ impl fmt::Display for OnChange {
 }
 
 impl FileMount {
-    /// As in Docker, a target that is relative, or else the name, is below the usual directory of its kind.
+    /// As in Docker, a relative target is below the default directory for this kind of file. Without a target, the name
+    /// is used.
     pub fn new(kind: FileKind, name: FileName, target: Option<&str>) -> Self {
         let target = match target.filter(|target| !target.is_empty()).unwrap_or(name.as_str()) {
             absolute if absolute.starts_with('/') => absolute.to_owned(),

@@ -1,14 +1,14 @@
-//! Addresses that survive their host.
+//! Floating addresses: IP addresses that fail over to another host.
 
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
 use crate::{Invalid, Name, service::Constraint};
 
-/// In one cluster.
+/// How many floating addresses a cluster may have.
 pub const MAX: usize = 256;
 
-/// `shoal address create`, parsed.
+/// The parsed arguments of `shoal address create`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FloatingSpec {
@@ -21,11 +21,11 @@ pub struct FloatingSpec {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Duty {
     Hold,
-    /// Waits longer, and gives way at once.
+    /// The standby waits longer before it takes the address, and yields it at once.
     StandBy,
 }
 
-/// An address that one machine of a link can have.
+/// Parses an address that a single machine on a LAN can have.
 pub fn address(text: &str) -> Result<IpAddr, Invalid> {
     let is_usable = |ip: &IpAddr| {
         let is_special = match ip {

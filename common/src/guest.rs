@@ -11,7 +11,7 @@ use crate::{Invalid, LinkName, Name, container::Attachment, port::PortSpec};
 #[serde(deny_unknown_fields)]
 pub struct GuestKey {
     pub container: GuestId,
-    /// Its name in the container, such as eth0.
+    /// The name of the interface in the container, such as eth0.
     pub link: LinkName,
 }
 
@@ -34,7 +34,7 @@ impl GuestId {
         &self.0
     }
 
-    /// As runtimes abbreviate it.
+    /// The ID in the short form that runtimes show.
     pub fn short(&self) -> &str {
         let is_hex = self.0.bytes().all(|b| b.is_ascii_hexdigit());
         if is_hex { self.0.get(..12).unwrap_or(&self.0) } else { &self.0 }
@@ -77,25 +77,25 @@ pub struct GuestSpec {
     pub netns: String,
     /// Identifies the namespace. A file such as `/proc/7/ns/net` may lead to another one later.
     pub inode: u64,
-    /// The boot of the host (`/proc/sys/kernel/random/boot_id`). No container survives the next one.
+    /// The host's boot id (`/proc/sys/kernel/random/boot_id`). No container survives a reboot.
     pub boot: String,
-    /// Its aliases are all names that the runtime gives the container.
+    /// The network to join. Its aliases are all the names that the runtime gives the container.
     pub attachment: Attachment,
     pub ports: Vec<PortSpec>,
     #[serde(default, skip_serializing_if = "Wiring::is_ours")]
     pub wiring: Wiring,
-    /// The leases whose addresses it takes over.
+    /// The leases whose addresses the guest takes over.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leases: Vec<String>,
 }
 
-/// Who connects a guest.
+/// Who sets up the network interface of a guest.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Wiring {
-    /// Shoal, in the namespace that the runtime has created.
+    /// Shoal sets it up, in the namespace that the runtime has created.
     #[default]
     Ours,
-    /// Another program, which only needs the addresses.
+    /// Another program sets it up, and only needs the addresses from Shoal.
     Theirs,
     /// Shoal creates the link in the host's namespace, and the runtime moves it into the container. Docker does so.
     Moved,
@@ -128,7 +128,7 @@ impl FromStr for Wiring {
 }
 
 impl GuestSpec {
-    /// The first name, or else the ID.
+    /// The guest's first alias, or its ID if it has none.
     pub fn name(&self) -> &str {
         self.attachment.aliases.first().map_or(self.key.container.short(), Name::as_str)
     }

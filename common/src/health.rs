@@ -10,7 +10,7 @@ use crate::Invalid;
 #[serde(deny_unknown_fields)]
 pub struct HealthCheck {
     pub test: Option<HealthTest>,
-    /// Between the end of one probe and the next.
+    /// The time between the end of one probe and the start of the next.
     pub interval: Option<Duration>,
     /// A probe that takes longer has failed.
     pub timeout: Option<Duration>,
@@ -24,10 +24,10 @@ pub struct HealthCheck {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HealthTest {
-    /// No check, not even that of the image.
+    /// The container has no check, even if the image defines one.
     Off,
     Exec(Vec<String>),
-    /// By the container's `/bin/sh -c`.
+    /// The container's `/bin/sh -c` runs this line.
     Shell(String),
 }
 
@@ -50,8 +50,8 @@ impl HealthCheck {
     const DEFAULT_START_INTERVAL: Duration = Duration::from_secs(5);
     const DEFAULT_RETRIES: u32 = 3;
 
-    /// How long a check that always fails needs to show that, as far as these settings say. `None` if they say nothing:
-    /// then the image may still have a check.
+    /// How long it takes until a check that always fails marks the container unhealthy. `None` if these settings define
+    /// no check; the image may still have one.
     pub fn shows_within(&self) -> Option<Duration> {
         if self.test == Some(HealthTest::Off) || *self == Self::default() {
             return None;
@@ -106,7 +106,7 @@ impl HealthTest {
 /// The health of a container, according to its checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Health {
-    /// None has passed yet, and not enough have failed.
+    /// No probe has passed yet, and too few have failed to call the container unhealthy.
     Starting,
     Healthy,
     Unhealthy,

@@ -1,19 +1,21 @@
-//! How much users may ask a cluster to run. The managers' API refuses more, and `apply` does not: a log that holds more
-//! still opens.
+//! Limits on what users may ask a cluster to run. The managers' API enforces them. `apply` does not, so a log that
+//! exceeds them still opens.
 
-/// The tasks of all services together. A leader needs about 5 kB for each that waits for a host.
+/// How many tasks all services together may have. The leader needs about 5 kB for each pending task.
 pub fn tasks_max(hosts: usize) -> usize {
     (100 * hosts).max(200_000)
 }
 
-/// The tasks that the scheduler gives to one host. Each has a network namespace, a cgroup and a supervisor.
+/// How many tasks the scheduler gives to one host. Each has a network namespace, a cgroup and a supervisor.
 pub const TASKS_PER_HOST_MAX: u32 = 2_000;
 
-/// The spec of a service, times its tasks. Each container has its own copy of the environment.
+/// The limit for the size of a service's spec multiplied by its tasks, because each container has its own copy of the
+/// environment.
 pub const SERVICE_MAX_BYTES: usize = 256 << 20;
 
-/// One argument, or one variable as `NAME=VALUE`. With a longer one, execve(2) fails (`MAX_ARG_STRLEN`).
+/// The limit for one argument, or for one variable as `NAME=VALUE`. With a longer one, execve(2) fails
+/// (`MAX_ARG_STRLEN`).
 pub const ARGUMENT_MAX_BYTES: usize = (128 << 10) - 1;
 
-/// One entry of the managers' log, such as a whole stack with its secrets and configs.
+/// The limit for one entry of the managers' log, such as a whole stack with its secrets and configs.
 pub const CHANGE_MAX_BYTES: usize = 1 << 20;

@@ -12,7 +12,7 @@ use crate::Invalid;
 pub struct Name(String);
 
 impl Name {
-    /// RFC 1035 §2.3.4.
+    /// The longest DNS label (RFC 1035 §2.3.4).
     pub const MAX_BYTES: usize = 63;
 
     pub fn as_str(&self) -> &str {
@@ -60,13 +60,13 @@ impl fmt::Debug for Name {
     }
 }
 
-/// A further name of a service in a network: one [`Name`], or several with dots between them.
+/// An additional name of a service in a network: one [`Name`], or several separated by dots.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Alias(String);
 
 impl Alias {
-    /// RFC 1035 §2.3.4, less the label `tasks`.
+    /// The longest DNS name (RFC 1035 §2.3.4), minus the prefix `tasks.`.
     const MAX_BYTES: usize = 247;
 
     pub fn as_str(&self) -> &str {
@@ -77,7 +77,7 @@ impl Alias {
 impl FromStr for Alias {
     type Err = Invalid;
 
-    /// DNS ignores case.
+    /// Accepts upper case too, because DNS ignores case.
     fn from_str(s: &str) -> Result<Self, Invalid> {
         let lower = s.to_ascii_lowercase();
         let fits = lower.len() <= Self::MAX_BYTES && lower.split('.').all(|label| label.parse::<Name>().is_ok());

@@ -1,4 +1,4 @@
-//! Small values of Linux networking.
+//! Value types of Linux networking: VNIs, MTUs, MAC addresses and link names.
 
 use serde::{Deserialize, Serialize};
 use std::{
@@ -154,7 +154,7 @@ impl FromStr for MacAddr {
         if parts.next().is_some() {
             return Err(bad());
         }
-        // is_valid_ether_addr() of linux/etherdevice.h.
+        // This is the rule of is_valid_ether_addr() in linux/etherdevice.h.
         if bytes == [0; 6] || bytes[0] & 1 == 1 {
             return Err(Invalid::new(
                 "mac address",
@@ -168,14 +168,14 @@ impl FromStr for MacAddr {
 
 /// The name of a network link. The kernel answers ERANGE beyond 15 bytes.
 ///
-/// Stored in place, because a host's world has thousands of them. Zeros follow the name, so the order is that of the
-/// text.
+/// The bytes are stored inline, because a host has thousands of names. They are padded with zeros, so they sort like
+/// the text.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct LinkName([u8; Self::MAX_BYTES]);
 
 impl LinkName {
-    /// IFNAMSIZ less its NUL (`linux/if.h`).
+    /// IFNAMSIZ without the terminating NUL (`linux/if.h`).
     pub const MAX_BYTES: usize = 15;
 
     /// The prefixes of Shoal's own links in a host's namespace: bridges, their ports, and uplinks.
@@ -211,7 +211,7 @@ const VLAN_IDS: std::ops::RangeInclusive<u16> = 1..=4094;
 impl FromStr for LinkName {
     type Err = Invalid;
     fn from_str(s: &str) -> Result<Self, Invalid> {
-        // dev_valid_name() of net/core/dev.c.
+        // This is the rule of dev_valid_name() in net/core/dev.c.
         let fits = !s.is_empty()
             && s.len() <= Self::MAX_BYTES
             && s != "."

@@ -25,7 +25,7 @@ impl Driver {
         }
     }
 
-    /// Whether that host can be on the network. For a macvlan, it needs a parent link.
+    /// Whether that host can join the network. For a macvlan network, the host needs a parent link.
     pub fn reaches(&self, node: NodeId) -> bool {
         match self {
             Driver::Overlay => true,
@@ -85,7 +85,7 @@ pub struct MacvlanOptions {
     /// The host's link on which the links of containers are created. `eth0.50` is VLAN 50 on eth0, created on demand.
     /// `None`: only the hosts in `parents` can be on the network.
     pub parent: Option<LinkName>,
-    /// The parent links of hosts where it is another one.
+    /// The hosts that use another parent link than `parent`.
     pub parents: BTreeMap<NodeId, LinkName>,
     pub mode: MacvlanMode,
 }
@@ -130,28 +130,28 @@ impl FromStr for MacvlanMode {
     }
 }
 
-/// `shoal network create`, parsed.
+/// The parsed arguments of `shoal network create`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NetworkSpec {
     pub name: Name,
     pub driver: Driver,
-    /// At most one per address family. A family that is wanted but not listed is taken from the cluster's pool.
+    /// At most one subnet for each address family. If a needed family has none, the cluster's pool provides it.
     pub subnets: Vec<SubnetSpec>,
     /// Dual stack: an IPv6 subnet too, from the ULA pool if none is listed.
     pub ipv6: bool,
-    /// No connections to or from outside.
+    /// The network has no connections to or from the outside.
     pub internal: bool,
     /// Standalone containers may join.
     pub attachable: bool,
     /// The user accepts overlaps with other networks. Overlapping networks are never connected.
     pub allow_overlap: bool,
-    /// `--opt mtu=` (or `com.docker.network.driver.mtu`); by default the underlay's less VXLAN's overhead.
+    /// `--opt mtu=` (or `com.docker.network.driver.mtu`). The default is the underlay's MTU minus VXLAN's overhead.
     pub mtu: Option<Mtu>,
     #[serde(default)]
     pub labels: Labels,
-    /// Of an overlay: whether hosts encrypt what they send one another (`--opt encrypted`). `None` in a request: as the
-    /// cluster's settings say.
+    /// Whether hosts encrypt the traffic of this overlay (`--opt encrypted`). In a request, `None` means the cluster's
+    /// default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encrypted: Option<bool>,
 }

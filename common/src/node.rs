@@ -48,9 +48,9 @@ impl FromStr for Role {
 pub enum Availability {
     #[default]
     Active,
-    /// Keeps what it has, gets nothing new.
+    /// The node keeps its tasks, and gets no new ones.
     Pause,
-    /// Gets nothing new, and what it has moves away.
+    /// The node gets no new tasks, and its tasks move to other nodes.
     Drain,
 }
 
@@ -76,10 +76,10 @@ impl FromStr for Availability {
     }
 }
 
-/// Whether a node sends heartbeats: decided by the leader's clock, then replicated.
+/// Whether a node sends heartbeats. The leader decides this by its own clock, and then logs it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Liveness {
-    /// Registered, but it has sent no heartbeat yet.
+    /// The node has registered, but has sent no heartbeat yet.
     Unknown,
     Ready,
     Down,
@@ -109,13 +109,13 @@ pub struct NodeDescription {
     /// Subnets on this host's own links: a network must not overlap them.
     pub underlay: Vec<IpNet>,
     pub capacity: Amount,
-    /// `linux`.
+    /// The operating system, such as `linux`.
     pub os: String,
-    /// `x86_64`, as `uname -m` says.
+    /// The architecture as `uname -m` prints it, such as `x86_64`.
     pub arch: String,
-    /// The version of its `shoal`.
+    /// The version of Shoal on the host.
     pub version: String,
-    /// Which entries of the managers' log its `shoal` understands.
+    /// The feature level that the host's version understands.
     #[serde(default)]
     pub level: Level,
     /// Where other hosts reach this one, on the link with the address `vtep`: at most one address of each family.
@@ -127,7 +127,7 @@ pub struct NodeDescription {
     /// The keys of its WireGuard links, if it has any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub keys: BTreeMap<Turn, PublicKey>,
-    /// Things that tasks cannot share.
+    /// The generic resources of the host, such as GPUs. Tasks cannot share them.
     #[serde(default, skip_serializing_if = "Offer::is_empty")]
     pub generic: Offer,
     /// Other subnets that this host has routes to. Networks avoid them, unless their users name a subnet.
@@ -150,7 +150,7 @@ pub struct NodeDescription {
 impl NodeDescription {
     pub const MAX_LOCAL: usize = 64;
 
-    /// Without what the managers of a cluster at this level could not read.
+    /// Removes the fields that the managers of a cluster at this level could not read.
     #[must_use]
     pub fn for_level(mut self, level: Level) -> Self {
         if level < Level::HAS_GUESTS {
@@ -165,13 +165,14 @@ impl NodeDescription {
         self
     }
 
-    /// Whether the host can run an image that exists for these platforms. None: they are unknown, so it may try.
+    /// Whether the host can run an image that exists for these platforms. An empty list means that they are unknown, so
+    /// the host may try.
     pub fn runs_any(&self, platforms: &[Platform]) -> bool {
         let runs = |host: Platform| platforms.iter().any(|image| host.runs(image));
         platforms.is_empty() || Platform::new(&self.os, &self.arch, "").is_ok_and(runs)
     }
 
-    /// Why the host cannot follow its assignment.
+    /// The condition that keeps the host from applying its assignment, if any.
     pub fn stall(&self) -> Option<&Condition> {
         self.conditions.iter().find(|condition| condition.code() == Condition::STALLED)
     }

@@ -66,7 +66,7 @@ pub fn cpus(s: &str) -> Result<u64, String> {
 
 const BILLION: u128 = 1_000_000_000;
 
-/// A decimal number times `unit`, in integers. What is smaller than 1 is cut off.
+/// Multiplies a decimal number by `unit` in integer arithmetic, and rounds down.
 fn scaled(number: &str, unit: u128) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits: u128 = format!("{whole}{fraction}").parse().ok()?;

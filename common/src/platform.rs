@@ -17,7 +17,8 @@ pub struct Platform {
 }
 
 impl Platform {
-    /// Takes the architecture by the name of an image (`amd64`) or of a kernel (`x86_64`). An empty variant is none.
+    /// Accepts the architecture as images name it (`amd64`) or as the kernel does (`x86_64`). An empty variant means no
+    /// variant.
     pub fn new(os: &str, architecture: &str, variant: &str) -> Result<Self, Invalid> {
         let fits = |part: &str| {
             part.len() <= PART_MAX_BYTES && part.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c))
@@ -56,13 +57,14 @@ impl Platform {
         self.variant.as_deref()
     }
 
-    /// Whether it is the one that a user has asked for. A variant counts only if both name one.
+    /// Whether this is the platform that a user asked for. Variants are compared only if both have one.
     pub fn is(&self, wanted: &Platform) -> bool {
         (&self.os, &self.architecture) == (&wanted.os, &wanted.architecture)
             && self.variant().zip(wanted.variant()).is_none_or(|(own, wanted)| own == wanted)
     }
 
-    /// Whether a host of this platform has the processor family for an image. Only the host knows which variants it runs.
+    /// Whether a host of this platform has the processor family that an image needs. Only the host knows which variants
+    /// it runs.
     pub fn runs(&self, image: &Platform) -> bool {
         let is_32_bit_sibling =
             matches!((self.architecture(), image.architecture()), ("amd64", "386") | ("arm64", "arm"));

@@ -11,9 +11,9 @@ use crate::{Invalid, Name, port::ExposedPort};
 pub enum PolicyMode {
     #[default]
     Open,
-    /// Open too, and hosts report the flows that they observe.
+    /// All connections are allowed, and hosts report the flows that they observe.
     Learn,
-    /// What no rule allows is dropped.
+    /// Packets that no rule allows are dropped.
     Enforce,
 }
 
@@ -55,14 +55,14 @@ pub struct Allowed {
 }
 
 impl Allowed {
-    /// Rules of each kind.
+    /// How many rules of each kind a service may have.
     pub const MAX: usize = 2048;
 
     pub fn is_empty(&self) -> bool {
         self.from.is_empty() && self.to.is_empty()
     }
 
-    /// `port`: `None` for a packet without ports.
+    /// Whether a rule allows `client` to reach `port`, which is `None` for a packet without ports.
     pub fn admits(&self, client: &Name, port: Option<ExposedPort>) -> bool {
         self.from.iter().any(|rule| rule.service == *client && [None, port].contains(&rule.port))
     }
@@ -72,7 +72,7 @@ impl Allowed {
     }
 }
 
-/// `SERVICE[:PORT[/PROTOCOL]]`. Without a port, all packets.
+/// An inbound rule, `SERVICE[:PORT[/PROTOCOL]]`. Without a port, it allows all packets.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AllowFrom {
@@ -80,7 +80,7 @@ pub struct AllowFrom {
     pub port: Option<ExposedPort>,
 }
 
-/// `CIDR[:PORT[/PROTOCOL]]`: what is outside of the network.
+/// An outbound rule for destinations outside the network, `CIDR[:PORT[/PROTOCOL]]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AllowTo {
@@ -155,7 +155,7 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// Whether these rules allow what this one does, for a single peer.
+    /// Whether `allowed` already permits this rule, which must name a single peer.
     pub fn is_covered_by(&self, allowed: &Allowed) -> bool {
         match self {
             Rule::From(rule) => allowed.admits(&rule.service, rule.port),
@@ -164,7 +164,7 @@ impl Rule {
     }
 }
 
-/// As flags of `service update`.
+/// Prints the flow as flags of `service update`.
 impl fmt::Display for ObservedFlow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.rule {

@@ -53,28 +53,28 @@ impl FromStr for Protocol {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Publish {
-    /// `None`: a free port.
+    /// The port on the hosts. `None`: the managers choose a free one.
     pub published: Option<u16>,
     /// The port on the tasks.
     pub target: u16,
     pub protocol: Protocol,
     pub mode: PublishMode,
-    /// The only address of each host that has the port. `None`: all of them.
+    /// The host address to which the port is bound. `None`: all addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_ip: Option<IpAddr>,
 }
 
 impl Publish {
-    /// Ingress ports are chosen from this range if the user gives none. It is Docker's.
+    /// Ingress ports are chosen from this range if the user gives none. Docker uses the same range.
     pub const FREE: std::ops::RangeInclusive<u16> = 30_000..=32_767;
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PublishMode {
-    /// The same port on every host, wherever the tasks are.
+    /// Every host publishes the port, wherever the tasks run.
     #[default]
     Ingress,
-    /// On each task's own host, to that task.
+    /// Each task's own host publishes the port, and it leads to that task.
     Host,
 }
 
@@ -109,7 +109,7 @@ pub struct IngressPort {
     pub binding: Option<Binding>,
 }
 
-/// What restricts an ingress port to one address of each host.
+/// Binds an ingress port to one address of each host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Binding {
@@ -125,7 +125,7 @@ impl IngressPort {
         self.binding.map(|binding| binding.host_ip)
     }
 
-    /// The ports of each host that it takes.
+    /// The host ports that this ingress port occupies on every host.
     pub fn on_a_host(self) -> impl Iterator<Item = PublishedPort> {
         let Self { port, target, protocol, binding } = self;
         let at = |host_ip, host_port| PublishedPort { host_ip, host_port, container_port: target, protocol };
@@ -149,7 +149,7 @@ impl fmt::Display for IngressPort {
 pub struct PortSpec {
     /// An address of the host; `None`: all of them.
     pub host_ip: Option<IpAddr>,
-    /// `None`: a free port from [`PortSpec::EPHEMERAL`].
+    /// The port on the host. `None`: a free port from [`PortSpec::EPHEMERAL`].
     pub host_port: Option<u16>,
     pub container_port: u16,
     pub protocol: Protocol,
@@ -159,7 +159,7 @@ pub struct PortSpec {
 }
 
 impl PortSpec {
-    /// Whether a host that was asked for this may have published that port.
+    /// Whether `port` is a valid result of publishing this spec.
     pub fn permits(&self, port: &PublishedPort) -> bool {
         let is_one_of = |first: u16| (first..=self.host_port_last.unwrap_or(first)).contains(&port.host_port);
         (self.container_port, self.protocol) == (port.container_port, port.protocol)

@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-/// How far a host has come with the images of one pull.
+/// The progress of a host in pulling the images for one task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum PullStatus {
-    /// With its progress, for people. Empty until the pull has taken a while.
+    /// The pull is running. The human-readable progress is empty until the pull has taken a while.
     UnderWay(String),
     Done,
     /// The host has given up, for this reason.

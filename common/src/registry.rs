@@ -5,13 +5,13 @@ use std::{fmt, str::FromStr};
 
 use crate::{Invalid, Reference, text};
 
-/// A registry as the names of its images begin: `registry.example.com:5000`, or `docker.io`.
+/// The name of a registry, as it appears at the start of image names: `registry.example.com:5000`, or `docker.io`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct RegistryName(String);
 
 impl RegistryName {
-    /// A domain name and a port.
+    /// The length of the longest domain name with a port.
     const MAX_BYTES: usize = 253 + 6;
 }
 
@@ -84,7 +84,7 @@ impl RegistrySettings {
     }
 }
 
-/// What hosts show to a registry that asks for a certificate. Both are PEM.
+/// The certificate and key, both in PEM, that hosts present to a registry that requires mutual TLS.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClientCertificate {
@@ -93,7 +93,7 @@ pub struct ClientCertificate {
 }
 
 impl fmt::Debug for ClientCertificate {
-    /// Without the key: this may get into a log.
+    /// Leaves out the key, because this output may be logged.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClientCertificate").finish_non_exhaustive()
     }

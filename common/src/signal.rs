@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-/// signal(7), from number 1.
+/// The standard signals of signal(7), starting at number 1.
 const STANDARD: [&str; 31] = [
     "HUP", "INT", "QUIT", "ILL", "TRAP", "ABRT", "BUS", "FPE", "KILL", "USR1", "SEGV", "USR2", "PIPE", "ALRM", "TERM",
     "STKFLT", "CHLD", "CONT", "STOP", "TSTP", "TTIN", "TTOU", "URG", "XCPU", "XFSZ", "VTALRM", "PROF", "WINCH", "IO",
@@ -11,7 +11,7 @@ const STANDARD: [&str; 31] = [
 
 const SYNONYMS: [(&str, &str); 3] = [("IOT", "ABRT"), ("CLD", "CHLD"), ("POLL", "IO")];
 
-/// As glibc and Docker count them. The C library keeps 32 and 33 for its threads.
+/// The real-time signals, as glibc and Docker count them. The C library keeps 32 and 33 for its threads.
 const REAL_TIME: RangeInclusive<i32> = 34..=64;
 
 /// The number of a signal such as `SIGQUIT`, `quit`, `3` or `SIGRTMIN+3`.

@@ -10,7 +10,7 @@ use crate::Invalid;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Subnet {
-    /// Truncated: `10.0.1.0/24`, never `10.0.1.7/24`.
+    /// The subnet with its base address: `10.0.1.0/24`, never `10.0.1.7/24`.
     pub net: IpNet,
     /// The address of the bridge on every host of the network.
     pub gateway: IpAddr,
@@ -40,7 +40,7 @@ impl SubnetSpec {
             return Err(Invalid::new("subnet", net, format!("the base address {}", net.trunc())));
         }
         let (longest, hint) = match net {
-            // Room for the gateway and one more address.
+            // The subnet must hold the gateway and one more address.
             IpNet::V4(_) => (30, "a prefix of at most /30"),
             IpNet::V6(_) => (126, "a prefix of at most /126"),
         };
@@ -54,7 +54,7 @@ impl SubnetSpec {
         if net.addr().is_multicast() || net.addr().is_loopback() || link_local {
             return Err(Invalid::new("subnet", net, "a unicast subnet, neither loopback nor link-local"));
         }
-        // Not `hosts()`: for IPv6 that begins at the subnet-router anycast address (RFC 4291 §2.6.1).
+        // `hosts()` does not fit here: for IPv6 it begins at the subnet-router anycast address (RFC 4291 §2.6.1).
         let first = nth(net, 1).ok_or_else(|| Invalid::new("subnet", net, hint))?;
         let gateway = self.gateway.unwrap_or(first);
         let usable = |field: &str, ip: IpAddr| {

@@ -11,9 +11,9 @@ use crate::{MacAddr, Name, NetworkId, Timestamp};
 /// The state of a task. The order is that of a task's life, and no task moves backwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum TaskState {
-    /// Waits for a node or for an address; the message says which and why.
+    /// The task waits for a node or for an address; its message says which and why.
     Pending,
-    /// Has a node and its addresses.
+    /// The task has a node and its addresses.
     Assigned,
     /// The host fetches the image and wires the network namespace.
     Preparing,
@@ -22,21 +22,21 @@ pub enum TaskState {
     /// The process runs, has passed a health check if it has one, and the host's data plane knows it: the task can be
     /// reached.
     Running,
-    /// The process runs, and its health checks have failed: names and VIPs lead elsewhere, and the host ends it.
+    /// The process runs, but its health checks have failed. Names and VIPs no longer lead to it, and the host stops it.
     Unhealthy,
-    /// Ended by itself with exit code 0.
+    /// The task exited with code 0.
     Complete,
-    /// Ended because the managers shut it down.
+    /// The task ended because the managers shut it down.
     Shutdown,
-    /// Ended by itself with another exit code, was unhealthy, or could not be started.
+    /// The task exited with another code, was unhealthy, or could not be started.
     Failed,
-    /// The host refused it: no such image, a bad option.
+    /// The host refused the task, for example because its image does not exist or an option is invalid.
     Rejected,
-    /// Its node is down or gone; whether it still runs is not known.
+    /// The task's node is down or gone, so nobody knows whether it still runs.
     Orphaned,
 }
 
-/// The source of a transition.
+/// Who causes a transition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Actor {
     /// The orchestrator and the scheduler on the leader.
@@ -60,7 +60,7 @@ impl TaskState {
         Self::Orphaned,
     ];
 
-    /// The task has ended and holds nothing any more.
+    /// Whether the task has ended, and so holds no addresses or ports.
     pub fn is_terminal(self) -> bool {
         match self {
             Self::Complete | Self::Shutdown | Self::Failed | Self::Rejected | Self::Orphaned => true,
@@ -70,8 +70,9 @@ impl TaskState {
         }
     }
 
-    /// The state as the task's host gets it back. A host acts on the record that a task has run, or was unhealthy, also
-    /// after a reboot. It has no use for the steps of a start, and each would cost a message and a write to its disk.
+    /// The state that the managers send back to the task's host. After a reboot, the host needs to know whether a task
+    /// has run or was unhealthy. It does not need the steps of a start, each of which would cost a message and a disk
+    /// write.
     #[must_use]
     pub fn for_host(self) -> Self {
         if matches!(self, Self::Preparing | Self::Starting) { Self::Assigned } else { self }
@@ -136,7 +137,7 @@ impl fmt::Display for DesiredState {
     }
 }
 
-/// The message of a running task after the trouble with its sidecars has ended. An empty one would not replace the last.
+/// The message of a running task whose sidecars have recovered. An empty message would not replace the previous one.
 pub const SIDECARS_RUN_AGAIN: &str = "its sidecars run again";
 
 /// The last known status of a task.
@@ -145,7 +146,7 @@ pub const SIDECARS_RUN_AGAIN: &str = "its sidecars run again";
 pub struct TaskStatus {
     pub state: TaskState,
     pub since: Timestamp,
-    /// Why it is in this state, for people: never cut off, never only in a log. Empty when there is nothing to say.
+    /// A complete, human-readable reason for the state. Empty when there is nothing to say.
     pub message: String,
     pub exit_code: Option<i32>,
 }
@@ -153,9 +154,9 @@ pub struct TaskStatus {
 /// Which instance of its service a task is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Slot {
-    /// 1, 2, 3 … of a replicated service. A replacement takes the same slot.
+    /// Replica 1, 2, 3 … of a replicated service. A replacement takes the same slot.
     Replica(u32),
-    /// The one on this node, of a global service.
+    /// The slot of a global service on this node.
     Node(crate::NodeId),
 }
 
@@ -179,12 +180,12 @@ pub fn default_hostname(task_name: &str) -> String {
     format!("{service}{slot}")
 }
 
-/// A task's place in one network.
+/// A task's attachment to one network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Endpoint {
     pub network: NetworkId,
-    /// Its link in the container: 0 is eth0.
+    /// The number of its interface in the container: 0 is eth0.
     #[serde(default)]
     pub link: u8,
     pub mac: MacAddr,

@@ -1,6 +1,6 @@
 //! Limits the length of text from outside.
 
-/// At most `bytes` of the text. If it was cut, the end says how long the whole text is.
+/// Truncates the text to at most `bytes`. A truncated text ends with a note of its original length.
 pub fn cut(text: String, bytes: usize) -> String {
     if text.len() <= bytes {
         return text;

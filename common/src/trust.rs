@@ -5,21 +5,22 @@ use std::fmt;
 
 use crate::LogIndex;
 
-/// Empty until the first rotation of the CA: a host then trusts the CA that signed its certificate.
+/// The trusted CAs. This is empty until the first rotation of the CA; until then a host trusts the CA that signed its
+/// certificate.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Trust {
-    /// The entry that last changed it. A host never goes back to a lower one.
+    /// The log entry that last changed this value. A host never goes back to a lower one.
     pub step: LogIndex,
-    /// The first one issues certificates. During a rotation there are two.
+    /// The root certificates. The first one issues certificates. During a rotation there are two.
     pub roots: Vec<Certificate>,
-    /// Earlier CAs, each followed by the certificate with which it has named its successor. By them, a client that only
-    /// knows an earlier CA recognizes the cluster.
+    /// Earlier CAs, each followed by the certificate that it signed for its successor. This chain lets a client that
+    /// only knows an earlier CA recognize the cluster.
     pub lineage: Vec<Certificate>,
 }
 
 impl Trust {
-    /// The lineage reaches back over so many rotations. Each adds about 1 KiB to a TLS handshake.
+    /// How many rotations the lineage covers. Each adds about 1 KiB to a TLS handshake.
     pub const ROTATIONS: usize = 4;
 
     pub fn is_empty(&self) -> bool {
@@ -27,7 +28,7 @@ impl Trust {
     }
 }
 
-/// X.509, as DER.
+/// An X.509 certificate in DER.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate(#[serde(with = "serde_bytes")] pub Vec<u8>);
 

@@ -6,29 +6,29 @@ use std::{fmt, str::FromStr};
 
 use crate::Invalid;
 
-/// The public half of a WireGuard link's key (Curve25519). The private half never leaves the kernel, or the process, that
-/// drew it.
+/// The public key of a WireGuard link (Curve25519). The private key never leaves the kernel or the process that holds
+/// the link.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PublicKey(pub [u8; 32]);
 
-/// Counts how many times the hosts have changed their keys. Each turn has WireGuard links of its own, so the last turn's
-/// carry packets until the new ones do. 0: no network was ever encrypted.
+/// Counts the key rotations of the hosts. Each turn has its own WireGuard links, so the previous turn's links carry
+/// packets until the new ones work. 0 means that no network was ever encrypted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Turn(pub u64);
 
 impl Turn {
-    /// This turn and the one before: those whose links a host has.
+    /// This turn and the previous one. A host has links for both.
     pub fn and_last(self) -> impl Iterator<Item = Turn> {
         (self.0.saturating_sub(1).max(1)..=self.0).map(Turn)
     }
 
-    /// This turn and the one after it: together, they have all ports. None if no network was ever encrypted.
+    /// This turn and the next one, which together use all tunnel ports. Empty if no network was ever encrypted.
     pub fn and_next(self) -> impl Iterator<Item = Turn> {
         let turns = if self.0 == 0 { 0..0 } else { self.0..self.0 + 2 };
         turns.map(Turn)
     }
 
-    /// The UDP port of its links. Consecutive turns have two ports, above that of VXLAN.
+    /// The UDP port of this turn's links. Turns alternate between two ports above the VXLAN port.
     pub fn port(self, data_path_port: u16) -> u16 {
         let own = if self.0.is_multiple_of(2) { 10_000 } else { 10_001 };
         data_path_port.checked_add(own).unwrap_or_else(|| data_path_port.wrapping_sub(own))
@@ -42,7 +42,7 @@ impl fmt::Display for Turn {
 }
 
 impl fmt::Display for PublicKey {
-    /// Base64, as `wg`(8) prints it.
+    /// Prints the key in base64, as `wg`(8) does.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&BASE64.encode(&self.0))
     }

@@ -6,7 +6,8 @@ use std::{fmt, str::FromStr};
 
 use crate::Invalid;
 
-/// Its users keep it: the managers' disks do not have it in the clear. `Debug`, which may get into a log, hides it.
+/// The key that unlocks managers. Users keep it, and it is never on a manager's disk in the clear. `Debug` hides it,
+/// because that output may be logged.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnlockKey(pub [u8; 32]);
 

@@ -6,27 +6,28 @@ use std::{fmt, net::IpAddr, str::FromStr, time::Duration};
 
 use crate::{Invalid, Name, NodeId, UserId, WorkloadId};
 
-/// A role, or one way out of the stacks that a role is granted for.
+/// A role, or a permission to reach beyond the stacks that a role is granted for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Right {
-    /// Lists, details, events and logs. No secret, token or key.
+    /// Read lists, details, events and logs, but no secret, token or key.
     View,
-    /// Changes what runs, and enters it.
+    /// Change what runs, and execute commands in it.
     Deploy,
-    /// Everything: also hosts, users, keys, backups and the settings of the cluster.
+    /// Do everything, which includes managing hosts, users, keys, backups and the cluster's settings.
     Admin,
-    /// The networks, secrets, configs and volumes of these stacks, for the services of others.
+    /// Use the networks, secrets, configs and volumes of these stacks in the services of other stacks.
     Use,
-    /// Paths of the host, and volumes with options of mount(8).
+    /// Mount paths of the host, and volumes with options of mount(8).
     Mounts,
     Devices,
-    /// More than a container has by default: `--privileged`, capabilities, no seccomp, another AppArmor profile.
+    /// Give a container more than the default privileges: `--privileged`, capabilities, no seccomp, another AppArmor
+    /// profile.
     Capabilities,
-    /// The host's namespaces, and networks on its links.
+    /// Use the host's namespaces, and networks on the host's interfaces.
     Host,
-    /// A socket at which a container reads Docker's API, which shows all stacks.
+    /// Give a container a socket at which it reads Docker's API, which shows all stacks.
     DockerApi,
-    /// Loads, tags and removes the images of hosts. All stacks share them.
+    /// Load, tag and remove the images of hosts, which all stacks share.
     Images,
 }
 
@@ -75,12 +76,12 @@ impl fmt::Display for Right {
     }
 }
 
-/// The stacks that a grant is for, also those that are created later.
+/// The stacks that a grant applies to, including those that are created later.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stacks {
-    /// `*`
+    /// All stacks: `*`.
     All,
-    /// `shop*`
+    /// The stacks whose names have this prefix: `shop*`.
     Beginning(String),
     Named(Name),
 }
@@ -95,7 +96,7 @@ impl Stacks {
     }
 }
 
-/// `deploy:shop*`.
+/// A right for some stacks, such as `deploy:shop*`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Grant {
@@ -192,16 +193,16 @@ impl From<KeyDigest> for String {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyKind {
-    /// Can only be exchanged for a certificate, once.
+    /// A key that can only be exchanged for a certificate, once.
     Invitation,
-    /// Stays on its user's machine, and is valid until it is removed.
+    /// A key that stays on its user's machine, and is valid until it is removed.
     Certificate,
-    /// For a pipeline.
+    /// A key for automation, such as a CI pipeline.
     Token,
 }
 
 impl KeyKind {
-    /// How long a token or an invitation may be valid.
+    /// Checks that the lifetime of a token or an invitation is within the limits.
     pub fn check_life(life: Duration) -> Result<(), Invalid> {
         match life.as_secs() {
             1..=MAX_LIFETIME_S => Ok(()),
@@ -232,7 +233,7 @@ pub enum Principal {
     /// A container, at its own socket of Docker's API.
     Container(WorkloadId, Access),
     User(UserId),
-    /// Has a key that the managers do not know.
+    /// A caller whose key the managers do not know.
     Stranger,
 }
 
@@ -240,7 +241,7 @@ pub enum Principal {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Access {
     Read,
-    /// All that root may.
+    /// Clients may do everything that root may.
     Write,
 }
 
@@ -249,7 +250,7 @@ pub enum Access {
 #[serde(deny_unknown_fields)]
 pub struct Actor {
     pub principal: Principal,
-    /// The host that has taken the call.
+    /// The host that received the call.
     pub node: NodeId,
     pub origin: Origin,
 }

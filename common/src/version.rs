@@ -9,7 +9,7 @@ use crate::Timestamp;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogIndex(pub u64);
 
-/// The life of a cluster between two recoveries (`init --force-new-cluster`, `restore`). `init` begins epoch 0.
+/// The period of a cluster between two recoveries (`init --force-new-cluster`, `restore`). `init` begins epoch 0.
 ///
 /// A recovery may lose entries that hosts have acted on. The lost managers may also return, and go on with the old log.
 /// So the new log begins at an index that the old one never reaches. Everything that refuses a lower index or
@@ -21,15 +21,16 @@ pub struct LogIndex(pub u64);
 pub struct Epoch(pub u64);
 
 impl Epoch {
-    /// Entries of one epoch. 1,000 a second take 31 years.
+    /// How many log entries one epoch may have. At 1,000 a second, they last 31 years.
     const ENTRIES: u64 = 1_000_000_000_000;
-    /// Ids for each minute. The managers of the last epoch may have given out ids that this one does not know of.
+    /// How many ids are skipped for each minute. The managers of the last epoch may have given out ids that this one
+    /// does not know of.
     const IDS: u64 = 10_000;
     /// 2026-01-01, in milliseconds since 1970.
     const ZERO: Timestamp = Timestamp(1_767_225_600_000);
     const STEP: Duration = Duration::from_secs(60);
 
-    /// The epoch that a recovery at this time begins. The clock may be wrong, but never leads back.
+    /// The epoch that a recovery at this time begins. It is higher than this one even if the clock is wrong.
     #[must_use]
     pub fn after(self, now: Timestamp) -> Self {
         Self((now.since(Self::ZERO).as_secs() / Self::STEP.as_secs()).max(self.0 + 1))
@@ -40,7 +41,7 @@ impl Epoch {
         LogIndex(self.0 * Self::ENTRIES)
     }
 
-    /// The ids of the epoch are higher than this one, and than `last`.
+    /// The number above which this epoch's ids begin. It is at least `last`.
     pub fn last_id_before(self, last: u64) -> u64 {
         (self.0 * Self::IDS).max(last + 100 * Self::IDS)
     }
@@ -75,7 +76,7 @@ impl Level {
     /// namespaces and cores of the host, the length of histories, users, the audit, rotation of the CA, node indexes,
     /// floating addresses, policies, and names for tasks that start.
     pub const KNOWN: Self = Self(5 + cfg!(feature = "next-level") as u32);
-    /// That of the release 65deef2, which named none.
+    /// The level of release 65deef2, which had no levels yet.
     pub const FIRST: Self = Self(0);
     pub const ENCRYPTS: Self = Self(2);
     pub const HAS_GUESTS: Self = Self(3);
@@ -137,7 +138,7 @@ mod tests {
         let second = first.after(now);
         assert_eq!((second, second.start()), (Epoch(90), LogIndex(90_000_000_000_000)));
         assert_eq!(LogIndex(second.start().0 + 5_000).epoch(), second);
-        // Another one in the same minute, and one with a clock that stands still.
+        // A second recovery in the same minute, and one with a clock that is far behind, still get a higher epoch.
         assert_eq!((second.after(now), second.after(Timestamp(0))), (Epoch(91), Epoch(91)));
         assert_eq!((second.last_id_before(40), second.last_id_before(900_000)), (1_000_040, 1_900_000));
         assert_eq!(Epoch(510_000).last_id_before(40), 5_100_000_000);

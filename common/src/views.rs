@@ -61,10 +61,10 @@ impl fmt::Debug for Domain {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Views {
-    /// Kubernetes' schema, version 1.1.0.
+    /// The domain for Kubernetes' DNS schema, version 1.1.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes: Option<Domain>,
-    /// The names of Mesos-DNS.
+    /// The domain for the names of Mesos-DNS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesos: Option<Domain>,
 }

@@ -1,10 +1,10 @@
-//! Everything that is done alike for each table of an assignment: to compare, change, store and load it.
+//! The operations that all tables of an assignment have in common: compare, change, store and load.
 
 use serde::Serialize;
 
 use crate::{NetworkId, NodeId, ServiceId, WorkloadId};
 
-/// Keeps rows by their keys. A key is the letter of a table, and then ids as big-endian numbers of 64 bits.
+/// A store of rows by key. A key is the letter of a table, followed by ids as big-endian 64-bit numbers.
 pub trait Store {
     type Error;
 
@@ -15,7 +15,7 @@ pub trait Store {
 /// The ids in a key.
 pub(super) trait Ids: Sized {
     fn append(self, key: Vec<u8>) -> Vec<u8>;
-    /// Also returns the bytes that follow.
+    /// Reads the ids, and also returns the bytes that follow them.
     fn read(bytes: &[u8]) -> Option<(Self, &[u8])>;
 }
 
@@ -99,7 +99,7 @@ macro_rules! assignment {
                 [$(self.$table.rows()),*].iter().sum()
             }
 
-            /// Adds a row that [`AssignmentDelta::store`] wrote. Fails if its key or its value is of no table.
+            /// Adds a row that [`AssignmentDelta::store`] wrote. Fails if the key or the value fits no table.
             pub fn load<'de, D: serde::Deserializer<'de>>(&mut self, key: &[u8], row: D) -> Result<(), D::Error> {
                 match key {
                     $([$letter, ids @ ..] => if let Some((ids, [])) = tables::Ids::read(ids) {

@@ -1,4 +1,4 @@
-//! Settings of a service that do not go together.
+//! Refuses settings of a service that contradict each other.
 
 use super::{HOST_NETWORK, ServiceSpec};
 use crate::Invalid;

@@ -16,18 +16,18 @@ use crate::{
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ContainerSpec {
-    /// As the user wrote it: `nginx`, `registry:5000/team/app:v2`, `web@sha256:…`.
+    /// The image as the user wrote it: `nginx`, `registry:5000/team/app:v2`, `web@sha256:…`.
     pub image: String,
     /// Replaces the image's entrypoint.
     pub entrypoint: Option<Vec<String>>,
     /// Replaces the image's command; empty keeps it.
     pub args: Vec<String>,
     pub env: BTreeMap<String, String>,
-    /// Default: the task's name.
+    /// The container's hostname. The default is the task's name.
     pub hostname: Option<String>,
-    /// Working directory; default the image's.
+    /// The working directory. The default comes from the image.
     pub workdir: Option<String>,
-    /// `uid[:gid]`, or names from the image's `/etc/passwd` and `/etc/group`; default the image's.
+    /// `uid[:gid]`, or names from the image's `/etc/passwd` and `/etc/group`. The default comes from the image.
     pub user: Option<String>,
     pub labels: Labels,
     /// The time between the stop signal and SIGKILL.
@@ -40,17 +40,17 @@ pub struct ContainerSpec {
     pub mounts: Vec<Mount>,
     #[serde(default)]
     pub dns: Dns,
-    /// Further lines of `/etc/hosts`.
+    /// Additional lines of `/etc/hosts`.
     #[serde(default)]
     pub extra_hosts: Vec<(String, HostAddress)>,
     #[serde(default)]
     pub privileges: Privileges,
-    /// A number or a name such as `SIGTERM`; default the image's.
+    /// A number or a name such as `SIGTERM`. The default comes from the image.
     #[serde(default)]
     pub stop_signal: Option<String>,
     #[serde(default)]
     pub health: HealthCheck,
-    /// Secrets and configs. Only the containers of services have some.
+    /// The secrets and configs. Only the containers of services can have them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub files: Vec<FileMount>,
     #[serde(default, skip_serializing_if = "Tuning::is_default")]
@@ -118,7 +118,7 @@ pub struct Terminal {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Dns {
-    /// Empty: the host's own resolvers.
+    /// The upstream DNS servers. If this is empty, the host's own are used.
     pub servers: Vec<IpAddr>,
     pub search: Vec<String>,
     pub options: Vec<String>,
@@ -129,7 +129,7 @@ pub struct Dns {
 #[serde(deny_unknown_fields)]
 pub struct Privileges {
     pub privileged: bool,
-    /// Names without `CAP_`, or `ALL`.
+    /// The capabilities to add, named without `CAP_`, or `ALL`.
     pub cap_add: Vec<String>,
     pub cap_drop: Vec<String>,
     /// The root file system is read-only.
@@ -148,7 +148,7 @@ impl ContainerSpec {
         Self { image, stop_grace: Self::DEFAULT_STOP_GRACE, ..Self::default() }
     }
 
-    /// Whether the host of a task has to fill in values.
+    /// Whether the text is a template, which the task's host has to evaluate.
     pub fn is_template(text: &str) -> bool {
         text.contains("{{")
     }
@@ -164,7 +164,7 @@ impl ContainerSpec {
         words.chain(env.values()).chain(hostname).chain(labels.values()).chain(mounts.flatten())
     }
 
-    /// Each with whether it is a word of the command, or a label.
+    /// The texts that may be templates, each with a flag that is set for command words and labels.
     pub fn texts_mut(&mut self) -> impl Iterator<Item = (&mut String, bool)> {
         let Self { entrypoint, args, env, hostname, labels, mounts, .. } = self;
         let mounts = mounts.iter_mut().flat_map(|mount| match &mut mount.source {
@@ -180,12 +180,12 @@ impl ContainerSpec {
     pub const HOSTNAME_MAX_BYTES: usize = 64;
     pub const DEFAULT_STOP_GRACE: Duration = Duration::from_secs(10);
 
-    /// Whether it may drop packets in its own network namespace.
+    /// Whether the container can set up a firewall in its own network namespace.
     pub fn may_filter(&self) -> bool {
         self.privileges.administers_network() || self.tuning.sysctls.keys().any(|name| name.contains(".icmp"))
     }
 
-    /// The lowest feature level whose hosts understand it.
+    /// The lowest feature level at which hosts understand this spec.
     pub fn level(&self) -> Level {
         let on_change = self.files.iter().filter_map(|file| match &file.on_change {
             OnChange::Signal(signal) => Some(signal),

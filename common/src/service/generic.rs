@@ -1,4 +1,5 @@
-//! Things of hosts that tasks cannot share, such as GPUs. A host offers them by name, and each task gets its own.
+//! Generic resources: things on a host that tasks cannot share, such as GPUs. A host offers them by name, and each task
+//! gets its own.
 
 use serde::{Deserialize, Serialize};
 use std::{
@@ -9,20 +10,20 @@ use std::{
 
 use crate::Invalid;
 
-/// How many things of one kind a host may offer.
+/// How many resources of one kind a host may offer.
 const THINGS: u32 = 1024;
 const KIND_BYTES: usize = 64;
 
-/// What a host has: `gpu=/dev/nvidia0,gpu=/dev/nvidia1,licence=3`. A path is that of a device, and a number stands for
-/// things without names.
+/// The resources that a host offers: `gpu=/dev/nvidia0,gpu=/dev/nvidia1,licence=3`. A path names a device, and a number
+/// stands for that many unnamed resources.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer(pub BTreeMap<String, BTreeSet<String>>);
 
-/// How many of each kind a task needs: `gpu=1,licence=1`.
+/// How many resources of each kind a task needs: `gpu=1,licence=1`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Need(pub BTreeMap<String, u32>);
 
-/// What a task has got.
+/// The resources that were allocated to a task, by kind.
 pub type Given = BTreeMap<String, BTreeSet<String>>;
 
 impl Offer {
@@ -30,7 +31,7 @@ impl Offer {
         self.0.is_empty()
     }
 
-    /// The first things of each kind that nobody has. An error is the first kind of which there are too few.
+    /// Picks the first free resources of each kind. The error is the first kind that has too few.
     pub fn choose<'n>(&self, need: &'n Need, taken: &[&Given]) -> Result<Given, &'n str> {
         let choose = |(kind, count): (&'n String, &u32)| {
             let is_free =

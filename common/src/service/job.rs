@@ -5,14 +5,14 @@ use serde::{Deserialize, Serialize};
 use super::{Mode, RestartCondition, ServiceSpec, UpdatePolicy};
 use crate::Invalid;
 
-/// Makes a service a job: each of its slots runs until a task in it has ended with exit code 0. All of them run again only
-/// after a change of what tasks are created from.
+/// Makes a service a job: each slot runs until one of its tasks has ended with exit code 0. The slots run again only
+/// when the task spec changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Job {
-    /// Tasks that run at the same time; 0 means all.
+    /// How many tasks run at the same time; 0 means all.
     pub max_concurrent: u32,
-    /// A cron expression, in UTC. With a schedule, nothing else runs the job but its user.
+    /// A cron expression, in UTC. A job with a schedule runs only when it is due, or when a user starts it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
 }

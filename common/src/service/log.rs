@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::{Invalid, port::Protocol};
 
-/// By their numbers (RFC 5424 §6.2.1).
+/// The syslog facilities, indexed by their numbers (RFC 5424 §6.2.1).
 const FACILITIES: [&str; 24] = [
     "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp", "ntp",
     "audit", "alert", "clock", "local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7",
@@ -15,24 +15,24 @@ const FACILITIES: [&str; 24] = [
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LogPolicy {
-    /// Nothing: only attached clients see it.
+    /// No output is kept: only attached clients see it.
     pub none: bool,
-    /// The size at which a file is followed by the next; 0: 10 MiB.
+    /// The size at which a log file is rotated. 0 means 10 MiB.
     pub file_bytes: u64,
-    /// 0: 3.
+    /// How many log files are kept. 0 means 3.
     pub files: u32,
-    /// Where lines go besides.
+    /// Where lines are also forwarded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forward: Option<Box<Forward>>,
 }
 
 impl LogPolicy {
-    /// The most files. Each reader looks for them.
+    /// The limit for `files`, because each reader has to look for all of them.
     pub const MAX_FILES: u32 = 100;
-    /// A file has room for at least one line.
+    /// The smallest file size, which leaves space for at least one line.
     const MIN_BYTES: u64 = 64 << 10;
 
-    /// From Docker's names of drivers and options. `local` and `json-file` are the same here.
+    /// Parses Docker's names of drivers and options. `local` and `json-file` are the same here.
     pub fn of_options(driver: &str, options: &BTreeMap<String, String>) -> Result<Self, Invalid> {
         let forward = |to| Some(Box::new(Forward { to, tag: None }));
         let (none, forward) = match driver {
@@ -89,7 +89,7 @@ impl LogPolicy {
 #[serde(deny_unknown_fields)]
 pub struct Forward {
     pub to: Sink,
-    /// `None`: the container's name.
+    /// The tag of the lines. `None`: the container's name.
     pub tag: Option<String>,
 }
 
@@ -102,11 +102,11 @@ pub enum Sink {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Syslog {
-    /// `None`: `/dev/log` of the host.
+    /// The syslog server. `None`: `/dev/log` of the host.
     pub server: Option<Server>,
-    /// `None`: daemon.
+    /// The syslog facility. `None`: `daemon`.
     pub facility: Option<u8>,
-    /// Otherwise RFC 3164.
+    /// Whether the format is RFC 5424. Otherwise it is RFC 3164.
     pub is_rfc5424: bool,
 }
 
@@ -114,7 +114,7 @@ pub struct Syslog {
 #[serde(deny_unknown_fields)]
 pub struct Server {
     pub protocol: Protocol,
-    /// `HOST:PORT`.
+    /// The server's address, as `HOST:PORT`.
     pub at: String,
 }
 
@@ -128,7 +128,7 @@ impl Forward {
         values.iter().fold(tag, |tag, (field, value)| tag.replace(field, value))
     }
 
-    /// An error says what is expected.
+    /// Applies one option. The error says what was expected.
     fn set(&mut self, key: &str, value: &str) -> Result<(), &'static str> {
         match (key, &mut self.to) {
             ("tag", _) => {

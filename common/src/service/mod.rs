@@ -58,20 +58,20 @@ pub struct ServiceSpec<N = NetworkId> {
     pub publish: Vec<Publish>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sidecars: Vec<Sidecar>,
-    /// Rises with each `service update --force`, which replaces all tasks.
+    /// A counter that each `service update --force` increments, which replaces all tasks.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub forced: u64,
-    /// For going back to an earlier version.
+    /// The policy for a rollback to an earlier version.
     #[serde(default, skip_serializing_if = "update::is_default")]
     pub rollback: UpdatePolicy,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<Job>,
-    /// Things of a host that each task needs for itself.
+    /// The generic resources that each task needs for itself.
     #[serde(default, skip_serializing_if = "Need::is_empty")]
     pub generic: Need,
     #[serde(default, skip_serializing_if = "Allowed::is_empty")]
     pub allowed: Allowed,
-    /// Names lead to its tasks before they are healthy, so that they can find each other.
+    /// DNS names resolve to the tasks before they are healthy, so that the tasks can find each other.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resolve_early: bool,
 }
@@ -96,13 +96,14 @@ impl ServiceSpec {
             || !self.published(PublishMode::Host).eq(next.published(PublishMode::Host))
     }
 
-    /// Whether a later rollback leads back to `self`. Labels and the number of replicas are no part of a version.
+    /// Whether `next` is a new version, so that a later rollback leads back to `self`. Labels and the number of
+    /// replicas are not part of a version.
     pub fn is_other_version(&self, next: &ServiceSpec) -> bool {
         let Self { labels, mode, forced, .. } = next;
         *next != Self { labels: labels.clone(), mode: *mode, forced: *forced, ..self.clone() }
     }
 
-    /// The same, with the other spec's versions of the files that a running container gets.
+    /// This spec, but with the versions from `other` of those files that running containers receive without a restart.
     fn with_live_files_of(&self, other: &Self) -> Cow<'_, Self> {
         let mut same = Cow::Borrowed(self);
         let is_same = |a: &FileMount, b: &FileMount| (a.kind, &a.name, &a.target) == (b.kind, &b.name, &b.target);
@@ -126,7 +127,7 @@ impl<N> ServiceSpec<N> {
         self.containers().flat_map(|container| &container.mounts)
     }
 
-    /// Whether its tasks have to find their volumes again.
+    /// Whether a replacement task must get the same volumes as the task before it.
     pub fn keeps_data(&self) -> bool {
         self.mounts().any(|mount| mount.kept_source().is_some())
     }

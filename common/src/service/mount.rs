@@ -10,16 +10,16 @@ use crate::{Invalid, name::Labels};
 #[serde(deny_unknown_fields)]
 pub struct Mount {
     pub source: MountSource,
-    /// Absolute.
+    /// The absolute path in the container.
     pub target: String,
     pub read_only: bool,
-    /// Only for [`MountSource::Bind`].
+    /// Applies only to [`MountSource::Bind`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub bind: BindOptions,
-    /// Only for volumes.
+    /// Applies only to volumes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub volume: VolumeOptions,
-    /// Only for [`MountSource::Tmpfs`].
+    /// Applies only to [`MountSource::Tmpfs`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub tmpfs: TmpfsOptions,
 }
@@ -50,7 +50,7 @@ impl MountSource {
         }
     }
 
-    /// An anonymous volume of a service. Each task has its own, so the name does not count.
+    /// An anonymous volume of a service. Each task has its own, so the name does not matter.
     pub fn of_each_task() -> Self {
         Self::Anonymous(VolumeName("volume".to_owned()))
     }
@@ -69,7 +69,7 @@ impl MountSource {
 pub struct VolumeName(String);
 
 impl VolumeName {
-    /// Its host also writes files with a longer name, and the kernel allows 255 bytes (`NAME_MAX`).
+    /// The kernel allows 255 bytes (`NAME_MAX`), and the host also writes files whose names add a suffix to this one.
     const MAX_BYTES: usize = 200;
 
     pub fn as_str(&self) -> &str {
@@ -120,7 +120,7 @@ pub struct BindOptions {
     pub propagation: Propagation,
     /// Creates a directory if there is nothing at the path.
     pub create_source: bool,
-    /// Without what the host has mounted below the path.
+    /// Leaves out the file systems that the host has mounted below the path.
     pub not_recursive: bool,
 }
 
@@ -159,9 +159,10 @@ impl fmt::Display for Propagation {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct VolumeOptions {
-    /// `None`: a directory of the host, or whatever an existing volume of this name is.
+    /// The file system behind the volume. `None`: a directory of the host, or whatever backs an existing volume of this
+    /// name.
     pub backing: Option<Backing>,
-    /// For the volume, when it is created.
+    /// The labels that the volume gets when it is created.
     pub labels: Labels,
     /// A new volume stays empty. Otherwise, it gets the image's files at the target.
     pub no_copy: bool,
@@ -171,14 +172,14 @@ pub struct VolumeOptions {
     pub anywhere: bool,
 }
 
-/// The file system of a volume that is no directory of its host, with the arguments of mount(8).
+/// The file system behind a volume that is not a plain directory of its host, given as the arguments of mount(8).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Backing {
     /// `nfs`, `cifs`, `tmpfs`, `ext4`; or `none` for a path of the host.
     pub kind: String,
     pub device: String,
-    /// Separated by commas. May contain a password.
+    /// The mount options, separated by commas. They may contain a password.
     pub options: String,
 }
 
@@ -187,7 +188,7 @@ pub struct Backing {
 pub type HostVolumes = BTreeMap<VolumeName, Option<Backing>>;
 
 impl Backing {
-    /// From the options of Docker's volume driver `local`. `None` if there are none.
+    /// Parses the options of Docker's volume driver `local`. Returns `None` if there are none.
     pub fn of_options(options: &BTreeMap<String, String>) -> Result<Option<Self>, Invalid> {
         if let Some((key, value)) = options.iter().find(|(key, _)| !matches!(key.as_str(), "type" | "device" | "o")) {
             let expected = "type=…, device=… or o=…, as for mount(8)";
@@ -206,7 +207,7 @@ impl Backing {
         Ok(Some(Self { kind: required("type")?, device: required("device")?, options: given("o") }))
     }
 
-    /// The same options.
+    /// The inverse of [`Self::of_options`].
     pub fn options(&self) -> BTreeMap<String, String> {
         let all = [("type", &self.kind), ("device", &self.device), ("o", &self.options)];
         all.into_iter().filter(|(_, value)| !value.is_empty()).map(|(k, v)| (k.to_owned(), v.clone())).collect()
@@ -224,11 +225,11 @@ impl Backing {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TmpfsOptions {
-    /// `None`: half of the host's memory.
+    /// The size limit. `None`: half of the host's memory.
     pub size_bytes: Option<u64>,
-    /// `None`: 1777.
+    /// The permissions. `None`: 1777.
     pub mode: Option<u32>,
-    /// Programs in it can be run.
+    /// Whether programs in the tmpfs can be executed.
     pub exec: bool,
     pub uid: Option<u32>,
     pub gid: Option<u32>,
@@ -270,8 +271,8 @@ impl Mount {
         }
     }
 
-    /// The name or template of a volume whose data a task needs to find again: named, on one host only, and without
-    /// `volume-anywhere`.
+    /// The name or template of the volume, if a replacement task must find its data again. That is true of a named
+    /// volume that exists on one host only and lacks `volume-anywhere`.
     pub fn kept_source(&self) -> Option<&str> {
         match &self.source {
             MountSource::Volume(name) => Some(name.as_str()),
@@ -285,7 +286,7 @@ impl Mount {
         !self.volume.anywhere && self.volume.backing.as_ref().is_none_or(Backing::is_of_one_host)
     }
 
-    /// Whether older releases understand it.
+    /// Whether older releases understand this mount.
     pub(super) fn is_plain(&self) -> bool {
         let is_old_name = |name: &VolumeName| name.as_str().parse::<crate::Name>().is_ok();
         let name = match &self.source {

@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 
 use crate::Invalid;
 
-/// How far a service must have come before another one starts.
+/// The state that a service must reach before a dependent service starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Milestone {
     /// One of its containers has started.

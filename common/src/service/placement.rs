@@ -9,9 +9,9 @@ use crate::{Invalid, Platform};
 #[serde(deny_unknown_fields)]
 pub struct Placement {
     pub constraints: Vec<Constraint>,
-    /// 0 means no limit.
+    /// How many tasks one node may run. 0 means no limit.
     pub max_replicas_per_node: u32,
-    /// The first one counts most.
+    /// The spread preferences, with the most important first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub preferences: Vec<Preference>,
     /// Whether tasks move to hosts that become available, so that the spread stays even.
@@ -23,7 +23,7 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// Public images with the most have about a dozen.
+    /// The limit for `platforms`. Even the most portable public images have only about a dozen.
     pub const MAX_PLATFORMS: usize = 64;
 }
 
@@ -89,7 +89,7 @@ impl ConstraintKey {
             "node.platform.os" => Self::PlatformOs,
             "node.platform.arch" => Self::PlatformArch,
             other => {
-                // A host has no engine with labels of its own.
+                // Shoal has no engine labels, so Docker's `engine.labels.` means the labels of the node.
                 let label = other.strip_prefix("node.labels.").or_else(|| other.strip_prefix("engine.labels."));
                 let label = label.filter(|label| !label.is_empty())?;
                 Self::Label(label.to_owned())

@@ -31,7 +31,7 @@ impl ServiceSpec<String> {
         }
     }
 
-    /// Adds a network. That of the host is no object of the cluster, so it becomes a setting of the container.
+    /// Adds a network. The host's network is not an object of the cluster, so it becomes a setting of the container.
     pub fn join(&mut self, attachment: NetworkAttachment<String>) {
         match attachment.network.as_str() {
             HOST_NETWORK => self.container.tuning.host.network = true,
@@ -44,7 +44,7 @@ impl ServiceSpec<String> {
         self.networks.retain(|attachment| attachment.network != network);
     }
 
-    /// The same with the ids of its networks.
+    /// Returns this spec with the names of its networks resolved to ids.
     pub fn resolved<N: PartialEq, E: From<Invalid>>(
         self,
         resolve: impl Fn(&str) -> Result<N, E>,

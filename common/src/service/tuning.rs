@@ -1,4 +1,4 @@
-//! Less common options of a container. Without them, it has what every container has.
+//! Less common options of a container. Each of them has a default.
 
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, str::FromStr};
@@ -9,19 +9,19 @@ use crate::Invalid;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tuning {
-    /// The first process is ours. It passes signals on to the program, and collects ended children.
+    /// Shoal's init runs as the first process. It forwards signals to the program, and reaps zombies.
     pub init: bool,
     pub ulimits: Vec<Ulimit>,
-    /// By their names with dots.
+    /// The kernel parameters, by their dotted names.
     pub sysctls: BTreeMap<String, String>,
     pub devices: Vec<Device>,
-    /// The size of `/dev/shm`; 0: 64 MiB.
+    /// The size of `/dev/shm`. 0 means 64 MiB.
     pub shm_bytes: u64,
-    /// Further groups of the user: numbers, or names from the image's `/etc/group`.
+    /// Supplementary groups of the user: numbers, or names from the image's `/etc/group`.
     pub groups: Vec<String>,
     /// No program gets more rights than the one that started it, whatever its set-user-ID bit says.
     pub no_new_privileges: bool,
-    /// Without a seccomp filter.
+    /// The container runs without a seccomp filter.
     pub unconfined: bool,
     pub oom_score_adj: i32,
     pub log: LogPolicy,
@@ -31,7 +31,7 @@ pub struct Tuning {
     /// The cores that it may run on, as in cpuset(7): `0-3,8`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpuset: Option<String>,
-    /// Its weight while the cores are busy. `None`: 1024.
+    /// The container's CPU weight when the cores are busy. `None`: 1024.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu_shares: Option<u32>,
     /// The limit of memory and swap together; `u64::MAX` means none. `None`: twice the limit of memory.
@@ -47,7 +47,7 @@ pub struct Tuning {
 pub struct HostNamespaces {
     pub pid: bool,
     pub ipc: bool,
-    /// Only for tasks. A standalone container says it with its [`crate::container::Networking`].
+    /// Applies only to tasks. A standalone container uses [`crate::container::Networking`] instead.
     pub network: bool,
 }
 
@@ -56,7 +56,7 @@ impl HostNamespaces {
         *self == Self::default()
     }
 
-    /// Whether a value of `--pid` or `--ipc` means the host's.
+    /// Whether a value of `--pid` or `--ipc` selects the host's namespace.
     pub fn is_hosts(value: &str) -> Result<bool, Invalid> {
         match value {
             "host" => Ok(true),
@@ -82,7 +82,7 @@ impl Tuning {
     /// Applies one of Docker's security options.
     pub fn secure(&mut self, option: &str) -> Result<(), Invalid> {
         let bad = |why: &str| Err(Invalid::because("security-opt", option, why));
-        // Docker takes a colon, too.
+        // Docker also accepts a colon as the separator.
         match option.split_once(['=', ':']).unwrap_or((option, "")) {
             ("no-new-privileges", "" | "true") => self.no_new_privileges = true,
             ("no-new-privileges", "false") => self.no_new_privileges = false,
@@ -90,10 +90,10 @@ impl Tuning {
             ("seccomp", "builtin") => self.unconfined = false,
             ("seccomp", _) => return bad("custom profiles are not supported; expected unconfined or builtin"),
             ("apparmor", "") => return bad("expected unconfined, or the name of a profile"),
-            // Shoal's own profile takes its place.
+            // Shoal's own profile replaces Docker's default one.
             ("apparmor", "docker-default") => self.apparmor = None,
             ("apparmor", profile) => self.apparmor = Some(profile.to_owned()),
-            // Containers have no label.
+            // Shoal sets no SELinux labels, so there is nothing to disable.
             ("label", "disable") => {}
             ("label", _) => return bad("Shoal sets no SELinux labels: leave it out"),
             _ => return bad("expected no-new-privileges, seccomp=unconfined or apparmor=PROFILE"),
@@ -149,7 +149,7 @@ impl Tuning {
         Ok(())
     }
 
-    /// A setting that would change the host's own network.
+    /// The first sysctl that belongs to the network namespace, if any.
     pub fn network_sysctl(&self) -> Option<&str> {
         self.sysctls.keys().map(String::as_str).find(|name| name.starts_with("net."))
     }
@@ -181,7 +181,7 @@ fn is_own_sysctl(name: &str) -> bool {
         && (of_ipc.contains(&name) || name.starts_with("net.") || name.starts_with("fs.mqueue."))
 }
 
-/// A limit of each process, getrlimit(2).
+/// A resource limit of each process, see getrlimit(2).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Ulimit {
@@ -234,7 +234,7 @@ impl fmt::Display for Ulimit {
     }
 }
 
-/// A device of the host, or all in a directory.
+/// A device of the host, or a directory of devices.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Device {

@@ -9,7 +9,7 @@ use crate::{Invalid, port::PublishMode};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct UpdatePolicy {
-    /// Slots at a time; 0 means all at once.
+    /// How many slots are updated at a time; 0 means all at once.
     pub parallelism: u32,
     /// The pause between one batch running and the start of the next.
     pub delay: Duration,
@@ -21,7 +21,7 @@ pub struct UpdatePolicy {
     pub monitor: Duration,
     #[serde(skip_serializing_if = "is_default")]
     pub failure_action: FailureAction,
-    /// The update goes on as long as no greater part of the slots has failed.
+    /// The update continues while the share of failed slots is at most this.
     #[serde(skip_serializing_if = "is_default")]
     pub max_failure_ratio: FailureRatio,
     /// A slot whose new task does not run after this time has failed. 0 means no limit.
@@ -33,7 +33,7 @@ impl UpdatePolicy {
     const MONITOR: Duration = Duration::from_secs(5);
     const TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
-    /// Whether hosts before level 3 can read it.
+    /// Whether hosts before level 3 can read this policy.
     pub fn is_basic(&self) -> bool {
         *self == Self { parallelism: self.parallelism, delay: self.delay, ..Self::default() }
     }
@@ -66,8 +66,8 @@ fn is_usual_timeout(timeout: &Duration) -> bool {
 }
 
 impl<N> ServiceSpec<N> {
-    /// How long new tasks are watched for failures: at least as long as a failing health check needs to show. The managers
-    /// do not know the check of the image, so only the service's own settings count.
+    /// How long new tasks are watched for failures: at least until a failing health check would mark them unhealthy.
+    /// The managers do not know the image's check, so only the service's own settings count.
     pub fn watched_for(&self, policy: &UpdatePolicy) -> Duration {
         policy.monitor.max(self.container.health.shows_within().unwrap_or_default())
     }
@@ -89,7 +89,7 @@ impl<N> ServiceSpec<N> {
     }
 }
 
-/// Which of the two tasks of a slot is there first.
+/// Whether an update stops the old task of a slot first, or starts the new one first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UpdateOrder {
     /// The old task stops before the new one starts.
@@ -122,7 +122,7 @@ impl fmt::Display for UpdateOrder {
 /// What happens to an update when too many of its tasks fail.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FailureAction {
-    /// It stops until the user's next update. The old tasks that are left go on serving.
+    /// The update stops until the user's next update. The remaining old tasks keep serving.
     #[default]
     Pause,
     Continue,
@@ -152,7 +152,7 @@ impl fmt::Display for FailureAction {
     }
 }
 
-/// A part of a whole, in millionths. All managers must compute the same, so it is no floating-point number.
+/// A ratio in millionths. It is not a floating-point number, because all managers must compute the same result.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct FailureRatio(u32);
 
@@ -189,11 +189,11 @@ impl fmt::Display for FailureRatio {
     }
 }
 
-/// How far the last update of a service has come.
+/// The progress of a service's last update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UpdateState {
     Updating,
-    /// Too many new tasks failed. Only the user continues it.
+    /// Too many new tasks failed. Only a user can resume the update.
     Paused,
     Completed,
     RollbackStarted,
@@ -211,7 +211,7 @@ impl UpdateState {
         Self::RollbackCompleted,
     ];
 
-    /// Whether further tasks are replaced.
+    /// Whether the update still replaces tasks.
     pub fn is_under_way(self) -> bool {
         match self {
             Self::Updating | Self::RollbackStarted => true,
@@ -233,7 +233,7 @@ impl UpdateState {
         }
     }
 
-    /// The steps that the managers take by themselves. A rollback never leads to another one.
+    /// Whether the managers may make this transition by themselves. A rollback never leads to another rollback.
     pub fn may_become(self, next: Self) -> bool {
         match self {
             Self::Updating => matches!(next, Self::Paused | Self::Completed | Self::RollbackStarted),
@@ -252,7 +252,7 @@ impl FromStr for UpdateState {
 }
 
 impl fmt::Display for UpdateState {
-    /// Docker's words.
+    /// Prints the state as Docker names it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Updating => "updating",

@@ -28,7 +28,7 @@ pub(crate) fn for_templates<'n>(state: &State, node: &'n Node) -> Option<(&'n St
     (state.level >= Level::HAS_GUESTS).then_some((&node.description.hostname, &node.labels))
 }
 
-/// `None` if the host has no keys.
+/// The host's tunnel endpoint, or `None` if it has no keys.
 pub(crate) fn tunnel(node: &Node) -> Option<TunnelAssignment> {
     let NodeDescription { vtep, keys, .. } = &node.description;
     (!keys.is_empty()).then(|| TunnelAssignment { vtep: *vtep, keys: keys.clone() })
@@ -163,7 +163,7 @@ pub(crate) fn endpoint(state: &State, network: NetworkId, id: WorkloadId) -> Opt
     }
 }
 
-/// The names of a guest, and its ID, are aliases only, so that they never hide a container or a service of Shoal.
+/// The names and the ID of a guest are only aliases, so that they never hide a container or a service of Shoal.
 fn guest_endpoint(state: &State, guest: &Guest) -> Option<EndpointAssignment> {
     let on = state.nodes.get(&guest.node)?;
     let GuestAssignment { spec, endpoint, .. } = &*guest.assigned;
@@ -219,7 +219,7 @@ fn container_endpoint(state: &State, network: NetworkId, container: &Container) 
         aliases: aliases.collect(),
         serving: container.is_serving(),
         early: false,
-        // The members of a pod may.
+        // The containers of a pod may set up a firewall in its network stack.
         may_filter: state.level >= Level::PROBES_PATHS
             && (container.spec.container.may_filter() || container.spec.kind == shoal_common::container::Kind::Pod),
     })
@@ -267,7 +267,7 @@ pub(crate) fn ingress(state: &State, service: &Service) -> IngressAssignment {
             ingress_host(node)
         });
         host.tasks += u32::from(serves);
-        // It may be of a version with other networks.
+        // The task may belong to an earlier version with other networks.
         row.encrypted |= encrypts_mesh(state, task.endpoints.iter().map(|endpoint| endpoint.network));
         if let Some(backend) = host.mesh.as_mut().filter(|_| serves) {
             let leads_out =
@@ -286,7 +286,7 @@ fn encrypts_mesh(state: &State, networks: impl Iterator<Item = NetworkId>) -> bo
     state.level >= Level::ROUTING_MESH && networks.any(|network| network.spec.is_encrypted())
 }
 
-/// The addresses that the kernel of a host in the routing mesh takes for its own.
+/// The addresses that the kernel of a host in the routing mesh treats as local.
 pub(crate) fn own_addresses(node: &Node) -> &[IpAddr] {
     if node.index.is_some() { &node.description.own } else { &[] }
 }
@@ -306,7 +306,7 @@ pub(crate) fn ingress_host(node: &Node) -> IngressHost {
     }
 }
 
-/// The container with the devices that the task has got, and with the names of its things in Docker's variables, such as
+/// The task's container spec, plus its generic resources: their devices, and their names in Docker's variables, such as
 /// `DOCKER_RESOURCE_GPU`.
 fn with_things(task: &Task) -> Arc<ContainerSpec> {
     let mut container = Arc::clone(&task.spec.container);

@@ -1,7 +1,8 @@
-//! Who changed what, from where, and who was refused.
+//! The audit log: who changed what, from where, and who was refused.
 //!
-//! `apply` writes a record for each entry that has an actor, so every manager has the same records, each once. The state
-//! keeps the newest ones, and the managers copy them into files. A record has names, and never a content.
+//! `apply` writes a record for each entry that has an actor, so every manager has the same records, each once. The
+//! state keeps the newest ones, and the managers copy them into files. A record names objects, and never includes their
+//! content.
 
 use shoal_common::{
     WorkloadId,
@@ -16,13 +17,13 @@ use crate::{
 };
 
 impl State {
-    /// The record of a command that is about to be applied to this state. `None`: it is routine.
+    /// The record of a command that is about to be applied to this state. Routine commands have none.
     pub(crate) fn record(&self, entry: Entry, by: Actor, command: &Command, outcome: &Outcome) -> Option<Record> {
         let refusal = match (command, outcome) {
             (Command::Note { refusal, .. }, _) => refusal.clone(),
             (_, Ok(_)) => None,
             (_, Err(forbidden @ Rejection::Forbidden { .. })) => Some(forbidden.to_string()),
-            // It has changed nothing, and somebody else would have got the same answer.
+            // Other rejections changed nothing, and do not depend on who asked.
             (_, Err(_)) => return None,
         };
         let (action, target) = self.deed(command)?;
@@ -68,7 +69,7 @@ impl State {
         }
     }
 
-    /// What a command does, and to what.
+    /// The action and the target of a command.
     fn deed<'c>(&self, command: &'c Command) -> Option<(&'c str, String)> {
         let service =
             |id| self.services.get(id).map_or_else(|| id.to_string(), |service| service.spec.name.to_string());
@@ -118,7 +119,7 @@ impl State {
             | Command::LimitHistory { .. }
             | Command::LockManagers { .. } => String::new(),
 
-            // Programs send these all the time, and they would push the rest out.
+            // Programs send these constantly, and their records would displace all others.
             Command::ChangeData { .. }
             | Command::ReserveAddress { .. }
             | Command::ReleaseAddress { .. }

@@ -1,13 +1,15 @@
-//! Which commands take little time. A manager applies those on Raft's own thread, and all others beside it.
+//! Decides which commands are quick to apply. A manager applies those on Raft's own thread, and all others on another
+//! thread.
 
 use shoal_common::file::FileMount;
 
 use crate::{command::Command, state::State};
 
-/// A brief command changes at most so many tasks.
+/// How many tasks a brief command may change.
 const CHANGED: usize = 64;
-/// It may read all tasks of a service, for example to count them for a published port. So many should be read well within
-/// an election timeout. The limit is an estimate.
+/// How many tasks the state may have for any command to be brief. A command may read all tasks of a service, for
+/// example to count them for a published port, and that must take much less than an election timeout. The limit is an
+/// estimate.
 const READ: usize = 100_000;
 
 impl State {
@@ -18,7 +20,8 @@ impl State {
             Command::ReportStatus { reports } => reports.len() <= CHANGED,
             Command::ReportPulls { reports } => reports.len() <= CHANGED,
             Command::ReportContainers { reports, .. } => reports.len() <= CHANGED,
-            // New content for the files of running tasks changes all of them, and so may another restart condition.
+            // New content for a file changes all running tasks that use it, and another restart condition may do so
+            // too.
             Command::UpdateService { service, spec, .. } => {
                 let before = self.services.get(service).map(|before| before.spec.restart.condition);
                 !spec.files().any(FileMount::is_live) && before == Some(spec.restart.condition)

@@ -25,7 +25,7 @@ struct Touched {
     endpoints: BTreeSet<NetworkId>,
 }
 
-/// Rows of [`Visible`] to compute again. Whether they differ then decides which nodes are touched.
+/// The rows of [`Visible`] to compute again. Those that turn out different decide which nodes are touched.
 #[derive(Debug, Default)]
 struct Stale {
     endpoints: BTreeSet<(NetworkId, WorkloadId)>,
@@ -43,7 +43,7 @@ impl State {
         networks.map(|id| self.network_changed_at(id).any).fold(self.own_changed_at(node), LogIndex::max)
     }
 
-    /// The same without the rows that the hosts of a network share.
+    /// Like [`State::changed_at`], but without the rows that the hosts of a network share.
     pub(crate) fn own_changed_at(&self, node: NodeId) -> LogIndex {
         let Some(all) = self.changes.all else { return self.applied };
         self.changes.nodes.get(&node).copied().map_or(all, |own| own.max(all))
@@ -140,7 +140,7 @@ impl State {
         }
         let policies = before.policies.diff(&self.policies).map(|row| key(&row));
         touched.networks.extend(policies.filter(|network| before.policy_of(*network) != self.policy_of(*network)));
-        // What an endpoint shows depends on the level.
+        // The fields of an endpoint depend on the level.
         if before.level != self.level {
             stale.endpoints.extend(self.tasks_by_network.iter().copied());
             stale.ingress.extend(&self.publishing);
@@ -201,7 +201,7 @@ impl State {
         nodes
     }
 
-    /// The nodes on which other volumes are claimed than before.
+    /// The nodes whose claimed volumes differ from those in `before`.
     fn with_other_claims(&self, before: &State) -> BTreeSet<NodeId> {
         let mut nodes = BTreeSet::new();
         if before.claims.is_empty() && self.claims.is_empty() {
@@ -229,7 +229,7 @@ impl State {
         let [old, new] = sides;
         let is_shown = |task: &&Arc<Task>| task.node.is_some() && !task.status.state.is_terminal();
         let differs = match sides.map(|task| task.filter(is_shown)) {
-            // A projection copies names and addresses, so the usual differences come first.
+            // A projection has to copy names and addresses, so the cheap and common differences are checked first.
             [Some(old), Some(new)] => {
                 let usual = |task: &Task| (task.node, task.desired, known(self.level, task));
                 usual(old) != usual(new) || task_assignment(self.level, old) != task_assignment(self.level, new)
@@ -260,7 +260,7 @@ impl State {
         if old.map(|n| &n.labels) != new.map(|n| &n.labels) {
             touched.nodes.insert(id);
         }
-        // Other hosts send packets for its endpoints to its VTEP.
+        // Other hosts send the packets for this node's endpoints to its VTEP.
         let tasks = || self.tasks_of_node(id).chain(before.tasks_of_node(id));
         let on_it = || {
             let containers = self.containers_of_node(id).chain(before.containers_of_node(id));
@@ -273,7 +273,7 @@ impl State {
         if vtep(old) != vtep(new) {
             stale.endpoints.extend(on_it());
         }
-        // Its underlay limits the MTU of its networks.
+        // The node's underlay limits the MTU of its networks.
         let mtu = |node: Option<&Node>| node.map(|n| n.description.underlay_mtu);
         if mtu(old) != mtu(new) {
             stale.underlays.extend(on_it().map(|(network, _)| (network, id)));
@@ -308,13 +308,13 @@ impl State {
     }
 }
 
-/// The part of a network that assignments contain: without the addresses in use.
+/// The part of a network that assignments contain, which excludes the addresses in use.
 fn shown(network: &Network) -> impl PartialEq {
     let subnets: Vec<&Subnet> = network.subnets().collect();
     (&network.spec, network.vni, subnets)
 }
 
-/// The sides that exist.
+/// The old and the new value of a row, as far as they exist.
 fn both<V>(sides: [Option<&V>; 2]) -> impl Iterator<Item = &V> {
     sides.into_iter().flatten()
 }

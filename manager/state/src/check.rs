@@ -13,7 +13,7 @@ use crate::{
     state::{Network, State, Task, derived::Visible},
 };
 
-/// The broken invariants, as sentences. None in any state that `apply` can reach.
+/// Describes each broken invariant in a sentence. The list is empty for every state that `apply` can reach.
 pub fn violations(state: &State) -> Vec<String> {
     let mut found = Vec::new();
     if state.cluster.is_some() && state.managers().next().is_none() {

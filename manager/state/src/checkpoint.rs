@@ -15,13 +15,14 @@ use crate::{
     state::{State, derived::Boundary},
 };
 
-/// Entries of the log between two digests of a small state. If a digest is not finished when the next one is due, that
-/// one is skipped.
+/// The number of log entries between two digests of a small state. If a digest is not finished when the next one is
+/// due, that one is skipped.
 pub const EVERY: u64 = 1_000;
-/// A digest reads the whole state. It should not cost an entry more than so many tasks.
+/// A digest reads the whole state. Averaged over the entries, it should read at most this many tasks for each.
 const TASKS_PER_ENTRY: u64 = 10;
 
-/// Entries between two digests. It doubles, so that managers with different numbers of tasks still meet.
+/// The number of entries between two digests. It grows by doubling, so that managers with different numbers of tasks
+/// still share some checkpoints.
 fn period(tasks: usize) -> u64 {
     EVERY * (tasks as u64).div_ceil(EVERY * TASKS_PER_ENTRY).next_power_of_two()
 }
@@ -29,12 +30,12 @@ fn period(tasks: usize) -> u64 {
 /// How a manager's digest compares with those of the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Too few managers have logged theirs.
+    /// Too few managers have logged their digests.
     Open,
     Agrees,
     /// Most managers agree on another digest.
     Differs,
-    /// All managers have logged theirs, and no majority agrees. It is unknown which state is right.
+    /// All managers have logged their digests, and no majority agrees. It is unknown which state is right.
     Split,
 }
 
@@ -44,7 +45,7 @@ impl State {
         self.boundary.0.clone()
     }
 
-    /// To be called before the entry `next` is applied.
+    /// Remembers the state if a digest is due. It must be called before the entry `next` is applied.
     pub(crate) fn keep_boundary(&mut self, next: LogIndex) {
         let period = period(self.tasks.len());
         let last = (next.0 - 1) / period * period;

@@ -49,7 +49,7 @@ pub(crate) struct Entry {
 #[serde(deny_unknown_fields)]
 pub struct Checkpoint {
     pub index: LogIndex,
-    /// SHA-256, hex.
+    /// The SHA-256 digest in hexadecimal.
     pub digest: String,
 }
 
@@ -57,11 +57,11 @@ pub struct Checkpoint {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Proposal {
-    /// The proposer's wall clock. Only ever shown to people and compared with other values from the log.
+    /// The proposer's wall clock. It is only shown to people, and compared with other times from the log.
     pub at: Timestamp,
     /// Set if the client may retry: a repeated request gets the first answer again and changes nothing.
     pub request: Option<RequestId>,
-    /// Who has asked for it. `None`: Shoal itself, or the cluster is below [`Level::HAS_USERS`].
+    /// Who requested the command. `None`: Shoal itself did, or the cluster is below [`Level::HAS_USERS`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<Actor>,
     pub command: Command,
@@ -84,7 +84,7 @@ pub enum Command {
         cluster: Box<ClusterSettings>,
         node: NodeDescription,
     },
-    /// A host joined. By `public_key_sha256` (hex), a host that retries its join gets the node that it already is.
+    /// A host joined. A host that retries its join is recognised by `public_key_sha256` (hex), and gets the same node.
     RegisterNode {
         role: Role,
         description: NodeDescription,
@@ -117,15 +117,15 @@ pub enum Command {
     LeaveCluster {
         node: NodeId,
     },
-    /// The hosts change the keys of their tunnels. Skipped unless the last turn was the one before.
+    /// The hosts rotate the keys of their tunnels. Skipped unless `turn` directly follows the current turn.
     TurnKeys {
         turn: Turn,
     },
-    /// Resolvers also show names in these schemas.
+    /// Sets the other DNS schemas in which resolvers also answer.
     ShowNames {
         views: Views,
     },
-    /// So many ended tasks are kept for each slot.
+    /// Sets how many ended tasks are kept for each slot.
     LimitHistory {
         tasks: u32,
     },
@@ -143,8 +143,8 @@ pub enum Command {
     ChangeUser {
         change: UserChange,
     },
-    /// For the audit: a call that changes nothing in the state, such as an exec, or that was refused before it came to a
-    /// proposal.
+    /// Records a call in the audit log that changes nothing in the state, such as an exec, or that was refused before
+    /// it became a proposal.
     Note {
         action: String,
         target: String,
@@ -160,7 +160,7 @@ pub enum Command {
         network: NetworkId,
         mode: PolicyMode,
     },
-    /// A host has seen connections that need these rules. Skipped unless the network learns.
+    /// A host has observed connections that need these rules. Skipped unless the network's policy is `learn`.
     #[serde(rename = "LearnTalks")]
     LearnFlows {
         network: NetworkId,
@@ -194,7 +194,7 @@ pub enum Command {
     RemoveService {
         service: ServiceId,
     },
-    /// The leader saw that the schedule of the job says so.
+    /// The leader saw that the job's schedule is due.
     RunJob {
         service: ServiceId,
         due: Timestamp,
@@ -211,7 +211,7 @@ pub enum Command {
         node: NodeId,
         spec: Box<RunSpec>,
     },
-    /// `again`: also restarts a container that already runs (`shoal restart`).
+    /// Starts a container. With `again`, it also restarts one that is already running (`shoal restart`).
     StartContainer {
         container: WorkloadId,
         again: bool,
@@ -258,7 +258,7 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         template: bool,
     },
-    /// `None` keeps the content.
+    /// Changes a secret or a config. A `content` of `None` keeps the content.
     UpdateFile {
         kind: FileKind,
         name: FileName,
@@ -359,14 +359,14 @@ impl Command {
     }
 }
 
-/// What there shall be of a stack. Names are complete: `shop_db`.
+/// The desired contents of a stack. Names include the stack's prefix: `shop_db`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StackSpec {
     pub networks: Vec<NetworkSpec>,
     pub files: Vec<FileSpec>,
     pub services: Vec<StackService>,
-    /// Of some of its networks. The others keep theirs.
+    /// The policy modes to set. Networks that are not listed keep theirs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub policies: BTreeMap<Name, PolicyMode>,
 }
@@ -385,11 +385,11 @@ pub struct FileSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StackService {
-    /// Without its networks: some may not exist yet.
+    /// The spec without its networks, because some of them may not exist yet.
     pub spec: ServiceSpec,
-    /// With the service's additional names in each.
+    /// The networks, each with the service's aliases in it.
     pub networks: Vec<(StackNetwork, Vec<Alias>)>,
-    /// Services of the same stack that have to come first, and how far.
+    /// The services of the same stack that this one waits for, and the state that each must reach.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<(Name, Milestone)>,
 }
@@ -401,14 +401,14 @@ pub enum StackNetwork {
     Existing(NetworkId),
 }
 
-/// Set at `shoal init`. Only the join secrets and the CA change later.
+/// The settings that `shoal init` chooses. Only the join secrets and the CA change later.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterSettings {
-    /// Random, hex. Identifies the cluster.
+    /// The cluster's random id, in hexadecimal.
     pub id: String,
     pub ca_certificate_pem: String,
-    /// PKCS #8. Anyone who can read a manager's log can issue certificates.
+    /// The CA's key in PKCS #8. Anyone who can read a manager's log can therefore issue certificates.
     pub ca_key_pem: String,
     pub worker_join_secret: String,
     pub manager_join_secret: String,
@@ -433,7 +433,7 @@ pub struct Encryption {
 }
 
 impl Encryption {
-    /// Hosts must have time to change to the next keys.
+    /// The shortest key life, which leaves hosts enough time to change to the next keys.
     pub const SHORTEST: Duration = Duration::from_secs(30);
 
     fn is_default(&self) -> bool {
@@ -448,7 +448,7 @@ impl Default for Encryption {
 }
 
 impl std::fmt::Debug for ClusterSettings {
-    /// Without the key and the secrets: this is logged.
+    /// Leaves out the key and the secrets, because this output is logged.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ClusterSettings")
             .field("id", &self.id)
@@ -471,6 +471,6 @@ pub struct LeaseSpec {
     pub v4: Option<Ipv4Addr>,
     pub v6: Option<Ipv6Addr>,
     pub life: Duration,
-    /// Refuse to create a new lease: the old one has ended, and somebody else may have its addresses.
+    /// Only renew an existing lease. If the old one has ended, somebody else may have its addresses by now.
     pub renew_only: bool,
 }

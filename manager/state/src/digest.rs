@@ -8,8 +8,8 @@ use crate::{
     state::State,
 };
 
-/// SHA-256, hex, of the state's encoding, which is streamed and not held in memory. Tables are ordered and numbers have
-/// one form, so equal states have equal bytes.
+/// The SHA-256 of the state's encoding, in hexadecimal. The encoding is streamed, and not held in memory. Tables are
+/// ordered and numbers have one form, so equal states have equal bytes.
 pub fn digest(state: &State) -> String {
     let mut hash = Sha256::new();
     let state = without_wording(state);

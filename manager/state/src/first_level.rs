@@ -141,7 +141,7 @@ impl State {
         self.level == Level::FIRST
     }
 
-    /// Removes what only the first level has. The level must have been raised.
+    /// Removes what only the first level has. The level must have been raised already.
     pub(crate) fn leave_first_level(&mut self) {
         for mut service in self.services.values().cloned().collect::<Vec<_>>() {
             // No host has ever translated a VIP on a macvlan network. The name leads to the tasks instead.
@@ -153,7 +153,8 @@ impl State {
             }
             self.services.insert(service.id, service);
         }
-        // A manager has the old wording of a rejection from its snapshot, or today's from the log.
+        // Remembered rejections may differ between managers: one from a snapshot has the old wording, and one from the
+        // log has today's.
         self.answer_order.retain(|id| self.answers.get(id).is_some_and(|answer| answer.is_ok()));
         self.answers =
             self.answers.iter().filter(|(_, answer)| answer.is_ok()).map(|(id, a)| (*id, a.clone())).collect();

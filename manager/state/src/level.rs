@@ -28,7 +28,7 @@ use crate::{
 };
 
 impl Command {
-    /// The lowest level whose managers all understand it.
+    /// The lowest level at which all managers understand this command.
     pub fn level(&self) -> Level {
         match self {
             // These do not depend on the level. `apply` checks that every manager knows the one that they set.
@@ -124,7 +124,7 @@ impl Command {
         }
     }
 
-    /// For messages. Leaves out what the command carries, which may be secret.
+    /// The command's name, for messages. It leaves out the arguments, which may be secret.
     pub fn name(&self) -> &'static str {
         match self {
             Command::InitCluster { .. } => "InitCluster",
@@ -233,7 +233,8 @@ impl State {
         })
     }
 
-    /// The caller of `apply` ends this manager if its version does not know the level: it could not apply what follows.
+    /// Raises the level. If this manager's version does not know it, the caller of `apply` stops the manager, because
+    /// it could not apply what follows.
     pub(crate) fn raise_level(&mut self, to: Level) -> Outcome {
         if to <= self.level {
             return Ok(Reply::Done);

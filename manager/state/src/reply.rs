@@ -33,7 +33,7 @@ pub enum Reply {
 /// What became of a member of a stack.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StackChange {
-    /// service, network, secret or config
+    /// One of `service`, `network`, `secret` and `config`.
     pub kind: String,
     pub name: String,
     pub did: Did,
@@ -45,9 +45,9 @@ pub enum Did {
     Changed,
     Kept,
     Removed,
-    /// It is removed once the others run.
+    /// The member is removed once the rest of the stack runs.
     Leaving,
-    /// It is no longer in the file, and stays.
+    /// The member is no longer in the stack file, but was not pruned.
     Left,
 }
 

@@ -28,7 +28,7 @@ pub enum Object<'a> {
     /// The cluster as a whole.
     All,
     Stack(&'a str),
-    /// With its name, because its tasks outlive it.
+    /// A service with its name, which is needed because its tasks outlive it.
     Service(ServiceId, &'a str),
     Network(&'a Network),
     File(&'a (FileKind, FileName)),
@@ -57,7 +57,7 @@ pub struct Rights<'a> {
 
 #[derive(Debug, Clone, Copy)]
 enum Holder<'a> {
-    /// Has this right, for all stacks.
+    /// The caller uses a socket, and has this right for all stacks.
     Socket(Right),
     User(&'a User),
     Nobody,
@@ -102,7 +102,7 @@ impl<'a> Rights<'a> {
     }
 
     pub fn has(self, right: Right, object: Object<'_>) -> bool {
-        // Placing an object reads all stacks, which most callers do not need.
+        // Check for a grant on all stacks first, because finding an object's stack reads all stacks.
         self.has_grant(right, |stacks| *stacks == Stacks::All)
             || self.stacks_of(object).into_iter().any(|stack| self.has_grant(right, |stacks| stacks.contain(stack)))
     }
@@ -111,12 +111,12 @@ impl<'a> Rights<'a> {
         self.has(Right::View, object.into())
     }
 
-    /// Whether a list of networks, secrets or configs shows it. Whoever may use one has to be able to find it.
+    /// Whether the caller sees this network, secret or config in lists. Whoever may use one has to be able to find it.
     pub fn knows_of(self, object: Object<'_>) -> bool {
         self.has(Right::View, object) || self.has(Right::Use, object)
     }
 
-    /// The refusal names the grant that would help. `what`: for what it is needed.
+    /// Checks a right. The rejection names the missing grant, and `what` it is needed for.
     pub fn need(self, right: Right, object: Object<'_>, what: &dyn std::fmt::Display) -> Result<(), Rejection> {
         if self.has(right, object) {
             return Ok(());
@@ -139,7 +139,7 @@ impl<'a> Rights<'a> {
         }
     }
 
-    /// A grant for any of these is enough. The shortest comes first.
+    /// The stacks that an object belongs to, the shortest name first. A grant for any of them is enough.
     fn stacks_of<'o>(self, object: Object<'o>) -> Vec<&'o str>
     where
         'a: 'o,
@@ -161,7 +161,7 @@ impl<'a> Rights<'a> {
     fn stacks_by_name(self, name: &str) -> Vec<&str> {
         let mut fitting: Vec<&str> = name.match_indices('_').map(|(at, _)| &name[..at]).chain([name]).collect();
         let exists = |stack: &&str| stack.parse().is_ok_and(|name: Name| self.state.owns_names(&name));
-        // The whole name does not count: else a stack `shop_db` would take a service from the stack `shop`.
+        // The whole name does not count. Otherwise a stack `shop_db` would take the service `db` from the stack `shop`.
         let longest = fitting[..fitting.len() - 1].iter().rposition(exists);
         fitting.split_off(longest.unwrap_or(0))
     }

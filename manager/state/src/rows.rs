@@ -18,14 +18,14 @@ pub trait Row: Debug + Clone + Eq + Serialize + DeserializeOwned {
     type Id: Debug + Copy + Ord + Serialize + DeserializeOwned;
     type Key: Debug + Clone + Ord;
 
-    /// What the row can be found by. Only [`Rows::insert`] may change that, which `violations` checks.
+    /// The keys by which the row can be found. Only [`Rows::insert`] may change them, which `violations` checks.
     fn keys(&self) -> Vec<Self::Key>;
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Rows<R: Row> {
     rows: Table<R::Id, Arc<R>>,
-    /// The id is always there. `None` is where a search begins.
+    /// Every entry has an id. `None` is only used as the lower bound of a search.
     index: Index<(R::Key, Option<R::Id>)>,
 }
 
@@ -34,7 +34,7 @@ impl<R: Row> Rows<R> {
         self.rows.get(id).map(Arc::as_ref)
     }
 
-    /// For changes that leave the row's keys as they are.
+    /// Borrows a row for a change that must leave its keys as they are.
     pub fn get_mut(&mut self, id: &R::Id) -> Option<&mut R> {
         self.rows.get_mut(id).map(Arc::make_mut)
     }
@@ -75,7 +75,7 @@ impl<R: Row> Rows<R> {
         found.filter_map(|(_, id)| self.get(id.as_ref()?))
     }
 
-    /// The keys from this one on, each once. Costs nothing for further rows with the same key.
+    /// The distinct keys from `first` on. Further rows with the same key are skipped at no cost.
     pub(crate) fn keys_from(&self, first: R::Key) -> impl Iterator<Item = &R::Key> {
         let next = |start| self.index.range((start, Bound::Unbounded)).next().map(|(key, _)| key);
         let last_id = self.rows.get_max().map(|(id, _)| *id);
@@ -98,7 +98,7 @@ impl<R: Row> Rows<R> {
         Some(row)
     }
 
-    /// The rows that differ. Costs what has changed.
+    /// The rows that differ. The cost depends only on how much has changed.
     pub fn diff<'a>(&'a self, later: &'a Self) -> impl Iterator<Item = DiffItem<'a, 'a, R::Id, R>> {
         self.rows.diff(&later.rows).map(|row| match row {
             DiffItem::Add(id, new) => DiffItem::Add(id, &**new),
@@ -109,7 +109,7 @@ impl<R: Row> Rows<R> {
         })
     }
 
-    /// Whether the index follows from the rows.
+    /// Whether the index matches the rows.
     pub(crate) fn is_indexed(&self) -> bool {
         self.index == Self::of(self.rows.clone()).index
     }

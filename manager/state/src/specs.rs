@@ -25,7 +25,7 @@ pub struct TaskSpec {
     pub publish: Vec<Publish>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sidecars: Vec<Sidecar>,
-    /// Empty, unless a template needs them.
+    /// The service's labels. Empty unless a template needs them.
     #[serde(default, skip_serializing_if = "Labels::is_empty")]
     pub labels: Labels,
     #[serde(default, skip_serializing_if = "Need::is_empty")]
@@ -78,7 +78,7 @@ struct Written<'a> {
 #[serde(deny_unknown_fields)]
 struct Read {
     specs: BTreeMap<Version, Arc<TaskSpec>>,
-    /// Without their specs.
+    /// The tasks, without their specs.
     tasks: BTreeMap<TaskId, Task>,
 }
 

@@ -77,7 +77,7 @@ pub struct State {
     pub nodes: Rows<Node>,
     pub networks: Rows<Network>,
     pub services: Rows<Service>,
-    /// Behind an `Arc`, so that changing one of thousands does not copy its neighbours in the tree.
+    /// Each task is behind an `Arc`, so that changing one of thousands does not copy its neighbours in the tree.
     #[serde(with = "crate::specs")]
     pub tasks: Table<TaskId, Arc<Task>>,
     /// Standalone containers. They and tasks share one sequence of ids.
@@ -89,7 +89,7 @@ pub struct State {
     /// The volumes of each node, as its host reports them.
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub volumes: Table<NodeId, Arc<HostVolumes>>,
-    /// Their ids.
+    /// The instance ids of each node's volumes.
     #[serde(rename = "copies", default, skip_serializing_if = "Table::is_empty")]
     pub instances: Table<NodeId, Arc<VolumeInstances>>,
     #[serde(default, skip_serializing_if = "Rows::is_empty")]
@@ -112,7 +112,8 @@ pub struct State {
     pub files: Table<(FileKind, FileName), Arc<File>>,
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub stacks: Table<Name, Arc<Stack>>,
-    /// Removed stacks with a `_` in their names, whose volumes must not fall to a stack with a shorter name.
+    /// Removed stacks with a `_` in their names. They are remembered so that their volumes do not pass to a stack with
+    /// a shorter name.
     #[serde(default, skip_serializing_if = "Index::is_empty")]
     pub(crate) former_stacks: Index<Name>,
     /// What each stack was deployed from. Empty before level 5.
@@ -122,7 +123,7 @@ pub struct State {
     pub registries: Table<RegistryName, Arc<RegistrySettings>>,
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub floating: Table<IpAddr, Arc<Floating>>,
-    /// Of the overlays that are not open.
+    /// The policies of the overlays that are not open.
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub policies: Table<NetworkId, Arc<Policy>>,
     #[serde(default, skip_serializing_if = "Table::is_empty")]
@@ -132,7 +133,7 @@ pub struct State {
     /// The newest records, oldest first.
     #[serde(default, skip_serializing_if = "imbl::Vector::is_empty")]
     pub audit: imbl::Vector<Arc<Record>>,
-    /// The hosts that have taken the last step of [`Cluster::trust`].
+    /// The hosts that have confirmed the current step of [`Cluster::trust`].
     #[serde(default, skip_serializing_if = "Index::is_empty")]
     pub(crate) confirmed: Index<NodeId>,
     /// The slots whose next task has a node already, because an update is about to replace their present task.
@@ -144,7 +145,7 @@ pub struct State {
     /// Networks of former stacks, which are removed when nothing uses them any more.
     #[serde(default, skip_serializing_if = "Index::is_empty")]
     pub(crate) leaving: Index<NetworkId>,
-    /// Stacks with members that leave once the others run.
+    /// The stacks with pruned members, which are removed once the rest of the stack runs.
     #[serde(default, skip_serializing_if = "Index::is_empty")]
     pub(crate) pruned: Index<Name>,
     /// When each lease ends.
@@ -161,14 +162,15 @@ pub struct State {
     pub(crate) publishing: Index<ServiceId>,
     /// The live task of each slot.
     pub(crate) slots: Table<(ServiceId, Slot), TaskId>,
-    /// The live task beside it that will replace it, in an update that starts the new task first.
+    /// The live task that will replace a slot's current task, in an update that starts the new task first.
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub(crate) successors: Table<(ServiceId, Slot), TaskId>,
-    /// How many tasks of a slot have failed in a row, and their version. Ended tasks are forgotten, so they cannot tell.
+    /// How many tasks of a slot have failed in a row, and their version. This cannot be counted from the tasks, because
+    /// ended ones are forgotten.
     #[serde(default, skip_serializing_if = "Table::is_empty")]
     pub(crate) failures: Table<(ServiceId, Slot), (LogIndex, u32)>,
-    /// How many places (an endpoint or a VIP) of a network each service and container holds. By name (`service web`),
-    /// because ending tasks keep their places when their service is gone.
+    /// How many endpoints and VIPs each service and container holds in a network. The key is a name (`service web`),
+    /// because tasks that are shutting down keep their addresses after their service is gone.
     pub(crate) holders: Table<(NetworkId, String), u64>,
     #[serde(skip)]
     pub(crate) changes: Changes,
@@ -195,10 +197,10 @@ pub struct Cluster {
     pub keys: KeyTurn,
     #[serde(default, skip_serializing_if = "Views::is_off")]
     pub views: Views,
-    /// Opens the managers after they have started. `None`: they are not locked.
+    /// The key that unlocks the managers after a restart. `None`: they are not locked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unlock_key: Option<UnlockKey>,
-    /// Ended tasks that are kept for each slot. `None`: the default.
+    /// How many ended tasks are kept for each slot. `None`: the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_limit: Option<u32>,
     #[serde(default, skip_serializing_if = "Trust::is_empty")]
@@ -212,18 +214,18 @@ pub struct Cluster {
 #[serde(deny_unknown_fields)]
 pub struct Rotation {
     pub next: Box<CaSecrets>,
-    /// The next CA issues the certificates already.
+    /// Whether the next CA already issues the certificates.
     pub issues: bool,
-    /// It does not wait for hosts that are down.
+    /// Whether the rotation goes on without hosts that are down.
     pub is_forced: bool,
 }
 
 impl Cluster {
-    /// Each ended task takes memory on every manager, and keeps its container on its host.
+    /// The highest `history_limit`. Each ended task takes memory on every manager, and keeps its container on its host.
     pub const MAX_HISTORY: u32 = 100;
 }
 
-/// The turn of the keys of all tunnels, and when it began.
+/// The current key rotation of all tunnels, and when it began.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KeyTurn {
@@ -237,7 +239,7 @@ impl KeyTurn {
     }
 }
 
-/// A link of a container that another runtime has started.
+/// One network interface of a container that another runtime has started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Guest {
@@ -259,7 +261,7 @@ pub struct Lease {
     pub until: Timestamp,
 }
 
-/// What was deployed together. A user may have removed some of it since.
+/// The objects that were deployed together. A user may have removed some of them since.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Stack {
@@ -283,8 +285,8 @@ pub fn called<T, Id: FromStr>(
 }
 
 impl State {
-    /// Chooses things of a host for one more task. An error is the kind of which there are too few. `besides`: what is
-    /// given away too.
+    /// Picks generic resources of a host for one more task. `besides` are resources that are promised but not yet in
+    /// the state. The error is the kind that has too few.
     pub fn choose<'n>(&self, node: &Node, need: &'n Need, besides: &[&Given]) -> Result<Given, &'n str> {
         if need.is_empty() {
             return Ok(Given::new());

@@ -2,9 +2,9 @@
 
 use imbl::ordmap::DiffItem;
 
-/// Structurally shared (`imbl`): a clone costs a pointer, a change costs a path of the tree.
+/// A persistent map (`imbl`): a clone copies one pointer, and a change copies one path of the tree.
 pub type Table<K, V> = imbl::OrdMap<K, V>;
-/// The same for sets; used for indexes.
+/// A persistent set, which is used for indexes.
 pub type Index<K> = imbl::OrdSet<K>;
 
 /// The old and the new value of a row that differs.

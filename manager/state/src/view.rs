@@ -1,5 +1,5 @@
-//! The assignment of one node, and the next one at the cost of what has changed. Rows that many nodes share are
-//! computed once, in `visible`.
+//! Computes the assignment of one node, and updates it at a cost that depends on what has changed. Rows that many nodes
+//! share are computed once, in `visible`.
 
 use shoal_common::{
     Generation, Level, LogIndex, NetworkId, NodeId, WorkloadId,
@@ -27,20 +27,20 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct View {
     generation: Generation,
-    /// Mostly only endpoints change. Then the next view shares the rest.
+    /// Everything but the endpoints. Usually only those change, and then the next view shares this part.
     rest: Arc<Assignment>,
     endpoints: BTreeMap<NetworkId, Endpoints>,
     sources: Arc<Sources>,
 }
 
-/// The rows of the state from which the rows of a [`View`] were computed. The next view reuses those that did not change:
-/// a host may have hundreds of containers, and mostly one of them changes.
+/// The rows of the state from which the rows of a [`View`] were computed. The next view reuses those that did not
+/// change: a host may have hundreds of containers, and usually only one of them changes.
 #[derive(Debug, Clone, Default)]
 struct Sources {
     level: Level,
     tasks: BTreeMap<WorkloadId, Arc<Task>>,
     containers: BTreeMap<WorkloadId, Arc<Container>>,
-    /// Of the host's default bridge. Every container has them.
+    /// The gateways of the host's default bridge. The row of every container contains them.
     gateways: Vec<IpAddr>,
 }
 
@@ -58,7 +58,7 @@ impl View {
         AssignmentDelta { from: before.generation, to: self.generation, ..rows }
     }
 
-    /// All but the generation and the endpoints.
+    /// The assignment without its generation and its endpoints.
     pub fn rest(&self) -> &Assignment {
         &self.rest
     }
@@ -104,7 +104,7 @@ impl View {
     }
 }
 
-/// `None` if the node is not in the cluster.
+/// The assignment of a node, or `None` if the node is not in the cluster.
 pub fn assignment(state: &State, node: NodeId) -> Option<Assignment> {
     Some(view(state, node)?.whole())
 }

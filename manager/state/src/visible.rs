@@ -64,7 +64,7 @@ impl Visible {
         self.networks.get(&network).into_iter().flat_map(|on| on.hosts.keys().copied())
     }
 
-    /// `None` if the network has no endpoints.
+    /// The smallest underlay MTU of the network's hosts. `None` if the network has no endpoints.
     pub(crate) fn underlay(&self, network: NetworkId) -> Option<Mtu> {
         self.networks.get(&network)?.underlay()
     }
@@ -79,7 +79,7 @@ impl Visible {
         if self.networks.get(&network).and_then(|on| on.endpoints.get(&id)) == now.as_ref() {
             return false;
         }
-        // Taken out, so that the next changes of this entry need not copy its trees again.
+        // The row is taken out, so that further changes of this entry need not copy its trees again.
         let mut on = self.networks.get_mut(&network).map(std::mem::take).unwrap_or_default();
         let before = match &now {
             Some(row) => on.endpoints.insert(id, Arc::clone(row)),
@@ -137,7 +137,7 @@ impl Visible {
         &self.ingress_nodes
     }
 
-    /// `None` if no connection can be passed on.
+    /// The smallest underlay MTU in the routing mesh. `None` if no connection can be forwarded.
     pub(crate) fn mesh_underlay(&self) -> Option<Mtu> {
         self.mesh_underlays.get_min().map(|(mtu, _)| *mtu).filter(|_| !self.ingress.is_empty())
     }
@@ -146,7 +146,7 @@ impl Visible {
         Some(MeshConfig { index: self.ingress_nodes.get(&node)?.index, underlay: self.mesh_underlay()? })
     }
 
-    /// Updates the place of a host in the routing mesh.
+    /// Updates a host's row in the routing mesh.
     pub(crate) fn update_mesh_peer(&mut self, old: Option<&Node>, new: Option<&Node>) {
         if let Some(old) = old {
             self.ingress_nodes.remove(&old.id);

@@ -43,7 +43,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Whether it would be news that the node has taken this step.
+    /// Whether the node has yet to confirm this step.
     pub fn awaits_confirmation(&self, node: NodeId, step: LogIndex) -> bool {
         let is_present = |cluster: &Cluster| !cluster.trust.is_empty() && cluster.trust.step == step;
         self.cluster.as_ref().is_some_and(is_present)
@@ -51,7 +51,7 @@ impl State {
             && !self.confirmed.contains(&node)
     }
 
-    /// The hosts that have not taken the last step of a rotation.
+    /// The hosts that have not confirmed the current step of a rotation.
     pub fn behind_in_trust(&self) -> impl Iterator<Item = &Node> {
         let has_rotated = self.cluster.as_ref().is_some_and(|cluster| !cluster.trust.is_empty());
         self.nodes.values().filter(move |node| has_rotated && !node.left && !self.confirmed.contains(&node.id))

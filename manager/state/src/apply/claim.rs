@@ -14,12 +14,12 @@ use crate::{
     state::{Claim, ClaimKey, Data, MoveLease, State},
 };
 
-/// The claims of removed services that one copy keeps, the newest ones. Pipelines create services with ever new names on
-/// one cache.
+/// How many claims of removed services one volume instance keeps; the newest stay. Without a limit they would pile up,
+/// because pipelines create services with new names on one cache volume.
 const UNUSED_CLAIMS_MAX: usize = 100;
 
 impl State {
-    /// Whether the task had not claimed its volumes before.
+    /// Claims the volumes of a task for its slot. Returns whether the task had not claimed them before.
     pub(super) fn claim(&mut self, task: TaskId, volumes: &BTreeMap<String, VolumeName>) -> bool {
         let unclaimed = self.tasks.get(&task).filter(|task| !task.has_claimed);
         let Some((of, node)) = unclaimed.and_then(|task| Some((task.slot_name(), task.node?))) else { return false };
@@ -76,7 +76,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// The claims on these volumes of the node. Each must be held by `token`, or be free.
+    /// The claims on these volumes of the node. Each must be leased to `token`, or be free.
     fn claims_of_move(
         &self,
         token: u64,
@@ -105,7 +105,7 @@ impl State {
         };
         let claimed = self.claims_of_slot(of.clone()).filter(|claim| is_meant(&claim.source, claim.data.as_ref()));
         let mut sources: BTreeSet<String> = claimed.map(|claim| claim.source.clone()).collect();
-        // A slot without a claim may wait too: for a copy that nobody has claimed.
+        // A slot without a claim may be waiting too, for a volume instance that nobody has claimed.
         let mounts = service.filter(|_| live.is_some()).into_iter().flat_map(|service| service.spec.mounts());
         sources.extend(mounts.filter_map(|m| m.kept_source()).filter(|s| is_meant(s, None)).map(str::to_owned));
         if sources.is_empty() {
@@ -120,7 +120,7 @@ impl State {
         Ok(())
     }
 
-    /// The service was removed. What it has abandoned needs no record any more.
+    /// Drops the claims of a removed service that are no longer needed, such as those for abandoned data.
     pub(super) fn trim_claims(&mut self, service: &Name) {
         let claims = || self.claims_of_service(service);
         let mut ended: Vec<u64> = claims().filter(|claim| claim.data.is_none()).map(|claim| claim.id).collect();

@@ -84,7 +84,7 @@ impl State {
 
 fn check_settings(settings: &ClusterSettings) -> Result<(), Invalid> {
     let length = settings.subnet_prefix_len;
-    // A subnet of fewer than 5 addresses to hand out is of no use; see `SubnetSpec::settle`.
+    // A subnet with fewer than 5 usable addresses is of no use; see `SubnetSpec::settle`.
     if length > 29 {
         return Err(Invalid::new("subnet prefix length", length, "a prefix length of at most 29"));
     }

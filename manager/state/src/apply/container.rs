@@ -1,5 +1,5 @@
 //! Standalone containers. Their hosts restart them without the managers. The state holds what is wanted of each
-//! container, its addresses (from its creation to its removal) and its ports (while it is to run).
+//! container, its addresses (from its creation to its removal) and its ports (while it should run).
 
 use shoal_common::{
     Invalid, MacAddr, Name, NetworkId, NodeId, WorkloadId,
@@ -90,7 +90,7 @@ impl State {
         Ok(Reply::Container(id, 0))
     }
 
-    /// `again`: also restarts a container that already runs.
+    /// Starts a container. With `again`, it also restarts one that is already running.
     pub(super) fn start_one(&mut self, id: WorkloadId, again: bool) -> Outcome {
         let mut container = self.living_container(id)?;
         let runs = container.wanted == Wanted::Running;
@@ -127,7 +127,7 @@ impl State {
         if !volumes && !container.spec.auto_remove {
             container.spec.container.mounts.iter_mut().for_each(|m| m.source.name_it());
         }
-        // A pod runs nothing itself.
+        // A pod runs no program itself, so it needs no `force`.
         if container.is_up() && !force && container.spec.kind != Kind::Pod {
             return Err(Rejection::ContainerRuns { container: container.spec.name });
         }
@@ -151,7 +151,7 @@ impl State {
             for endpoint in &container.endpoints {
                 self.refuse_name_on(endpoint.network, name)?;
             }
-            // `State::holders` counts places by the holder's name.
+            // `State::holders` counts addresses by the holder's name, so that has to change too.
             let holds = holder(&container.spec.name);
             for endpoint in &container.endpoints {
                 self.rename_holder(endpoint.network, &holds, &holder(name));
@@ -187,7 +187,7 @@ impl State {
         }
     }
 
-    /// A host that is down carries out nothing and reports nothing.
+    /// Refuses a change on a host that is down, because it would neither carry the change out nor report it.
     pub fn refuse_down(&self, node: NodeId) -> Result<(), Rejection> {
         match self.nodes.get(&node) {
             Some(node) if node.liveness == Liveness::Down => {
@@ -272,7 +272,7 @@ impl State {
             unstarted: report.unstarted,
         };
         if report.phase == Phase::Exited {
-            // It ended, and its host does not restart it.
+            // The container has exited, and its host does not restart it.
             if container.wanted == Wanted::Running && report.start == container.start {
                 container.wanted = Wanted::Stopped;
             }
@@ -302,7 +302,7 @@ impl State {
         self.remove_unused(container.spec.networking.shared());
     }
 
-    /// A container that is not being removed.
+    /// Finds a container that is not being removed.
     pub(super) fn living_container(&self, id: WorkloadId) -> Result<Container, Rejection> {
         let found = self.containers.get(&id).filter(|c| c.wanted != Wanted::Removed);
         found.map(|c| Container::clone(c)).ok_or_else(|| not_found("container", id))
@@ -385,7 +385,7 @@ impl State {
         }
     }
 
-    /// The host address for ports that name none: that of the first of the container's bridges that sets one.
+    /// The host address for ports that name none. It comes from the first of the container's bridges that sets one.
     pub(super) fn default_binding(&self, endpoints: &[Endpoint]) -> Option<std::net::IpAddr> {
         endpoints.iter().find_map(|e| match &self.networks.get(&e.network)?.spec.driver {
             Driver::Bridge(bridge) => bridge.host_binding,
@@ -405,7 +405,7 @@ impl State {
     }
 }
 
-/// The name by which `State::holders` counts a container's places.
+/// The name under which `State::holders` counts a container's addresses.
 fn holder(name: &Name) -> String {
     format!("container {name}")
 }

@@ -1,4 +1,4 @@
-//! The rollback of a stack: a deploy of the spec that it had before.
+//! Rolls a stack back by deploying the spec that it had before.
 
 use shoal_common::{Level, Name};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ impl State {
         services.any(|service| self.has_failed(service) || went_back(service))
     }
 
-    /// `replaced_has_failed`: then no rollback returns to the deploy that this one replaces.
+    /// Records a deploy. If `replaced_has_failed`, no rollback returns to the deploy that this one replaces.
     pub(super) fn record_deploy(&mut self, name: &Name, present: Deploy, replaced_has_failed: bool) {
         if self.level < Level::KNOWS_FAILURES {
             return;

@@ -1,6 +1,6 @@
 //! Continues the state in a new [`Epoch`](shoal_common::Epoch), after the cluster has lost its managers.
 //!
-//! This is no entry of the log. The new log begins with the result, so nobody ever sees half of the change.
+//! This change is not a log entry. The new log begins with its result, so nobody ever sees half of it.
 
 use shoal_common::{
     Level, NodeId, Timestamp,
@@ -16,19 +16,19 @@ use crate::{
     state::{Node, State},
 };
 
-/// The only manager that the new epoch begins with.
+/// The single manager that the new epoch begins with.
 #[derive(Debug, Clone)]
 pub enum Founder {
     /// A manager that still has the state. Of the other managers, those that answer become workers, and their tasks run
     /// on. The rest are removed. All other nodes stay.
     Survivor { node: NodeId, answering: BTreeSet<NodeId> },
-    /// A host that is in no cluster has the state from a backup. No node of the backup stays.
+    /// A host outside any cluster, which has the state from a backup. All nodes of the backup are removed.
     Newcomer { description: Box<NodeDescription>, availability: Availability },
 }
 
 impl State {
-    /// The same cluster in its next epoch, and the node of its manager. Networks, services, addresses and names stay.
-    /// Services replace the tasks of removed nodes.
+    /// Returns the same cluster in its next epoch, and the node of its manager. Networks, services, addresses and names
+    /// stay. Services replace the tasks of removed nodes.
     pub fn in_next_epoch(mut self, at: Timestamp, founder: &Founder) -> Result<(Self, NodeId), Rejection> {
         if self.cluster.is_none() {
             return Err(Rejection::NotInitialised);
@@ -92,7 +92,7 @@ impl State {
         }
     }
 
-    /// Forgets what was computed from the state before. It is computed again when it is needed.
+    /// Drops everything that was derived from the old state. It is computed again when it is needed.
     fn forget_derived(&mut self) {
         (self.changes, self.visible, self.history, self.boundary) = Default::default();
     }

@@ -1,4 +1,4 @@
-//! Secrets and configs. Each content is a version, which stays for as long as a service may need it.
+//! Secrets and configs. Each new content is a version, which is kept for as long as a service may need it.
 
 use shoal_common::{
     Invalid, Name, ServiceId, TaskId,
@@ -39,7 +39,8 @@ impl State {
         Ok(Reply::File { version: 1, services: Vec::new() })
     }
 
-    /// Services that use the file get the newest version. It is a template if the last one was.
+    /// Updates a file, and gives the newest version to the services that use it. The version is a template if the
+    /// previous one was.
     pub(super) fn update_file(
         &mut self,
         entry: Entry,
@@ -54,7 +55,7 @@ impl State {
         Ok(Reply::File { version: self.files.get(&key).map_or(0, |file| file.newest()), services })
     }
 
-    /// Content that is not new makes no version.
+    /// Unchanged content does not create a version.
     pub(super) fn change_file(
         &mut self,
         entry: Entry,
@@ -75,7 +76,7 @@ impl State {
         Ok(())
     }
 
-    /// Gives the newest version to all services that use the file, and names those that had an older one.
+    /// Gives the newest version to all services that use the file, and returns those that had an older one.
     pub(super) fn renew_file(&mut self, entry: Entry, key: &Key) -> Result<Vec<Name>, Rejection> {
         let newest = self.files.get(key).map_or(0, |file| file.newest());
         let mut services = Vec::new();
@@ -93,7 +94,8 @@ impl State {
         Ok(services)
     }
 
-    /// Running tasks get the new versions of files that need no new tasks. All tasks of one version have an equal spec.
+    /// Gives running tasks the new versions of those files that need no restart, so that all tasks of one version keep
+    /// an equal spec.
     pub(super) fn renew_live_files(&mut self, id: ServiceId) {
         let Some(service) = self.services.get(&id).filter(|s| s.spec.files().any(FileMount::is_live)) else { return };
         let (container, sidecars) = (Arc::new(service.spec.container.clone()), service.spec.sidecars.clone());
@@ -134,7 +136,7 @@ impl State {
         users.map(|service| (service.id, service.spec.name.clone())).collect()
     }
 
-    /// The spec with a version for each of its files: the newest, if the user has named none.
+    /// Returns the spec with a version for each of its files: the newest, if the user has named none.
     pub(super) fn with_versions<'s>(&self, spec: &'s ServiceSpec) -> Result<Cow<'s, ServiceSpec>, Rejection> {
         let mut spec = Cow::Borrowed(spec);
         if spec.files().next().is_none() {

@@ -1,4 +1,4 @@
-//! Guests: containers of other runtimes. Each is an endpoint, and holds nothing else than its addresses and ports.
+//! Guests: containers of other runtimes. Each is an endpoint, and holds only its addresses and ports.
 
 use shoal_common::{
     NetworkId, NodeId, WorkloadId,
@@ -26,7 +26,7 @@ impl State {
         if let Some(same) = before.as_ref().filter(|before| before.assigned.spec == *spec) {
             return Ok(Reply::Guest(same.id));
         }
-        // The host has booted since it took these, so they are gone.
+        // The host has rebooted since it registered these guests, so they are gone.
         let dead =
             self.guests_of_node(node).filter(|guest| guest.assigned.spec.boot != spec.boot).map(|guest| guest.id);
         let dead: Vec<WorkloadId> = dead.chain(before.as_ref().map(|before| before.id)).collect();
@@ -69,7 +69,7 @@ impl State {
         let Some(guest) = self.guests.remove(&id) else { return };
         self.guests_by_node.remove(&(guest.node, id));
         self.release_endpoint(id, &holder(&guest.assigned.spec), &guest.assigned.endpoint);
-        // The container may go on, on other networks. Then they lead to its ports.
+        // The container may continue on other networks. Then one of those takes over its published ports.
         let is_heir = |other: &&Guest| {
             other.assigned.spec.key.container == guest.assigned.spec.key.container
                 && other.assigned.spec.wiring != Wiring::Theirs
@@ -82,7 +82,7 @@ impl State {
         }
     }
 
-    /// Whether published ports can lead over this network.
+    /// Whether published ports can be reached over this network.
     fn leads_in(&self, network: NetworkId) -> bool {
         let spec = self.networks.get(&network).map(|network| &network.spec);
         spec.is_some_and(|spec| !spec.internal && !matches!(spec.driver, Driver::Macvlan(_)))
@@ -104,7 +104,7 @@ impl State {
     }
 }
 
-/// The name by which `State::holders` counts a guest's places: `guest db (5c245c245c24)`.
+/// The name under which `State::holders` counts a guest's addresses: `guest db (5c245c245c24)`.
 pub(crate) fn holder(spec: &GuestSpec) -> String {
     let id = spec.key.container.short();
     spec.attachment.aliases.first().map_or_else(|| format!("guest {id}"), |name| format!("guest {name} ({id})"))

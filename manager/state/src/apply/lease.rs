@@ -1,7 +1,7 @@
 //! Leases: addresses that a program outside of Shoal has reserved, for containers or machines of its own.
 //!
-//! No host forwards packets to them. A lease that was not renewed ends with the first entry of the log after its time,
-//! so before anything else could get its addresses.
+//! No host forwards packets to these addresses. A lease that was not renewed ends with the first log entry after it
+//! expires, which is before anything else could get its addresses.
 
 use shoal_common::{Invalid, NetworkId, Timestamp};
 use std::net::IpAddr;
@@ -52,7 +52,7 @@ impl State {
         self.release_addresses(network, &holder(key), lease.addresses());
     }
 
-    /// Releases the leases whose time is over.
+    /// Releases the leases that have expired.
     pub(super) fn end_leases(&mut self, now: Timestamp) {
         while let Some((_, (network, key))) = self.lease_ends.get_min().filter(|(until, _)| *until <= now).cloned() {
             self.end_lease(network, &key);
@@ -65,7 +65,7 @@ impl State {
     }
 }
 
-/// The name by which `State::holders` counts a lease's places.
+/// The name under which `State::holders` counts a lease's addresses.
 pub(crate) fn holder(key: &str) -> String {
     format!("lease {key}")
 }

@@ -18,7 +18,7 @@ pub(crate) fn labelled_stack(labels: &Labels) -> Option<Name> {
 }
 
 impl State {
-    /// Follows a command that has succeeded.
+    /// Updates the members of stacks after a command has succeeded.
     pub(super) fn follow_stack_labels(&mut self, entry: Entry, command: &Command, reply: &Reply) {
         if self.level < Level::HAS_OWNERS {
             return;
@@ -48,7 +48,8 @@ impl State {
         self.stacks.insert(name, Arc::new(stack));
     }
 
-    /// A stack that only labels have made ends with its last member. One that was deployed may still be rolled back.
+    /// A stack that exists only through labels ends with its last member. A deployed stack stays, because it may still
+    /// be rolled back.
     fn forget_empty_stacks(&mut self) {
         let is_empty = |stack: &Stack| {
             !stack.services.iter().any(|id| self.services.contains_key(id))

@@ -64,7 +64,7 @@ impl State {
             self.remove_leaving(entry);
             self.note_changes(&before, index);
             self.note_events(&before, entry, record.clone());
-            // While it exists, each change copies a path of a tree.
+            // While `before` exists, each change to `self` has to copy a path of a shared tree.
             drop(before);
         }
         if let Some(record) = record {

@@ -1,4 +1,4 @@
-//! Networks.
+//! Creates and removes networks, and each host's default bridge.
 
 use shoal_common::{
     Invalid, LinkName, NetworkId, NodeId, ServiceId, WorkloadId,
@@ -17,9 +17,9 @@ use crate::{
     state::{KeyTurn, Network, State},
 };
 
-/// Networks that every host has.
+/// The networks that every host has.
 const PREDEFINED: [&str; 3] = [BridgeOptions::DEFAULT_NAME, "host", "none"];
-/// Users named in a refusal; the others are counted.
+/// How many users of a network a rejection names; the others are counted.
 const USERS_NAMED: usize = 5;
 
 impl State {
@@ -65,7 +65,7 @@ impl State {
         Ok(Reply::Network(id))
     }
 
-    /// Whether hosts are to encrypt the network. `None` if it is not an overlay.
+    /// Whether hosts must encrypt the network. `None` if it is not an overlay.
     pub(super) fn encrypts(&self, spec: &NetworkSpec) -> Result<Option<bool>, Invalid> {
         match spec.driver {
             Driver::Overlay => {

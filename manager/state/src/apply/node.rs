@@ -1,4 +1,4 @@
-//! Nodes: joining, changing, leaving.
+//! How nodes join, change and leave.
 
 use shoal_common::{
     Invalid, NodeId, WorkloadId,
@@ -122,7 +122,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// A user removes the node. That gives up its data too, unless the host has left in order and may join again.
+    /// Removes a node for a user. This also abandons its data, unless the host left cleanly and may join again.
     pub(super) fn give_up_node(&mut self, entry: Entry, id: NodeId, force: bool) -> Outcome {
         let has_left = self.nodes.get(&id).is_some_and(|node| node.left);
         self.remove_node(entry, id, force)?;

@@ -40,7 +40,7 @@ impl Taken {
         same.into_iter().find(|(other, _)| other.clashes(port)).map(|(_, holder)| holder.as_str())
     }
 
-    /// A free port of [`Publish::FREE`]: one of those that are `kept` if possible, or else the lowest.
+    /// Finds a free port in [`Publish::FREE`]. It prefers one of `kept`, and otherwise takes the lowest.
     fn free(&self, kept: impl Iterator<Item = u16>, at: impl Fn(u16) -> PublishedPort) -> Result<u16, Rejection> {
         let mut candidates = kept.filter(|port| Publish::FREE.contains(port)).chain(Publish::FREE);
         candidates.find(|port| self.holder(&at(*port)).is_none()).ok_or(Rejection::IngressExhausted)
@@ -113,7 +113,7 @@ impl State {
             taken.add(at(port), who.clone());
             chosen.push((publish, port));
         }
-        // After all others, so that no mesh port takes one that the user has named.
+        // Mesh ports are chosen last, so that none takes a port that the user has named.
         let mut ports = Vec::new();
         for (publish, port) in chosen {
             let mut binding = None;
@@ -148,8 +148,8 @@ impl State {
         containers.chain(tasks).chain(guests).chain(self.publishing().flat_map(ports_of_service)).chain(own).collect()
     }
 
-    /// Where Shoal itself listens on these hosts: for other hosts, for VXLAN, and for tunnels if there are any. Without
-    /// the latter, every overlay of the host would stop.
+    /// The ports on which Shoal itself listens on these hosts: for other hosts, for VXLAN, and for tunnels if there are
+    /// any. Publishing the VXLAN port or a tunnel port would break every overlay of the host.
     fn own_ports<'a>(&self, nodes: impl Iterator<Item = &'a Node>) -> BTreeMap<PublishedPort, String> {
         let at = |host_port, protocol| PublishedPort { host_ip: None, host_port, container_port: 0, protocol };
         let data_paths = self.cluster.iter().flat_map(|cluster| {
@@ -185,7 +185,7 @@ fn publish_at(publish: &Publish, host_ip: Option<IpAddr>, host_port: u16) -> Pub
     PublishedPort { host_ip, host_port, container_port: publish.target, protocol: publish.protocol }
 }
 
-/// The ports that have led to the same target until now.
+/// The service's current ingress ports with the same target.
 fn before(service: &Service, publish: &Publish) -> impl Iterator<Item = IngressPort> {
     service.ingress.iter().copied().filter(|port| (port.target, port.protocol) == (publish.target, publish.protocol))
 }
@@ -206,7 +206,7 @@ fn ports_of_service(service: &Service) -> impl Iterator<Item = (PublishedPort, S
         .map(|port| (port, format!("service {}", service.spec.name)))
 }
 
-/// The refusal of a port that `who` wants and `holder` has.
+/// The rejection for a port that `who` wants and `holder` has.
 fn clash(port: String, holder: &str, who: &str) -> Rejection {
     if holder == who {
         return Invalid::because("publish", port, "this host port is given twice").into();
@@ -218,7 +218,7 @@ fn clash(port: String, holder: &str, who: &str) -> Rejection {
 /// needs. `None`: no port is free.
 fn hand_out(mut wanted: Vec<PortSpec>, mut taken: Taken, who: &str) -> Option<Result<Vec<PublishedPort>, Rejection>> {
     let mut ports = Vec::new();
-    // Where the search in each range continues. All ports before are taken.
+    // Where the search in each range continues. All lower ports are taken.
     let mut free_from: BTreeMap<(Option<IpAddr>, Protocol, u16, u16), u16> = BTreeMap::new();
     wanted.sort_by_key(|spec| spec.host_ports().len());
     for spec in wanted {

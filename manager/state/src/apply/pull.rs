@@ -1,4 +1,4 @@
-//! Pulls ahead of an update.
+//! Records the image pulls that run before an update stops a task.
 
 use shoal_common::{
     LogIndex, NodeId, ServiceId, TaskId, WorkloadId, assignment::PullAssignment, pull::PullStatus, task::Slot,
@@ -58,7 +58,7 @@ impl State {
         }
     }
 
-    /// When an update begins or stops. So one that is continued pulls again what has failed.
+    /// Forgets the pulls when an update begins or stops, so that a resumed update retries the failed ones.
     pub(super) fn forget_pulls(&mut self, service: ServiceId) {
         let slots: Vec<Slot> = self.pulls_of_service(service).map(|(slot, _)| slot).collect();
         slots.into_iter().for_each(|slot| self.forget_pull((service, slot)));

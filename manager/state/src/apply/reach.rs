@@ -15,7 +15,7 @@ use crate::{
 };
 
 impl State {
-    /// What was learned stays until the network learns again, or is open.
+    /// Sets a network's policy mode. Learned flows are kept until the network learns again, or becomes open.
     pub(super) fn set_policy(&mut self, entry: Entry, id: NetworkId, mode: PolicyMode) -> Outcome {
         let network = self.network(id)?;
         if network.spec.driver != Driver::Overlay {

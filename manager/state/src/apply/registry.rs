@@ -1,4 +1,5 @@
-//! The settings of registries. No assignment contains them: they may have a key, so a host asks when it pulls.
+//! The settings of registries. They may contain a private key, so no assignment has them: a host asks for them when it
+//! pulls.
 
 use shoal_common::{
     Invalid,
@@ -12,7 +13,7 @@ use crate::{
     state::State,
 };
 
-/// Every manager keeps all of them in memory, with their certificates.
+/// How many registries may have settings. Every manager keeps all of them in memory, with their certificates.
 const MAX_REGISTRIES: usize = 256;
 
 impl State {

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use crate::state::State;
 
-/// A task that has run for this long fails as if it were the first of its slot.
+/// If a task fails after it has run for this long, the count of failures in its slot starts again.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 
 impl State {
-    /// Counts a task whose host has just reported its end. Any other end than a failure ends the row.
+    /// Counts a task whose host has just reported its end. An end that is not a failure resets the count.
     pub(super) fn count_end(&mut self, id: TaskId) {
         let Some(task) = self.tasks.get(&id).filter(|_| self.level >= Level::KNOWS_FAILURES) else { return };
         let (slot, version) = ((task.service, task.slot), task.spec_version);
@@ -36,12 +36,13 @@ impl State {
         }
     }
 
-    /// Whether the tasks of this spec may start again without a manager. A job may have run elsewhere meanwhile.
+    /// Whether the tasks of this spec may restart without a manager. Those of a job may not, because it may have run
+    /// elsewhere meanwhile.
     pub(super) fn resumes(&self, spec: &ServiceSpec) -> bool {
         self.level >= Level::RESUMES_TASKS && spec.job.is_none() && spec.restart.condition != RestartCondition::None
     }
 
-    /// Brings the tasks in line with the restart policy of their service, which changes without new tasks.
+    /// Updates the tasks after the restart policy of their service has changed, which creates no new tasks.
     pub(crate) fn settle_resumes(&mut self, service: ServiceId) {
         let Some(resumes) = self.services.get(&service).map(|service| self.resumes(&service.spec)) else { return };
         let others = self.tasks_of_service(service).filter(|task| task.is_live() && task.resumes != resumes);

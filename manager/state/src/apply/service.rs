@@ -80,7 +80,7 @@ impl State {
         if old.needs_new_tasks(spec) {
             let live = self.version_of_live_tasks(&before, spec);
             service.spec_version = live.unwrap_or(entry.index);
-            // Its tasks run already, or the user wants new ones at once.
+            // Nothing is left to wait for: tasks of this version already run, or the user wants new ones at once.
             if live.is_some() || old.forced != spec.forced {
                 service.awaits.clear();
             }
@@ -141,7 +141,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// All tasks of the job run again.
+    /// Starts a new run of a job, in which all of its tasks run again.
     pub(super) fn run_job(&mut self, entry: Entry, id: ServiceId, due: Timestamp) -> Outcome {
         let service = self.services.get_mut(&id).ok_or_else(|| not_found("service", id))?;
         service.spec_version = entry.index;
@@ -170,7 +170,7 @@ impl State {
         }
     }
 
-    /// Brings VIPs, ports and indexes in line with a service's spec. An address that can stay, stays.
+    /// Updates VIPs, ports and indexes to match a service's spec. Addresses are kept where possible.
     fn settle_service(&mut self, service: &mut Service) -> Result<(), Rejection> {
         service.ingress = self.ingress_ports(service)?;
         match service.ingress.is_empty() {

@@ -1,4 +1,4 @@
-//! Containers that share one network stack: that of a pod, of a task, or of one of them.
+//! Containers that share the network stack of a pod, a task or another container.
 
 use shoal_common::{
     Invalid, NodeId, WorkloadId,
@@ -12,7 +12,8 @@ use crate::{
 };
 
 impl State {
-    /// The network stack of a task or of another container of this host, which may itself have that of a third one.
+    /// The network stack of a task or another container on this host. That container may itself share the stack of a
+    /// third one.
     pub(super) fn shared_stack(&self, node: NodeId, other: WorkloadId) -> Result<Networking, Rejection> {
         if self.tasks.get(&other).is_some_and(|task| task.is_live() && task.node == Some(node)) {
             return Ok(Networking::Of(other));
@@ -35,7 +36,7 @@ impl State {
         self.containers_of_node(container.node).filter(move |c| c.spec.networking.shared() == Some(stack))
     }
 
-    /// With `--rm`, a container that has ended goes with the last one that uses its network.
+    /// An exited `--rm` container is removed once the last container that uses its network is gone.
     pub(super) fn remove_unused(&mut self, stack: Option<WorkloadId>) {
         let Some(owner) = stack.and_then(|id| self.containers.get(&id)) else { return };
         if owner.spec.auto_remove && owner.wanted == Wanted::Stopped && !self.sharing(owner).any(Container::is_up) {

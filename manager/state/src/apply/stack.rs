@@ -1,5 +1,5 @@
-//! Stacks: networks, secrets, configs and services that are deployed together, by one entry of the log. So there is the
-//! old stack or the new one, and never a half of each.
+//! Stacks: networks, secrets, configs and services that are deployed together. A deploy is one log entry, so the state
+//! has either the old stack or the new one, never a mix.
 
 use shoal_common::{
     Level, Name, NetworkId, ServiceId,
@@ -18,12 +18,13 @@ use crate::{
 };
 
 impl State {
-    /// `prune`: removes what the stack had, and has no more. Otherwise that stays a part of the stack.
+    /// Deploys a stack. With `prune`, members that the spec no longer has are removed. Otherwise they stay in the
+    /// stack.
     pub(super) fn deploy_stack(&mut self, entry: Entry, name: &Name, spec: &StackSpec, prune: bool) -> Outcome {
         self.deploy(entry, name, spec, prune.then(Stack::default).as_ref())
     }
 
-    /// `prune`: the same, except for these members.
+    /// If `prune` is given, members that the spec no longer has are removed, except for those in `prune`.
     pub(super) fn deploy(&mut self, entry: Entry, name: &Name, spec: &StackSpec, prune: Option<&Stack>) -> Outcome {
         let has_failed = self.deploy_has_failed(name);
         let before = self.stacks.get(name).map(|stack| Stack::clone(stack));
@@ -68,7 +69,7 @@ impl State {
             self.named(&pruned).into_iter().for_each(|(kind, name)| note(&kind, name, did));
             self.named(&left).into_iter().for_each(|(kind, name)| note(&kind, name, Did::Left));
             if !pruned.is_empty() {
-                // Refused now if something else needs them.
+                // A trial run, so that the deploy is refused now if something else needs these members.
                 self.clone().remove_members(entry, &pruned)?;
                 self.pruned.insert(name.clone());
                 stack.leaving = Some(Arc::new(pruned));
@@ -81,7 +82,7 @@ impl State {
         Ok(Reply::Stack(changes))
     }
 
-    /// A stack changes and removes only what it has created, so it takes over nothing by its name.
+    /// Refuses to take over objects by name: a stack changes and removes only what it has created.
     fn check_owner(&self, name: &Name, own: &Stack, spec: &StackSpec) -> Result<(), Rejection> {
         let check = |kind: &str, member: &dyn Display, is_in: &dyn Fn(&Stack) -> bool| {
             if is_in(own) {
@@ -96,7 +97,7 @@ impl State {
             check(&key.0.to_string(), &key.1, &|stack| stack.files.contains(&key))?;
         }
         let networks = spec.networks.iter().filter_map(|network| self.networks.named(network.name.as_str(), None));
-        // One that is leaving has no owner any more.
+        // A network that is waiting to be removed has no owner any more.
         for network in networks.filter(|network| !self.leaving.contains(&network.id)) {
             check("network", network.name(), &|stack| stack.networks.contains(&network.id))?;
         }
@@ -106,7 +107,8 @@ impl State {
         Ok(())
     }
 
-    /// Stacks know their secrets and configs by name. A new one of this name is not theirs.
+    /// Removes a deleted file from its stack. Stacks know their files by name, and must not own a new one with that
+    /// name.
     pub(super) fn disown_file(&mut self, key: &(FileKind, FileName)) {
         let owners =
             self.stacks.iter().filter(|(_, stack)| self.level >= Level::HAS_OWNERS && stack.files.contains(key));
@@ -119,8 +121,8 @@ impl State {
         }
     }
 
-    /// Whether each service has all of its tasks, they are of its newest version, and no update since the last deploy is
-    /// unfinished or has failed. Nobody waits for jobs.
+    /// Whether the stack has converged: each service has all of its tasks at its newest version, and no update since
+    /// the last deploy is unfinished or has failed. Jobs are ignored.
     fn runs(&self, stack: &Stack) -> bool {
         let services = stack.services.iter().filter_map(|id| self.services.get(id));
         services.filter(|service| service.spec.job.is_none()).all(|service| {
@@ -159,7 +161,7 @@ impl State {
         Ok(Did::Changed)
     }
 
-    /// Without a `mode`, the network keeps its own, also if it is created again.
+    /// Without a `mode`, the network keeps its policy, even if it is created again.
     fn deploy_network(
         &mut self,
         entry: Entry,
@@ -174,7 +176,7 @@ impl State {
         Ok((id, if did == Did::Kept { Did::Changed } else { did }))
     }
 
-    /// A network that has changed is created again. That needs a network without users.
+    /// A network whose spec has changed is removed and created again, which is only possible while nothing uses it.
     fn lay_network(&mut self, entry: Entry, spec: &NetworkSpec) -> Result<(NetworkId, Did), Rejection> {
         let there = self.networks.named(spec.name.as_str(), None);
         let mut did = Did::Created;
@@ -230,7 +232,7 @@ impl State {
         }
     }
 
-    /// Kind and name of each member that still exists.
+    /// The kind and name of each member that still exists.
     fn named(&self, stack: &Stack) -> Vec<(String, String)> {
         let services = stack.services.iter().filter_map(|id| self.services.get(id)).map(|s| &s.spec.name);
         let networks = stack.networks.iter().filter_map(|id| self.networks.get(id)).map(|n| n.name());
@@ -240,7 +242,7 @@ impl State {
         services.chain(files.map(|(kind, name)| (kind.to_string(), name.to_string()))).chain(networks).collect()
     }
 
-    /// Networks go when their last task has ended.
+    /// Removes these members. A network is only removed once its last task has ended.
     fn remove_members(&mut self, entry: Entry, gone: &Stack) -> Result<(), Rejection> {
         for id in &gone.services {
             if self.services.contains_key(id) {
@@ -267,7 +269,7 @@ impl State {
             self.prune(entry, &name);
         }
         for id in self.leaving.iter().copied().collect::<Vec<_>>() {
-            // A refusal would list all users, after each entry.
+            // Check first, because a rejection would list all users of the network after each entry.
             let is_unused = self.users_of_network(id).next().is_none();
             if !self.networks.contains_key(&id) || (is_unused && self.remove_network(id).is_ok()) {
                 self.leaving.remove(&id);
@@ -283,7 +285,7 @@ impl State {
                 return;
             }
             let mut after = self.clone();
-            // Somebody may use one of them since. Then all stay members.
+            // Something else may have begun to use one of them. In that case all of them stay members.
             if after.remove_members(entry, &leaving).is_ok() {
                 *self = after;
                 self.stacks.insert(name.clone(), Arc::new(rest));
@@ -294,8 +296,8 @@ impl State {
 }
 
 impl Stack {
-    /// What the services of a spec refer to. A member that the spec uses and no longer defines has become external: the
-    /// stack lets go of it.
+    /// The objects that the services of a spec refer to. A member that the spec uses but no longer defines has become
+    /// external, and leaves the stack without being removed.
     fn used_by(spec: &StackSpec) -> Self {
         let files = spec.services.iter().flat_map(|service| service.spec.files());
         let networks =
@@ -310,7 +312,7 @@ impl Stack {
         }
     }
 
-    /// What it has and the other one lacks.
+    /// The members that this stack has and `other` lacks.
     fn without(&self, other: &Self) -> Self {
         Self {
             services: self.services.difference(&other.services).copied().collect(),

@@ -25,7 +25,7 @@ impl State {
         Ok(Reply::Made(made))
     }
 
-    /// Whether the change was made.
+    /// Carries out one change. Returns false if it was skipped.
     fn make(&mut self, entry: Entry, change: &TaskChange) -> bool {
         match change {
             TaskChange::Create { service, spec_version, slot, node, why_pending } => {
@@ -118,7 +118,7 @@ impl State {
         true
     }
 
-    /// `None` if the service has no such version any more, or if the node takes no new task.
+    /// Returns `None` if the service no longer has this version, or if the node takes no new task.
     fn add_task(
         &mut self,
         entry: Entry,
@@ -232,7 +232,7 @@ impl State {
         }
     }
 
-    /// Whether there was anything to end.
+    /// Shuts a task down. Returns false if it had ended or was already shutting down.
     pub(super) fn shut_down(&mut self, entry: Entry, id: TaskId, why: &str) -> bool {
         let wanted = |t: &Arc<Task>| t.desired == DesiredState::Running && !t.status.state.is_terminal();
         if !self.tasks.get(&id).is_some_and(wanted) {
@@ -273,8 +273,8 @@ impl State {
         true
     }
 
-    /// Changes a task, then releases its slot if it is not live any more, and its addresses if it has ended. A successor
-    /// gets the slot. False if there is no such task.
+    /// Changes a task, then releases its slot if it is not live any more, and its addresses if it has ended. A
+    /// successor gets the slot. Returns false if there is no such task.
     pub(super) fn change_task(&mut self, id: TaskId, change: impl FnOnce(&mut Task)) -> bool {
         let Some(row) = self.tasks.get(&id) else { return false };
         let mut task = Task::clone(row);

@@ -14,8 +14,8 @@ use crate::{
 };
 
 impl State {
-    /// The version of tasks that still run and were created from an equal spec. So a rollback keeps them. `None` if there
-    /// are none, or if the user wants new tasks in any case.
+    /// The version of running tasks that were created from an equal spec, so that a rollback keeps them. `None` if
+    /// there are none, or if the user forces new tasks.
     pub(super) fn version_of_live_tasks(&self, before: &Service, next: &ServiceSpec) -> Option<LogIndex> {
         if self.level < Level::HAS_GUESTS || before.spec.forced != next.forced || next.job.is_some() {
             return None;
@@ -26,7 +26,8 @@ impl State {
         lives.then_some(earlier.spec_version)
     }
 
-    /// Whether its present version has failed: the update to it was stopped, or its tasks have failed and none runs.
+    /// Whether the service's current version has failed: the update to it was paused, or its tasks have failed and none
+    /// runs.
     pub(super) fn has_failed(&self, service: &Service) -> bool {
         if self.level < Level::KNOWS_FAILURES || service.spec.job.is_some() {
             return false;
@@ -40,8 +41,9 @@ impl State {
             || (!tasks().any(Task::is_serving) && tasks().any(failed))
     }
 
-    /// The status after a user's change, or after an automatic rollback. A change that replaces no tasks is no update, but
-    /// it continues one that was paused, unless it only changes the scale or the labels. A job just runs again.
+    /// The update status after a user's change, or after an automatic rollback. A change that replaces no tasks starts
+    /// no update. It does resume a paused one, unless it only changes the scale or the labels. A job has no updates: it
+    /// just runs again.
     pub(super) fn begun_update(
         &self,
         entry: Entry,
@@ -82,7 +84,7 @@ impl State {
         })
     }
 
-    /// Whether the step was taken.
+    /// Moves an update to the state `to`. Returns false if the step was skipped.
     pub(super) fn step_update(
         &mut self,
         entry: Entry,
@@ -98,7 +100,7 @@ impl State {
         if to != UpdateState::RollbackStarted {
             return self.note_step(id, to, entry.at, why.to_owned());
         }
-        // An entry may contain more changes, and this one may fail halfway.
+        // The rollback may fail halfway, and must then be undone without losing the entry's other changes.
         let before = self.clone();
         match self.roll_back(entry, id) {
             Ok(()) => self.note_step(id, to, entry.at, why.to_owned()),
@@ -127,7 +129,8 @@ impl State {
         Ok(())
     }
 
-    /// Marks the versions that were rolled back before the state kept that. Only an automatic rollback has a reason.
+    /// Marks the versions that were rolled back before the state recorded failures. A rollback with a message was
+    /// automatic, so its version had failed.
     pub(crate) fn note_past_failures(&mut self) {
         let went_back = |service: &&Service| {
             let update =
@@ -163,7 +166,8 @@ fn stored_wording(refused: &Rejection) -> String {
 mod tests {
     use super::*;
 
-    /// These can refuse a spec that was accepted once. To reword one, keep its present text in `stored_wording`.
+    /// These rejections can hit a spec that was accepted once. To reword one, keep its present text in
+    /// `stored_wording`.
     #[test]
     fn the_wording_of_a_refused_rollback_never_changes() {
         let text = str::to_owned;

@@ -13,7 +13,7 @@ use crate::{
     state::{Key, State, User},
 };
 
-/// The audit shows these for callers that are no users.
+/// The audit log uses these names for callers that are not users.
 const RESERVED: [&str; 3] = ["root", "docker-api", "unknown"];
 
 impl State {
@@ -72,7 +72,8 @@ impl State {
     ) -> Result<(), Rejection> {
         let mut user = self.user(name)?.clone();
         for grant in remove {
-            // Whoever takes `deploy:shop` from a user with `deploy:*` must not believe that it has worked.
+            // Removing `deploy:shop` from a user who has `deploy:*` must fail, or the admin would believe that it
+            // worked.
             if !user.grants.remove(grant) {
                 return Err(not_found("grant", format!("{grant} of user {name}")));
             }

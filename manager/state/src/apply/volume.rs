@@ -31,8 +31,8 @@ impl State {
         }
     }
 
-    /// Points claims to the copies that a node reports for the first time. It may be a host that has joined again, or one
-    /// that has got the disk of another.
+    /// Points claims to the volume instances that a node reports for the first time. The host may have joined again, or
+    /// received the disk of another host.
     fn follow_instances(&mut self, node: NodeId, before: &VolumeInstances, now: &VolumeInstances) {
         let without_id = self.claims_on(node).filter(|(_, data)| data.instance.is_none());
         let mut found: Vec<_> =
@@ -40,7 +40,7 @@ impl State {
         let is_down = |id: NodeId| self.nodes.get(&id).is_none_or(|node| node.liveness == Liveness::Down);
         let host = self.nodes.get(&node).map(|node| &node.description.hostname);
         for (volume, instance) in now.iter().filter(|(volume, instance)| before.get(*volume) != Some(*instance)) {
-            // The clone of a machine has the same ids. The original keeps the claim while it is there.
+            // A cloned machine reports the same ids. The original keeps the claim for as long as it reports the volume.
             let follows = |data: &Data| {
                 data.volume == *volume && (!self.is_present(data) || is_down(data.node) || Some(&data.host) == host)
             };
@@ -57,8 +57,8 @@ impl State {
         }
     }
 
-    /// The node has left, or is being removed. Its own slots of global services end with it. All others go on waiting for
-    /// their data.
+    /// Forgets the volumes of a node that has left or is being removed. The claims of its own slots in global services
+    /// end. All other slots keep waiting for their data.
     pub(super) fn forget_volumes_of(&mut self, node: NodeId) {
         self.volumes.remove(&node);
         self.instances.remove(&node);

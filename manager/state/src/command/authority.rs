@@ -12,20 +12,20 @@ pub enum CaStep {
         after: LogIndex,
         present: Certificate,
         next: Certificate,
-        /// The present CA names the next one.
+        /// The certificate that the current CA has signed for the next one.
         succession: Certificate,
         secrets: Box<CaSecrets>,
     },
     /// The rotation does not wait for hosts that are down.
     Force,
-    /// The host has stored the trust of that step, and has a certificate of the CA that issues in it.
+    /// The host has stored the trusted CAs of that step, and has a certificate from the CA that issues in that step.
     Confirm { node: NodeId, step: LogIndex },
-    /// The next CA issues; or, if it does already, the old one is dropped. Skipped unless the trust is still at `after`,
-    /// and no host is awaited.
+    /// The next CA begins to issue, or, if it already does, the old one is dropped. Skipped unless the trust is still
+    /// at `after` and all awaited hosts have confirmed it.
     Advance { after: LogIndex },
 }
 
-/// What replaces the secrets of [`super::ClusterSettings`].
+/// The values that replace the secrets of [`super::ClusterSettings`] in a rotation.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CaSecrets {

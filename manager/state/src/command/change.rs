@@ -17,23 +17,25 @@ pub enum TaskChange {
     /// network has no free address, it is `Pending` and says why. Skipped unless the service's spec is still at
     /// `spec_version` and no other live (wanted-running, not ended) task holds the slot.
     Create { service: ServiceId, spec_version: LogIndex, slot: Slot, node: Option<NodeId>, why_pending: String },
-    /// The same, beside the live task `old`, in the same slot. Skipped unless the service's spec is still at
-    /// `spec_version`, and if the slot has a second live task already.
+    /// Like `Create`, but beside the live task `old`, in the same slot. Skipped if the service's spec is no longer at
+    /// `spec_version`, or if the slot already has a second live task.
     CreateSuccessor { old: TaskId, spec_version: LogIndex, node: Option<NodeId>, why_pending: String },
-    /// The task that replaces `old` is to run on `node`, which pulls its images now, unless it `has_images`. Skipped unless
-    /// the service's spec is still at `spec_version` and `old` is live.
+    /// The task that replaces `old` will run on `node`, which pulls the images now unless it `has_images`. Skipped
+    /// unless the service's spec is still at `spec_version` and `old` is live.
     Pull { old: TaskId, spec_version: LogIndex, node: NodeId, has_images: bool },
-    /// The value of the template in the task's hostname, so that other tasks can resolve it.
+    /// Records the value of the template in the task's hostname, so that other tasks can resolve it.
     NameTask { task: TaskId, hostname: String },
-    /// The task has run with these volumes, by their sources in its spec. Its slot keeps them, unless it has others.
+    /// The task has run with these volumes, keyed by their sources in its spec. Its slot claims them, unless it has
+    /// claimed others.
     Claim { task: TaskId, volumes: BTreeMap<String, VolumeName> },
-    /// Nobody has renewed the hold of this claim. Skipped if it lasts longer than `until` by now.
+    /// The move lease of this claim has expired. Skipped if it was renewed beyond `until` in the meantime.
     #[serde(rename = "EndHold")]
     EndMoveLease { claim: u64, until: Timestamp },
     /// The update of the service takes a step by itself; a rollback also changes the service's spec. Skipped unless the
     /// service is still at `version`.
     StepUpdate { service: ServiceId, version: LogIndex, to: UpdateState, why: String },
-    /// What the service waited for is there, so its tasks may start. Skipped unless the service is still at `version`.
+    /// The services that this one waited for are ready, so its tasks may start. Skipped unless the service is still at
+    /// `version`.
     Begin { service: ServiceId, version: LogIndex },
     /// The tasks of the service are spread evenly, or cannot be. Skipped unless the service is still at `version`.
     Rebalanced { service: ServiceId, version: LogIndex },
@@ -47,7 +49,7 @@ pub enum TaskChange {
     Shutdown { task: TaskId, why: String },
     /// The task's node is down, so nobody knows what became of the task. Frees its addresses.
     Orphan { task: TaskId },
-    /// Forget an ended task.
+    /// Forgets an ended task.
     Forget { task: TaskId },
 }
 

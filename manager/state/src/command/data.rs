@@ -11,14 +11,16 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum DataChange {
-    /// The slot may start without this volume's data; `None`: without that of all its volumes.
+    /// Lets the slot start without the data of this volume, or of all its volumes if `volume` is `None`.
     Abandon { slot: SlotName, volume: Option<VolumeName> },
-    /// Stops the slots that use these volumes of the node. If it `renews`, they must all be held by `token` already.
+    /// Stops the slots that use these volumes of the node, for a move. With `renews`, all of them must be leased to
+    /// `token` already.
     #[serde(rename = "Hold")]
     Lease { token: u64, node: NodeId, volumes: BTreeSet<VolumeName>, renews: bool },
-    /// Lets them start again.
+    /// Ends the lease, so that the slots start again where they were.
     Release { token: u64, node: NodeId },
-    /// They start with these copies from now on. Refused if one of them may have run since the hold began.
+    /// Finishes a move: the slots start with these volume instances from now on. Refused if one of them may have run
+    /// since the lease began.
     Move {
         token: u64,
         from: NodeId,

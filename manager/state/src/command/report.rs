@@ -43,7 +43,7 @@ pub struct VolumesReport {
     pub volumes: HostVolumes,
     #[serde(rename = "copies", default, skip_serializing_if = "VolumeInstances::is_empty")]
     pub instances: VolumeInstances,
-    /// Claimed copies that a user has removed.
+    /// The claimed volume instances that a user has removed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub removed: BTreeSet<VolumeInstanceId>,
 }
@@ -53,7 +53,7 @@ impl VolumesReport {
     pub fn news(state: &State, node: NodeId, inventory: Inventory) -> Option<Self> {
         let Inventory { volumes, mut instances, mut removed } = inventory;
         if state.level < Level::KEEPS_DATA {
-            // The host repeats its report now and then.
+            // Nothing is lost by this, because the host repeats its report periodically.
             instances.clear();
         }
         removed.retain(|instance| state.ended_by_removal(node, *instance).next().is_some());
@@ -74,7 +74,7 @@ impl VolumesReport {
 pub struct ContainerReport {
     pub node: NodeId,
     pub container: WorkloadId,
-    /// The number of the user's start that this report is about.
+    /// Which of the user's starts this report is about.
     pub start: u64,
     pub phase: Phase,
     pub message: String,

@@ -19,7 +19,7 @@ pub enum UserChange {
         add: BTreeSet<Grant>,
         remove: BTreeSet<Grant>,
     },
-    /// With all keys.
+    /// Removes the user and all of its keys.
     Remove {
         name: Name,
     },

@@ -1,4 +1,4 @@
-//! Places in networks: the addresses of an endpoint or a VIP, and how many places each holder has.
+//! Takes and releases the addresses of endpoints and VIPs, and counts how many each holder has.
 
 use shoal_common::{
     Invalid, MacAddr, Name, NetworkId, WorkloadId,
@@ -16,13 +16,13 @@ use crate::{
     state::{Network, State, Task, Vip},
 };
 
-/// Holders named in a message; the others are counted.
+/// How many holders a message names; the others are counted.
 const HOLDERS_NAMED: usize = 5;
-/// Networks of one service. The links of a container are numbered with one byte.
+/// How many networks one service may have. The links of a container are numbered with one byte.
 const NETWORKS: usize = 255;
 
 impl State {
-    /// Whether a task with these networks would get its addresses now.
+    /// Checks that a task with these networks would get its addresses now.
     pub fn check_free_addresses(&self, networks: &[NetworkAttachment]) -> Result<(), Rejection> {
         networks.iter().try_for_each(|attachment| self.check_free_address(attachment.network, &[]))
     }
@@ -46,7 +46,7 @@ impl State {
         self.networks.get(&id).ok_or_else(|| Rejection::NotFound { kind: "network".to_owned(), name: id.to_string() })
     }
 
-    /// `service web 200, service db 54`: the largest first.
+    /// Lists the holders of a network's addresses, the largest first: `service web 200, service db 54`.
     fn holders_of(&self, id: NetworkId) -> String {
         let mut holders: Vec<(&String, u64)> = self
             .holders
@@ -91,7 +91,7 @@ impl State {
         }
     }
 
-    /// Takes the endpoint of a container: the addresses that it wishes, or else the next ones. A refusal may leave
+    /// Takes the endpoint of a container: the addresses that it requests, or else the next ones. A refusal may leave
     /// addresses taken, so the caller has to refuse its whole command.
     pub(crate) fn take_endpoint(
         &mut self,
@@ -263,7 +263,7 @@ impl State {
     }
 }
 
-/// The name by which `State::holders` counts a service's places.
+/// The name under which `State::holders` counts a service's addresses.
 fn holder(service: &Name) -> String {
     format!("service {service}")
 }

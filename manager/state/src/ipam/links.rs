@@ -14,8 +14,8 @@ use crate::{
     state::{NodeKey, State},
 };
 
-/// The shortest prefix of a link that networks avoid, for IPv4 and IPv6. A shorter one is a route to everywhere: no
-/// link has that many neighbours.
+/// The shortest prefix of a link that networks avoid, for IPv4 and IPv6. A shorter prefix is really a catch-all route,
+/// because no link has that many neighbours.
 const SHORTEST: (u8, u8) = (8, 16);
 
 #[derive(Default)]
@@ -36,7 +36,7 @@ impl State {
         self.links().overlapped
     }
 
-    /// What the hosts (or only `on`) have routes to: disjoint, and sorted.
+    /// The subnets that the hosts (or only the host `on`) have routes to. They are disjoint and sorted.
     pub(crate) fn routes(&self, on: Option<NodeId>) -> Vec<IpNet> {
         let nodes = self.nodes.values().filter(|node| !node.left && on.is_none_or(|on| on == node.id));
         IpNet::aggregate(&nodes.flat_map(|node| &node.description.routes).copied().collect())
@@ -46,7 +46,7 @@ impl State {
         let mut found = Links::default();
         let Some(cluster) = &self.cluster else { return found };
         let mut budget = Budget::new(&cluster.settings);
-        // Each link once, the smallest first, so that ordinary LANs are the last to be overlapped.
+        // Visit each link once, the smallest first, so that ordinary LANs are the last to be overlapped.
         for key in self.nodes.keys_from(NodeKey::Link(Reverse(u8::MAX), IpNet::default())) {
             let NodeKey::Link(_, net) = key else { break };
             let hosts = self.nodes.with(key.clone()).map(|node| (node.id, *net));

@@ -1,8 +1,8 @@
 //! The addresses of one subnet: which are in use, and which is next.
 //!
-//! Next-fit, and a freed address rests before it is reused. While no more than [`Pool::RESTING`] addresses are free, it
-//! is reused only after all the others. By then, what hosts remember of its last holder (ARP, FDB, conntrack, a
-//! client's DNS cache) has expired.
+//! The pool allocates next-fit, and a freed address rests before it is reused. While no more than [`Pool::RESTING`]
+//! addresses are free, it is reused only after all the others. By then, what hosts remember of its last holder (ARP,
+//! FDB, conntrack, a client's DNS cache) has expired.
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -18,7 +18,8 @@ thread_local! {
     pub static REUSES_AT_ONCE: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
-/// Its size depends on the addresses in use, not on the subnet: a /64 is as cheap as a /29.
+/// The addresses of one subnet. Its memory depends on the addresses in use, not on the subnet: a /64 is as cheap as a
+/// /29.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Pool {
@@ -26,13 +27,13 @@ pub struct Pool {
     /// Offsets from the base of the range that are not free (in use, resting, or reserved), as maximal runs: first →
     /// last. So the next free offset is found in one look-up, and a full /16 is a single run.
     runs: Table<u64, u64>,
-    /// Freed and not reused yet, the longest-freed first. They are in `runs` too.
+    /// The offsets that were freed and not reused yet, oldest first. They are in `runs` too.
     resting: imbl::Vector<u64>,
     /// How many are in use.
     used: u64,
     /// Where the next search begins.
     cursor: u64,
-    /// In use outside of the range, because a user asked for them.
+    /// The addresses outside the range that are in use because a user asked for them.
     #[serde(default)]
     outside: Index<IpAddr>,
 }
@@ -134,13 +135,13 @@ impl Pool {
         self.used + self.outside.len() as u64
     }
 
-    /// How many there are to hand out, in use or not.
+    /// How many addresses the pool can hand out in total, including those in use.
     pub fn total(&self) -> u128 {
         let reserved = self.reserved().into_iter().filter(|ip| self.offset(*ip).is_some()).count();
         u128::from(self.last()) + 1 - reserved as u128
     }
 
-    /// The pool's own invariant that is broken, if one is.
+    /// Describes a broken invariant of the pool, if there is one.
     pub(crate) fn violation(&self) -> Option<String> {
         let reserved = self.reserved().into_iter().filter(|ip| self.offset(*ip).is_some()).count() as u128;
         let marked: u128 = self.runs.iter().map(|(first, last)| u128::from(last - first) + 1).sum();
@@ -160,7 +161,8 @@ impl Pool {
         (marked != accounted).then(|| format!("{marked} addresses of {} are marked, {accounted} known", self.range()))
     }
 
-    /// Never handed out: the base address (RFC 4291 §2.6.1 gives it to routers), broadcast, the gateway, and `aux`.
+    /// The addresses that are never handed out: the base address (RFC 4291 §2.6.1 gives it to routers), broadcast, the
+    /// gateway, and `aux`.
     fn reserved(&self) -> std::collections::BTreeSet<IpAddr> {
         let Subnet { net, gateway, aux, ip_range: _ } = &self.subnet;
         let broadcast = net.addr().is_ipv4().then(|| net.broadcast());
@@ -171,7 +173,7 @@ impl Pool {
         self.subnet.ip_range.unwrap_or(self.subnet.net)
     }
 
-    /// The last offset of the range. Of a range beyond 2^64 addresses only the first 2^64 are used.
+    /// The last offset of the range. Only the first 2^64 addresses of a larger range are used.
     fn last(&self) -> u64 {
         let range = self.range();
         let host_bits = u32::from(range.max_prefix_len() - range.prefix_len());
@@ -197,11 +199,11 @@ impl Pool {
         }
     }
 
-    /// At or after the cursor, else from the start.
+    /// The first free offset at or after the cursor. The search wraps around to the start.
     fn next_free(&self) -> Option<u64> {
         let from = |start: u64| match self.run_of(start) {
             None => Some(start),
-            // Runs are maximal: what follows one is free, or beyond the end.
+            // Runs are maximal, so the offset after a run is free, or beyond the end.
             Some((_, last)) => last.checked_add(1).filter(|next| *next <= self.last()),
         };
         from(self.cursor).or_else(|| from(0))

@@ -98,7 +98,7 @@ impl State {
     }
 
     fn next_v4(&mut self, settings: &ClusterSettings) -> Result<Subnet, Rejection> {
-        // Start behind the last subnet in its pool, go on with the other pools, and end with the first pool again.
+        // Start after the last subnet in its pool, continue with the other pools, and end with the first pool again.
         let start = self.last_subnet_v4.and_then(|last| settings.address_pools.iter().position(|p| p.contains(&last)));
         let (before, from) = settings.address_pools.split_at(start.unwrap_or(0));
         let after = self.last_subnet_v4.map_or(0, |last| u64::from(u32::from(last.broadcast())) + 1);
@@ -115,8 +115,8 @@ impl State {
         settled(IpNet::V4(net))
     }
 
-    /// The first subnet that is free on this host. Local networks of two hosts may have the same, because they never
-    /// meet.
+    /// The first subnet that is free on this host. Local networks of two hosts may have the same subnet, because they
+    /// never meet.
     fn next_local_v4(&self, node: NodeId) -> Result<Subnet, Rejection> {
         let places = LOCAL_POOLS.map(|(pool, length)| (pool.parse().expect("a constant that is a subnet"), length, 0));
         match self.first_free(&places, Some(node)) {
@@ -128,8 +128,9 @@ impl State {
         }
     }
 
-    /// Searches pools, each with a prefix length and from an address on. A subnet that hosts have routes into is the last
-    /// resort: containers could not reach what is there, but a wide route must not leave the cluster without subnets.
+    /// Searches pools, each given with a prefix length and a start address. A subnet that hosts have routes into is the
+    /// last resort, because containers could not reach what is there. It is still allowed, so that a wide route does
+    /// not leave the cluster without subnets.
     fn first_free(&self, places: &[(Ipv4Net, u8, u64)], on: Option<NodeId>) -> Option<Ipv4Net> {
         let (taken, routes) = (self.obstacles(on), self.routes(on));
         let routed = |net: IpNet| {

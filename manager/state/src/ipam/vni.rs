@@ -1,5 +1,5 @@
-//! VNIs: next-fit, so that a removed network's VNI is not reused at once. A host could mistake the new network for the
-//! old.
+//! Allocates VNIs next-fit, so that a removed network's VNI is not reused at once. Otherwise a host could mistake the
+//! new network for the old one.
 
 use shoal_common::Vni;
 

@@ -1,4 +1,5 @@
-//! Which rights each command needs. `apply` asks this, so a grant that was just taken away counts on every manager.
+//! Which rights each command needs. `apply` checks them, so a revoked grant takes effect on every manager at the same
+//! entry.
 
 use shoal_common::{
     NetworkId, ServiceId,
@@ -16,7 +17,8 @@ use crate::{
 type Checked = Result<(), Rejection>;
 
 impl Rights<'_> {
-    /// A command about something that does not exist passes, because it is refused anyway.
+    /// Checks the caller's rights for a command. A command about something that does not exist passes, because it is
+    /// refused anyway.
     pub fn permit(self, command: &Command) -> Checked {
         if self.has(Right::Admin, Object::All) {
             return Ok(());
@@ -27,7 +29,7 @@ impl Rights<'_> {
             Command::CreateFile { labels, .. } => Some(labels),
             _ => None,
         };
-        // By this label, a new object enters a stack.
+        // This label makes a new object a member of a stack.
         new.and_then(labelled_stack).map_or(Ok(()), |stack| self.may_change_stack(stack.as_str()))?;
         let admin = || self.need(Right::Admin, Object::All, &command.name());
         match command {
@@ -78,7 +80,7 @@ impl Rights<'_> {
                 self.may_join(attachment.network)
             }
 
-            // The invitation is the right.
+            // Having the invitation is all the authorisation that this needs.
             Command::ChangeUser { change: UserChange::Accept { .. } } | Command::Note { .. } => Ok(()),
 
             Command::ChangeUser { .. }
@@ -116,7 +118,7 @@ impl Rights<'_> {
 
     fn may_deploy(self, name: &str, spec: &StackSpec) -> Checked {
         self.may_change_stack(name)?;
-        // A new member may have any name, but not one from the names of other stacks.
+        // A new member may have any name, except one that belongs to another stack.
         for file in &spec.files {
             self.may_change_file(file.kind, &file.name)?;
         }
@@ -169,7 +171,7 @@ impl Rights<'_> {
                 self.need(Right::Deploy, object, &format_args!("the data of {slot}"))
             }
             DataChange::Lease { volumes, .. } => volumes.iter().try_for_each(|name| volume(name.as_str())),
-            // Only the caller that holds the volumes knows the token.
+            // Only the caller that has leased the volumes knows the token.
             DataChange::Release { .. } => Ok(()),
             DataChange::Move { instances, .. } => instances.keys().try_for_each(|name| volume(name.as_str())),
         }

@@ -8,7 +8,7 @@ use super::{Holder, Object, Rights};
 use crate::{reply::Rejection, state::State};
 
 impl State {
-    /// Follows a command that has succeeded, and may still refuse it.
+    /// Runs after a command has succeeded, and may still refuse it.
     pub(crate) fn pass_names(&mut self, before: &State) -> Result<(), Rejection> {
         if self.level < Level::HAS_USERS {
             return Ok(());
@@ -28,7 +28,7 @@ impl State {
         new.iter().try_for_each(|stack| self.takes_nothing_in_use(before, stack))
     }
 
-    /// The stacks that own the names that begin with theirs.
+    /// The stacks that own a prefix: `shop` owns the names that begin with `shop_`.
     pub(super) fn name_owners(&self) -> impl Iterator<Item = &Name> {
         self.stacks.keys().chain(&self.former_stacks)
     }
@@ -42,7 +42,7 @@ impl State {
         self.volumes.values().flat_map(|volumes| volumes.keys()).any(|name| name.as_str().starts_with(&beginning))
     }
 
-    /// A program that a user has started must not keep what the user loses.
+    /// Refuses a new stack if a user would lose names that the user's running programs still use.
     fn takes_nothing_in_use(&self, before: &State, stack: &Name) -> Result<(), Rejection> {
         let member = format!("{stack}_*");
         for user in self.users.values() {

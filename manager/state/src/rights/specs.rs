@@ -1,6 +1,6 @@
-//! The ways by which a container gets out of its stack. Each needs a grant of its own.
+//! The options with which a container can reach beyond its stack. Each needs its own grant.
 //!
-//! The options of a container are taken apart without `..`, so a new one does not compile before somebody has judged it.
+//! The options of a container are destructured without `..`, so a new one does not compile until it is classified here.
 
 use shoal_common::{
     NetworkId, WorkloadId,
@@ -16,8 +16,8 @@ use crate::reply::Rejection;
 
 type Checked = Result<(), Rejection>;
 
-/// Clients name anonymous volumes by at least so many random hexadecimal digits. Any other name may be that of somebody's
-/// volume.
+/// Clients name anonymous volumes with at least this many random hexadecimal digits. Any other name may belong to
+/// somebody's volume.
 const RANDOM_NAME_BYTES: usize = 20;
 
 impl Rights<'_> {
@@ -36,7 +36,7 @@ impl Rights<'_> {
         }
     }
 
-    /// `right` for the stack of a task, a sidecar or a standalone container.
+    /// Checks `right` for the stack of a task, a sidecar or a standalone container.
     pub fn need_for_workload(self, right: Right, id: WorkloadId) -> Checked {
         match (self.state.containers.get(&id), self.state.task_with(id)) {
             (Some(container), _) => self.need(right, Object::Named(container.spec.name.as_str()), &id),
@@ -67,7 +67,7 @@ impl Rights<'_> {
             Networking::None => Ok(()),
             Networking::Host => self.need(Right::Host, object, &"the host's network"),
             Networking::Own(attachments) => attachments.iter().try_for_each(|one| self.may_join(one.network)),
-            // That one has a network of its own, so this ends.
+            // The other container has its own network, so the recursion ends.
             Networking::Of(other) => self.may_enter(*other),
         }
     }
@@ -92,7 +92,7 @@ impl Rights<'_> {
         }
     }
 
-    /// `object`: the service or the container that has this spec.
+    /// Checks the rights for a container spec. `object` is the service or the container that has it.
     fn may_have(self, object: Object<'_>, spec: &ContainerSpec, is_task: bool) -> Checked {
         for (right, what) in privileges(spec) {
             self.need(right, object, &what)?;
@@ -126,7 +126,7 @@ impl Rights<'_> {
         }
     }
 
-    /// The name of a volume may go on with anything after its fixed beginning.
+    /// A template can produce any volume name that begins with its fixed prefix.
     fn may_fill_in(self, template: &str) -> Checked {
         let what = format!("volume {template:?}");
         let fixed = template.split("{{").next().unwrap_or_default();
@@ -136,16 +136,16 @@ impl Rights<'_> {
     }
 }
 
-/// What the container has of its host, apart from mounts.
+/// The container's access to its host, apart from mounts.
 fn privileges(spec: &ContainerSpec) -> impl Iterator<Item = (Right, &'static str)> {
     let ContainerSpec {
         privileges: Privileges { privileged, cap_add, cap_drop: _, read_only: _ },
         tuning,
-        // `may_have` judges these.
+        // `may_have` checks these.
         mounts: _,
         files: _,
         labels: _,
-        // These end at the container.
+        // These affect only the container itself.
         image: _,
         entrypoint: _,
         args: _,
@@ -167,7 +167,7 @@ fn privileges(spec: &ContainerSpec) -> impl Iterator<Item = (Right, &'static str
         apparmor,
         oom_score_adj,
         host: HostNamespaces { pid, ipc, network },
-        // A sysctl of the host's own namespaces is refused to everybody.
+        // A sysctl of the host's own namespaces is refused for everybody.
         sysctls: _,
         init: _,
         ulimits: _,

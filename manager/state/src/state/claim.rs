@@ -1,5 +1,6 @@
-//! Claims: which copy of a volume a slot has used. They outlive tasks, services, nodes and epochs, so that a slot that had
-//! data never starts on other data, or on none. Only a user ends one: by removing the copy or its lost host, or by abandoning it.
+//! Claims: which volume instance a slot has used. They outlive tasks, services, nodes and epochs, so that a slot that
+//! had data never starts on other data, or on none. Only a user ends a claim, by removing the volume or its lost host,
+//! or by abandoning the data.
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
@@ -17,9 +18,9 @@ use crate::rows::Row;
 pub struct Claim {
     pub id: u64,
     pub of: SlotName,
-    /// As the spec names the volume, which may be a template. The claim counts while the spec has this mount.
+    /// The volume as the spec names it, which may be a template. The claim applies while the spec has this mount.
     pub source: String,
-    /// `None`: abandoned. Until the slot has run again, it waits for no volume of this name.
+    /// `None` if the data was abandoned. Until the slot has run again, it then waits for no volume of this name.
     pub data: Option<Data>,
 }
 
@@ -27,10 +28,10 @@ pub struct Claim {
 #[serde(deny_unknown_fields)]
 pub struct Data {
     pub volume: VolumeName,
-    /// `None`: the one on `node`, which has not reported ids since the level was raised.
+    /// `None` means whichever instance is on `node`, which has not reported ids since the level was raised.
     #[serde(rename = "copy")]
     pub instance: Option<VolumeInstanceId>,
-    /// Where it was reported last. The node may be gone.
+    /// The node that reported the volume last. It may be gone.
     pub node: NodeId,
     pub host: String,
     #[serde(rename = "hold")]
@@ -46,7 +47,7 @@ pub struct MoveLease {
 }
 
 impl MoveLease {
-    /// Longer than an election, and than the clocks of managers usually differ.
+    /// How long a lease lasts. This is longer than an election, and than the usual skew between managers' clocks.
     pub(crate) const LIFE: Duration = Duration::from_secs(30);
 }
 
@@ -71,7 +72,7 @@ impl Row for Claim {
 }
 
 impl Claim {
-    /// Whether it binds the tasks of this spec.
+    /// Whether the claim applies to the tasks of this spec.
     pub fn counts_for(&self, spec: &ServiceSpec) -> bool {
         spec.mounts().any(|mount| mount.kept_source() == Some(&self.source))
     }
@@ -96,19 +97,19 @@ impl State {
         self.claims_of_slot(slot).filter(|claim| claim.counts_for(spec)).filter_map(|claim| claim.data.as_ref())
     }
 
-    /// Whether its service exists, and mounts the volume.
+    /// Whether the claim's service exists, and mounts the volume.
     pub fn is_used(&self, claim: &Claim) -> bool {
         self.services.named(claim.of.service.as_str()).is_some_and(|service| claim.counts_for(&service.spec))
     }
 
-    /// Whether its node still reports it.
+    /// Whether the data's node still reports it.
     pub fn is_present(&self, data: &Data) -> bool {
         self.volumes.get(&data.node).is_some_and(|volumes| volumes.contains_key(&data.volume))
             && self.instance_on(data.node, &data.volume) == data.instance
     }
 
-    /// The claims that end because a user has removed this copy from this node. The host may have been another node then. A
-    /// clone of a machine does not speak for the original.
+    /// The claims that end because a user has removed this volume instance from this node. The claim may name an
+    /// earlier node of the same host. A removal on a cloned machine does not end the claims on the original.
     pub(crate) fn ended_by_removal(&self, node: NodeId, instance: VolumeInstanceId) -> impl Iterator<Item = u64> {
         let ends = move |data: &Data| data.node == node || !self.is_present(data);
         self.claims
@@ -121,7 +122,7 @@ impl State {
         self.instances.get(&node)?.get(volume).copied()
     }
 
-    /// The copies that a task gets in this slot on this node. `None` if it must not start there.
+    /// The volume instances that a task gets in this slot on this node. `None` if it must not start there.
     pub(crate) fn instances_for(&self, slot: SlotName, spec: &ServiceSpec, node: NodeId) -> Option<VolumeInstances> {
         let mut instances = VolumeInstances::new();
         if spec.keeps_data() {

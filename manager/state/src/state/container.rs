@@ -13,7 +13,7 @@ use shoal_common::{
 pub struct Container {
     pub id: WorkloadId,
     pub node: NodeId,
-    /// Contains the networks that it is on now.
+    /// The spec, with the networks that the container is on now.
     pub spec: RunSpec,
     pub wanted: Wanted,
     /// How many times its user started it.
@@ -21,20 +21,20 @@ pub struct Container {
     /// The grace period of the last `stop`, if that had one.
     pub stop_grace: Option<std::time::Duration>,
     pub status: RunStatus,
-    /// One for each of its networks, in the same order, for as long as it is on them.
+    /// One endpoint for each of the container's networks, in the same order.
     pub endpoints: Vec<Endpoint>,
-    /// Held while the container is to run.
+    /// The published ports, which the container holds while it should run.
     pub ports: Vec<PublishedPort>,
     pub created: Timestamp,
 }
 
 impl Container {
-    /// Whether it runs, or is to run.
+    /// Whether the container runs, or should run.
     pub(crate) fn is_up(&self) -> bool {
         self.wanted == Wanted::Running || matches!(self.status.phase, Phase::Running | Phase::Restarting)
     }
 
-    /// Whether names lead to it.
+    /// Whether DNS names resolve to the container.
     pub fn is_serving(&self) -> bool {
         self.wanted == Wanted::Running && self.status.phase == Phase::Running && self.status.start == self.start
     }

@@ -11,7 +11,7 @@ use crate::command::StackSpec;
 #[serde(deny_unknown_fields)]
 pub struct Deploys {
     pub present: Arc<Deploy>,
-    /// The last other deploy that has not failed.
+    /// The most recent earlier deploy that did not fail.
     pub before: Option<Arc<Deploy>>,
 }
 
@@ -19,7 +19,7 @@ pub struct Deploys {
 #[serde(deny_unknown_fields)]
 pub struct Deploy {
     pub spec: StackSpec,
-    /// The members that the spec lacked, and that were not pruned. A rollback to this deploy leaves them too.
+    /// The members that the spec lacked, and that were not pruned. A rollback to this deploy keeps them too.
     pub left: Stack,
     pub since: Timestamp,
 }

@@ -27,7 +27,7 @@ pub(crate) struct Changes {
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct NetworkChanges {
     pub(crate) any: LogIndex,
-    /// Of something else than its endpoints.
+    /// The last change to anything but the network's endpoints.
     pub(crate) rest: LogIndex,
 }
 
@@ -53,7 +53,7 @@ impl PartialEq for Boundary {
 pub(crate) struct OnNetwork {
     pub(crate) endpoints: Endpoints,
     pub(crate) hosts: Table<NodeId, NetworkHost>,
-    /// How many of the hosts have each underlay MTU. So the smallest one is known without a look at every host.
+    /// How many hosts have each underlay MTU, so that the smallest one is known without visiting every host.
     pub(crate) underlays: Table<Mtu, u32>,
 }
 
@@ -75,11 +75,11 @@ pub(crate) struct Visible {
     pub(crate) encrypted: Index<NetworkId>,
     /// The hosts of the routing mesh.
     pub(crate) ingress_nodes: IngressNodes,
-    /// Their underlay MTUs, in order.
+    /// The underlay MTUs of the hosts in the routing mesh, in ascending order.
     pub(crate) mesh_underlays: Index<(Mtu, NodeId)>,
 }
 
-/// Empty in a state that was read from a snapshot, until the first use. All clones share it.
+/// A [`Visible`] that is computed at its first use after a snapshot was read. All clones share it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LazyVisible(pub(crate) Arc<OnceLock<Visible>>);
 

@@ -9,14 +9,14 @@ use std::{collections::BTreeMap, sync::Arc};
 #[serde(deny_unknown_fields)]
 pub struct File {
     pub labels: Labels,
-    /// Those that a service may still need, by number. There is always one.
+    /// The versions that a service may still need, by number. There is always at least one.
     pub versions: BTreeMap<u64, Arc<FileVersion>>,
     pub created: Timestamp,
     pub updated: Timestamp,
 }
 
 impl File {
-    /// Whether that is the newest version.
+    /// Whether the newest version has this content.
     pub(crate) fn has(&self, content: &Content, template: bool) -> bool {
         let newest = self.versions.values().next_back();
         newest.is_some_and(|newest| (&newest.content, newest.template) == (content, template))
@@ -32,7 +32,7 @@ impl File {
 #[serde(deny_unknown_fields)]
 pub struct FileVersion {
     pub content: Content,
-    /// The hosts fill in the values of each task.
+    /// Whether the content is a template, which hosts evaluate for each task.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub template: bool,
     pub created: Timestamp,

@@ -4,8 +4,8 @@
 //! the last entry that it has seen. Snapshots contain no events: a manager that started from one knows only those of
 //! later entries.
 //!
-//! Mostly nobody watches. So `apply` only keeps the changed rows, which other parts of the state share. Watchers derive
-//! the events from them.
+//! Usually nobody is watching. So `apply` only keeps the changed rows, which other parts of the state share. Watchers
+//! derive the events from them.
 
 mod event;
 
@@ -17,7 +17,7 @@ use super::{Container, Record, State, Task};
 use crate::{command::Entry, table::sides};
 pub use event::{Event, Subject, Workload};
 
-/// Changes that are kept. A task that is created and starts makes three.
+/// How many changes are kept. Creating and starting a task makes three.
 const CHANGES: usize = 16_384;
 
 /// What one entry of the log has changed.
@@ -25,7 +25,7 @@ const CHANGES: usize = 16_384;
 pub struct Happened {
     pub entry: LogIndex,
     pub at: Timestamp,
-    /// Who has asked for it.
+    /// The audit record of the user who requested the change.
     pub by: Option<Arc<Record>>,
     changes: Vec<Change>,
 }
@@ -37,7 +37,7 @@ type Row<T> = [Option<T>; 2];
 enum Change {
     Task(Row<Arc<Task>>),
     Container(Row<Arc<Container>>),
-    /// Other rows change too rarely for this to matter.
+    /// Other rows change so rarely that their events are computed at once.
     Other(Event),
 }
 
@@ -57,7 +57,7 @@ impl Happened {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct History {
-    /// All events after this entry are here. `None`: all after the present one.
+    /// All events after this entry are here. `None` stands for the state's current entry.
     begins: Option<LogIndex>,
     entries: imbl::Vector<Arc<Happened>>,
     changes: usize,

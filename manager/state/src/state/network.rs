@@ -15,9 +15,9 @@ use crate::{
 pub struct Network {
     pub id: NetworkId,
     pub spec: NetworkSpec,
-    /// Only an overlay has one.
+    /// Only an overlay has a VNI.
     pub vni: Option<Vni>,
-    /// Settled subnets, IPv4 first, with the addresses that are in use.
+    /// The subnets, IPv4 first, with the addresses that are in use.
     pub pools: Vec<Pool>,
     pub created: Timestamp,
 }
@@ -41,7 +41,7 @@ impl Network {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NetworkKey {
     Name(Arc<str>),
-    /// The host that it is local to. `None`: it belongs to the whole cluster.
+    /// The host that the network is local to. `None`: it belongs to the whole cluster.
     Host(Option<NodeId>),
     Vni(Vni),
     Subnet(IpNet),
@@ -75,7 +75,8 @@ impl Rows<Network> {
         of_cluster.or_else(|| self.local_to(on?).find(|network| network.name().as_str() == name))
     }
 
-    /// A network that has addresses of `net`, with its subnet. `on`: ignores the local networks of other hosts.
+    /// Finds a network that overlaps `net`, and returns it with its subnet. With `on`, the local networks of other
+    /// hosts are ignored.
     pub(crate) fn overlapping(&self, net: IpNet, on: Option<NodeId>) -> Option<(&Network, IpNet)> {
         let clash = |network| Some((network, Network::subnets(network).find(|own| overlap(net, own.net))?.net));
         if let Some(node) = on {

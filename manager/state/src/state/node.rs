@@ -21,13 +21,13 @@ pub struct Node {
     pub availability: Availability,
     pub liveness: Liveness,
     pub liveness_since: Timestamp,
-    /// It left the cluster, and stays down until it is removed.
+    /// Whether the node has left the cluster. It then stays down until it is removed.
     pub left: bool,
     pub description: NodeDescription,
     pub public_key_sha256: String,
     pub labels: Labels,
     pub joined: Timestamp,
-    /// `None`: it is not in the routing mesh.
+    /// The node's index in the routing mesh. `None`: it is not in the mesh.
     #[serde(rename = "seat", default, skip_serializing_if = "Option::is_none")]
     pub index: Option<NodeIndex>,
 }

@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use super::State;
 
-/// It exists from an update's decision to replace a task until the slot has its next task, or the update stops.
+/// A pull exists from an update's decision to replace a task until the slot has its next task, or the update stops.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Pull {
-    /// New for each attempt, so that a late report on an earlier one does not count.
+    /// Each attempt has a new id, so that a late report on an earlier one is ignored.
     pub id: WorkloadId,
     /// The task that is replaced.
     pub old: TaskId,
@@ -36,7 +36,7 @@ impl State {
         self.pulls.get(self.pulls_by_node.get(&(node, id))?).map(Arc::as_ref)
     }
 
-    /// All that are under way there.
+    /// All pulls that are under way on the node.
     pub(crate) fn pulls_of_node(&self, node: NodeId) -> impl Iterator<Item = &Pull> {
         let slots = self.pulls_by_node.range((node, WorkloadId(0))..=(node, WorkloadId(u64::MAX)));
         slots.filter_map(|(_, slot)| self.pulls.get(slot).map(Arc::as_ref))

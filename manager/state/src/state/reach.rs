@@ -18,7 +18,8 @@ use super::{Node, State};
 pub struct Floating {
     pub spec: FloatingSpec,
     pub created: Timestamp,
-    /// The host that is to hold it, and then the one that stands by. Which of them has it, their descriptions say.
+    /// The host that should hold the address, followed by the standby. Their descriptions say which of them really has
+    /// it.
     pub hosts: Vec<NodeId>,
 }
 
@@ -26,17 +27,17 @@ pub struct Floating {
 #[serde(deny_unknown_fields)]
 pub struct Policy {
     pub mode: PolicyMode,
-    /// When it last began to learn, and when it stopped.
+    /// When the network last began to learn, and when it stopped.
     pub learned_since: Option<Timestamp>,
     pub learned_until: Option<Timestamp>,
     #[serde(rename = "talks")]
     pub flows: BTreeSet<ObservedFlow>,
-    /// A limit of [`ObservedFlow`] was reached.
+    /// Whether flows were dropped because a limit of [`ObservedFlow`] was reached.
     pub is_incomplete: bool,
 }
 
 impl Policy {
-    /// Whether a report of this would change anything.
+    /// Whether a report of this flow would change anything.
     pub fn lacks(&self, flow: &ObservedFlow) -> bool {
         self.mode == PolicyMode::Learn
             && !self.flows.contains(flow)
@@ -55,7 +56,7 @@ impl State {
         self.policies.get(&network).map(|policy| policy.mode).unwrap_or_default()
     }
 
-    /// Of the hosts that are meant to, those that have last said that they have the address.
+    /// The holder and the standby, as far as they last reported that they have the address.
     pub fn holders(&self, address: IpAddr) -> impl Iterator<Item = &Node> {
         let hosts = self.floating.get(&address).into_iter().flat_map(|floating| &floating.hosts);
         hosts.filter_map(|id| self.nodes.get(id)).filter(move |node| node.description.floating.contains(&address))

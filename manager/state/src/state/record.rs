@@ -20,7 +20,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// Records in the state. A manager that misses more than these has a gap in its file.
+    /// How many records the state keeps. A manager that misses more than these has a gap in its file.
     pub const KEPT: usize = 2048;
     /// Longer texts are cut.
     pub const TEXT_CHARS: usize = 200;

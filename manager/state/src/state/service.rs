@@ -20,7 +20,7 @@ use crate::rows::{Row, Rows};
 pub struct Service {
     pub id: ServiceId,
     pub spec: ServiceSpec,
-    /// Rises with every change. `UpdateService` must name it.
+    /// The version, which rises with every change. `UpdateService` must name it.
     pub version: LogIndex,
     /// The entry that last changed the part of the spec from which tasks are created.
     pub spec_version: LogIndex,
@@ -29,24 +29,24 @@ pub struct Service {
     /// Earlier versions, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<Arc<Earlier>>,
-    /// Empty in endpoint mode `dnsrr`.
+    /// The service's virtual IP on each network. Empty in endpoint mode `dnsrr`.
     pub vips: BTreeMap<NetworkId, Vip>,
-    /// Ports on every host of the cluster.
+    /// The ports that every host of the cluster publishes.
     #[serde(default)]
     pub ingress: Vec<IngressPort>,
     pub created: Timestamp,
     pub updated: Timestamp,
-    /// `None` before the first update that replaced tasks, and before level 3.
+    /// The status of the last update. `None` before the first update that replaced tasks, and before level 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub update: Option<UpdateStatus>,
-    /// Services that have to come so far before tasks of this version start. Only the first start waits: it is empty from
-    /// then on.
+    /// The services that must reach a milestone before tasks of this version start. Only the first start waits;
+    /// afterwards this is empty.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub awaits: BTreeMap<ServiceId, Milestone>,
-    /// Its tasks are to be spread evenly again. Tasks with a higher id were created since the user asked for that.
+    /// Set while the tasks are being rebalanced. Tasks with a higher id were created after the user asked for that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebalances_after: Option<TaskId>,
-    /// Of a job with a schedule.
+    /// The last run, if the service is a job with a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_run: Option<Run>,
 }
@@ -84,16 +84,16 @@ pub struct Vip {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Run {
-    /// The schedule says when the next one is due after this.
+    /// When this run was due. The next run is the first time in the schedule after it.
     pub due: Timestamp,
     /// The version of its tasks.
     pub spec_version: LogIndex,
-    /// Each slot is complete or given up. A slot or a host that is added now waits for the next run.
+    /// Whether each slot is complete or given up. A slot or a host that is added after that waits for the next run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_over: bool,
 }
 
-/// How far the last update has come. Its progress is not recorded: the slots show it.
+/// The state of a service's last update. Its progress is not recorded, because the slots show it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct UpdateStatus {
@@ -102,7 +102,7 @@ pub struct UpdateStatus {
     pub since: Timestamp,
     /// Why it was paused or rolled back.
     pub message: String,
-    /// Tasks with a higher id were created since it started.
+    /// Tasks with a higher id were created after the update started.
     pub after: TaskId,
     /// The version to which an automatic rollback leads.
     pub back_to: Option<LogIndex>,
@@ -118,18 +118,20 @@ pub struct Earlier {
     /// See [`Service::spec_version`]. 0 if it was not recorded.
     #[serde(default)]
     pub spec_version: LogIndex,
-    /// A rollback goes to it only if a user names it. Not recorded before level 5.
+    /// Whether this version failed. A rollback then returns to it only if a user names it. This is not recorded before
+    /// level 5.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_failed: bool,
 }
 
 impl Earlier {
-    /// How many are kept.
+    /// How many earlier versions are kept.
     pub(crate) const KEPT: usize = 10;
 }
 
 impl Service {
-    /// Whether it is a job that has not run at this version. A change does not run it: its schedule or its user does.
+    /// Whether this is a scheduled job that has not run at this version. A change does not start it; only its schedule
+    /// or a user does.
     pub fn waits_for_its_time(&self) -> bool {
         self.is_scheduled() && self.last_run.is_none_or(|run| run.spec_version != self.spec_version)
     }

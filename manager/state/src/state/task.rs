@@ -17,14 +17,14 @@ use crate::specs::TaskSpec;
 pub struct Task {
     pub id: TaskId,
     pub service: ServiceId,
-    /// Kept here because a task can outlive its service.
+    /// The service's name is kept here because a task can outlive its service.
     pub service_name: Name,
     pub slot: Slot,
     pub node: Option<NodeId>,
-    /// From the service's spec at `spec_version`: an update creates new tasks and does not change old ones.
+    /// The service's spec at `spec_version`. An update creates new tasks, and does not change old ones.
     #[serde(skip)]
     pub spec: Arc<TaskSpec>,
-    /// The containers beside its own, in the order of the spec.
+    /// The ids of the task's sidecars, in the order of the spec.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sidecars: Vec<WorkloadId>,
     /// The networks of the service. If it has none: the default bridge of the task's host.
@@ -32,27 +32,28 @@ pub struct Task {
     pub spec_version: LogIndex,
     pub desired: DesiredState,
     pub status: TaskStatus,
-    /// Empty before it is assigned and after it has ended.
+    /// The task's addresses. Empty before it is assigned and after it has ended.
     pub endpoints: Vec<Endpoint>,
-    /// Ports of its host. It holds them for as long as it has endpoints.
+    /// The ports on the task's host. It holds them for as long as it has endpoints.
     #[serde(default)]
     pub ports: Vec<PublishedPort>,
-    /// Things of its host. It holds them until it has ended.
+    /// The generic resources of the task's host that it holds until it has ended.
     #[serde(default, skip_serializing_if = "Given::is_empty")]
     pub given: Given,
-    /// The value of its hostname, if that is a template.
+    /// The evaluated hostname, if the spec has a template there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
-    /// The data that its slot had when it got its node.
+    /// The volume instances that the slot had claimed when the task got its node.
     #[serde(rename = "copies", default, skip_serializing_if = "VolumeInstances::is_empty")]
     pub instances: VolumeInstances,
-    /// It has run, and its slot has claimed its volumes.
+    /// Whether the task has run, and its slot has claimed its volumes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_claimed: bool,
     /// See [`shoal_common::assignment::TaskAssignment::resumes`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resumes: bool,
-    /// If it has failed: how many tasks of its slot have in a row, itself included. Not counted before level 5.
+    /// If the task has failed: how many tasks of its slot have failed in a row, including this one. This is not counted
+    /// before level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failures: Option<u32>,
     pub created: Timestamp,
@@ -61,7 +62,7 @@ pub struct Task {
 }
 
 impl Task {
-    /// `web.1`, or `web.node-3` of a global service.
+    /// The task's name: `web.1`, or `web.node-3` in a global service.
     pub fn name(&self) -> String {
         format!("{}.{}", self.service_name, self.slot)
     }
@@ -80,7 +81,7 @@ impl Task {
         self.sidecars.iter().copied().zip(&self.spec.sidecars)
     }
 
-    /// Wanted, and not ended: it holds its slot.
+    /// Whether the task should run and has not ended, so that it occupies its slot.
     pub fn is_live(&self) -> bool {
         self.desired == DesiredState::Running && !self.status.state.is_terminal()
     }

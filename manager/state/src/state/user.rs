@@ -16,15 +16,15 @@ pub struct User {
     pub name: Name,
     pub grants: BTreeSet<Grant>,
     pub created: Timestamp,
-    /// The entry that last took a grant away. Connections that were admitted before it are closed.
+    /// The entry that last revoked a grant. Connections that were admitted before it are closed.
     pub narrowed: LogIndex,
 }
 
 impl User {
-    /// Users of a cluster.
+    /// How many users a cluster may have.
     pub const MAX: usize = 1000;
     pub const MAX_GRANTS: usize = 100;
-    /// Keys that have not expired.
+    /// How many unexpired keys a user may have.
     pub const MAX_KEYS: usize = 100;
 }
 

@@ -20,11 +20,11 @@ use crate::state::{Container, File, Network, Node, Service, Task};
 pub struct Event {
     pub subject: Subject,
     pub name: String,
-    /// The only host that it concerns.
+    /// The host, if the event concerns only one.
     pub host: Option<NodeId>,
     pub action: &'static str,
     pub attributes: Vec<(&'static str, String)>,
-    /// Of a container: what runs in it, as it was then.
+    /// For the event of a container: what ran in it at that time.
     pub workload: Option<Workload>,
 }
 
@@ -41,14 +41,14 @@ pub enum Subject {
     Network(NetworkId),
     Service(ServiceId),
     Task(TaskId),
-    /// Standalone, or that of a task, which has the same id.
+    /// A standalone container, or the container of a task, which has the task's id.
     Container(WorkloadId),
     Pod(WorkloadId),
     File(FileKind, FileName),
 }
 
 impl Subject {
-    /// node, network, service, task, container, pod, secret or config.
+    /// One of `node`, `network`, `service`, `task`, `container`, `pod`, `secret` and `config`.
     pub fn kind(&self) -> String {
         match self {
             Self::Node(_) => "node".to_owned(),
@@ -62,7 +62,7 @@ impl Subject {
     }
 }
 
-/// The id.
+/// Prints the id.
 impl Display for Subject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -75,7 +75,7 @@ impl Display for Subject {
     }
 }
 
-/// `create`, `update` or `remove`.
+/// What happened to a row: `create`, `update` or `remove`.
 fn fate<T>([old, new]: &Row<T>) -> &'static str {
     match (old, new) {
         (None, _) => "create",
@@ -124,7 +124,7 @@ pub(super) fn node(row: Row<&Node>) -> Option<Event> {
 }
 
 pub(super) fn network(row: Row<&Network>) -> Option<Event> {
-    // Every address that is taken changes the row.
+    // A network's row also changes with every address that is taken, which is not an event.
     let network = match row {
         [Some(old), Some(new)] if old.spec == new.spec => return None,
         row => last(&row)?,
@@ -158,7 +158,7 @@ pub(super) fn service(row: Row<&Service>) -> Option<Event> {
 
 /// `content` is never part of an event.
 pub(super) fn file((kind, name): &(FileKind, FileName), row: Row<&File>) -> Option<Event> {
-    // Versions that nothing uses are dropped.
+    // The row also changes when unused versions are dropped, which is not an event.
     if let [Some(old), Some(new)] = row
         && (&old.labels, old.newest()) == (&new.labels, new.newest())
     {
@@ -220,7 +220,7 @@ pub(super) fn container(row: &Row<Arc<Container>>, events: &mut Vec<Event>) {
     of.happened(row.each_ref().map(|container| container.as_deref().map(Run::of_container)), events);
 }
 
-/// The container whose events are noted.
+/// The container whose events are being derived.
 struct Of<'a> {
     subject: Subject,
     name: String,
@@ -250,14 +250,14 @@ impl Of<'_> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Run {
     is_up: bool,
-    /// Differs between two runs.
+    /// Identifies a run: it differs between any two runs of the container.
     number: (u64, u32),
     health: Option<Health>,
     exit_code: Option<i32>,
 }
 
 impl Run {
-    /// `None` while there is no host that could have a container.
+    /// Returns `None` while the task has no host that could have its container.
     fn of_task(task: &Task) -> Option<Self> {
         let state = task.status.state;
         task.node.map(|_| Self {
