@@ -6,7 +6,7 @@ use tokio::{io::DuplexStream, sync::mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 
-/// What one direction of a connection in this process holds.
+/// The buffer size for each direction of an in-process connection.
 const BUFFER_BYTES: usize = 64 << 10;
 
 pub(crate) fn server() -> Server {

@@ -65,7 +65,8 @@ pub(super) async fn resolve(remote: &str) -> Result<SocketAddr, Status> {
     found.into_iter().next().ok_or_else(none)
 }
 
-/// For errors: what the user typed, and the address if that differs. `fd00::b:2377` is an address without a port.
+/// Describes the remote for an error: what the user typed, and the parsed address if that differs. For example,
+/// `fd00::b:2377` is an address without a port.
 pub(super) fn understood(remote: &str, address: SocketAddr) -> String {
     if address.to_string() == remote { remote.to_owned() } else { format!("{remote} (taken as {address})") }
 }

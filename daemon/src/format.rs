@@ -1,5 +1,5 @@
-//! The version of a data directory. It covers the small files that have none of their own: `cluster.json`, the identity,
-//! and the records of containers, images and volumes.
+//! The format version of a data directory. It covers the small files that have no version of their own: `cluster.json`,
+//! the identity, and the records of containers, images and volumes.
 
 use anyhow::{Context as _, ensure};
 use shoal_rt::durable;

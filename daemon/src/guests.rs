@@ -1,5 +1,5 @@
-//! Containers of other runtimes: the service for the programs that the runtimes start, and what follows when a runtime
-//! deletes a container without a word.
+//! Containers of other runtimes: the service that their network plugins call, and the clean-up after a runtime deletes
+//! a container without notice.
 
 use shoal_agent::Guests;
 use shoal_common::{
@@ -25,14 +25,14 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::{local::whole, membership::Cluster, plugin::journal::Journal};
 
-/// How long managers may take to give a guest its place, and then the host to connect it. Kubernetes waits for minutes,
-/// and tries again.
+/// How long the managers may take to allocate a guest's addresses, and then the host to connect it. Kubernetes waits
+/// for minutes, and tries again.
 const ATTACH_LIMIT: Duration = Duration::from_secs(10);
-/// How long managers may take to release one, before the journal has to do.
+/// How long the managers may take to release a guest. After that, the release stays in the journal and is sent later.
 const DETACH_LIMIT: Duration = Duration::from_secs(2);
 /// How often to look for guests that are gone.
 const LOOK: Duration = Duration::from_secs(1);
-/// How long a guest must be gone. A runtime may replace the file of a namespace.
+/// How long a guest must be gone before it is released, because a runtime may replace the file of a namespace.
 const GONE_FOR: Duration = Duration::from_millis(500);
 /// How long a runtime may take to move a link into a container that it starts.
 const UNCLAIMED_FOR: Duration = Duration::from_secs(60);
@@ -45,7 +45,7 @@ pub(super) struct GuestService {
     cluster: Arc<Cluster>,
     managers: Managers,
     journal: Journal,
-    /// Held while the managers get what the journal has.
+    /// This lock is held while the releases in the journal are sent to the managers.
     telling: Arc<Mutex<()>>,
 }
 
@@ -66,7 +66,7 @@ impl GuestService {
         whole(async move { service.connect(spec).await }).await
     }
 
-    /// Succeeds if there is no such guest, and also if no manager can be told now.
+    /// Disconnects a container. Succeeds if there is no such guest, and also if no manager can be reached now.
     async fn remove(&self, container: &str, link: &str) -> Result<(), Status> {
         let key = key(container, link)?;
         // Without a cluster there are no guests.
@@ -125,7 +125,7 @@ impl GuestService {
         }
     }
 
-    /// Tells the managers what the journal has.
+    /// Sends the releases in the journal to the managers.
     async fn settle(&self) -> Result<(), Status> {
         let keys = self.journal.all();
         let keys = keys.map_err(|e| Status::unavailable(format!("cannot read which containers were released: {e}")))?;
@@ -136,8 +136,8 @@ impl GuestService {
         Ok(())
     }
 
-    /// Tells the managers about a released container if the journal has it. One at a time: a request that is still under
-    /// way when the container is connected again would release the new one.
+    /// Sends the release of a container to the managers, if the journal has it. Only one is sent at a time: a request
+    /// that is still under way when the container is connected again would release the new guest.
     async fn tell(&self, key: &GuestKey) -> Result<(), Status> {
         let _alone = self.telling.lock().await;
         if !self.journal.has(key) {
@@ -171,12 +171,12 @@ impl GuestService {
     }
 }
 
-/// Since when something is true of a guest, without a break.
+/// For each guest, since when a condition has held without interruption.
 #[derive(Debug, Default)]
 struct Lasting(BTreeMap<WorkloadId, Instant>);
 
 impl Lasting {
-    /// Returns those of which it has been true for this long.
+    /// Records the guests for which the condition holds now, and returns those for which it has held for `lasts`.
     fn see(&mut self, guests: &BTreeSet<WorkloadId>, now: Instant, lasts: Duration) -> BTreeSet<WorkloadId> {
         self.0.retain(|id, _| guests.contains(id));
         guests.iter().filter(|id| now - *self.0.entry(**id).or_insert(now) >= lasts).copied().collect()
@@ -223,7 +223,7 @@ impl guests_server::Guests for GuestService {
         let Some((netns, guest)) = found else { return Ok(Response::new(pb::CheckGuestReply::default())) };
         let differences = self.cluster.host().check_network(NetworkId(guest.network)).await;
         let mut differences = differences.map_err(Status::unavailable)?;
-        // Other containers of the network and other hosts may have troubles of their own.
+        // Ignore differences that concern other containers of the network, or other hosts.
         differences.retain(|command| command.split(' ').any(|word| word == netns || word == guest.host_link));
         Ok(Response::new(pb::CheckGuestReply { guest: Some(guest), differences }))
     }

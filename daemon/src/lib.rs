@@ -62,9 +62,9 @@ use membership::Cluster;
 /// How long running calls may continue once the daemon is asked to end.
 const STREAMS_END: Duration = Duration::from_millis(300);
 
-/// In the data directory: the file that a running daemon has locked.
+/// The file in the data directory that a running daemon keeps locked.
 const LOCK: &str = "lock";
-/// In the data directory: the files of the audit. They stay when the host is no manager any more.
+/// The subdirectory of the data directory with the audit log. It stays when the host is demoted.
 const AUDIT: &str = "audit";
 
 /// Runs until SIGTERM, SIGINT or a shutdown.
@@ -93,12 +93,14 @@ pub fn run(args: &Daemon, socket: &Path, build: &'static str) -> anyhow::Result<
     done
 }
 
-/// Checks a configuration file as the daemon does at its start. Returns what is valid, but does not fit this host.
+/// Checks a configuration file as the daemon does at its start. Returns warnings about settings that do not fit this
+/// host.
 pub fn check(file: &Path) -> anyhow::Result<Vec<String>> {
     Config::check(file).map(|config| config.misfits())
 }
 
-/// A manager that is short of CPU answers heartbeats first. Otherwise its hosts reconnect, which costs it more.
+/// Raises this thread's priority, so that a manager that is short of CPU answers heartbeats first. Otherwise its hosts
+/// reconnect, which costs even more.
 fn prefer_this_thread() {
     // On Linux, each thread has its own nice value (setpriority(2)). A lab without root may not lower it.
     if let Err(error) = rustix::process::setpriority_process(None, -10) {
@@ -123,7 +125,7 @@ fn raise_open_files() {
 
 /// Opens this host. No other daemon can use its data directory until the returned lock is dropped.
 async fn open(config: &Config) -> anyhow::Result<(Host, Flock<File>)> {
-    // The host's identity is in it: a power cut must not take the directory away.
+    // The directory holds the host's identity, so it must survive a power cut.
     durable::create_dir(&config.data_dir)?;
     fs::create_dir_all(&config.run_dir)
         .with_context(|| format!("cannot create the directory {}", config.run_dir.display()))?;
@@ -163,7 +165,7 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
     let tasks = Tasks::new(Fatal::default());
     let (to_users, users) = tokio::sync::mpsc::channel(1);
     let cluster = Arc::new(Cluster::new(config.clone(), host, tasks.fatal().clone(), threads.clone(), to_users));
-    // Before the agent, whose first pulls may need room.
+    // Image garbage collection starts before the agent, whose first pulls may need free space.
     let (shutdown, collecting) = (tasks.shutdown(), cluster.disk().clone().run());
     tasks.forever("collector of images", async move { shutdown.run_until_cancelled(collecting).await.unwrap_or(()) });
     let role = cluster.resume().await?;
@@ -265,7 +267,7 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
     cluster.host().finish().await;
     tasks.ask_to_end();
     cluster.end().await;
-    // Cut streams that are still open.
+    // Close the streams that are still open.
     tasks.end(STREAMS_END).await;
     remove_socket(&config.socket);
     if let Some(socket) = &config.docker_api {

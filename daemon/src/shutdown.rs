@@ -44,6 +44,6 @@ fn is_locked(path: &Path) -> bool {
 /// The process that listens at a socket.
 async fn listener(socket: &Path) -> Option<Pid> {
     let pid = UnixStream::connect(socket).await.ok()?.peer_cred().ok()?.pid()?;
-    // The kernel says 0 for a process outside of our pid namespace. A signal to 0 would go to our own group.
+    // The kernel reports 0 for a process outside our pid namespace. A signal to 0 would go to our own group.
     (pid > 0).then(|| Pid::from_raw(pid))
 }

@@ -17,10 +17,11 @@ pub(crate) fn let_through(group: Option<&Group>, run_dir: &Path) {
     share(group, run_dir, 0o710);
 }
 
-/// After a failure only root has access, and the daemon runs on: a missing group must not take a host down.
+/// Gives the group access to a path. If that fails, only root has access, and the daemon runs on: a missing group must
+/// not take a host down.
 fn share(group: Option<&Group>, path: &Path, mode: u32) {
     let Some(group) = group else { return };
-    // In this order, the group that the file had before never gets access.
+    // The owner changes before the mode, so that the file's previous group never gets access.
     let owned = group.id().and_then(|id| chown(path, None, Some(id.as_raw())));
     if let Err(error) = owned.and_then(|()| fs::set_permissions(path, Permissions::from_mode(mode))) {
         tracing::warn!(%error, %group, path = %path.display(), "socket-group: only root has access");

@@ -1,19 +1,19 @@
-//! Signs of life for systemd (`WatchdogSec=` in the unit). If they stop, systemd replaces the daemon, while the
-//! containers run on.
+//! Keep-alive pings for systemd's watchdog (`WatchdogSec=` in the unit). If they stop, systemd restarts the daemon,
+//! while the containers run on.
 
 use shoal_rt::apart::{self, Threads};
 use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// How long systemd waits for a sign of life. `None` if it does not wait for any.
+/// How long systemd waits for a ping. `None` if the watchdog is off.
 pub(super) fn patience() -> Option<Duration> {
     let mut micros = 0;
     sd_notify::watchdog_enabled(false, &mut micros).then(|| Duration::from_micros(micros))
 }
 
-/// Sends signs of life as long as all runtimes make progress: this task runs on a thread of the daemon's runtime, and
-/// before each sign, another one runs on each of the others.
+/// Sends pings as long as all async runtimes make progress. This task runs on the daemon's main runtime, and before
+/// each ping it runs a task on each of the others.
 pub(super) async fn run(patience: Duration, threads: Threads, end: CancellationToken) {
     while !end.is_cancelled() {
         apart::on(&threads.raft, async {}).await;

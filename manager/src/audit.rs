@@ -19,9 +19,9 @@ use tonic::Status;
 
 use crate::{Manager, refused};
 
-/// A larger file becomes the earlier one, and replaces that. It holds about 80,000 records.
+/// The size at which the file is rotated, which replaces the earlier file. It holds about 80,000 records.
 const FILE_BYTES: u64 = 16 << 20;
-/// More than the longest record.
+/// How much of the file's end is read to find the last record. This is more than the longest record.
 const TAIL_BYTES: u64 = 64 << 10;
 const PAUSE: Duration = Duration::from_millis(100);
 const RETRY: Duration = Duration::from_secs(10);
@@ -65,11 +65,11 @@ impl Files {
                 take(record);
             }
         };
-        // In this order, a file that becomes the earlier one meanwhile is opened twice, and not missed.
+        // In this order, a file that is rotated meanwhile is opened twice rather than missed.
         let (present, earlier) = (open(&self.present)?, open(&self.earlier)?);
         for file in earlier.into_iter().chain(present) {
             for line in BufReader::new(file).split(b'\n') {
-                // A crash may have cut a line.
+                // A crash may have truncated a line, which is skipped.
                 serde_json::from_slice(&line?).into_iter().for_each(&mut once);
             }
         }
@@ -128,7 +128,7 @@ pub async fn run(manager: Manager, dir: PathBuf) {
             }
             copied = newest;
         } else {
-            // A state that is held keeps its old rows in memory.
+            // Holding on to a state would keep its old rows in memory.
             drop(state);
         }
         if states.changed().await.is_err() {

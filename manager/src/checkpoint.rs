@@ -7,10 +7,10 @@ use std::{sync::Arc, time::Duration};
 
 use crate::Manager;
 
-/// The pause between two looks at the state.
+/// The pause between two checks of the state.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Returns only if most managers have another state than this one. The text says so, and what to do.
+/// Returns only if this manager's state differs from that of the majority. The result says so, and what to do.
 pub async fn run(manager: Manager) -> String {
     let mut states = Paced::new(manager.consensus.state(), PAUSE);
     let mut own: Option<Checkpoint> = None;
@@ -47,7 +47,7 @@ pub async fn run(manager: Manager) -> String {
             reported = verdict;
         }
         if states.changed().await.is_err() {
-            // The member has ended.
+            // The Raft member has stopped.
             std::future::pending::<()>().await;
         }
     }
@@ -65,7 +65,7 @@ async fn take(manager: &Manager, index: LogIndex, then: Arc<State>) -> Option<Ch
     };
     let checkpoint = Checkpoint { index, digest };
     let command = Command::Checkpoint { node: manager.node, checkpoint: checkpoint.clone() };
-    // Nothing is logged of a state at the first level, which may differ between managers in the wording of rejections.
+    // No digest is logged at the first level, where the wording of rejections may differ between managers.
     if command.level() <= level {
         let proposal = Proposal { by: None, at: clock::now(), request: None, command };
         match manager.consensus.propose(proposal).await {

@@ -20,7 +20,8 @@ pub(crate) struct Others {
 }
 
 impl Others {
-    /// Raft's threads answer these calls, so they do not wait behind those of thousands of hosts.
+    /// Connections for calls that Raft's threads answer, so that they do not wait behind the calls of thousands of
+    /// hosts.
     pub(crate) fn urgent() -> Self {
         Self { is_urgent: true, ..Self::default() }
     }

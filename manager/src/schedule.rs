@@ -1,5 +1,5 @@
-//! When jobs with a schedule run. Schedules are cron expressions in UTC, so that all managers and all times of the year
-//! agree.
+//! When jobs with a schedule run. Schedules are cron expressions in UTC, so that neither time zones nor daylight saving
+//! time matter.
 
 use chrono::{DateTime, Utc};
 use croner::{
@@ -15,7 +15,7 @@ const CLOCKS_DIFFER: Duration = Duration::from_secs(60);
 /// How long after its time the leader notices that a run is due.
 const DETECTION_TIMEOUT_MS: u64 = 3_000;
 
-/// Refuses a schedule that no cron would understand, or that never comes.
+/// Refuses a schedule that is not a valid cron expression, or that is never due.
 pub(crate) fn check(spec: &ServiceSpec) -> Result<(), Invalid> {
     let Some(schedule) = spec.job.as_ref().and_then(|job| job.schedule.as_ref()) else { return Ok(()) };
     let refused = |why: String| {
@@ -28,7 +28,7 @@ pub(crate) fn check(spec: &ServiceSpec) -> Result<(), Invalid> {
 /// When the job is due, or was due and has not run since. `None` if it has no schedule.
 pub(crate) fn due(service: &Service, now: Timestamp) -> Option<Timestamp> {
     let schedule = of(&service.spec)?;
-    // Times that passed before it had this schedule are not owed.
+    // Times that passed before the job had this schedule are not made up for.
     let changed =
         service.earlier.iter().find(|earlier| of(&earlier.spec) != Some(schedule)).map(|earlier| earlier.until);
     let last = service.last_run.map_or(service.created, |run| run.due);
@@ -39,7 +39,8 @@ fn of(spec: &ServiceSpec) -> Option<&String> {
     spec.job.as_ref()?.schedule.as_ref()
 }
 
-/// The latest of these times. Those in the future are from a clock that was wrong, and would stop the job until then.
+/// The latest of these times. Times in the future are ignored: they come from a wrong clock, and would stop the job
+/// until then.
 fn counted_from(times: impl Iterator<Item = Timestamp>, now: Timestamp) -> Timestamp {
     let just_now = Timestamp(now.0.saturating_sub(DETECTION_TIMEOUT_MS));
     times.map(|time| if time <= now + CLOCKS_DIFFER { time } else { just_now }).max().unwrap_or(just_now)

@@ -1,5 +1,5 @@
-//! The daemon's configuration file. The parser of a flag also parses the setting of the same name, so both accept the
-//! same, and refuse the rest with the same words.
+//! The daemon's configuration file. Each setting is parsed by the flag of the same name, so both accept the same values
+//! and give the same errors.
 
 use anyhow::{Context as _, anyhow};
 use clap::{Args as _, Command, FromArgMatches as _};
@@ -9,7 +9,7 @@ use toml::{Spanned, Value};
 
 use super::flags::Settings;
 
-/// The one setting that is no flag of `shoal daemon`, but of every command.
+/// The one setting whose flag belongs to every command, and not only to `shoal daemon`.
 const SOCKET: &str = "socket";
 
 fn parser() -> Command {

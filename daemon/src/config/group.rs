@@ -3,7 +3,8 @@
 use nix::unistd::{self, Gid};
 use std::{fmt, io, str::FromStr};
 
-/// A name is looked up when it is used, because the file may be checked before the group exists.
+/// A group by name or by id. A name is looked up when it is used, because the file may be checked before the group
+/// exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Group {
     Id(Gid),

@@ -47,9 +47,9 @@ pub(crate) struct Config {
     pub(crate) docker_api: Option<PathBuf>,
     pub(crate) docker_api_write: bool,
     pub(crate) generic: Offer,
-    /// Prints the key that opens this manager's log.
+    /// The command that prints the key to this manager's log.
     pub(crate) unlock_command: Option<String>,
-    /// `None` with `--bridge none`.
+    /// The settings of the default bridge. `None` with `--bridge none`.
     pub(crate) default_bridge: Option<DefaultBridge>,
 }
 
@@ -64,7 +64,8 @@ impl Daemon {
 }
 
 impl Config {
-    /// `socket` is the global flag. It overrides the file only if it is not the default.
+    /// Combines the flags with the file. `socket` is the global flag, which overrides the file only if it is not the
+    /// default.
     pub(crate) fn read(args: &Daemon, socket: &Path) -> anyhow::Result<Self> {
         let path = args.config.as_deref().unwrap_or(Path::new(DEFAULT_CONFIG));
         let file = match fs::read(path).and_then(shoal_common::encoding::text) {
@@ -137,11 +138,12 @@ impl Config {
         Ok(config)
     }
 
-    /// What is valid, but does not fit this host. Addresses may still come, so the daemon does not refuse them.
+    /// Warnings about settings that are valid, but do not fit this host. The daemon does not refuse them, because the
+    /// addresses may still appear.
     pub(crate) fn misfits(&self) -> Vec<String> {
         let addresses = [
             ("listen-addr", Some(self.listen_addr.ip())),
-            // With both, a router may translate the one to the other.
+            // If both are set, a router may translate the advertised address to the listening one.
             ("advertise-addr", self.advertise_addr.filter(|_| self.listens_only_at().is_none())),
             ("dns-listen", self.dns_listen.map(|at| at.ip())),
             ("mesos-listen", self.mesos_listen.map(|at| at.ip())),
@@ -185,7 +187,7 @@ impl Config {
         }
     }
 
-    /// A demotion removes it with the directory.
+    /// The file that records the retirement. A demotion removes it together with its directory.
     fn retirement(&self) -> PathBuf {
         self.raft_dir().join("diverged")
     }
@@ -309,8 +311,8 @@ mod tests {
         }
     }
 
-    /// Uncommented, the file that the package installs sets everything. A new setting does not compile here before it
-    /// is in the list, and then it must be in the file.
+    /// The file that the package installs must list every setting as a comment. A new setting does not compile here
+    /// until it is in the list below.
     #[test]
     fn the_packages_file_explains_every_setting() {
         let text = include_str!("../../../deploy/package/daemon.toml");

@@ -33,7 +33,7 @@ use tokio_util::net::Listener;
 
 const CONNECTIONS: u16 = 256;
 const BODY_MAX_BYTES: usize = 1 << 20;
-/// The ends of the paths of Docker's API whose requests carry an archive.
+/// The path suffixes of those requests of Docker's API that carry an archive.
 const UPLOADS: [&str; 4] = ["/archive", "/build", "/images/create", "/images/load"];
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -48,12 +48,12 @@ pub(crate) fn json_text(status: StatusCode, text: String) -> Response {
     (status, [(CONTENT_TYPE, "application/json")], text).into_response()
 }
 
-/// Sends each piece as soon as it is there.
+/// A response that sends each piece as soon as it is available.
 pub(crate) fn streamed(content_type: &'static str, pieces: impl Stream<Item = Bytes> + Send + 'static) -> Response {
     ([(CONTENT_TYPE, content_type)], Body::from_stream(pieces.map(Ok::<_, Infallible>))).into_response()
 }
 
-/// Opens a listener. Tries until that succeeds.
+/// Opens a listener, and retries until that succeeds.
 pub(crate) async fn listen<L>(what: &'static str, open: impl Fn() -> io::Result<L>) -> L {
     loop {
         match open() {
@@ -89,7 +89,7 @@ pub(crate) fn unix(socket: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Never ends. Unlike `axum::serve`, it limits its connections, and gives up clients that send no request.
+/// Serves for ever. Unlike `axum::serve`, it limits its connections, and drops clients that send no request.
 pub(crate) async fn serve<L>(what: &'static str, listener: L, router: Router)
 where
     L: Listener<Io: AsyncRead + AsyncWrite + Send + Unpin + 'static, Addr: fmt::Debug>,
@@ -99,7 +99,8 @@ where
 
 /// Serves until `replaced`, and then finishes the requests that have begun.
 ///
-/// A connection has one request. One that was kept could be closed just as its client sends the next request.
+/// Each connection carries one request, because a keep-alive connection could be closed just as its client sends the
+/// next one.
 pub(crate) async fn serve_until(
     what: &'static str,
     listener: UnixListener,
@@ -143,8 +144,9 @@ where
     }
 }
 
-/// A connection is closed after an answer that has left the body unread. A client that still writes then misses the answer.
-/// Only an archive may be longer than the limit. Its handler reads the rest while it arrives.
+/// Reads the whole body before the handler runs. A connection is closed after an answer that leaves the body unread,
+/// and a client that is still writing would then miss the answer. Only an archive may be longer than the limit; its
+/// handler reads the rest as it arrives.
 async fn with_whole_body(request: Request, next: Next) -> Response {
     let refused = || {
         (StatusCode::PAYLOAD_TOO_LARGE, format!("expected a whole body of at most {BODY_MAX_BYTES} bytes"))

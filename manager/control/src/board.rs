@@ -14,12 +14,12 @@ use shoal_common::{
 };
 use shoal_state::{Node, State, Table, Task};
 
-/// What tasks use of one node. Sums wrap, so that removing a task always undoes adding it.
+/// The resources that tasks use on one node. Sums wrap, so that removing a task always undoes adding it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Load {
-    /// Tasks that hold a slot. Spreading counts them.
+    /// How many tasks occupy a slot. Spreading counts these.
     pub(crate) live: u32,
-    /// Reserved by all tasks that have not ended. A task that is being stopped still uses its share.
+    /// The reservations of all tasks that have not ended. A task that is being stopped still uses its share.
     pub(crate) reserved: Amount,
 }
 
@@ -78,9 +78,9 @@ impl Loads {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TaskView<'a> {
     pub(crate) task: &'a Task,
-    /// `None` while it is pending, and when its node was removed from the cluster.
+    /// `None` while the task is pending, and after its node was removed from the cluster.
     pub(crate) node: Option<&'a Node>,
-    /// The task had not ended when its node went down. The present batch orphans it.
+    /// Whether the task had not ended when its node went down. The current batch orphans it.
     pub(crate) lost: bool,
 }
 
@@ -91,7 +91,7 @@ impl<'a> TaskView<'a> {
         Self { task, node, lost: gone && !task.status.state.is_terminal() }
     }
 
-    /// Whether it holds its slot.
+    /// Whether the task occupies its slot.
     pub(crate) fn is_live(&self) -> bool {
         !self.lost && self.task.is_live()
     }
@@ -104,7 +104,7 @@ impl<'a> TaskView<'a> {
         self.task.status.state == TaskState::Running
     }
 
-    /// It ended although it was meant to run.
+    /// Whether the task ended although it was meant to run.
     pub(crate) fn ended_by_itself(&self) -> bool {
         self.task.desired == DesiredState::Running && self.task.status.state.is_terminal()
     }
@@ -117,7 +117,7 @@ pub(crate) struct Board<'a> {
     loads: Loads,
     /// Ports of nodes that the present decision gives to new tasks.
     ports: BTreeMap<NodeId, Vec<PublishedPort>>,
-    /// The same for generic resources.
+    /// The generic resources that the current decision gives to new tasks.
     given: BTreeMap<NodeId, Vec<Given>>,
     /// See [`Board::suppose_ended`].
     ended: BTreeSet<TaskId>,
@@ -141,7 +141,7 @@ impl<'a> Board<'a> {
         self.loads.of(node).live
     }
 
-    /// What the tasks on the node have not reserved.
+    /// The node's free capacity: what its tasks have not reserved.
     pub(crate) fn left(&self, node: &Node) -> Amount {
         let (capacity, reserved) = (node.description.capacity, self.loads.of(node.id).reserved);
         Amount {
@@ -158,7 +158,7 @@ impl<'a> Board<'a> {
         tasks.chain(containers).chain(given).any(|other| other.clashes(port))
     }
 
-    /// What one more task on the node would get.
+    /// The generic resources that one more task on the node would get.
     pub(crate) fn choose<'n>(&self, node: &Node, need: &'n Need) -> Result<Given, &'n str> {
         let given: Vec<&Given> = self.given.get(&node.id).into_iter().flatten().collect();
         self.state.choose(node, need, &given)
@@ -193,7 +193,7 @@ impl<'a> Board<'a> {
         self.ended.insert(task.id);
     }
 
-    /// Whether any node has got less room since the last call.
+    /// Whether any node's free capacity has shrunk since the last call.
     pub(crate) fn take_capacity_changed(&mut self) -> bool {
         std::mem::take(&mut self.capacity_changed)
     }

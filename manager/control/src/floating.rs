@@ -1,7 +1,7 @@
-//! Which hosts look after each floating address.
+//! Chooses the holder and the standby of each floating address.
 //!
-//! The log names two, and they settle between them which one has it: a host takes an address only while no machine answers
-//! for it. So a failover needs no manager, and a host that only lacks its daemon keeps the address.
+//! The log names two hosts, and they elect the holder between them: a host takes an address only while no machine
+//! answers for it. So a failover needs no manager, and a host whose daemon is down keeps the address.
 
 use shoal_common::{
     NodeId,
@@ -21,7 +21,7 @@ pub fn decide(state: &State) -> Option<Command> {
     })
 }
 
-/// The hosts that could have it, whether they are up or not.
+/// The hosts that could hold the address, whether they are up or not.
 pub fn suitable<'s>(
     state: &'s State,
     address: IpAddr,
@@ -37,7 +37,8 @@ pub fn suitable<'s>(
 }
 
 fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
-    // Whether one of a host's tasks serves. A move ends connections, so a holder whose task only starts keeps the address.
+    // For each host with a task of the service: whether one of its tasks serves. A move ends connections, so a holder
+    // keeps the address even while its task is only starting.
     let mut tasks: BTreeMap<NodeId, bool> = BTreeMap::new();
     let service = floating.spec.service.as_ref().and_then(|name| state.find_service(name.as_str()));
     for task in service.into_iter().flat_map(|service| state.tasks_of_service(service.id)) {
@@ -55,13 +56,14 @@ fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
     let has_task = |node: &Node| tasks.get(&node.id).is_some_and(|serves| *serves || position(node).is_some());
 
     let all = suitable(state, address, floating);
-    // If a host were named again before it has let go, it might miss that it was not named, and keep the address.
+    // A host must release the address before it is chosen again. Otherwise it might never notice that it was dropped,
+    // and keep the address.
     let is_free = |node: &Node| node.is_schedulable() && !node.description.floating.contains(&address);
     let mut all: Vec<&Node> = all.filter(|node| is_free(node) || has_it(node)).collect();
-    // If two say that they have it, one may be lost and not count as down yet. Otherwise they settle it themselves.
+    // If two hosts report the address, one may be lost and not count as down yet. Otherwise they settle it themselves.
     let is_better = |node: &&Node| is_free(node) && tasks.get(&node.id) == Some(&true);
     let has_better = all.iter().any(is_better);
-    // A holder gives the address up only when it is not named any more.
+    // A holder gives the address up only when the log no longer names it.
     all.retain(|node| !(has_it(node) && is_up(node) && has_better && !has_task(node)));
     if all.iter().any(|node| has_it(node) && is_up(node)) {
         all.retain(|node| is_up(node));

@@ -1,11 +1,11 @@
-//! One slot, with all recorded tasks that are or were in it.
+//! The history of one slot: all of its tasks that are on record.
 
 use shoal_common::task::{Slot, TaskState};
 use shoal_state::Service;
 
 use crate::board::TaskView;
 
-/// Never empty. In the order of task ids, so the oldest comes first.
+/// The tasks of one slot, in the order of their ids, so the oldest comes first. It is never empty.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SlotHistory<'s, 'a> {
     tasks: &'s [TaskView<'a>],
@@ -29,7 +29,7 @@ impl<'s, 'a> SlotHistory<'s, 'a> {
         *self.tasks.last().expect("a place has a task")
     }
 
-    /// The newest tasks in a row that ended by themselves, at the present version, before their first process ran.
+    /// The newest consecutive tasks of the current version that failed before their first process ran.
     pub(crate) fn unstarted(&self, service: &Service) -> impl Iterator<Item = TaskView<'a>> + use<'s, 'a> {
         let version = service.spec_version;
         let unstarted = move |view: &&TaskView<'a>| {

@@ -1,14 +1,14 @@
-//! When the hosts change the keys of their tunnels.
+//! Decides when the hosts rotate the keys of their tunnels.
 
 use shoal_common::{Level, Timestamp, node::Liveness, tunnel::Turn};
 use shoal_state::{Command, State};
 use std::time::Duration;
 
-/// Each host sees within 10 s that others answer through its new links, and then sends through them. This long after
-/// the last host had its new keys, nobody needs the old ones.
+/// How long after the last host has its new keys the old ones may be dropped. Each host sees within 10 s that others
+/// answer through its new links, and then sends through them.
 pub const SETTLED: Duration = Duration::from_secs(20);
 
-/// Follows the turn of the keys. Remembers since when all hosts have the keys of this turn, by this leader's clock.
+/// Tracks the key rotation. It remembers since when all hosts have the current keys, by this leader's clock.
 #[derive(Debug, Default)]
 pub struct Keys {
     complete: Option<Timestamp>,

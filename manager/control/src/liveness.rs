@@ -12,35 +12,36 @@ use shoal_state::{Node, State, rows::Rows};
 /// A node that is silent for this long is down. Agents send five heartbeats within it. Both times grow with the cluster:
 /// see [`slowness`].
 pub const TIMEOUT: Duration = Duration::from_secs(5);
-/// Managers of a small cluster get a heartbeat of each node in this period.
+/// In a small cluster, each node sends one heartbeat in this period.
 pub const PERIOD: Duration = Duration::from_secs(1);
-/// The managers get no more heartbeats than this in a [`PERIOD`]. More of them would be most of what idle managers do,
-/// and would make the sessions of a busy cluster end.
+/// The most heartbeats that the managers get in a [`PERIOD`]. More would dominate the work of idle managers, and would
+/// end the sessions of a busy cluster.
 const HEARTBEATS: usize = 2_000;
 
-/// How long a node that no leader has heard yet has for its first heartbeat. It has just joined, or its cluster goes on
-/// with one manager after the others were lost. Then it tries those first, each for up to 3 s.
+/// How long a node that no leader has heard from yet has for its first heartbeat. Either it has just joined, or its
+/// cluster continues with one manager after losing the others. In that case it tries the lost ones first, each for up
+/// to 3 s.
 pub const FIRST_CONTACT: Duration = Duration::from_secs(30);
 
 /// If no more nodes than this fall silent at once, they count as down, however small the cluster is.
 const FEW: usize = 5;
-/// If more do, and they are more than one in this many of the ready nodes, an overloaded leader or network is the
-/// likelier cause. They get a second timeout, once.
+/// If more than [`FEW`] fall silent, and they are more than one in this many ready nodes, an overloaded leader or
+/// network is the likelier cause. They get a second timeout, once.
 const SHARE: usize = 5;
 
-/// A leader that does not hear its own host is overloaded, and calls no node down: to replace tasks would add to the load.
-/// After this long, a fault of that host's agent is the likelier cause.
+/// A leader that does not hear its own host is overloaded, and marks no node as down, because replacing tasks would add
+/// to the load. After this long, a fault of that host's agent is the likelier cause.
 pub const DEAF: Duration = Duration::from_secs(60);
 
-/// The factor for [`PERIOD`] and [`TIMEOUT`] in a cluster with so many nodes.
+/// The factor by which [`PERIOD`] and [`TIMEOUT`] grow in a cluster with this many nodes.
 pub fn slowness(nodes: usize) -> u32 {
     u32::try_from(nodes.div_ceil(HEARTBEATS)).unwrap_or(u32::MAX).max(1)
 }
 
 /// Times are milliseconds of one steady clock with any origin. Do not use the wall clock, which can jump.
 ///
-/// Every node gets a whole timeout from the moment when this leader first knows of it, so that a new leader calls no
-/// node down before it could hear from it. The same happens after a pause (a stopped process, a starved machine): a
+/// Every node gets a whole timeout from the moment when this leader first knows of it, so that a new leader marks no
+/// node as down before it could hear from it. The same happens after a pause (a stopped process, a starved machine): a
 /// leader that did not listen for a whole timeout cannot know that others were silent. If a large part of the cluster
 /// falls silent at once, it gets a second timeout.
 ///
@@ -54,7 +55,7 @@ pub struct Liveness {
     open: BTreeSet<NodeId>,
     /// The nodes in the last state.
     nodes: Rows<Node>,
-    /// That of a small cluster.
+    /// The timeout in a small cluster.
     least: Duration,
     timeout: Duration,
     /// The time of the last call.
@@ -68,12 +69,12 @@ struct Contact {
     /// The last heartbeat, or the beginning of the node's first timeout.
     at: Timestamp,
     heard: bool,
-    /// It fell silent together with too many others, and has got its second timeout.
+    /// Whether the node fell silent together with too many others, and has got its second timeout.
     doubted: bool,
 }
 
 impl Liveness {
-    /// Leadership began at `now`. `timeout`: that of a small cluster.
+    /// Starts tracking for a leadership that began at `now`. `timeout` applies to a small cluster.
     pub fn new(now: Timestamp, timeout: Duration) -> Self {
         Self {
             contacts: BTreeMap::new(),
@@ -87,7 +88,7 @@ impl Liveness {
         }
     }
 
-    /// For the leader on this node. See [`DEAF`].
+    /// Sets the leader's own node. See [`DEAF`].
     #[must_use]
     pub fn on(self, node: NodeId) -> Self {
         Self { own: Some((node, self.attentive_at)), ..self }
@@ -126,7 +127,7 @@ impl Liveness {
                 (false, false) => known.liveness,
             };
             if verdict != known.liveness {
-                // Checked again until the state has it.
+                // The node is checked again until the state has this verdict.
                 self.open.insert(id);
                 verdicts.push((id, verdict));
             }
@@ -146,7 +147,7 @@ impl Liveness {
     /// them can already be counted.
     fn doubt(&mut self, state: &State, now: Timestamp) {
         let is_ready = |node: &Node| node.liveness == node::Liveness::Ready;
-        // Longer than an agent needs to find another manager.
+        // The lower bound is longer than an agent needs to find another manager.
         let is_deaf = self.own.is_some_and(|(_, at)| (self.timeout * 3 / 4..DEAF).contains(&now.since(at)));
         let soon = (now + self.timeout / 2, NodeId(u64::MAX));
         let silent = self.deadlines.range(..=soon).map(|(_, node)| *node);
@@ -160,7 +161,7 @@ impl Liveness {
         }
     }
 
-    /// Takes over nodes that are new, removed or changed.
+    /// Follows the nodes that are new, removed or changed in the state.
     fn follow(&mut self, nodes: &Rows<Node>, now: Timestamp) {
         self.use_timeout(self.least * slowness(nodes.len()));
         let before = std::mem::replace(&mut self.nodes, nodes.clone());

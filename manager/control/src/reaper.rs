@@ -5,9 +5,9 @@ use shoal_state::{Service, TaskChange};
 
 use crate::{board::TaskView, draft::Draft, history::SlotHistory, orchestrator::restart::counts};
 
-/// Ended tasks kept per slot, the newest ones.
+/// How many ended tasks are kept for each slot; the newest stay.
 pub const HISTORY_PER_SLOT: usize = 5;
-/// The same for jobs, whose users look at earlier runs.
+/// How many are kept for each slot of a job, whose users look at earlier runs.
 const RUNS_PER_SLOT: usize = 10;
 
 /// `kept` slots keep their history. `surplus` slots keep nothing.
@@ -22,11 +22,11 @@ pub(crate) fn clear<'s, 'a: 's>(
         forget_ended(history.tasks(), draft);
     }
     let max_attempts = service.spec.restart.max_attempts;
-    // One more than the restarts, because the first attempt is no restart.
+    // Keep one more than the restarts, because the first attempt is not a restart.
     let attempts =
         if max_attempts == 0 || max_attempts > RestartPolicy::MAX_ATTEMPTS { 0 } else { max_attempts as usize + 1 };
     let usual = if service.spec.job.is_some() { RUNS_PER_SLOT } else { HISTORY_PER_SLOT };
-    // The last task says whether its slot starts another one.
+    // Keep at least the last task, because it decides whether its slot starts another one.
     let limit_per_slot = limit.map_or(usual, |limit| limit.max(1) as usize);
     for history in kept.filter(|history| history.tasks().len() > limit_per_slot) {
         let (mut ended, mut counted) = (0, 0);
@@ -41,7 +41,7 @@ pub(crate) fn clear<'s, 'a: 's>(
     }
 }
 
-/// Tasks of a removed service: ends the live ones and forgets the ended ones.
+/// Ends the live tasks of a removed service, and forgets the ended ones.
 pub(crate) fn clear_removed_service(tasks: &[TaskView<'_>], draft: &mut Draft) {
     for view in tasks.iter().filter(|view| view.is_live()) {
         draft.push(TaskChange::Shutdown { task: view.task.id, why: "its service was removed".to_owned() });

@@ -30,11 +30,11 @@ use crate::{
 /// The services to examine, and the loads of the nodes.
 ///
 /// A service is examined after a change of its spec, of one of its tasks or of a node that they are on, when one of its
-/// delays ends, and again until nothing is left to change. A service with pending tasks is also examined when the room
-/// on nodes or networks has changed. When a batch is full, the remaining services wait for the next decision.
+/// delays ends, and again until nothing is left to change. A service with pending tasks is also examined when the free
+/// capacity of nodes or networks has changed. When a batch is full, the remaining services wait for the next decision.
 ///
-/// Most changes of tasks are steps of their starts, and most services do not wait for these. Otherwise each report would
-/// cost a look at all tasks of its service.
+/// Most changes of tasks are steps of their starts, which most services do not depend on. These are skipped, or each
+/// report would cost a scan of all tasks of its service.
 #[derive(Debug, Default)]
 pub struct Survey {
     /// The state and the time of the last decision.
@@ -78,7 +78,7 @@ impl Delays {
 }
 
 impl Survey {
-    /// The same as [`crate::decide`].
+    /// Gives the same result as [`crate::decide`].
     pub fn decide(&mut self, state: &State, now: Timestamp) -> Decision {
         self.follow(state, now);
         // This comes first, because later decisions may need the level.
@@ -222,14 +222,14 @@ impl Survey {
     }
 }
 
-/// Whether the task has its node before and after, and has only come closer to running.
+/// Whether the task had its node before the change too, and has only come closer to running.
 fn is_start(old: Option<&Arc<Task>>, new: Option<&Arc<Task>>) -> bool {
     let starts =
         |task: &Arc<Task>| task.is_live() && (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
     old.is_some_and(starts) && new.is_some_and(starts)
 }
 
-/// What a task has of its host alone.
+/// The ports and generic resources that a task holds on its host.
 fn things(task: Option<&Arc<Task>>) -> Option<(&[PublishedPort], &Given)> {
     let task = task.filter(|task| !task.status.state.is_terminal())?;
     Some((&task.ports[..], &task.given)).filter(|(ports, given)| !ports.is_empty() || !given.is_empty())

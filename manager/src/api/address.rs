@@ -1,4 +1,4 @@
-//! Floating addresses.
+//! Creates, lists and removes floating addresses.
 
 use shoal_common::{
     Invalid,
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::Manager;
 
-/// Of all constraints of one address. The leader checks each against every host.
+/// The size limit for all constraints of one address. The leader checks each against every host.
 const CONSTRAINTS_MAX_BYTES: usize = 4096;
 
 pub(super) async fn create(

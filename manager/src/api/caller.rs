@@ -38,8 +38,8 @@ impl Caller {
         state.rights(self.actor.principal)
     }
 
-    /// Whether it sees environments and the contents of configs. They may hold passwords, and containers that read Docker's
-    /// API often face the internet.
+    /// Whether the caller sees environments and the contents of configs. They may hold passwords, and containers that
+    /// read Docker's API often face the internet.
     pub(crate) fn sees_contents(self) -> bool {
         !matches!(self.actor.principal, Principal::Container(_, Access::Read))
     }

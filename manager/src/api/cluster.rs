@@ -133,8 +133,8 @@ pub(super) async fn rotate_ca(
     Ok(pb::RotateCaReply {})
 }
 
-/// The CA by which tokens recognize the cluster. During a rotation it is the old one: that has named the new one, and some
-/// managers still have its certificates.
+/// The CA by which tokens recognize the cluster. During a rotation it is the old one, which has signed the new one, and
+/// which some managers still have certificates from.
 pub(super) fn pinned_ca(state: &State) -> Result<CaDigest, Refusal> {
     let cluster = state.cluster.as_ref().ok_or(Rejection::NotInitialised)?;
     match (&cluster.rotation, cluster.trust.roots.last()) {

@@ -1,4 +1,4 @@
-//! The data of slots: where it is, giving it up, and the steps of a move.
+//! The data of slots: lists where it is, abandons it, and runs the steps of a move.
 
 use shoal_common::{Invalid, NodeId, service::VolumeName};
 use shoal_proto::{

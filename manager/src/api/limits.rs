@@ -1,4 +1,4 @@
-//! Refuses services that would exhaust managers or hosts. What exceeds a limit already may still shrink.
+//! Refuses services that would exhaust managers or hosts. A service that already exceeds a limit may still shrink.
 
 use prost::Message as _;
 use shoal_common::{
@@ -9,7 +9,7 @@ use shoal_common::{
 use shoal_proto::pb;
 use shoal_state::State;
 
-/// `before`: the present spec of the same service.
+/// Checks the size of a spec. `before` is the current spec of the same service.
 pub(super) fn check_size(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Result<(), Invalid> {
     if let Some((field, name, bytes)) = spec.containers().find_map(too_long)
         && before.is_none_or(|before| before.containers().find_map(too_long).is_none())
@@ -33,7 +33,7 @@ pub(super) fn check_size(state: &State, spec: &ServiceSpec, before: Option<&Serv
     Ok(())
 }
 
-/// Refuses if these specs, each instead of the service with its name, give the cluster too many tasks.
+/// Refuses these specs if the cluster would have too many tasks with them. Each replaces the service with its name.
 pub(super) fn check_count<'a>(state: &State, specs: impl Iterator<Item = &'a ServiceSpec>) -> Result<(), Invalid> {
     let (mut wanted, mut replaced) = (0, 0);
     for spec in specs {
@@ -53,7 +53,7 @@ pub(super) fn check_count<'a>(state: &State, specs: impl Iterator<Item = &'a Ser
     Ok(())
 }
 
-/// A global service counts with all hosts, whatever its constraints are.
+/// How many tasks a spec counts for. A global service counts one for every host, whatever its constraints are.
 fn tasks(state: &State, spec: &ServiceSpec) -> usize {
     match spec.mode {
         Mode::Replicated { replicas } => replicas as usize,
@@ -61,7 +61,8 @@ fn tasks(state: &State, spec: &ServiceSpec) -> usize {
     }
 }
 
-/// The field, the name or position, and the size of the first text that no process can be started with.
+/// Finds the first argument or variable that is too long for execve(2). Returns its field, its name or position, and
+/// its size.
 fn too_long(container: &ContainerSpec) -> Option<(&'static str, String, usize)> {
     let variables = container.env.iter().map(|(name, value)| ("env", name.as_str(), name.len() + 1 + value.len()));
     let words = container.entrypoint.iter().flatten().chain(&container.args);

@@ -16,9 +16,9 @@ use crate::Manager;
 
 pub(super) type Lines = BoxStream<'static, Result<pb::ServiceLogsReply, Status>>;
 
-/// Tasks whose logs one call reads from the start. Each stream buffers up to 2 MiB while others are read.
+/// How many tasks' logs one call may read from the start. Each stream buffers up to 2 MiB while others are read.
 const MAX_MERGED: usize = 256;
-/// Tasks that one call follows at a time. Those on one host share a connection and its 5 MiB.
+/// How many tasks one call may follow at a time. Those on one host share a connection and its 5 MiB.
 const MAX_FOLLOWED: usize = 2000;
 
 pub(super) async fn service(

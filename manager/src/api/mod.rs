@@ -42,7 +42,8 @@ use caller::Caller;
 
 pub use host::{HostControl, LocalContainers, ManagerDialer, for_hosts, local};
 
-/// Served to the users of every host, and to hosts that forward the calls of a task. A host that is not a manager refuses all calls.
+/// The service for the users of every host, and for hosts that forward the calls of a task. A host that is not a
+/// manager refuses all calls.
 pub fn service(handle: ManagerHandle) -> Boxed<control_server::ControlServer<Control>> {
     Boxed::new(
         control_server::ControlServer::new(Control { handle })

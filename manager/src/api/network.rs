@@ -1,4 +1,4 @@
-//! Networks.
+//! Creates, lists and removes networks.
 
 use shoal_common::{
     Invalid, NetworkId,

@@ -1,4 +1,4 @@
-//! Nodes: list, update and remove.
+//! Lists, updates and removes nodes.
 
 use shoal_common::{
     Invalid, NodeId,

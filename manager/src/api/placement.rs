@@ -9,7 +9,8 @@ use shoal_common::{
 use shoal_control::meets_constraints;
 use shoal_state::{Data, Node, State, Task};
 
-/// `before`: the present spec of the same service. Constraints that no host meets are the usual way to turn a global service off.
+/// `before` is the current spec of the same service. Global services are exempt, because constraints that no host meets
+/// are the usual way to turn one off.
 pub(super) fn check(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Result<(), Invalid> {
     let (Some(before), Mode::Replicated { replicas: replicas @ 1.. }) = (before, spec.mode) else { return Ok(()) };
     let (constraints, needs) = (&spec.placement.constraints, spec.resources.reservations);

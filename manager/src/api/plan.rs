@@ -1,4 +1,5 @@
-//! What the deploy of a stack would do. `apply` and the orchestrator are pure, so both are tried on a copy of the state.
+//! Computes what the deploy of a stack would do. `apply` and the orchestrator are pure, so both are run on a clone of
+//! the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use shoal_state::{Command, Proposal, Reply, StackChange, State, state::Service};
 
 use super::{status::Refusal, view};
 
-/// So that an answer comes, whatever the orchestrator does. These are 100,000 tasks.
+/// The most batches that a plan simulates, so that it always ends. They cover 100,000 tasks.
 const BATCHES: usize = 100_000 / BATCH_CHANGES;
 
 /// The changes, with the addresses, ports and hosts that would be chosen, and what differs in a service.
@@ -124,7 +125,7 @@ fn compare(path: &str, old: &Value, new: &Value, found: &mut Vec<String>) {
     }
 }
 
-/// The fields of a value, or the items of a list by their names, if each has one of its own.
+/// The fields of an object, or the items of a list by name if their names are unique.
 fn parts(value: &Value) -> Option<BTreeMap<&str, &Value>> {
     match value {
         Value::Object(fields) => Some(fields.iter().map(|(key, value)| (&**key, value)).collect()),

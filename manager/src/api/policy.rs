@@ -1,4 +1,4 @@
-//! The policies of networks: their modes, what they have learned, and what users should know of them.
+//! The policies of networks: their modes, what they have learned, and warnings for users.
 
 #[cfg(test)]
 mod tests;

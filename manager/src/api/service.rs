@@ -1,4 +1,4 @@
-//! Services.
+//! Creates, lists, updates, rebalances and removes services.
 
 use shoal_common::{Invalid, Level, LogIndex, NodeId, docker_socket::DockerSocket, service::ServiceSpec};
 use shoal_control::{check_spare_capacity, sharing, uneven::steps};
@@ -62,7 +62,8 @@ pub(super) async fn update(
     Ok(pb::UpdateServiceReply { id: id.0, version: version.0, warnings })
 }
 
-/// Clients of earlier releases go back to the last version without knowing that it has failed.
+/// Refuses a rollback to a failed version. Clients of earlier releases go back to the last version without knowing that
+/// it has failed.
 fn check_rollback(service: &Service, to: &ServiceSpec) -> Result<(), Rejection> {
     let Some(last) = service.earlier.first().filter(|last| last.has_failed && !last.spec.is_other_version(to)) else {
         return Ok(());
@@ -88,7 +89,7 @@ pub(super) async fn list(
     Ok(pb::ListServicesReply { services: services.into_iter().map(shown).collect() })
 }
 
-/// Those that are named, or all that the caller may see.
+/// The services that are named, or all that the caller may see.
 fn visible<'a>(state: &'a State, caller: Caller, names: &[String]) -> Result<Vec<&'a Service>, Rejection> {
     let rights = caller.rights(state);
     let all = state.services.values().filter(|service| rights.sees(*service));
@@ -136,7 +137,7 @@ pub(super) async fn rebalance(
     Ok(pb::RebalanceServicesReply { moves })
 }
 
-/// Those that did not hold for the present spec already.
+/// The warnings for a spec, without those that already applied to the current one.
 fn warnings(state: &State, caller: Caller, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Vec<String> {
     let of = |spec| {
         let others = state.services.values().map(|service| &service.spec);
@@ -147,7 +148,7 @@ fn warnings(state: &State, caller: Caller, spec: &ServiceSpec, before: Option<&S
     of(spec).into_iter().filter(|warning| !known.contains(warning)).collect()
 }
 
-/// Converts the spec, and resolves the names of its networks. `before`: that of the service that is updated.
+/// Converts the spec, and resolves the names of its networks. `before` is the spec of the service that is updated.
 fn spec(
     state: &State,
     asked: Option<pb::ServiceSpec>,
@@ -160,13 +161,14 @@ fn spec(
     Ok(accepted(state, spec, before)?)
 }
 
-/// The spec as the log can take it. Refuses what no host could run. `before`: the present spec of the same service.
+/// Adapts the spec to the log's level, and refuses what no host could run. `before` is the current spec of the same
+/// service.
 pub(super) fn accepted(
     state: &State,
     mut spec: ServiceSpec,
     before: Option<&ServiceSpec>,
 ) -> Result<ServiceSpec, Invalid> {
-    // Clients add the platforms unasked, so they are no reason for a refusal during an upgrade.
+    // Clients add the platforms automatically, so they must not cause a refusal during an upgrade.
     if state.level < Level::PULLS_FIRST {
         spec.placement.platforms.clear();
     } else if let Some(before) = before.filter(|before| before.container.image == spec.container.image) {

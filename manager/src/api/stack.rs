@@ -1,4 +1,4 @@
-//! Stacks.
+//! Deploys, lists, rolls back and removes stacks.
 
 use shoal_common::{
     Invalid, Name, NetworkId, NodeId,
@@ -45,7 +45,7 @@ pub(super) async fn deploy(
     let warnings = shared.chain(own().filter_map(DockerSocket::note)).chain(of_policies).collect();
     let command = Command::DeployStack { name, spec, prune };
     if dry_run || !expected.is_empty() {
-        // A plan shows what the services are now, and never comes to `apply`.
+        // A plan reveals the current specs and never reaches `apply`, so the rights are checked here.
         if let Err(forbidden) = caller.rights(&state).permit(&command) {
             let (call, target) = (Call::ControlDeployStack, asked_name);
             // The caller is refused either way.

@@ -13,7 +13,7 @@ pub(crate) enum Refusal {
     Rejected(#[from] Rejection),
     #[error(transparent)]
     Unanswered(#[from] ProposeError),
-    /// More than one call may request.
+    /// The call asks for more than a limit allows.
     #[error("{0}")]
     TooMuch(String),
     /// A worker's users asked about another host.

@@ -26,12 +26,12 @@ use super::{
 };
 use crate::{Manager, ManagerHandle, audit::Files, refused};
 
-/// Digits of a key's digest that name it.
+/// How many digits of a key's digest identify it.
 const KEY_DIGITS: usize = 12;
-/// Records in one answer.
+/// The most records in one answer.
 const RECORDS: usize = 10_000;
 
-/// `audit`: the directory of its files.
+/// `audit` is the directory of the audit log.
 pub fn service(handle: ManagerHandle, audit: PathBuf) -> Boxed<users_server::UsersServer<Users>> {
     Boxed::new(users_server::UsersServer::new(Users { handle, audit }).max_encoding_message_size(MAX_MESSAGE_BYTES))
 }
@@ -171,7 +171,7 @@ fn key(state: &State, typed: &str) -> Result<KeyDigest, Refusal> {
         (Some(_), Some(_)) => {
             Err(Invalid::new("key", typed, "more digits, because several keys begin with these").into())
         }
-        // It may be the token itself, by mistake.
+        // Echo only a prefix, because the user may have typed the token itself by mistake.
         (None, _) => Err(find::unknown("key", &typed.chars().take(KEY_DIGITS).collect::<String>()).into()),
     }
 }

@@ -1,4 +1,4 @@
-//! Converts the state into what users see. Pure.
+//! Converts the state into what users see. This module is pure.
 
 use ipnet::IpNet;
 use shoal_common::{
@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 
 use crate::schedule;
 
-/// Without what the caller must not see.
+/// Removes what the caller must not see.
 pub(super) fn for_caller(caller: super::Caller, mut service: pb::Service) -> pb::Service {
     if !caller.sees_contents() {
         let earlier = service.earlier.iter_mut().filter_map(|earlier| earlier.spec.as_mut());
@@ -28,7 +28,7 @@ pub(super) fn for_caller(caller: super::Caller, mut service: pb::Service) -> pb:
     service
 }
 
-/// `fault`: why the node does not answer the leader as a manager.
+/// Converts a node. `fault` says why it does not answer the leader as a manager.
 pub(super) fn node(
     state: &State,
     node: &Node,
@@ -51,7 +51,7 @@ pub(super) fn node(
         tasks: count(tasks),
         raft_fault: fault.cloned().unwrap_or_default(),
         outdated: state.admits(&node.description).map_or_else(|why| why.to_string(), |()| String::new()),
-        // Filled in for all nodes together: see `node::list`.
+        // `node::list` fills this in for all nodes together.
         log_index: 0,
         overlapped: Vec::new(),
     }
@@ -248,13 +248,13 @@ pub(super) fn task(state: &State, task: &Task) -> pb::Task {
     }
 }
 
-/// The ports on every host, then those on each task's own host as requested.
+/// The service's ingress ports, followed by its host-mode ports as requested.
 fn ports(service: &Service) -> Vec<pb::Publish> {
     let on_hosts = service.spec.published(PublishMode::Host).copied().map(Into::into);
     service.ingress.iter().copied().map(Into::into).chain(on_hosts).collect()
 }
 
-/// Ordered by slot, and within a slot newest first: the wanted task is above its history.
+/// Converts tasks, ordered by slot, and within a slot newest first, so that the wanted task is above its history.
 pub(super) fn tasks<'a>(state: &State, tasks: impl Iterator<Item = &'a Task>) -> Vec<pb::Task> {
     let mut tasks: Vec<&Task> = tasks.collect();
     tasks.sort_by_key(|t| {
@@ -263,7 +263,7 @@ pub(super) fn tasks<'a>(state: &State, tasks: impl Iterator<Item = &'a Task>) ->
     tasks.into_iter().map(|t| task(state, t)).collect()
 }
 
-/// Empty without a node. The id if the node has left.
+/// The hostname of a node, or its id if the node is gone. Empty for `None`.
 pub(super) fn host_name(state: &State, node: Option<NodeId>) -> String {
     node.map_or_else(String::new, |id| {
         state.nodes.get(&id).map_or_else(|| id.to_string(), |n| n.description.hostname.clone())

@@ -1,4 +1,4 @@
-//! Volumes that a service would find with other options than it asks for.
+//! Refuses mounts of volumes that already exist with other options.
 
 use shoal_common::{
     Invalid, NodeId,
@@ -7,8 +7,8 @@ use shoal_common::{
 use shoal_state::State;
 use std::collections::BTreeSet;
 
-/// Refuses a new mount whose volume exists with other options on a host that may get a task. That host would refuse to start
-/// the task, after the old one has ended. `before`: the present spec, whose mounts are not checked again.
+/// Refuses a new mount whose volume exists with other options on a host that may get a task. That host would refuse to
+/// start the task, after the old one has ended. `before` is the current spec, whose mounts are not checked again.
 pub(super) fn check(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Result<(), Invalid> {
     let old: Vec<&Mount> = before.into_iter().flat_map(ServiceSpec::mounts).collect();
     for mount in spec.mounts().filter(|mount| !old.contains(mount)) {

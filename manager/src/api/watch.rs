@@ -32,7 +32,7 @@ struct Watch {
     states: watch::Receiver<Arc<State>>,
     /// The last state that was sent.
     last_sent: Option<Arc<State>>,
-    /// The final message was sent.
+    /// Whether the final message was sent.
     ended: bool,
 }
 
@@ -76,7 +76,7 @@ fn differs(last_sent: &State, now: &State, id: ServiceId) -> bool {
         || !last_sent.tasks_of_service(id).eq(now.tasks_of_service(id))
 }
 
-/// After the service is removed, it is missing here, but its remaining tasks are not.
+/// The message for one state. After the service is removed, it still has the remaining tasks.
 fn reply(state: &State, id: ServiceId) -> pb::WatchServiceReply {
     pb::WatchServiceReply {
         service: state.services.get(&id).map(|s| view::service(state, s)),

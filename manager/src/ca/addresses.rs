@@ -52,7 +52,7 @@ pub(crate) fn check(
 /// translated, or mistyped.
 pub(crate) fn is_unproven(from: IpAddr, description: &NodeDescription) -> bool {
     let NodeDescription { vtep, underlay, own, .. } = description;
-    // A version that names no addresses of its own accepts no translated one either.
+    // Older versions report no addresses of their own, and accept no translated address either.
     let is_elsewhere = !own.is_empty() && !underlay.iter().any(|subnet| subnet.contains(vtep));
     is_elsewhere && from.to_canonical() != *vtep
 }

@@ -20,7 +20,7 @@ use x509_parser::prelude::FromDer;
 
 const CA_LIFE: Duration = Duration::days(20 * 365);
 const NODE_LIFE: Duration = Duration::days(90);
-/// Certificates are valid from this much earlier, because the clocks of hosts may differ.
+/// Certificates are backdated by this much, because the clocks of hosts may differ.
 const BACKDATED: Duration = Duration::hours(1);
 
 #[derive(Debug, thiserror::Error)]
@@ -50,7 +50,7 @@ impl std::fmt::Debug for CaMaterial {
 pub fn generate(cluster_id: &str) -> Result<CaMaterial, Error> {
     let key = KeyPair::generate()?;
     let mut params = CertificateParams::default();
-    // By the name, hosts tell the certificates of one CA from those of the next.
+    // The random name lets hosts tell the certificates of one CA from those of the next.
     let own = format!("shoal CA {:016x}", rand::random::<u64>());
     params.distinguished_name = name(&[(DnType::OrganizationName, cluster_id), (DnType::CommonName, &own)]);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -73,7 +73,7 @@ pub fn signing_request_of(key: &[u8]) -> Result<Vec<u8>, Error> {
     Ok(CertificateParams::default().serialize_request(&key)?.der().to_vec())
 }
 
-/// Hex SHA-256 of the public key in the request. By it, a host that repeats its join gets the node that it already is.
+/// The SHA-256 of the public key in the request, in hexadecimal. It identifies a host that repeats its join.
 ///
 /// The request has to be signed with that key: public keys are not secret, and must not be enough to impersonate a
 /// node.

@@ -7,7 +7,7 @@ use shoal_state::{CaSecrets, CaStep, Cluster};
 
 use super::{CA_LIFE, Ca, Error, der, generate, life, name};
 
-/// Creates the next CA, and has the present one name it.
+/// Creates the next CA, and has the current one sign a certificate that names it.
 pub(crate) fn begin(cluster: &Cluster) -> Result<CaStep, Error> {
     let (present, next) = (Ca::from_settings(&cluster.settings)?, generate(&cluster.settings.id)?);
     let next_der = der(&next.certificate_pem)?;
@@ -16,7 +16,7 @@ pub(crate) fn begin(cluster: &Cluster) -> Result<CaStep, Error> {
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     (params.not_before, params.not_after) = life(clock::now(), CA_LIFE);
-    // Only its name counts, so nobody keeps its key.
+    // Only the name in this certificate matters, so its key is thrown away.
     let succession = params.signed_by(&KeyPair::generate()?, &present.issuer)?;
     Ok(CaStep::Begin {
         after: cluster.trust.step,

@@ -104,7 +104,7 @@ impl CertificateAuthority for Authority {
         let state = manager.consensus.read().await.map_err(refused)?;
         let role = role_of(&r.secret, cluster(&state)?).ok_or_else(wrong_token)?;
 
-        // A host that repeats its join gets the node that it already is.
+        // A host that repeats its join gets the same node again.
         let same = state.nodes.values().find(|n| n.public_key_sha256 == public_key_sha256).map(|n| n.id);
         claims::check(&state, same, from.ip(), &description).map_err(refused)?;
         state.admits(&description).map_err(refused)?;
@@ -170,8 +170,8 @@ fn granted(
     certificate(state, node, known.role, signing_request_der)
 }
 
-/// With a worker's certificate, a node cannot vote. Until it has left the Raft group it has to, or the others may have
-/// no quorum.
+/// Refuses a worker's certificate to a node that is still in the Raft group. It could not vote with one, and the others
+/// might lose their quorum.
 fn still_votes(node: NodeId, role: Role, leadership: &Leadership) -> Result<(), Status> {
     let member = leadership.voters.contains(&node) || leadership.learners.contains(&node);
     if role == Role::Worker && member {
@@ -180,8 +180,8 @@ fn still_votes(node: NodeId, role: Role, leadership: &Leadership) -> Result<(), 
     Ok(())
 }
 
-/// Checks that the managers can reach a new manager. Otherwise it would never vote, and stay half a member. The same for
-/// a translated address, which its host cannot check. The host already listens.
+/// Checks that the managers can reach a joining host, which already listens. An unreachable manager would never vote,
+/// and a host cannot check its own translated address.
 async fn reach(addr: SocketAddr) -> Result<(), Status> {
     let unreached = |why: String| {
         Status::failed_precondition(format!(

@@ -11,7 +11,7 @@ use crate::{Heard, Manager, others::Others};
 
 /// Heartbeats that arrive within this time are sent together. It is far below the node timeout.
 const WINDOW: Duration = Duration::from_millis(200);
-/// In a small cluster. It grows with the node timeout.
+/// The timeout of a call in a small cluster. It grows with the node timeout.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(manager: Manager, heard: Heard) {

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use super::{propose, retry};
 use crate::{Manager, schedule};
 
-/// The pause between two looks at all services, however often the state changes.
+/// The pause between two scans of all services, however often the state changes.
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(manager: Manager) {

@@ -1,4 +1,4 @@
-//! Has the hosts change the keys of their tunnels.
+//! Proposes the rotations of the tunnel keys.
 
 use shoal_control::Keys;
 use shoal_rt::{Paced, clock};

@@ -14,7 +14,7 @@ use tokio::{
 use super::{PAUSE, propose, retry};
 use crate::{Heard, Manager};
 
-/// Heartbeats gather for this long. They arrive on other threads, and to wake this one costs more than a heartbeat.
+/// Heartbeats are batched for this long. They arrive on other threads, and waking this one costs more than a heartbeat.
 const GATHER: Duration = Duration::from_millis(20);
 
 pub(super) async fn run(manager: Manager, heard: Heard) {
@@ -152,7 +152,7 @@ mod tests {
             () = watch(node, seen, &heard, proposals) => panic!("it ended"),
             () = agent => {}
         }
-        // It has proposed that the node is ready, and waits for the result.
+        // The loop has proposed that the node is ready, and waits for the result.
         assert_eq!(*proposed.lock().unwrap(), 1);
     }
 

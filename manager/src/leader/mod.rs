@@ -20,7 +20,7 @@ use crate::{Heard, Manager};
 
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_LIMIT: Duration = Duration::from_secs(2);
-/// The pause between two looks at the state, for duties that nobody waits for.
+/// The pause between two checks of the state, for duties that nobody waits for.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long duties may take to end when the leadership changes. They end at their next await.
 const DUTIES_END: Duration = Duration::from_secs(1);
@@ -52,7 +52,7 @@ pub async fn run(manager: Manager, heard: Heard, tasks: Tasks) {
         let turned = async {
             while leadership.changed().await.is_ok() {
                 let now = leadership.borrow();
-                // In a new term of its own, others may have led and received heartbeats in between.
+                // If this member leads in a new term, others may have led and received heartbeats in between.
                 if now.is_self != leads || (leads && now.term != term) {
                     return true;
                 }

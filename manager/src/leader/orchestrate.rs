@@ -7,7 +7,7 @@ use tokio::time::{Duration, sleep};
 use super::{propose, retry};
 use crate::Manager;
 
-/// The pause between two decisions that change nothing. Each needs another thread.
+/// The pause between two decisions that change nothing, because each decision runs on a blocking thread.
 const PAUSE: Duration = Duration::from_millis(5);
 
 pub(super) async fn run(manager: Manager) {
@@ -17,7 +17,7 @@ pub(super) async fn run(manager: Manager) {
     loop {
         let state = states.borrow_and_update().clone();
         let mut last = std::mem::take(&mut survey);
-        // Not on the async workers, because the first decision of a leader examines every task.
+        // This must not run on the async workers, because the first decision of a leader examines every task.
         let deciding = tokio::task::spawn_blocking(move || (last.decide(&state, clock::now()), last));
         let decision = match deciding.await {
             Ok((decision, next)) => {

@@ -8,8 +8,8 @@ use tokio::time::sleep;
 use super::{PAUSE, propose, retry};
 use crate::Manager;
 
-/// When the old CA is dropped, hosts close the connections that were opened with its certificates. Calls on them get this
-/// time to end.
+/// When the old CA is dropped, hosts close the connections that were opened with its certificates. Calls on them get
+/// this much time to finish.
 const CALLS_END: Duration = Duration::from_secs(3);
 
 pub(super) async fn run(manager: Manager) {

@@ -1,6 +1,6 @@
 //! A backup: one line of JSON that says what it is, then the state, encoded as in a snapshot.
 //!
-//! It contains the key of the CA and the join tokens: who has it can join the cluster as a manager.
+//! A backup contains the key of the CA and the join tokens, so anyone who has it can join the cluster as a manager.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -9,7 +9,7 @@ use shoal_state::State;
 use std::io::{self, BufRead, BufReader, Read, Write};
 
 const FORMAT: u32 = 1;
-/// Limit of the first line. It has about 200 bytes.
+/// The size limit of the first line, which usually has about 200 bytes.
 pub const HEAD_BYTES: u64 = 4096;
 
 /// The first line.
@@ -23,7 +23,7 @@ pub struct Head {
     /// The last entry of the log that the state contains.
     pub index: LogIndex,
     pub taken: Timestamp,
-    /// Of everything after this line, in hex.
+    /// The SHA-256 of everything after this line, in hexadecimal.
     pub sha256: String,
 }
 
@@ -73,7 +73,7 @@ pub fn read(from: impl Read) -> Result<Backup, Error> {
     let mut rest = Hashed { from, sha256: Sha256::new() };
     let decoded = shoal_raft::read_state(&mut rest);
     io::copy(&mut rest, &mut io::sink()).map_err(Error::Read)?;
-    // First the digest: it explains most other errors.
+    // Check the digest first, because a damaged file explains most other errors.
     if format!("{:x}", rest.sha256.finalize()) != head.sha256 {
         return Err(Error::Damaged("its digest does not match".to_owned()));
     }

@@ -23,13 +23,13 @@ use crate::{
     refused,
 };
 
-/// Node ids come from the log, which begins with this one.
+/// The id of the first node. Ids come from the log, and this is the first one that it gives out.
 pub const FIRST: NodeId = NodeId(1);
 
 /// The permanent settings of a cluster, from `shoal init`.
 #[derive(Debug, Clone)]
 pub struct Founding {
-    /// The incarnation of the log.
+    /// The unique name of the log's store.
     pub incarnation: String,
     pub description: NodeDescription,
     pub address_pools: Vec<Ipv4Net>,
@@ -186,8 +186,8 @@ fn tokens(credentials: &Credentials, settings: &ClusterSettings) -> [JoinToken; 
     [&settings.worker_join_secret, &settings.manager_join_secret].map(|secret| JoinToken { ca, secret: secret.clone() })
 }
 
-/// Makes this host, whose member does not run, the only manager of its cluster. `answering`: the other managers that
-/// still answer, which become workers. Returns the join tokens.
+/// Makes this host, whose Raft member is stopped, the only manager of its cluster. The other managers that are still
+/// `answering` become workers. Returns the join tokens.
 pub async fn continue_alone(
     raft_dir: &Path,
     credentials: &Credentials,
@@ -252,8 +252,7 @@ pub async fn restore(
 }
 
 /// Each proposal has a request id, because it is repeated if its answer is lost. Without an id, the second
-/// `InitCluster` would find the cluster of the first, and `init` would fail with "this cluster was initialised
-/// already".
+/// `InitCluster` would find the cluster of the first, and `init` would fail with "this cluster is already initialised".
 fn first_entries(cluster: ClusterSettings, node: NodeDescription, availability: Availability) -> Vec<Proposal> {
     let mut commands = vec![Command::InitCluster { cluster: Box::new(cluster), node }];
     if availability != Availability::Active {

@@ -12,7 +12,7 @@ use crate::{Manager, refused};
 impl Manager {
     /// Whether there are other managers that can demote this one. Refuses if they would lose their quorum.
     pub async fn may_step_down(&self) -> Result<bool, Status> {
-        // Without a quorum now, nothing gets worse.
+        // If there is no quorum now, stepping down makes nothing worse.
         let Ok(state) = self.consensus.read().await else { return Ok(false) };
         quorum::keeps_without(self, &state, self.node).await.map_err(refused)?;
         Ok(state.managers().any(|other| other.id != self.node))

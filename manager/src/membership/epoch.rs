@@ -15,14 +15,14 @@ use tonic::Code;
 
 use crate::{Manager, others::Others};
 
-/// How often a manager asks. A new leader calls no host down before 5 s, so a manager that was replaced ends before it
+/// How often a manager asks. A new leader marks no host as down for 5 s, so a manager that was replaced stops before it
 /// changes anything.
 const CHECK: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// For managers that may be gone. Longer, because the answer decides whether a manager is removed.
+/// The timeout for managers that may be gone. It is longer, because the answer decides whether a manager is removed.
 const LAST_CHANCE: Duration = Duration::from_secs(2);
 
-/// Returns once another manager is in a later epoch. The text says so, and what to do.
+/// Returns once another manager is in a later epoch. The result says so, and what to do.
 pub async fn replaced(manager: Manager) -> String {
     let others = Others::default();
     loop {
@@ -55,7 +55,7 @@ pub async fn replaced(manager: Manager) -> String {
 pub struct Survey {
     /// Hosts that answer, whether or not they can be managers at the moment.
     pub answering: BTreeSet<NodeId>,
-    /// Those that have a log, each with its epoch.
+    /// The hosts that have a log, each with its epoch.
     pub managing: BTreeMap<NodeId, Epoch>,
 }
 
@@ -73,12 +73,12 @@ pub async fn survey(credentials: &Credentials, managers: BTreeMap<NodeId, Socket
     survey
 }
 
-/// `None`: the host does not answer. `Some(None)`: it is no manager at the moment.
+/// Asks one host for its epoch. `None`: it does not answer. `Some(None)`: it is not a manager at the moment.
 async fn ask(credentials: &Credentials, node: NodeId, addr: SocketAddr) -> Option<Option<Epoch>> {
     let channel = shoal_rt::connect(addr, Expect::Node(node), credentials).await.ok()?;
     match DispatcherClient::new(channel).get_epoch(GetEpochRequest {}).await {
         Ok(reply) => Some(Some(Epoch(reply.into_inner().epoch))),
-        // An older version, which knows no epochs.
+        // The host runs an older version, which has no epochs.
         Err(status) if status.code() == Code::Unimplemented => Some(Some(Epoch::default())),
         Err(_) => Some(None),
     }

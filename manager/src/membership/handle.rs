@@ -19,7 +19,8 @@ use crate::dispatcher::health_reports::HealthReports;
 /// How long opening the log may take after a host gets a manager's certificate. 0.4 s were measured.
 const OPEN_LOG_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// After a power cut, all managers are locked. Their users unlock one, and the others get the key from it.
+/// How long a manager offers its unlock key to the others. After a power cut all managers are locked; a user unlocks
+/// one, and the others get the key from it.
 const OFFERED_FOR: Duration = Duration::from_secs(60);
 
 /// The answer to users of a host that is in no cluster.
@@ -33,7 +34,8 @@ pub struct Manager {
     pub credentials: Credentials,
 }
 
-/// Every service of the manager has one, so that the server never has to restart.
+/// A handle to the manager, if this host is one. Every gRPC service has a handle, so that the server never has to
+/// restart.
 #[derive(Debug, Clone)]
 pub struct ManagerHandle {
     manager: watch::Receiver<Option<Manager>>,
@@ -42,7 +44,7 @@ pub struct ManagerHandle {
     known: Arc<watch::Sender<bool>>,
     /// Whether the host is in a cluster.
     is_member: Arc<AtomicBool>,
-    /// Whether it is reading its log, to become a manager.
+    /// Whether the host is reading its log, to become a manager.
     is_opening: Arc<AtomicBool>,
     /// The key with which a user has unlocked this host, and when.
     unlocked: Arc<watch::Sender<Option<(UnlockKey, Instant)>>>,
@@ -52,9 +54,9 @@ pub struct ManagerHandle {
 /// Why a host that should be a manager is not one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// With an error code if there is one, and the remedy.
+    /// The reason and the remedy, with an error code if there is one.
     pub why: String,
-    /// The fault remains until somebody acts.
+    /// Whether the fault remains until somebody acts.
     pub lasting: bool,
 }
 
@@ -131,13 +133,13 @@ impl ManagerHandle {
         self.is_opening.store(is_opening, Ordering::Relaxed);
     }
 
-    /// From now on, it is known whether this host is a manager.
+    /// Records that the daemon has determined whether this host is a manager.
     pub fn set_known(&self) {
         self.known.send_replace(true);
     }
 
-    /// For the host's own users. They may ask before the daemon has read its files, and then have to wait instead of
-    /// getting the answer that this host is not a manager.
+    /// The manager, for the host's own users. If they ask before the daemon has read its files, they wait, rather than
+    /// hear that this host is not a manager.
     pub async fn manager_once_known(&self) -> Result<Manager, Status> {
         let mut known = self.known.subscribe();
         // An error means that the daemon is ending.

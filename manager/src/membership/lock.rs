@@ -13,10 +13,10 @@ use crate::Manager;
 
 /// The pause after a failure.
 const RETRY: Duration = Duration::from_secs(5);
-/// The pause between two looks at the state.
+/// The pause between two checks of the state.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Never ends.
+/// Runs for as long as the manager does.
 pub async fn run(manager: Manager, raft_dir: PathBuf) {
     let mut states = Paced::new(manager.consensus.state(), PAUSE);
     let mut done = None;
@@ -33,7 +33,7 @@ pub async fn run(manager: Manager, raft_dir: PathBuf) {
     }
 }
 
-/// `done`: the key with which the store was last brought in line, if it was.
+/// `done` is the key that the store was last updated to, if it was.
 async fn keep(manager: &Manager, raft_dir: &Path, done: &mut Option<Option<UnlockKey>>) -> Result<(), String> {
     let key = |state: &State| state.cluster.as_ref().map(|cluster| cluster.unlock_key.clone());
     if key(&manager.consensus.state().borrow()) == *done {
@@ -43,7 +43,7 @@ async fn keep(manager: &Manager, raft_dir: &Path, done: &mut Option<Option<Unloc
     let state = loop {
         match manager.consensus.read().await {
             Ok(state) => break state,
-            // There is no quorum, and perhaps no key either. Others warn of the first.
+            // There is no quorum, and perhaps no key either. Other code warns of the missing quorum.
             Err(_) => sleep(RETRY).await,
         }
     };

@@ -35,7 +35,7 @@ pub(crate) async fn keeps_without(manager: &Manager, state: &State, leaving: Nod
     }
 }
 
-/// The managers that do not answer, if the others are no majority.
+/// The managers that do not answer, if those that do are not a majority.
 fn silent_majority(managers: &[(NodeId, bool)]) -> Option<Vec<NodeId>> {
     let silent: Vec<NodeId> = managers.iter().filter(|(_, answers)| !answers).map(|(node, _)| *node).collect();
     (!silent.is_empty() && silent.len() * 2 >= managers.len()).then_some(silent)

@@ -1,13 +1,13 @@
-//! Has the log record which volumes tasks have run with, and ends the holds of moves that were interrupted.
+//! Records in the log which volumes tasks have run with, and ends the leases of interrupted moves.
 
 use shoal_common::{Level, Timestamp};
 use shoal_state::{Service, State, Task, TaskChange};
 
 use crate::{board::TaskView, draft::Draft, scheduler::data::volumes_of_task};
 
-/// Returns whether anything was claimed. Then no task of the service may be placed before the next decision.
+/// Returns whether anything was claimed. If so, no task of the service may be placed before the next decision.
 ///
-/// The newest tasks come first: after an upgrade, a slot gets the copy that it has used last.
+/// The newest tasks come first, so that after an upgrade a slot claims the volume instance that it used last.
 pub(crate) fn claim(tasks: &[TaskView<'_>], state: &State, draft: &mut Draft) -> bool {
     let before = draft.asked;
     for view in tasks.iter().rev().filter(|view| is_unclaimed(view.task, state) && view.task.has_run()) {
@@ -16,7 +16,7 @@ pub(crate) fn claim(tasks: &[TaskView<'_>], state: &State, draft: &mut Draft) ->
     draft.asked > before
 }
 
-/// Whether the task is to claim volumes once it has run.
+/// Whether the task still has to claim its volumes once it has run.
 pub(super) fn is_unclaimed(task: &Task, state: &State) -> bool {
     state.level >= Level::KEEPS_DATA
         && !task.has_claimed

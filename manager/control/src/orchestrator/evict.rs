@@ -5,8 +5,8 @@ use shoal_state::{Service, State};
 
 use crate::{board::TaskView, scheduler::filter};
 
-/// Why a live task must leave its node at once: its data is moved, or it is on the wrong node and serves nobody. Tasks
-/// that serve leave in turn ([`super::moves`]).
+/// Why a live task must leave its node at once: its data is being moved, or it is on the wrong node and serves nobody.
+/// Tasks that serve leave a few at a time ([`super::moves`]).
 pub(super) fn reason(service: &Service, view: &TaskView<'_>, state: &State) -> Option<String> {
     let node = view.node?;
     if view.task.has_claimed || !view.task.instances.is_empty() {

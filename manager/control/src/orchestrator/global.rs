@@ -20,7 +20,7 @@ pub(super) fn slots<'s, 'a>(
 ) -> Slots<'s, 'a> {
     let mut slots = Slots::default();
     let mut histories = histories.peekable();
-    // Slots sort replicas first.
+    // Replica slots sort before those of nodes.
     while let Some(history) = histories.next_if(|history| matches!(history.slot(), Slot::Replica(_))) {
         slots.surplus.push((history, "the service is global now".to_owned()));
     }
@@ -32,7 +32,8 @@ pub(super) fn slots<'s, 'a>(
         let history = histories.next_if(|history| history.slot() == slot);
         let unmet = filter::unmet(node, &service.spec.placement);
         let usable = node.liveness == Liveness::Ready && node.availability == Availability::Active;
-        // A task that has its node stays: an update to an image for another platform fails there before it stops the task.
+        // A task that already has its node stays. An update to an image for another platform fails there before it
+        // stops the task.
         let is_placed = history.and_then(|history| history.current()).is_some_and(|view| !view.is_pending());
         if !is_placed && !node.description.runs_any(&service.spec.placement.platforms) {
             slots.vacated.extend(
@@ -52,7 +53,7 @@ pub(super) fn slots<'s, 'a>(
                 slots.vacated.push((history, format!("{} is drained", node.description.hostname)));
             }
             (Some(history), None) if usable => slots.filled.push(history),
-            // Its task is lost, and a pending one must not go on waiting for the node.
+            // The node's task is lost, and a pending task must not keep waiting for the node.
             (Some(history), None) if node.liveness == Liveness::Down && history.current().is_some() => {
                 slots.vacated.push((history, format!("{} is down", node.description.hostname)));
             }

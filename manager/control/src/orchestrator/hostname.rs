@@ -1,4 +1,4 @@
-//! Hostnames that are templates. Other tasks can only resolve their values, so the log has those.
+//! Evaluates hostnames that are templates. The log needs their values, so that other tasks can resolve them.
 
 use shoal_common::{Level, service::ContainerSpec, text};
 use shoal_state::{Node, State, Task, TaskChange};
@@ -9,7 +9,7 @@ use crate::{board::TaskView, draft::Draft};
 /// The longest domain name. A longer hostname is of no use.
 const HOSTNAME_MAX_BYTES: usize = 253;
 
-/// Names the tasks that have got their nodes.
+/// Records the hostnames of the tasks that have a node.
 pub(super) fn name(tasks: &[TaskView<'_>], state: &State, draft: &mut Draft) {
     if state.level < Level::PULLS_FIRST {
         return;
@@ -17,7 +17,7 @@ pub(super) fn name(tasks: &[TaskView<'_>], state: &State, draft: &mut Draft) {
     for view in tasks.iter().filter(|view| view.is_live() && view.task.hostname.is_none()) {
         let template = view.task.spec.container.hostname.as_ref().filter(|text| ContainerSpec::is_template(text));
         if let (Some(template), Some(node)) = (template, view.node) {
-            // A template without a value fails the task on its host, which says why.
+            // If the template cannot be evaluated, the task fails on its host, which reports why.
             let value = Template::parse(template)
                 .and_then(|template| template.render_within(&facts(view.task, node).into(), &mut Budget::of_name()));
             let hostname = text::cut(value.unwrap_or_default(), HOSTNAME_MAX_BYTES);

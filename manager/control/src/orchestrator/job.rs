@@ -20,7 +20,7 @@ pub(super) fn all_old(service: &Service, histories: &[SlotHistory<'_, '_>]) -> B
     Batch { end: live.map(|view| view.task.id).collect(), ..Batch::default() }
 }
 
-/// Leaves out the new tasks that have to wait until others have ended.
+/// Drops the new tasks that would exceed the job's concurrency limit.
 pub(super) fn limit(job: &Job, tasks: &[TaskView<'_>], wants: &mut Vec<Want<'_>>) {
     if job.max_concurrent == 0 {
         return;
@@ -34,7 +34,7 @@ pub(super) fn limit(job: &Job, tasks: &[TaskView<'_>], wants: &mut Vec<Want<'_>>
     });
 }
 
-/// Records that a job with a schedule has done its run.
+/// Records that a scheduled job has finished its run.
 pub(super) fn end_run(service: &Service, state: &State, now: Timestamp, draft: &mut Draft) {
     let Some(run) = service.last_run.filter(|_| service.is_scheduled() && state.level >= Level::ENDS_RUNS) else {
         return;
@@ -44,7 +44,8 @@ pub(super) fn end_run(service: &Service, state: &State, now: Timestamp, draft: &
     }
 }
 
-/// Whether each slot of the last run is complete or given up. Between two of its tasks, a run has no live one either.
+/// Whether each slot of the last run is complete or given up. Having no live task is not enough, because a slot may be
+/// between two tasks.
 pub fn run_is_over(service: &Service, state: &State, now: Timestamp) -> bool {
     let mut tasks: Vec<TaskView<'_>> =
         state.tasks_of_service(service.id).map(|task| TaskView::of(state, task)).collect();

@@ -36,11 +36,11 @@ struct Want<'a> {
     slot: Slot,
     /// The pending task in it, if there is one.
     pending: Option<TaskView<'a>>,
-    /// The live task that the new one will replace later.
+    /// The live task that the new task will replace later.
     beside: Option<TaskId>,
     /// The node, if it is chosen already.
     on: Option<NodeId>,
-    /// The node that has pulled its images.
+    /// The node that has pulled the images for the new task.
     pulled: Option<NodeId>,
 }
 
@@ -53,21 +53,22 @@ impl Want<'_> {
 /// The slots of a service, as its mode wants them.
 #[derive(Debug, Default)]
 struct Slots<'s, 'a> {
-    /// Should have a task.
+    /// The slots that should have a task.
     filled: Vec<SlotHistory<'s, 'a>>,
-    /// Stay as they are: a present task stays, and no new one is created.
+    /// The slots that stay as they are: an existing task stays, and no new one is created.
     pinned: Vec<SlotHistory<'s, 'a>>,
-    /// Should be empty for now, and why. Their history stays.
+    /// The slots that should be empty for now, each with the reason. Their history stays.
     vacated: Vec<(SlotHistory<'s, 'a>, String)>,
-    /// Should not exist, and why.
+    /// The slots that should not exist, each with the reason.
     surplus: Vec<(SlotHistory<'s, 'a>, String)>,
-    /// Should have a task, and have none on record.
+    /// The slots that should have a task, and have none on record.
     fresh: Vec<Slot>,
-    /// There would be more fresh ones, but the cluster has as many tasks as it may have.
+    /// Whether more slots are wanted, but the cluster has reached its limit of tasks.
     are_too_few: bool,
 }
 
-/// Returns whether the service has slots that wait for a node. Whether they get one depends on the room on all nodes.
+/// Decides on one service. Returns whether it has slots that wait for a node, which depends on the free capacity of all
+/// nodes.
 pub(crate) fn decide<'a>(
     service: &Service,
     tasks: &mut [TaskView<'a>],
@@ -88,8 +89,8 @@ pub(crate) fn decide<'a>(
     }
 }
 
-/// Whether a decision on the service depends on how far the starts of its tasks have come. An update and a move go on when
-/// new tasks run, and these claim their volumes.
+/// Whether a decision on the service depends on how far its tasks have started. Updates and moves continue when new
+/// tasks run, and running tasks claim their volumes.
 pub(crate) fn follows_starts(service: &Service, tasks: &[TaskView<'_>], state: &State) -> bool {
     let leaves =
         |view: &TaskView<'_>| view.task.spec_version != service.spec_version || moves::reason(service, view).is_some();
@@ -98,7 +99,7 @@ pub(crate) fn follows_starts(service: &Service, tasks: &[TaskView<'_>], state: &
         || tasks.iter().any(|view| view.is_live() && (leaves(view) || claim::is_unclaimed(view.task, state)))
 }
 
-/// `waits`: why no task of the service may start yet.
+/// Adapts the tasks to the slots. `waits` is the reason why no task of the service may start yet, if there is one.
 fn adapt<'a>(
     service: &Service,
     waits: Option<String>,
@@ -120,7 +121,7 @@ fn adapt<'a>(
         ending.extend(history.live().map(|view| (view, why.clone())));
     }
     for history in &slots.pinned {
-        // So that its message is up to date.
+        // A pending task is examined anyway, to keep its message up to date.
         let waiting = history.live().filter(TaskView::is_pending);
         wants.extend(waiting.map(|view| Want { pending: Some(view), ..Want::empty(history.slot()) }));
     }
@@ -233,7 +234,7 @@ fn is_open(service: &Service, slot: Slot, state: &State) -> bool {
     }
 }
 
-/// The reason for ending a task in an update, for people.
+/// The message of a task that an update has ended.
 const UPDATED: &str = "replaced by a newer version of its service";
 
 /// Gives each slot a node, or the reason why no node fits.

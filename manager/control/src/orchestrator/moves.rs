@@ -1,8 +1,8 @@
-//! Tasks that leave their nodes while their service goes on: from a node that is drained or fails a constraint, or to spread
-//! them evenly again.
+//! Moves tasks off their nodes while their service keeps running: off a node that is drained or fails a constraint, or
+//! to rebalance them.
 //!
-//! The next tasks move when the last ones run. As many leave at a time as in an update of the service, and in the same
-//! order. Spreading moves one at a time, and always starts the new task first.
+//! The next tasks move when the previous ones run. Moves use the parallelism and the order of the service's updates. A
+//! rebalance moves one task at a time, and always starts the new task first.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,7 +24,7 @@ use crate::{
     scheduler::uneven,
 };
 
-/// A new task that needs longer to start does not hold up the others.
+/// A new task that needs longer than this to start no longer holds up the others.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a new task with published ports runs before an old one ends. If the old host learnt of both changes before the new
 /// host knew of the first, each would pass connections on to the other.
@@ -33,11 +33,11 @@ const OVERLAP: Duration = Duration::from_secs(1);
 /// The tasks of one service that move now.
 #[derive(Debug, Default)]
 pub(super) struct Moves {
-    /// End, each with its reason.
+    /// The tasks that end, each with its reason.
     pub(super) end: BTreeMap<TaskId, String>,
-    /// Get a successor beside them, on this node or on any.
+    /// The tasks that get a successor beside them, on the given node or on any.
     pub(super) succeed: BTreeMap<TaskId, Option<NodeId>>,
-    /// Have a successor that is about to run.
+    /// The tasks whose successor is about to run.
     pub(super) followed: BTreeSet<TaskId>,
 }
 
@@ -79,7 +79,7 @@ pub(super) fn next(
         let why = || reason(service, view).unwrap_or_default();
         let next = history.successor().filter(|next| next.task.spec_version == service.spec_version);
         match next {
-            // Nobody uses it, or its successor has taken over, or no node has room for one.
+            // The task ends at once: nobody uses it, or its successor has taken over, or no node has capacity for one.
             _ if !view.is_running() => drop(moves.end.insert(view.task.id, why())),
             Some(next) if has_taken_over(service, &next, now, draft) || next.is_pending() => {
                 drop(moves.end.insert(view.task.id, why()))
@@ -106,8 +106,8 @@ pub(super) fn next(
     moves
 }
 
-/// Why a task has to leave its node. One of an older version that fails a constraint is left to the update, which pulls first
-/// and stops at failures.
+/// Why a task has to leave its node. A task of an older version that fails a constraint is left to the update, which
+/// pulls first and stops at failures.
 pub(super) fn reason(service: &Service, view: &TaskView<'_>) -> Option<String> {
     match view.node? {
         node if node.availability == Availability::Drain => Some(format!("{} is drained", node.description.hostname)),
@@ -121,7 +121,7 @@ fn has_taken_over(service: &Service, view: &TaskView<'_>, now: Timestamp, draft:
     view.is_running() && (service.ingress.is_empty() || !waits(since, OVERLAP, now, draft))
 }
 
-/// `after`: tasks with a higher id were created since the user asked.
+/// Takes the next step of a rebalance. Tasks with an id above `after` were created since the user asked for it.
 fn spread(
     service: &Service,
     after: TaskId,
@@ -146,7 +146,7 @@ fn spread(
         Some((view, next)) if next.is_running() && starting == 0 => {
             moves.end.insert(view.task.id, "moved to spread the tasks evenly".to_owned());
         }
-        // It got no address, so the main loop ends it.
+        // The successor got no address, so the main loop ends it.
         Some((_, next)) if next.is_pending() => draft.push(done),
         Some((view, _)) => drop(moves.followed.insert(view.task.id)),
         None if starting > 0 => {}

@@ -1,7 +1,8 @@
-//! The order within a stack: a new version of a service waits until the services that it depends on have come far enough.
+//! The start order within a stack: a new version of a service waits until the services that it depends on have reached
+//! their milestones.
 //!
-//! Only the first start of a version waits. Once it has begun, the log says so ([`TaskChange::Begin`]), and nothing that
-//! happens to the other services concerns it. Until then, the service goes on with its former version.
+//! Only the first start of a version waits. Once it has begun, the log says so ([`TaskChange::Begin`]), and the other
+//! services no longer affect it. Until then, the service keeps running its former version.
 
 use shoal_common::{
     service::{Milestone, Mode, ServiceSpec},
@@ -12,17 +13,17 @@ use std::collections::BTreeMap;
 
 use crate::{board::TaskView, draft::Draft};
 
-/// What a service is to be for now.
+/// What the orchestrator does with a service for now.
 #[derive(Debug)]
 pub(crate) enum Turn {
     Now,
-    /// It has waited until now. The next decision creates its tasks.
+    /// The service has finished waiting. The next decision creates its tasks.
     Next,
-    /// It has no former version, so its tasks are pending, for this reason.
+    /// The service waits and has no former version, so its tasks are pending, for this reason.
     Later(String),
-    /// It needs no task until its time comes.
+    /// The service needs no task until it is due.
     Idle,
-    /// It stays as it was.
+    /// The service waits, and keeps running this former version.
     AsBefore(Box<Service>),
 }
 
@@ -46,7 +47,7 @@ pub(crate) fn turn(service: &Service, tasks: &[TaskView<'_>], state: &State, dra
     }
 }
 
-/// `waits for db to be healthy`. `None` if the service waits for nothing.
+/// Says what the service waits for, as in `waits for db to be healthy`. `None` if it waits for nothing.
 pub fn waits_for(service: &Service, state: &State) -> Option<String> {
     let missing = service.awaits.iter().filter_map(|(id, until)| {
         let other = state.services.get(id).filter(|other| !has_come(other, *until, state))?;
@@ -85,7 +86,8 @@ fn has_come(service: &Service, until: Milestone, state: &State) -> bool {
     }
 }
 
-/// The service with tasks as they are. Everything that needs no new tasks, such as the scale, is that of the new version.
+/// The service with the task spec of its existing tasks. Everything that needs no new tasks, such as the scale, comes
+/// from the new version.
 fn former(service: &Service, tasks: &[TaskView<'_>]) -> Option<Service> {
     let newest = tasks.iter().filter(|view| view.task.node.is_some()).max_by_key(|view| view.task.id)?;
     let earlier = service.earlier.iter().find(|earlier| earlier.spec_version == newest.task.spec_version)?;

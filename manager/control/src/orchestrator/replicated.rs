@@ -13,8 +13,8 @@
 //! accepts no new task there, so the replacement of such a task gets the lowest free number, which is always within the
 //! count.
 //!
-//! A number is a part of what identifies data. So a service with volumes loses its highest slots, and a slot with data keeps
-//! its number.
+//! A slot's number is part of what identifies its data. So a service with volumes loses its highest slots, and a slot
+//! with data keeps its number.
 
 use std::{
     cell::LazyCell,
@@ -89,7 +89,7 @@ pub(super) fn slots<'s, 'a>(
     slots
 }
 
-/// `None` for a slot that does not belong to the service (any more).
+/// Ranks a slot for a scale-down. `None` if the slot does not belong to the service (any more).
 fn rank(service: &Service, history: &SlotHistory<'_, '_>, keeps_number: bool, now: Timestamp) -> Option<Rank> {
     if let Some(current) = history.current() {
         return Some(if current.is_running() { Rank::Running } else { Rank::OnItsWay });
@@ -138,7 +138,7 @@ fn surplus<'s, 'a>(
             *in_this += 1;
             *nth = *in_this;
         }
-        // Stable, so the order within a branch stays.
+        // The sort is stable, so the order within a branch stays.
         ordered.sort_by_key(|(rank, nth, _)| (*rank, *nth));
     }
     let rest = ordered.split_off(wanted);

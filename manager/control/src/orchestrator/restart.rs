@@ -1,4 +1,4 @@
-//! When an empty slot gets a new task.
+//! Decides when the ended task of a slot is replaced.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -11,32 +11,33 @@ use shoal_state::Service;
 
 use crate::history::SlotHistory;
 
-/// The longest pause between two attempts of a task whose image cannot be fetched, unless the service's own delay is
-/// longer. A registry may be back at any time.
+/// The longest backoff for a task whose image cannot be fetched, unless the service's own delay is longer. It is short
+/// because a registry may be back at any time.
 const MAX_BACKOFF_WITHOUT_IMAGE: Duration = Duration::from_secs(60);
-/// The same for a task whose container cannot be started: for example, its host lacks a path that it mounts. Somebody has to
-/// change that.
+/// The longest backoff for a task whose container cannot be started, for example because its host lacks a path that it
+/// mounts. Somebody has to fix that.
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
-/// The same for a program that fails soon after its start. What it needs, such as its database, may come at any time.
+/// The longest backoff for a program that fails soon after its start. What it needs, such as its database, may come up
+/// at any time.
 const MAX_BACKOFF_AFTER_CRASH: Duration = Duration::from_secs(60);
-/// So many tasks in a row may fail before the pause grows. Services often start before those that they use.
+/// How many tasks in a row may fail before the backoff grows. Services often start before those that they use.
 const CRASHES_FREE: u32 = 3;
-/// The pause that doubles for a service without a delay.
+/// The first backoff of a service without a restart delay. It doubles from there.
 const SHORTEST: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Replace {
     Now,
-    /// At the end of the restart delay.
+    /// Replace it at the end of the restart delay.
     At(Timestamp),
-    /// After the task of an older version has stopped.
+    /// Replace it once the task of an older version has stopped.
     AfterItsEnd,
     /// The policy says that the task is complete, or was restarted often enough.
     Never,
 }
 
-/// For a slot without a live task. A task that we ended, that was lost with its node or that had an older version is
-/// replaced at once. For a task that ended by itself, the service's policy decides.
+/// Decides for a slot without a live task. A task that the managers ended, that was lost with its node or that had an
+/// older version is replaced at once. For a task that ended by itself, the service's policy decides.
 pub(super) fn when_to_replace(service: &Service, history: &SlotHistory<'_, '_>, now: Timestamp) -> Replace {
     let newest = history.newest();
     let ours = newest.task.desired == DesiredState::Shutdown;
@@ -67,7 +68,8 @@ pub(super) fn when_to_replace(service: &Service, history: &SlotHistory<'_, '_>, 
     let unstarted = history.unstarted(service).count();
     let pause = match (newest.task.status.state, newest.task.failures) {
         (TaskState::Rejected, _) => pause(policy.delay, unstarted, MAX_BACKOFF_WITHOUT_IMAGE),
-        // With a limit of attempts, longer pauses could keep them out of its window for ever.
+        // Back off only without a limit of attempts. With one, longer pauses could keep the count within its window
+        // below the limit for ever.
         (_, Some(failures)) if unstarted == 0 && policy.max_attempts == 0 => {
             pause(policy.delay, failures.saturating_sub(CRASHES_FREE - 1) as usize, MAX_BACKOFF_AFTER_CRASH)
         }
@@ -97,7 +99,7 @@ fn exhausted(service: &Service, policy: &RestartPolicy, history: &SlotHistory<'_
         return false;
     }
     let last = history.newest().task;
-    // Their pauses grow longer than any window, so they always count.
+    // The backoff of tasks that never started outgrows any window, so they always count.
     let unstarted: BTreeSet<TaskId> = history.unstarted(service).map(|view| view.task.id).collect();
     let restarts = history
         .tasks()
@@ -119,8 +121,8 @@ pub(crate) fn counts(service: &Service, view: &crate::board::TaskView<'_>) -> bo
         && view.task.spec_version == service.spec_version
 }
 
-/// When `delay` after `since` ends; `None` if it has ended. If `since` is later than `now + delay`, a leader wrote it
-/// whose clock was ahead: then there is no wait.
+/// The time at which `delay` after `since` ends, or `None` if it has ended. If `since` is later than `now + delay`, it
+/// was written by a leader whose clock was ahead, and there is no wait.
 pub(super) fn due(since: Timestamp, delay: Duration, now: Timestamp) -> Option<Timestamp> {
     let at = since + delay;
     (at > now && since <= now + delay).then_some(at)

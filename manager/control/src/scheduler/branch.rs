@@ -24,17 +24,17 @@ pub(crate) fn path(node: &Node, placement: &Placement) -> Path {
     placement.preferences.iter().map(value).collect()
 }
 
-/// Without preferences, it only has nodes.
+/// A branch of the tree. Without preferences, the root holds the nodes directly.
 #[derive(Debug, Default)]
 pub(super) struct Branch {
-    /// Tasks of the service on its nodes, and those that could not start there.
+    /// How many tasks of the service are on the branch's nodes, or could not start there.
     load: u32,
     nodes: BinaryHeap<Reverse<Choice>>,
     below: BTreeMap<Option<String>, Branch>,
 }
 
 impl Branch {
-    /// Adds a node. `load`: how many tasks it adds to its branches.
+    /// Adds a node, whose `load` is added to each branch above it.
     pub(super) fn push(&mut self, path: &[Option<String>], load: u32, choice: Choice) {
         self.load += load;
         match path {

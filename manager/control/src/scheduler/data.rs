@@ -1,8 +1,9 @@
 //! Where the data of a service is. A volume is on one host, so a task that needs its data has to run there.
 //!
-//! A slot that has run has claims ([`shoal_state::Claim`]), and runs only where the claimed copies are. A slot without any
-//! looks for volumes of the right name: on the host of its last task, else where no other slot of the service has its data.
-//! A user may have imported them, or an earlier release created them. If there are none, the slot begins with empty volumes.
+//! A slot that has run has claims ([`shoal_state::Claim`]), and runs only where the claimed volume instances are. A
+//! slot without claims looks for volumes of the right name, which a user may have imported or an earlier release
+//! created. It looks first on the host of its last task, and then on hosts where no other slot of the service has its
+//! data. If there are none, the slot begins with empty volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,18 +27,18 @@ use crate::{board::Board, history::SlotHistory};
 pub(crate) struct Data<'v> {
     service: &'v Service,
     state: &'v State,
-    /// Each slot has volumes with names of its own.
+    /// Whether each slot has volumes with its own names.
     is_per_slot: bool,
     /// The hosts of slots without claims.
     homes: BTreeMap<Slot, NodeId>,
-    /// Hosts with data to which no slot returns, and how many of the volumes they have.
+    /// The hosts with volumes that no slot uses, and how many of the volumes each has.
     free: BTreeMap<NodeId, usize>,
-    /// The host of each slot that has data, and no task there at the moment.
+    /// The host of each slot that has data but currently no task there.
     resting: BTreeMap<Slot, NodeId>,
 }
 
 impl<'v> Data<'v> {
-    /// `histories`: the slots of the service that stay.
+    /// `histories` are the slots of the service that stay.
     pub(crate) fn of<'s, 'a: 's>(
         service: &'v Service,
         histories: impl Iterator<Item = &'s SlotHistory<'s, 'a>>,
@@ -73,7 +74,8 @@ impl<'v> Data<'v> {
         data
     }
 
-    /// The only hosts on which the next task of the slot may run; `None`: any. An error says why it may run nowhere.
+    /// The only hosts on which the next task of the slot may run, or `None` for any host. An error says why it may run
+    /// nowhere.
     pub(crate) fn hosts(&self, slot: Slot) -> Result<Option<BTreeSet<NodeId>>, String> {
         if !self.service.spec.keeps_data() {
             return Ok(None);
@@ -148,7 +150,7 @@ impl<'v> Data<'v> {
         Ok(first.map(|data| data.node))
     }
 
-    /// The only host with a volume of the same name to which no slot of the service returns, if the claimed one is missing.
+    /// If the claimed volume is missing: the one host that has an unused volume of the same name.
     fn namesake(&self, data: &shoal_state::Data) -> Option<&str> {
         let own = self.is_per_slot.then(|| with_any(&[data.volume.clone()].into(), self.state));
         let mut nodes = own.as_ref().unwrap_or(&self.free).keys().filter(|node| **node != data.node);
@@ -156,18 +158,18 @@ impl<'v> Data<'v> {
         Some(&self.state.nodes.get(only)?.description.hostname)
     }
 
-    /// The hosts on which a new slot would share the data of another one, although no task shows that.
+    /// The hosts on which a new slot would share the data of another slot that has no task at the moment.
     pub(crate) fn resting(&self) -> impl Iterator<Item = NodeId> {
         self.resting.values().copied()
     }
 
-    /// From now on, the slot returns to this host.
+    /// Records that the slot's data is on this host from now on.
     pub(crate) fn take(&mut self, slot: Slot, node: NodeId) {
         self.free.remove(&node);
         self.homes.insert(slot, node);
     }
 
-    /// `waits for host w1, which has volume data and is drained`, and the ways out.
+    /// Says why the slot waits, and what the user can do: `waits for host w1, which has volume data and is drained`.
     pub(crate) fn sentence(&self, slot: Slot, refused: &[(&Node, Refusal)], board: &Board<'_>) -> String {
         let volumes = volumes(self.service, slot);
         let names: Vec<&str> = volumes.iter().map(|volume| volume.as_str()).collect();
@@ -213,7 +215,7 @@ pub(crate) fn has_data(service: &Service, slot: Slot, state: &State) -> bool {
     service.spec.keeps_data() && state.data_of(name(), &service.spec).next().is_some()
 }
 
-/// The volumes that a task has to find again, by their sources.
+/// The volumes that a replacement of this task must find again, by their sources.
 pub(crate) fn volumes_of_task(task: &Task) -> BTreeMap<String, VolumeName> {
     named(task.spec.mounts(), task.service, &task.slot_name(), &task.spec.labels)
 }
@@ -223,8 +225,8 @@ fn volumes(service: &Service, slot: Slot) -> BTreeSet<VolumeName> {
     named(service.spec.mounts(), service.id, &name, &service.spec.labels).into_values().collect()
 }
 
-/// Fills templates as the host does (`agent/src/tasks/template.rs`). One that needs the values of a host or of a single task
-/// has no name here, and ties no task.
+/// Evaluates volume templates as the host does (`agent/src/tasks/template.rs`). A template that needs the values of a
+/// host or of a single task is skipped, and ties no task to a host.
 fn named<'m>(
     mounts: impl Iterator<Item = &'m Mount>,
     service: ServiceId,

@@ -1,4 +1,4 @@
-//! On which nodes a task may run: the rules one by one, each with its refusal.
+//! The rules for the nodes on which a task may run, each with its refusal.
 
 use std::borrow::Cow;
 
@@ -21,7 +21,7 @@ pub(crate) enum Refusal {
     Unknown,
     Drained,
     Paused,
-    /// Its version does not know the cluster's feature level, so it gets no assignments.
+    /// The node's version does not know the cluster's feature level, so it gets no assignments.
     Outdated,
     /// The index of the first constraint that does not hold.
     Constraint(usize),
@@ -33,15 +33,15 @@ pub(crate) enum Refusal {
     Cpu,
     /// The first of the needed host ports that is in use.
     Port(u16, Protocol),
-    /// The number of the first of the needed generic resources of which too few are left.
+    /// The index of the first needed generic resource of which too few are free.
     Generic(usize),
-    /// `max_replicas_per_node`.
+    /// The node has reached `max_replicas_per_node`.
     Full,
-    /// It has as many tasks as any host may have.
+    /// The node has as many tasks as any host may have.
     Crowded,
 }
 
-/// The rules whose result does not change while tasks are placed.
+/// Checks the rules whose result does not change while tasks are placed.
 pub(crate) fn standing(state: &State, node: &Node, placement: &Placement) -> Result<(), Refusal> {
     match node.liveness {
         Liveness::Down => return Err(Refusal::Down),
@@ -63,7 +63,7 @@ pub(crate) fn standing(state: &State, node: &Node, placement: &Placement) -> Res
     }
 }
 
-/// The rules on what each placed task uses up.
+/// Checks the rules on what each placed task uses up.
 pub(crate) fn check_capacity(board: &Board<'_>, node: &Node, spec: &ServiceSpec) -> Result<(), Refusal> {
     let (left, needs) = (board.left(node), spec.resources.reservations);
     // Of the networks that services can use, only a macvlan may be missing on a node.
@@ -96,7 +96,7 @@ pub(crate) fn unmet(node: &Node, placement: &Placement) -> Option<usize> {
     placement.constraints.iter().position(|constraint| !is_met(constraint, node))
 }
 
-/// If a node lacks the label, its value differs from every other. As in Swarm, case does not count.
+/// Whether the node meets the constraint. A missing label differs from every value. As in Swarm, case is ignored.
 fn is_met(constraint: &Constraint, node: &Node) -> bool {
     let value = match constraint.key {
         ConstraintKey::PlatformArch => arch(&constraint.value),
@@ -114,7 +114,7 @@ fn lower(text: &str) -> impl Iterator<Item = char> {
     text.chars().flat_map(char::to_lowercase)
 }
 
-/// `None` if the node lacks the label.
+/// The node's value for the key, or `None` if it lacks the label.
 pub(crate) fn value_of<'n>(key: &ConstraintKey, node: &'n Node) -> Option<Cow<'n, str>> {
     Some(match key {
         ConstraintKey::NodeId => node.id.to_string().into(),

@@ -7,7 +7,7 @@ use shoal_state::Service;
 
 use super::filter::Refusal;
 
-/// How many nodes refused for one reason, and the most that any of them had left.
+/// How many nodes refused for one reason, and the largest free capacity among them.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Tally {
     pub(crate) nodes: usize,
@@ -25,7 +25,7 @@ impl Refusals {
         tally.most_left.nano_cpus = tally.most_left.nano_cpus.max(left.nano_cpus);
     }
 
-    /// `no node fits: 2 nodes are drained, 1 lacks node.labels.disk==ssd`.
+    /// Builds the message: `no node fits: 2 nodes are drained, 1 lacks node.labels.disk==ssd`.
     pub(crate) fn sentence(&self, service: &Service) -> String {
         if self.0.is_empty() {
             return "no node fits: the cluster has no node".to_owned();
@@ -46,7 +46,7 @@ impl Refusals {
     }
 }
 
-/// What a node does not have, or has: `is drained`.
+/// The part of the message for one reason, such as `is drained`.
 pub(super) fn clause(refusal: Refusal, tally: Tally, service: &Service) -> String {
     let one = tally.nodes == 1;
     let be = if one { "is" } else { "are" };
@@ -94,7 +94,7 @@ pub(super) fn clause(refusal: Refusal, tally: Tally, service: &Service) -> Strin
     }
 }
 
-/// `512 MiB`: the largest unit that leaves at least 1, rounded down.
+/// Formats a size in the largest unit that leaves at least 1, rounded down: `512 MiB`.
 fn bytes(n: u64) -> String {
     const UNITS: [(u64, &str); 4] = [(1 << 40, "TiB"), (1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
     for (size, unit) in UNITS {
@@ -106,7 +106,7 @@ fn bytes(n: u64) -> String {
     format!("{n} B")
 }
 
-/// `0.25 cores`, rounded down to a hundredth.
+/// Formats CPUs, rounded down to a hundredth: `0.25 cores`.
 fn cores(nano: u64) -> String {
     let hundredths = nano / 10_000_000;
     let text = format!("{}.{:02}", hundredths / 100, hundredths % 100);

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use super::filter;
 
-/// `others`: the other services that exist, or are deployed with this one.
+/// The warnings for a spec. `others` are the other services that exist, or are deployed with this one.
 pub fn sharing<'a>(state: &State, spec: &ServiceSpec, others: impl Iterator<Item = &'a ServiceSpec>) -> Vec<String> {
     let (name, mut warnings) = (&spec.name, left_behind(state, spec));
     if !spec.keeps_data() {
@@ -54,7 +54,8 @@ pub fn sharing<'a>(state: &State, spec: &ServiceSpec, others: impl Iterator<Item
     warnings
 }
 
-/// A mistyped mount would otherwise be noticed only after the next prune.
+/// Warns of volumes that the spec no longer mounts. A mistyped mount would otherwise be noticed only after the next
+/// prune.
 fn left_behind(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let is_mounted = |source: &str| spec.mounts().any(|mount| mount.kept_source() == Some(source));
     let used = state.claims_of_service(&spec.name).filter(|claim| claim.data.is_some() && state.is_used(claim));

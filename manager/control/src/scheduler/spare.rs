@@ -1,4 +1,4 @@
-//! Whether an update that starts new tasks first finds room for them.
+//! Checks that an update that starts new tasks first has free capacity for them.
 
 use shoal_common::{
     Invalid,
@@ -9,8 +9,8 @@ use shoal_state::State;
 
 use super::filter;
 
-/// Refuses `start-first` if the limit of tasks per node leaves no place for one more than the service has. Nodes that are
-/// down count, because they may return.
+/// Refuses `start-first` if the limit of tasks per node leaves no capacity for one extra task. Nodes that are down
+/// count, because they may return.
 pub fn check_spare_capacity(state: &State, spec: &ServiceSpec) -> Result<(), Invalid> {
     let (Mode::Replicated { replicas }, most) = (spec.mode, spec.placement.max_replicas_per_node) else {
         return Ok(());

@@ -1,5 +1,6 @@
 //! Chooses the best node for a task: the fewest failed starts of its service, then the fewest tasks of its service,
-//! then the fewest tasks at all, then nodes in turn. A node that has a condition to avoid only gets what fits nowhere else.
+//! then the fewest tasks overall, then round-robin. A node with a condition that makes tasks fail only gets what fits
+//! nowhere else.
 //!
 //! The nodes that fit are in heaps ([`branch`]), so each placed task costs one pop and one push. Nodes only get fuller while a
 //! service is being placed, so a node that refuses once is out until the next call.
@@ -33,8 +34,8 @@ pub(crate) struct Spread<'b, 'a> {
 }
 
 impl<'b, 'a> Spread<'b, 'a> {
-    /// `staying`: the service's live tasks that this decision does not end. `replaced`: those of them that end as soon as
-    /// their successors run. `unstarted`: the nodes of tasks that recently could not start.
+    /// `staying` are the service's live tasks that this decision does not end. `replaced` are those of them that end as
+    /// soon as their successors run. `unstarted` are the nodes of tasks that recently could not start.
     pub(crate) fn new(
         board: &'b mut Board<'a>,
         service: &'b Service,
@@ -75,7 +76,7 @@ impl<'b, 'a> Spread<'b, 'a> {
         self.board.state
     }
 
-    /// Counts one more task on a node that somebody else has chosen.
+    /// Counts one more task on a node that the caller has chosen.
     pub(crate) fn put_on(&mut self, node: NodeId) {
         self.board.place(node, &self.service.spec);
     }
@@ -95,7 +96,7 @@ impl<'b, 'a> Spread<'b, 'a> {
         }
     }
 
-    /// The same, but takes the `preferred` node if the task fits there.
+    /// Like [`Self::place`], but takes the `preferred` node if the task fits there.
     pub(crate) fn place_preferring(&mut self, slot: Slot, preferred: NodeId) -> Result<NodeId, String> {
         let is_free = matches!(slot, Slot::Replica(_)) && self.data.hosts(slot)?.is_none_or(|h| h.contains(&preferred));
         if is_free && self.among(slot, &[preferred].into()).is_ok() {
@@ -118,7 +119,7 @@ impl<'b, 'a> Spread<'b, 'a> {
             });
             match (fits, choice) {
                 (Ok(()), Some(choice)) => best = Some(best.map_or(choice, |best| best.min(choice))),
-                // It refused an earlier task of this decision, which used up the rest.
+                // The node refused an earlier task of this decision, because it had become full.
                 (Ok(()), None) => refused.push((node, Refusal::Full)),
                 (Err(refusal), _) => refused.push((node, refusal)),
             }

@@ -1,7 +1,8 @@
 //! Which tasks would have to move for an even spread.
 //!
-//! Nodes come and go, and tasks stay where they are. A step takes a task from the fullest branch (or node) to the emptiest
-//! one that takes it, if they differ by two or more. So each step makes the spread more even, and there is a last one.
+//! Nodes come and go, and tasks stay where they are. A step takes a task from the fullest branch (or node) to the
+//! emptiest one that accepts it, if they differ by two or more. So each step makes the spread more even, and the steps
+//! come to an end.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -21,13 +22,13 @@ pub struct Step {
     pub to: NodeId,
 }
 
-/// A node, with the tasks that it has of the service.
+/// A node, with its tasks of the service.
 #[derive(Debug)]
 struct Spot {
     node: NodeId,
     path: Path,
     tasks: Vec<TaskId>,
-    /// How many more it takes.
+    /// How many more tasks the node accepts.
     free_capacity: usize,
 }
 
@@ -39,7 +40,7 @@ pub(crate) fn next<'a>(
     step(&spots(service, tasks, board))
 }
 
-/// All steps, if nothing else changes.
+/// All steps of a rebalance, assuming that nothing else changes.
 pub fn steps(service: &Service, state: &State) -> Vec<Step> {
     let mut loads = Loads::default();
     for (node, load) in state.tasks.values().filter_map(|task| Load::of(task)) {

@@ -158,7 +158,7 @@ pub(super) async fn list(
     })
 }
 
-/// What has the name or id of a container.
+/// The container or task that a name or id refers to.
 enum Found<'a> {
     Container(&'a Container),
     Task(&'a Task),
@@ -195,12 +195,13 @@ impl Found<'_> {
     }
 }
 
-/// Standalone containers take precedence if a task has the same name. `anywhere`: a task may be on another host.
+/// Finds a standalone container or a task; the container wins if both have the name. With `anywhere`, the task may be
+/// on another host.
 fn either<'a>(state: &'a State, name: &str, on: NodeId, anywhere: bool) -> Result<Found<'a>, Rejection> {
     let elsewhere = || task::find(state, name, None).filter(|_| anywhere);
     match (state.find_container(name, on), task::find(state, name, Some(on))) {
         (Some(container), _) => Ok(Found::Container(container)),
-        // Its slot may have moved to another host since.
+        // The task's slot may have moved to another host since it ended.
         (None, Some(task)) if task.status.state.is_terminal() => Ok(Found::Task(elsewhere().unwrap_or(task))),
         (None, Some(task)) => Ok(Found::Task(task)),
         (None, None) => elsewhere().map(Found::Task).ok_or_else(|| find::unknown("container", name)),
@@ -230,7 +231,7 @@ async fn named(manager: &Manager, caller: Caller, asked: Option<pb::ContainerRef
     })
 }
 
-/// Like [`named`], for operations that a task of a service does not have.
+/// Like [`named`], for operations that only a standalone container supports.
 async fn standalone(
     manager: &Manager,
     caller: Caller,

@@ -1,4 +1,4 @@
-//! Tells users what happens in the cluster. Each manager derives the events from the log itself.
+//! Streams the cluster's events to users. Each manager derives the events from the log itself.
 
 use futures::{StreamExt as _, stream, stream::BoxStream};
 use shoal_common::{LogIndex, Timestamp, name::Labels, node::Role};
@@ -30,14 +30,14 @@ struct Watch {
     last_sent: LogIndex,
     since: Timestamp,
     until: Option<Timestamp>,
-    /// The next message is the first.
+    /// Whether the next message is the first.
     begins: bool,
-    /// No later event is wanted.
+    /// Whether the client wants no later events.
     ends: bool,
 }
 
 pub(super) async fn watch(manager: &Manager, caller: Caller, asked: pb::WatchEventsRequest) -> Result<Events, Refusal> {
-    // What the caller has changed before is not missed.
+    // This read ensures that the stream includes the caller's earlier changes.
     let state = manager.consensus.read().await?;
     let watch = Watch {
         caller,
@@ -64,7 +64,7 @@ impl Watch {
         loop {
             let left = self.until.map(|until| until.since(clock::now()));
             if left == Some(Duration::ZERO) && !self.ends {
-                // All that the managers have acknowledged until now.
+                // Catch up with everything that the managers have acknowledged so far.
                 self.consensus.read().await.map_err(refused)?;
                 self.ends = true;
             }
@@ -110,7 +110,7 @@ fn sees(state: &State, caller: Caller, event: &Event) -> bool {
     (caller.role == Role::Manager || event.host == Some(caller.node)) && is_granted(state, caller, event)
 }
 
-/// What has been removed goes by its name.
+/// Whether the caller may see the event. An object that was removed is judged by its name.
 fn is_granted(state: &State, caller: Caller, event: &Event) -> bool {
     let (rights, named) = (caller.rights(state), Object::Named(&event.name));
     match (&event.subject, &event.workload) {

@@ -1,4 +1,4 @@
-//! Containers of other runtimes, for the host that they are on.
+//! Registers and releases a host's containers of other runtimes.
 
 use shoal_common::{Invalid, Mtu, NodeId, WorkloadId};
 use shoal_proto::{convert::guest_spec, pb};

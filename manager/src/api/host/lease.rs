@@ -1,4 +1,4 @@
-//! Addresses for containers and machines that are not Shoal's.
+//! Leases of addresses, for containers and machines that Shoal does not run.
 
 use ipnet::IpNet;
 use shoal_common::{Invalid, Subnet, node::Role};
@@ -17,7 +17,7 @@ use crate::{
 };
 
 const DEFAULT_LIFE: Duration = Duration::from_secs(60 * 60);
-/// The clocks of managers may differ by a few seconds.
+/// The shortest lease. The clocks of managers may differ by a few seconds.
 const MIN_LIFETIME: Duration = Duration::from_secs(10);
 const MAX_LIFETIME: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 const KEY_BYTES: usize = 200;

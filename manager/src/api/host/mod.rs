@@ -61,14 +61,14 @@ fn sized(service: HostControl) -> Boxed<HostControlServer<HostControl>> {
 
 pub struct HostControl {
     handle: ManagerHandle,
-    /// Set if it serves the host's own users.
+    /// Set if this instance serves the host's own users.
     local: Option<Local>,
 }
 
 struct Local {
     beyond: ManagerDialer,
     own: LocalContainers,
-    /// The managers did not answer the last request in time.
+    /// Whether the managers failed to answer the last request in time.
     silent: AtomicBool,
 }
 

@@ -22,11 +22,12 @@ pub type LocalContainers = Arc<dyn Fn() -> BoxFuture<'static, Option<pb::ListCon
 /// How long managers may take to answer before the host lists its containers itself: about as long as an election.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The same after they did not answer in time, until they do again. It is several times what an answer takes.
+/// The timeout after the managers did not answer in time, until they do again. It is several times what an answer
+/// takes.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The managers' answer, or the host's own if they do not answer in time. Waits for the managers if the host cannot
-/// answer itself. `silent`: they did not answer the last request in time.
+/// answer itself. `silent` records that they did not answer the last request in time.
 pub(super) async fn unless_answered(
     answer: impl Future<Output = Answer<pb::ListContainersReply>>,
     asked: &pb::ListContainersRequest,
@@ -51,7 +52,8 @@ pub(super) async fn unless_answered(
     }
 }
 
-/// `None` if a manager might know more: about other hosts, or about a container that is not here.
+/// Selects the requested containers from the host's own list. `None` if a manager might know more: about other hosts,
+/// or about a container that is not here.
 fn chosen(own: pb::ListContainersReply, asked: &pb::ListContainersRequest) -> Option<pb::ListContainersReply> {
     if asked.all_nodes || !(asked.node.is_empty() || asked.node == own.known_by) {
         return None;

@@ -1,5 +1,5 @@
-//! Tasks of services among a host's containers, where users of Docker expect them. They can be listed and ended.
-//! Everything else is done through their service.
+//! Shows tasks among a host's containers, where users of Docker expect them. They can be listed and ended. Everything
+//! else is done through their service.
 
 use shoal_common::{
     NodeId, WorkloadId,
@@ -22,13 +22,13 @@ use crate::{
     },
 };
 
-/// `web.1.task-12`, because a slot may have had several tasks.
+/// The name of a task's container, such as `web.1.task-12`. It has the id because a slot may have had several tasks.
 fn name(task: &Task) -> String {
     format!("{}.{}", task.name(), task.id)
 }
 
-/// Finds a task by its name, by that of its slot (the wanted task, or else the last), or by its id. `on`: only on this
-/// host.
+/// Finds a task by its name, by the name of its slot (the wanted task, or else the last), or by its id. With `on`, it
+/// only searches that host.
 pub(super) fn find<'a>(state: &'a State, typed: &str, on: Option<NodeId>) -> Option<&'a Task> {
     let all = || {
         let there = on.into_iter().flat_map(|node| state.tasks_of_node(node));

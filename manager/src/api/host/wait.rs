@@ -21,7 +21,8 @@ enum Goal {
     Running(u64),
     /// The container does not run, and its host does not restart it.
     Ended(u64),
-    /// The process of this start has ended, also if its host restarts it. `restarts`: those before the wait.
+    /// The process of this start has exited, even if its host restarts it. `restarts` is the count from before the
+    /// wait.
     Exited {
         start: u64,
         restarts: u32,
@@ -112,8 +113,8 @@ pub(super) async fn until(
     Ok(pb::AwaitContainerReply { container })
 }
 
-/// A container that is gone, as it was at its last event. One that is removed when it ends may be gone before anybody has
-/// seen its exit code.
+/// A removed container as it was at its last event. A `--rm` container may be gone before anybody has seen its exit
+/// code.
 fn last_seen(state: &State, rights: Rights<'_>, id: WorkloadId) -> Option<pb::Container> {
     let history = state.happened_after(LogIndex(0));
     let mut events = history.iter().rev().flat_map(|happened| happened.events());

@@ -94,7 +94,7 @@ impl Hosts {
     }
 }
 
-/// `None`: the host does not have a container of the task (any more), so there is nothing to read.
+/// Opens the log of one container. `None`: the host does not have it (any more), so there is nothing to read.
 async fn open(
     connecting: Connecting,
     request: pb::TaskLogsRequest,

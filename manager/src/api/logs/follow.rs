@@ -105,7 +105,7 @@ impl Follow {
                 self.lines.push(lines.map(move |line| (task, line)).boxed());
             }
         }
-        // Of later tasks, all lines are new.
+        // All lines of later tasks are new, so `tail` does not apply to them.
         self.hosts.without_tail();
     }
 

@@ -31,12 +31,12 @@ enum Of {
 /// A container that may have written something, and its host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Source {
-    /// Its id, which is that of the task or of a sidecar.
+    /// The container's id, which is that of the task or of a sidecar.
     pub(super) task: TaskId,
     pub(super) name: String,
     pub(super) node: NodeId,
     pub(super) host_name: String,
-    /// `None`: the node has left the cluster.
+    /// The host's address. `None`: the node has left the cluster.
     pub(super) addr: Option<SocketAddr>,
 }
 
@@ -58,12 +58,12 @@ impl Subject {
         }
     }
 
-    /// Ordered by id, so the oldest comes first. `early`: also sidecars of tasks that have not started. They may not have
-    /// started either.
+    /// The containers to read, ordered by id, so the oldest comes first. With `early`, this includes the sidecars of
+    /// tasks that have not started, although they may not have started either.
     pub(super) fn sources(&self, state: &State, early: bool) -> Vec<Source> {
         let begins = |task: &Task| matches!(task.status.state, TaskState::Preparing | TaskState::Starting);
-        // A task is starting until its first health check has passed. Hosts of earlier levels do not wait for the container
-        // of a followed task, and it would not be asked for again.
+        // A task is starting until its first health check has passed. Hosts of earlier levels do not wait for the
+        // container of a followed task, so asking them too early would lose its log.
         let may_start = early || (self.sidecar.is_empty() && state.level >= Level::PULLS_FIRST);
         let of_task = |task: &Task| {
             let is_there = has_started(task)
@@ -122,7 +122,7 @@ fn source(state: &State, task: &Task) -> Option<Source> {
     })
 }
 
-/// The host has reported that the process runs or ran. Before that there may be no container to read from.
+/// Whether the host has reported that the process runs or ran. Before that there may be no container to read from.
 fn has_started(task: &Task) -> bool {
     match task.status.state {
         TaskState::Pending | TaskState::Assigned | TaskState::Preparing | TaskState::Starting | TaskState::Rejected => {

@@ -29,9 +29,9 @@ use slot::Progress;
 /// What an update does now.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
-    /// Old tasks that end.
+    /// The old tasks that end.
     pub(super) end: BTreeSet<TaskId>,
-    /// Old tasks that get a successor beside them.
+    /// The old tasks that get a successor beside them.
     pub(super) succeed: BTreeSet<TaskId>,
 }
 
@@ -106,7 +106,7 @@ pub(super) fn next_batch<'a>(
             UpdateOrder::StartFirst => batch.succeed.extend(ids),
         }
     }
-    // Its last task was of another version, so it gets a new one whatever the restart policy says.
+    // The slot's last task was of another version, so it gets a new one whatever the restart policy says.
     let is_emptied = |history: &SlotHistory<'_, '_>| {
         let last = history.newest().task;
         history.current().is_none() && last.spec_version != service.spec_version && last.node.is_some()
@@ -134,16 +134,16 @@ fn is_old(service: &Service, history: &SlotHistory<'_, '_>) -> bool {
 /// What all slots together say about the update.
 #[derive(Debug, Default)]
 struct Summary {
-    /// By slot, in order, each with its reason.
+    /// The reason of each failed slot, in the order of the slots.
     failures: Vec<String>,
-    /// The next batch must wait.
+    /// Whether the next batch must wait.
     is_waiting: bool,
-    /// A new task may still fail.
+    /// Whether a new task is still watched for failure.
     is_watching: bool,
 }
 
 impl Summary {
-    /// `pause`: how long new tasks have to run before the next batch.
+    /// Sums up the slots. `pause` is how long new tasks have to run before the next batch.
     fn of(
         histories: &[SlotHistory<'_, '_>],
         slots: &[Progress],
@@ -176,8 +176,8 @@ impl Summary {
                 }
             }
         }
-        // With room for only some of the slots, a pending and a running slot may have swapped. Then no fewer tasks run
-        // than before.
+        // With capacity for only some of the slots, a pending and a running slot may have swapped. That is no failure,
+        // because as many tasks run as before.
         displaced.sort_by_key(|(since, _)| *since);
         for (since, history) in displaced.into_iter().skip(gained) {
             match late(history, Some(since), policy, now, draft) {
@@ -189,14 +189,14 @@ impl Summary {
     }
 }
 
-/// Whether this time from `since` on has not ended.
+/// Whether less than `time` has passed since `since`.
 pub(super) fn waits(since: Timestamp, time: Duration, now: Timestamp, draft: &mut Draft) -> bool {
     let end = restart::due(since, time, now);
     end.into_iter().for_each(|at| draft.wake(at));
     end.is_some()
 }
 
-/// Why a slot has failed that is without its new task for too long.
+/// The reason for failing a slot that has waited too long for its new task.
 fn late(
     history: &SlotHistory<'_, '_>,
     since: Option<Timestamp>,
@@ -215,7 +215,7 @@ fn late(
     Some(format!("{} does not run after {:?}: it is {state}{why}", task.name(), policy.timeout))
 }
 
-/// Old tasks whose successors have run long enough, or are complete.
+/// The old tasks whose successors have run long enough, or are complete.
 fn proven(
     service: &Service,
     histories: &[SlotHistory<'_, '_>],
@@ -250,8 +250,8 @@ fn proven(
     end
 }
 
-/// While the update goes on, the restart policy decides about successors that have failed. Returns whether any gets
-/// another one.
+/// While the update continues, the restart policy decides about successors that have failed. Returns whether any slot
+/// gets another one.
 fn retry(
     service: &Service,
     histories: &[SlotHistory<'_, '_>],
@@ -279,7 +279,7 @@ fn retry(
     any
 }
 
-/// Too many new tasks have failed.
+/// Pauses the update or rolls it back, because too many new tasks have failed.
 fn stop(service: &Service, update: &UpdateStatus, policy: &UpdatePolicy, failures: &[String]) -> TaskChange {
     let why = reasons(failures);
     match (policy.failure_action, update.state.is_rollback()) {

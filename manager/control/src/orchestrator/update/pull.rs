@@ -1,10 +1,10 @@
-//! A task that runs is stopped only when the node of its replacement has the new images. So a registry that fails costs no
+//! A running task is stopped only when the node of its replacement has the new images. So a failing registry costs no
 //! replica.
 //!
-//! That node has to be chosen while the old task still runs. The scheduler places the batch on a copy of the board on which
-//! the old tasks have ended, and the log records the result ([`shoal_state::Pull`]). If the node has no room when its time
-//! comes, the task goes to another one, and pulls there. If it cannot get the images, the node of the old task tries: for a
-//! rollback, that one may still have them.
+//! That node has to be chosen while the old task still runs. The scheduler places the batch on a copy of the board on
+//! which the old tasks have ended, and the log records the result ([`shoal_state::Pull`]). If the node has no free
+//! capacity by then, the task goes to another node, and pulls there. If the node cannot get the images, the node of the
+//! old task tries, because in a rollback it may still have them.
 
 use std::collections::BTreeSet;
 
@@ -60,7 +60,7 @@ fn fits_in_place(service: &Service, old: &Task, board: &Board<'_>) -> bool {
         && filter::check_capacity(&board, node, &service.spec).is_ok()
 }
 
-/// `w1 is pulling web:2: 12 of 80 MB`, once a pull has taken a while.
+/// Describes a pull that has taken a while: `w1 is pulling web:2: 12 of 80 MB`.
 pub fn pulling(service: &Service, state: &State) -> Option<String> {
     state.pulls_of_service(service.id).find_map(|(_, pull)| match &pull.status {
         PullStatus::UnderWay(progress) if !progress.is_empty() => Some(format!("{} is {progress}", host(pull, state))),
@@ -89,7 +89,7 @@ pub(super) fn are_done<'a>(
         node.is_some_and(|node| filter::standing(state, node, &service.spec.placement).is_ok())
     };
     let (mut planned, mut open) = (Vec::new(), Vec::new());
-    // To stop a task that serves nobody costs nothing.
+    // Only running tasks wait for a pull, because stopping a task that serves nobody costs nothing.
     for old in batch.iter().filter(|old| old.is_running()) {
         match of(service, old.task, state).filter(takes_tasks) {
             Some(pull) => planned.push((*old, pull)),
@@ -97,7 +97,7 @@ pub(super) fn are_done<'a>(
         }
     }
     let mut are_done = planned.iter().all(|(_, pull)| pull.status == PullStatus::Done);
-    // The batch has no pull whose failure is final.
+    // No pull of the batch has failed for good, so each failed one is tried on the node of the old task.
     for (old, _) in planned.iter().filter(|(_, pull)| matches!(pull.status, PullStatus::Failed(_))) {
         let (node, spec_version) = (old.task.node.expect("a task that runs has a node"), service.spec_version);
         draft.push(TaskChange::Pull { old: old.task.id, spec_version, node, has_images: false });
@@ -119,8 +119,8 @@ pub(super) fn are_done<'a>(
     are_done
 }
 
-/// The nodes for the replacements of the `open` tasks. One that would fit nowhere gets the node of the old task, which may
-/// have room once that has ended.
+/// Chooses the nodes for the replacements of the `open` tasks. A replacement that would fit nowhere gets the node of
+/// the old task, which may have capacity once that task has ended.
 fn choose<'a>(
     service: &Service,
     histories: &[SlotHistory<'_, 'a>],

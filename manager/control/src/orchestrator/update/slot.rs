@@ -1,4 +1,4 @@
-//! How far an update has come in one slot, as its tasks show it.
+//! The progress of an update in one slot, derived from the slot's tasks.
 
 use std::time::Duration;
 
@@ -14,17 +14,17 @@ use crate::{board::TaskView, history::SlotHistory};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Progress {
-    /// Not begun.
+    /// The update has not reached this slot.
     Old,
     /// The old task is being stopped, or the new one does not run yet. `since` is the creation of the first new task.
     UnderWay { since: Option<Timestamp> },
     /// The old task had a node, and the new one is pending.
     Displaced { since: Timestamp },
-    /// The new task runs. `gained`: the old one was pending.
+    /// The new task runs. `gained` means that the old one was pending.
     Running { since: Timestamp, gained: bool },
-    /// A new task did not stay.
+    /// A new task has failed.
     Failed { since: Timestamp, why: String },
-    /// Irrelevant to the update: the slot is complete, or is pending as before.
+    /// The slot does not matter to the update: it is complete, or is pending as before.
     New,
 }
 
@@ -46,7 +46,7 @@ pub(super) fn progress(service: &Service, history: &SlotHistory<'_, '_>, rules: 
         let stops = last.task.desired == DesiredState::Shutdown && last.task.node.is_some();
         return match is_old(&last) {
             true if stops => Progress::UnderWay { since: None },
-            // It failed before the user continued the update.
+            // The task failed before the user resumed the update.
             false if has_failed(service, &last) => Progress::UnderWay { since: Some(last.task.status.since) },
             true | false => Progress::Old,
         };
@@ -77,7 +77,7 @@ pub(super) fn progress(service: &Service, history: &SlotHistory<'_, '_>, rules: 
     }
 }
 
-/// Whether a task of the new version did not stay. Exit code 0 is no failure if the policy counts it as complete.
+/// Whether a task of the new version has failed. Exit code 0 is not a failure if the policy counts it as complete.
 pub(super) fn has_failed(service: &Service, view: &TaskView<'_>) -> bool {
     let done = view.task.status.state == TaskState::Complete && service.spec.restart.condition != RestartCondition::Any;
     view.task.status.state == TaskState::Unhealthy || restart::counts(service, view) && !done
