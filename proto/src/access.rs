@@ -6,19 +6,19 @@
 
 include!(concat!(env!("OUT_DIR"), "/calls.rs"));
 
-/// Metadata key for [`Who::Forwarder`]: the number of the task.
+/// The metadata key for [`Who::Forwarder`]. Its value is the number of the task.
 pub const FOR_TASK: &str = "shoal-for-task";
 
 /// Who may make a call from another host. For users, see [`crate::Needs`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Who {
-    /// No host: it is for users.
+    /// No host may make the call, because it is for users.
     Local,
     /// A host without a certificate. The request contains a join token instead.
     Stranger,
-    /// A host with a certificate of the cluster, also if it was removed.
+    /// A host with a certificate of the cluster, even if its node was removed.
     Former,
-    /// A node of the cluster, also if its certificate has expired.
+    /// A node of the cluster, even if its certificate has expired.
     Holder,
     /// A node of the cluster. A worker only has access to what belongs to it.
     Node,
@@ -195,7 +195,7 @@ impl Call {
         if self.is_stream() {
             return None;
         }
-        // What they contain stays in the state of every manager for as long as the container exists.
+        // The content of these requests stays in the state of every manager for as long as the container exists.
         match self {
             Call::HostControlCreateContainer | Call::HostControlTakeGuest => return Some(256 << 10),
             _ => {}
@@ -206,7 +206,7 @@ impl Call {
             Who::Stranger | Who::Former | Who::Holder | Who::Forwarder => 64 << 10,
             // A worker's request becomes one entry of the log, which has 1 MiB at most.
             Who::Node | Who::Manager => 1 << 20,
-            // A batch of entries.
+            // A Raft message may be a batch of entries.
             Who::Member => 64 << 20,
         })
     }

@@ -1,4 +1,4 @@
-//! The wire. The only crate that defines message types, and the only place where they become values of
+//! The wire format. This is the only crate that defines message types, and the only place where they become values of
 //! `shoal-common` ([`convert`]) and back.
 
 pub mod access;

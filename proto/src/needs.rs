@@ -11,15 +11,15 @@ use crate::Call;
 pub enum Needs {
     /// Only hosts make this call.
     Host,
-    /// Any valid key.
+    /// Any valid key is enough.
     Key,
-    /// The right for some stack. A command is then checked when it is applied, and a list leaves out what its caller may
-    /// not see.
+    /// The caller needs the right for some stack. A command is then checked when it is applied, and a list leaves out
+    /// what its caller may not see.
     Somewhere(Right),
-    /// The right for the containers, volumes or network that the first message names. Their host knows no users, so the layer reads
-    /// that message.
+    /// The caller needs the right for the containers, volumes or network that the first message names. Their host knows
+    /// no users, so the layer reads that message.
     Named(Right),
-    /// The right for all stacks.
+    /// The caller needs the right for all stacks.
     Everywhere(Right),
 }
 
@@ -182,7 +182,7 @@ impl Call {
     /// Whether the audit records the call itself, because it changes a host or hands out a secret without a command.
     pub const fn is_noted(self) -> bool {
         match self.needs() {
-            // It is a part of `create`, which is recorded.
+            // This call is part of `create`, which is recorded already.
             _ if matches!(self, Call::NodeDiskCreateContainerFiles) => false,
             Needs::Named(Right::Deploy) | Needs::Everywhere(Right::Images) => true,
             _ => matches!(
@@ -196,7 +196,7 @@ impl Call {
         }
     }
 
-    /// Without its service: `Exec`.
+    /// The name of the method without its service, such as `Exec`.
     pub fn method(self) -> &'static str {
         self.path().rsplit('/').next().unwrap_or_default()
     }

@@ -11,9 +11,9 @@ use crate::{
     pb::{AssignmentsReply, EndpointsPart, TaskAssignment, assignments_reply::Kind},
 };
 
-/// More endpoints than this travel in parts of this size.
+/// Endpoints that take more bytes than this travel in parts of this size.
 const PART_BYTES: usize = 16 << 10;
-/// The same for the rest of a message, which is copied for that.
+/// The size of a piece for the rest of a message, which has to be copied to be split.
 const PIECE_BYTES: usize = 256 << 10;
 
 fn endpoints(message: &mut AssignmentsReply) -> Option<&mut Vec<Bytes>> {
@@ -23,12 +23,12 @@ fn endpoints(message: &mut AssignmentsReply) -> Option<&mut Vec<Bytes>> {
     }
 }
 
-/// The version of a host is too old for an assignment of this size.
+/// The host's version is too old for an assignment of this size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TooLarge;
 
-/// The messages to send instead of this one, to a host that knows this level: the same, or several smaller ones. They
-/// share the bytes of its endpoints.
+/// Splits a message for a host at this level into several smaller ones, if it needs that. They share the bytes of its
+/// endpoints.
 pub fn split(mut message: AssignmentsReply, host: Level) -> Result<Vec<AssignmentsReply>, TooLarge> {
     let all = endpoints(&mut message).filter(|all| all.iter().map(Bytes::len).sum::<usize>() > PART_BYTES);
     let parts = all.map(std::mem::take).unwrap_or_default().into_iter().flat_map(|network| cut(network, PART_BYTES));

@@ -32,11 +32,12 @@ const REVISIONS: [Known; SPEC_REVISION as usize] = [
 ];
 
 impl pb::UpdateServiceRequest {
-    /// Its spec, with all of the `present` one that its client cannot know.
+    /// The request's spec, completed with those fields of the `present` one that the client cannot know.
     pub fn completed_spec(&self, present: impl FnOnce() -> pb::ServiceSpec) -> Option<pb::ServiceSpec> {
         let mut spec = self.spec.clone()?;
         let revision = match self.revision {
-            // It has read a spec, and has dropped the policy that managers always send.
+            // The client has read a spec and dropped the rollback policy, which managers always send. So it is of the
+            // first release.
             0 if self.version != 0 && spec.rollback.is_none() => 0,
             0 => 1,
             named => named as usize,
@@ -49,7 +50,8 @@ impl pb::UpdateServiceRequest {
 }
 
 impl pb::DeployStackRequest {
-    /// Gives each service all of its `present` spec that the client cannot know. The first release had no stacks.
+    /// Completes each service with those fields of its `present` spec that the client cannot know. The first release
+    /// had no stacks.
     pub fn complete(&mut self, present: impl Fn(&str) -> Option<pb::ServiceSpec>) {
         let Some(known) = REVISIONS.get(self.revision.max(1) as usize) else { return };
         for spec in &mut self.services {
@@ -72,11 +74,11 @@ fn complete_service(spec: &mut pb::ServiceSpec, mut present: pb::ServiceSpec, kn
         complete_container(container, present, known);
     }
     if let Some(placement) = &mut present.placement {
-        // They belong to the image, which the client may have changed.
+        // The platforms belong to the image, which the client may have changed.
         placement.platforms.clear();
         complete(spec.placement.get_or_insert_default(), placement, known.placement);
     }
-    // Each is used once: two ports may differ in nothing but their addresses.
+    // Each existing port is matched once, because two ports may differ in nothing but their addresses.
     for publish in &mut spec.publish {
         if let Some(same) = present.publish.iter().position(|other| port(other) == port(publish)) {
             complete(publish, &present.publish.remove(same), known.publish);
@@ -105,7 +107,7 @@ fn complete_container(container: &mut pb::ContainerSpec, present: &pb::Container
     }
 }
 
-/// Copies the fields above `known`, unless the message has them after all.
+/// Copies the fields with numbers above `known`, unless the message already has them.
 fn complete<M: Message>(message: &mut M, present: &M, known: u32) {
     let mut sent = BTreeSet::new();
     only(message, |number| sent.insert(number));

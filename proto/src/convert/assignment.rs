@@ -161,8 +161,8 @@ fn network_entry((key, n): (NetworkId, NetworkAssignment)) -> pb::NetworkAssignm
     }
 }
 
-/// Equal for equal assignments, within one build. If another build computes another digest, the whole assignment is
-/// sent.
+/// A digest that is equal for equal assignments, within one build. If another build computes another digest, the whole
+/// assignment is sent.
 pub fn digest(assignment: &pb::Assignment) -> u64 {
     let mut hasher = DefaultHasher::new();
     hasher.write(&assignment.encode_to_vec());

@@ -1,4 +1,4 @@
-//! What runs in a container.
+//! Converts the spec of what runs in a container.
 
 use crate::pb;
 use shoal_common::{
@@ -126,7 +126,7 @@ impl TryFrom<pb::ContainerSpec> for ContainerSpec {
     type Error = Invalid;
 
     fn try_from(c: pb::ContainerSpec) -> Result<Self, Invalid> {
-        // A pod has none.
+        // A pod has no image.
         if !c.image.is_empty() {
             c.image.parse::<Reference>()?;
         }

@@ -20,7 +20,7 @@ where
     C::try_from(known).map_err(|e| e.at(field))
 }
 
-/// The same where "unspecified" means something, such as "as it is".
+/// Like [`enumerated`], for a field where "unspecified" has a meaning, such as "unchanged".
 pub fn enumerated_unless_unspecified<P, C>(field: &str, n: i32) -> Result<Option<C>, Invalid>
 where
     P: TryFrom<i32>,
@@ -29,7 +29,7 @@ where
     if n == 0 { Ok(None) } else { enumerated::<P, C>(field, n).map(Some) }
 }
 
-/// A common enum and its like-named counterpart on the wire.
+/// Converts between an enum of `shoal-common` and its counterpart on the wire, which has the same variants.
 macro_rules! enumeration {
     ($common:path, $wire:path, $field:literal, [$($variant:ident),+]) => {
         impl From<$common> for $wire {
@@ -55,7 +55,7 @@ macro_rules! enumeration {
 }
 pub(super) use enumeration;
 
-/// Puts the outer value's field before that of an inner value's error.
+/// Prefixes the field of an inner value's error with the path of the outer value.
 pub(super) trait Inside {
     fn inside(self, path: impl Display) -> Self;
 }
@@ -87,7 +87,7 @@ pub(super) fn parsed<T: FromStr<Err = Invalid>>(field: impl Into<String>, text: 
     text.parse().map_err(|e: Invalid| e.at(field))
 }
 
-/// The same for a text that old clients leave out.
+/// Like [`parsed`], for a text that old clients leave out.
 pub(super) fn parsed_unless_empty<T: FromStr<Err = Invalid> + Default>(field: &str, text: &str) -> Result<T, Invalid> {
     if text.is_empty() { Ok(T::default()) } else { parsed(field, text) }
 }
@@ -172,7 +172,7 @@ pub(super) fn gone<M, K>(field: &str, keys: Vec<M>, read: impl Fn(M) -> Result<K
     keys.into_iter().enumerate().map(|(i, k)| read(k).inside(format!("{field}[{i}]"))).collect()
 }
 
-/// Limit for the message of a report. Every manager keeps these in its log and in memory.
+/// The size limit for the message of a report. Every manager keeps these in its log and in memory.
 const REPORT_MESSAGE_BYTES: usize = 1 << 10;
 
 /// Cuts longer messages on arrival, so that no host can fill the managers' log.

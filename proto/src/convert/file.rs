@@ -1,4 +1,4 @@
-//! Secrets and configs in containers.
+//! Converts the secrets and configs of containers.
 
 use crate::pb;
 use shoal_common::{

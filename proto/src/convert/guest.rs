@@ -1,4 +1,4 @@
-//! Containers of other runtimes.
+//! Converts guests, the containers of other runtimes.
 
 use crate::pb;
 use shoal_common::{

@@ -1,4 +1,4 @@
-//! What is mounted into a container.
+//! Converts the mounts of a container.
 
 use crate::pb;
 use shoal_common::{

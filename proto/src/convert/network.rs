@@ -1,4 +1,4 @@
-//! Networks and subnets.
+//! Converts networks and subnets.
 
 use crate::pb;
 use shoal_common::{
@@ -65,8 +65,8 @@ impl From<Subnet> for pb::Subnet {
     }
 }
 
-/// The managers have already settled the subnet. A host of another version may have other rules, which must not be
-/// applied to it.
+/// The managers have already checked the subnet. A host of another version may have other rules, and must not apply
+/// them.
 impl TryFrom<pb::SettledSubnet> for Subnet {
     type Error = Invalid;
 
@@ -91,7 +91,7 @@ impl From<Subnet> for pb::SettledSubnet {
     }
 }
 
-/// 0 on the wire: automatic.
+/// Reads an MTU. On the wire, 0 means automatic.
 pub(super) fn mtu(field: &str, n: u32) -> Result<Option<Mtu>, Invalid> {
     match n {
         0 => Ok(None),

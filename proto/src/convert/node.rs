@@ -1,4 +1,4 @@
-//! Hosts of the cluster.
+//! Converts the descriptions of hosts.
 
 use crate::pb;
 use shoal_common::{
@@ -107,7 +107,7 @@ fn capacity(amount: Amount) -> Result<Amount, Invalid> {
     Ok(amount)
 }
 
-/// Such as `linux`, `x86_64` or `0.1.0-rc.1+abc`.
+/// Checks a short identifier such as `linux`, `x86_64` or `0.1.0-rc.1+abc`.
 fn word(field: &str, text: String) -> Result<String, Invalid> {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | '+' | '/');
     if text.len() <= 64 && text.chars().all(fits) {

@@ -1,4 +1,4 @@
-//! When to restart, where to place, how to update.
+//! Converts the restart, placement and update policies of a service.
 
 use crate::pb;
 use shoal_common::{

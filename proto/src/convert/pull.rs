@@ -1,4 +1,4 @@
-//! Pulls ahead of an update.
+//! Converts the image pulls that run ahead of an update.
 
 use crate::pb::{self, pull_report::Status};
 use shoal_common::{Invalid, WorkloadId, assignment::PullAssignment, pull::PullStatus};

@@ -1,4 +1,4 @@
-//! Policies, floating addresses, and the routing mesh.
+//! Converts network policies, floating addresses, and the rows of the routing mesh.
 
 use crate::pb::{self, talk};
 use shoal_common::{

@@ -1,4 +1,4 @@
-//! The settings of registries.
+//! Converts the settings of registries.
 
 use crate::pb;
 use shoal_common::{

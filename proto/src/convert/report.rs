@@ -85,7 +85,7 @@ pub struct RunReport {
     pub exit_code: Option<i32>,
     pub restarts: u32,
     pub health: Option<Health>,
-    /// It could not be started: `message` says why.
+    /// Whether the container could not be started. `message` then says why.
     pub unstarted: bool,
 }
 

@@ -1,4 +1,5 @@
-//! CPU, memory and processes. Absent on the wire: no limit, and no reservation.
+//! Converts the limits and reservations of CPU, memory and processes. An absent field means no limit and no
+//! reservation.
 
 use crate::pb;
 use shoal_common::{

@@ -1,4 +1,4 @@
-//! Standalone containers.
+//! Converts the specs of standalone containers.
 
 use crate::pb;
 use shoal_common::{
@@ -43,8 +43,8 @@ pub fn run_spec<E: From<Invalid>>(
     Ok(spec)
 }
 
-/// Converts the spec of a container that exists. A check that is new must not be here: a host could not read its
-/// assignment if an older release had accepted one such container.
+/// Converts the spec of a container that exists. New checks must not go here: a host could not read its assignment if
+/// an older release had accepted one such container.
 pub(super) fn recorded<E: From<Invalid>>(
     r: pb::RunSpec,
     resolve: impl Fn(&str) -> Result<NetworkId, E>,
@@ -101,7 +101,7 @@ pub(super) fn recorded<E: From<Invalid>>(
     })
 }
 
-/// A container that shares the network of another one has its name, its DNS settings and its ports too.
+/// A container that shares the network of another one also gets that one's hostname, DNS settings and ports.
 pub(super) fn refuse_own_stack(ports: &[pb::PortSpec], spec: &ContainerSpec) -> Result<(), Invalid> {
     let set = [
         ("publish", ports.first().map(|port| port.container_port.to_string())),

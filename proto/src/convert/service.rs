@@ -1,4 +1,4 @@
-//! Services, as users request them.
+//! Converts the specs of services.
 
 use crate::pb;
 use shoal_common::{
@@ -40,7 +40,7 @@ impl TryFrom<pb::ServiceSpec> for ServiceSpec<String> {
         let resources: Resources = s.resources.unwrap_or_default().try_into().inside("resources")?;
         let mut container: ContainerSpec = message("container", s.container)?;
         container.image.parse::<Reference>().inside("container")?;
-        // Its networks say so.
+        // A service selects the host's network in its list of networks, not here.
         container.tuning.host.network = false;
         let mut spec = Self {
             name: parsed("name", &s.name)?,

@@ -1,4 +1,4 @@
-//! Tasks: their states, slots and endpoints.
+//! Converts the states, slots and endpoints of tasks.
 
 use crate::pb;
 use shoal_common::{

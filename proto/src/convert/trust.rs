@@ -1,4 +1,4 @@
-//! The CAs that hosts trust.
+//! Converts the CAs that hosts trust.
 
 use crate::pb;
 use shoal_common::{

@@ -1,4 +1,4 @@
-//! Less common options of a container.
+//! Converts the less common options of a container.
 
 use crate::pb;
 use shoal_common::{

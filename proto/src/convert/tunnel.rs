@@ -1,4 +1,4 @@
-//! The keys of tunnels.
+//! Converts the keys of tunnels.
 
 use crate::pb;
 use shoal_common::{

@@ -1,4 +1,4 @@
-//! The volumes of a host.
+//! Converts the volumes of a host.
 
 use crate::pb;
 use shoal_common::{
@@ -47,7 +47,7 @@ impl From<&Inventory> for pb::VolumesReport {
     }
 }
 
-/// The ids of copies, by the names of their volumes.
+/// Reads the ids of volume instances, keyed by the names of their volumes.
 pub fn instances(on_wire: &BTreeMap<String, u64>) -> Result<VolumeInstances, Invalid> {
     on_wire.iter().map(|(name, copy)| Ok((parsed("copies", name)?, VolumeInstanceId(*copy)))).collect()
 }
