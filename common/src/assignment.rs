@@ -322,11 +322,11 @@ pub struct GuestAssignment {
 /// An assignment or a change that the host cannot accept.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    #[error("received an assignment of generation {got} after one of {have}")]
+    #[error("received an outdated assignment: generation {got}, but this host has {have}")]
     Older { have: Generation, got: Generation },
     /// The same generation arrived with other content. Either two managers have different states, or their versions
     /// compute different assignments at the same level.
-    #[error("received another assignment of generation {have} than before")]
+    #[error("received two different assignments for generation {have}")]
     Other { have: Generation },
     #[error("received a change from generation {from}, but this host has {have}: some changes were missed")]
     Gap { have: Generation, from: Generation },

@@ -58,8 +58,9 @@ impl DockerSocket {
     pub fn note(service: &ServiceSpec) -> Option<String> {
         let note = || {
             format!(
-                "{} mounts Docker's socket. It gets a socket of its own that reads Shoal, or Docker's on a host where Docker \
-                 runs. To choose, set x-shoal-docker-api, or the container label {LABEL}, to read, write or host",
+                "{} mounts Docker's socket. It gets Docker's on a host where Docker runs, and otherwise a read-only \
+                 socket of Shoal. To choose, set x-shoal-docker-api, or the container label {LABEL}, to read, write \
+                 or host",
                 service.name
             )
         };

@@ -43,7 +43,7 @@ pub(super) async fn line_to(credentials: &Credentials, node: NodeId, addr: Socke
     let connecting = shoal_rt::connect(addr, Expect::Node(node), credentials);
     match tokio::time::timeout(CONNECT_LIMIT, connecting).await {
         Ok(connected) => connected.map_err(|error| root_cause(&error)),
-        Err(_) => Err(format!("it does not answer at {addr}")),
+        Err(_) => Err(format!("it does not answer")),
     }
 }
 
@@ -60,8 +60,9 @@ pub(super) async fn resolve(remote: &str) -> Result<SocketAddr, Status> {
     };
     let found = tokio::net::lookup_host(&with_port).await;
     let found =
-        found.map_err(|e| Status::unavailable(format!("cannot find {remote:?}, HOST:PORT of a manager: {e}")))?;
-    let none = || Status::unavailable(format!("cannot find {remote:?}, HOST:PORT of a manager: it has no address"));
+        found.map_err(|e| Status::unavailable(format!("cannot resolve {remote:?} as HOST:PORT of a manager: {e}")))?;
+    let none =
+        || Status::unavailable(format!("cannot resolve {remote:?} as HOST:PORT of a manager: it has no address"));
     found.into_iter().next().ok_or_else(none)
 }
 

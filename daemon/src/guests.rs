@@ -82,7 +82,9 @@ impl GuestService {
             Err(status) if status.code() == Code::FailedPrecondition => {}
             Err(_) => {
                 let noted = self.journal.add(&key);
-                noted.map_err(|e| Status::unavailable(format!("cannot note that a container was released: {e}")))?;
+                noted.map_err(|e| {
+                    Status::unavailable(format!("cannot record in the journal that a container was released: {e}"))
+                })?;
                 self.cluster.host().released().send_if_modified(|released| released.insert(key));
             }
         }
@@ -120,7 +122,7 @@ impl GuestService {
                 }
             }
             if let Err(status) = self.settle().await {
-                tracing::debug!(%status, "released containers of other runtimes are still noted");
+                tracing::debug!(%status, "the journal has releases that the managers have not confirmed");
             }
         }
     }
@@ -144,7 +146,9 @@ impl GuestService {
             return Ok(());
         }
         self.release(of(key)).await?;
-        self.journal.remove(key).map_err(|e| Status::unavailable(format!("cannot delete an old note: {e}")))
+        self.journal
+            .remove(key)
+            .map_err(|e| Status::unavailable(format!("cannot delete an old entry of the journal: {e}")))
     }
 
     async fn release(&self, request: pb::ReleaseGuestsRequest) -> Result<(), Status> {
@@ -163,7 +167,8 @@ impl GuestService {
         {
             return Ok(pb::AttachGuestReply { mtu: taken.mtu, ..guest });
         }
-        let why = guests.trouble(id).unwrap_or_else(|| "this host does not get its assignment".to_owned());
+        let why =
+            guests.trouble(id).unwrap_or_else(|| "this host receives no assignments from the managers".to_owned());
         // Not every runtime releases a container that it could not connect.
         let request = pb::ReleaseGuestsRequest { ids: vec![id.0], ..Default::default() };
         let _ = self.release(request).await;

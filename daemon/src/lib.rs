@@ -119,7 +119,7 @@ fn raise_open_files() {
         if soft < wanted { setrlimit(Resource::RLIMIT_NOFILE, wanted, hard) } else { Ok(()) }
     });
     if let Err(error) = raised {
-        tracing::warn!(%error, "cannot raise the limit of open files: this host can run few containers only");
+        tracing::warn!(%error, "cannot raise the limit of open files: this host can run only a few containers");
     }
 }
 

@@ -122,7 +122,7 @@ pub async fn run(manager: Manager, dir: PathBuf) {
         if let Some(files) = Files::of(&dir, &state).filter(|_| newest != copied) {
             let done = tokio::task::spawn_blocking(move || files.complete(&state)).await;
             if let Err(error) = done.map_err(io::Error::other).flatten() {
-                tracing::warn!(%error, dir = %dir.display(), "cannot write the audit");
+                tracing::warn!(%error, dir = %dir.display(), "cannot write the audit log");
                 tokio::time::sleep(RETRY).await;
                 continue;
             }

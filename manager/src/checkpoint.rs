@@ -31,8 +31,8 @@ pub async fn run(manager: Manager) -> String {
                     let (code, node, index, digest) =
                         (Code::StateDiverged, state.node_name(manager.node), own.index, &own.digest);
                     return format!(
-                        "{code}: {node} holds another state than most managers after entry {index} of the log \
-                         ({digest}), so it stops being a manager before it hands out an address or id a second time. \
+                        "{code}: the state of {node} differs from that of most managers after log entry \
+                         {index} ({digest}), so it stops being a manager before it hands out an address or id twice. \
                          To recover: 'shoal node demote {node}' on another manager, then 'shoal node promote {node}'"
                     );
                 }

@@ -38,7 +38,7 @@ impl Others {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let addr = manager.consensus.state().borrow().nodes.get(&to).map(|node| node.description.control_addr);
-        let addr = addr.ok_or_else(|| format!("{to} is not known as a node"))?;
+        let addr = addr.ok_or_else(|| format!("{to} is not a node of the cluster"))?;
         let (credentials, is_urgent) = (manager.credentials.clone(), self.is_urgent);
         let connecting = self.channels.get(to, addr, || async move {
             let connected = match is_urgent {

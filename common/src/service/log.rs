@@ -139,7 +139,7 @@ impl Forward {
                     || self.tag_of("", "", "").contains("{{")
                 {
                     return Err(
-                        "up to 128 characters without spaces, with {{.Name}}, {{.ID}} or {{.ImageName}} if you like",
+                        "up to 128 characters without spaces, which may use {{.Name}}, {{.ID}} or {{.ImageName}}",
                     );
                 }
             }

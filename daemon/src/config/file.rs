@@ -36,7 +36,7 @@ pub(super) fn parse(text: &str) -> anyhow::Result<Settings> {
             other => other.to_string(),
         };
         if value.is_empty() {
-            return Err(anyhow!("line {line}: {name}: it is empty; expected a value, or no such line"));
+            return Err(anyhow!("line {line}: {name}: it is empty; expected a value (or remove the line)"));
         }
         if name == SOCKET {
             settings.socket = Some(value.into());

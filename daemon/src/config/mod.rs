@@ -183,7 +183,7 @@ impl Config {
     /// Records that the log may not be used any more. Without this, a restart would make the host a manager again.
     pub(crate) fn retire(&self, why: &str) {
         if let Err(error) = durable::replace(&self.retirement(), why.as_bytes()) {
-            tracing::error!(%error, "cannot record that this manager may not serve again");
+            tracing::error!(%error, "cannot record that this manager's log must not be used again");
         }
     }
 
@@ -220,7 +220,7 @@ fn default_bridge(flags: &Settings, file: &Settings) -> anyhow::Result<Option<De
             ]
         };
         return match of_it(flags).into_iter().chain(of_it(file)).find(|(_, is_given)| *is_given) {
-            Some((name, _)) => bail!("{name}: expected only without bridge = none: it is about the default bridge"),
+            Some((name, _)) => bail!("{name}: it configures the default bridge, which bridge = none turns off"),
             None => Ok(None),
         };
     }
@@ -239,7 +239,7 @@ fn default_bridge(flags: &Settings, file: &Settings) -> anyhow::Result<Option<De
             subnet(bip.trunc(), Some(bip.addr()), None).map_err(|e| e.at("bip"))?;
             subnet(bip.trunc(), Some(bip.addr()), range).map_err(|e| e.at("fixed-cidr"))?;
         }
-        (None, Some(range)) => bail!("fixed-cidr {range}: expected only together with bip, whose subnet it is part of"),
+        (None, Some(range)) => bail!("fixed-cidr {range}: also set bip, whose subnet must contain this range"),
         (None, None) => {}
     }
     if let Some(net) = bridge.fixed_cidr_v6 {
@@ -247,7 +247,7 @@ fn default_bridge(flags: &Settings, file: &Settings) -> anyhow::Result<Option<De
             bail!("fixed-cidr-v6 {net}: expected an IPv6 subnet");
         }
         if !bridge.ipv6 {
-            bail!("fixed-cidr-v6 {net}: expected together with ipv6 = true");
+            bail!("fixed-cidr-v6 {net}: also set ipv6 = true");
         }
         subnet(net, None, None).map_err(|e| e.at("fixed-cidr-v6"))?;
     }
@@ -380,7 +380,7 @@ mod tests {
         let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
         fs::write(&path, "# bip = 1\nipv6 = false\nfixed-cidr = '172.21.0.0/24'").unwrap();
         let said = format!("{:#}", Config::check(&path).unwrap_err());
-        let want = format!("{}: line 3: fixed-cidr 172.21.0.0/24: expected only together with bip", path.display());
+        let want = format!("{}: line 3: fixed-cidr 172.21.0.0/24: also set bip", path.display());
         assert!(said.starts_with(&want), "{said}");
     }
 
@@ -397,7 +397,7 @@ mod tests {
             ("fixed-cidr = '172.21.0.0/24'", "fixed-cidr"),
             ("fixed-cidr-v6 = 'fd00::/64'", "fixed-cidr-v6"),
             ("ipv6 = true\nfixed-cidr-v6 = '10.0.0.0/24'", "fixed-cidr-v6"),
-            ("bridge = 'none'\nbip = '172.20.0.1/16'", "bip: expected only without bridge = none"),
+            ("bridge = 'none'\nbip = '172.20.0.1/16'", "bip: it configures the default bridge"),
             ("bridge = 'none'\nfixed-cidr-v6 = 'fd00::/64'", "fixed-cidr-v6"),
             ("bridge = 'none'\nipv6 = true", "ipv6"),
             ("bridge = 'none'\nmtu = 1400", "mtu"),

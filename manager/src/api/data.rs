@@ -106,7 +106,7 @@ fn check_move(state: &State, from: NodeId, to: NodeId, volumes: &BTreeSet<Volume
         let Some(service) = service.filter(|_| state.is_used(claim) && state.is_present(data)) else { continue };
         let stays = |other: &&Data| other.node != to && !(other.node == from && volumes.contains(&other.volume));
         let why = match state.data_of(claim.of.clone(), &service.spec).find(stays) {
-            _ if claim.of.is_global() => "is of a global service, and stays on its host".to_owned(),
+            _ if claim.of.is_global() => "belongs to a global service, so it stays on its host".to_owned(),
             Some(other) => format!("also has volume {}; move them together", other.volume),
             None if !target.is_schedulable() => format!("could not start on {host}, which is not ready and active"),
             None if !shoal_control::meets_constraints(target, &service.spec.placement) => {

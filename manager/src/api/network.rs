@@ -43,7 +43,7 @@ pub(super) async fn create(
         if caller.role == Role::Worker && own >= NETWORKS {
             let node = caller.node;
             let node = state.node_name(node);
-            let message = format!("{node} already has {NETWORKS} networks, and cannot create more itself");
+            let message = format!("{node} already has {NETWORKS} networks, the most that a worker may create");
             return Err(Refusal::TooMuch(message));
         }
         Ok((Command::CreateNetwork { spec }, ()))

@@ -30,8 +30,8 @@ pub(crate) enum Refusal {
     #[error("{task} is a task of service {service}, so it cannot be {what}: change the service instead")]
     TaskOfService { task: WorkloadId, service: Name, what: &'static str },
     #[error(
-        "{leaving} has to stay a manager, or the managers lose their quorum, because {} does not answer: start it \
-         again, or demote it first (shoal node demote {})",
+        "without {leaving} the managers would lose their quorum, because {} does not answer: start it again, \
+         or demote it first (shoal node demote {})",
         .silent.join(" and "), .silent.first().map_or("", String::as_str)
     )]
     LosesQuorum { leaving: String, silent: Vec<String> },

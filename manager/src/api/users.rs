@@ -149,7 +149,9 @@ impl users_server::Users for Users {
         let mut selection = Selection::new(r.into_inner()).map_err(refused)?;
         let read = move || files.read(&state, |record| selection.take(record)).map(|()| selection.reply());
         let reply = tokio::task::spawn_blocking(read).await.map_err(std::io::Error::other).flatten();
-        reply.map(Response::new).map_err(|e| Status::internal(format!("cannot read the audit of this manager: {e}")))
+        reply
+            .map(Response::new)
+            .map_err(|e| Status::internal(format!("cannot read the audit log of this manager: {e}")))
     }
 }
 

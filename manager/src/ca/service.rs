@@ -116,7 +116,7 @@ impl CertificateAuthority for Authority {
         let description = description.for_level(state.level);
         let command = Command::RegisterNode { role, description, public_key_sha256 };
         let Reply::Node(node) = propose_once(&manager, command).await? else {
-            return Err(Status::internal("a registration was answered with something else than a node"));
+            return Err(Status::internal("the registration of the host did not return a node"));
         };
         if let Some(wanted) = availability.filter(|a| *a != Availability::Active) {
             let command = Command::set_availability(node, wanted);
@@ -185,8 +185,8 @@ fn still_votes(node: NodeId, role: Role, leadership: &Leadership) -> Result<(), 
 async fn reach(addr: SocketAddr) -> Result<(), Status> {
     let unreached = |why: String| {
         Status::failed_precondition(format!(
-            "cannot reach the host back at {addr} ({why}): open that port to the managers, or name another address with \
-             --advertise-addr; nothing was joined"
+            "cannot connect back to the host at {addr} ({why}): open that port to the managers, or name another \
+             address with --advertise-addr; nothing was joined"
         ))
     };
     match tokio::time::timeout(REACH_LIMIT, TcpStream::connect(addr)).await {

@@ -38,7 +38,7 @@ pub(super) async fn run(manager: Manager) {
                 sleep(STEP).await;
             }
             Err(error) => {
-                tracing::info!(%error, "the managers' membership is not as wanted yet");
+                tracing::info!(%error, "cannot change the members of the Raft group yet");
                 sleep(backoff.delay()).await;
             }
         }

@@ -36,7 +36,7 @@ pub struct Backup {
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("it is no backup of a cluster: its first line does not say so")]
+    #[error("it is not a backup of a cluster: it lacks the header line")]
     NoBackup,
     #[error("it has format {0}, and this version of Shoal reads format {FORMAT}: install a newer one")]
     Format(u32),
@@ -79,7 +79,7 @@ pub fn read(from: impl Read) -> Result<Backup, Error> {
     }
     let state = decoded.map_err(|e| Error::Damaged(e.to_string()))?;
     if state.cluster.as_ref().is_none_or(|c| c.settings.id != head.cluster) || state.applied != head.index {
-        return Err(Error::Damaged("its first line does not belong to the rest".to_owned()));
+        return Err(Error::Damaged("its header line does not match its content".to_owned()));
     }
     Ok(Backup { head, state })
 }

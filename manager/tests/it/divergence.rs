@@ -45,6 +45,7 @@ async fn a_manager_that_differs_from_the_majority_ends_and_says_how_to_recover()
         says(&stage, node, index, "another".to_owned()).await;
     }
     let why = tokio::time::timeout(Duration::from_secs(20), checking).await.unwrap().unwrap();
-    let expected = format!("E-STATE-DIVERGED: m1 holds another state than most managers after entry {index}");
+    let expected =
+        format!("E-STATE-DIVERGED: the state of m1 differs from that of most managers after log entry {index}");
     assert!(why.starts_with(&expected) && why.contains("shoal node demote m1"), "{why}");
 }

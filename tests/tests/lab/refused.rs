@@ -156,7 +156,7 @@ fn a_manager_that_the_others_cannot_reach_does_not_join() -> anyhow::Result<()> 
         // The manager that the host contacts cannot reach it back.
         closed("172.31.0.12")?;
         let said = join()?.failure(CONFLICT)?;
-        ensure!(said.contains("cannot reach the host back at 172.31.0.101:2377"), "{said}");
+        ensure!(said.contains("cannot connect back to the host at 172.31.0.101:2377"), "{said}");
         is_as_before()?;
         // Only the leader cannot reach the host.
         closed("172.31.0.11")?;

@@ -42,7 +42,7 @@ fn hosts_behind_a_translating_router_form_a_cluster_and_keep_it_when_an_address_
         let token = shoal(lab, "join-token -q worker")?;
         let join = |host, flags: &[&str]| lab.shoal(host, [&["join", "--token", token.trim(), M1], flags].concat());
         let refused = join("w1", &["--advertise-addr", "198.51.100.110"])?;
-        ensure!(!refused.status.success() && refused.stderr.contains("cannot reach the host back"), "{refused}");
+        ensure!(!refused.status.success() && refused.stderr.contains("cannot connect back to the host"), "{refused}");
         let said = join("w1", &[])?;
         ensure!(said.status.success() && said.stderr.contains(&format!("--advertise-addr {W1}")), "{said}");
         lab.shoal("w1", ["leave"])?.success()?;

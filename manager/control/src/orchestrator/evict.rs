@@ -12,7 +12,7 @@ pub(super) fn reason(service: &Service, view: &TaskView<'_>, state: &State) -> O
     if view.task.has_claimed || !view.task.instances.is_empty() {
         let mut data = state.claims_of_slot(view.task.slot_name()).filter(|c| c.counts_for(&service.spec));
         if let Some(leased) = data.find_map(|claim| claim.data.as_ref().filter(|data| data.lease.is_some())) {
-            return Some(format!("its volume {} is moved", leased.volume));
+            return Some(format!("its volume {} is being moved", leased.volume));
         }
     }
     if node.availability == Availability::Drain && service.spec.job.is_some() {

@@ -24,7 +24,7 @@ pub fn of_network(state: &State, rights: Rights<'_>, network: &Network, mode: Po
     let guests = state.guests_of_network(network.id).map(|it| format!("guest-{}", it.id.0));
     let mut all = vec![
         listed(containers.chain(guests))
-            .map(|them| format!("no rule can name a container without a service, so enforce cuts off: {them}")),
+            .map(|them| format!("rules can only name services, so enforce cuts off these containers: {them}")),
     ];
     if mode == PolicyMode::Enforce {
         let has_learned = state.policies.get(&network.id).is_some_and(|policy| policy.learned_since.is_some());
@@ -41,7 +41,7 @@ pub fn of_network(state: &State, rights: Rights<'_>, network: &Network, mode: Po
             those(&|spec| !has_learned && spec.allowed.from.is_empty())
                 .map(|them| format!("without --allow-from, no task on {name} reaches: {them}")),
             those(&|spec| !has_learned && !network.spec.internal && spec.allowed.to.is_empty())
-                .map(|them| format!("without --allow-to, these have no way out through {name}: {them}")),
+                .map(|them| format!("without --allow-to, these services cannot connect out through {name}: {them}")),
             those(&|spec| !spec.publish.is_empty())
                 .map(|them| format!("the policy does not restrict who connects to the published ports of: {them}")),
             those(&|spec| {

@@ -34,7 +34,7 @@ pub(super) async fn create(
     let node = caller.node(&state, &asked.node)?;
     if caller.role == Role::Worker && state.containers_of_node(node).count() >= CONTAINERS {
         return Err(Refusal::TooMuch(format!(
-            "{} already has {CONTAINERS} containers, and cannot create more itself",
+            "{} already has {CONTAINERS} containers, the most that a worker may create",
             state.node_name(node)
         )));
     }

@@ -125,7 +125,7 @@ pub(super) fn shown(state: &State, task: &Task) -> pb::Container {
 
 /// Ends the task; its service creates another one in its place. Does not wait for the end.
 pub(super) async fn stop(manager: &Manager, caller: Caller, task: WorkloadId) -> Result<pb::ContainerReply, Refusal> {
-    change(manager, caller, TaskChange::Shutdown { task, why: "stopped by hand on its host".to_owned() }).await?;
+    change(manager, caller, TaskChange::Shutdown { task, why: "stopped by a user on its host".to_owned() }).await?;
     Ok(pb::ContainerReply { id: task.0, start: 1 })
 }
 

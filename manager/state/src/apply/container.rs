@@ -204,9 +204,9 @@ impl State {
                 attachments.push(attachment.clone());
                 None
             }
-            Networking::None => Some("its loopback alone (--network none)"),
+            Networking::None => Some("only a loopback interface (--network none)"),
             Networking::Host => Some("the network stack of its host (--network host)"),
-            Networking::Of(_) => Some("the network of another container or pod, which can join more"),
+            Networking::Of(_) => Some("the network of another container or pod (connect that one instead)"),
         };
         if let Some(stack) = stack {
             return Err(Rejection::NeverConnected { container: container.spec.name, stack: stack.to_owned() });

@@ -68,7 +68,7 @@ impl State {
         if let Some((network, _)) = self.networks.overlapping(address.into(), None)
             && network.subnets().any(|subnet| subnet.ip_range.unwrap_or(subnet.net).contains(&address))
         {
-            return refuse(format!("network {} may give it to a container", network.name()));
+            return refuse(format!("network {} could assign it to a container", network.name()));
         }
         self.floating.insert(address, Floating { spec: spec.clone(), created: entry.at, hosts: Vec::new() }.into());
         Ok(Reply::Done)

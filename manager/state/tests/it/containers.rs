@@ -271,7 +271,7 @@ fn a_container_without_its_own_network_stack_joins_no_network() {
     let mut w = world();
     let net = bridge(&mut w, 1, "net", &[]).unwrap();
     for (networking, stack) in [
-        (Networking::None, "its loopback alone (--network none)"),
+        (Networking::None, "only a loopback interface (--network none)"),
         (Networking::Host, "the network stack of its host (--network host)"),
     ] {
         let name = format!("a{}", w.state.containers.len());

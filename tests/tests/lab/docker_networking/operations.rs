@@ -116,7 +116,7 @@ fn each_mistake_gives_a_clear_error_and_changes_nothing() -> anyhow::Result<()> 
             ("rm -f nobody", "nobody"),
             ("attach loner", "container loner does not run"),
             ("exec loner true", "container loner"),
-            ("network connect net loner", "container loner has its loopback alone (--network none)"),
+            ("network connect net loner", "container loner has only a loopback interface (--network none)"),
             ("network rm none", "network none is on every host and cannot be removed"),
             ("network connect host a", "network host cannot be joined after a container is created"),
             ("network disconnect none a", "network none cannot be left"),
