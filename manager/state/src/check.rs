@@ -103,7 +103,7 @@ fn names(state: &State, found: &mut Vec<String>) {
         found.push(format!("{node} has volumes and does not exist"));
     }
     if let Some(node) = state.instances.keys().find(|node| !state.volumes.contains_key(*node)) {
-        found.push(format!("{node} has ids of copies and no volumes"));
+        found.push(format!("{node} has ids of volume instances and no volumes"));
     }
     let mounts: BTreeSet<_> = state.claims.values().map(|claim| (&claim.of, &claim.source)).collect();
     if mounts.len() != state.claims.len() || !state.claims.is_indexed() {

@@ -41,7 +41,7 @@ async fn the_token_decides_the_role_and_a_wrong_one_opens_nothing() {
 #[tokio::test]
 async fn a_manager_that_others_cannot_reach_may_not_join() {
     let stage = Stage::set().await;
-    // Bound, so that nothing else can listen there, but not listening.
+    // The socket is bound, so that nothing else can listen there, but it does not listen.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.2.250:0".parse().unwrap()).unwrap();
     let addr = socket.local_addr().unwrap();
@@ -230,7 +230,7 @@ async fn a_node_that_falls_silent_is_called_down_and_is_ready_again_when_it_spea
     dispatcher.heartbeat(pb::HeartbeatRequest::default()).await.unwrap();
     stage.until("it is ready", is(Liveness::Ready)).await;
     let begin = tokio::time::Instant::now();
-    // The stage has no agent, and a leader that does not hear its own host calls nobody down.
+    // The stage has no agent, and a leader that does not hear its own host marks no node as down.
     let mut own = stage.dispatcher(&stage.manager.credentials).await;
     while tokio::time::timeout(Duration::from_secs(1), stage.until("it is down", is(Liveness::Down))).await.is_err() {
         assert!(begin.elapsed() < Duration::from_secs(20), "it is not called down");

@@ -1,4 +1,4 @@
-//! The law of data: a slot that had data never starts on other data, or on none, unless a user said so.
+//! A property test of claims: a slot that had data never starts on other data, or on none, unless a user said so.
 //!
 //! Hosts with disks of their own follow the real state and scheduler through seeded histories. `SHOAL_TEST_HISTORIES` sets
 //! their number, and `SHOAL_TEST_FIRST_SEED` the first one.
@@ -30,19 +30,19 @@ const FOUND_FAULTS: [u64; 1] = [479];
 const REPORTS_MAX: usize = 10;
 const SERVICES: [&str; 4] = ["db", "dump", "shard", "agent"];
 
-/// The copy that each slot has used last.
+/// The volume instance that each slot has used last.
 type Used = BTreeMap<(SlotName, VolumeName), VolumeInstanceId>;
 
 #[derive(Debug, Default)]
 struct SimulatedHost {
     node: Option<NodeId>,
     disk: VolumeInstances,
-    /// What a disk that is not mounted has.
+    /// The volumes on a disk that is currently not mounted.
     unmounted: VolumeInstances,
     removed: BTreeSet<VolumeInstanceId>,
 }
 
-/// A fault that the law has to notice.
+/// A planted fault that the test has to notice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Planted {
     ClaimsEndWithTheirService,
@@ -57,7 +57,7 @@ struct History {
     backup: Option<(State, Used)>,
     planted: Option<Planted>,
     random: u64,
-    /// Starts of slots that had data.
+    /// How often a slot that had data has started.
     returns: usize,
     /// What has happened, for the report of a failure.
     steps: Vec<String>,
@@ -71,7 +71,7 @@ impl History {
         Self { lab, hosts, used: Used::new(), backup: None, planted, random: seed, returns: 0, steps: Vec::new() }
     }
 
-    /// Returns how often a slot returned to its data, or how the law was broken.
+    /// Returns how often a slot returned to its data, or how the property was broken.
     fn run(seed: u64, planted: Option<Planted>) -> Result<usize, String> {
         let mut history = Self::new(seed, planted);
         let lived =
@@ -179,7 +179,7 @@ impl History {
     }
 
     fn join(&mut self, host: usize) {
-        // With the key of another node, the host would be that node.
+        // A host with the key of an existing node would become that node.
         let is_free =
             |n: &u64, state: &State| state.nodes.values().all(|node| node.description.hostname != format!("host-{n}"));
         let unique = (100 + self.random() % 60_000..).find(|n| is_free(n, &self.lab.state)).unwrap();
@@ -188,7 +188,7 @@ impl History {
         self.hosts[host].node = Some(node);
     }
 
-    /// With `node rm`, the user gives up what the managers know to be there.
+    /// With `node rm`, the user abandons the data that the managers know to be on that host.
     fn remove_lost_host(&mut self, host: usize, node: NodeId) {
         for (claim, data) in self.lab.state.claims_on(node) {
             self.used.remove(&(claim.of.clone(), data.volume.clone()));
@@ -268,7 +268,7 @@ impl History {
         self.lab.state.tasks_of_node(node).filter(|task| !task.status.state.is_terminal()).cloned().collect()
     }
 
-    /// As at a reboot. The host says nothing about its volumes yet.
+    /// Ends a host's tasks, as a reboot does. The host does not report its volumes yet.
     fn end_tasks(&mut self, host: usize) {
         let tasks = self.hosts[host].node.map(|node| self.tasks(node)).unwrap_or_default();
         for task in tasks.iter().filter(|task| task.status.state == TaskState::Running) {

@@ -107,7 +107,7 @@ fn each_replica_has_its_own_data() {
     lab.update(db, |spec| (spec.container.image, spec.update.parallelism) = ("busybox:2".to_owned(), 0));
     lab.settle_in_time();
     assert_eq!(lab.where_live(db), before);
-    // A copy that nobody uses any more is taken over.
+    // A volume instance that nobody uses any more is taken over.
     lab.scale(db, 2);
     lab.settle_in_time();
     lab.scale(db, 3);
@@ -258,7 +258,7 @@ fn a_cluster_of_an_earlier_level_adopts_its_volumes_and_keeps_the_numbers_of_the
     lab.state.level = Level::STARTS_QUIETLY;
     let db = lab.create("db", 3, with_data);
     lab.settle();
-    // As an earlier leader scaled down.
+    // Scale down as a leader of an earlier release did.
     let second = lab.in_slot(db, 2).id;
     lab.propose(Command::Orchestrate {
         changes: vec![shoal_state::TaskChange::Shutdown { task: second, why: String::new() }],

@@ -257,7 +257,7 @@ fn the_level_is_raised_before_anything_else_once_every_host_knows_it() {
         lab.state.nodes.get_mut(&NodeId(node)).unwrap().description.level = Level(0);
     }
     lab.create("web", 2, |_| {});
-    // Later versions. The level is raised only to what this leader knows.
+    // The hosts run later versions. The level is raised only to what this leader knows.
     for node in lab.state.nodes.clone().values() {
         assert!(!matches!(decide(&lab.state, lab.now).commands[..], [Command::RaiseLevel { .. }]), "{}", node.id);
         let description = shoal_common::node::NodeDescription { level: Level(99), ..node.description.clone() };

@@ -234,7 +234,7 @@ fn happen(lab: &mut Lab, event: Event, n: usize) {
     check_slots(lab);
 }
 
-/// Tasks are placed only on nodes that accept them and have room.
+/// Tasks are placed only on nodes that accept them and have free capacity.
 fn check_decision(lab: &Lab) {
     for command in lab.decide().commands {
         let Command::Orchestrate { changes } = command else { panic!("{command:?}") };
@@ -320,7 +320,7 @@ proptest! {
             let replicated = matches!(service.spec.mode, Mode::Replicated { .. });
             if replicated && service.awaits.is_empty() && live.iter().any(|t| t.spec_version != service.spec_version) {
                 let (state, why) = lab.update_status(service.id);
-                // With start-first, a new task may wait for room beside the old ones, and says so.
+                // With start-first, a new task may wait for free capacity beside the old ones, and says so.
                 let waits = live.iter().any(|task| task.node.is_none());
                 let has_ended = !state.is_under_way() && !why.is_empty();
                 prop_assert!(waits || has_ended, "an update has stopped without a reason: {state}");

@@ -175,7 +175,7 @@ fn a_task_that_a_host_cannot_start_is_tried_on_another() {
     let third = try_to_start(&mut lab, web, |_| false);
     assert!(second != first && third != first && third != second, "{first} {second} {third}");
     assert_eq!(lab.running(web).len(), 1);
-    // Once a task has run, earlier failures do not count: the next one goes where there is most room.
+    // Once a task has run, earlier failures do not count: the next one goes where there is most free capacity.
     assert_eq!(lab.in_slot(web, 1).node, Some(third));
 }
 

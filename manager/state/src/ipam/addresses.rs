@@ -138,7 +138,7 @@ impl State {
     ) -> Result<(Option<Ipv4Addr>, Option<Ipv6Addr>), Rejection> {
         let wanted: Vec<IpAddr> = wanted4.map(IpAddr::V4).into_iter().chain(wanted6.map(IpAddr::V6)).collect();
         self.check_free_address(id, &wanted)?;
-        let network = self.networks.get_mut(&id).expect("a network with room exists");
+        let network = self.networks.get_mut(&id).expect("a network with a free address exists");
         let has = |v6: bool| network.pools.iter().any(|p| p.subnet().net.addr().is_ipv6() == v6);
         for (field, wanted, there) in
             [("ip", wanted4.map(IpAddr::V4), has(false)), ("ip6", wanted6.map(IpAddr::V6), has(true))]

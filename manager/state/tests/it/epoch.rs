@@ -19,7 +19,7 @@ fn world() -> World {
     for (name, role) in [("m2", Role::Manager), ("m3", Role::Manager), ("w1", Role::Worker)] {
         w.apply(register(name, role)).unwrap();
     }
-    // Its default bridge.
+    // This gives node-2 its default bridge.
     w.apply(Command::DescribeNode { node: NodeId(2), description: description("h2") }).unwrap();
     let nodes = (1..=4).map(|n| (NodeId(n), Liveness::Ready)).collect();
     w.apply(Command::SetLiveness { nodes }).unwrap();
@@ -73,7 +73,7 @@ fn no_index_or_id_of_an_earlier_epoch_is_used_again() {
     let command = Command::CreateNetwork { spec: network("green", &[]) };
     let created = state.apply(LogIndex(epoch.start().0 + 1), &Proposal { by: None, at: NOW, request: None, command });
     assert!(matches!(created, Ok(Reply::Network(green)) if green.0 > epoch.last_id_before(0)), "{created:?}");
-    // At once again: the clock has not moved.
+    // A second recovery follows at once, before the clock has moved.
     let (again, _) = next(&state, &Founder::Survivor { node: NodeId(3), answering: BTreeSet::new() });
     assert!(again.applied.epoch() > epoch);
 }

@@ -126,7 +126,7 @@ fn managers_digest_the_same_entry_even_after_reading_a_snapshot() {
         if n == EVERY + 500 {
             assert_eq!(state.boundary().unwrap().0, LogIndex(EVERY));
             taken.push(digest(&state.boundary().unwrap().1));
-            // What a manager has that was sent a snapshot, or has restarted from one.
+            // This is the state of a manager that was sent a snapshot, or has restarted from one.
             let bytes = rmp_serde::to_vec_named(&state).unwrap();
             let sent: State = rmp_serde::from_slice(&bytes).unwrap();
             assert!(sent == state && sent.boundary().is_none());

@@ -191,7 +191,7 @@ fn an_object_belongs_to_the_stack_that_created_it_or_else_goes_by_its_name() {
         assert_eq!((sees(exact), sees(wide)), (by_exact, by_wide), "{name}");
     }
     assert!(!w.state.rights(wide).sees(Object::All));
-    // A stack cannot bring a name of another one into being, and no login.
+    // A stack cannot create an object whose name belongs to another stack, nor a login.
     let ana = w.user("cy", &["deploy:shop"]);
     assert_eq!(lacking(w.by(ana, None, deploy("shop", service("bank_web", 1, &[])))).as_deref(), Some("deploy:bank"));
     let labels = [("com.docker.stack.namespace".to_owned(), "bank".to_owned())].into();
@@ -210,7 +210,7 @@ fn the_audit_has_each_change_and_each_refusal_once_and_no_content() {
         w.by(ana, Some(1), secret("shop_key", "canary")).unwrap();
         w.by(ana, Some(2), secret("bank_key", "canary")).unwrap_err();
     }
-    // It exists, which is no matter of rights.
+    // This fails because the secret exists, and not for lack of rights.
     w.by(ana, Some(3), secret("shop_key", "canary")).unwrap_err();
     w.by(Principal::Root, None, Command::ChangeUser { change: UserChange::Remove { name: "ana".parse().unwrap() } })
         .unwrap();

@@ -36,7 +36,7 @@ fn volumes_are_known_until_their_host_has_none_leaves_or_is_removed() {
     w.apply(report(1, &[])).unwrap();
     w.apply(Command::LeaveCluster { node: NodeId(2) }).unwrap();
     assert_eq!(hosts(&w), [3]);
-    // Sent before it left.
+    // This report was sent before the node left.
     w.apply(report(2, &["data"])).unwrap();
     assert_eq!(hosts(&w), [3]);
     w.apply(Command::SetLiveness { nodes: vec![(NodeId(3), Liveness::Down)] }).unwrap();
