@@ -4,10 +4,10 @@ mod file;
 pub(crate) mod flags;
 pub(crate) mod group;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use shoal_agent::Marks;
 use shoal_client::DEFAULT_SOCKET;
-use shoal_common::{DEFAULT_CONFIG, node::DefaultBridge, service::generic::Offer, subnet::SubnetSpec};
+use shoal_common::{DEFAULT_CONFIG, Invalid, node::DefaultBridge, service::generic::Offer, subnet::SubnetSpec};
 use shoal_manager::Heartbeat;
 use shoal_rt::durable;
 use std::{
@@ -73,7 +73,7 @@ impl Config {
             Err(e) if e.kind() == io::ErrorKind::NotFound && args.config.is_none() => Settings::default(),
             Err(e) => return Err(e).with_context(|| format!("cannot read {}", path.display())),
         };
-        Self::merge(&args.settings, file, socket)
+        Ok(Self::merge(&args.settings, file, socket)?)
     }
 
     /// Reads the file as a daemon without flags does. An error names the line.
@@ -82,17 +82,16 @@ impl Config {
             .and_then(shoal_common::encoding::text)
             .with_context(|| format!("cannot read {}", path.display()))?;
         let checked = file::parse(&text).and_then(|settings| {
-            Self::merge(&Settings::default(), settings, Path::new(DEFAULT_SOCKET)).map_err(|e| {
-                // The error begins with the name of a setting.
-                let said = e.to_string();
-                let name = said.split([':', ' ']).next().unwrap_or_default();
-                e.context(format!("line {}", file::line_of(&text, name)))
+            Self::merge(&Settings::default(), settings, Path::new(DEFAULT_SOCKET)).map_err(|invalid| {
+                let line = file::line_of(&text, &invalid.field);
+                anyhow::Error::new(invalid).context(format!("line {line}"))
             })
         });
         checked.with_context(|| path.display().to_string())
     }
 
-    fn merge(flags: &Settings, file: Settings, socket: &Path) -> anyhow::Result<Self> {
+    /// The field of an error is the name of a setting.
+    fn merge(flags: &Settings, file: Settings, socket: &Path) -> Result<Self, Invalid> {
         let default_bridge = default_bridge(flags, &file)?;
         let image_marks = image_marks(flags, &file)?;
         let socket = if socket == Path::new(DEFAULT_SOCKET) { file.socket } else { Some(socket.to_owned()) };
@@ -121,19 +120,19 @@ impl Config {
             cgroup_parent: flags.cgroup_parent.clone().or(file.cgroup_parent).unwrap_or_else(|| "/shoal".to_owned()),
         };
         if config.listen_addr.port() == 0 {
-            bail!("listen-addr {}: other hosts must know the port, so it cannot be 0", config.listen_addr);
+            let reason = "other hosts must know the port, so it cannot be 0";
+            return Err(Invalid::because("listen-addr", config.listen_addr, reason));
         }
         if let Some(ip) = config.advertise_addr.filter(|ip| ip.is_unspecified() || ip.is_multicast()) {
-            bail!("advertise-addr {ip}: expected one address of this host, at which other hosts reach it");
+            return Err(Invalid::new("advertise-addr", ip, "one address of this host, at which other hosts reach it"));
         }
         if config.docker_api_write && config.docker_api.is_none() {
-            bail!("docker-api-write: there is no socket to write to; also set docker-api");
+            let reason = "there is no socket to write to; also set docker-api";
+            return Err(Invalid::because("docker-api-write", true, reason));
         }
         if !config.cgroup_parent.starts_with('/') || config.cgroup_parent.contains("..") {
-            bail!(
-                "cgroup-parent {:?}: expected a path from the root of the hierarchy, like /shoal",
-                config.cgroup_parent
-            );
+            let expected = "a path from the root of the hierarchy, like /shoal";
+            return Err(Invalid::new("cgroup-parent", &config.cgroup_parent, expected));
         }
         Ok(config)
     }
@@ -197,30 +196,31 @@ impl Config {
     }
 }
 
-fn image_marks(flags: &Settings, file: &Settings) -> anyhow::Result<Marks> {
+fn image_marks(flags: &Settings, file: &Settings) -> Result<Marks, Invalid> {
     let usual = Marks::default();
     let high_percent = flags.image_gc_high.or(file.image_gc_high).unwrap_or(usual.high_percent);
     let below = high_percent.saturating_sub(usual.high_percent - usual.low_percent);
     let low_percent = flags.image_gc_low.or(file.image_gc_low).unwrap_or(below);
     if low_percent > high_percent {
-        bail!("image-gc-low {low_percent}: expected at most image-gc-high, which is {high_percent}");
+        let expected = format!("at most image-gc-high, which is {high_percent}");
+        return Err(Invalid::new("image-gc-low", low_percent, expected));
     }
     Ok(Marks { high_percent, low_percent })
 }
 
-fn default_bridge(flags: &Settings, file: &Settings) -> anyhow::Result<Option<DefaultBridge>> {
+fn default_bridge(flags: &Settings, file: &Settings) -> Result<Option<DefaultBridge>, Invalid> {
     if flags.bridge.is_some() || file.bridge.is_some() {
         let of_it = |s: &Settings| {
             [
-                ("bip", s.bip.is_some()),
-                ("fixed-cidr", s.fixed_cidr.is_some()),
-                ("ipv6", s.ipv6 == Some(true)),
-                ("fixed-cidr-v6", s.fixed_cidr_v6.is_some()),
-                ("mtu", s.mtu.is_some()),
+                ("bip", s.bip.map(|net| net.to_string())),
+                ("fixed-cidr", s.fixed_cidr.map(|net| net.to_string())),
+                ("ipv6", s.ipv6.filter(|on| *on).map(|on| on.to_string())),
+                ("fixed-cidr-v6", s.fixed_cidr_v6.map(|net| net.to_string())),
+                ("mtu", s.mtu.map(|mtu| mtu.get().to_string())),
             ]
         };
-        return match of_it(flags).into_iter().chain(of_it(file)).find(|(_, is_given)| *is_given) {
-            Some((name, _)) => bail!("{name}: it configures the default bridge, which bridge = none turns off"),
+        return match of_it(flags).into_iter().chain(of_it(file)).find_map(|(name, value)| Some((name, value?))) {
+            Some((name, value)) => Err(Invalid::because(name, value, "bridge = none turns the default bridge off")),
             None => Ok(None),
         };
     }
@@ -234,20 +234,24 @@ fn default_bridge(flags: &Settings, file: &Settings) -> anyhow::Result<Option<De
     // Check here what the managers would refuse, so that the error names the setting.
     let subnet = |net, gateway, ip_range| SubnetSpec { net, gateway, ip_range, aux: BTreeMap::new() }.settle();
     match (bridge.bip, bridge.fixed_cidr) {
-        (Some(bip), _) if bip.addr().is_ipv6() => bail!("bip {bip}: expected an IPv4 address and prefix length"),
+        (Some(bip), _) if bip.addr().is_ipv6() => {
+            return Err(Invalid::new("bip", bip, "an IPv4 address and prefix length"));
+        }
         (Some(bip), range) => {
             subnet(bip.trunc(), Some(bip.addr()), None).map_err(|e| e.at("bip"))?;
             subnet(bip.trunc(), Some(bip.addr()), range).map_err(|e| e.at("fixed-cidr"))?;
         }
-        (None, Some(range)) => bail!("fixed-cidr {range}: also set bip, whose subnet must contain this range"),
+        (None, Some(range)) => {
+            return Err(Invalid::because("fixed-cidr", range, "also set bip, whose subnet must contain this range"));
+        }
         (None, None) => {}
     }
     if let Some(net) = bridge.fixed_cidr_v6 {
         if !net.addr().is_ipv6() {
-            bail!("fixed-cidr-v6 {net}: expected an IPv6 subnet");
+            return Err(Invalid::new("fixed-cidr-v6", net, "an IPv6 subnet"));
         }
         if !bridge.ipv6 {
-            bail!("fixed-cidr-v6 {net}: also set ipv6 = true");
+            return Err(Invalid::because("fixed-cidr-v6", net, "also set ipv6 = true"));
         }
         subnet(net, None, None).map_err(|e| e.at("fixed-cidr-v6"))?;
     }
@@ -380,7 +384,7 @@ mod tests {
         let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
         fs::write(&path, "# bip = 1\nipv6 = false\nfixed-cidr = '172.21.0.0/24'").unwrap();
         let said = format!("{:#}", Config::check(&path).unwrap_err());
-        let want = format!("{}: line 3: fixed-cidr 172.21.0.0/24: also set bip", path.display());
+        let want = format!("{}: line 3: fixed-cidr: \"172.21.0.0/24\" is invalid: also set bip", path.display());
         assert!(said.starts_with(&want), "{said}");
     }
 
@@ -388,7 +392,7 @@ mod tests {
     fn what_cannot_work_is_refused_with_its_name() {
         let flags = Settings { listen_addr: Some("0.0.0.0:0".parse().unwrap()), ..Settings::default() };
         let error = Config::merge(&flags, Settings::default(), Path::new("/b")).unwrap_err();
-        assert!(error.to_string().starts_with("listen-addr 0.0.0.0:0"), "{error}");
+        assert_eq!(error.field, "listen-addr");
         for (file, field) in [
             ("image-gc-low = 80", "image-gc-low"),
             ("bip = '172.20.0.0/16'", "bip"),
@@ -397,13 +401,13 @@ mod tests {
             ("fixed-cidr = '172.21.0.0/24'", "fixed-cidr"),
             ("fixed-cidr-v6 = 'fd00::/64'", "fixed-cidr-v6"),
             ("ipv6 = true\nfixed-cidr-v6 = '10.0.0.0/24'", "fixed-cidr-v6"),
-            ("bridge = 'none'\nbip = '172.20.0.1/16'", "bip: it configures the default bridge"),
+            ("bridge = 'none'\nbip = '172.20.0.1/16'", "bip"),
             ("bridge = 'none'\nfixed-cidr-v6 = 'fd00::/64'", "fixed-cidr-v6"),
             ("bridge = 'none'\nipv6 = true", "ipv6"),
             ("bridge = 'none'\nmtu = 1400", "mtu"),
         ] {
             let error = Config::merge(&Settings::default(), file::parse(file).unwrap(), Path::new("/b")).unwrap_err();
-            assert!(error.to_string().starts_with(field), "{file}: {error}");
+            assert_eq!(error.field, field, "{file}: {error}");
         }
     }
 
