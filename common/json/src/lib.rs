@@ -293,7 +293,7 @@ fn visit_leaves<E>(path: &mut String, value: &Value, shown: &Value, visit: &mut 
 }
 
 fn unsupported(path: &str, value: &Value) -> Invalid {
-    Invalid::new(path, abridged(value), "Shoal does not support this field: leave it out")
+    Invalid::because(path, abridged(value), "Shoal does not support this field: leave it out")
 }
 
 /// The value for an error message. It shows no member of a list or an object, because they may contain passwords.

@@ -150,7 +150,7 @@ fn resources(sent: &Object) -> Result<Resources, Invalid> {
     for key in ["SwapBytes", "MemorySwappiness"] {
         if let Some(value) = sent.optional::<i64>(key)? {
             let reason = "Shoal does not support this field: limit swap with 'shoal service update --memory-swap'";
-            return Err(Invalid::new(sent.path_of(key), value, reason));
+            return Err(Invalid::because(sent.path_of(key), value, reason));
         }
     }
     let limits = sent.object("Limits")?;
