@@ -35,6 +35,7 @@ use shoal_rt::{
     Fatal, Tasks,
     apart::{self, Threads},
     durable,
+    middleware::Wrapped,
 };
 use std::{
     fs::{self, File, Permissions},
@@ -190,16 +191,14 @@ async fn serve(config: Config, threads: Threads, build: &'static str) -> anyhow:
     let managers = shoal_manager::api::local(cluster.handle(), beyond, own);
     let guests = GuestService::new(Arc::clone(&cluster), managers.clone(), &config.socket);
     let diagnosis = shoal_manager::api::diagnosis::Diagnosis::new(cluster.handle());
+    let forwarder = Forwarder(Arc::clone(&cluster));
     let routes = Routes::new(shoal_manager::api::service(cluster.handle()))
         .add_service(shoal_manager::api::users::service(cluster.handle(), config.data_dir.join(AUDIT)))
         .add_service(managers)
         .add_service(diagnosis.clone().service())
         .add_service(GuestsServer::new(guests.clone()))
-        .add_service(Forwarder::new(
-            shoal_agent::local_containers_service(cluster.host().clone()),
-            Arc::clone(&cluster),
-        ))
-        .add_service(Forwarder::new(disk::service(cluster.disk().clone()), Arc::clone(&cluster)))
+        .add_service(Wrapped(forwarder.clone(), shoal_agent::local_containers_service(cluster.host().clone())))
+        .add_service(Wrapped(forwarder, disk::service(cluster.disk().clone())))
         .add_service(
             LocalNodeServer::new(local::Local { cluster: Arc::clone(&cluster), build })
                 .max_decoding_message_size(MAX_MESSAGE_BYTES)

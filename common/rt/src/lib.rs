@@ -14,6 +14,7 @@ pub mod durable;
 pub mod identity;
 pub mod incoming;
 pub mod json;
+pub mod middleware;
 pub mod msgpack;
 pub mod mutex;
 pub mod not_a_manager;

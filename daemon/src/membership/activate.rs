@@ -57,19 +57,19 @@ impl Cluster {
         });
         let dispatcher = dispatcher::service(self.handle.clone(), self.heard.clone(), &tasks);
         let server = incoming::server()
-            .layer(access::Guard::new(known.clone()))
+            .layer(access::Guard::layer(known.clone()))
             .add_service(self.handle.raft_service())
             // Other managers forward heartbeats over their Raft connections.
             .add_service(dispatcher.clone())
             .serve_with_incoming_shutdown(raft, tasks.shutdown().cancelled_owned());
         serve(&tasks, "server for Raft", apart::on(&self.threads.raft, server));
         let server = incoming::server()
-            .layer(access::Guard::new(known.clone()))
+            .layer(access::Guard::layer(known.clone()))
             .add_service(dispatcher.clone())
             .serve_with_incoming_shutdown(heartbeats, tasks.shutdown().cancelled_owned());
         serve(&tasks, "server for heartbeats", apart::on(&self.threads.heartbeats, server));
         let server = incoming::server()
-            .layer(access::Guard::new(known))
+            .layer(access::Guard::layer(known))
             .add_service(dispatcher)
             .add_service(service::service(self.handle.clone()))
             .add_service(shoal_manager::api::for_hosts(self.handle.clone()))

@@ -11,6 +11,7 @@ use shoal_common::{
     user::{Access, Principal},
 };
 use shoal_manager::access::Gate;
+use shoal_rt::middleware::Layer;
 use shoal_runtime::Socket;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{net::UnixListener, time::sleep};
@@ -69,7 +70,7 @@ async fn serve_one(
     let (dial, incoming) = access::in_process();
     let services = access::server()
         .layer(Gate::of_socket(cluster.handle(), Principal::Container(id, socket.access)))
-        .layer(relay::Relay::new(Arc::clone(cluster), id))
+        .layer(Layer(relay::Relay::new(Arc::clone(cluster), id)))
         .add_routes(routes.clone())
         .serve_with_incoming_shutdown(incoming, ended.cancelled());
     let api = async {

@@ -2,26 +2,16 @@
 
 use shoal_common::WorkloadId;
 use shoal_proto::{Call, FOR_TASK, Who};
-use shoal_rt::connect::root_cause;
-use std::{
-    convert::Infallible,
-    sync::Arc,
-    task::{Context, Poll},
-    time::Duration,
+use shoal_rt::{
+    connect::root_cause,
+    middleware::{Middleware, Next, Request, Response},
 };
+use std::{sync::Arc, time::Duration};
 use tokio::{sync::Mutex, time::Instant};
-use tonic::{
-    Status,
-    body::Body,
-    codegen::{BoxFuture, Service, http},
-    transport::Channel,
-};
-use tower::{Layer, ServiceExt as _};
+use tonic::{Status, transport::Channel};
+use tower::ServiceExt as _;
 
 use crate::membership::Cluster;
-
-type Request = http::Request<Body>;
-type Response = http::Response<Body>;
 
 /// A proxy makes a call for each service, so they share a connection. After this time the next call chooses a manager again:
 /// this one may have been demoted.
@@ -56,41 +46,12 @@ impl Relay {
     }
 }
 
-impl<S> Layer<S> for Relay {
-    type Service = Relayed<S>;
-
-    fn layer(&self, here: S) -> Relayed<S> {
-        Relayed { here, relay: self.clone() }
-    }
-}
-
-#[derive(Clone)]
-pub(super) struct Relayed<S> {
-    here: S,
-    relay: Relay,
-}
-
-impl<S> Service<Request> for Relayed<S>
-where
-    S: Service<Request, Response = Response, Error = Infallible> + Clone + Send + 'static,
-    S::Future: Send,
-{
-    type Response = Response;
-    type Error = Infallible;
-    type Future = BoxFuture<Response, Infallible>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: Request) -> Self::Future {
-        let (here, relay) = (self.here.clone(), self.relay.clone());
-        Box::pin(async move {
-            let is_of_cluster = Call::of_path(request.uri().path()).is_some_and(|call| call.who() == Who::Forwarder);
-            if !is_of_cluster || relay.cluster.handle().manager_once_known().await.is_ok() {
-                return here.oneshot(request).await;
-            }
-            Ok(relay.pass_on(request).await.unwrap_or_else(Status::into_http))
-        })
+impl Middleware for Relay {
+    async fn handle(self, request: Request, local: Next) -> Result<Response, Status> {
+        let is_of_cluster = Call::of_path(request.uri().path()).is_some_and(|call| call.who() == Who::Forwarder);
+        if !is_of_cluster || self.cluster.handle().manager_once_known().await.is_ok() {
+            return Ok(local.run(request).await);
+        }
+        self.pass_on(request).await
     }
 }

@@ -3,17 +3,11 @@
 
 use shoal_common::WorkloadId;
 use shoal_proto::{Call, FOR_TASK, Who};
-use shoal_rt::Peer;
-use std::{
-    convert::Infallible,
-    task::{Context, Poll},
+use shoal_rt::{
+    Peer,
+    middleware::{Layer, Middleware, Next, Request, Response},
 };
-use tonic::{
-    Status,
-    body::Body,
-    codegen::{BoxFuture, Service, http},
-};
-use tower::Layer;
+use tonic::{Status, body::Body};
 
 use super::{
     Known,
@@ -21,9 +15,6 @@ use super::{
     in_flight::{InFlight, Permit},
     pace,
 };
-
-type Request = http::Request<Body>;
-type Response = http::Response<Body>;
 
 /// Adds the access check to a server.
 #[derive(Debug, Clone)]
@@ -34,8 +25,8 @@ pub struct Guard {
 }
 
 impl Guard {
-    pub fn new(known: Known) -> Self {
-        Self { known, in_flight: InFlight::default(), pace: pace::Pace::default() }
+    pub fn layer(known: Known) -> Layer<Self> {
+        Layer(Self { known, in_flight: InFlight::default(), pace: pace::Pace::default() })
     }
 
     async fn admit(&self, path: &str, peer: Option<&Peer>) -> Result<(Call, Permit), Status> {
@@ -61,58 +52,17 @@ impl Guard {
     }
 }
 
-impl<S> Layer<S> for Guard {
-    type Service = Guarded<S>;
-
-    fn layer(&self, inner: S) -> Guarded<S> {
-        Guarded { inner, guard: self.clone() }
-    }
-}
-
-/// A server behind the access check.
-#[derive(Debug, Clone)]
-pub struct Guarded<S> {
-    inner: S,
-    guard: Guard,
-}
-
-impl<S> Service<Request> for Guarded<S>
-where
-    S: Service<Request, Response = Response, Error = Infallible> + Clone + Send + 'static,
-    S::Future: Send,
-{
-    type Response = Response;
-    type Error = Infallible;
-    type Future = BoxFuture<Response, Infallible>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        self.inner.poll_ready(cx)
-    }
-
-    fn call(&mut self, mut request: Request) -> Self::Future {
-        // `poll_ready` made this instance ready, not its clone, so this one has to be called.
-        let next = self.inner.clone();
-        let mut inner = std::mem::replace(&mut self.inner, next);
-        let guard = self.guard.clone();
-        Box::pin(async move {
-            let peer = request.extensions().get::<Peer>();
-            let (call, permit) = match guard.admit(request.uri().path(), peer).await {
-                Ok(admitted) => admitted,
-                Err(status) => return Ok(status.into_http()),
-            };
-            if let Some(host) = peer.and_then(|peer| peer.identity).filter(|_| call.who() == Who::Forwarder) {
-                let task = request.headers().get(FOR_TASK).and_then(|id| id.to_str().ok()?.parse().ok());
-                match guard.known.forwarded(host.node, task.map(WorkloadId)) {
-                    Ok(calling) => drop(request.extensions_mut().insert(calling)),
-                    Err(status) => return Ok(status.into_http()),
-                }
-            }
-            let request = match call.request_bytes() {
-                Some(limit) => request.map(|body| Body::new(Bounded::new(body, limit + MESSAGE_HEAD))),
-                None => request,
-            };
-            let response = inner.call(request).await?;
-            Ok(response.map(|body| Body::new(Held::new(body, permit))))
-        })
+impl Middleware for Guard {
+    async fn handle(self, mut request: Request, next: Next) -> Result<Response, Status> {
+        let peer = request.extensions().get::<Peer>();
+        let (call, permit) = self.admit(request.uri().path(), peer).await?;
+        if let Some(host) = peer.and_then(|peer| peer.identity).filter(|_| call.who() == Who::Forwarder) {
+            let task = request.headers().get(FOR_TASK).and_then(|id| id.to_str().ok()?.parse().ok());
+            request.extensions_mut().insert(self.known.forwarded(host.node, task.map(WorkloadId))?);
+        }
+        if let Some(limit) = call.request_bytes() {
+            request = request.map(|body| Body::new(Bounded::new(body, limit + MESSAGE_HEAD)));
+        }
+        Ok(next.run(request).await.map(|body| Body::new(Held::new(body, permit))))
     }
 }

@@ -26,9 +26,9 @@ use tonic::Status;
 use crate::{ManagerHandle, refused, removed};
 
 pub use close::close_departed;
-pub use guard::{Guard, Guarded};
+pub use guard::Guard;
 pub use revoke::close_revoked;
-pub use users::{Calling, Gate, Gated};
+pub use users::{Calling, Gate};
 
 /// Whether a node is among the managers in this host's last assignment.
 pub type Told = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;

@@ -7,28 +7,22 @@ use shoal_common::{
     user::{Actor, KeyKind, Origin, Principal},
 };
 use shoal_proto::{Call, Needs};
-use shoal_rt::{Buckets, Peer, Rate, UserPeer, clock, mutex::lock, tasks};
+use shoal_rt::{
+    Buckets, Peer, Rate, UserPeer, clock,
+    middleware::{Layer, Middleware, Next, Request, Response},
+    mutex::lock,
+    tasks,
+};
 use shoal_state::{Object, Rejection, Rights, State};
 use std::{
-    convert::Infallible,
     net::IpAddr,
     sync::{Arc, Mutex},
-    task::{Context, Poll},
     time::Duration,
 };
-use tonic::{
-    Status,
-    body::Body,
-    codegen::{BoxFuture, Service, http},
-    transport::server::UdsConnectInfo,
-};
-use tower::Layer;
+use tonic::{Status, transport::server::UdsConnectInfo};
 
 use super::named::{Named, hide_volumes};
 use crate::{Manager, ManagerHandle, audit, refused};
-
-type Request = http::Request<Body>;
-type Response = http::Response<Body>;
 
 /// Refusals of one address that are recorded. Each is an entry of the log, and anybody who reaches the port can cause one.
 const REFUSALS: Rate = Rate { at_once: 100, period: Duration::from_secs(10) };
@@ -68,30 +62,18 @@ struct Limits {
 
 impl Gate {
     /// For a listener that only this principal can reach.
-    pub fn of_socket(handle: ManagerHandle, principal: Principal) -> Self {
-        Self { socket: Some(principal), ..Self::of_keys(handle) }
+    pub fn of_socket(handle: ManagerHandle, principal: Principal) -> Layer<Self> {
+        Layer(Self { socket: Some(principal), ..Self::of_keys(handle).0 })
     }
 
     /// For the connections of users.
-    pub fn of_keys(handle: ManagerHandle) -> Self {
+    pub fn of_keys(handle: ManagerHandle) -> Layer<Self> {
         let limits = Limits {
             refusals: Buckets::new(REFUSALS),
             strangers: Buckets::new(STRANGERS),
             guesses: Buckets::new(GUESSES),
         };
-        Self { handle, socket: None, limits: Arc::new(Mutex::new(limits)) }
-    }
-
-    async fn admit(&self, mut request: Request) -> Result<(Request, Call, Principal), Status> {
-        let path = request.uri().path();
-        let call =
-            Call::of_path(path).ok_or_else(|| Status::unimplemented(format!("this daemon does not know {path}")))?;
-        let calling = match self.socket {
-            Some(principal) => self.at_socket(call, principal, &mut request).await?,
-            None => self.with_key(call, &mut request).await?,
-        };
-        request.extensions_mut().insert(calling);
-        Ok((request, call, calling.principal))
+        Layer(Self { handle, socket: None, limits: Arc::new(Mutex::new(limits)) })
     }
 
     /// A host lists all that it has.
@@ -168,6 +150,20 @@ impl Gate {
     }
 }
 
+impl Middleware for Gate {
+    async fn handle(self, mut request: Request, next: Next) -> Result<Response, Status> {
+        let path = request.uri().path();
+        let call =
+            Call::of_path(path).ok_or_else(|| Status::unimplemented(format!("this daemon does not know {path}")))?;
+        let calling = match self.socket {
+            Some(principal) => self.at_socket(call, principal, &mut request).await?,
+            None => self.with_key(call, &mut request).await?,
+        };
+        request.extensions_mut().insert(calling);
+        self.narrow(call, calling.principal, next.run(request).await).await
+    }
+}
+
 fn authenticate(state: &State, user: &UserPeer, call: Call) -> Result<(), Status> {
     let key = state.keys.get(&user.key).ok_or_else(unknown_key)?;
     if key.has_expired(clock::now()) {
@@ -196,48 +192,5 @@ fn permit(rights: Rights<'_>, call: Call) -> Result<(), Rejection> {
             rights.need(right, Object::All, &format_args!("{}, or the same for single stacks", call.method()))
         }
         Needs::Everywhere(right) => rights.need(right, Object::All, &call.method()),
-    }
-}
-
-impl<S> Layer<S> for Gate {
-    type Service = Gated<S>;
-
-    fn layer(&self, inner: S) -> Gated<S> {
-        Gated { inner, gate: self.clone() }
-    }
-}
-
-/// A server behind the check.
-#[derive(Debug, Clone)]
-pub struct Gated<S> {
-    inner: S,
-    gate: Gate,
-}
-
-impl<S> Service<Request> for Gated<S>
-where
-    S: Service<Request, Response = Response, Error = Infallible> + Clone + Send + 'static,
-    S::Future: Send,
-{
-    type Response = Response;
-    type Error = Infallible;
-    type Future = BoxFuture<Response, Infallible>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        self.inner.poll_ready(cx)
-    }
-
-    fn call(&mut self, request: Request) -> Self::Future {
-        // `poll_ready` made this instance ready, not its clone, so this one has to be called.
-        let next = self.inner.clone();
-        let (mut inner, gate) = (std::mem::replace(&mut self.inner, next), self.gate.clone());
-        Box::pin(async move {
-            let answered = async {
-                let (request, call, principal) = gate.admit(request).await?;
-                let Ok(response) = inner.call(request).await;
-                gate.narrow(call, principal, response).await
-            };
-            Ok(answered.await.unwrap_or_else(Status::into_http))
-        })
     }
 }

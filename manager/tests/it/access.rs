@@ -176,7 +176,7 @@ async fn a_worker_answers_its_managers_only() {
     let incoming = Incoming::new(listener, worker.clone(), CancellationToken::new());
     let known = access::Known::new(shoal_manager::handle().1, Arc::new(|node| node == NodeId(1)));
     let nothing = service::service(shoal_manager::handle().1);
-    let server = incoming::server().layer(access::Guard::new(known)).add_service(nothing);
+    let server = incoming::server().layer(access::Guard::layer(known)).add_service(nothing);
     tokio::spawn(server.serve_with_incoming(incoming));
 
     let expect = Expect::Node(worker.current().node);

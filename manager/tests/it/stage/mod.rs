@@ -71,7 +71,7 @@ impl Stage {
         let known = access::Known::new(handles.clone(), Arc::new(|_| false));
         tokio::spawn(access::close_departed(known.clone(), connections.clone()));
         let server = incoming::server()
-            .layer(access::Guard::new(known))
+            .layer(access::Guard::layer(known))
             .add_service(handles.raft_service())
             .add_service(service::service(handles.clone()))
             .add_service(api::for_hosts(handles.clone()))
