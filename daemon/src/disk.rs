@@ -1,10 +1,9 @@
 //! The `NodeDisk` service: the images of this host, the files of its volumes and containers, and what else takes its disk, for its users and for managers.
 
 use futures::{
-    Stream, StreamExt as _, TryStreamExt as _,
+    Stream, StreamExt as _, TryFutureExt as _, TryStreamExt as _,
     stream::{self, BoxStream},
 };
-use prost::bytes::Bytes;
 use shoal_agent::{Disk, created_ms};
 use shoal_common::WorkloadId;
 use shoal_image::layer::decompress;
@@ -15,19 +14,17 @@ use shoal_proto::{
         node_disk_server::{NodeDisk, NodeDiskServer},
     },
 };
-use shoal_rt::copy;
+use shoal_rt::{
+    chunks::{self, CHUNK_BYTES},
+    copy,
+};
 use shoal_runtime::{Export, Runtime};
-use std::io::{self, BufWriter, Read};
-use tokio::io::DuplexStream;
-use tokio_util::io::{ReaderStream, StreamReader, SyncIoBridge};
+use std::io::BufReader;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::local::{pieces, refused, shown};
+use crate::local::{refused, shown};
 
 type Answer<T> = Result<Response<T>, Status>;
-
-/// One message of an archive; gRPC servers refuse those of 4 MiB.
-const CHUNK_BYTES: usize = 256 << 10;
 
 pub(super) struct Service(pub(super) Disk);
 
@@ -43,23 +40,8 @@ impl Service {
 
 type Archive = BoxStream<'static, Result<pb::ArchiveChunk, Status>>;
 
-/// What blocking code writes, and then its error. If the client goes away, the next write fails.
-fn written<F>(write: impl FnOnce(BufWriter<SyncIoBridge<DuplexStream>>) -> F) -> Archive
-where
-    F: Future<Output = Result<(), shoal_runtime::Error>> + Send + 'static,
-{
-    let (reader, writer) = tokio::io::duplex(2 * CHUNK_BYTES);
-    let done = stream::once(write(BufWriter::with_capacity(CHUNK_BYTES, SyncIoBridge::new(writer))));
-    let failure = done.filter_map(async |done| done.err().map(|e| Err(refused(e))));
-    let chunks =
-        ReaderStream::with_capacity(reader, CHUNK_BYTES).map(|data| Ok(pb::ArchiveChunk { data: data?.into() }));
-    stream::select(chunks, failure).boxed()
-}
-
-/// A client's chunks, for blocking code.
-fn read(first: Vec<u8>, rest: impl Stream<Item = Result<Vec<u8>, Status>> + Unpin) -> impl Read {
-    let all = stream::iter([Ok(first)]).chain(rest);
-    SyncIoBridge::new(StreamReader::new(all.map_ok(Bytes::from).map_err(io::Error::other)))
+fn archive(chunks: impl Stream<Item = Result<Vec<u8>, shoal_runtime::Error>> + Send + 'static) -> Archive {
+    chunks.map_ok(|data| pb::ArchiveChunk { data }).map_err(refused).boxed()
 }
 
 #[tonic::async_trait]
@@ -75,13 +57,14 @@ impl NodeDisk for Service {
             (false, true) => Export::Forced,
             (false, false) => Export::Consistent,
         };
-        let chunks = written(|to| async move { host.export_volume(&name, export, to).await });
-        Ok(Response::new(chunks.map_ok(|chunk| pb::VolumeChunk { data: chunk.data, ..Default::default() }).boxed()))
+        let chunks =
+            chunks::from_writer(move |to| async move { host.export_volume(&name, export, to).await.map_err(refused) });
+        Ok(Response::new(chunks.map_ok(|data| pb::VolumeChunk { data, ..Default::default() }).boxed()))
     }
 
     async fn save_images(&self, request: Request<pb::SaveImagesRequest>) -> Answer<Archive> {
         let (images, names) = (self.runtime().images().clone(), request.into_inner().images);
-        Ok(Response::new(written(|to| async move { Ok(images.save(names, to).await?) })))
+        Ok(Response::new(archive(chunks::from_writer(move |to| async move { Ok(images.save(names, to).await?) }))))
     }
 
     async fn tag_image(&self, request: Request<pb::TagImageRequest>) -> Answer<pb::TagImageReply> {
@@ -93,21 +76,25 @@ impl NodeDisk for Service {
     async fn copy_from_container(&self, request: Request<pb::CopyFromContainerRequest>) -> Answer<Archive> {
         let pb::CopyFromContainerRequest { container, path, follow_link } = request.into_inner();
         let host = self.0.host().clone();
-        Ok(Response::new(written(|to| async move {
+        Ok(Response::new(archive(chunks::from_writer(move |to| async move {
             host.among_files(WorkloadId(container), move || copy::pack(path.as_ref(), follow_link, to)).await
-        })))
+        }))))
     }
 
     async fn copy_to_container(
         &self,
         request: Request<Streaming<pb::CopyToContainerRequest>>,
     ) -> Answer<pb::CopyToContainerReply> {
-        let mut chunks = request.into_inner();
+        let mut rest = request.into_inner();
         let pb::CopyToContainerRequest { data, container, path, keep_owners, is_one_file } =
-            chunks.message().await?.unwrap_or_default();
-        let archive = read(data, chunks.map_ok(|chunk| chunk.data));
-        let unpack = move || copy::Unpack { keep_owners, is_one_file }.unpack(decompress(archive)?, path.as_ref());
-        self.0.host().among_files(WorkloadId(container), unpack).await.map_err(refused)?;
+            rest.message().await?.unwrap_or_default();
+        let all = stream::iter([Ok(data)]).chain(rest.map_ok(|chunk| chunk.data));
+        let how = copy::Unpack { keep_owners, is_one_file };
+        chunks::into_reader(all, |archive| {
+            let unpack = move || how.unpack(BufReader::with_capacity(CHUNK_BYTES, decompress(archive)?), path.as_ref());
+            self.0.host().among_files(WorkloadId(container), unpack).map_err(refused)
+        })
+        .await?;
         Ok(Response::new(pb::CopyToContainerReply {}))
     }
 
@@ -120,10 +107,11 @@ impl NodeDisk for Service {
     }
 
     async fn import_volume(&self, request: Request<Streaming<pb::VolumeChunk>>) -> Answer<pb::ImportVolumeReply> {
-        let mut chunks = request.into_inner();
-        let pb::VolumeChunk { data, name, labels } = chunks.message().await?.unwrap_or_default();
-        let archive = read(data, chunks.map_ok(|chunk| chunk.data));
-        let copy = self.runtime().import_volume(&name, labels, archive).await.map_err(refused)?;
+        let mut rest = request.into_inner();
+        let pb::VolumeChunk { data, name, labels } = rest.message().await?.unwrap_or_default();
+        let all = stream::iter([Ok(data)]).chain(rest.map_ok(|chunk| chunk.data));
+        let import = |archive| self.runtime().import_volume(&name, labels, archive).map_err(refused);
+        let copy = chunks::into_reader(all, import).await?;
         Ok(Response::new(pb::ImportVolumeReply { copy: copy.0 }))
     }
 
@@ -136,8 +124,8 @@ impl NodeDisk for Service {
     }
 
     async fn load_image(&self, request: Request<Streaming<pb::ImageChunk>>) -> Answer<pb::ListImagesReply> {
-        let archive = SyncIoBridge::new(StreamReader::new(pieces(request.into_inner(), None)));
-        let loaded = self.runtime().images().load(archive).await.map_err(refused)?;
+        let all = request.into_inner().map_ok(|chunk| chunk.data);
+        let loaded = chunks::into_reader(all, |archive| self.runtime().images().load(archive).map_err(refused)).await?;
         let images = loaded.iter().map(|(name, image)| shown(image, vec![name.to_string()])).collect();
         Ok(Response::new(pb::ListImagesReply { images }))
     }

@@ -1,17 +1,16 @@
 //! The local socket's API for this host itself: membership, status and images.
 
-use futures::{Stream, StreamExt as _};
+use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use ipnet::Ipv4Net;
 use shoal_agent::created_ms;
 use shoal_common::{Invalid, UnlockKey, node::Availability, service::Placement};
 use shoal_image::{Credentials, Login};
 use shoal_manager::{Encryption, membership::backup};
 use shoal_proto::pb::{self, local_node_server::LocalNode, node_disk_server::NodeDisk as _};
-use shoal_rt::{JoinToken, tasks};
+use shoal_rt::{JoinToken, chunks, tasks};
 use shoal_runtime::{ContainerState, Error, Image, Images};
-use std::{io, pin::Pin, sync::Arc, time::Duration};
-use tokio::sync::oneshot;
-use tokio_util::io::{StreamReader, SyncIoBridge};
+use std::{io, sync::Arc, time::Duration};
+use tokio::{sync::oneshot, task::spawn_blocking};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::membership::{Cluster, Init, Initialised};
@@ -105,15 +104,15 @@ impl LocalNode for Local {
         &self,
         request: Request<Streaming<pb::RestoreRequest>>,
     ) -> Result<Response<pb::InitReply>, Status> {
-        let mut pieces = request.into_inner();
-        let first = pieces.message().await?.unwrap_or_default();
+        let mut rest = request.into_inner();
+        let first = rest.message().await?.unwrap_or_default();
         let availability = availability(&first.availability)?;
-        let rest = pieces.map(|piece| piece.map(|p| Bytes::from(p.data)).map_err(io::Error::other));
-        let all = futures::stream::iter([Ok(Bytes::from(first.data))]).chain(rest);
-        let from = SyncIoBridge::new(StreamReader::new(Box::pin(all)));
-        let backup = tokio::task::spawn_blocking(move || backup::read(from)).await;
-        let backup = backup.map_err(|e| Status::internal(e.to_string()))?;
-        let backup = backup.map_err(|e| Status::invalid_argument(format!("cannot restore the backup: {e}")))?;
+        let all = stream::iter([Ok(first.data)]).chain(rest.map_ok(|chunk| chunk.data));
+        let read = |from| async move {
+            let read = spawn_blocking(move || backup::read(from)).await.map_err(|e| Status::internal(e.to_string()))?;
+            read.map_err(|e| Status::invalid_argument(format!("cannot restore the backup: {e}")))
+        };
+        let backup = chunks::into_reader(all, read).await?;
         let cluster = Arc::clone(&self.cluster);
         let restoring = async move { cluster.restore(backup, &first.advertise_addr, availability).await };
         Ok(Response::new(initialised(&whole(restoring).await?)))
@@ -218,12 +217,13 @@ impl LocalNode for Local {
         &self,
         request: Request<Streaming<pb::ImageChunk>>,
     ) -> Result<Response<pb::ImageReply>, Status> {
-        let mut chunks = request.into_inner();
-        let first = chunks.message().await?.unwrap_or_default();
+        let mut rest = request.into_inner();
+        let first = rest.message().await?.unwrap_or_default();
         let options = first.import.ok_or_else(|| invalid("import", "nothing", "options in the first piece"))?;
-        let archive = SyncIoBridge::new(StreamReader::new(pieces(chunks, Some(first.data))));
+        let all = stream::iter([Ok(first.data)]).chain(rest.map_ok(|chunk| chunk.data));
         let reference = options.reference;
-        let image = self.images().import(archive, &reference, options.changes).await.map_err(refused)?;
+        let import = |archive| self.images().import(archive, &reference, options.changes).map_err(refused);
+        let image = chunks::into_reader(all, import).await?;
         Ok(Response::new(pb::ImageReply { image: Some(shown(&image, vec![reference])) }))
     }
 
@@ -271,18 +271,6 @@ fn initialised(done: &Initialised) -> pb::InitReply {
         manager_token: done.manager_token.to_string(),
         manager_addr: done.control_addr.to_string(),
     }
-}
-
-type Bytes = tonic::codegen::Bytes;
-
-/// The bytes of an archive that arrives in chunks.
-pub(super) fn pieces(
-    chunks: Streaming<pb::ImageChunk>,
-    first: Option<Vec<u8>>,
-) -> Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>> {
-    let first = futures::stream::iter(first.map(|data| Ok(Bytes::from(data))));
-    let rest = chunks.map(|chunk| chunk.map(|c| Bytes::from(c.data)).map_err(io::Error::other));
-    Box::pin(first.chain(rest))
 }
 
 pub(super) fn shown(image: &Image, references: Vec<String>) -> pb::Image {

@@ -8,6 +8,7 @@ mod tree;
 
 use crate::Error;
 use sha2::{Digest, Sha256};
+use shoal_rt::chunks::CHUNK_BYTES;
 use std::{
     cell::RefCell,
     io::{self, BufReader, Read},
@@ -22,9 +23,6 @@ use entries::Entries;
 pub(crate) use pack::pack_layer;
 pub use pack::pack_volume;
 use tree::Tree;
-
-/// The most that is decompressed, hashed and written at once.
-const PIECE_BYTES: usize = 256 << 10;
 
 /// Decompresses an archive. Its first bytes tell whether it is gzip, zstd or uncompressed.
 pub fn decompress<'a>(archive: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
@@ -91,7 +89,7 @@ pub(crate) fn unpack(archive: impl Read, root: &Path, layer: &str, ids: &Ids) ->
     let packed = bounds.borrow().packed(archive);
     let inner = decompress(packed).map_err(|e| fail("the beginning", e))?;
     let mut hashing = Hashing::new(Unpacked { inner, bounds: &bounds });
-    let mut entries = Entries::new(BufReader::with_capacity(PIECE_BYTES, &mut hashing));
+    let mut entries = Entries::new(BufReader::with_capacity(CHUNK_BYTES, &mut hashing));
     let mut tree = Tree::new(root, ids);
     while let Some(entry) = entries.next().map_err(|e| fail("a damaged entry", e))? {
         let path = entry.path.clone();
@@ -107,7 +105,7 @@ pub fn unpack_volume(archive: impl Read, root: &Path, ids: &Ids) -> io::Result<(
     check_disk(root)?;
     let bounds = RefCell::new(Bounds::of_disk(root));
     let mut unpacked = Unpacked { inner: decompress(archive)?, bounds: &bounds };
-    let mut entries = Entries::new(BufReader::with_capacity(PIECE_BYTES, &mut unpacked));
+    let mut entries = Entries::new(BufReader::with_capacity(CHUNK_BYTES, &mut unpacked));
     let mut tree = Tree::of_volume(root, ids);
     while let Some(entry) = entries.next()? {
         let path = entry.path.clone();

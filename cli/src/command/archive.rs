@@ -1,6 +1,7 @@
-//! Writes an archive that a host sends to a file, or to stdout.
+//! Reads and writes archives in chunks: from a file or stdin, and to a file or stdout.
 
-use futures::{Stream, TryStreamExt as _};
+use futures::{Stream, StreamExt as _, TryStreamExt as _, stream::BoxStream};
+use shoal_rt::chunks;
 use std::{
     io::{self, Write},
     path::Path,
@@ -12,6 +13,19 @@ use crate::{
     failure::{Exit, Failure},
     out,
 };
+
+pub(super) type Chunks = BoxStream<'static, Result<Vec<u8>, Failure>>;
+
+/// Opens an archive. The path `-` means stdin.
+pub(super) async fn read(path: &Path) -> Result<Chunks, Failure> {
+    let name = path.display().to_string();
+    let unreadable = move |e: io::Error| Failure::usage(format!("cannot read {name}: {e}"));
+    let chunks = match path == Path::new("-") {
+        true => chunks::from_reader(tokio::io::stdin()).boxed(),
+        false => chunks::from_reader(tokio::fs::File::open(path).await.map_err(&unreadable)?).boxed(),
+    };
+    Ok(chunks.map_ok(Vec::from).map_err(unreadable).boxed())
+}
 
 pub(super) async fn write<S>(
     path: Option<&Path>,

@@ -10,13 +10,13 @@ use shoal_client::Client;
 use shoal_common::{LogIndex, Timestamp};
 use shoal_flags::{args::cluster, bounded::read_at_most};
 use shoal_proto::pb;
+use shoal_rt::chunks;
 use std::{
     fs::{self, File},
     io::{self, Read as _, Write},
     os::unix::fs::OpenOptionsExt as _,
     path::Path,
 };
-use tokio_util::io::ReaderStream;
 
 use super::cluster::invite;
 use crate::{connection::Connection, failure::Failure, out};
@@ -25,7 +25,6 @@ use envelope as format;
 #[cfg(feature = "host")]
 use state as format;
 
-const PIECE_BYTES: usize = 256 << 10;
 /// It is held in memory, as the state is.
 const BACKUP_MAX_BYTES: usize = 2 << 30;
 
@@ -97,10 +96,9 @@ pub(super) async fn restore(daemon: &Connection, a: &cluster::Restore) -> Result
         availability: a.availability.to_string(),
         data: Vec::new(),
     };
-    let pieces = ReaderStream::with_capacity(io::Cursor::new(bytes), PIECE_BYTES);
-    let pieces = tokio_stream::StreamExt::map_while(pieces, Result::ok);
-    let pieces = pieces.map(|data| pb::RestoreRequest { data: data.into(), ..Default::default() });
-    let r = client.local().restore(stream::iter([first]).chain(pieces)).await?.into_inner();
+    let (message, mut local) = (|data| pb::RestoreRequest { data, ..Default::default() }, client.local());
+    let all = stream::iter([Ok::<_, Failure>(bytes)]);
+    let r = chunks::upload(all, |rest| local.restore(stream::iter([first]).chain(rest.map(message)))).await?;
     out::line(format!("Cluster restored: this host ({}) is its only manager.", shoal_common::NodeId(r.node)))?;
     out::line(
         "The hosts of the backup are removed. On each that is left, run 'shoal leave --force', and join it again.",

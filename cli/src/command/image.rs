@@ -1,6 +1,6 @@
 //! `image …`. Archives are streamed in chunks, from a file or from stdin, and never held in memory as a whole.
 
-use futures::{TryStreamExt as _, stream};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use shoal_client::Client;
 use shoal_docker::{
     filters::Filters,
@@ -8,15 +8,18 @@ use shoal_docker::{
 };
 use shoal_flags::args::image::{Image, Import, Load, Ls, Rm};
 use shoal_proto::pb;
-use shoal_rt::clock::now;
-use std::{fs::File, io, os::unix::fs::FileExt as _, path::Path, pin::Pin, sync::Arc};
-use tokio::{
-    io::{AsyncRead, AsyncReadExt as _},
-    sync::mpsc,
-    task::spawn_blocking,
+use shoal_rt::{
+    chunks::{CHUNK_BYTES, upload},
+    clock::now,
 };
-use tokio_stream::wrappers::ReceiverStream;
-use tokio_util::io::StreamReader;
+use std::{
+    fs::File,
+    io::{self, Write as _},
+    os::unix::fs::FileExt as _,
+    path::Path,
+    sync::Arc,
+};
+use tokio::task::spawn_blocking;
 
 use super::{
     archive, inspect_each,
@@ -28,13 +31,6 @@ use crate::{
     out,
     progress::pull::{PullDisplay, pull},
 };
-
-/// The size of one chunk. gRPC servers refuse messages of 4 MiB.
-pub(super) const PIECE_BYTES: usize = 256 << 10;
-/// Chunks that may be read before the daemon takes them.
-pub(super) const PIECES_AHEAD: usize = 8;
-
-type Reader = Pin<Box<dyn AsyncRead + Send>>;
 
 pub(super) async fn run(client: &Client, verb: &Image) -> Result<(), Failure> {
     match verb {
@@ -85,16 +81,16 @@ async fn load(client: &Client, l: &Load) -> Result<(), Failure> {
     let copy = if targets.len() > 1 && is_pipe { Some(copied(given).await?) } else { None };
     if targets.len() > 1 && copy.is_none() {
         // If the file cannot be opened, this reports it once, and not for each host.
-        open(given).await?;
+        drop(archive::read(given).await?);
     }
     let load = async |target: &Target| {
-        let reader = match &copy {
+        let chunks = match &copy {
             Some(copy) => from_the_start(Arc::clone(copy)),
-            None => open(given).await?,
+            None => archive::read(given).await?,
         };
         match target.id {
-            None => send(given, reader, None, |pieces| async move { client.local().load_image(pieces).await }).await,
-            id => send(given, reader, None, |pieces| async move { client.disk(id).load_image(pieces).await }).await,
+            None => upload(chunks, |all| async move { client.local().load_image(all.map(message)).await }).await,
+            id => upload(chunks, |all| async move { client.disk(id).load_image(all.map(message)).await }).await,
         }
     };
     let show = |target: &Target, reply: pb::ListImagesReply| {
@@ -118,23 +114,29 @@ async fn copied(from: &Path) -> Result<Arc<File>, Failure> {
         let dir = std::env::temp_dir();
         Failure::new(Exit::General, format!("cannot copy the archive to {}: {e}; use --input FILE", dir.display()))
     };
-    let mut copy = tokio::fs::File::from_std(tempfile::tempfile().map_err(cannot)?);
-    tokio::io::copy(&mut open(from).await?, &mut copy).await.map_err(cannot)?;
-    Ok(Arc::new(copy.into_std().await))
+    let (mut chunks, mut copy) = (archive::read(from).await?, tempfile::tempfile().map_err(cannot)?);
+    while let Some(chunk) = chunks.try_next().await? {
+        copy.write_all(&chunk).map_err(cannot)?;
+    }
+    Ok(Arc::new(copy))
 }
 
 /// Reads at a position of its own, so that several readers can share the file.
-fn from_the_start(file: Arc<File>) -> Reader {
-    let pieces = stream::try_unfold((file, 0), |(file, at)| async move {
+fn from_the_start(file: Arc<File>) -> archive::Chunks {
+    let chunks = stream::try_unfold((file, 0), |(file, at)| async move {
         let read = move || {
-            let mut piece = vec![0; PIECE_BYTES];
-            let length = file.read_at(&mut piece, at)?;
-            piece.truncate(length);
-            io::Result::Ok((length > 0).then(|| (io::Cursor::new(piece), (file, at + length as u64))))
+            let mut chunk = vec![0; CHUNK_BYTES];
+            let length = file.read_at(&mut chunk, at)?;
+            chunk.truncate(length);
+            io::Result::Ok((length > 0).then(|| (chunk, (file, at + length as u64))))
         };
         spawn_blocking(read).await?
     });
-    Box::pin(StreamReader::new(pieces))
+    chunks.map_err(Failure::from).boxed()
+}
+
+fn message(data: Vec<u8>) -> pb::ImageChunk {
+    pb::ImageChunk { import: None, data }
 }
 
 async fn rm(client: &Client, a: &Rm) -> Result<(), Failure> {
@@ -180,72 +182,10 @@ async fn shared_id(client: &Client, target: &Target, reference: &str) -> Result<
 
 async fn import(client: &Client, i: &Import) -> Result<(), Failure> {
     let options = pb::ImportOptions { reference: i.reference.clone(), changes: i.change.clone() };
-    let mut local = client.local();
-    let reply =
-        send(&i.file, open(&i.file).await?, Some(options), |pieces| async move { local.import_image(pieces).await })
-            .await?;
+    let (first, mut local) = (pb::ImageChunk { import: Some(options), data: Vec::new() }, client.local());
+    let chunks = archive::read(&i.file).await?;
+    let reply = upload(chunks, |rest| local.import_image(stream::iter([first]).chain(rest.map(message)))).await?;
     out::line(reply.image.unwrap_or_default().id)
-}
-
-/// Streams an archive to an rpc. `from` names it in errors.
-async fn send<R, F>(
-    from: &Path,
-    reader: Reader,
-    import: Option<pb::ImportOptions>,
-    call: impl FnOnce(ReceiverStream<pb::ImageChunk>) -> F,
-) -> Result<R, Failure>
-where
-    F: Future<Output = Result<tonic::Response<R>, tonic::Status>>,
-{
-    let (tx, rx) = mpsc::channel(PIECES_AHEAD);
-    let call = call(ReceiverStream::new(rx));
-    tokio::pin!(call);
-    let fed = tokio::select! {
-        done = &mut call => return Ok(done?.into_inner()),
-        fed = feed(reader, import, tx) => fed,
-    };
-    match fed {
-        Ok(()) => Ok(call.await?.into_inner()),
-        // Keep the sender until here: the daemon then sees a cancelled call, not an archive that ended early.
-        Err((_open, e)) => Err(unreadable(from, &e)),
-    }
-}
-
-pub(super) async fn open(from: &Path) -> Result<Reader, Failure> {
-    if from == Path::new("-") {
-        return Ok(Box::pin(tokio::io::stdin()));
-    }
-    Ok(Box::pin(tokio::fs::File::open(from).await.map_err(|e| unreadable(from, &e))?))
-}
-
-pub(super) fn unreadable(from: &Path, e: &io::Error) -> Failure {
-    Failure::usage(format!("cannot read {}: {e}", from.display()))
-}
-
-type Broken = (mpsc::Sender<pb::ImageChunk>, io::Error);
-
-async fn feed(
-    mut reader: Reader,
-    mut import: Option<pb::ImportOptions>,
-    tx: mpsc::Sender<pb::ImageChunk>,
-) -> Result<(), Broken> {
-    loop {
-        let mut data = Vec::with_capacity(PIECE_BYTES);
-        let mut piece = (&mut reader).take(PIECE_BYTES as u64);
-        if let Err(e) = piece.read_to_end(&mut data).await {
-            return Err((tx, e));
-        }
-        let last = data.len() < PIECE_BYTES;
-        // The receiver is gone because the call has ended; the call's answer says why.
-        if !(data.is_empty() && import.is_none())
-            && tx.send(pb::ImageChunk { import: import.take(), data }).await.is_err()
-        {
-            return Ok(());
-        }
-        if last {
-            return Ok(());
-        }
-    }
 }
 
 async fn listed(client: &Client, target: &Target) -> Result<Vec<pb::Image>, Failure> {
@@ -307,28 +247,4 @@ async fn filtered(
     }
     filters.images(&mut found)?;
     Ok(all.into_iter().filter(|image| found.iter().any(|(fits, _)| fits.references == image.references)).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn an_archive_is_sent_in_chunks_and_arrives_complete() {
-        let all: Vec<u8> = (0..(PIECE_BYTES * 2 + 5)).map(|i| (i % 251) as u8).collect();
-        for len in [0, 5, PIECE_BYTES, all.len()] {
-            let (tx, mut rx) = mpsc::channel(64);
-            let options = pb::ImportOptions { reference: "r".into(), changes: vec![] };
-            let reader = Box::pin(io::Cursor::new(all[..len].to_vec()));
-            assert!(feed(reader, Some(options), tx).await.is_ok());
-            let mut got = Vec::new();
-            let mut imports = Vec::new();
-            while let Some(piece) = rx.recv().await {
-                imports.push(piece.import.is_some());
-                got.extend(piece.data);
-            }
-            assert!(got == all[..len], "{len} bytes");
-            assert!(imports[0] && imports[1..].iter().all(|i| !i), "only the first piece carries the options");
-        }
-    }
 }

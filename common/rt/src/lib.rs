@@ -6,6 +6,7 @@ pub mod backoff;
 mod boxed;
 pub mod bucket;
 pub mod channels;
+pub mod chunks;
 pub mod clock;
 pub mod connect;
 pub mod connections;

@@ -3,10 +3,11 @@
 
 pub mod moving;
 
-use futures::{SinkExt as _, Stream, StreamExt as _, TryStreamExt as _, channel::mpsc, stream};
+use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use shoal_common::NodeId;
 use shoal_proto::pb;
-use std::{pin::pin, time::Duration};
+use shoal_rt::chunks;
+use std::time::Duration;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -14,8 +15,6 @@ use crate::{Client, state::ClaimExt as _};
 
 /// How long a prune waits for the managers' list of claims.
 const CLAIMS_TIMEOUT: Duration = Duration::from_secs(3);
-/// How many chunks of an archive may be read before the host takes them.
-const MAX_CHUNKS_AHEAD: usize = 8;
 
 /// Lists the volumes with these names, or all volumes if there are no names.
 pub async fn list(client: &Client, node: Option<NodeId>, names: &[String]) -> Result<Vec<pb::HostVolume>, Status> {
@@ -38,34 +37,16 @@ pub async fn export(
 }
 
 /// Creates the volume that `first` names from a tar archive, and returns the id of the new volume instance. If `archive`
-/// fails, the host misses its end and creates no volume.
+/// fails, the call is cancelled and the host creates no volume.
 pub async fn import<E: From<Status>>(
     client: &Client,
     node: Option<NodeId>,
     first: pb::VolumeChunk,
     archive: impl Stream<Item = Result<Vec<u8>, E>>,
 ) -> Result<u64, E> {
-    let (mut sender, receiver) = mpsc::channel(MAX_CHUNKS_AHEAD);
-    let feed = async move {
-        let rest = archive.map_ok(|data| pb::VolumeChunk { data, ..Default::default() });
-        let mut chunks = pin!(stream::iter([Ok(first)]).chain(rest));
-        // A send fails once the call has ended, and the call's answer says why.
-        while let Some(chunk) = chunks.try_next().await?
-            && sender.send(chunk).await.is_ok()
-        {}
-        Ok::<(), E>(())
-    };
-    let mut host = client.disk(node.map(|node| node.0));
-    let mut call = pin!(host.import_volume(receiver));
-    let answer = tokio::select! {
-        biased;
-        fed = feed => {
-            fed?;
-            call.await
-        }
-        answer = &mut call => answer,
-    };
-    Ok(answer?.into_inner().copy)
+    let (message, mut host) =
+        (|data| pb::VolumeChunk { data, ..Default::default() }, client.disk(node.map(|node| node.0)));
+    Ok(chunks::upload(archive, |rest| host.import_volume(stream::iter([first]).chain(rest.map(message)))).await?.copy)
 }
 
 /// Lists the claims on one node, or on all if `node` is empty. A daemon of an earlier release has none.

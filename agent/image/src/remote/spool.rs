@@ -3,6 +3,7 @@
 use crate::Error;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
+use shoal_rt::chunks::CHUNK_BYTES;
 use std::{
     fs::File,
     os::unix::fs::FileExt as _,
@@ -14,9 +15,6 @@ use std::{
 };
 
 use crate::{bounds::check_disk, store::blocking};
-
-/// Bytes that are gathered in memory for one write.
-const BATCH_BYTES: usize = 256 << 10;
 
 /// The beginning of a blob. A call that is cancelled leaves it as it was, so another pull can continue it.
 #[derive(Debug)]
@@ -50,7 +48,7 @@ impl Spool {
     pub(super) async fn append(&mut self, piece: &Bytes) -> Result<(), Error> {
         self.batch.extend_from_slice(piece);
         self.meter.store(self.len(), Ordering::Relaxed);
-        if self.batch.len() >= BATCH_BYTES { self.write().await } else { Ok(()) }
+        if self.batch.len() >= CHUNK_BYTES { self.write().await } else { Ok(()) }
     }
 
     /// The digest of all that was appended.

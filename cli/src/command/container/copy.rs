@@ -5,18 +5,16 @@ use shoal_client::Client;
 use shoal_common::container::Kind;
 use shoal_flags::args::container::Cp;
 use shoal_proto::pb;
-use shoal_rt::copy::{Unpack, pack};
-use std::{
-    future::ready,
-    io::{self, BufWriter},
-    path::PathBuf,
+use shoal_rt::{
+    chunks,
+    copy::{Unpack, pack},
 };
-use tokio::{io::AsyncWriteExt as _, task::spawn_blocking};
-use tokio_util::io::{ReaderStream, SyncIoBridge};
+use std::{future::ready, io, path::PathBuf};
+use tokio::task::spawn_blocking;
 
 use super::of_type;
 use crate::{
-    command::{archive, image::PIECE_BYTES},
+    command::archive,
     connection::Connection,
     failure::{Exit, Failure},
 };
@@ -46,40 +44,30 @@ async fn fetch(client: &Client, of: &pb::Container, path: String, a: &Cp) -> Res
     if a.destination == "-" {
         return archive::write(None, ready(Ok(chunks))).await;
     }
-    // The host's error says more than that the archive is cut off, and may come after its end.
-    let (mut chunks, (reader, mut writer)) = (chunks, tokio::io::duplex(2 * PIECE_BYTES));
-    let Some(first) = chunks.try_next().await? else { return Ok(()) };
     let (how, to) = (Unpack { keep_owners: a.archive, is_one_file: true }, PathBuf::from(&a.destination));
-    let reader = SyncIoBridge::new(reader);
-    let unpacked = spawn_blocking(move || how.unpack(reader, &to));
-    let mut next = Ok(Some(first));
-    while let Ok(Some(data)) = &next {
-        next = if writer.write_all(data).await.is_ok() { chunks.try_next().await } else { Ok(None) };
-    }
-    drop(writer);
-    // Also after an error, so that it removes its temporary files.
-    let unpacked = unpacked.await.map_err(io::Error::other)?;
-    next.and(unpacked.map_err(failed))
+    chunks::into_reader(chunks, |mut archive| {
+        // A host may report an error after the end of the archive.
+        blocking(move || how.unpack(&mut archive, &to).and_then(|()| io::copy(&mut archive, &mut io::sink()).map(drop)))
+    })
+    .await
 }
 
 async fn send(client: &Client, to: &pb::Container, path: String, a: &Cp) -> Result<(), Failure> {
     let (source, follow_link, is_one_file) = (PathBuf::from(&a.source), a.follow_link, a.source != "-");
-    let (reader, writer) = tokio::io::duplex(2 * PIECE_BYTES);
-    let mut writer = BufWriter::with_capacity(PIECE_BYTES, SyncIoBridge::new(writer));
-    let packed = spawn_blocking(move || match is_one_file {
-        true => pack(&source, follow_link, writer),
-        false => io::copy(&mut io::stdin(), &mut writer).and_then(|_| io::Write::flush(&mut writer)),
-    });
+    let chunks = match is_one_file {
+        true => chunks::from_writer(move |to| blocking(move || pack(&source, follow_link, to))).boxed(),
+        false => archive::read(&source).await?,
+    };
     let first =
         pb::CopyToContainerRequest { container: to.id, path, keep_owners: a.archive, is_one_file, data: Vec::new() };
-    let rest = ReaderStream::with_capacity(reader, PIECE_BYTES).filter_map(|data| ready(data.ok()));
-    let rest = rest.map(|data| pb::CopyToContainerRequest { data: data.into(), ..Default::default() });
+    let message = |data| pb::CopyToContainerRequest { data, ..Default::default() };
     let mut host = client.disk(Some(to.node));
-    let (sent, packed) = tokio::join!(host.copy_to_container(stream::iter([first]).chain(rest)), packed);
-    match packed.map_err(io::Error::other)? {
-        Err(e) if e.kind() != io::ErrorKind::BrokenPipe => Err(failed(e)),
-        Ok(()) | Err(_) => Ok(sent.map(drop)?),
-    }
+    chunks::upload(chunks, |rest| host.copy_to_container(stream::iter([first]).chain(rest.map(message)))).await?;
+    Ok(())
+}
+
+async fn blocking(copy: impl FnOnce() -> io::Result<()> + Send + 'static) -> Result<(), Failure> {
+    spawn_blocking(copy).await.map_err(io::Error::from)?.map_err(failed)
 }
 
 fn failed(e: io::Error) -> Failure {

@@ -5,17 +5,8 @@ use shoal_client::{Client, volumes};
 use shoal_common::NodeId;
 use shoal_flags::args::volume::{Export, Import};
 use shoal_proto::pb;
-use tokio_util::io::ReaderStream;
 
-use crate::{
-    command::{
-        archive,
-        image::{PIECE_BYTES, open, unreadable},
-    },
-    failure::Failure,
-    out,
-    progress::ByteNotes,
-};
+use crate::{command::archive, failure::Failure, out, progress::ByteNotes};
 
 pub(super) async fn export(client: &Client, node: Option<NodeId>, a: &Export) -> Result<(), Failure> {
     let request = pb::ExportVolumeRequest { name: a.volume.clone(), force: a.force, for_move: false };
@@ -26,8 +17,7 @@ pub(super) async fn export(client: &Client, node: Option<NodeId>, a: &Export) ->
 }
 
 pub(super) async fn import(client: &Client, node: Option<NodeId>, a: &Import) -> Result<(), Failure> {
-    let pieces = ReaderStream::with_capacity(open(&a.file).await?, PIECE_BYTES);
-    let pieces = pieces.map_ok(Vec::from).map_err(|e| unreadable(&a.file, &e));
+    let pieces = archive::read(&a.file).await?;
     let first = pb::VolumeChunk { name: a.volume.clone(), labels: shoal_flags::map(&a.label), data: Vec::new() };
     volumes::import(client, node, first, with_progress(pieces, "importing", &a.volume)).await?;
     out::line(&a.volume)
