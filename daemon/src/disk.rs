@@ -5,6 +5,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use shoal_agent::{Disk, created_ms};
+use shoal_archive::copy;
 use shoal_common::WorkloadId;
 use shoal_image::layer::decompress;
 use shoal_proto::{
@@ -14,10 +15,7 @@ use shoal_proto::{
         node_disk_server::{NodeDisk, NodeDiskServer},
     },
 };
-use shoal_rt::{
-    chunks::{self, CHUNK_BYTES},
-    copy,
-};
+use shoal_rt::chunks::{self, CHUNK_BYTES};
 use shoal_runtime::{Export, Runtime};
 use std::io::BufReader;
 use tonic::{Request, Response, Status, Streaming};

@@ -10,14 +10,15 @@ use crate::{
     store::{Image, Images, blocking},
 };
 use serde::{Deserialize, Serialize};
+use shoal_archive::{Kind, Owners, extract};
+use shoal_rt::chunks::CHUNK_BYTES;
 use std::{
     cell::RefCell,
     collections::BTreeMap,
     fs::{self, File},
-    io::{self, Read},
+    io::{self, BufReader, Read},
     path::{Component, Path, PathBuf},
 };
-use tar::{Archive, EntryType};
 
 use shoal_common::{Reference, chain};
 
@@ -104,37 +105,14 @@ fn spool(archive: impl Read, root: &Path) -> io::Result<()> {
     check_disk(root)?;
     let bounds = RefCell::new(Bounds::new(root));
     let packed = bounds.borrow().packed(archive);
-    let mut archive = Archive::new(Unpacked { inner: decompress(packed)?, bounds: &bounds });
-    archive.set_preserve_permissions(false);
-    archive.set_preserve_ownerships(false);
-    for (nth, entry) in archive.entries()?.enumerate() {
-        let mut entry = entry.map_err(|e| unreadable(e, nth == 0))?;
-        bounds.borrow_mut().file()?;
-        match entry.header().entry_type() {
-            EntryType::Regular
-            | EntryType::Directory
-            | EntryType::Continuous
-            | EntryType::Symlink
-            | EntryType::Link => {
-                entry.unpack_in(root).map_err(|e| unreadable(e, false))?;
-            }
-            _ => {}
+    let archive = BufReader::with_capacity(CHUNK_BYTES, Unpacked { inner: decompress(packed)?, bounds: &bounds });
+    extract(archive, root, Owners::ThisUser, |entry| match &entry.kind {
+        // The limits do not count holes, and hashing them could take years.
+        Kind::File(content) if content.is_sparse() => {
+            Err(io::Error::other(format!("{:?} is a sparse file", entry.path)))
         }
-    }
-    Ok(())
-}
-
-/// Replaces an error of `tar` about the format, which quotes bytes of the archive and our temporary paths.
-fn unreadable(error: io::Error, at_start: bool) -> io::Error {
-    match error.kind() {
-        io::ErrorKind::Other | io::ErrorKind::UnexpectedEof if at_start => {
-            io::Error::other("it is no tar archive; 'docker save' and 'podman save' write one")
-        }
-        io::ErrorKind::Other | io::ErrorKind::UnexpectedEof => {
-            io::Error::other("it is cut off or damaged; save or copy it again")
-        }
-        _ => error,
-    }
+        _ => bounds.borrow_mut().file(),
+    })
 }
 
 /// The manifests for this host, with their names from the index.
@@ -228,9 +206,19 @@ mod tests {
         let mut whole = tar::Builder::new(Vec::new());
         whole.append_data(&mut header, "layer.tar", &[7; 2000][..]).unwrap();
         let whole = whole.into_inner().unwrap();
-        for (bytes, why) in
-            [(&b"hello"[..], "no tar archive"), (&[0x1b; 2000], "no tar archive"), (&whole[..1000], "cut off")]
-        {
+        let [huge_header, huge_name] = [tar::EntryType::XHeader, tar::EntryType::GNULongName].map(|kind| {
+            header.set_entry_type(kind);
+            header.set_size(1 << 40);
+            header.set_cksum();
+            *header.as_bytes()
+        });
+        for (bytes, why) in [
+            (&b"hello"[..], "no tar archive"),
+            (&[0x1b; 2000], "no tar archive"),
+            (&whole[..1000], "ends in the middle"),
+            (&huge_header, "has 1099511627776 bytes, and the limit is 1048576"),
+            (&huge_name, "has 1099511627776 bytes, and the limit is 1048576"),
+        ] {
             let error = chain(&spool(bytes, tempfile::tempdir().unwrap().path()).unwrap_err());
             assert!(error.contains(why) && !error.contains(['\x1b', '/']), "{error}");
         }

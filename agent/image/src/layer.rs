@@ -1,13 +1,12 @@
 //! Unpacks one layer: an untrusted archive becomes a directory that overlayfs can stack on others. The result depends on
 //! no other layer. No name or link in an archive may lead out of the directory.
 
-mod entries;
 mod pack;
-mod pax;
 mod tree;
 
 use crate::Error;
 use sha2::{Digest, Sha256};
+use shoal_archive::Reader;
 use shoal_rt::chunks::CHUNK_BYTES;
 use std::{
     cell::RefCell,
@@ -19,7 +18,6 @@ use crate::{
     bounds::{Bounds, Unpacked, check_disk},
     ids::Ids,
 };
-use entries::Entries;
 pub(crate) use pack::pack_layer;
 pub use pack::pack_volume;
 use tree::Tree;
@@ -89,9 +87,9 @@ pub(crate) fn unpack(archive: impl Read, root: &Path, layer: &str, ids: &Ids) ->
     let packed = bounds.borrow().packed(archive);
     let inner = decompress(packed).map_err(|e| fail("the beginning", e))?;
     let mut hashing = Hashing::new(Unpacked { inner, bounds: &bounds });
-    let mut entries = Entries::new(BufReader::with_capacity(CHUNK_BYTES, &mut hashing));
+    let mut entries = Reader::new(BufReader::with_capacity(CHUNK_BYTES, &mut hashing));
     let mut tree = Tree::new(root, ids);
-    while let Some(entry) = entries.next().map_err(|e| fail("a damaged entry", e))? {
+    while let Some(entry) = entries.next_entry().map_err(|e| fail("a damaged entry", e))? {
         let path = entry.path.clone();
         let added = tree.add(entry, &mut entries, &mut || bounds.borrow_mut().file());
         added.map_err(|e| fail(&path.display().to_string(), e))?;
@@ -105,9 +103,9 @@ pub fn unpack_volume(archive: impl Read, root: &Path, ids: &Ids) -> io::Result<(
     check_disk(root)?;
     let bounds = RefCell::new(Bounds::of_disk(root));
     let mut unpacked = Unpacked { inner: decompress(archive)?, bounds: &bounds };
-    let mut entries = Entries::new(BufReader::with_capacity(CHUNK_BYTES, &mut unpacked));
+    let mut entries = Reader::new(BufReader::with_capacity(CHUNK_BYTES, &mut unpacked));
     let mut tree = Tree::of_volume(root, ids);
-    while let Some(entry) = entries.next()? {
+    while let Some(entry) = entries.next_entry()? {
         let path = entry.path.clone();
         let added = tree.add(entry, &mut entries, &mut || Ok(()));
         added.map_err(|e| io::Error::new(e.kind(), format!("{path:?}: {e}")))?;

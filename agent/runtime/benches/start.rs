@@ -82,6 +82,7 @@ async fn bundle(runtime: &Runtime, host: &Host) -> PathBuf {
     let namespaces = spec["linux"]["namespaces"].as_array_mut().unwrap();
     namespaces.iter_mut().find(|one| one["type"] == "network").unwrap()["path"] = record["netns"].clone();
     std::fs::write(bundle.join("config.json"), spec.to_string()).unwrap();
+    #[allow(clippy::disallowed_methods, reason = "the benchmark built this archive")]
     tar::Archive::new(std::io::Cursor::new(common::busybox())).unpack(bundle.join("rootfs")).unwrap();
     bundle
 }

@@ -10,7 +10,6 @@ pub mod chunks;
 pub mod clock;
 pub mod connect;
 pub mod connections;
-pub mod copy;
 pub mod durable;
 pub mod identity;
 pub mod incoming;

@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, process::Command};
 use super::{assert_none, files_with};
 
 /// The crates of this workspace that the client consists of.
-const PORTABLE: &str = "shoal shoal-client shoal-common shoal-compose shoal-docker shoal-flags shoal-json shoal-proto \
-    shoal-rt shoal-swarm shoal-template";
+const PORTABLE: &str = "shoal shoal-archive shoal-client shoal-common shoal-compose shoal-docker shoal-flags \
+    shoal-json shoal-proto shoal-rt shoal-swarm shoal-template";
 
 /// Where their sources are.
 const SOURCES: [&str; 7] =

@@ -18,6 +18,7 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package, Package
 const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("shoal-common", &[]),
     ("shoal-proto", &["shoal-common"]),
+    ("shoal-archive", &[]),
     ("shoal-rt", &["shoal-common"]),
     ("shoal-state", &["shoal-common"]),
     ("shoal-control", &["shoal-common", "shoal-state", "shoal-template"]),
@@ -32,7 +33,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("shoal-kernel", &["shoal-common", "shoal-plan", "shoal-tunnel"]),
     // rt for durable files: a container's record needs the same care as a host's identity.
     ("shoal-runtime", &["shoal-common", "shoal-rt", "shoal-image"]),
-    ("shoal-image", &["shoal-common", "shoal-rt"]),
+    ("shoal-image", &["shoal-common", "shoal-archive", "shoal-rt"]),
     ("shoal-dns", &["shoal-common"]),
     ("shoal-guest", &["shoal-common"]),
     ("shoal-compose", &["shoal-common"]),
@@ -62,6 +63,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
         "shoal-daemon",
         &[
             "shoal-common",
+            "shoal-archive",
             "shoal-rt",
             "shoal-proto",
             "shoal-manager",
@@ -81,6 +83,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
         &[
             "shoal-swarm",
             "shoal-common",
+            "shoal-archive",
             "shoal-rt",
             "shoal-proto",
             "shoal-client",

@@ -56,8 +56,10 @@ fn a_layer_that_is_packed_again_has_its_whiteouts_and_no_entry_for_implied_direc
         let (dir, mut packed) = (tempfile::tempdir().unwrap(), Vec::new());
         unpack(archive, dir.path(), "test", &Ids::all()).unwrap();
         pack_layer(dir.path(), &mut packed, &Ids::all()).unwrap();
-        let mut packed = tar::Archive::new(&packed[..]);
-        packed.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().display().to_string()).collect::<Vec<_>>()
+        let mut packed = Reader::new(&packed[..]);
+        std::iter::from_fn(|| packed.next_entry().unwrap())
+            .map(|entry| entry.path.display().to_string())
+            .collect::<Vec<_>>()
     };
     assert_eq!(again(&archive()), [".wh.gone", "null", "opaque", "opaque/.wh..wh..opq", "su"]);
     assert_eq!(again(&of(&[("tmp/x", EntryType::Regular, "")])), ["tmp/x"]);

@@ -7,6 +7,7 @@ use rustix::{
     fs::{CWD, FileType, Mode, Timespec, XattrFlags, lsetxattr, mknodat},
     io::Errno,
 };
+use shoal_archive::{Entry, Kind, Reader};
 use std::{
     collections::{BTreeMap, BTreeSet},
     ffi::OsStr,
@@ -19,10 +20,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use super::{
-    entries::{Entries, Entry, Kind},
-    invalid, pax,
-};
+use super::invalid;
 use crate::{
     attributes::{Attributes, Kept, give_time},
     ids::Ids,
@@ -62,21 +60,19 @@ impl<'a> Tree<'a> {
     /// Adds the entry that `archive` has just returned. `count` is called for each file that this creates.
     pub(super) fn add(
         &mut self,
-        entry: Entry,
-        archive: &mut Entries<impl BufRead>,
+        mut entry: Entry,
+        archive: &mut Reader<impl BufRead>,
         count: &mut impl FnMut() -> io::Result<()>,
     ) -> io::Result<()> {
         count()?;
-        let Entry { path, kind, mut attributes } = entry;
-        let path = clean(&path)?;
-        if self.ids.are_roots_alone() {
-            attributes.owner = None;
-        }
         let kept = if self.of_volume.is_some() { Kept::ByVolumes } else { Kept::ByImages };
         if kept == Kept::ByVolumes {
-            attributes.extended =
-                attributes.extended.into_iter().map(|(key, value)| (pax::unescaped(&key), value)).collect();
+            entry.unescape_attribute_names();
         }
+        let Entry { path, kind, owner, mode, modified, extended } = entry;
+        let owner = (!self.ids.are_roots_alone()).then_some(owner);
+        let mode = (!matches!(kind, Kind::Symlink(_))).then_some(mode);
+        let (path, mut attributes) = (clean(&path)?, Attributes { owner, mode, modified, extended });
         if let Some(directories) =
             self.of_volume.as_mut().filter(|_| path.as_os_str().is_empty() && kind == Kind::Directory)
         {

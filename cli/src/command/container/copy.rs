@@ -1,14 +1,12 @@
 //! `cp`. The files travel as a tar archive, which is never held in memory as a whole.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use shoal_archive::copy::{Unpack, pack};
 use shoal_client::Client;
 use shoal_common::container::Kind;
 use shoal_flags::args::container::Cp;
 use shoal_proto::pb;
-use shoal_rt::{
-    chunks,
-    copy::{Unpack, pack},
-};
+use shoal_rt::chunks;
 use std::{future::ready, io, path::PathBuf};
 use tokio::task::spawn_blocking;
 

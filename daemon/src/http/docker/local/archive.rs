@@ -6,6 +6,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use futures::{StreamExt as _, stream};
+use shoal_archive::{Kind, Reader};
 use shoal_common::Invalid;
 use shoal_docker::host::archive::{HEADER, PathStat};
 use shoal_proto::pb;
@@ -95,15 +96,18 @@ fn path(query: &Query) -> Result<String, Invalid> {
 }
 
 fn first_entry(archive: &[u8]) -> Option<PathStat> {
-    let mut archive = tar::Archive::new(archive);
-    let entry = archive.entries().ok()?.next()?.ok()?;
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let entry = Reader::new(archive).next_entry().ok()??;
+    let (size_bytes, link_target) = match &entry.kind {
+        Kind::File(content) => (content.size(), String::new()),
+        Kind::Symlink(target) | Kind::HardLink(target) => (0, target.display().to_string()),
+        Kind::Directory | Kind::Node(..) => (0, String::new()),
+    };
     Some(PathStat {
-        name: text(&entry.path_bytes()).trim_end_matches('/').to_owned(),
-        size_bytes: entry.size(),
-        mode: entry.header().mode().ok()?,
-        modified_ms: entry.header().mtime().ok()?.saturating_mul(1000),
-        is_directory: entry.header().entry_type().is_dir(),
-        link_target: entry.link_name_bytes().map(|target| text(&target)).unwrap_or_default(),
+        name: entry.path.to_string_lossy().trim_end_matches('/').to_owned(),
+        size_bytes,
+        mode: entry.mode,
+        modified_ms: u64::try_from(entry.modified.tv_sec).unwrap_or(0).saturating_mul(1000),
+        is_directory: entry.kind == Kind::Directory,
+        link_target,
     })
 }

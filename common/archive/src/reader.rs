@@ -1,8 +1,8 @@
 //! Reads the entries of a tar archive: ustar, with the extensions of PAX and of GNU tar.
 //!
-//! The reader of the crate `tar` does not do for layers. It splits PAX records at newlines, which capabilities and access
-//! control lists contain, and then misses the name, size and owner behind them. It also reads extensions of any size into
-//! memory, and does not know sparse files in PAX.
+//! The reader of the crate `tar` is not enough. It loads extended headers of any size, and does not know sparse files in
+//! PAX. It also splits PAX records at newlines, which capabilities and access control lists contain, and then misses the
+//! name, size and owner after them.
 
 use rustix::fs::{Dev, FileType, Timespec, makedev};
 use std::{
@@ -14,65 +14,36 @@ use std::{
 };
 use tar::{GnuExtSparseHeader, GnuSparseHeader, Header};
 
-use super::{
+use crate::{
+    BLOCK_BYTES, Content, Entry, Kind,
+    entry::EXTENTS_MAX,
     invalid,
     pax::{self, Records},
 };
-use crate::attributes::Attributes;
 
-const BLOCK_BYTES: u64 = 512;
-
-/// The PAX records or the long name of one entry. Go's reader, and so every other runtime, has the same limit.
+/// The limit of the PAX records, or of the long name, of one entry. Go's reader, which other runtimes use, has the same.
 const EXTENSION_MAX_BYTES: u64 = 1 << 20;
 
-/// The parts of one sparse file that have data. Their list is held in memory.
-pub(crate) const EXTENTS_MAX: usize = 1 << 18;
-
 #[derive(Debug)]
-pub(super) struct Entry {
-    pub(super) path: PathBuf,
-    pub(super) kind: Kind,
-    pub(super) attributes: Attributes,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    File(Content),
-    Directory,
-    Symlink(PathBuf),
-    HardLink(PathBuf),
-    /// A device or a FIFO.
-    Node(FileType, Dev),
-}
-
-/// Where the data of an entry belongs in its file. The rest of the file is holes.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Content {
-    size: u64,
-    /// Offset and length.
-    extents: Vec<(u64, u64)>,
-}
-
-#[derive(Debug)]
-pub(super) struct Entries<R> {
+pub struct Reader<R> {
     archive: R,
-    /// Of the last entry: the data that was not read, and the padding behind it.
+    /// The bytes of the last entry's data that were not read yet. Its padding follows them.
     unread: u64,
     padding: u64,
     has_end: bool,
 }
 
-impl<R: BufRead> Entries<R> {
-    pub(super) fn new(archive: R) -> Self {
+impl<R: BufRead> Reader<R> {
+    pub fn new(archive: R) -> Self {
         Self { archive, unread: 0, padding: 0, has_end: false }
     }
 
-    /// Whether the empty block was read that ends an archive.
-    pub(super) fn has_end(&self) -> bool {
+    /// Whether the end marker of the archive, an empty block, has been read.
+    pub fn has_end(&self) -> bool {
         self.has_end
     }
 
-    pub(super) fn next(&mut self) -> io::Result<Option<Entry>> {
+    pub fn next_entry(&mut self) -> io::Result<Option<Entry>> {
         let (mut records, mut long_name, mut long_link) = (None, None, None);
         loop {
             let Some(header) = self.header()? else {
@@ -91,7 +62,7 @@ impl<R: BufRead> Entries<R> {
     }
 
     /// Writes the data of the last entry into an empty file.
-    pub(super) fn copy(&mut self, content: &Content, file: &File) -> io::Result<()> {
+    pub fn copy(&mut self, content: &Content, file: &File) -> io::Result<()> {
         let mut written_to = 0;
         for &(mut offset, length) in content.extents.iter().filter(|(_, length)| *length > 0) {
             written_to = offset + length;
@@ -110,7 +81,7 @@ impl<R: BufRead> Entries<R> {
         if written_to < content.size { file.set_len(content.size) } else { Ok(()) }
     }
 
-    /// `None` at the end. Some builders leave out the padding of the last file, and the empty blocks behind it.
+    /// Returns `None` at the end. Some builders leave out the padding of the last file, and the empty blocks behind it.
     fn header(&mut self) -> io::Result<Option<Header>> {
         let rest = self.unread.saturating_add(self.padding);
         if io::copy(&mut self.archive.by_ref().take(rest), &mut io::sink())? < self.unread {
@@ -156,7 +127,7 @@ impl<R: BufRead> Entries<R> {
         let size = unsigned(&header.as_old().size)?;
         if size > EXTENSION_MAX_BYTES {
             return Err(invalid(format!(
-                "an extended header has {size} bytes, and the limit is {EXTENSION_MAX_BYTES}"
+                "an extended header or long name has {size} bytes, and the limit is {EXTENSION_MAX_BYTES}"
             )));
         }
         self.expect(size);
@@ -191,17 +162,17 @@ impl<R: BufRead> Entries<R> {
                 Kind::File(self.content(header, &records)?)
             }
         };
-        let mode = narrow(unsigned(&old.mode)? & 0o7777)?;
-        let attributes = Attributes {
-            owner: Some((narrow(field("uid", &old.uid)?)?, narrow(field("gid", &old.gid)?)?)),
-            mode: (!matches!(kind, Kind::Symlink(_))).then_some(mode),
+        Ok(Entry {
+            path: path(name),
+            kind,
+            owner: (narrow(field("uid", &old.uid)?)?, narrow(field("gid", &old.gid)?)?),
+            mode: narrow(unsigned(&old.mode)? & 0o7777)?,
             modified: match records.get("mtime") {
                 Some(time) => pax::time(time)?,
                 None => Timespec { tv_sec: number(&old.mtime)?, tv_nsec: 0 },
             },
             extended: records.extended_attributes(),
-        };
-        Ok(Entry { path: path(name), kind, attributes })
+        })
     }
 
     fn content(&mut self, header: &Header, records: &Records) -> io::Result<Content> {
@@ -223,7 +194,7 @@ impl<R: BufRead> Entries<R> {
         Ok(Content { size, extents })
     }
 
-    /// GNU's own format: the map begins in the header, and goes on in blocks behind it.
+    /// Reads a sparse map in GNU's old format, which begins in the header and continues in the blocks after it.
     fn map_in_headers(&mut self, first: &[GnuSparseHeader], mut goes_on: bool) -> io::Result<Vec<u64>> {
         let of = |extents: &[GnuSparseHeader]| -> io::Result<Vec<u64>> {
             let used = extents.iter().filter(|extent| !extent.is_empty());
@@ -240,7 +211,7 @@ impl<R: BufRead> Entries<R> {
         Ok(numbers)
     }
 
-    /// PAX 1.0: the data begins with blocks of lines. They have the number of extents, then each offset and length.
+    /// Reads a sparse map in GNU's format 1.0. The data begins with lines: the number of extents, then each offset and length.
     fn map_in_data(&mut self) -> io::Result<Vec<u64>> {
         let mut text = Vec::new();
         let mut line = || loop {
@@ -260,18 +231,18 @@ impl<R: BufRead> Entries<R> {
 
 fn check_extents(count: u64) -> io::Result<()> {
     if count > EXTENTS_MAX as u64 {
-        return Err(invalid(format!("a sparse file has more than {EXTENTS_MAX} parts, the most that are unpacked")));
+        return Err(invalid(format!("a sparse file has more than {EXTENTS_MAX} extents, which is the limit")));
     }
     Ok(())
 }
 
 fn device(header: &Header) -> io::Result<Dev> {
-    // At the same place in the headers of ustar and of GNU tar.
+    // The numbers have the same offset in the headers of ustar and of GNU tar.
     let (major, minor) = header.as_bytes()[329..345].split_at(8);
     Ok(makedev(narrow(unsigned(major)?)?, narrow(unsigned(minor)?)?))
 }
 
-/// A field of a header: octal digits, none for 0, or with the highest bit set a signed number in base 256.
+/// Parses a numeric field. It has octal digits, is empty for 0, or has its highest bit set and a signed number in base 256.
 fn number(field: &[u8]) -> io::Result<i64> {
     let number = match field {
         [first, rest @ ..] if first & 0x80 != 0 => {

@@ -2,18 +2,18 @@
 
 use std::{
     fs::{self, File},
-    io::{self, Read, Write},
+    io::{self, BufRead, Read as _, Write},
+    mem::ManuallyDrop,
     os::unix::{ffi::OsStrExt as _, fs::OpenOptionsExt as _},
     path::Path,
 };
-use tar::{Archive, Builder, Header};
+use tar::{Builder, Header};
 
-/// Limits the depth of the walk, too.
-const PATH_MAX_BYTES: usize = 4096;
+use crate::{Owners, PATH_MAX_BYTES, extract};
 
-/// Writes a file or directory under its last name; or the content of a directory, if the path ends with `/.`. Leaves out
-/// sockets, pipes and devices.
-pub fn pack(path: &Path, follow_link: bool, to: impl Write) -> io::Result<()> {
+/// Writes a file or directory under its base name, or only the content of a directory if the path ends with `/.`. Leaves
+/// out sockets, pipes and devices.
+pub fn pack(path: &Path, follow_link: bool, mut to: impl Write) -> io::Result<()> {
     let is_content = path.as_os_str().as_bytes().ends_with(b"/.");
     let name = path.file_name().filter(|_| !is_content).map_or(Path::new("."), Path::new);
     let place = if follow_link { &path.canonicalize().map_err(about(path))? } else { path };
@@ -21,10 +21,12 @@ pub fn pack(path: &Path, follow_link: bool, to: impl Write) -> io::Result<()> {
     if !(kind.is_file() || kind.is_dir() || kind.is_symlink()) {
         return Err(about(path)(io::Error::other("pipes, sockets and devices are not copied")));
     }
-    let mut archive = Builder::new(to);
+    // A builder writes the end marker when it is dropped. After an error, that would make the archive look complete.
+    let mut archive = ManuallyDrop::new(Builder::new(&mut to));
     archive.follow_symlinks(false);
-    add(&mut archive, place, name)?;
-    archive.into_inner()?.flush()
+    add(&mut *archive, place, name)?;
+    archive.finish()?;
+    to.flush()
 }
 
 fn add(archive: &mut Builder<impl Write>, place: &Path, name: &Path) -> io::Result<()> {
@@ -41,7 +43,7 @@ fn add(archive: &mut Builder<impl Write>, place: &Path, name: &Path) -> io::Resu
         let file = File::options().read(true).custom_flags(flags).open(place).map_err(about(place))?;
         let mut header = Header::new_gnu();
         header.set_metadata(&metadata);
-        // It has the size of its header, even if it is being written.
+        // The data must have the size in the header, even if the file grows or shrinks meanwhile.
         return archive.append_data(&mut header, name, file.chain(io::repeat(0)).take(metadata.len()));
     }
     if metadata.is_dir() || metadata.is_symlink() {
@@ -59,20 +61,19 @@ fn add(archive: &mut Builder<impl Write>, place: &Path, name: &Path) -> io::Resu
 
 #[derive(Debug, Clone, Copy)]
 pub struct Unpack {
-    /// Otherwise the files belong to the user of this process.
+    /// If this is false, the files belong to the user of this process.
     pub keep_owners: bool,
-    /// [`pack`] has written the archive. Its file or directory then gets the path, unless that is a directory already.
+    /// Whether [`pack`] wrote the archive. Its one file or directory then takes the name of the destination, unless the
+    /// destination is an existing directory.
     pub is_one_file: bool,
 }
 
 impl Unpack {
-    /// No entry leads out of the directory.
-    pub fn unpack(self, archive: impl Read, to: &Path) -> io::Result<()> {
-        let mut archive = Archive::new(archive);
-        archive.set_preserve_ownerships(self.keep_owners);
-        archive.set_preserve_permissions(self.keep_owners);
+    /// Unpacks with the guards of [`extract()`].
+    pub fn unpack(self, archive: impl BufRead, to: &Path) -> io::Result<()> {
+        let owners = if self.keep_owners { Owners::OfArchive } else { Owners::ThisUser };
         if to.is_dir() {
-            return self.entries(&mut archive, to, |_| {});
+            return extract(archive, to, owners, |_| Ok(()));
         }
         let no_directory = || about(to)(io::Error::new(io::ErrorKind::NotFound, "there is no such directory"));
         if !self.is_one_file {
@@ -81,7 +82,7 @@ impl Unpack {
         if to.exists() && !to.is_file() {
             return Err(about(to)(io::Error::other("it is neither a directory nor a regular file")));
         }
-        // What is there stays until its replacement is whole.
+        // The old file stays until its replacement is complete.
         let place = to.canonicalize().or_else(|_| std::path::absolute(to))?;
         let beside = tempfile::tempdir_in(place.parent().ok_or_else(no_directory)?).map_err(|e| match e.kind() {
             io::ErrorKind::NotFound => no_directory(),
@@ -89,34 +90,21 @@ impl Unpack {
         })?;
         let (inside, mut first) = (beside.path().join("new"), None);
         fs::create_dir(&inside)?;
-        self.entries(&mut archive, &inside, |name| _ = first.get_or_insert_with(|| name.to_owned()))?;
+        extract(archive, &inside, owners, |entry| {
+            first.get_or_insert_with(|| entry.path.clone());
+            Ok(())
+        })?;
         let new =
             inside.join(first.ok_or_else(|| io::Error::other("the archive is empty"))?.file_name().unwrap_or_default());
         if !new.is_dir() && to.as_os_str().as_bytes().ends_with(b"/") {
             return Err(no_directory());
         }
         match fs::rename(&new, &place) {
-            // A file that is mounted, such as `/etc/hosts`.
+            // A mounted file, such as `/etc/hosts`, cannot be replaced.
             Err(e) if e.kind() == io::ErrorKind::ResourceBusy => fs::copy(&new, &place).map(drop),
             renamed => renamed,
         }
         .map_err(about(to))
-    }
-
-    fn entries(self, archive: &mut Archive<impl Read>, to: &Path, mut seen: impl FnMut(&Path)) -> io::Result<()> {
-        let mut directories = Vec::new();
-        for entry in archive.entries()? {
-            let mut entry = entry?;
-            seen(&entry.path()?);
-            let kind = entry.header().entry_type();
-            if kind.is_dir() {
-                // Last, because one may be read-only.
-                directories.push(entry);
-            } else if !(kind.is_character_special() || kind.is_block_special() || kind.is_fifo()) {
-                entry.unpack_in(to)?;
-            }
-        }
-        directories.into_iter().rev().try_for_each(|mut directory| directory.unpack_in(to).map(drop))
     }
 }
 
@@ -158,5 +146,25 @@ mod tests {
             let (file, text) = then.map_or(("old", "old"), |file| (file, "copied"));
             assert_eq!(fs::read_to_string(at(file)).unwrap(), text, "{from} to {to}");
         }
+    }
+
+    #[test]
+    fn a_huge_extended_header_or_name_is_refused_before_it_is_read() {
+        use tar::EntryType::{GNULongLink, GNULongName, XHeader};
+        let to = tempfile::tempdir().unwrap();
+        let refusal = |archive: &mut dyn BufRead| {
+            Unpack { keep_owners: false, is_one_file: false }.unpack(archive, to.path()).unwrap_err().to_string()
+        };
+        let mut header = Header::new_gnu();
+        for kind in [XHeader, GNULongName, GNULongLink] {
+            header.set_entry_type(kind);
+            header.set_size(1 << 40);
+            header.set_cksum();
+            let refusal = refusal(&mut &header.as_bytes()[..]);
+            assert_eq!(refusal, "an extended header or long name has 1099511627776 bytes, and the limit is 1048576");
+        }
+        let mut archive = Builder::new(Vec::new());
+        archive.append_data(&mut Header::new_gnu(), "a/".repeat(2500) + "a", io::empty()).unwrap();
+        assert_eq!(refusal(&mut &archive.into_inner().unwrap()[..]), "a name has 5001 bytes, and the limit is 4096");
     }
 }

@@ -4,17 +4,17 @@
 use rustix::fs::Timespec;
 use std::{collections::BTreeMap, io};
 
-use super::invalid;
+use crate::invalid;
 
 /// The prefix of the keys of extended attributes.
-const XATTR: &[u8] = b"SCHILY.xattr.";
+pub(crate) const XATTR: &[u8] = b"SCHILY.xattr.";
 
 /// Keys and values, in the order of the archive.
 #[derive(Debug, Default)]
-pub(super) struct Records(Vec<(Vec<u8>, Vec<u8>)>);
+pub(crate) struct Records(Vec<(Vec<u8>, Vec<u8>)>);
 
 impl Records {
-    pub(super) fn parse(mut bytes: &[u8]) -> io::Result<Self> {
+    pub(crate) fn parse(mut bytes: &[u8]) -> io::Result<Self> {
         let mut records = Vec::new();
         let mut next = |bytes: &[u8]| {
             let space = bytes.iter().position(|byte| *byte == b' ')?;
@@ -30,25 +30,25 @@ impl Records {
         Ok(Self(records))
     }
 
-    /// The last record with this key counts. If its value is empty, the header's own field does.
-    pub(super) fn get(&self, key: &str) -> Option<&[u8]> {
+    /// Returns the last value of a key. An empty value counts as none, so that the header's own field applies.
+    pub(crate) fn get(&self, key: &str) -> Option<&[u8]> {
         let (_, value) = self.0.iter().rfind(|(name, _)| name == key.as_bytes())?;
         Some(value.as_slice()).filter(|value| !value.is_empty())
     }
 
-    pub(super) fn extended_attributes(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    pub(crate) fn extended_attributes(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         self.0.iter().filter_map(|(key, value)| Some((key.strip_prefix(XATTR)?.to_vec(), value.clone()))).collect()
     }
 
-    /// Offsets and lengths by turns. Version 0.1 of GNU's format has them in one record, 0.0 in one record each.
-    pub(super) fn sparse_map(&self) -> io::Result<Vec<u64>> {
+    /// Returns alternating offsets and lengths. GNU's format 0.1 has all in one record, and 0.0 has one record for each.
+    pub(crate) fn sparse_map(&self) -> io::Result<Vec<u64>> {
         let keys: [&[u8]; 3] = [b"GNU.sparse.map", b"GNU.sparse.offset", b"GNU.sparse.numbytes"];
         let values = self.0.iter().filter(|(key, value)| keys.contains(&key.as_slice()) && !value.is_empty());
         values.flat_map(|(_, value)| value.split(|byte| *byte == b',')).map(decimal).collect()
     }
 }
 
-/// The name of an extended attribute as GNU tar writes it into a key, which ends at the first `=`. Docker does not.
+/// Escapes the name of an extended attribute as GNU tar does, because a key ends at the first `=`.
 pub(crate) fn escaped(name: &[u8]) -> Vec<u8> {
     let escape = |byte: &u8| match byte {
         b'%' => b"%25".to_vec(),
@@ -58,7 +58,7 @@ pub(crate) fn escaped(name: &[u8]) -> Vec<u8> {
     name.iter().flat_map(escape).collect()
 }
 
-pub(super) fn unescaped(mut key: &[u8]) -> Vec<u8> {
+pub(crate) fn unescaped(mut key: &[u8]) -> Vec<u8> {
     let mut name = Vec::new();
     loop {
         let (byte, rest) = match key {
@@ -72,16 +72,17 @@ pub(super) fn unescaped(mut key: &[u8]) -> Vec<u8> {
     }
 }
 
-pub(super) fn decimal(digits: &[u8]) -> io::Result<u64> {
+pub(crate) fn decimal(digits: &[u8]) -> io::Result<u64> {
     let number = str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok());
     number.ok_or_else(|| invalid("a number in a PAX record is damaged"))
 }
 
-/// Seconds since 1970, perhaps negative, perhaps with a fraction.
-pub(super) fn time(text: &[u8]) -> io::Result<Timespec> {
+/// Parses seconds since 1970, which may have a sign and a fraction.
+pub(crate) fn time(text: &[u8]) -> io::Result<Timespec> {
     let (is_negative, text) = text.strip_prefix(b"-").map_or((false, text), |rest| (true, rest));
     let mut parts = text.splitn(2, |byte| *byte == b'.');
-    let signed = |digits: &[u8]| i64::try_from(decimal(digits)?).map_err(|_| invalid("a time is too far away"));
+    let signed =
+        |digits: &[u8]| i64::try_from(decimal(digits)?).map_err(|_| invalid("a time in a PAX record is out of range"));
     let tv_sec = signed(parts.next().unwrap_or_default())?;
     let fraction: Vec<u8> = parts.next().unwrap_or_default().iter().chain(&[b'0'; 9]).take(9).copied().collect();
     let time = Timespec { tv_sec, tv_nsec: signed(&fraction)? };

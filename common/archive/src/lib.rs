@@ -1,0 +1,29 @@
+//! Tar archives, for layers, volumes, `image load` and `cp`. The client uses this crate too, so it needs nothing that only
+//! Linux has.
+//!
+//! **Archives are untrusted, and reading one takes bounded memory.** [`Reader`] is the only reader of tar in the program.
+//! The one of the crate `tar` loads extended headers of any size, so the clippy configuration forbids it.
+
+pub mod copy;
+mod entry;
+mod extract;
+mod pax;
+mod reader;
+mod writer;
+
+pub use entry::{Content, Entry, Kind};
+pub use extract::{Owners, extract};
+pub use reader::Reader;
+pub use writer::Writer;
+
+use std::io;
+
+/// An archive is a sequence of blocks of this size.
+const BLOCK_BYTES: u64 = 512;
+
+/// Linux's `PATH_MAX`. It also limits the depth of a walk.
+const PATH_MAX_BYTES: usize = 4096;
+
+fn invalid(why: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why.into())
+}
