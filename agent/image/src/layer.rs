@@ -1,10 +1,11 @@
 //! Unpacks one layer: an untrusted archive becomes a directory that overlayfs can stack on others. The result depends on
 //! no other layer. No name or link in an archive may lead out of the directory.
 
+pub(crate) mod bounds;
+pub mod implied;
 mod pack;
 mod tree;
 
-use crate::Error;
 use sha2::{Digest, Sha256};
 use shoal_archive::Reader;
 use shoal_rt::chunks::CHUNK_BYTES;
@@ -14,10 +15,8 @@ use std::{
     path::Path,
 };
 
-use crate::{
-    bounds::{Bounds, Unpacked, check_disk},
-    ids::Ids,
-};
+use crate::{Error, files::ids::Ids};
+use bounds::{Bounds, Unpacked, check_disk};
 pub(crate) use pack::pack_layer;
 pub use pack::pack_volume;
 use tree::Tree;

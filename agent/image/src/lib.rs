@@ -6,41 +6,24 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod archive;
-pub mod attributes;
-mod bounds;
-mod changes;
-mod config;
 mod error;
-mod flights;
-mod holds;
-pub mod ids;
-pub mod implied;
-mod inventory;
+mod files;
 pub mod layer;
-mod login;
-mod manifest;
-pub mod paths;
-pub mod platform;
-mod provenance;
+mod oci;
 mod registry;
 mod remote;
-mod room;
-mod save;
-mod space;
 mod store;
-mod summary;
-mod tags;
-pub mod usage;
 
-pub use config::{ImageConfig, ImageHealthCheck, RootFs, RunConfig};
 pub use error::Error;
-pub use inventory::StoredImage;
-pub use login::{Access, Credentials, Login, Registries};
-pub use registry::{Pinned, Progress};
-pub use remote::check_settings;
-pub use room::RoomRequest;
+pub use files::{attributes, ids, paths, space::Space, usage};
+pub use oci::{
+    config::{ImageConfig, ImageHealthCheck, RootFs, RunConfig},
+    platform,
+};
+pub use registry::Pinned;
+pub use remote::{
+    check_settings,
+    login::{Access, Credentials, Login, Registries},
+};
 pub use shoal_common::Reference;
-pub use space::Space;
-pub use store::{Image, Images, Swept};
-pub use summary::ImageSummary;
+pub use store::{Image, ImageSummary, Images, RoomRequest, StoredImage, Swept, pulls::Progress};

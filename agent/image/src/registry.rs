@@ -1,28 +1,25 @@
 //! Pulls images from registries.
 
-mod cache;
 mod catalog;
 mod layers;
 
-use crate::Error;
 use shoal_common::{Platform, Reference};
 use shoal_rt::mutex::lock;
-use std::{
-    path::{Path, PathBuf},
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use crate::{
-    flights::Flights,
-    login::{Login, Registries},
-    remote::{Failure, Holds, Remote},
-    store::{Image, Images, blocking},
+    Error,
+    error::blocking,
+    remote::{
+        Failure, Remote,
+        login::{Login, Registries},
+    },
+    store::{
+        Image, Images,
+        pulls::{Meter, Progress},
+    },
 };
-use cache::Cache;
 use catalog::{Catalog, Chosen};
-pub use layers::Progress;
-use layers::{Layers, Meter};
 
 /// How long a deploy waits for the platforms of an image whose digest it has. It can go on without them.
 const PLATFORM_LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
@@ -33,39 +30,6 @@ pub struct Pinned {
     pub reference: String,
     /// What it was built for, sorted. Empty if that is unknown.
     pub platforms: Vec<Platform>,
-}
-
-/// What the pulls of one store share.
-#[derive(Debug)]
-pub(super) struct Pulls {
-    registries: Mutex<Registries>,
-    /// By the canonical name of the image.
-    flights: Flights<Meter, Result<Image, Failure>>,
-    layers: Layers,
-    holds: Arc<Holds>,
-    cache: Cache,
-    tmp: PathBuf,
-}
-
-impl Pulls {
-    pub(super) fn new(store: &Path) -> Self {
-        Self {
-            registries: Mutex::default(),
-            flights: Flights::default(),
-            layers: Layers::default(),
-            holds: Arc::default(),
-            cache: Cache(store.join("manifests")),
-            tmp: store.join("tmp"),
-        }
-    }
-
-    fn registries(&self) -> Registries {
-        lock(&self.registries).clone()
-    }
-
-    async fn remote(&self, image: &Reference) -> Result<Remote, Failure> {
-        Remote::open(image, &self.registries(), &self.holds).await
-    }
 }
 
 impl Images {

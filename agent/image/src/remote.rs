@@ -10,12 +10,12 @@ mod attempts;
 mod challenge;
 mod endpoint;
 mod failure;
+pub(crate) mod login;
 mod retry;
 mod spool;
 mod tls;
 mod transport;
 
-use crate::Error;
 use reqwest::{
     Method, Response, StatusCode,
     header::{ACCEPT, CONTENT_RANGE, HeaderMap, HeaderValue, RANGE},
@@ -24,15 +24,14 @@ use shoal_common::{Reference, registry::RegistrySettings};
 use std::sync::Arc;
 
 use crate::{
-    bounds::JSON_MAX_BYTES,
-    layer,
-    login::{Access, Login, Registries},
-    manifest::is_sha256,
+    Error, layer,
+    oci::{JSON_MAX_BYTES, manifest::is_sha256},
 };
 use attempts::{Attempts, Server};
 use endpoint::{Address, Endpoint};
 pub(super) use failure::Failure;
 use failure::Kind;
+use login::{Access, Login, Registries};
 pub(super) use retry::Holds;
 pub(super) use spool::Spool;
 use transport::{Body, whole};

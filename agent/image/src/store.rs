@@ -4,11 +4,24 @@
 //! (an unpacked layer, named by its diff ID), `tags.json` (names and their IDs). An image enters the table only after
 //! everything that it needs was written and synced. So a power cut leaves no incomplete images.
 
+pub(crate) mod cache;
+mod flights;
+mod free_space;
+mod inventory;
+mod load;
+mod pins;
+mod provenance;
+pub(crate) mod pulls;
 mod removal;
+mod save;
+mod summary;
+mod tags;
 
+pub use free_space::RoomRequest;
+pub use inventory::StoredImage;
 pub use removal::Swept;
+pub use summary::ImageSummary;
 
-use crate::Error;
 use std::{
     collections::BTreeMap,
     fs,
@@ -19,20 +32,23 @@ use std::{
 };
 
 use crate::{
-    changes,
-    config::{ImageConfig, RootFs},
-    holds::{Addition, Holds},
-    ids::Ids,
-    layer, platform,
-    provenance::{Provenance, Source},
-    registry::Pulls,
-    room::Room,
-    space::Space,
-    tags::{ImageId, Tags, set_aside},
-    usage,
+    Error,
+    error::blocking,
+    files::{ids::Ids, space::Space, usage},
+    layer,
+    oci::{
+        changes,
+        config::{ImageConfig, RootFs},
+        platform,
+    },
 };
+use free_space::Room;
+use pins::{Addition, Holds};
+use provenance::{Provenance, Source};
+use pulls::Pulls;
 use shoal_common::Reference;
 use shoal_rt::{durable, json, mutex::lock};
+use tags::{ImageId, Tags, set_aside};
 
 /// A complete image on this host.
 #[derive(Debug, Clone)]
@@ -368,13 +384,6 @@ fn is_layer_name(name: &str) -> bool {
 
 /// 128 bits in base 32.
 const LAYER_NAME_BYTES: usize = 26;
-
-pub(super) async fn blocking<T: Send + 'static>(
-    what: &'static str,
-    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
-) -> Result<T, Error> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| Error::Worker(what))?
-}
 
 #[cfg(test)]
 mod tests {

@@ -2,6 +2,7 @@
 //! and removes the cgroup.
 
 mod devices;
+pub(crate) mod stats;
 
 use std::{
     fs, io,

@@ -36,59 +36,31 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod apparmor;
-mod aside;
-mod capabilities;
 mod cgroup;
-mod client;
 mod config;
+mod container;
 mod devices;
-mod ends;
 mod error;
-mod exec;
-mod exits;
-mod failure;
-mod filter;
-mod forward;
-mod frame;
-mod hosts;
-mod init;
-mod limits;
 mod log;
-mod logs;
-mod merge;
-mod mounts;
-mod payload;
 mod process;
-mod program;
-mod pump;
-mod record;
-mod rootfs;
 mod runtime;
-mod seccomp;
 mod session;
 mod socket;
 mod spec;
-mod stats;
-mod stop;
-mod supervise;
-mod sysctl;
-mod user;
+mod supervisor;
 mod volumes;
 
-pub use aside::SetAside;
+pub use cgroup::stats::Stats;
 pub use config::{
     ContainerConfig, ContainerState, ContainerStatus, Exit, Fault, Mount, MountSource, Options, RuntimeConfig, Size,
 };
+pub use container::aside::SetAside;
 pub use error::Error;
-pub use exec::ExecConfig;
-pub use log::{LogLine, LogStream};
-pub use logs::LogOptions;
+pub use log::{LogLine, LogStream, reader::LogOptions};
 pub use process::boot_id;
 pub use runtime::{ContainerUsage, Export, Runtime, Socket};
 pub use session::{Session, Stdin, Terminal};
 pub use shoal_image::{Image, ImageSummary, Images, Reference};
 pub use spec::PIDS_LIMIT_DEFAULT;
-pub use stats::Stats;
-pub use supervise::supervise;
+pub use supervisor::{exec::ExecConfig, supervise};
 pub use volumes::{AboutVolume, Volume, Volumes};

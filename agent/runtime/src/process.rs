@@ -1,9 +1,15 @@
 //! Identifies a process reliably, although pids are reused.
 
+pub(crate) mod ends;
+pub(crate) mod failure;
+pub(crate) mod limits;
+pub(crate) mod program;
+pub(crate) mod user;
+
 use rustix::process::{Pid, PidfdFlags, Signal, WaitOptions, WaitStatus, pidfd_open, pidfd_send_signal, wait};
 use std::{fs, io, num::NonZeroI32, os::fd::OwnedFd};
 
-use crate::record::Started;
+use crate::container::record::Started;
 
 /// A handle on the first process of a container, or `None` if it is gone.
 pub(crate) fn open(started: &Started) -> io::Result<Option<OwnedFd>> {

@@ -3,6 +3,7 @@
 
 mod adopt;
 mod disk;
+mod exits;
 mod files;
 mod hosts;
 mod notice;
@@ -33,11 +34,12 @@ use crate::{
     ContainerState, ContainerStatus, Error, Images, LogLine, LogOptions, RuntimeConfig, SetAside,
     cgroup::{self, Cgroups},
     config::Exit,
-    exits::{Exits, Locks},
-    logs, process,
-    record::{Dir, Record},
+    container::record::{Dir, Record},
+    log::reader,
+    process,
     volumes::Volumes,
 };
+use exits::{Exits, Locks};
 
 pub use disk::ContainerUsage;
 use notice::notice;
@@ -132,7 +134,7 @@ impl Runtime {
         let ids = Ids::read().map_err(Error::file("read", "/proc/self/uid_map"))?;
         let aside = config.data_dir.join("set-aside").join("images");
         let store = config.data_dir.join("images");
-        crate::rootfs::make_mount_points(&store).map_err(Error::file("create mount points in", &store))?;
+        crate::container::rootfs::make_mount_points(&store).map_err(Error::file("create mount points in", &store))?;
         let images = Images::open(store, &aside, ids)?;
         let volumes = crate::volumes::open(&config.data_dir.join("volumes"))?;
         let removed_copies = watch::Sender::new(crate::volumes::removed(&config.data_dir.join("volumes")));
@@ -375,7 +377,7 @@ impl Runtime {
     pub fn logs(&self, id: &str, options: LogOptions) -> Result<BoxStream<'static, Result<LogLine, Error>>, Error> {
         let containers = self.containers();
         let entry = containers.get(id).ok_or_else(|| Error::NoSuchContainer(id.to_owned()))?;
-        Ok(logs::read(self.dir(id).0, options, entry.ended.subscribe()))
+        Ok(reader::read(self.dir(id).0, options, entry.ended.subscribe()))
     }
 
     fn changed(&self) {

@@ -1,5 +1,8 @@
 //! A client attached to a process in a container: the daemon's side.
 
+pub(crate) mod client;
+pub(crate) mod frame;
+
 use bytes::{Bytes, BytesMut};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::BoxStream};
 use std::{
@@ -20,10 +23,8 @@ use tokio::{
     sync::{mpsc, oneshot},
 };
 
-use crate::{
-    Error, LogStream,
-    frame::{Frame, PAYLOAD_MAX_BYTES},
-};
+use crate::{Error, LogStream};
+use frame::{Frame, PAYLOAD_MAX_BYTES};
 
 /// Input on its way to the process.
 const INPUT_BYTES: usize = PAYLOAD_MAX_BYTES;

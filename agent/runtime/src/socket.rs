@@ -24,7 +24,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{MountSource, ends, record::Record};
+use crate::{MountSource, container::record::Record, process::ends};
 
 /// How long a daemon waits for the supervisor.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,5 +1,12 @@
 //! The OCI runtime specification of a container. It grants what Docker grants by default.
 
+pub(crate) mod apparmor;
+pub(crate) mod capabilities;
+pub(crate) mod filter;
+pub(crate) mod merge;
+pub(crate) mod mounts;
+pub(crate) mod seccomp;
+
 use serde_json::{Value, json};
 use shoal_common::service::{Resources, Tuning};
 use shoal_image::ids::Ids;
@@ -10,12 +17,11 @@ use std::{
 };
 
 use crate::{
-    Error, capabilities,
+    Error,
     cgroup::{self, Cgroups},
+    container::record::{Dir, Record},
     devices::{self, Node},
-    mounts,
-    record::{Dir, Record},
-    user::User,
+    process::user::User,
 };
 
 const CAPABILITIES: &[&str] = &[

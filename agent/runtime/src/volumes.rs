@@ -21,7 +21,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{Error, record::now_ms};
+use crate::{Error, container::record::now_ms};
 
 pub(crate) use backing::{attach, mount_shared, unmount_shared};
 pub(crate) use fill::fill;

@@ -336,7 +336,7 @@ fn assert_none(wrong: Vec<String>) {
 const MAY_SPAWN: &[(&str, &str)] = &[
     ("agent/dns/src/server.rs", "the resolver's process: one container, served again after a panic"),
     ("agent/kernel/src/monitor.rs", "notifications from one namespace: the periodic checks remain"),
-    ("agent/runtime/src/logs.rs", "one reader of a log: the stream ends with it"),
+    ("agent/runtime/src/log/reader.rs", "one reader of a log: the stream ends with it"),
     ("agent/runtime/src/runtime.rs", "one container's start, and the noticing of ends, whose panic ends the daemon"),
     ("agent/runtime/src/runtime/notice.rs", "one container's end: the periodic checks remain"),
     ("agent/runtime/src/runtime/sessions.rs", "one start, awaited at once"),

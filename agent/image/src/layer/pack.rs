@@ -17,11 +17,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::tree::{OPAQUE, WHITEOUT, is_whiteout};
-use crate::{
+use super::{
+    implied,
+    tree::{OPAQUE, WHITEOUT, is_whiteout},
+};
+use crate::files::{
     attributes::{Attributes, Kept},
     ids::Ids,
-    implied,
 };
 
 /// `PATH_MAX`, less room for the directory of the volume. It also limits the depth of the walk.
@@ -139,7 +141,7 @@ fn entry(name: &Path, kind: Kind, file: &Metadata) -> Entry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ids::Ids, layer::unpack_volume};
+    use crate::{files::ids::Ids, layer::unpack_volume};
     use std::{os::unix::fs::FileExt as _, process::Command};
 
     fn sh(script: &str, dir: &Path) -> Vec<u8> {

@@ -20,11 +20,11 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use super::invalid;
-use crate::{
+use super::{implied, invalid};
+use crate::files::{
     attributes::{Attributes, Kept, give_time},
     ids::Ids,
-    implied, paths,
+    paths,
 };
 
 pub(super) const WHITEOUT: &[u8] = b".wh.";

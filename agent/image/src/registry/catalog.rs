@@ -3,14 +3,16 @@
 use shoal_common::{Platform, Reference};
 use std::collections::BTreeSet;
 
-use super::cache::Cache;
 use crate::{
-    bounds::JSON_MAX_BYTES,
-    config::ImageConfig,
     layer,
-    manifest::{Descriptor, Document, INDEX_DEPTH, Manifest, PlatformFields, is_image_config},
-    platform::{Processor, is_emulated},
+    oci::{
+        JSON_MAX_BYTES,
+        config::ImageConfig,
+        manifest::{Descriptor, Document, INDEX_DEPTH, Manifest, PlatformFields, is_image_config},
+        platform::{Processor, is_emulated},
+    },
     remote::{Failure, Remote},
+    store::cache::Cache,
 };
 
 /// Manifests and indexes that are read for one image. Nested indexes could otherwise cause requests without end.

@@ -7,77 +7,31 @@ use shoal_rt::{mutex::lock, tasks};
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
-use tokio::{sync::Semaphore, time::Instant};
+use tokio::time::Instant;
 
 use super::catalog::announced;
 use crate::{
-    flights::Flights,
-    manifest::Descriptor,
+    error::blocking,
+    oci::manifest::Descriptor,
     remote::{Failure, Remote, Spool},
-    store::{Images, blocking},
+    store::{
+        Images,
+        pulls::{Download, Layers, Meter, Partials},
+    },
 };
 
 /// The largest layer that is downloaded, in bytes as sent, compressed or not.
 const BLOB_MAX_BYTES: u64 = 64 << 30;
 /// Layers of one image that are being downloaded or unpacked. It bounds a pull's connections, memory and spooled files.
 const LAYERS_AT_ONCE: usize = 6;
-/// Layers that this host unpacks at a time. Each takes a thread, and cores that containers would like to have.
-const UNPACKS_AT_ONCE: usize = 4;
 /// How long the beginning of a layer waits for the next pull, and how many do.
 const PARTIAL_LIFE: Duration = Duration::from_secs(600);
 const PARTIALS_MAX: usize = 16;
-
-/// How far a pull has come, in bytes as the registry sends them. Layers that were on this host do not count. Both are
-/// 0 until the manifest was read.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Progress {
-    pub done_bytes: u64,
-    pub total_bytes: u64,
-}
-
-/// The size of each layer that a pull needs, and how much of it has arrived. By diff ID.
-#[derive(Debug, Default)]
-pub(super) struct Meter(Mutex<BTreeMap<String, (u64, Arc<AtomicU64>)>>);
-
-impl Meter {
-    pub(super) fn read(&self) -> Progress {
-        lock(&self.0).values().fold(Progress::default(), |sum, (size, done)| Progress {
-            done_bytes: sum.done_bytes + done.load(Ordering::Relaxed).min(*size),
-            total_bytes: sum.total_bytes + size,
-        })
-    }
-}
-
-/// The layers that are on their way to this host.
-#[derive(Debug)]
-pub(super) struct Layers {
-    /// By diff ID.
-    flights: Flights<Download, Result<(), Failure>>,
-    unpacking: Arc<Semaphore>,
-    partials: Partials,
-}
-
-/// Downloads that failed or were cancelled, by the blob's digest, with the time at which each is dropped.
-type Partials = Arc<Mutex<BTreeMap<String, (Instant, Spool)>>>;
-
-#[derive(Debug)]
-struct Download {
-    /// The repository and the blob. Another source of the same layer may work where this one fails.
-    source: String,
-    done_bytes: Arc<AtomicU64>,
-}
-
-impl Default for Layers {
-    fn default() -> Self {
-        let unpacking = Arc::new(Semaphore::new(UNPACKS_AT_ONCE));
-        Self { flights: Flights::default(), unpacking, partials: Arc::default() }
-    }
-}
 
 /// Adds those of the layers that the store lacks. The caller must hold [`Images::incoming`].
 pub(super) async fn fetch(

@@ -19,14 +19,12 @@ use tokio::sync::{Mutex, OnceCell};
 use super::{
     challenge::Bearer,
     failure::{Failure, Kind},
+    login::{Access, Login},
     retry::{Account, Holds, retry_after},
     tls::{CERTS_D, Certificates},
     transport::{Transport, is_loopback, server, whole},
 };
-use crate::{
-    login::{Access, Login},
-    store::blocking,
-};
+use crate::error::blocking;
 
 /// Tokens travel in headers, and servers refuse far smaller ones.
 const TOKEN_MAX_BYTES: u64 = 1 << 20;

@@ -1,6 +1,5 @@
 //! A layer on its way from a registry: in a file without a name, and hashed as it arrives.
 
-use crate::Error;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 use shoal_rt::chunks::CHUNK_BYTES;
@@ -14,7 +13,7 @@ use std::{
     },
 };
 
-use crate::{bounds::check_disk, store::blocking};
+use crate::{Error, error::blocking, layer::bounds::check_disk};
 
 /// The beginning of a blob. A call that is cancelled leaves it as it was, so another pull can continue it.
 #[derive(Debug)]

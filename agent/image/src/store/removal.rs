@@ -1,6 +1,5 @@
 //! Removes images: first their names, then the files that no name and no container needs.
 
-use crate::Error;
 use shoal_rt::mutex::lock;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,8 +7,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{Images, is_layer_name};
-use crate::{Space, StoredImage, tags::ImageId};
+use super::{Images, is_layer_name, tags::ImageId};
+use crate::{Error, Space, StoredImage};
 use shoal_common::Reference;
 
 /// A file that only takes space. A removal has to write the table of names before it frees anything, also on a full disk.
@@ -162,7 +161,7 @@ impl Images {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::Ids;
+    use crate::files::ids::Ids;
 
     /// Adds an image of one layer, as a pull does.
     fn pull(images: &Images, name: &str) -> String {

@@ -6,8 +6,11 @@ use std::{fs, io::ErrorKind, path::PathBuf, sync::Arc};
 
 use super::{Entry, Runtime, remove_all, used};
 use crate::{
-    Error, aside, cgroup,
-    record::{Dir, RECORD, Record},
+    Error, cgroup,
+    container::{
+        aside,
+        record::{Dir, RECORD, Record},
+    },
 };
 
 impl Runtime {

@@ -19,9 +19,12 @@ use std::{
 
 use super::{Runtime, blocking};
 use crate::{
-    ContainerState, Error, Exit, mounts,
-    record::{Dir, Record, now_ms},
-    rootfs,
+    ContainerState, Error, Exit,
+    container::{
+        record::{Dir, Record, now_ms},
+        rootfs,
+    },
+    spec::mounts,
 };
 
 /// How often a copy tries to lock a container that does not run, and the pause between two attempts.

@@ -1,7 +1,7 @@
 //! Updates `/etc/hosts` of running containers.
 
 use super::{Runtime, blocking};
-use crate::{Error, hosts};
+use crate::{Error, container::hosts};
 
 impl Runtime {
     /// Replaces our lines in the container's `/etc/hosts` with `lines`. What the container wrote there stays. Writes

@@ -2,13 +2,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{Busy, Entry, Inner, Runtime, SIGKILL, START_TIMEOUT, blocking, shutdown};
+use super::{
+    Busy, Entry, Inner, Runtime, SIGKILL, START_TIMEOUT, blocking,
+    exits::{Exits, Noticed},
+    shutdown,
+};
 use crate::{
     ContainerState, Error, cgroup,
     config::Exit,
-    exits::{Exits, Noticed},
+    container::record::{Dir, Record, now_ms},
     process,
-    record::{Dir, Record, now_ms},
 };
 
 /// The pause between two checks of a container that an earlier daemon was starting.

@@ -7,8 +7,11 @@ use tokio::{net::UnixStream, process::Command};
 
 use super::{Runtime, START_TIMEOUT, blocking};
 use crate::{
-    ContainerConfig, ContainerStatus, Error, ExecConfig, Fault, Session, Stats, ends, exec, frame::Frame, session,
-    stats,
+    ContainerConfig, ContainerStatus, Error, ExecConfig, Fault, Session, Stats,
+    cgroup::stats,
+    process::ends,
+    session::{self, frame::Frame},
+    supervisor::exec,
 };
 
 impl Runtime {

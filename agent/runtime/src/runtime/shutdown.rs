@@ -9,7 +9,7 @@ use super::{Runtime, blocking};
 use crate::{
     Error,
     config::Exit,
-    record::{Dir, Started},
+    container::record::{Dir, Started},
 };
 
 /// In the directory of a container: the time of the start that a shutdown has ended. The supervisor writes the exit

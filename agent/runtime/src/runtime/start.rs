@@ -11,12 +11,15 @@ use tokio::{
 
 use super::{Busy, Entry, KILL_TIMEOUT, Runtime, START_TIMEOUT, blocking, files::make_files};
 use crate::{
-    ContainerConfig, ContainerState, ContainerStatus, Error, Fault, Image, apparmor, capabilities, cgroup,
-    cgroup::Cgroups,
-    merge::{self, Origin},
-    mounts,
-    record::{Dir, Record, now_ms},
-    supervise::Report,
+    ContainerConfig, ContainerState, ContainerStatus, Error, Fault, Image,
+    cgroup::{self, Cgroups},
+    container::record::{Dir, Record, now_ms},
+    spec::{
+        apparmor, capabilities,
+        merge::{self, Origin},
+        mounts,
+    },
+    supervisor::Report,
 };
 
 impl Runtime {

@@ -11,7 +11,7 @@ use std::{
 use tokio::sync::watch;
 
 use super::{Busy, Entry, Runtime, blocking};
-use crate::{ContainerState, Error, MountSource, Volume, Volumes, mounts, record::Record, volumes};
+use crate::{ContainerState, Error, MountSource, Volume, Volumes, container::record::Record, spec::mounts, volumes};
 
 /// What an export of a volume is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use std::{
 };
 
 use super::aside;
-use crate::rootfs;
+use crate::container::rootfs;
 
 /// The copies of files with several names, by the device and inode of the original.
 type Linked = BTreeMap<(u64, u64), PathBuf>;

@@ -1,0 +1,51 @@
+//! How full the disk of the images is. Containers, volumes and the managers' log are usually on it too.
+
+use std::{io, path::Path};
+
+/// Disk space that stays free for other data: the managers' log, and the records of containers. On a small disk, it is
+/// one part in [`RESERVE_PART`].
+const RESERVE_BYTES: u64 = 512 << 20;
+const RESERVE_PART: u64 = 20;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Space {
+    /// Used and free, as `df` counts. Blocks that the file system reserves are neither.
+    pub total_bytes: u64,
+    pub free_bytes: u64,
+}
+
+impl Space {
+    /// Of the file system that has this path. It costs one system call.
+    pub(crate) fn of(path: &Path) -> io::Result<Self> {
+        let disk = rustix::fs::statvfs(path)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+        let usable = disk.f_blocks.saturating_sub(disk.f_bfree).saturating_add(disk.f_bavail);
+        Ok(Self { total_bytes: bytes(usable), free_bytes: bytes(disk.f_bavail) })
+    }
+
+    /// What images must leave free.
+    pub fn reserve_bytes(self) -> u64 {
+        RESERVE_BYTES.min(self.total_bytes / RESERVE_PART)
+    }
+
+    /// Whether the reserve is touched. Then no layer is pulled, loaded or imported. A container whose image is here is
+    /// not refused, but fails once nothing is free.
+    pub fn is_exhausted(self) -> bool {
+        self.free_bytes < self.reserve_bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_disk_has_a_small_reserve() {
+        for (total_mib, free_mib, is_exhausted) in
+            [(100, 5, false), (100, 4, true), (100_000, 512, false), (100_000, 511, true), (0, 0, false)]
+        {
+            let space = Space { total_bytes: total_mib << 20, free_bytes: free_mib << 20 };
+            assert_eq!(space.is_exhausted(), is_exhausted, "{space:?}");
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! The state of the pulls that are under way into one store. `registry` runs them.
+
+use shoal_common::Reference;
+use shoal_rt::mutex::lock;
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+use tokio::{sync::Semaphore, time::Instant};
+
+use super::{Image, cache::Cache, flights::Flights};
+use crate::remote::{Failure, Holds, Remote, Spool, login::Registries};
+
+/// Layers that this host unpacks at a time. Each takes a thread, and cores that containers would like to have.
+const UNPACKS_AT_ONCE: usize = 4;
+
+/// How far a pull has come, in bytes as the registry sends them. Layers that were on this host do not count. Both are
+/// 0 until the manifest was read.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Progress {
+    pub done_bytes: u64,
+    pub total_bytes: u64,
+}
+
+/// The size of each layer that a pull needs, and how much of it has arrived. By diff ID.
+#[derive(Debug, Default)]
+pub(crate) struct Meter(pub(crate) Mutex<BTreeMap<String, (u64, Arc<AtomicU64>)>>);
+
+impl Meter {
+    pub(crate) fn read(&self) -> Progress {
+        lock(&self.0).values().fold(Progress::default(), |sum, (size, done)| Progress {
+            done_bytes: sum.done_bytes + done.load(Ordering::Relaxed).min(*size),
+            total_bytes: sum.total_bytes + size,
+        })
+    }
+}
+
+/// The layers that are on their way to this host.
+#[derive(Debug)]
+pub(crate) struct Layers {
+    /// By diff ID.
+    pub(crate) flights: Flights<Download, Result<(), Failure>>,
+    pub(crate) unpacking: Arc<Semaphore>,
+    pub(crate) partials: Partials,
+}
+
+/// Downloads that failed or were cancelled, by the blob's digest, with the time at which each is dropped.
+pub(crate) type Partials = Arc<Mutex<BTreeMap<String, (Instant, Spool)>>>;
+
+#[derive(Debug)]
+pub(crate) struct Download {
+    /// The repository and the blob. Another source of the same layer may work where this one fails.
+    pub(crate) source: String,
+    pub(crate) done_bytes: Arc<AtomicU64>,
+}
+
+impl Default for Layers {
+    fn default() -> Self {
+        let unpacking = Arc::new(Semaphore::new(UNPACKS_AT_ONCE));
+        Self { flights: Flights::default(), unpacking, partials: Arc::default() }
+    }
+}
+
+/// What the pulls of one store share.
+#[derive(Debug)]
+pub(crate) struct Pulls {
+    pub(crate) registries: Mutex<Registries>,
+    /// By the canonical name of the image.
+    pub(crate) flights: Flights<Meter, Result<Image, Failure>>,
+    pub(crate) layers: Layers,
+    holds: Arc<Holds>,
+    pub(crate) cache: Cache,
+    pub(crate) tmp: PathBuf,
+}
+
+impl Pulls {
+    pub(crate) fn new(store: &Path) -> Self {
+        Self {
+            registries: Mutex::default(),
+            flights: Flights::default(),
+            layers: Layers::default(),
+            holds: Arc::default(),
+            cache: Cache(store.join("manifests")),
+            tmp: store.join("tmp"),
+        }
+    }
+
+    pub(crate) fn registries(&self) -> Registries {
+        lock(&self.registries).clone()
+    }
+
+    pub(crate) async fn remote(&self, image: &Reference) -> Result<Remote, Failure> {
+        Remote::open(image, &self.registries(), &self.holds).await
+    }
+}

@@ -1,0 +1,198 @@
+//! The directory of one container, and the files in it.
+
+use rustix::{fs::FallocateFlags, io::Errno};
+use serde::{Deserialize, Serialize};
+use shoal_common::{health::Probe, name::Labels, service::Resources};
+use shoal_rt::{durable, json};
+use std::{
+    fs, io,
+    os::unix::fs::FileExt as _,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use super::aside;
+use crate::{
+    Error,
+    config::{Exit, Options},
+};
+
+/// The record of a container, in its directory.
+pub(crate) const RECORD: &str = "container.json";
+
+/// In the directory of a running container: disk space reserved for its `exit.json`.
+const EXIT_RESERVE: &str = "exit.reserve";
+/// One block. The reason of an exit is a sentence.
+const EXIT_MAX_BYTES: u64 = 4096;
+
+/// `container.json`: everything that the supervisor needs to know. Written before each start.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub(crate) id: String,
+    /// As the user wrote it.
+    pub(crate) image: String,
+    pub(crate) image_id: String,
+    /// The directory of `layers`, which are relative to it to keep the mount options short.
+    pub(crate) layers_dir: PathBuf,
+    /// Lowest first.
+    pub(crate) layers: Vec<String>,
+    pub(crate) args: Vec<String>,
+    pub(crate) env: Vec<String>,
+    pub(crate) cwd: PathBuf,
+    /// `uid[:gid]` or names; empty means root.
+    pub(crate) user: String,
+    pub(crate) stop_signal: i32,
+    /// Between the stop signal and SIGKILL, if the supervisor stops the container by itself.
+    #[serde(default)]
+    pub(crate) stop_grace: Option<Duration>,
+    /// The AppArmor profile of all its processes.
+    #[serde(default)]
+    pub(crate) apparmor: Option<String>,
+    #[serde(default)]
+    pub(crate) probe: Option<Probe>,
+    pub(crate) resources: Resources,
+    pub(crate) cgroup: String,
+    pub(crate) netns: PathBuf,
+    pub(crate) hostname: String,
+    pub(crate) hosts: Vec<String>,
+    pub(crate) resolv_conf: String,
+    pub(crate) labels: Labels,
+    #[serde(default)]
+    pub(crate) options: Options,
+    /// The directory of the named volumes.
+    #[serde(default)]
+    pub(crate) volumes_dir: PathBuf,
+    /// Where the image declares a volume and the user mounts nothing. The n-th one is `volumes/N` in the container's
+    /// directory.
+    #[serde(default)]
+    pub(crate) image_volumes: Vec<PathBuf>,
+    /// The socket for clients that attach.
+    #[serde(default)]
+    pub(crate) attach: PathBuf,
+    /// The time of the first start.
+    #[serde(default)]
+    pub(crate) created_at_ms: u64,
+}
+
+/// `state.json`: the first process, once it runs.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Started {
+    pub(crate) pid: i32,
+    /// Field 22 of `/proc/PID/stat`. It tells the process from a later one with the same pid.
+    pub(crate) start_ticks: u64,
+    /// Ticks count from the boot, so they are comparable only within one boot.
+    pub(crate) boot_id: String,
+    pub(crate) started_at_ms: u64,
+}
+
+/// The directory of one container.
+#[derive(Debug, Clone)]
+pub(crate) struct Dir(pub(crate) PathBuf);
+
+impl Dir {
+    pub(crate) fn path(&self) -> &Path {
+        &self.0
+    }
+
+    /// The directory of the volumes that the image declares. They are deleted with the container.
+    pub(crate) fn volumes(&self) -> PathBuf {
+        self.at("volumes")
+    }
+
+    /// The directory of compiled seccomp filters. All containers share it.
+    pub(crate) fn filters(&self) -> PathBuf {
+        self.0.parent().unwrap_or(&self.0).with_file_name("filters")
+    }
+
+    pub(crate) fn at(&self, name: &str) -> PathBuf {
+        self.0.join(name)
+    }
+
+    pub(crate) fn record(&self) -> Result<Option<Record>, Error> {
+        Ok(json::read(&self.at(RECORD), "a container")?)
+    }
+
+    pub(crate) fn write_record(&self, record: &Record) -> Result<(), Error> {
+        Ok(json::write(&self.at(RECORD), record)?)
+    }
+
+    /// Whether the directory is empty because its creation was interrupted.
+    pub(crate) fn is_empty(&self) -> io::Result<bool> {
+        let unfinished = format!("{RECORD}.new");
+        for entry in fs::read_dir(&self.0)? {
+            if entry?.file_name() != unfinished.as_str() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// `None` also if the file is unreadable: without the pid, nothing can be done to the process.
+    pub(crate) fn started(&self) -> Result<Option<Started>, Error> {
+        readable(json::read(&self.at("state.json"), "a container's state"))
+    }
+
+    pub(crate) fn write_started(&self, started: &Started) -> Result<(), Error> {
+        Ok(json::write(&self.at("state.json"), started)?)
+    }
+
+    /// `None` also if the file is unreadable: the container has still ended.
+    pub(crate) fn exit(&self) -> Result<Option<Exit>, Error> {
+        readable(json::read(&self.at("exit.json"), "a container's exit status"))
+    }
+
+    /// Deletes the exit status, because the container is about to run again.
+    pub(crate) fn remove_exit(&self) -> Result<(), Error> {
+        let path = self.at("exit.json");
+        match fs::remove_file(&path) {
+            Err(e) if e.kind() != io::ErrorKind::NotFound => Err(Error::file("remove", path)(e)),
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Reserves disk space for the exit status. Without it, a full disk could make a successful job run again.
+    pub(crate) fn reserve_exit(&self) -> io::Result<()> {
+        let reserve = fs::File::create(self.at(EXIT_RESERVE))?;
+        match rustix::fs::fallocate(&reserve, FallocateFlags::empty(), 0, EXIT_MAX_BYTES) {
+            // The file system cannot reserve space. It may or may not have room later.
+            Ok(()) | Err(Errno::OPNOTSUPP) => Ok(()),
+            Err(e) => Err(e.into()),
+        }
+    }
+
+    pub(crate) fn write_exit(&self, exit: &Exit) -> Result<(), Error> {
+        let path = self.at("exit.json");
+        let written = json::write(&path, exit);
+        if written.is_err() && self.write_exit_into_reserve(exit, &path).is_ok() {
+            return Ok(());
+        }
+        let _ = fs::remove_file(self.at(EXIT_RESERVE));
+        Ok(written?)
+    }
+
+    /// Writes in place, so that no new space is needed.
+    fn write_exit_into_reserve(&self, exit: &Exit, path: &Path) -> io::Result<()> {
+        let from = self.at(EXIT_RESERVE);
+        let text = serde_json::to_vec(exit)?;
+        let reserve = fs::File::options().write(true).open(&from)?;
+        reserve.write_all_at(&text, 0)?;
+        reserve.set_len(text.len() as u64)?;
+        durable::sync(&reserve, &from).map_err(durable::Error::into_io)?;
+        fs::rename(&from, path)?;
+        durable::sync(&fs::File::open(&self.0)?, &self.0).map_err(durable::Error::into_io)
+    }
+}
+
+/// Renames an unreadable file in its directory. From then on, it counts as absent.
+fn readable<T>(read: Result<Option<T>, json::Error>) -> Result<Option<T>, Error> {
+    match read {
+        Err(json::Error::Garbled { path, source, .. }) => aside::in_place(&path, &source.to_string()).map(|()| None),
+        read => Ok(read?),
+    }
+}
+
+/// Milliseconds since the Unix epoch.
+pub(crate) fn now_ms() -> u64 {
+    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}

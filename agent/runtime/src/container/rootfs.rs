@@ -1,0 +1,206 @@
+//! The root file system of a container: overlayfs with the image's layers and one writable directory.
+
+use rustix::{
+    fs::{CWD, Mode, OFlags, ResolveFlags, openat2},
+    io::Errno,
+    mount::{MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_change},
+};
+use shoal_image::{
+    ids::Ids,
+    layer::implied,
+    paths::{create_directory, make_directory, remove},
+};
+use std::{
+    collections::BTreeSet,
+    env,
+    ffi::CString,
+    fs::{self, File, Permissions},
+    io::{self, Read},
+    os::{
+        fd::{AsRawFd as _, OwnedFd},
+        unix::fs::PermissionsExt as _,
+    },
+    path::{Path, PathBuf},
+};
+
+use super::record::{Dir, Record};
+
+/// `/etc/passwd` of a normal image is much smaller. This protects our memory from other images.
+const SMALL_FILE_MAX_BYTES: u64 = 1 << 20;
+
+/// Our own lowest layer, relative to the directory of layers. See [`make_mount_points`].
+const MOUNT_POINTS: &str = "../mount-points";
+
+/// What every container has, whatever its image has there. Programs know by `/.dockerenv` that they are in a container.
+const OWN_DIRECTORIES: [&str; 3] = ["proc", "dev", "sys"];
+const OWN_FILES: [&str; 4] = ["etc/hosts", "etc/hostname", "etc/resolv.conf", ".dockerenv"];
+
+/// The kernel reads one page of mount options, with the final NUL, and stacks this many lower layers (`OVL_MAX_STACK`).
+const OPTIONS_MAX_BYTES: usize = 4095;
+const LOWER_MAX: usize = 500;
+
+/// Creates a layer with the mount points that every container needs. If an image lacks one of them, it would otherwise
+/// be created in each container's writable directory, which costs time at every start.
+pub(crate) fn make_mount_points(images: &Path) -> io::Result<()> {
+    let root = images.join("mount-points");
+    fs::create_dir_all(&root)?;
+    make_own_files(&root)?;
+    // As with Docker. `df` and `umount` of some images read this file.
+    match std::os::unix::fs::symlink("/proc/mounts", root.join("etc/mtab")) {
+        Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(e),
+        Ok(()) | Err(_) => {}
+    }
+    Ok(())
+}
+
+/// Replaces what is in the way. For example, systemd-resolved leaves a link at `/etc/resolv.conf` that leads nowhere.
+fn make_own_files(root: &Path) -> io::Result<()> {
+    for path in OWN_DIRECTORIES.into_iter().chain(OWN_FILES) {
+        let is_directory = OWN_DIRECTORIES.contains(&path);
+        let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
+        let place = make_directory(root, Path::new(parent))?.join(name);
+        match fs::symlink_metadata(&place) {
+            Ok(there) if (is_directory && there.is_dir()) || (!is_directory && there.is_file()) => continue,
+            Ok(_) => remove(&place)?,
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {}
+            Err(e) => return Err(e),
+        }
+        if is_directory {
+            create_directory(&place)?;
+        } else {
+            File::create_new(&place)?.set_permissions(Permissions::from_mode(0o644))?;
+        }
+    }
+    Ok(())
+}
+
+/// Moves the process into a new mount namespace. Its mounts stay there, but unmounts on the host take effect in it too.
+pub(crate) fn leave_host_mounts() -> io::Result<()> {
+    nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS)?;
+    mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
+    Ok(())
+}
+
+/// Opens the container's network namespace, and detaches the directory in which the host mounts such namespaces. A copy
+/// of that directory in each supervisor would cost more with every container: the kernel would repeat each new mount in
+/// all copies, and libcontainer reads the list of mounts several times.
+pub(crate) fn take_netns(path: &Path) -> io::Result<File> {
+    let namespace = File::open(path)?;
+    if let Some(directory) = path.parent().filter(|directory| directory.parent().is_some()) {
+        match rustix::mount::unmount(directory, UnmountFlags::DETACH) {
+            // Not a mount, for example because somebody else created the namespace.
+            Err(e) if e != Errno::INVAL => return Err(e.into()),
+            Ok(()) | Err(_) => {}
+        }
+    }
+    Ok(namespace)
+}
+
+/// Mounts the root file system at `rootfs` in the container's directory.
+pub(crate) fn mount_overlay(record: &Record, dir: &Dir, ids: &Ids) -> io::Result<()> {
+    // overlayfs does not accept a used work directory. It contains nothing of the container.
+    match fs::remove_dir_all(dir.at("work")) {
+        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
+        Ok(()) | Err(_) => {}
+    }
+    for name in ["rootfs", "upper", "work"] {
+        make_directory(dir.path(), Path::new(name))?;
+    }
+    let lower = lower(&record.layers)?;
+    let mut others = format!("upperdir={},workdir={}", escape(&dir.at("upper"))?, escape(&dir.at("work"))?);
+    if !ids.are_all() {
+        // See `Ids::overlay_attribute`.
+        others.push_str(",userxattr");
+    }
+    // With short relative names, 128 layers fit into the options. More are named by descriptors.
+    env::set_current_dir(&record.layers_dir)?;
+    let mut options = format!("lowerdir={},{others}", lower.join(":"));
+    let opened: Vec<File>;
+    if options.len() + ",volatile".len() > OPTIONS_MAX_BYTES {
+        opened = lower.iter().map(File::open).collect::<io::Result<_>>()?;
+        let numbers: Vec<String> = opened.iter().map(|layer| layer.as_raw_fd().to_string()).collect();
+        options = format!("lowerdir={},{others}", numbers.join(":"));
+        env::set_current_dir("/proc/self/fd")?;
+    }
+    // A device can be opened only through `/dev`, which is the container's own. A device node anywhere else returns
+    // EACCES, with or without the device cgroup.
+    let flags = if record.options.privileged { MountFlags::empty() } else { MountFlags::NODEV };
+    let mounted = if record.options.durable {
+        mount_with(dir, flags, &options)
+    } else {
+        // Nobody needs these files after a power cut, so they need not be synced at the unmount.
+        match mount_with(dir, flags, &format!("{options},volatile")) {
+            Err(e) if e.raw_os_error() == Some(nix::libc::EINVAL) => mount_with(dir, flags, &options),
+            volatile => volatile,
+        }
+    };
+    env::set_current_dir("/")?;
+    mounted
+}
+
+/// The lower directories, highest first. overlayfs refuses a directory that it is given twice (ELOOP), and builders write
+/// the same empty layer for each step that changes nothing. The highest of equal layers hides all that the others have.
+fn lower(layers: &[String]) -> io::Result<Vec<&str>> {
+    let mut seen = BTreeSet::new();
+    let layers = layers.iter().rev().map(String::as_str).filter(|layer| seen.insert(*layer));
+    let lower: Vec<&str> = layers.chain([MOUNT_POINTS]).collect();
+    if lower.len() > LOWER_MAX {
+        let (has, most) = (lower.len() - 1, LOWER_MAX - 1);
+        return Err(io::Error::other(format!("the image has {has} different layers, and the limit is {most}")));
+    }
+    Ok(lower)
+}
+
+/// Adds what stacking the layers does not give. Only once: later, the files are the container's.
+pub(crate) fn complete(record: &Record, dir: &Dir, ids: &Ids) -> io::Result<()> {
+    let layers: Vec<PathBuf> = record.layers.iter().map(|layer| record.layers_dir.join(layer)).collect();
+    implied::inherit(&layers, &dir.at("rootfs"), ids)?;
+    make_own_files(&dir.at("rootfs"))
+}
+
+/// Must happen before anyone learns of the end. Otherwise the next start could mount the same directories a second
+/// time.
+pub(crate) fn unmount(dir: &Dir) -> io::Result<()> {
+    Ok(rustix::mount::unmount(dir.at("rootfs"), UnmountFlags::DETACH)?)
+}
+
+fn mount_with(dir: &Dir, flags: MountFlags, options: &str) -> io::Result<()> {
+    let options = CString::new(options).map_err(|e| io::Error::new(io::ErrorKind::InvalidInput, e))?;
+    mount("overlay", dir.at("rootfs"), "overlay", flags, options.as_c_str())?;
+    Ok(())
+}
+
+/// Escapes the characters that separate overlayfs options: `,`, `:` and `\`.
+fn escape(path: &Path) -> io::Result<String> {
+    let text = path.to_str().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "a path that is not UTF-8"))?;
+    Ok(text.chars().fold(String::new(), |mut out, c| {
+        if matches!(c, ',' | ':' | '\\') {
+            out.push('\\');
+        }
+        out.push(c);
+        out
+    }))
+}
+
+/// Reads a file inside `root`. Returns an empty text if there is none. Symbolic links cannot lead outside.
+pub(crate) fn read_small(root: &Path, path: &str) -> io::Result<String> {
+    let file = match open_inside(root, Path::new(path), OFlags::RDONLY | OFlags::NONBLOCK) {
+        Ok(fd) => File::from(fd),
+        Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            return Ok(String::new());
+        }
+        Err(e) => return Err(e),
+    };
+    if !file.metadata()?.is_file() {
+        return Ok(String::new());
+    }
+    let mut bytes = Vec::new();
+    file.take(SMALL_FILE_MAX_BYTES).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Opens a path inside `root`. Symbolic links cannot lead outside.
+pub(crate) fn open_inside(root: &Path, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
+    let root = openat2(CWD, root, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::empty())?;
+    Ok(openat2(root, path, flags | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::IN_ROOT)?)
+}

@@ -1,0 +1,240 @@
+//! Sends a container's lines to journald or syslog, besides its log. A thread does that, so a slow or dead receiver loses
+//! lines and never blocks the container.
+
+use shoal_common::{
+    port::Protocol,
+    service::log::{Forward, Server, Sink, Syslog},
+};
+use std::{
+    io::{self, Write as _},
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs as _, UdpSocket},
+    os::unix::net::UnixDatagram,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+        mpsc::{Receiver, SyncSender, sync_channel},
+    },
+    thread,
+    time::{Duration, Instant},
+};
+
+use super::{LogLine, LogStream};
+use crate::{container::record::Record, log};
+
+const JOURNAL: &str = "/run/systemd/journal/socket";
+const SYSLOG: &str = "/dev/log";
+/// Pieces of output that wait for the receiver, and their size together. A piece is often a single line.
+const WAITING: usize = 8192;
+const WAITING_BYTES: usize = 8 << 20;
+/// For a connection, for one write, and for the last lines after the container has ended.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// Between attempts to connect. Lines are lost meanwhile.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// What each message says about its container.
+#[derive(Debug, Clone)]
+struct Origin {
+    to: Sink,
+    tag: String,
+    name: String,
+    id: String,
+    image: String,
+    host: String,
+}
+
+/// Encoded lines, after the number of those that were lost before them.
+type Piece = (u64, Vec<u8>);
+
+#[derive(Debug)]
+pub(crate) struct Forwarder {
+    origin: Origin,
+    /// The queue, and a channel that closes when the thread ends. The thread begins with the first line: a supervisor forks
+    /// before that.
+    running: Option<(SyncSender<Piece>, Receiver<()>)>,
+    waiting_bytes: Arc<AtomicUsize>,
+    /// Lines for which the queue had no room.
+    lost: u64,
+}
+
+impl Forwarder {
+    pub(crate) fn new(forward: &Forward, record: &Record) -> Self {
+        let named = ["shoal.task.name", "shoal.container.name"].iter().find_map(|label| record.labels.get(*label));
+        let name = named.unwrap_or(&record.id).clone();
+        let host =
+            std::fs::read_to_string("/proc/sys/kernel/hostname").map_or_else(|_| "-".into(), |name| name.trim().into());
+        let (id, image) = (record.id.clone(), record.image.clone());
+        let origin = Origin { to: forward.to.clone(), tag: forward.tag_of(&name, &id, &image), name, id, image, host };
+        Self { origin, running: None, waiting_bytes: Arc::default(), lost: 0 }
+    }
+
+    /// `encoded`: whole lines, as in the log.
+    pub(crate) fn send(&mut self, encoded: &[u8]) {
+        let (queue, _) = self.running.get_or_insert_with(|| {
+            let ((queue, pieces), (alive, ended), origin) =
+                (sync_channel(WAITING), sync_channel(0), self.origin.clone());
+            let waiting_bytes = Arc::clone(&self.waiting_bytes);
+            // Without the thread the queue is closed, and all lines count as lost.
+            let _ = thread::Builder::new().name("forward".into()).spawn(move || {
+                let _alive = alive;
+                deliver(
+                    &origin,
+                    pieces
+                        .iter()
+                        .inspect(|(_, piece): &Piece| _ = waiting_bytes.fetch_sub(piece.len(), Ordering::Relaxed)),
+                );
+            });
+            (queue, ended)
+        });
+        let has_room = self.waiting_bytes.fetch_add(encoded.len(), Ordering::Relaxed) < WAITING_BYTES;
+        if has_room && queue.try_send((self.lost, encoded.to_vec())).is_ok() {
+            self.lost = 0;
+        } else {
+            self.waiting_bytes.fetch_sub(encoded.len(), Ordering::Relaxed);
+            self.lost += super::lines(encoded);
+        }
+    }
+}
+
+impl Drop for Forwarder {
+    fn drop(&mut self) {
+        if let Some((queue, ended)) = self.running.take() {
+            drop(queue);
+            let _ = ended.recv_timeout(TIMEOUT);
+        }
+    }
+}
+
+fn deliver(origin: &Origin, pieces: impl Iterator<Item = Piece>) {
+    let (mut connection, mut next_attempt, mut lost) = (None::<Connection>, Instant::now(), 0);
+    let mut send = |line: &LogLine| {
+        let message = origin.message(line);
+        // A receiver that has restarted shows only at a write.
+        if connection.as_mut().is_some_and(|open| open.send(&message).is_ok()) {
+            return true;
+        }
+        connection = None;
+        if Instant::now() >= next_attempt {
+            connection = Connection::open(&origin.to).and_then(|mut new| new.send(&message).map(|()| new)).ok();
+            next_attempt = Instant::now() + PAUSE;
+        }
+        connection.is_some()
+    };
+    for (before, piece) in pieces {
+        lost += before;
+        for line in piece.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok()) {
+            if lost > 0 && send(&super::lost(lost, "the receiver was slow or absent; 'shoal logs' may have them")) {
+                lost = 0;
+            }
+            lost += u64::from(!send(&line));
+        }
+    }
+}
+
+enum Connection {
+    Local(UnixDatagram),
+    Udp(UdpSocket),
+    Tcp(TcpStream),
+}
+
+impl Connection {
+    fn open(to: &Sink) -> io::Result<Self> {
+        let Sink::Syslog(Syslog { server: Some(Server { protocol, at }), .. }) = to else {
+            let socket = UnixDatagram::unbound()?;
+            socket.connect(if *to == Sink::Journald { JOURNAL } else { SYSLOG })?;
+            socket.set_write_timeout(Some(TIMEOUT))?;
+            return Ok(Self::Local(socket));
+        };
+        let connect = |at: SocketAddr| -> io::Result<Self> {
+            if *protocol == Protocol::Tcp {
+                let stream = TcpStream::connect_timeout(&at, TIMEOUT)?;
+                stream.set_write_timeout(Some(TIMEOUT))?;
+                return Ok(Self::Tcp(stream));
+            }
+            let any = if at.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+            let socket = UdpSocket::bind(SocketAddr::new(any, 0))?;
+            socket.connect(at).map(|()| Self::Udp(socket))
+        };
+        at.to_socket_addrs()?.find_map(|at| connect(at).ok()).ok_or_else(|| io::ErrorKind::NotConnected.into())
+    }
+
+    fn send(&mut self, message: &str) -> io::Result<()> {
+        match self {
+            Self::Local(socket) => socket.send(message.as_bytes()).map(drop),
+            Self::Udp(socket) => socket.send(message.as_bytes()).map(drop),
+            // The newline ends the message (RFC 6587 §3.4.2).
+            Self::Tcp(stream) => stream.write_all(message.as_bytes()),
+        }
+    }
+}
+
+impl Origin {
+    /// A line has no newline, so its text cannot begin another field or message. Fields and priorities are Docker's.
+    fn message(&self, line: &LogLine) -> String {
+        let Self { tag, name, id, image, host, .. } = self;
+        let (text, severity) = (&line.text, if line.stream == LogStream::Stderr { 3 } else { 6 });
+        let Sink::Syslog(syslog) = &self.to else {
+            let partial = if line.partial { "CONTAINER_PARTIAL_MESSAGE=true\n" } else { "" };
+            return format!(
+                "MESSAGE={text}\nPRIORITY={severity}\nSYSLOG_IDENTIFIER={tag}\nCONTAINER_TAG={tag}\nCONTAINER_NAME={name}\n\
+                 CONTAINER_ID={id}\nCONTAINER_ID_FULL={id}\nIMAGE_NAME={image}\n{partial}"
+            );
+        };
+        let priority = syslog.facility.unwrap_or(3) * 8 + severity;
+        let time = std::time::UNIX_EPOCH + Duration::from_millis(line.time_ms);
+        if syslog.is_rfc5424 {
+            return format!("<{priority}>1 {} {host} {tag:.48} - - - {text}\n", humantime::format_rfc3339_millis(time));
+        }
+        match &syslog.server {
+            Some(_) => {
+                // Sun, 06 Nov 1994 08:49:37 GMT
+                let date = httpdate::fmt_http_date(time);
+                let (day, month, clock) = (date[5..7].trim_start_matches('0'), &date[8..11], &date[17..25]);
+                format!("<{priority}>{month} {day:>2} {clock} {host} {tag}: {text}\n")
+            }
+            // The host's own daemon adds its time and its name.
+            None => format!("<{priority}>{tag}: {text}\n"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::writer::Lines;
+    use shoal_common::service::LogPolicy;
+    use std::{io::Read as _, net::TcpListener};
+
+    fn forwarder(driver: &str, options: &[(&str, &str)]) -> Forwarder {
+        let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        let labels = [("shoal.task.name".to_owned(), "web.1".to_owned())].into();
+        let record = Record { id: "task-7".into(), image: "nginx".into(), labels, ..Record::default() };
+        let mut forwarder = Forwarder::new(&LogPolicy::of_options(driver, &options).unwrap().forward.unwrap(), &record);
+        forwarder.origin.host = "w1".into();
+        forwarder
+    }
+
+    #[test]
+    fn the_last_lines_reach_a_server_before_the_supervisor_ends() {
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = format!("tcp://{}", server.local_addr().unwrap());
+        let mut forwarder = forwarder("syslog", &[("syslog-address", &address), ("tag", "shop/{{.Name}}")]);
+        let (mut encoded, mut got) = (Vec::new(), String::new());
+        Lines::new(LogStream::Stderr).push(b"one\ntwo\n", 86_400_000, &mut encoded);
+        forwarder.send(&encoded);
+        drop(forwarder);
+        server.accept().unwrap().0.read_to_string(&mut got).unwrap();
+        assert_eq!(got, "<27>Jan  2 00:00:00 w1 shop/web.1: one\n<27>Jan  2 00:00:00 w1 shop/web.1: two\n");
+    }
+
+    #[test]
+    fn each_format_has_the_name_and_the_priority() {
+        let line = LogLine { time_ms: 5, stream: LogStream::Stdout, text: "up".into(), partial: false };
+        let modern = forwarder("syslog", &[("syslog-format", "rfc5424"), ("syslog-facility", "local0")]);
+        assert_eq!(modern.origin.message(&line), "<134>1 1970-01-01T00:00:00.005Z w1 web.1 - - - up\n");
+        let fields = forwarder("journald", &[]).origin.message(&line);
+        assert!(
+            fields.starts_with("MESSAGE=up\nPRIORITY=6\n") && fields.contains("\nCONTAINER_NAME=web.1\n"),
+            "{fields}"
+        );
+    }
+}

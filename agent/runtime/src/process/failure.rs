@@ -1,0 +1,62 @@
+//! Why a supervisor cannot start its process.
+
+use shoal_common::chain;
+use std::{fs::OpenOptions, io};
+
+use super::{
+    program::Unrunnable,
+    user::{Absent, UnknownUser},
+};
+use crate::{Error, config::Fault};
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Failure {
+    #[error("cannot {0}: {1}")]
+    Os(&'static str, #[source] io::Error),
+    #[error("{0}")]
+    Disk(#[from] Error),
+    #[error("{0}")]
+    User(#[from] UnknownUser),
+    #[error("{0}")]
+    AbsentUser(#[from] Absent),
+    #[error("{}", chain(.0))]
+    Container(#[from] libcontainer::error::LibcontainerError),
+    /// The program cannot be run.
+    #[error("{}", .0.reason)]
+    Program(Unrunnable),
+    #[error("cannot set sysctl {name} to {value:?}: {why}")]
+    Sysctl { name: String, value: String, why: String },
+    #[error("the container has ended")]
+    Ended,
+    #[error("there is no container in {0}")]
+    NoRecord(String),
+}
+
+impl Failure {
+    pub(crate) fn fault(&self) -> Fault {
+        match self {
+            Failure::Program(unrunnable) => unrunnable.fault,
+            Failure::Os(..)
+            | Failure::Disk(_)
+            | Failure::User(_)
+            | Failure::AbsentUser(_)
+            | Failure::Container(_)
+            | Failure::Sysctl { .. }
+            | Failure::Ended
+            | Failure::NoRecord(_) => Fault::Other,
+        }
+    }
+}
+
+pub(crate) fn os(doing: &'static str) -> impl FnOnce(io::Error) -> Failure {
+    move |e| Failure::Os(doing, e)
+}
+
+/// Replaces the standard streams with `/dev/null`, so that nothing reads or writes them by accident.
+pub(crate) fn silence() -> Result<(), Failure> {
+    let null = OpenOptions::new().read(true).write(true).open("/dev/null").map_err(os("open /dev/null"))?;
+    let replaced = nix::unistd::dup2_stdin(&null)
+        .and_then(|()| nix::unistd::dup2_stdout(&null))
+        .and_then(|()| nix::unistd::dup2_stderr(&null));
+    replaced.map_err(|e| Failure::Os("replace the standard streams", e.into()))
+}

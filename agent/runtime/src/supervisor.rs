@@ -1,0 +1,325 @@
+//! The supervisor of one container: builds it, stores its output, waits for it, and records how it ended.
+//!
+//! It is single-threaded until it has forked. It is started with the container's lock as standard input, and a pipe to
+//! the daemon as standard output. There it writes one line: that the container runs, or why not. Its standard error may
+//! be a socket to a client that attached before the start, so that this client gets all output.
+//!
+//! SIGTERM does not end it. It stops the container as `stop` would, and stays to store the last output.
+
+pub(crate) mod exec;
+mod init;
+mod payload;
+mod pump;
+mod stop;
+mod sysctl;
+
+use libcontainer::{container::builder::ContainerBuilder, syscall::syscall::SyscallType};
+use nix::errno::Errno;
+use rustix::process::{PidfdFlags, pidfd_open};
+use serde::{Deserialize, Serialize};
+use shoal_common::service::ContainerSpec;
+use shoal_image::ids::Ids;
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    os::{
+        fd::{AsFd, AsRawFd as _, OwnedFd},
+        unix::net::UnixStream,
+    },
+    path::Path,
+    process::ExitCode,
+    thread,
+    time::Duration,
+};
+
+use crate::{
+    cgroup::{self, Cgroups},
+    config::{Exit, Fault},
+    container::{
+        hosts,
+        record::{Dir, Record, Started, now_ms},
+        rootfs,
+    },
+    devices::{self, Node},
+    log::{
+        forward::Forwarder,
+        writer::{self, Log},
+    },
+    process::{
+        self, ends,
+        failure::{Failure, os, silence},
+        user,
+    },
+    session::client::Client,
+    socket,
+    spec::{self, Host, capabilities, filter::Filter, mounts},
+};
+use init::Parent;
+use payload::{Confined, Payload, Streams};
+use pump::{Pump, Slow};
+use stop::{Stop, Terminations};
+
+/// The exit code of a container that never ran. Docker uses the same one.
+const CODE_NOT_STARTED: i32 = 128;
+
+/// How often to try to write the exit status if the disk has no room for it.
+const EXIT_TRIES: u32 = 60;
+const EXIT_PAUSE: Duration = Duration::from_secs(1);
+
+const OOM_SCORE_ADJ: &str = "/proc/self/oom_score_adj";
+
+/// The line that reports the start to the daemon.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Report {
+    Running(Started),
+    Failed { fault: Fault, reason: String },
+}
+
+/// Runs a supervisor until its process has ended: that of the container in `dir`, or that of an exec process that is
+/// described there. Must be called before any thread is started.
+pub fn supervise(dir: &Path) -> ExitCode {
+    if dir.join(exec::REQUEST).exists() { exec::supervise(dir) } else { supervise_container(dir) }
+}
+
+fn supervise_container(dir: &Path) -> ExitCode {
+    let dir = Dir(dir.to_owned());
+    let mut output = None;
+    // A record that cannot be read is reported below.
+    let init = matches!(dir.record(), Ok(Some(record)) if record.options.tuning.init);
+    let again = if init { init::from_read_only(dir.path()) } else { Ok(()) };
+    let outcome = stand_apart().and_then(|io| {
+        let report = output.insert(io.report);
+        again?;
+        let terminations = Terminations::catch().map_err(os("catch signals"))?;
+        let mut record = dir.record()?.ok_or_else(|| Failure::NoRecord(dir.path().display().to_string()))?;
+        let mut netns = None;
+        if !record.options.host_network {
+            let file = rootfs::take_netns(&record.netns).map_err(os("open the network namespace"))?;
+            record.netns = format!("/proc/self/fd/{}", netns.insert(file).as_raw_fd()).into();
+        }
+        let container = start(&record, &dir, io.client, terminations)?;
+        // The container holds it from now on.
+        drop(netns);
+        // The container runs even if the daemon is gone.
+        let _ = say(report, &Report::Running(container.started.clone()));
+        output = None;
+        let end = container.wait(&record, &dir);
+        // Held until everything is written.
+        drop(io.lock);
+        Ok(end)
+    });
+    match outcome {
+        Ok(Ok((pump, code))) => {
+            pump.end(code);
+            ExitCode::SUCCESS
+        }
+        Ok(Err(_)) => ExitCode::FAILURE,
+        Err(failure) => {
+            let (fault, reason) = (failure.fault(), failure.to_string());
+            if let Ok(Some(record)) = dir.record() {
+                let _ = cgroup::remove(&record.cgroup);
+            }
+            let _ = rootfs::unmount(&dir);
+            // If a container cannot be restarted, it keeps its last exit status.
+            if matches!(dir.exit(), Ok(None)) {
+                let reason = Some(reason.clone());
+                let code = if fault == Fault::Other { CODE_NOT_STARTED } else { fault.exit_code() };
+                let exit = Exit { code, oom: false, finished_at_ms: now_ms(), reason };
+                let _ = dir.write_exit(&exit);
+            }
+            if let Some(mut report) = output {
+                let _ = say(&mut report, &Report::Failed { fault, reason });
+            }
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// The original standard streams.
+struct Stdio {
+    lock: OwnedFd,
+    report: File,
+    /// A client that attached before the start.
+    client: Option<Client>,
+}
+
+/// Gives this process its own session, mount namespace and standard streams. Orphaned processes of the container become
+/// its children.
+fn stand_apart() -> Result<Stdio, Failure> {
+    let keep = |fd: &dyn AsFd| fd.as_fd().try_clone_to_owned().map_err(os("keep a standard stream"));
+    let error = keep(&io::stderr())?;
+    let client = match rustix::net::sockopt::socket_type(&error) {
+        Ok(_) => Some(Client::new(UnixStream::from(error)).map_err(os("keep a standard stream"))?),
+        Err(_) => None,
+    };
+    let io = Stdio { lock: keep(&io::stdin())?, report: File::from(keep(&io::stdout())?), client };
+    silence()?;
+    match nix::unistd::setsid() {
+        // We already lead a group, because somebody ran this program from a shell.
+        Ok(_) | Err(Errno::EPERM) => {}
+        Err(e) => return Err(Failure::Os("start a session", e.into())),
+    }
+    nix::sys::prctl::set_child_subreaper(true).map_err(|e| Failure::Os("become a subreaper", e.into()))?;
+    rootfs::leave_host_mounts().map_err(os("create a mount namespace"))?;
+    Ok(io)
+}
+
+fn say(to: &mut File, report: &Report) -> io::Result<()> {
+    let mut line = serde_json::to_vec(report)?;
+    line.push(b'\n');
+    to.write_all(&line)
+}
+
+/// A container that runs.
+struct Running {
+    started: Started,
+    pidfd: OwnedFd,
+    pump: Pump,
+}
+
+fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Terminations) -> Result<Running, Failure> {
+    // Left by an earlier start.
+    match fs::remove_dir_all(dir.at("oci")) {
+        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(os("remove the state of an earlier start")(e)),
+        Ok(()) | Err(_) => {}
+    }
+    let ids = Ids::read().map_err(os("read the available user IDs"))?;
+    rootfs::mount_overlay(record, dir, &ids).map_err(os("mount the root file system"))?;
+    if dir.started()?.is_none() && !dir.exit()?.is_some_and(|exit| exit.is_unstarted()) {
+        rootfs::complete(record, dir, &ids).map_err(os("complete the root file system"))?;
+    }
+    let root = dir.at("rootfs");
+    let read = |path| rootfs::read_small(&root, path).map_err(os("read the image's users"));
+    let (group, tuning) = (read("/etc/group")?, &record.options.tuning);
+    let user = user::resolve(&record.user, &read("/etc/passwd")?, &group)?.also_in(&tuning.groups, &group)?.on(&ids)?;
+    shoal_image::paths::make_directory(&root, &record.cwd).map_err(os("create the working directory"))?;
+    let socket = socket::Held::of(record).map_err(os("create the container's socket"))?;
+    mounts::attach(record, dir)?;
+    write_files(record, dir)?;
+
+    // libcontainer sets the container's score on this process, from which the container inherits it.
+    let own_oom_score = fs::read_to_string(OOM_SCORE_ADJ).map_err(os("read our own out-of-memory score"))?;
+    let cgroups = Cgroups::of_host();
+    cgroup::create_parents(&record.cgroup, cgroups);
+    let devices = devices::chosen(&tuning.devices)?;
+    let device_filter = device_filter(record, cgroups, &ids, &devices)?;
+    let host = Host {
+        cgroup_namespaces: Path::new("/proc/self/ns/cgroup").exists(),
+        filters_devices: cgroups == Cgroups::V1 || device_filter.is_some(),
+        limits_pids: cgroup::limits_pids(),
+        cgroups,
+        ids,
+        capabilities: capabilities::held().map_err(os("read our own capabilities"))?,
+        oom_score_adj: own_oom_score.trim().parse().unwrap_or_default(),
+        devices,
+    };
+    let config = dir.at("config.json");
+    let bounding = spec::bounding(record, &host)?;
+    let filter =
+        (!record.options.privileged && !tuning.unconfined).then(|| Filter::of(&bounding, &dir.filters())).transpose();
+    let filter = filter.map_err(os("create the seccomp filter"))?;
+    let text = serde_json::to_vec(&spec::spec(record, dir, &user, &host, &bounding))
+        .map_err(|e| Failure::Os("write the specification", e.into()))?;
+    fs::write(&config, text).map_err(os("write the specification"))?;
+
+    let log = (!tuning.log.none)
+        .then(|| Log::open(dir.path(), writer::limits(&tuning.log)))
+        .transpose()
+        .map_err(os("open the log"))?;
+    let log = log.map(|log| log.forwarding(tuning.log.forward.as_ref().map(|to| Forwarder::new(to, record))));
+    let builder = ContainerBuilder::new(record.id.clone(), SyscallType::default()).with_root_path(dir.at("oci"))?;
+    let build = |builder: ContainerBuilder| builder.as_init(dir.path()).with_systemd(false).with_detach(true).build();
+    let streams = Streams { tty: record.options.tty, stdin: record.options.stdin, uid: user.uid };
+    let confined = Confined::new(user.uid, &bounding, filter)?.within(record);
+    let init = tuning.init.then(|| Parent::Init { is_open: init::open::is_safe(&bounding) });
+    let payload = Payload::new(confined, record.options.size, init);
+    let (mut container, ends) =
+        streams.give(dir.path(), builder, payload, build).map_err(|e| sysctl::explain(record, e))?;
+    fs::write(OOM_SCORE_ADJ, own_oom_score).map_err(os("restore our own out-of-memory score"))?;
+    if let Some(filter) = device_filter {
+        // The first process still waits to be started.
+        for cgroup in cgroup::directories(&record.cgroup) {
+            filter.attach(&cgroup).map_err(os("filter the container's devices"))?;
+        }
+    }
+    cgroup::limit_swap(&record.cgroup, record.resources.limits.memory_bytes, record.options.tuning.memory_swap_bytes)
+        .map_err(os("limit the container's swap"))?;
+    let grace = record.stop_grace.unwrap_or(ContainerSpec::DEFAULT_STOP_GRACE);
+    let stop = Stop::when_terminated(terminations, record.stop_signal, grace);
+    let listener = ends::listen(&record.attach).map_err(os("listen for clients"))?;
+    let pump = Pump::new(ends, Slow::Drop).log_to(log).stop_by(Some(stop));
+    let mut pump = pump.listen(listener).map_err(os("listen for clients"))?;
+    if let Some(client) = client {
+        pump.add(client);
+    }
+    let pid = container.pid().map_or(0, |pid| pid.as_raw());
+    let pidfd = rustix::process::Pid::from_raw(pid)
+        .ok_or(Errno::ESRCH.into())
+        .and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).map_err(io::Error::from))
+        .map_err(os("watch the first process"))?;
+    let start_ticks = process::start_ticks(pid).map_err(os("check the first process"))?.unwrap_or_default();
+    let boot_id = process::boot_id().map_err(os("read the boot ID"))?;
+    socket.map(socket::Held::lend).transpose().map_err(os("lend the container's socket"))?;
+    let started = Started { pid, start_ticks, boot_id, started_at_ms: now_ms() };
+    dir.reserve_exit().map_err(os("reserve disk space for the exit status"))?;
+    // In this order: if there is no exit status, the recorded start is the current one.
+    dir.write_started(&started)?;
+    dir.remove_exit()?;
+    container.start()?;
+    Ok(Running { started, pidfd, pump })
+}
+
+/// Loads a device filter if nothing else filters the container's devices. `None` if the kernel does not support it, or
+/// in a user namespace. Then the container gets no `CAP_MKNOD`.
+fn device_filter(
+    record: &Record,
+    cgroups: Cgroups,
+    ids: &Ids,
+    devices: &[Node],
+) -> Result<Option<cgroup::Filter>, Failure> {
+    if cgroups != Cgroups::Unified || record.options.privileged || !ids.are_all() {
+        return Ok(None);
+    }
+    match cgroup::Filter::load(devices) {
+        Ok(filter) => Ok(Some(filter)),
+        Err(e) if matches!(e.raw_os_error(), Some(nix::libc::ENOSYS | nix::libc::EINVAL | nix::libc::EPERM)) => {
+            Ok(None)
+        }
+        Err(e) => Err(os("load the device filter")(e)),
+    }
+}
+
+fn write_files(record: &Record, dir: &Dir) -> Result<(), Failure> {
+    hosts::forget(dir).map_err(os("delete the list of earlier lines in /etc/hosts"))?;
+    let hosts = hosts::first(&record.hosts);
+    for (name, text) in
+        [(hosts::FILE, &hosts), ("hostname", &format!("{}\n", record.hostname)), ("resolv.conf", &record.resolv_conf)]
+    {
+        fs::write(dir.at(name), text).map_err(os("write a file for /etc"))?;
+    }
+    Ok(())
+}
+
+impl Running {
+    /// Waits for the end of the first process, and records it. Then only the attached clients must still be notified.
+    fn wait(mut self, record: &Record, dir: &Dir) -> Result<(Pump, i32), Failure> {
+        let code = self.pump.run(self.started.pid, &self.pidfd).map_err(os("wait for the container"))?;
+        let oom = cgroup::oom_killed(&record.cgroup);
+        // Anything that remains here is removed with the container.
+        let _ = cgroup::remove(&record.cgroup);
+        let _ = rootfs::unmount(dir);
+        let _ = fs::remove_file(&record.attach);
+        let reason = self.pump.has_stopped_it().then(|| Exit::SHUTDOWN.to_owned());
+        let exit = Exit { code, oom, finished_at_ms: now_ms(), reason };
+        let mut tries = 0..EXIT_TRIES;
+        while let Err(e) = dir.write_exit(&exit) {
+            // Without the exit status, the container counts as lost, and a successful job would run again.
+            if tries.next().is_none() {
+                return Err(e.into());
+            }
+            thread::sleep(EXIT_PAUSE);
+        }
+        Ok((self.pump, code))
+    }
+}

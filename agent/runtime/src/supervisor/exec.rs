@@ -1,0 +1,242 @@
+//! Exec processes, which are added to a running container, and their supervisors.
+//!
+//! The daemon has threads and therefore must not fork into namespaces. So it runs its own program again, with a
+//! directory that contains the request, and with a socket to the client as standard input. This supervisor lives as
+//! long as the exec process, even if the daemon ends. But without the daemon, nobody reads the output any more.
+
+use libcontainer::{container::builder::ContainerBuilder, syscall::syscall::SyscallType};
+use nix::{
+    errno::Errno,
+    sys::wait::{WaitPidFlag, WaitStatus, waitpid},
+};
+use rustix::{
+    fs::Uid,
+    process::{PidfdFlags, pidfd_open},
+};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use shoal_image::ids::Ids;
+use shoal_rt::json;
+use std::{
+    collections::BTreeMap,
+    fs,
+    io::{self},
+    os::{fd::AsFd, unix::net::UnixStream},
+    path::{Path, PathBuf},
+    process::ExitCode,
+    sync::Arc,
+    thread,
+    time::Duration,
+};
+
+use super::{
+    init::{self, Parent},
+    payload::{Confined, Payload, Streams},
+    pump::{Pump, Slow},
+    stop::Stop,
+};
+use crate::{
+    Size,
+    container::{record::Dir, rootfs},
+    process::{
+        self,
+        failure::{Failure, os, silence},
+        user,
+    },
+    session::{client::Client, frame::Frame},
+    spec::{self, capabilities, filter::Filter},
+};
+
+/// The file that marks a directory as one for an exec process.
+pub(crate) const REQUEST: &str = "exec.json";
+
+/// What to run in a container, next to its first process.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExecConfig {
+    pub args: Vec<String>,
+    /// In addition to the container's.
+    pub env: BTreeMap<String, String>,
+    /// Default: the container's.
+    pub workdir: Option<String>,
+    /// `uid[:gid]` or names. Default: the container's.
+    pub user: Option<String>,
+    pub tty: bool,
+    /// The initial size of its terminal.
+    pub size: Option<Size>,
+    /// Reads standard input from the session. Otherwise it is empty.
+    pub stdin: bool,
+    /// All capabilities, and no seccomp filter.
+    pub privileged: bool,
+    /// After this time, the process and all that it has started are killed.
+    #[serde(default)]
+    pub time_limit: Option<Duration>,
+}
+
+/// How long to wait for leftover processes. They end by themselves within milliseconds.
+const REAP_TRIES: u32 = 200;
+const REAP_PAUSE: Duration = Duration::from_millis(10);
+
+/// How long a [`Parent::Check`] may take to kill its processes. The container could have stopped it.
+const CHECK_GRACE: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Request {
+    pub(crate) config: ExecConfig,
+    /// The directory of the container.
+    pub(crate) container: PathBuf,
+    /// The session ends as soon as the process runs.
+    pub(crate) detached: bool,
+}
+
+pub(crate) fn supervise(dir: &Path) -> ExitCode {
+    let protected = if is_parent_exposed(dir) { init::from_read_only(dir) } else { Ok(()) };
+    let Ok(mut client) = client() else {
+        return ExitCode::FAILURE;
+    };
+    match protected.and_then(|()| start(dir)) {
+        Ok(Running { pid, mut pump, detached }) => {
+            let _ = fs::remove_dir_all(dir);
+            client.tell(&Frame::Running);
+            if !detached {
+                pump.add(client);
+            }
+            match watch(pid).and_then(|pidfd| pump.run(pid, &pidfd)) {
+                Ok(code) => {
+                    pump.end(code);
+                    ExitCode::SUCCESS
+                }
+                Err(_) => ExitCode::FAILURE,
+            }
+        }
+        Err(failure) => {
+            let _ = fs::remove_dir_all(dir);
+            client.tell(&Frame::Failed(failure.fault(), failure.to_string()));
+            reap_all();
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Whether a process of ours will stay in the container, and the container can look into it. `start` reports files that
+/// cannot be read.
+fn is_parent_exposed(dir: &Path) -> bool {
+    let Ok(Request { config: ExecConfig { time_limit: Some(_), .. }, container, .. }) = request(dir) else {
+        return false;
+    };
+    written(&Dir(container)).is_ok_and(|written| spec::bounding_in(&written).contains(&"CAP_SYS_PTRACE"))
+}
+
+fn request(dir: &Path) -> Result<Request, Failure> {
+    json::read(&dir.join(REQUEST), "a request to run a process in a container")
+        .map_err(crate::Error::from)?
+        .ok_or_else(|| Failure::NoRecord(dir.display().to_string()))
+}
+
+/// The specification that the container was started with.
+fn written(container: &Dir) -> Result<serde_json::Value, Failure> {
+    json::read(&container.at("config.json"), "a container's specification")
+        .map_err(crate::Error::from)?
+        .ok_or_else(|| Failure::NoRecord(container.path().display().to_string()))
+}
+
+/// Reaps what a failed start has left. Otherwise a zombie process would keep the container from ending.
+fn reap_all() {
+    for _ in 0..REAP_TRIES {
+        match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
+            Err(Errno::ECHILD) => return,
+            Ok(WaitStatus::StillAlive) => thread::sleep(REAP_PAUSE),
+            Ok(_) | Err(_) => {}
+        }
+    }
+}
+
+/// The client, connected to our standard input.
+fn client() -> Result<Client, Failure> {
+    let socket = io::stdin().as_fd().try_clone_to_owned().map_err(os("keep standard input"))?;
+    let client = Client::new(UnixStream::from(socket)).map_err(os("keep standard input"))?;
+    silence()?;
+    match nix::unistd::setsid() {
+        // We already lead a group, because somebody ran this program from a shell.
+        Ok(_) | Err(Errno::EPERM) => Ok(client),
+        Err(e) => Err(Failure::Os("start a session", e.into())),
+    }
+}
+
+fn watch(pid: i32) -> io::Result<std::os::fd::OwnedFd> {
+    let pid = rustix::process::Pid::from_raw(pid).ok_or(Errno::ESRCH)?;
+    Ok(pidfd_open(pid, PidfdFlags::empty())?)
+}
+
+struct Running {
+    pid: i32,
+    pump: Pump,
+    detached: bool,
+}
+
+fn start(dir: &Path) -> Result<Running, Failure> {
+    let request = request(dir)?;
+    let container = Dir(request.container);
+    let record = container.record()?.ok_or_else(|| Failure::NoRecord(container.path().display().to_string()))?;
+    let config = request.config;
+    let started = container.started()?.ok_or(Failure::Ended)?;
+    let first = process::open(&started).map_err(os("check the first process"))?.ok_or(Failure::Ended)?;
+
+    // The root file system is mounted only in the container's mount namespace.
+    let root = PathBuf::from(format!("/proc/{}/root", started.pid));
+    let read = |path| rootfs::read_small(&root, path).map_err(os("read the container's users"));
+    let wanted = config.user.as_ref().filter(|user| !user.is_empty()).unwrap_or(&record.user);
+    let ids = Ids::read().map_err(os("read the available user IDs"))?;
+    let (group, tuning) = (read("/etc/group")?, &record.options.tuning);
+    let user = user::resolve(wanted, &read("/etc/passwd")?, &group)?.also_in(&tuning.groups, &group)?.on(&ids)?;
+
+    let mut env = record.env.clone();
+    let term = config.tty.then(|| ("TERM".to_owned(), "xterm".to_owned()));
+    let own = term.into_iter().chain(config.env.clone());
+    for (key, value) in own {
+        env.retain(|one| one.split('=').next() != Some(key.as_str()));
+        env.push(format!("{key}={value}"));
+    }
+    let cwd = config.workdir.as_ref().filter(|w| !w.is_empty()).map_or(record.cwd.clone(), |w| record.cwd.join(w));
+    let process = json!({
+        "terminal": config.tty,
+        "user": { "uid": user.uid, "gid": user.gid, "additionalGids": user.groups },
+        "args": config.args,
+        "env": user.environment(env),
+        "cwd": cwd,
+        "oomScoreAdj": tuning.oom_score_adj,
+    });
+    let path = dir.join("process.json");
+    fs::write(&path, process.to_string()).map_err(os("write the specification"))?;
+
+    // libcontainer creates sockets next to the state that it reads, so it gets a copy.
+    let state = dir.join(&record.id);
+    fs::create_dir(&state).map_err(os("create a directory"))?;
+    fs::copy(container.at("oci").join(&record.id).join("state.json"), state.join("state.json"))
+        .map_err(os("copy the container's state"))?;
+
+    let is_privileged = config.privileged || record.options.privileged;
+    let mut confined = confined(&container, user.uid, is_privileged, tuning.unconfined)?.within(&record);
+    confined.first = Some(Arc::new(first));
+    confined.terminal_of = config.tty.then(|| Uid::from_raw(user.uid));
+    let builder = ContainerBuilder::new(record.id.clone(), SyscallType::default()).with_root_path(dir)?;
+    let build = |builder: ContainerBuilder| builder.as_tenant().with_detach(true).with_process(Some(path)).build();
+    let streams = Streams { tty: config.tty, stdin: config.stdin, uid: user.uid };
+    let payload = Payload::new(confined, config.size, config.time_limit.map(|_| Parent::Check));
+    let (pid, ends) = streams.give(dir, builder, payload, build)?;
+    let stop = config.time_limit.and_then(|limit| Stop::after(limit, init::TIME_IS_UP, CHECK_GRACE));
+    let pump = Pump::new(ends, Slow::Wait).stop_by(stop);
+    Ok(Running { pid: pid.as_raw(), pump, detached: request.detached })
+}
+
+/// The same restrictions as for the container's first process, except for the user; or none, if privileged.
+fn confined(container: &Dir, uid: u32, privileged: bool, unconfined: bool) -> Result<Confined, Failure> {
+    if privileged {
+        let options = crate::Options { privileged, ..crate::Options::default() };
+        let held = capabilities::held().map_err(os("read our own capabilities"))?;
+        return Confined::new(uid, &capabilities::chosen(&[], &options, held)?, None);
+    }
+    let written = written(container)?;
+    let bounding = spec::bounding_in(&written);
+    let filter = (!unconfined).then(|| Filter::of(&bounding, &container.filters())).transpose();
+    Confined::new(uid, &bounding, filter.map_err(os("create the seccomp filter"))?)
+}

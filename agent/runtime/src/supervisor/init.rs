@@ -1,0 +1,158 @@
+//! A process of ours that stays in the container, as the parent of a program.
+//!
+//! A program that was not written to be a first process ignores signals without a handler, and never collects children
+//! that lost their parents. Only a process inside the container can do that for it.
+
+#![allow(unsafe_code, reason = "fork(2), sigwait(3) and their like have no safe interface")]
+
+pub(crate) mod open;
+
+use nix::{
+    libc,
+    sys::{
+        prctl,
+        signal::{SigSet, Signal, kill},
+        wait::wait,
+    },
+    unistd::{ForkResult, Pid, fork, getpid, setpgid, tcsetpgrp},
+};
+use rustix::mount::{MountFlags, UnmountFlags, mount_bind, mount_remount, unmount};
+use std::{
+    env, fs,
+    io::{self, Read as _},
+    os::{fd::AsRawFd as _, unix::process::CommandExt as _},
+    path::Path,
+    process::{Command, exit},
+};
+
+use crate::{
+    container::rootfs,
+    process::{
+        self,
+        failure::{Failure, os},
+    },
+};
+
+/// Tells a [`Parent::Check`] that the time is up.
+pub(crate) const TIME_IS_UP: i32 = libc::SIGALRM;
+
+/// A supervisor opens a few dozen descriptors.
+const DESCRIPTORS_MAX: u32 = 1024;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Parent {
+    /// The first process, with `--init`. It passes signals on. For `is_open`, see [`mod@open`].
+    Init { is_open: bool },
+    /// The parent of a health check. When the time is up, it kills and collects all processes of the check. They would
+    /// otherwise fall to the first process, and stay zombies until the container cannot fork.
+    Check,
+}
+
+/// The program of this process.
+const OWN: &str = "/proc/self/exe";
+
+/// Runs this program again from a read-only mount, unless it is there. The container sees a [`Parent`] as
+/// `/proc/PID/exe`, and could otherwise replace the program `shoal` of its host through it.
+pub(crate) fn from_read_only(dir: &Path) -> Result<(), Failure> {
+    let is_read_only = |path: &Path| {
+        let flags = rustix::fs::statvfs(path).map_err(io::Error::from)?.f_flag;
+        Ok::<_, io::Error>(flags.contains(rustix::fs::StatVfsMountFlags::RDONLY))
+    };
+    let program = dir.join("init");
+    if is_read_only(Path::new(OWN)).map_err(os("check our own program"))? {
+        // The mount lives on without a name, and no longer keeps `dir` from being deleted.
+        let _ = unmount(&program, UnmountFlags::DETACH);
+        return Ok(());
+    }
+    rootfs::leave_host_mounts().map_err(os("create a mount namespace"))?;
+    let mounted = fs::File::create(&program).and_then(|_| {
+        // The link itself leads to a mount of the namespace that we have just left.
+        mount_bind(fs::read_link(OWN)?, &program)?;
+        mount_remount(&program, MountFlags::BIND | MountFlags::RDONLY, c"")?;
+        is_read_only(&program)
+    });
+    if !mounted.map_err(os("mount our own program"))? {
+        return Err(Failure::Os("protect our own program", io::ErrorKind::PermissionDenied.into()));
+    }
+    Err(os("run our own program again")(Command::new(program).args(env::args_os().skip(1)).exec()))
+}
+
+impl Parent {
+    /// Returns in a new process, which becomes the user's program and must unblock its signals. The present one stays, and
+    /// ends as the program ends. Must be called while there is one thread.
+    pub(crate) fn stay_behind(self) -> io::Result<()> {
+        // A signal that comes before the program exists waits until it does.
+        SigSet::all().thread_set_mask()?;
+        prctl::set_child_subreaper(true)?;
+        let (mut is_ready, ready) = io::pipe()?;
+        // SAFETY: there is only one thread, so the child can go on like any other process.
+        if let ForkResult::Parent { child } = unsafe { fork() }? {
+            // Descriptors that the program closes when it starts. Others wait for their end.
+            let kept = ready.as_raw_fd().cast_unsigned();
+            close(3, kept - 1);
+            close(kept + 1, u32::MAX);
+            let _ = prctl::set_name(if self == Self::Check { c"health-check" } else { c"init" });
+            if self == (Self::Init { is_open: true }) {
+                open::open();
+            }
+            drop(ready);
+            self.serve(child)
+        }
+        drop(ready);
+        is_ready.read_to_end(&mut Vec::new())?;
+        if self != Self::Check {
+            // A terminal sends its signals to the program's group, and not to the first process as well.
+            setpgid(Pid::from_raw(0), Pid::from_raw(0))?;
+            // Fails without a terminal.
+            let _ = tcsetpgrp(io::stdin(), getpid());
+        }
+        Ok(())
+    }
+
+    fn serve(self, program: Pid) -> ! {
+        let signals = SigSet::all();
+        loop {
+            let mut signal = 0;
+            // SAFETY: both pointers are valid during the call.
+            if unsafe { libc::sigwait(signals.as_ref(), &raw mut signal) } != 0 {
+                continue;
+            }
+            match (signal, self) {
+                (libc::SIGCHLD, _) => {
+                    let ended = std::iter::from_fn(|| process::reap().ok().flatten());
+                    if let Some((_, code)) = ended.filter(|(pid, _)| *pid == program.as_raw()).last() {
+                        exit(code);
+                    }
+                }
+                (TIME_IS_UP, Self::Check) => kill_descendants(),
+                // SAFETY: kill(2) takes no pointer. nix knows no real-time signals.
+                _ => _ = unsafe { libc::kill(program.as_raw(), signal) },
+            }
+        }
+    }
+}
+
+/// The children of a killed process become ours, even those that have left its group.
+fn kill_descendants() -> ! {
+    while let Ok(children) = fs::read_to_string("/proc/thread-self/children") {
+        for child in children.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()) {
+            let _ = kill(Pid::from_raw(child), Signal::SIGKILL);
+        }
+        if wait() == Err(nix::Error::ECHILD) {
+            exit(128 + libc::SIGKILL);
+        }
+    }
+    // The kernel does not list children. This kills our group, and so this process too.
+    let _ = kill(Pid::from_raw(0), Signal::SIGKILL);
+    exit(128 + libc::SIGKILL)
+}
+
+fn close(first: u32, last: u32) {
+    // SAFETY: nothing here uses these descriptors any more.
+    if unsafe { libc::syscall(libc::SYS_close_range, first, last, 0) } != 0 {
+        for descriptor in first..=last.min(DESCRIPTORS_MAX) {
+            // SAFETY: the same. Linux has close_range(2) since 5.9.
+            unsafe { libc::close(descriptor.cast_signed()) };
+        }
+    }
+}

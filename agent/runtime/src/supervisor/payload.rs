@@ -1,0 +1,221 @@
+//! The last steps of a new process in a container, and its standard streams.
+
+use libcontainer::{
+    capabilities::drop_privileges,
+    container::builder::ContainerBuilder,
+    error::LibcontainerError,
+    oci_spec::runtime::{LinuxCapabilities, Spec},
+    syscall::syscall::create_syscall,
+    workload::{Executor, ExecutorError, ExecutorValidationError},
+};
+use nix::sys::{prctl::set_no_new_privs, signal::SigSet};
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    fs::{Uid, fchown},
+    pipe::{PipeFlags, pipe_with},
+    termios::{Winsize, tcsetwinsize},
+};
+use serde_json::json;
+use shoal_common::service::Ulimit;
+use std::{
+    fs::File,
+    io::{self, Read, Write},
+    os::{fd::OwnedFd, unix::process::CommandExt},
+    path::Path,
+    process::{self, Command},
+    sync::Arc,
+};
+
+use super::init::Parent;
+use crate::{
+    Size,
+    container::record::Record,
+    process::{
+        ends::{Console, Ends},
+        failure::{Failure, os},
+        limits,
+        program::{self, Unrunnable},
+    },
+    spec::{apparmor, filter::Filter},
+};
+
+/// What the new process runs once it is in the container.
+#[derive(Debug, Clone)]
+pub(crate) struct Payload {
+    confined: Confined,
+    /// The size of its terminal, if it has one.
+    size: Option<Size>,
+    /// A process of ours that comes before it.
+    parent: Option<Parent>,
+    /// The pipe on which it reports why its program cannot be run. libcontainer would only pass on a text.
+    fault: Option<Arc<OwnedFd>>,
+}
+
+/// The restrictions of the new process. libcontainer would compile the seccomp filter each time, and sets none for an
+/// exec process.
+#[derive(Debug, Clone)]
+pub(crate) struct Confined {
+    filter: Option<Filter>,
+    capabilities: LinuxCapabilities,
+    limits: Vec<Ulimit>,
+    no_new_privileges: bool,
+    apparmor: Option<String>,
+    /// The new owner of an exec process's terminal, if it has one. The supervisor gets the terminal too late, when the
+    /// process already runs.
+    pub(crate) terminal_of: Option<Uid>,
+    /// For an exec process: the first process of the container. While it lives, no other process has its pid, so we have
+    /// joined the right container.
+    pub(crate) first: Option<Arc<OwnedFd>>,
+}
+
+impl Confined {
+    /// `bounding`: the capabilities that the process, and all that it starts, can have. `filter`: `None` if it may make
+    /// all system calls.
+    pub(crate) fn new(uid: u32, bounding: &[impl AsRef<str>], filter: Option<Filter>) -> Result<Self, Failure> {
+        let bounding: Vec<&str> = bounding.iter().map(AsRef::as_ref).collect();
+        // execve leaves the same result: only root keeps the capabilities of the bounding set.
+        let held = if uid == 0 { &bounding[..] } else { &[] };
+        let capabilities = json!({
+            "bounding": bounding, "permitted": held, "effective": held, "inheritable": [], "ambient": [],
+        });
+        let capabilities =
+            serde_json::from_value(capabilities).map_err(|e| Failure::Os("choose the capabilities", e.into()))?;
+        let (limits, no_new_privileges, apparmor) = Default::default();
+        Ok(Self { filter, capabilities, limits, no_new_privileges, apparmor, terminal_of: None, first: None })
+    }
+
+    /// Adds what holds for every process of this container.
+    pub(crate) fn within(mut self, container: &Record) -> Self {
+        let tuning = &container.options.tuning;
+        self.apparmor.clone_from(&container.apparmor);
+        self.limits.clone_from(&tuning.ulimits);
+        self.no_new_privileges = tuning.no_new_privileges;
+        self
+    }
+}
+
+impl Payload {
+    pub(crate) fn new(confined: Confined, size: Option<Size>, parent: Option<Parent>) -> Self {
+        Self { confined, size, parent, fault: None }
+    }
+
+    fn refuse(&self, why: &Unrunnable) -> ExecutorValidationError {
+        if let Some(fault) = &self.fault {
+            // This fits into the empty pipe at once. If the reader is gone, nobody needs the reason.
+            let _ = rustix::io::write(fault, &serde_json::to_vec(why).unwrap_or_default());
+        }
+        ExecutorValidationError::ArgValidationError(why.reason.clone())
+    }
+}
+
+impl Executor for Payload {
+    /// Starts with all capabilities, because loading a seccomp filter needs one.
+    fn validate(&self, spec: &Spec) -> Result<(), ExecutorValidationError> {
+        let Confined { filter, capabilities, limits, no_new_privileges, apparmor, terminal_of, first } = &self.confined;
+        let refused = |what: &str| ExecutorValidationError::ArgValidationError(what.to_owned());
+        if let Some(first) = first {
+            let mut fds = [PollFd::new(&**first, PollFlags::IN)];
+            match poll(&mut fds, Some(&Timespec { tv_sec: 0, tv_nsec: 0 })) {
+                Ok(0) => {}
+                Ok(_) | Err(_) => return Err(refused("the container has ended")),
+            }
+        }
+        if terminal_of.is_some() {
+            fchown(io::stdin(), *terminal_of, None)
+                .map_err(|e| refused(&format!("cannot change the owner of the terminal: {e}")))?;
+        }
+        for limit in limits {
+            limits::set(limit).map_err(|e| refused(&format!("cannot set the limit {limit}: {e}")))?;
+        }
+        if let Some(profile) = apparmor {
+            apparmor::enter(profile)
+                .map_err(|e| refused(&format!("cannot enter the AppArmor profile {profile}: {e}")))?;
+        }
+        if *no_new_privileges {
+            set_no_new_privs().map_err(|e| refused(&format!("cannot prevent new privileges: {e}")))?;
+        }
+        if let Some(filter) = filter {
+            filter.load().map_err(|e| refused(&format!("cannot load the seccomp filter: {e}")))?;
+        }
+        drop_privileges(capabilities, &*create_syscall())
+            .map_err(|e| refused(&format!("cannot drop capabilities: {e}")))?;
+        if let Some(Size { rows, columns }) = self.size {
+            // Set the size before the program can ask for it. Without a terminal, this does nothing.
+            let size = Winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
+            let _ = tcsetwinsize(io::stdin(), size);
+        }
+        let (program, path) = named(spec);
+        program::find(program, path).map(drop).map_err(|why| self.refuse(&why))
+    }
+
+    fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
+        let args = spec.process().as_ref().and_then(|p| p.args().as_ref());
+        let (name, args) = args.and_then(|args| args.split_first()).ok_or(ExecutorError::InvalidArg)?;
+        if let Some(parent) = self.parent {
+            parent.stay_behind().map_err(|e| ExecutorError::Execution(e.into()))?;
+        }
+        // The program would inherit the signals that its supervisor blocks.
+        SigSet::empty().thread_set_mask().map_err(|e| ExecutorError::Execution(e.into()))?;
+        let error = match program::find(name, named(spec).1) {
+            // `exec` also restores the default action of SIGPIPE, which Rust changes at the start of every program.
+            Ok(program) => program::not_started(name, &Command::new(program).arg0(name).args(args).exec()),
+            Err(why) => why,
+        };
+        // The process counts as started, so only its output and exit code can still report the error.
+        let _ = writeln!(io::stderr(), "{}", error.reason);
+        process::exit(error.fault.exit_code())
+    }
+}
+
+/// The program's name, and the `PATH` in which to look for it.
+fn named(spec: &Spec) -> (&str, Option<&str>) {
+    let process = spec.process().as_ref();
+    let name = process.and_then(|p| p.args().as_ref()?.first()).map(String::as_str).unwrap_or_default();
+    let path = process.and_then(|p| p.env().as_ref()?.iter().find_map(|one| one.strip_prefix("PATH=")));
+    (name, path)
+}
+
+/// The standard streams that a process needs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Streams {
+    pub(crate) tty: bool,
+    pub(crate) stdin: bool,
+    /// The owner of the streams.
+    pub(crate) uid: u32,
+}
+
+impl Streams {
+    /// Builds a process with these streams, and keeps our ends. `dir` is for the console socket.
+    pub(crate) fn give<T>(
+        self,
+        dir: &Path,
+        builder: ContainerBuilder,
+        mut payload: Payload,
+        build: impl FnOnce(ContainerBuilder) -> Result<T, LibcontainerError>,
+    ) -> Result<(T, Ends), Failure> {
+        let (fault, tell) =
+            pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).map_err(|e| os("create a pipe")(e.into()))?;
+        payload.fault = Some(Arc::new(tell));
+        let build = |builder: ContainerBuilder| build(builder).map_err(|e| unrunnable(fault, e));
+        let builder = builder.with_executor(payload);
+        let terminal = |e: io::Error| os("create a terminal")(e);
+        if self.tty {
+            let console = Console::listen(dir).map_err(terminal)?;
+            let built = build(builder.with_console_socket(Some(&console.path)))?;
+            let ends = console.receive().and_then(|master| Ends::terminal(master, self.stdin, self.uid));
+            Ok((built, ends.map_err(terminal)?))
+        } else {
+            let (ends, theirs) = Ends::pipes(self.stdin, self.uid).map_err(os("create a pipe"))?;
+            let builder = builder.with_stdin(theirs.stdin).with_stdout(theirs.stdout).with_stderr(theirs.stderr);
+            Ok((build(builder)?, ends))
+        }
+    }
+}
+
+/// The reason that the new process reported, or else libcontainer's error.
+fn unrunnable(fault: OwnedFd, error: LibcontainerError) -> Failure {
+    let mut said = Vec::new();
+    // The other end may still be open somewhere, so do not wait for more than what is there.
+    let _ = File::from(fault).read_to_end(&mut said);
+    serde_json::from_slice(&said).map_or(Failure::Container(error), Failure::Program)
+}

@@ -1,0 +1,350 @@
+//! The main loop of a supervisor. Until its process ends, it copies the output to the log and to all attached clients,
+//! and the clients' input to the process. It has one thread, and nothing in it blocks.
+
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    io::Errno,
+};
+use std::{
+    collections::VecDeque,
+    io::{self, Read, Write},
+    os::{fd::OwnedFd, unix::net::UnixListener},
+    time::{Duration, Instant},
+};
+
+use super::stop::Stop;
+use crate::{
+    container::record::now_ms,
+    log::{
+        LogStream,
+        writer::{Lines, Log},
+    },
+    process::{self, ends::Ends},
+    session::{
+        client::{self, Client},
+        frame::Frame,
+    },
+};
+
+/// The most that is read from a process's output at once. Also the largest piece sent to a client.
+const READ_BYTES: usize = 64 << 10;
+
+/// The most that is read from each output after a process has ended. If there is more, it comes from another process
+/// that it left behind.
+const LEFT_MAX_BYTES: usize = 1 << 20;
+
+/// Input that waits for the process to read it. Above this, no more is read from clients.
+const INPUT_MAX_BYTES: usize = 64 << 10;
+
+/// Clients attached to one process. Further ones are rejected.
+const CLIENTS_MAX: usize = 64;
+
+/// How long a slow client may block output before it is disconnected.
+pub(crate) const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long clients may take to read the last output.
+const FAREWELL: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(crate) struct Pump {
+    ends: Ends,
+    log: Option<Log>,
+    lines: [Lines; 2],
+    listener: Option<UnixListener>,
+    clients: Vec<Client>,
+    input: VecDeque<u8>,
+    end_of_input: bool,
+    on_slow: Slow,
+    stop: Option<Stop>,
+}
+
+/// What to do if a client does not read the output.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Slow {
+    /// Disconnect it, so that it does not stall the container.
+    Drop,
+    /// Wait as long as it takes, because the process runs for this client alone.
+    Wait,
+}
+
+/// The source of an event.
+#[derive(Debug, Clone, Copy)]
+enum Who {
+    Process,
+    Stop,
+    Listener,
+    Output(usize),
+    Input,
+    Client(usize),
+}
+
+impl Pump {
+    pub(crate) fn new(ends: Ends, on_slow: Slow) -> Self {
+        Self {
+            ends,
+            log: None,
+            lines: [Lines::new(LogStream::Stdout), Lines::new(LogStream::Stderr)],
+            listener: None,
+            clients: Vec::new(),
+            input: VecDeque::new(),
+            end_of_input: false,
+            on_slow,
+            stop: None,
+        }
+    }
+
+    pub(crate) fn log_to(mut self, log: Option<Log>) -> Self {
+        self.log = log;
+        self
+    }
+
+    pub(crate) fn stop_by(mut self, stop: Option<Stop>) -> Self {
+        self.stop = stop;
+        self
+    }
+
+    /// Whether the process was told to stop.
+    pub(crate) fn has_stopped_it(&self) -> bool {
+        self.stop.as_ref().is_some_and(Stop::has_begun)
+    }
+
+    /// Accepts clients on this socket.
+    pub(crate) fn listen(mut self, listener: UnixListener) -> io::Result<Self> {
+        listener.set_nonblocking(true)?;
+        self.listener = Some(listener);
+        Ok(self)
+    }
+
+    pub(crate) fn add(&mut self, client: Client) {
+        if self.clients.len() < CLIENTS_MAX {
+            self.clients.push(client);
+        }
+    }
+
+    /// Runs until the process, which is our child, ends. Returns its exit code.
+    pub(crate) fn run(&mut self, pid: i32, pidfd: &OwnedFd) -> io::Result<i32> {
+        let mut buffer = vec![0_u8; READ_BYTES];
+        loop {
+            let ready = self.poll(pidfd)?;
+            if let Some(stop) = &mut self.stop {
+                stop.advance(pid, pidfd);
+            }
+            let ended = reap(pid)?;
+            for (who, flags) in ready {
+                match who {
+                    // Handled above.
+                    Who::Process | Who::Stop => {}
+                    Who::Listener => self.accept(),
+                    Who::Output(n) => drop(self.copy(n, &mut buffer)),
+                    Who::Input => self.feed(),
+                    Who::Client(n) => self.attend(n, flags),
+                }
+            }
+            self.dismiss();
+            if let Some(code) = ended {
+                self.take_the_rest(&mut buffer);
+                return Ok(code);
+            }
+        }
+    }
+
+    /// Sends the exit code to all clients, and gives them time to read it.
+    pub(crate) fn end(mut self, code: i32) {
+        let deadline = Instant::now() + FAREWELL;
+        for client in &mut self.clients {
+            client.tell(&Frame::Exit(code));
+        }
+        self.listener = None;
+        while self.clients.iter().any(|c| !c.has_all()) {
+            let left = deadline.saturating_duration_since(Instant::now());
+            let mut fds: Vec<_> = self.clients.iter().map(|c| PollFd::new(&c.socket, c.interest(false))).collect();
+            if left.is_zero() || poll(&mut fds, Some(&timespec(left))).is_err() {
+                return;
+            }
+            let hung_up: Vec<bool> = fds.iter().map(|fd| hung_up(fd.revents())).collect();
+            for (client, hung_up) in self.clients.iter_mut().zip(hung_up) {
+                client.gone |= hung_up;
+                client.flush();
+            }
+            self.clients.retain(|c| !c.has_all());
+        }
+    }
+
+    fn poll(&self, pidfd: &OwnedFd) -> io::Result<Vec<(Who, PollFlags)>> {
+        let slow = self.clients.iter().filter_map(|c| c.slow_since).min();
+        let hear = self.input.len() < INPUT_MAX_BYTES;
+        let mut who = vec![Who::Process];
+        let mut fds = vec![PollFd::new(pidfd, PollFlags::IN)];
+        if let Some(signals) = self.stop.as_ref().and_then(Stop::descriptor) {
+            who.push(Who::Stop);
+            fds.push(PollFd::new(signals, PollFlags::IN));
+        }
+        if let Some(listener) = &self.listener {
+            who.push(Who::Listener);
+            fds.push(PollFd::new(listener, PollFlags::IN));
+        }
+        for (n, output) in self.ends.outputs.iter().enumerate() {
+            if let Some(output) = output.as_ref().filter(|_| slow.is_none()) {
+                who.push(Who::Output(n));
+                fds.push(PollFd::new(output, PollFlags::IN));
+            }
+        }
+        if let Some(stdin) = self.ends.stdin.as_ref().filter(|_| !self.input.is_empty()) {
+            who.push(Who::Input);
+            fds.push(PollFd::new(stdin, PollFlags::OUT));
+        }
+        for (n, client) in self.clients.iter().enumerate() {
+            who.push(Who::Client(n));
+            fds.push(PollFd::new(&client.socket, client.interest(hear)));
+        }
+        let patience = match (slow, self.on_slow) {
+            (Some(since), Slow::Drop) => Some(CLIENT_TIMEOUT.saturating_sub(since.elapsed())),
+            (Some(_), Slow::Wait) | (None, _) => None,
+        };
+        let life = self.stop.as_ref().and_then(Stop::due).map(|at| at.saturating_duration_since(Instant::now()));
+        let timeout = patience.into_iter().chain(life).min().map(timespec);
+        match poll(&mut fds, timeout.as_ref()) {
+            Ok(_) | Err(Errno::INTR) => {}
+            Err(e) => return Err(e.into()),
+        }
+        let ready = who.into_iter().zip(fds.iter().map(PollFd::revents));
+        Ok(ready.filter(|(_, flags)| !flags.is_empty()).collect())
+    }
+
+    fn accept(&mut self) {
+        if let Some(listener) = &self.listener
+            && let Ok((socket, _)) = listener.accept()
+            && let Ok(client) = Client::new(socket)
+        {
+            self.add(client);
+        }
+    }
+
+    /// Copies one piece of output and returns its length. 0 if there is no more at the moment.
+    fn copy(&mut self, n: usize, buffer: &mut [u8]) -> usize {
+        let Some(output) = &mut self.ends.outputs[n] else {
+            return 0;
+        };
+        let length = match output.read(buffer) {
+            Ok(length) => length,
+            Err(e) if matches!(e.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock) => return 0,
+            // A terminal returns EIO when no process has it open any more.
+            Err(_) => 0,
+        };
+        if length == 0 {
+            self.ends.outputs[n] = None;
+            return 0;
+        }
+        let bytes = &buffer[..length];
+        if let Some(log) = &mut self.log {
+            let mut encoded = Vec::new();
+            self.lines[n].push(bytes, now_ms(), &mut encoded);
+            // If the disk is full, lines are lost, but the container continues.
+            log.append(&encoded);
+        }
+        if !self.clients.is_empty() {
+            let stream = if n == 0 { LogStream::Stdout } else { LogStream::Stderr };
+            let frame = Frame::Output(stream, bytes.to_vec().into());
+            self.clients.iter_mut().for_each(|client| client.tell(&frame));
+        }
+        length
+    }
+
+    /// Reads all remaining output after the end. In a container, the kernel has killed all other writers by then.
+    fn take_the_rest(&mut self, buffer: &mut [u8]) {
+        for n in 0..self.ends.outputs.len() {
+            let mut left = LEFT_MAX_BYTES;
+            while left > 0 {
+                match self.copy(n, buffer) {
+                    0 => break,
+                    length => left = left.saturating_sub(length),
+                }
+            }
+        }
+        if let Some(log) = &mut self.log {
+            let mut encoded = Vec::new();
+            self.lines.iter_mut().for_each(|lines| lines.finish(now_ms(), &mut encoded));
+            log.append(&encoded);
+        }
+    }
+
+    fn attend(&mut self, n: usize, flags: PollFlags) {
+        let client = &mut self.clients[n];
+        if flags.contains(PollFlags::OUT) {
+            client.flush();
+        }
+        let frames = if flags.contains(PollFlags::IN) { client.hear() } else { Vec::new() };
+        client.gone |= hung_up(flags) && !flags.contains(PollFlags::IN);
+        for frame in frames {
+            match frame {
+                Frame::Input(bytes) if self.ends.stdin.is_some() && !self.end_of_input => self.input.extend(bytes),
+                // On a terminal, the client types the end of input itself.
+                Frame::EndOfInput => self.end_of_input = !self.ends.is_terminal,
+                Frame::Resize { rows, columns } => self.ends.resize(rows, columns),
+                // From now on, the process belongs to no client.
+                Frame::Leave => self.on_slow = Slow::Drop,
+                // The process has no open input, or the frame is not for a supervisor.
+                Frame::Input(_) | Frame::Output(..) | Frame::Running | Frame::Failed(..) | Frame::Exit(_) => {}
+            }
+        }
+        self.feed();
+    }
+
+    fn feed(&mut self) {
+        while let Some(stdin) = &mut self.ends.stdin
+            && !self.input.is_empty()
+        {
+            match stdin.write(self.input.as_slices().0) {
+                Ok(n) => drop(self.input.drain(..n)),
+                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => return,
+                // The process no longer reads.
+                Err(_) => {
+                    self.ends.stdin = None;
+                    self.input.clear();
+                }
+            }
+        }
+        if self.end_of_input {
+            self.ends.stdin = None;
+        }
+    }
+
+    /// Removes clients that are gone or too slow.
+    fn dismiss(&mut self) {
+        let before = self.clients.len();
+        let too_slow = |c: &Client| c.slow_since.is_some_and(|since| since.elapsed() >= CLIENT_TIMEOUT);
+        self.clients.retain(|c| !(c.gone || self.on_slow == Slow::Drop && too_slow(c)));
+        if self.on_slow == Slow::Wait && self.clients.len() < before {
+            // Nobody can write any more, and a terminal without a client hangs up.
+            self.ends.stdin = None;
+            self.input.clear();
+            if self.ends.is_terminal {
+                self.ends.outputs = [None, None];
+            }
+        }
+    }
+}
+
+fn hung_up(flags: PollFlags) -> bool {
+    flags.intersects(PollFlags::HUP | PollFlags::ERR | PollFlags::NVAL)
+}
+
+fn timespec(duration: Duration) -> Timespec {
+    Timespec { tv_sec: duration.as_secs().try_into().unwrap_or(i64::MAX), tv_nsec: duration.subsec_nanos().into() }
+}
+
+/// Reaps all children that have ended. Returns the exit code of `process` if it is one of them.
+fn reap(process: i32) -> io::Result<Option<i32>> {
+    let mut code = None;
+    loop {
+        match process::reap() {
+            Ok(Some((pid, status))) if pid == process => code = Some(status),
+            Ok(None) | Err(Errno::CHILD) => return Ok(code),
+            Ok(Some(_)) | Err(Errno::INTR) => {}
+            Err(e) => return Err(e.into()),
+        }
+    }
+}
+
+const _: () = assert!(READ_BYTES <= crate::session::frame::PAYLOAD_MAX_BYTES && READ_BYTES < client::BUFFER_BYTES);
