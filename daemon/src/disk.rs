@@ -16,11 +16,9 @@ use shoal_proto::{
     },
 };
 use shoal_rt::chunks::{self, CHUNK_BYTES};
-use shoal_runtime::{Export, Runtime};
-use std::io::BufReader;
-use tonic::{Request, Response, Status, Streaming};
-
-use crate::local::{refused, shown};
+use shoal_runtime::{Error, Export, Image, Runtime};
+use std::io::{self, BufReader};
+use tonic::{Code, Request, Response, Status, Streaming};
 
 type Answer<T> = Result<Response<T>, Status>;
 
@@ -38,7 +36,7 @@ impl Service {
 
 type Archive = BoxStream<'static, Result<pb::ArchiveChunk, Status>>;
 
-fn archive(chunks: impl Stream<Item = Result<Vec<u8>, shoal_runtime::Error>> + Send + 'static) -> Archive {
+fn archive(chunks: impl Stream<Item = Result<Vec<u8>, Error>> + Send + 'static) -> Archive {
     chunks.map_ok(|data| pb::ArchiveChunk { data }).map_err(refused).boxed()
 }
 
@@ -143,4 +141,29 @@ impl NodeDisk for Service {
         self.runtime().remove_image(&request.into_inner().reference).await.map_err(refused)?;
         Ok(Response::new(pb::RemoveImageReply {}))
     }
+}
+
+pub(super) fn shown(image: &Image, references: Vec<String>) -> pb::Image {
+    pb::Image {
+        id: image.id.clone(),
+        references,
+        size_bytes: 0,
+        created_ms: created_ms(image.config.created.as_deref()),
+    }
+}
+
+pub(super) fn refused(error: impl Into<Error>) -> Status {
+    let error = error.into();
+    let code = match &error {
+        Error::Image(shoal_image::Error::Reference(_)) | Error::VolumeName(_) => Code::InvalidArgument,
+        Error::VolumeExists(_) => Code::AlreadyExists,
+        Error::Image(shoal_image::Error::NoSuchImage(_)) | Error::NoSuchVolume(_) => Code::NotFound,
+        Error::Copy { source, .. } if source.kind() == io::ErrorKind::NotFound => Code::NotFound,
+        _ => Code::FailedPrecondition,
+    };
+    let mut metadata = tonic::metadata::MetadataMap::new();
+    if let Error::Image(shoal_image::Error::Pull { http_status: Some(answered), .. }) = error {
+        metadata.insert(shoal_client::images::REGISTRY_STATUS, answered.into());
+    }
+    Status::with_metadata(code, format!("{:#}", anyhow::Error::new(error)), metadata)
 }

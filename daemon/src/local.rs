@@ -2,18 +2,20 @@
 
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use ipnet::Ipv4Net;
-use shoal_agent::created_ms;
 use shoal_common::{Invalid, UnlockKey, node::Availability, service::Placement};
 use shoal_image::{Credentials, Login};
 use shoal_manager::{Encryption, membership::backup};
 use shoal_proto::pb::{self, local_node_server::LocalNode, node_disk_server::NodeDisk as _};
 use shoal_rt::{JoinToken, chunks, tasks};
-use shoal_runtime::{ContainerState, Error, Image, Images};
-use std::{io, sync::Arc, time::Duration};
+use shoal_runtime::{ContainerState, Images};
+use std::{sync::Arc, time::Duration};
 use tokio::{sync::oneshot, task::spawn_blocking};
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
-use crate::membership::{Cluster, Init, Initialised};
+use crate::{
+    disk::{refused, shown},
+    membership::{Cluster, Init, Initialised},
+};
 
 pub(crate) struct Local {
     pub(crate) cluster: Arc<Cluster>,
@@ -271,29 +273,4 @@ fn initialised(done: &Initialised) -> pb::InitReply {
         manager_token: done.manager_token.to_string(),
         manager_addr: done.control_addr.to_string(),
     }
-}
-
-pub(super) fn shown(image: &Image, references: Vec<String>) -> pb::Image {
-    pb::Image {
-        id: image.id.clone(),
-        references,
-        size_bytes: 0,
-        created_ms: created_ms(image.config.created.as_deref()),
-    }
-}
-
-pub(super) fn refused(error: impl Into<Error>) -> Status {
-    let error = error.into();
-    let code = match &error {
-        Error::Image(shoal_image::Error::Reference(_)) | Error::VolumeName(_) => Code::InvalidArgument,
-        Error::VolumeExists(_) => Code::AlreadyExists,
-        Error::Image(shoal_image::Error::NoSuchImage(_)) | Error::NoSuchVolume(_) => Code::NotFound,
-        Error::Copy { source, .. } if source.kind() == io::ErrorKind::NotFound => Code::NotFound,
-        _ => Code::FailedPrecondition,
-    };
-    let mut metadata = tonic::metadata::MetadataMap::new();
-    if let Error::Image(shoal_image::Error::Pull { http_status: Some(answered), .. }) = error {
-        metadata.insert(shoal_client::images::REGISTRY_STATUS, answered.into());
-    }
-    Status::with_metadata(code, format!("{:#}", anyhow::Error::new(error)), metadata)
 }
