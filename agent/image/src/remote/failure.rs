@@ -3,6 +3,7 @@
 //! These messages end up in task states, which many can read. Much of their text comes from servers. So each is cut to
 //! a limit, and has neither control characters nor the query of a URL, which may be a signature.
 
+use hyper_util::client::legacy::connect::{HttpConnector, proxy::Tunnel};
 use reqwest::{StatusCode, Url};
 use rustls::{AlertDescription, CertificateError};
 use serde::Deserialize;
@@ -84,19 +85,12 @@ impl Failure {
     pub(super) fn unanswered(server: &str, registry: &str, proxy: Option<&str>, error: reqwest::Error) -> Self {
         let error = error.without_url();
         let way = proxy.map(|proxy| format!(" through the proxy {proxy}")).unwrap_or_default();
-        if let Some((what, remedy)) = tls_error(&error).and_then(|tls| of_tls(tls, registry)) {
+        if let Some((what, remedy)) = cause(&error).and_then(|tls| of_tls(tls, registry)) {
             return Self::lasting(format!("{server}{way} {what}")).advise(remedy);
         }
-        let cause = error.source().map_or_else(|| error.to_string(), chain);
-        let cause = cause.trim_start_matches("client error (Connect): ");
-        // hyper's errors have no public types. One that is not recognised here is only repeated more often.
-        let kind = match cause {
-            _ if cause.contains("proxy authorization required") => Kind::Lasting,
-            _ if error.is_timeout() || cause.contains("dns error") || cause.contains("tcp connect error") => {
-                Kind::Unreachable
-            }
-            _ => Kind::Passing,
-        };
+        // The first cause of a failed connect only says "client error (Connect)".
+        let cause = error.source().map(|first| first.source().filter(|_| error.is_connect()).unwrap_or(first));
+        let (kind, cause) = (kind_of(&error), cause.map_or_else(|| error.to_string(), chain));
         if !error.is_connect() {
             return Self::new(kind, format!("the connection to {server}{way} broke: {cause}"));
         }
@@ -124,7 +118,22 @@ impl From<crate::Error> for Failure {
     }
 }
 
-fn tls_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a rustls::Error> {
+/// Classifies a request that got no answer.
+fn kind_of(error: &reqwest::Error) -> Kind {
+    use io::ErrorKind::{AddrNotAvailable, ConnectionRefused, HostUnreachable, NetworkDown, NetworkUnreachable};
+    // hyper-util does not export this type by name.
+    type TunnelError = <Tunnel<HttpConnector> as tower::Service<hyper::Uri>>::Error;
+    if matches!(cause::<TunnelError>(error), Some(TunnelError::ProxyAuthRequired)) {
+        return Kind::Lasting;
+    }
+    let os = cause::<io::Error>(error).filter(|_| error.is_connect()).map(io::Error::kind);
+    let has_no_path =
+        matches!(os, Some(AddrNotAvailable | ConnectionRefused | HostUnreachable | NetworkDown | NetworkUnreachable));
+    if has_no_path || error.is_timeout() || error.is_dns() { Kind::Unreachable } else { Kind::Passing }
+}
+
+/// Finds the first error of a type in the chain of causes.
+fn cause<'a, T: StdError + 'static>(error: &'a (dyn StdError + 'static)) -> Option<&'a T> {
     // The source of an `io::Error` is not the error that it wraps, but that one's source.
     let below = |error: &&'a (dyn StdError + 'static)| match error.downcast_ref::<io::Error>() {
         Some(io) => io.get_ref().map(|inner| inner as &(dyn StdError + 'static)),
