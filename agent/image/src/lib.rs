@@ -26,4 +26,4 @@ pub use remote::{
     login::{Access, Credentials, Login, Registries},
 };
 pub use shoal_common::Reference;
-pub use store::{Image, ImageSummary, Images, RoomRequest, StoredImage, Swept, pulls::Progress};
+pub use store::{Image, ImageSummary, Images, SpaceRequest, StoredImage, Swept, pulls::Progress};

@@ -98,7 +98,7 @@ impl Images {
         let catalog = Catalog { remote: &remote, cache: &self.pulls().cache };
         let digest = catalog.digest(&image).await.map_err(failed)?;
         let platforms = tokio::time::timeout(PLATFORM_LOOKUP_TIMEOUT, catalog.platforms(&digest)).await;
-        let platforms = platforms.unwrap_or_else(|_| Err(Failure::passing("the registry is too slow")));
+        let platforms = platforms.unwrap_or_else(|_| Err(Failure::transient("the registry is too slow")));
         let platforms = platforms.unwrap_or_else(|failure| {
             tracing::warn!(%image, %failure, "the platforms of an image are unknown");
             Vec::new()

@@ -32,7 +32,7 @@ use endpoint::{Address, Endpoint};
 pub(super) use failure::Failure;
 use failure::Kind;
 use login::{Access, Login, Registries};
-pub(super) use retry::Holds;
+pub(super) use retry::Backoffs;
 pub(super) use spool::Spool;
 use transport::{Body, whole};
 
@@ -53,17 +53,21 @@ pub(super) struct Remote {
 }
 
 impl Remote {
-    pub(super) async fn open(image: &Reference, registries: &Registries, holds: &Arc<Holds>) -> Result<Self, Failure> {
+    pub(super) async fn open(
+        image: &Reference,
+        registries: &Registries,
+        backoffs: &Arc<Backoffs>,
+    ) -> Result<Self, Failure> {
         let (host, repository) = (image.host(), Some(image.repository()));
-        let access = registries.find(host).await.map_err(Failure::passing)?;
+        let access = registries.find(host).await.map_err(Failure::transient)?;
         let mut endpoints = Vec::new();
         for mirror in &access.settings.mirrors {
-            let address = Address::of_mirror(mirror).map_err(Failure::lasting)?;
-            let own = registries.find(&address.name).await.map_err(Failure::passing)?;
-            endpoints.push(Endpoint::open(address, Some(host), repository, own, Arc::clone(holds)).await?);
+            let address = Address::of_mirror(mirror).map_err(Failure::permanent)?;
+            let own = registries.find(&address.name).await.map_err(Failure::transient)?;
+            endpoints.push(Endpoint::open(address, Some(host), repository, own, Arc::clone(backoffs)).await?);
         }
-        let address = Address::of_registry(host, access.settings.http).map_err(Failure::lasting)?;
-        endpoints.push(Endpoint::open(address, None, repository, access, Arc::clone(holds)).await?);
+        let address = Address::of_registry(host, access.settings.http).map_err(Failure::permanent)?;
+        endpoints.push(Endpoint::open(address, None, repository, access, Arc::clone(backoffs)).await?);
         Ok(Self::of(endpoints))
     }
 
@@ -73,8 +77,8 @@ impl Remote {
 
     /// Fails if the registry itself does not accept the login.
     pub(super) async fn check(registry: &str, login: Login, registries: &Registries) -> Result<(), Failure> {
-        let settings = registries.find(registry).await.map_err(Failure::passing)?.settings;
-        let address = Address::of_registry(registry, settings.http).map_err(Failure::lasting)?;
+        let settings = registries.find(registry).await.map_err(Failure::transient)?.settings;
+        let address = Address::of_registry(registry, settings.http).map_err(Failure::permanent)?;
         let access = Access { login: Some(login), settings };
         let remote = Self::of(vec![Endpoint::open(address, None, None, access, Arc::default()).await?]);
         let mut attempts = remote.attempts();
@@ -144,7 +148,7 @@ async fn fetch(mut attempts: Attempts<'_>, path: &str, max: u64, digest: Option<
         let attempt = async {
             let answer = endpoint.request(Method::GET, path, headers.clone()).await?;
             // Without a length, a body that was cut looks complete.
-            let kind = if answer.content_length().is_some() { Kind::Lasting } else { Kind::Passing };
+            let kind = if answer.content_length().is_some() { Kind::Permanent } else { Kind::Transient };
             let bytes = whole(answer, max).await?;
             match (digest, layer::digest(&bytes)) {
                 (Some(digest), got) if got != digest => Err(mismatch(kind, endpoint, digest, &got)),
@@ -168,7 +172,7 @@ async fn download(endpoint: &Endpoint, digest: &str, size: u64, spool: &mut Spoo
         }
         spool.clear()?;
         if !is_resumed {
-            return Err(mismatch(Kind::Lasting, endpoint, digest, &got));
+            return Err(mismatch(Kind::Permanent, endpoint, digest, &got));
         }
     }
 }
@@ -197,7 +201,7 @@ async fn append(endpoint: &Endpoint, digest: &str, size: u64, spool: &mut Spool)
     }
     let got = spool.digest().await?;
     if got != digest && spool.len() < size {
-        return Err(Failure::passing(format!(
+        return Err(Failure::transient(format!(
             "{} sent {} of the {size} bytes of {digest}",
             endpoint.name(),
             spool.len()

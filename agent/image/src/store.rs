@@ -17,7 +17,7 @@ mod save;
 mod summary;
 mod tags;
 
-pub use free_space::RoomRequest;
+pub use free_space::SpaceRequest;
 pub use inventory::StoredImage;
 pub use removal::Swept;
 pub use summary::ImageSummary;
@@ -42,8 +42,8 @@ use crate::{
         platform,
     },
 };
-use free_space::Room;
-use pins::{Addition, Holds};
+use free_space::SpaceRequests;
+use pins::{Addition, Pins};
 use provenance::{Provenance, Source};
 use pulls::Pulls;
 use shoal_common::Reference;
@@ -74,11 +74,11 @@ struct Inner {
     tags: Mutex<Tags>,
     pulls: Pulls,
     provenance: Provenance,
-    room: Room,
+    space_queue: SpaceRequests,
     /// The sizes of layers that were measured. A layer never changes.
     layer_bytes: Mutex<BTreeMap<String, u64>>,
     /// Locked while files are moved into or out of their places.
-    writing: Mutex<Holds>,
+    writing: Mutex<Pins>,
 }
 
 #[derive(Debug)]
@@ -113,7 +113,7 @@ impl Images {
             provenance: Provenance::open(&dir, &tags)?,
             tags: Mutex::new(tags),
             pulls: Pulls::new(&dir),
-            room: Room::default(),
+            space_queue: SpaceRequests::default(),
             layer_bytes: Mutex::default(),
             writing: Mutex::default(),
             dir,
@@ -228,7 +228,7 @@ impl Images {
     /// For an [`Incoming`] image, the layer then stays.
     pub(crate) fn has_layer(&self, diff_id: &str) -> bool {
         let Some(name) = layer_name(diff_id) else { return false };
-        lock(&self.0.writing).hold(&name);
+        lock(&self.0.writing).pin(&name);
         self.layers_dir().join(name).is_dir()
     }
 
@@ -251,8 +251,8 @@ impl Images {
         rustix::fs::syncfs(&dir).map_err(|e| Error::file("sync", &root)(e.into()))?;
         let name = layer_name(&diff_id).ok_or_else(|| Error::NotAnImage(format!("{diff_id} is no digest")))?;
         let place = self.layers_dir().join(&name);
-        let mut holds = lock(&self.0.writing);
-        holds.hold(&name);
+        let mut pins = lock(&self.0.writing);
+        pins.pin(&name);
         match fs::rename(&root, &place) {
             // Another task has just added the same layer.
             Err(_) if place.is_dir() => {}
@@ -290,7 +290,7 @@ impl Images {
         names.iter().for_each(|name| next.set(name.canonical(), id.clone()));
         next.write(&self.0.dir)?;
         *tags = next;
-        self.0.room.note_taken();
+        self.0.space_queue.note_taken();
         Ok(image)
     }
 
@@ -326,8 +326,8 @@ impl Images {
         &self.0.provenance
     }
 
-    pub(super) fn room(&self) -> &Room {
-        &self.0.room
+    pub(super) fn space_queue(&self) -> &SpaceRequests {
+        &self.0.space_queue
     }
 
     pub(super) fn tags(&self) -> MutexGuard<'_, Tags> {

@@ -45,11 +45,11 @@ pub(crate) fn file(dir: &Path, n: usize) -> PathBuf {
 /// The first line of a file, except in the first file of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Before {
+pub(crate) struct FileHeader {
     pub(crate) lines_before: u64,
 }
 
-impl Before {
+impl FileHeader {
     /// Parses a line of the file. `None` for a line of output.
     pub(crate) fn read(line: &[u8]) -> Option<Self> {
         // Most lines are output. Checking the beginning is faster than parsing them.

@@ -45,21 +45,21 @@ pub(crate) fn paths(record: &Record) -> [PathBuf; 2] {
 }
 
 /// What the supervisor holds.
-pub(crate) struct Held {
+pub(crate) struct Listeners {
     listener: UnixListener,
     lender: UnixListener,
 }
 
-impl Held {
+impl Listeners {
     pub(crate) fn of(record: &Record) -> io::Result<Option<Self>> {
         if access(record).is_none() {
             return Ok(None);
         }
         let [socket, lend] = paths(record);
-        let held = Self { listener: ends::listen(&socket)?, lender: ends::listen(&lend)? };
+        let listeners = Self { listener: ends::listen(&socket)?, lender: ends::listen(&lend)? };
         // For every user of the container.
         fs::set_permissions(socket, Permissions::from_mode(0o666))?;
-        Ok(Some(held))
+        Ok(Some(listeners))
     }
 
     /// Starts a thread, so the supervisor must not fork afterwards.

@@ -77,7 +77,7 @@ const BOUNDING: &str = "shoal.capabilities";
 
 /// What the host's kernel supports. It determines what a container gets.
 #[derive(Debug, Clone)]
-pub(crate) struct Host {
+pub(crate) struct HostSupport {
     pub(crate) cgroup_namespaces: bool,
     pub(crate) cgroups: Cgroups,
     pub(crate) ids: Ids,
@@ -92,7 +92,7 @@ pub(crate) struct Host {
     pub(crate) devices: Vec<Node>,
 }
 
-impl Host {
+impl HostSupport {
     /// The daemon's protection against out-of-memory kills must not apply to containers. Only root on the host may
     /// lower a score below the value that root has set (programs of a desktop have several hundred, for example). In a
     /// user namespace the score therefore stays.
@@ -105,7 +105,7 @@ impl Host {
 }
 
 /// The capabilities that programs in the container can have.
-pub(crate) fn bounding(record: &Record, host: &Host) -> Result<Vec<&'static str>, Error> {
+pub(crate) fn bounding(record: &Record, host: &HostSupport) -> Result<Vec<&'static str>, Error> {
     let mut usual = CAPABILITIES.to_vec();
     if host.filters_devices {
         usual.push("CAP_MKNOD");
@@ -124,7 +124,7 @@ pub(crate) fn bounding_in(config: &Value) -> Vec<&str> {
 
 /// The whole of `config.json`. The payload sets the capabilities and the seccomp filter, so libcontainer gets neither.
 /// `bounding` is there for exec processes.
-pub(crate) fn spec(record: &Record, dir: &Dir, user: &User, host: &Host, bounding: &[&str]) -> Value {
+pub(crate) fn spec(record: &Record, dir: &Dir, user: &User, host: &HostSupport, bounding: &[&str]) -> Value {
     let options = &record.options;
     let shared = options.tuning.host;
     let own = [("pid", !shared.pid), ("ipc", !shared.ipc), ("uts", true), ("mount", true)];
@@ -177,7 +177,7 @@ pub(crate) fn spec(record: &Record, dir: &Dir, user: &User, host: &Host, boundin
 
 /// Without the user's own settings, programs of any user can use all ports and ping. The network namespace is the
 /// container's own, so this does not affect others.
-fn sysctls(record: &Record, host: &Host) -> BTreeMap<String, String> {
+fn sysctls(record: &Record, host: &HostSupport) -> BTreeMap<String, String> {
     let usual = [
         ("net.ipv4.ip_unprivileged_port_start", "0".to_owned()),
         ("net.ipv4.ping_group_range", format!("0 {}", host.ids.last_pinging_group())),
@@ -187,7 +187,7 @@ fn sysctls(record: &Record, host: &Host) -> BTreeMap<String, String> {
     usual.map(|(name, value)| (name.to_owned(), value)).chain(own).collect()
 }
 
-fn mounts(record: &Record, dir: &Dir, host: &Host) -> Vec<Value> {
+fn mounts(record: &Record, dir: &Dir, host: &HostSupport) -> Vec<Value> {
     let access = if record.options.privileged { "rw" } else { "ro" };
     let mount = |destination: &str, kind: &str, options: &[&str]| json!({ "destination": destination, "type": kind, "source": kind, "options": options });
     let file = |destination: &str, name: &str| json!({ "destination": destination, "type": "bind", "source": dir.at(name), "options": ["rbind", "rprivate"] });
@@ -230,7 +230,7 @@ fn read_only(record: &Record, cgroups: Vec<PathBuf>) -> Vec<PathBuf> {
     READONLY.iter().map(PathBuf::from).chain(cgroups.into_iter().filter(|path| !is_users(path))).collect()
 }
 
-fn resources(wanted: &Resources, tuning: &Tuning, host: &Host) -> Value {
+fn resources(wanted: &Resources, tuning: &Tuning, host: &HostSupport) -> Value {
     let mut out = limits(wanted, host.limits_pids);
     if let Some(cores) = &tuning.cpuset {
         out["cpu"]["cpus"] = json!(cores);

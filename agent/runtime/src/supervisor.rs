@@ -52,7 +52,7 @@ use crate::{
     },
     session::client::Client,
     socket,
-    spec::{self, Host, capabilities, filter::Filter, mounts},
+    spec::{self, HostSupport, capabilities, filter::Filter, mounts},
 };
 use init::Parent;
 use payload::{Confined, Payload, Streams};
@@ -194,7 +194,7 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
     let (group, tuning) = (read("/etc/group")?, &record.options.tuning);
     let user = user::resolve(&record.user, &read("/etc/passwd")?, &group)?.also_in(&tuning.groups, &group)?.on(&ids)?;
     shoal_image::paths::make_directory(&root, &record.cwd).map_err(os("create the working directory"))?;
-    let socket = socket::Held::of(record).map_err(os("create the container's socket"))?;
+    let socket = socket::Listeners::of(record).map_err(os("create the container's socket"))?;
     mounts::attach(record, dir)?;
     write_files(record, dir)?;
 
@@ -204,7 +204,7 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
     cgroup::create_parents(&record.cgroup, cgroups);
     let devices = devices::chosen(&tuning.devices)?;
     let device_filter = device_filter(record, cgroups, &ids, &devices)?;
-    let host = Host {
+    let host = HostSupport {
         cgroup_namespaces: Path::new("/proc/self/ns/cgroup").exists(),
         filters_devices: cgroups == Cgroups::V1 || device_filter.is_some(),
         limits_pids: cgroup::limits_pids(),
@@ -260,7 +260,7 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
         .map_err(os("watch the first process"))?;
     let start_ticks = process::start_ticks(pid).map_err(os("check the first process"))?.unwrap_or_default();
     let boot_id = process::boot_id().map_err(os("read the boot ID"))?;
-    socket.map(socket::Held::lend).transpose().map_err(os("lend the container's socket"))?;
+    socket.map(socket::Listeners::lend).transpose().map_err(os("lend the container's socket"))?;
     let started = Started { pid, start_ticks, boot_id, started_at_ms: now_ms() };
     dir.reserve_exit().map_err(os("reserve disk space for the exit status"))?;
     // In this order: if there is no exit status, the recorded start is the current one.

@@ -67,7 +67,7 @@ impl Disk {
 
     /// Collects unused images whenever the disk is too full. Never returns.
     pub async fn run(self) {
-        let mut requests = self.0.host.runtime().images().room_requests();
+        let mut requests = self.0.host.runtime().images().space_requests();
         let mut last_problem = None;
         loop {
             let mut waiting = Vec::new();

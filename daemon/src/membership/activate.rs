@@ -34,7 +34,7 @@ impl Cluster {
             Some(assignment) => assignment.managers.contains_key(&node),
             None => first.contains_key(&node),
         };
-        let known = access::Known::new(self.handle.clone(), Arc::new(is_manager));
+        let known = access::Members::new(self.handle.clone(), Arc::new(is_manager));
         let threads = self.threads.clone();
         let incoming::Divided { calls, raft, heartbeats, mut users } =
             Incoming::divided(listener, credentials.clone(), tasks.shutdown(), threads);

@@ -1,7 +1,7 @@
 //! Serves Docker's API at the socket of each container that has one. The socket says who calls.
 
+mod forward;
 mod hide;
-mod relay;
 
 use axum::middleware;
 use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
@@ -70,7 +70,7 @@ async fn serve_one(
     let (dial, incoming) = access::in_process();
     let services = access::server()
         .layer(Gate::of_socket(cluster.handle(), Principal::Container(id, socket.access)))
-        .layer(Layer(relay::Relay::new(Arc::clone(cluster), id)))
+        .layer(Layer(forward::ManagerForwarder::new(Arc::clone(cluster), id)))
         .add_routes(routes.clone())
         .serve_with_incoming_shutdown(incoming, ended.cancelled());
     let api = async {

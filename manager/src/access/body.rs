@@ -118,18 +118,18 @@ impl http_body::Body for Bounded {
 
 /// A response body. The call counts as under way until the body is sent completely or the client stops reading.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct WithPermit {
     body: Body,
     _permit: Permit,
 }
 
-impl Held {
+impl WithPermit {
     pub(super) fn new(body: Body, permit: Permit) -> Self {
         Self { body, _permit: permit }
     }
 }
 
-impl http_body::Body for Held {
+impl http_body::Body for WithPermit {
     type Data = Bytes;
     type Error = Status;
 

@@ -5,24 +5,24 @@ use shoal_rt::{Connections, PeerIdentity};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{Known, Standing};
+use super::{Members, Standing};
 
 /// How long a stream may outlive its node's membership. A removed node gets this time once more, so that it learns of
 /// the removal before it loses its connection.
 const CHECK: Duration = Duration::from_secs(1);
 
 /// Never ends.
-pub async fn close_departed(known: Known, connections: Connections) {
+pub async fn close_departed(members: Members, connections: Connections) {
     let mut check = interval(CHECK);
     check.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut seen = Seen::default();
+    let mut seen = LastCheck::default();
     loop {
         check.tick().await;
         let peers = connections.peers().into_iter().filter_map(|(id, peer)| Some((id, peer.identity?)));
         let now = peers.map(|(id, identity)| {
-            let standing = known.standing(identity.node);
-            let manages = standing == Standing::Manager || known.is_member(identity.node);
-            (id, identity, Now { removed: standing == Standing::Removed, manages })
+            let standing = members.standing(identity.node);
+            let manages = standing == Standing::Manager || members.is_member(identity.node);
+            (id, identity, NodeStatus { removed: standing == Standing::Removed, manages })
         });
         for (id, identity) in seen.departed(now) {
             tracing::info!(node = %identity.node, role = %identity.role, "closing a connection, because the certificate of its node is out of date");
@@ -32,19 +32,19 @@ pub async fn close_departed(known: Known, connections: Connections) {
 }
 
 #[derive(Debug, Default, Clone, Copy)]
-struct Now {
+struct NodeStatus {
     removed: bool,
     manages: bool,
 }
 
 /// The standing of the connected nodes at the last check.
 #[derive(Debug, Default)]
-struct Seen(BTreeMap<u64, Now>);
+struct LastCheck(BTreeMap<u64, NodeStatus>);
 
-impl Seen {
+impl LastCheck {
     /// Returns the connections to close. A demoted manager connects again with its old certificate until it gets a new
     /// one. That connection has no manager's rights from the beginning, so it stays.
-    fn departed(&mut self, now: impl Iterator<Item = (u64, PeerIdentity, Now)>) -> Vec<(u64, PeerIdentity)> {
+    fn departed(&mut self, now: impl Iterator<Item = (u64, PeerIdentity, NodeStatus)>) -> Vec<(u64, PeerIdentity)> {
         let mut seen = BTreeMap::new();
         let mut departed = Vec::new();
         for (id, identity, now) in now {
@@ -68,10 +68,10 @@ mod tests {
 
     #[test]
     fn connections_end_with_the_membership_that_opened_them() {
-        let mut seen = Seen::default();
+        let mut seen = LastCheck::default();
         let mut look = |connections: &[(u64, u64, Role, bool, bool)]| {
             let now = connections.iter().map(|&(id, node, role, removed, manages)| {
-                (id, PeerIdentity { node: NodeId(node), role }, Now { removed, manages })
+                (id, PeerIdentity { node: NodeId(node), role }, NodeStatus { removed, manages })
             });
             seen.departed(now).into_iter().map(|(id, _)| id).collect::<Vec<_>>()
         };

@@ -10,8 +10,8 @@ use shoal_rt::{
 use tonic::{Status, body::Body};
 
 use super::{
-    Known,
-    body::{Bounded, Held, MESSAGE_HEAD},
+    Members,
+    body::{Bounded, MESSAGE_HEAD, WithPermit},
     in_flight::{InFlight, Permit},
     pace,
 };
@@ -19,14 +19,14 @@ use super::{
 /// Adds the access check to a server.
 #[derive(Debug, Clone)]
 pub struct Guard {
-    known: Known,
+    members: Members,
     in_flight: InFlight,
     pace: pace::Pace,
 }
 
 impl Guard {
-    pub fn layer(known: Known) -> Layer<Self> {
-        Layer(Self { known, in_flight: InFlight::default(), pace: pace::Pace::default() })
+    pub fn layer(members: Members) -> Layer<Self> {
+        Layer(Self { members, in_flight: InFlight::default(), pace: pace::Pace::default() })
     }
 
     async fn admit(&self, path: &str, peer: Option<&Peer>) -> Result<(Call, Permit), Status> {
@@ -45,8 +45,8 @@ impl Guard {
                 peer.identity
             }
         };
-        self.known.admit(call.who(), identity).await.inspect_err(|status| {
-            tracing::debug!(addr = %peer.addr, identity = ?peer.identity, path, told = status.message(), "a call is refused");
+        self.members.admit(call.who(), identity).await.inspect_err(|status| {
+            tracing::debug!(addr = %peer.addr, identity = ?peer.identity, path, reason = status.message(), "a call is refused");
         })?;
         Ok((call, permit))
     }
@@ -58,11 +58,11 @@ impl Middleware for Guard {
         let (call, permit) = self.admit(request.uri().path(), peer).await?;
         if let Some(host) = peer.and_then(|peer| peer.identity).filter(|_| call.who() == Who::Forwarder) {
             let task = request.headers().get(FOR_TASK).and_then(|id| id.to_str().ok()?.parse().ok());
-            request.extensions_mut().insert(self.known.forwarded(host.node, task.map(WorkloadId))?);
+            request.extensions_mut().insert(self.members.forwarded(host.node, task.map(WorkloadId))?);
         }
         if let Some(limit) = call.request_bytes() {
             request = request.map(|body| Body::new(Bounded::new(body, limit + MESSAGE_HEAD)));
         }
-        Ok(next.run(request).await.map(|body| Body::new(Held::new(body, permit))))
+        Ok(next.run(request).await.map(|body| Body::new(WithPermit::new(body, permit))))
     }
 }

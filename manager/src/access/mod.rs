@@ -31,18 +31,18 @@ pub use revoke::close_revoked;
 pub use users::{Calling, Gate};
 
 /// Whether a node is among the managers in this host's last assignment.
-pub type Told = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
+pub type IsManager = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 
 /// What this host knows about the members of the cluster.
 #[derive(Clone)]
-pub struct Known {
+pub struct Members {
     handle: ManagerHandle,
-    told: Told,
+    is_manager: IsManager,
 }
 
-impl fmt::Debug for Known {
+impl fmt::Debug for Members {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Known").field("handle", &self.handle).finish_non_exhaustive()
+        f.debug_struct("Members").field("handle", &self.handle).finish_non_exhaustive()
     }
 }
 
@@ -66,14 +66,14 @@ enum Verdict {
     Ask,
 }
 
-impl Known {
-    pub fn new(handle: ManagerHandle, told: Told) -> Self {
-        Self { handle, told }
+impl Members {
+    pub fn new(handle: ManagerHandle, is_manager: IsManager) -> Self {
+        Self { handle, is_manager }
     }
 
     fn standing(&self, node: NodeId) -> Standing {
         let Ok(manager) = self.handle.manager() else {
-            return if (self.told)(node) { Standing::Manager } else { Standing::Worker };
+            return if (self.is_manager)(node) { Standing::Manager } else { Standing::Worker };
         };
         let states = manager.consensus.state();
         let state = states.borrow();
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn a_certificate_alone_opens_nothing() {
         let yes = "yes";
-        let told = |who, role: Option<Role>, standing| {
+        let is_manager = |who, role: Option<Role>, standing| {
             let identity = role.map(|role| PeerIdentity { node: NodeId(7), role });
             match verdict(who, identity, |_| standing) {
                 Verdict::Admitted => yes,
@@ -214,7 +214,7 @@ mod tests {
             (Who::Member, worker, ["no"; 4]),
             (Who::Member, manager, [yes, yes, "no", yes]),
         ] {
-            let answers = [Manager, Worker, Removed, Unknown].map(|standing| told(who, role, standing));
+            let answers = [Manager, Worker, Removed, Unknown].map(|standing| is_manager(who, role, standing));
             assert_eq!(answers, [is_manager, is_worker, is_removed, is_unknown], "{who:?} {role:?}");
         }
     }

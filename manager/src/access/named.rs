@@ -15,7 +15,7 @@ pub(super) enum Named {
     /// Images, for the audit.
     Images(Vec<String>),
     /// The caller looks at these containers.
-    Seen(Vec<u64>),
+    Inspected(Vec<u64>),
     /// The caller needs this right for one container, and stays outside of it.
     One(Right, u64),
     /// The caller runs a program in the container, or reads or changes its files.
@@ -56,11 +56,11 @@ impl Named {
             Call::NodeDiskTagImage => read(bytes).map(|r: pb::TagImageRequest| Self::Images(vec![r.image, r.name]))?,
             Call::NodeDiskSaveImages => Self::Images(read::<pb::SaveImagesRequest>(bytes)?.images),
 
-            Call::HostControlAwaitContainer => Self::Seen(vec![read::<pb::AwaitContainerRequest>(bytes)?.id]),
-            Call::NodeContainersStats => Self::Seen(read::<pb::StatsRequest>(bytes)?.containers),
+            Call::HostControlAwaitContainer => Self::Inspected(vec![read::<pb::AwaitContainerRequest>(bytes)?.id]),
+            Call::NodeContainersStats => Self::Inspected(read::<pb::StatsRequest>(bytes)?.containers),
             Call::NodeContainersDescribeContainers => {
                 let asked = read::<pb::DescribeContainersRequest>(bytes)?.containers;
-                Self::Seen(asked.iter().map(|one| one.container).collect())
+                Self::Inspected(asked.iter().map(|one| one.container).collect())
             }
             Call::NodeContainersContainerLogs => Self::One(Right::View, read::<pb::TaskLogsRequest>(bytes)?.task),
             Call::NodeContainersSignal => Self::One(Right::Deploy, read::<pb::SignalRequest>(bytes)?.container),
@@ -102,7 +102,7 @@ impl Named {
         match self {
             Self::Nothing | Self::Images(_) => Ok(()),
             // One that has just been removed belongs to no stack any more, and shows nothing.
-            Self::Seen(containers) => containers
+            Self::Inspected(containers) => containers
                 .iter()
                 .map(|id| WorkloadId(*id))
                 .filter(|id| state.has_workload(*id))
@@ -132,7 +132,7 @@ impl Named {
         match self {
             Self::Nothing => String::new(),
             Self::Network(id) => NetworkId(*id).to_string(),
-            Self::Seen(containers) => containers.first().map(name).unwrap_or_default(),
+            Self::Inspected(containers) => containers.first().map(name).unwrap_or_default(),
             Self::One(_, container) => name(container),
             Self::Entered { container, detail, .. } => format!("{} {detail}", name(container)).trim_end().to_owned(),
             Self::Images(names) | Self::Volumes { names, .. } => names.join(" "),

@@ -35,7 +35,7 @@ pub async fn close_revoked(handle: ManagerHandle, connections: Connections) {
         let revoked = connections.users().into_iter().filter(|(_, key, admitted)| {
             let count = counts.entry(*key).and_modify(|count| *count += 1).or_insert(1);
             *count > CONNECTIONS_PER_KEY
-                || !state.as_ref().is_some_and(|state| holds(state, key, *admitted, clock::now()))
+                || !state.as_ref().is_some_and(|state| is_valid(state, key, *admitted, clock::now()))
         });
         let revoked: BTreeSet<u64> = revoked.map(|(connection, ..)| connection).collect();
         for connection in revoked.intersection(&doubted) {
@@ -46,7 +46,7 @@ pub async fn close_revoked(handle: ManagerHandle, connections: Connections) {
 }
 
 /// Whether the key still has all that it had at that entry.
-fn holds(state: &State, key: &KeyDigest, admitted: LogIndex, now: Timestamp) -> bool {
+fn is_valid(state: &State, key: &KeyDigest, admitted: LogIndex, now: Timestamp) -> bool {
     let user = state.keys.get(key).filter(|key| !key.has_expired(now)).and_then(|key| state.users.get(&key.user));
     user.is_some_and(|user| user.narrowed <= admitted)
 }

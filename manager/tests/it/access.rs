@@ -174,7 +174,7 @@ async fn a_worker_answers_its_managers_only() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     let incoming = Incoming::new(listener, worker.clone(), CancellationToken::new());
-    let known = access::Known::new(shoal_manager::handle().1, Arc::new(|node| node == NodeId(1)));
+    let known = access::Members::new(shoal_manager::handle().1, Arc::new(|node| node == NodeId(1)));
     let nothing = service::service(shoal_manager::handle().1);
     let server = incoming::server().layer(access::Guard::layer(known)).add_service(nothing);
     tokio::spawn(server.serve_with_incoming(incoming));

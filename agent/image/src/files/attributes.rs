@@ -28,7 +28,7 @@ pub struct Attributes {
 
 impl Attributes {
     /// Those of the file at `path`, which has this metadata. Does not follow a symbolic link.
-    pub fn read(path: &Path, metadata: &Metadata, kept: Kept) -> io::Result<Self> {
+    pub fn read(path: &Path, metadata: &Metadata, xattrs: Xattrs) -> io::Result<Self> {
         let mut buffer = vec![0; XATTR_MAX_BYTES];
         let names = match llistxattr(path, &mut buffer[..]) {
             Ok(length) => buffer[..length].to_vec(),
@@ -36,7 +36,7 @@ impl Attributes {
             Err(e) => return Err(e.into()),
         };
         let mut extended = BTreeMap::new();
-        for name in names.split(|byte| *byte == 0).filter(|name| kept.has(name)) {
+        for name in names.split(|byte| *byte == 0).filter(|name| xattrs.has(name)) {
             let length = lgetxattr(path, name, &mut buffer[..])?;
             extended.insert(name.to_vec(), buffer[..length].to_vec());
         }
@@ -50,15 +50,15 @@ impl Attributes {
 
     /// The owner comes first, because changing it clears the set-user-ID bit and the capabilities of a program. The mode
     /// follows the access control list, which changes it.
-    pub fn give(&self, path: &Path, kept: Kept) -> io::Result<()> {
+    pub fn apply(&self, path: &Path, xattrs: Xattrs) -> io::Result<()> {
         if let Some((uid, gid)) = self.owner {
             lchown(path, Some(uid), Some(gid))?;
         }
-        for (name, value) in self.extended.iter().filter(|(name, _)| kept.has(name)) {
+        for (name, value) in self.extended.iter().filter(|(name, _)| xattrs.has(name)) {
             match lsetxattr(path, name.as_slice(), value, XattrFlags::empty()) {
                 Ok(()) => {}
                 // The file system or this type of file has none, or a user namespace may not set this one.
-                Err(Errno::OPNOTSUPP | Errno::PERM) if kept == Kept::ByImages || self.mode.is_none() => {}
+                Err(Errno::OPNOTSUPP | Errno::PERM) if xattrs == Xattrs::OfImages || self.mode.is_none() => {}
                 Err(e) => {
                     let name = String::from_utf8_lossy(name);
                     return Err(io::Error::new(e.kind(), format!("cannot set its attribute {name:?}: {e}")));
@@ -68,29 +68,29 @@ impl Attributes {
         if let Some(mode) = self.mode {
             fs::set_permissions(path, Permissions::from_mode(mode))?;
         }
-        give_time(path, self.modified)
+        set_time(path, self.modified)
     }
 }
 
 /// Does not follow a symbolic link.
-pub fn give_time(path: &Path, time: Timespec) -> io::Result<()> {
+pub fn set_time(path: &Path, time: Timespec) -> io::Result<()> {
     let times = Timestamps { last_access: time, last_modification: time };
     Ok(utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
 /// Which extended attributes are read and set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kept {
+pub enum Xattrs {
     /// Capabilities of programs, access control lists, and user attributes. The others belong to the kernel or to this host.
     /// For example, `trusted.overlay.redirect` or `user.overlay.metacopy` would make overlayfs show files that are not in the
     /// image's layers.
-    ByImages,
+    OfImages,
     /// All that programs can store. A volume is never a layer, and what it has is somebody's data: if an attribute cannot
     /// be set, that is an error.
-    ByVolumes,
+    OfVolumes,
 }
 
-impl Kept {
+impl Xattrs {
     fn has(self, name: &[u8]) -> bool {
         let begins = |prefix: &&str| name.starts_with(prefix.as_bytes());
         let is_any = |prefixes: &[&str]| prefixes.iter().any(begins);
@@ -98,9 +98,9 @@ impl Kept {
             _ if matches!(name, b"security.capability" | b"system.posix_acl_access" | b"system.posix_acl_default") => {
                 true
             }
-            Self::ByImages => is_any(&["user."]) && !is_any(&["user.overlay."]),
+            Self::OfImages => is_any(&["user."]) && !is_any(&["user.overlay."]),
             // The kernel's security modules write these for their own host.
-            Self::ByVolumes => {
+            Self::OfVolumes => {
                 is_any(&["user.", "trusted.", "security."])
                     && !is_any(&["security.selinux", "security.SMACK64", "security.evm", "security.ima"])
             }

@@ -24,7 +24,7 @@ const RATIO_MAX: u64 = 100;
 const RATIO_FREE_BYTES: u64 = if cfg!(test) { 8 << 20 } else { 1 << 30 };
 
 /// Bytes to unpack between two checks of the free disk space.
-const LOOK_BYTES: u64 = 16 << 20;
+const DISK_CHECK_BYTES: u64 = 16 << 20;
 
 /// The limit that an archive exceeds.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -74,14 +74,14 @@ pub(crate) struct Bounds {
     packed: Rc<Cell<u64>>,
     unpacked: u64,
     files: u64,
-    looked_at: u64,
+    checked_at: u64,
     /// `false`: only the free space limits it.
     is_image: bool,
 }
 
 impl Bounds {
     pub(crate) fn new(path: &Path) -> Self {
-        Self { path: path.to_owned(), packed: Rc::default(), unpacked: 0, files: 0, looked_at: 0, is_image: true }
+        Self { path: path.to_owned(), packed: Rc::default(), unpacked: 0, files: 0, checked_at: 0, is_image: true }
     }
 
     /// For the user's own data.
@@ -108,8 +108,8 @@ impl Bounds {
         if self.is_image && self.unpacked > RATIO_FREE_BYTES && self.unpacked / RATIO_MAX > self.packed.get() {
             return Err(Excess::Ratio.into());
         }
-        if self.unpacked - self.looked_at >= LOOK_BYTES {
-            self.looked_at = self.unpacked;
+        if self.unpacked - self.checked_at >= DISK_CHECK_BYTES {
+            self.checked_at = self.unpacked;
             check_disk(&self.path)?;
         }
         Ok(())
@@ -155,7 +155,7 @@ mod tests {
         bounds.packed.set(packed);
         // Start near the end, as if everything before had been read.
         bounds.unpacked = unpacked - 1;
-        bounds.looked_at = unpacked;
+        bounds.checked_at = unpacked;
         bounds.bytes(1).map_err(|e| e.kind())
     }
 

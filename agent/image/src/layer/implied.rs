@@ -16,7 +16,7 @@ use std::{
 };
 
 use crate::files::{
-    attributes::{Attributes, Kept},
+    attributes::{Attributes, Xattrs},
     ids::Ids,
     paths::resolve,
 };
@@ -57,11 +57,11 @@ pub fn inherit(layers: &[PathBuf], root: &Path, ids: &Ids) -> io::Result<()> {
         // overlayfs shows the attributes of the highest layer that has the directory.
         let Some(highest) = layers.iter().rposition(|layer| is_directory(layer, path)) else { continue };
         let (place, source) = (root.join(path), stack.source(highest, path));
-        let read = |path: &Path| Attributes::read(path, &fs::symlink_metadata(path)?, Kept::ByImages);
+        let read = |path: &Path| Attributes::read(path, &fs::symlink_metadata(path)?, Xattrs::OfImages);
         let shown = read(&place)?;
         let wanted = Attributes { modified: shown.modified, ..read(&source)? };
         if wanted != shown {
-            wanted.give(&place, Kept::ByImages)?;
+            wanted.apply(&place, Xattrs::OfImages)?;
         }
     }
     Ok(())

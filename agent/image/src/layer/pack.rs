@@ -1,6 +1,6 @@
 //! Writes the content of a volume, or a layer, as a tar archive.
 //!
-//! It has types, modes, owners, times, hard links, holes and the extended attributes of [`Kept::ByVolumes`]. Sockets are
+//! It has types, modes, owners, times, hard links, holes and the extended attributes of [`Xattrs::OfVolumes`]. Sockets are
 //! left out: they mean nothing without their process.
 
 use rustix::fs::{FileType, Mode, OFlags, Timespec, lgetxattr};
@@ -22,7 +22,7 @@ use super::{
     tree::{OPAQUE, WHITEOUT, is_whiteout},
 };
 use crate::files::{
-    attributes::{Attributes, Kept},
+    attributes::{Attributes, Xattrs},
     ids::Ids,
 };
 
@@ -85,9 +85,9 @@ impl<W: Write> Packer<W> {
             let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
             rustix::fs::open(place, flags, Mode::empty()).map(File::from)
         };
-        let kept = if self.of_layer.is_some() { Kept::ByImages } else { Kept::ByVolumes };
+        let xattrs = if self.of_layer.is_some() { Xattrs::OfImages } else { Xattrs::OfVolumes };
         let entry = |kind| -> io::Result<Entry> {
-            Ok(Entry { extended: Attributes::read(place, &metadata, kept)?.extended, ..entry(name, kind, &metadata) })
+            Ok(Entry { extended: Attributes::read(place, &metadata, xattrs)?.extended, ..entry(name, kind, &metadata) })
         };
         let kind = match FileType::from_raw_mode(metadata.mode()) {
             FileType::Socket | FileType::Unknown => return Ok(None),

@@ -22,7 +22,7 @@ use std::{
 
 use super::{implied, invalid};
 use crate::files::{
-    attributes::{Attributes, Kept, give_time},
+    attributes::{Attributes, Xattrs, set_time},
     ids::Ids,
     paths,
 };
@@ -65,8 +65,8 @@ impl<'a> Tree<'a> {
         count: &mut impl FnMut() -> io::Result<()>,
     ) -> io::Result<()> {
         count()?;
-        let kept = if self.of_volume.is_some() { Kept::ByVolumes } else { Kept::ByImages };
-        if kept == Kept::ByVolumes {
+        let xattrs = if self.of_volume.is_some() { Xattrs::OfVolumes } else { Xattrs::OfImages };
+        if xattrs == Xattrs::OfVolumes {
             entry.unescape_attribute_names();
         }
         let Entry { path, kind, owner, mode, modified, extended } = entry;
@@ -124,17 +124,17 @@ impl<'a> Tree<'a> {
                 }
             }
         }
-        attributes.give(&place, kept)
+        attributes.apply(&place, xattrs)
     }
 
     pub(super) fn finish(self) -> io::Result<()> {
         if let Some(directories) = &self.of_volume {
             // A later entry may have replaced a directory.
             let mut left = directories.iter().filter(|(path, _)| self.times.contains_key(*path));
-            return left.try_for_each(|(path, attributes)| attributes.give(&self.root.join(path), Kept::ByVolumes));
+            return left.try_for_each(|(path, attributes)| attributes.apply(&self.root.join(path), Xattrs::OfVolumes));
         }
         implied::mark(self.root, &self.implied, self.ids)?;
-        self.times.iter().try_for_each(|(path, time)| give_time(&self.root.join(path), *time))
+        self.times.iter().try_for_each(|(path, time)| set_time(&self.root.join(path), *time))
     }
 
     /// Where a directory is. Creates it and its parents if the archive has had no entries for them.

@@ -55,7 +55,7 @@ impl Catalog<'_> {
         let (digest, fetched) = self.remote.resolve(image.tag_or_digest()).await?;
         if let Some(bytes) = fetched {
             // A portal's page has a digest too.
-            Document::parse(&bytes).map_err(Failure::lasting)?;
+            Document::parse(&bytes).map_err(Failure::permanent)?;
             self.cache.put(&bytes).await;
         }
         Ok(digest)
@@ -111,19 +111,19 @@ impl Catalog<'_> {
         let others: Vec<String> = others.iter().map(Platform::to_string).collect();
         let others = if others.is_empty() { "no platform".to_owned() } else { others.join(", ") };
         if let Some(wanted) = wanted {
-            return Err(Failure::lasting(format!("it is built for {others}, and not for {wanted}")));
+            return Err(Failure::permanent(format!("it is built for {others}, and not for {wanted}")));
         }
-        Err(Failure::lasting(format!("it is built for {others}, and this host is {processor}"))
+        Err(Failure::permanent(format!("it is built for {others}, and this host is {processor}"))
             .advise("build it for this platform too, or run it on another host"))
     }
 
     async fn document(&self, digest: &str) -> Result<Document, Failure> {
         let bytes = self.cached(digest, self.remote.manifest(digest)).await?;
-        Document::parse(&bytes).map_err(Failure::lasting)
+        Document::parse(&bytes).map_err(Failure::permanent)
     }
 
     async fn config(&self, manifest: &Manifest) -> Result<Vec<u8>, Failure> {
-        let (config, digest) = (&manifest.config, manifest.config.sha256().map_err(Failure::lasting)?);
+        let (config, digest) = (&manifest.config, manifest.config.sha256().map_err(Failure::permanent)?);
         let size = announced(config, "configuration", JSON_MAX_BYTES)?;
         match config.embedded().filter(|bytes| layer::digest(bytes) == digest) {
             Some(bytes) => Ok(bytes),
@@ -149,14 +149,14 @@ impl Chosen {
     fn new(manifest: Manifest, config: Vec<u8>) -> Result<Self, Failure> {
         let kind = &manifest.config.media_type;
         let parsed: ImageConfig = serde_json::from_slice(&config).map_err(|e| match is_image_config(kind) {
-            true => Failure::lasting(format!("its configuration is damaged: {e}")),
-            false => Failure::lasting(format!("it is no container image, but an artifact of type {kind:?}")),
+            true => Failure::permanent(format!("its configuration is damaged: {e}")),
+            false => Failure::permanent(format!("it is no container image, but an artifact of type {kind:?}")),
         })?;
         if parsed.rootfs.diff_ids.len() != manifest.layers.len() {
-            return Err(Failure::lasting("its configuration and its manifest differ in the number of layers"));
+            return Err(Failure::permanent("its configuration and its manifest differ in the number of layers"));
         }
         if manifest.layers.iter().any(|layer| layer.media_type.ends_with("+encrypted")) {
-            return Err(Failure::lasting("its layers are encrypted, which is not supported"));
+            return Err(Failure::permanent("its layers are encrypted, which is not supported"));
         }
         Ok(Self { config, layers: manifest.layers.into_iter().zip(parsed.rootfs.diff_ids).collect() })
     }
@@ -169,9 +169,9 @@ impl Walk {
 
     fn push(&mut self, entry: &Descriptor, index: &Step) -> Result<(), Failure> {
         if index.depth > INDEX_DEPTH {
-            return Err(Failure::lasting(format!("its indexes are nested more than {INDEX_DEPTH} deep")));
+            return Err(Failure::permanent(format!("its indexes are nested more than {INDEX_DEPTH} deep")));
         }
-        let digest = entry.sha256().map_err(Failure::lasting)?.to_owned();
+        let digest = entry.sha256().map_err(Failure::permanent)?.to_owned();
         self.pending.push(Step { digest, depth: index.depth + 1, is_ours: entry.platform().is_some() });
         Ok(())
     }
@@ -180,7 +180,7 @@ impl Walk {
         self.read += 1;
         match self.pending.pop() {
             Some(_) if self.read > DOCUMENTS_MAX => {
-                Err(Failure::lasting(format!("it has more than {DOCUMENTS_MAX} manifests that may be for this host")))
+                Err(Failure::permanent(format!("it has more than {DOCUMENTS_MAX} manifests that may be for this host")))
             }
             step => Ok(step),
         }
@@ -194,7 +194,7 @@ fn platform_of(config: &[u8]) -> Option<Platform> {
 /// The blob's size according to the manifest, which limits the download. Fails if it is above `max`.
 pub(super) fn announced(blob: &Descriptor, what: &str, max: u64) -> Result<u64, Failure> {
     if blob.size > max {
-        return Err(Failure::lasting(format!("its {what} has {} bytes, and the limit is {max}", blob.size)));
+        return Err(Failure::permanent(format!("its {what} has {} bytes, and the limit is {max}", blob.size)));
     }
     Ok(blob.size)
 }

@@ -43,11 +43,11 @@ pub(super) async fn fetch(
     let missing = layers.into_iter().filter(|(_, diff_id)| !images.has_layer(diff_id));
     let missing: BTreeMap<String, Descriptor> = missing.map(|(blob, diff_id)| (diff_id, blob)).collect();
     for blob in missing.values() {
-        blob.sha256().map_err(Failure::lasting)?;
+        blob.sha256().map_err(Failure::permanent)?;
         announced(blob, "layer", BLOB_MAX_BYTES)?;
     }
     *lock(&meter.0) = missing.iter().map(|(diff_id, blob)| (diff_id.clone(), (blob.size, Arc::default()))).collect();
-    images.make_room(missing.values().map(|blob| blob.size).sum()).await;
+    images.request_space(missing.values().map(|blob| blob.size).sum()).await;
     // The largest first, so that it is not left to run alone at the end.
     let mut missing: Vec<_> = missing.into_iter().collect();
     missing.sort_by_key(|(_, blob)| std::cmp::Reverse(blob.size));

@@ -12,7 +12,7 @@ use super::{
 pub(super) struct Server {
     endpoint: Endpoint,
     /// It could not be reached. Later requests ask it last, so that they do not all wait for its timeout.
-    is_away: AtomicBool,
+    is_unreachable: AtomicBool,
 }
 
 /// The attempts at one request: which server is next, and when to give up.
@@ -29,7 +29,7 @@ pub(super) struct Attempts<'a> {
 
 impl Server {
     pub(super) fn new(endpoint: Endpoint) -> Self {
-        Self { endpoint, is_away: AtomicBool::new(false) }
+        Self { endpoint, is_unreachable: AtomicBool::new(false) }
     }
 }
 
@@ -38,7 +38,7 @@ impl<'a> Attempts<'a> {
     pub(super) fn new(servers: &'a [Server]) -> Self {
         let registry = servers.last().expect("the registry is among the servers");
         let (away, near): (Vec<_>, Vec<_>) =
-            servers.iter().partition(|s| s.is_away.load(Ordering::Relaxed) || s.endpoint.is_held());
+            servers.iter().partition(|s| s.is_unreachable.load(Ordering::Relaxed) || s.endpoint.is_backing_off());
         let servers = near.into_iter().chain(away).map(|server| (server, None)).collect();
         Self { servers, registry, at: 0, rounds: 0, failing_since: None, repeats: true }
     }
@@ -61,7 +61,7 @@ impl<'a> Attempts<'a> {
     pub(super) async fn failed(&mut self, failure: Failure) -> Result<(), Failure> {
         let (server, last) = &mut self.servers[self.at];
         tracing::info!(server = server.endpoint.name(), %failure, "a request to a registry failed");
-        server.is_away.store(failure.kind == Kind::Unreachable, Ordering::Relaxed);
+        server.is_unreachable.store(failure.kind == Kind::Unreachable, Ordering::Relaxed);
         *last = Some(failure);
         let elapsed = self.failing_since.get_or_insert_with(Instant::now).elapsed();
         let next = |from: usize, rounds: u32| {

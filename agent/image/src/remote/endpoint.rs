@@ -20,7 +20,7 @@ use super::{
     challenge::Bearer,
     failure::{Failure, Kind},
     login::{Access, Login},
-    retry::{Account, Holds, retry_after},
+    retry::{Account, Backoffs, retry_after},
     tls::{CERTS_D, Certificates},
     transport::{Transport, is_loopback, server, whole},
 };
@@ -68,7 +68,7 @@ pub(super) struct Endpoint {
     repository: Option<String>,
     login: Option<Login>,
     transport: Transport,
-    holds: Arc<Holds>,
+    backoffs: Arc<Backoffs>,
     is_plain: OnceCell<bool>,
     /// What requests carry to be accepted. Locked while a token is fetched, so that parallel requests fetch one.
     authorization: Mutex<Option<HeaderValue>>,
@@ -89,7 +89,7 @@ impl Endpoint {
         mirror_of: Option<&str>,
         repository: Option<&str>,
         access: Access,
-        holds: Arc<Holds>,
+        backoffs: Arc<Backoffs>,
     ) -> Result<Self, Failure> {
         let Access { login, settings } = access;
         address.api.set_query(mirror_of.map(|registry| format!("ns={registry}")).as_deref());
@@ -98,13 +98,13 @@ impl Endpoint {
         let tls = blocking("read certificates", move || {
             Ok(Certificates::of(&settings).and_then(|mut all| all.add_directory(&dir).map(|()| all.config())))
         });
-        let transport = Transport::new(&address.name, tls.await?.map_err(Failure::lasting)?)?;
+        let transport = Transport::new(&address.name, tls.await?.map_err(Failure::permanent)?)?;
         Ok(Self {
             address,
             repository: repository.map(str::to_owned),
             login,
             transport,
-            holds,
+            backoffs,
             is_plain: OnceCell::new(),
             authorization: Mutex::default(),
             has_answered: AtomicBool::new(false),
@@ -119,13 +119,13 @@ impl Endpoint {
         self.has_answered.load(Ordering::Relaxed)
     }
 
-    pub(super) fn is_held(&self) -> bool {
-        self.holds.is_held(&self.account())
+    pub(super) fn is_backing_off(&self) -> bool {
+        self.backoffs.is_backing_off(&self.account())
     }
 
     /// One attempt at a request for a path in the repository. Answers a challenge. Only a success is returned.
     pub(super) async fn request(&self, method: Method, path: &str, headers: HeaderMap) -> Result<Response, Failure> {
-        self.holds.wait(&self.account()).await?;
+        self.backoffs.wait(&self.account()).await?;
         let url = self.url(path).await;
         let send = |authorization: Option<HeaderValue>| {
             let mut headers = headers.clone();
@@ -192,7 +192,7 @@ impl Endpoint {
     async fn fetch_token(&self, challenge: &Bearer) -> Result<HeaderValue, Failure> {
         let url = challenge.token_url(self.repository.as_deref());
         let url =
-            url.ok_or_else(|| Failure::lasting(format!("{} needs a token but names no URL for it", self.name())))?;
+            url.ok_or_else(|| Failure::permanent(format!("{} needs a token but names no URL for it", self.name())))?;
         let headers = self.basic().map(|login| (AUTHORIZATION, login)).into_iter().collect();
         let answer = self.transport.send(Method::GET, url.clone(), headers).await?;
         if answer.status() != StatusCode::OK {
@@ -203,7 +203,7 @@ impl Endpoint {
         // A body without a length may have been cut.
         token
             .and_then(|token| secret(&format!("Bearer {token}")))
-            .ok_or_else(|| Failure::passing(format!("{} answers without a token", server(&url))))
+            .ok_or_else(|| Failure::transient(format!("{} answers without a token", server(&url))))
     }
 
     /// A refusal of the registry or its token server, with the remedy.
@@ -224,18 +224,18 @@ impl Endpoint {
             }
             _ => failure,
         };
-        self.hold(pause, failure)
+        self.back_off(pause, failure)
     }
 
     /// A refusal of the server that the registry has redirected to.
     async fn refusal_elsewhere(&self, answer: Response) -> Failure {
         let pause = asked_pause(&answer);
-        self.hold(pause, self.transport.refusal(answer).await)
+        self.back_off(pause, self.transport.refusal(answer).await)
     }
 
-    fn hold(&self, pause: Option<Duration>, failure: Failure) -> Failure {
-        if let Some(pause) = pause.filter(|_| failure.kind == Kind::Passing) {
-            self.holds.hold(self.account(), pause, &failure);
+    fn back_off(&self, pause: Option<Duration>, failure: Failure) -> Failure {
+        if let Some(pause) = pause.filter(|_| failure.kind == Kind::Transient) {
+            self.backoffs.back_off(self.account(), pause, &failure);
         }
         failure
     }

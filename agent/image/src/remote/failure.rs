@@ -29,9 +29,9 @@ pub(crate) struct Failure {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     /// The same request would fail again.
-    Lasting,
+    Permanent,
     /// The server is overloaded, or the connection broke.
-    Passing,
+    Transient,
     /// The name is unknown, nothing listens, or nothing answers in time.
     Unreachable,
     /// The server wants a pause that is too long to wait for.
@@ -43,12 +43,12 @@ impl Failure {
         Self { kind, status: None, reason: cut(safe(reason.as_ref()), REASON_MAX_BYTES), remedy: None }
     }
 
-    pub(crate) fn lasting(reason: impl AsRef<str>) -> Self {
-        Self::new(Kind::Lasting, reason)
+    pub(crate) fn permanent(reason: impl AsRef<str>) -> Self {
+        Self::new(Kind::Permanent, reason)
     }
 
-    pub(crate) fn passing(reason: impl AsRef<str>) -> Self {
-        Self::new(Kind::Passing, reason)
+    pub(crate) fn transient(reason: impl AsRef<str>) -> Self {
+        Self::new(Kind::Transient, reason)
     }
 
     pub(crate) fn advise(self, remedy: impl Into<String>) -> Self {
@@ -57,7 +57,7 @@ impl Failure {
 
     /// Whether a later pull may succeed although nobody changes anything.
     pub(crate) fn is_transient(&self) -> bool {
-        self.kind != Kind::Lasting
+        self.kind != Kind::Permanent
     }
 
     /// Adds how a mirror failed before this.
@@ -78,7 +78,7 @@ impl Failure {
             words => format!("{server} answers {status}: {words}"),
         };
         let passes = matches!(status.as_u16(), 408 | 429 | 500 | 502..=504 | 520..=524);
-        Self { status: Some(status), ..Self::new(if passes { Kind::Passing } else { Kind::Lasting }, reason) }
+        Self { status: Some(status), ..Self::new(if passes { Kind::Transient } else { Kind::Permanent }, reason) }
     }
 
     /// A request to `server` that got no answer. `registry` is the name under which its settings are kept.
@@ -86,7 +86,7 @@ impl Failure {
         let error = error.without_url();
         let way = proxy.map(|proxy| format!(" through the proxy {proxy}")).unwrap_or_default();
         if let Some((what, remedy)) = cause(&error).and_then(|tls| of_tls(tls, registry)) {
-            return Self::lasting(format!("{server}{way} {what}")).advise(remedy);
+            return Self::permanent(format!("{server}{way} {what}")).advise(remedy);
         }
         // The first cause of a failed connect only says "client error (Connect)".
         let cause = error.source().map(|first| first.source().filter(|_| error.is_connect()).unwrap_or(first));
@@ -114,7 +114,7 @@ impl fmt::Display for Failure {
 
 impl From<crate::Error> for Failure {
     fn from(error: crate::Error) -> Self {
-        Self::lasting(chain(&error))
+        Self::permanent(chain(&error))
     }
 }
 
@@ -124,12 +124,12 @@ fn kind_of(error: &reqwest::Error) -> Kind {
     // hyper-util does not export this type by name.
     type TunnelError = <Tunnel<HttpConnector> as tower::Service<hyper::Uri>>::Error;
     if matches!(cause::<TunnelError>(error), Some(TunnelError::ProxyAuthRequired)) {
-        return Kind::Lasting;
+        return Kind::Permanent;
     }
     let os = cause::<io::Error>(error).filter(|_| error.is_connect()).map(io::Error::kind);
     let has_no_path =
         matches!(os, Some(AddrNotAvailable | ConnectionRefused | HostUnreachable | NetworkDown | NetworkUnreachable));
-    if has_no_path || error.is_timeout() || error.is_dns() { Kind::Unreachable } else { Kind::Passing }
+    if has_no_path || error.is_timeout() || error.is_dns() { Kind::Unreachable } else { Kind::Transient }
 }
 
 /// Finds the first error of a type in the chain of causes.
@@ -193,14 +193,14 @@ fn of_tls(error: &rustls::Error, registry: &str) -> Option<(String, String)> {
 fn explanation(body: &[u8]) -> String {
     #[derive(Default, Deserialize)]
     #[serde(default)]
-    struct Said {
-        errors: Vec<Said>,
+    struct ErrorBody {
+        errors: Vec<ErrorBody>,
         code: String,
         #[serde(alias = "details")]
         message: String,
     }
-    if let Ok(said) = serde_json::from_slice::<Said>(body) {
-        let Said { code, message, .. } = said.errors.first().unwrap_or(&said);
+    if let Ok(said) = serde_json::from_slice::<ErrorBody>(body) {
+        let ErrorBody { code, message, .. } = said.errors.first().unwrap_or(&said);
         return format!("{code} {message}");
     }
     let text = String::from_utf8_lossy(body);

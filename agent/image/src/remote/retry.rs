@@ -22,14 +22,14 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
 /// The longest `Retry-After` that a pull waits for. With a longer one it fails, so that the user sees the reason.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// The longest `Retry-After` that is obeyed. One wrong header must not lock a host out for days.
-const HOLD_MAX: Duration = Duration::from_secs(600);
+const BACKOFF_MAX: Duration = Duration::from_secs(600);
 
 /// Whether to try again after `failures` in a row, the first of them `elapsed` ago.
 pub(super) fn is_worth_repeating(kind: Kind, has_answered: bool, failures: u32, elapsed: Duration) -> bool {
     let attempts = match kind {
-        Kind::Lasting | Kind::Postponed => 1,
+        Kind::Permanent | Kind::Postponed => 1,
         Kind::Unreachable if !has_answered => ATTEMPTS_UNREACHABLE,
-        Kind::Unreachable | Kind::Passing => ATTEMPTS,
+        Kind::Unreachable | Kind::Transient => ATTEMPTS,
     };
     failures < attempts && elapsed < GIVE_UP_AFTER
 }
@@ -42,26 +42,26 @@ pub(super) fn pause(failures: u32, chance: f64) -> Duration {
 /// The value of a `Retry-After` header: seconds, or a date (RFC 9110 §10.2.3).
 pub(super) fn retry_after(value: &str, now: SystemTime) -> Option<Duration> {
     let date = || httpdate::parse_http_date(value).ok()?.duration_since(now).ok();
-    value.trim().parse().ok().map(Duration::from_secs).or_else(date).map(|asked| asked.min(HOLD_MAX))
+    value.trim().parse().ok().map(Duration::from_secs).or_else(date).map(|asked| asked.min(BACKOFF_MAX))
 }
 
 /// The pauses that registries have asked for. They hold for all pulls of this host.
 #[derive(Debug, Default)]
-pub(crate) struct Holds(Mutex<BTreeMap<Account, (Instant, Failure)>>);
+pub(crate) struct Backoffs(Mutex<BTreeMap<Account, (Instant, Failure)>>);
 
 /// A registry and a user name. Registries count by user, so a new login ends the pause.
 pub(super) type Account = (String, Option<String>);
 
-impl Holds {
-    pub(super) fn hold(&self, account: Account, pause: Duration, why: &Failure) {
-        let (mut holds, now) = (lock(&self.0), Instant::now());
-        holds.retain(|_, (until, _)| *until > now);
-        if holds.get(&account).is_none_or(|(until, _)| *until < now + pause) {
-            holds.insert(account, (now + pause, why.clone()));
+impl Backoffs {
+    pub(super) fn back_off(&self, account: Account, pause: Duration, why: &Failure) {
+        let (mut backoffs, now) = (lock(&self.0), Instant::now());
+        backoffs.retain(|_, (until, _)| *until > now);
+        if backoffs.get(&account).is_none_or(|(until, _)| *until < now + pause) {
+            backoffs.insert(account, (now + pause, why.clone()));
         }
     }
 
-    pub(super) fn is_held(&self, account: &Account) -> bool {
+    pub(super) fn is_backing_off(&self, account: &Account) -> bool {
         lock(&self.0).get(account).is_some_and(|(until, _)| *until > Instant::now())
     }
 
@@ -89,9 +89,9 @@ mod tests {
         let attempts = |kind, has_answered, each: u64| {
             (1..).find(|n| !is_worth_repeating(kind, has_answered, *n, Duration::from_secs(each) * (n - 1))).unwrap()
         };
-        assert_eq!(attempts(Kind::Lasting, true, 0), 1);
-        assert_eq!(attempts(Kind::Passing, false, 0), 6);
-        assert_eq!(attempts(Kind::Passing, true, 60), 2, "each attempt runs into a timeout");
+        assert_eq!(attempts(Kind::Permanent, true, 0), 1);
+        assert_eq!(attempts(Kind::Transient, false, 0), 6);
+        assert_eq!(attempts(Kind::Transient, true, 60), 2, "each attempt runs into a timeout");
         assert_eq!(attempts(Kind::Unreachable, false, 0), 2);
         assert_eq!(attempts(Kind::Unreachable, true, 0), 6, "the registry is being restarted");
         assert_eq!([pause(1, 0.0), pause(1, 1.0), pause(5, 1.0)], [150, 200, 3200].map(Duration::from_millis));

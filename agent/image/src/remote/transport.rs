@@ -51,7 +51,7 @@ impl Transport {
                 .read_timeout(READ_TIMEOUT)
                 .user_agent(concat!("shoal/", env!("CARGO_PKG_VERSION")))
         };
-        let failed = |e| Failure::lasting(chain(&e));
+        let failed = |e| Failure::permanent(chain(&e));
         let (direct, proxied) = (builder().no_proxy().build().map_err(failed)?, builder().build().map_err(failed)?);
         Ok(Self { registry: registry.to_owned(), tls: Arc::new(tls), direct, proxied, proxies: Matcher::from_env() })
     }
@@ -73,9 +73,9 @@ impl Transport {
             let next = location.to_str().ok().and_then(|location| url.join(location).ok());
             url = next
                 .filter(|next| matches!(next.scheme(), "http" | "https"))
-                .ok_or_else(|| Failure::lasting(format!("{} redirects to no HTTP address", server(&url))))?;
+                .ok_or_else(|| Failure::permanent(format!("{} redirects to no HTTP address", server(&url))))?;
         }
-        Err(Failure::lasting(format!("{} redirects more than {REDIRECTS_MAX} times", server(&first))))
+        Err(Failure::permanent(format!("{} redirects more than {REDIRECTS_MAX} times", server(&first))))
     }
 
     /// The proxy's address, without its password. A proxy's loopback is not this host's, so that never has one.
@@ -142,11 +142,11 @@ impl Body {
 
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
         let piece = self.answer.chunk().await.map_err(|e| {
-            Failure::passing(format!("the answer of {} broke off: {}", self.server(), chain(&e.without_url())))
+            Failure::transient(format!("the answer of {} broke off: {}", self.server(), chain(&e.without_url())))
         })?;
         self.read_bytes += piece.as_ref().map_or(0, |piece| piece.len() as u64);
         if self.read_bytes > self.max_bytes {
-            return Err(Failure::lasting(format!("{} sends more than {} bytes", self.server(), self.max_bytes)));
+            return Err(Failure::permanent(format!("{} sends more than {} bytes", self.server(), self.max_bytes)));
         }
         Ok(piece)
     }
@@ -166,7 +166,7 @@ pub(super) async fn whole(answer: Response, max_bytes: u64) -> Result<Vec<u8>, F
         }
         Ok(bytes)
     };
-    timeout(READ_TIMEOUT, read).await.map_err(|_| Failure::passing(late))?
+    timeout(READ_TIMEOUT, read).await.map_err(|_| Failure::transient(late))?
 }
 
 #[cfg(test)]

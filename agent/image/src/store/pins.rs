@@ -11,21 +11,21 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Addition(u64);
 
 #[derive(Debug, Default)]
-pub(crate) struct Holds {
+pub(crate) struct Pins {
     newest: Addition,
     under_way: BTreeSet<Addition>,
     /// For each layer, the newest addition that may need it.
     layers: BTreeMap<String, Addition>,
 }
 
-impl Holds {
+impl Pins {
     pub(crate) fn begin(&mut self) -> Addition {
         self.newest.0 += 1;
         self.under_way.insert(self.newest);
         self.newest
     }
 
-    pub(crate) fn hold(&mut self, layer: &str) {
+    pub(crate) fn pin(&mut self, layer: &str) {
         if let Some(newest) = self.under_way.last() {
             self.layers.insert(layer.to_owned(), *newest);
         }
@@ -47,19 +47,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_layer_is_held_until_all_that_may_have_looked_it_up_have_ended() {
-        let mut holds = Holds::default();
-        holds.hold("idle");
-        assert!(!holds.has("idle"));
-        let first = holds.begin();
-        holds.hold("a");
-        let second = holds.begin();
-        holds.hold("b");
-        let third = holds.begin();
-        holds.end(first);
-        assert_eq!((holds.has("a"), holds.has("b")), (false, true));
-        holds.end(second);
-        assert!(!holds.has("b"), "the third has begun later");
-        holds.end(third);
+    fn a_layer_is_pinned_until_all_additions_that_may_need_it_have_ended() {
+        let mut pins = Pins::default();
+        pins.pin("idle");
+        assert!(!pins.has("idle"));
+        let first = pins.begin();
+        pins.pin("a");
+        let second = pins.begin();
+        pins.pin("b");
+        let third = pins.begin();
+        pins.end(first);
+        assert_eq!((pins.has("a"), pins.has("b")), (false, true));
+        pins.end(second);
+        assert!(!pins.has("b"), "the third has begun later");
+        pins.end(third);
     }
 }

@@ -13,7 +13,7 @@ use std::{
 use tokio::{sync::Semaphore, time::Instant};
 
 use super::{Image, cache::Cache, flights::Flights};
-use crate::remote::{Failure, Holds, Remote, Spool, login::Registries};
+use crate::remote::{Backoffs, Failure, Remote, Spool, login::Registries};
 
 /// Layers that this host unpacks at a time. Each takes a thread, and cores that containers would like to have.
 const UNPACKS_AT_ONCE: usize = 4;
@@ -72,7 +72,7 @@ pub(crate) struct Pulls {
     /// By the canonical name of the image.
     pub(crate) flights: Flights<Meter, Result<Image, Failure>>,
     pub(crate) layers: Layers,
-    holds: Arc<Holds>,
+    backoffs: Arc<Backoffs>,
     pub(crate) cache: Cache,
     pub(crate) tmp: PathBuf,
 }
@@ -83,7 +83,7 @@ impl Pulls {
             registries: Mutex::default(),
             flights: Flights::default(),
             layers: Layers::default(),
-            holds: Arc::default(),
+            backoffs: Arc::default(),
             cache: Cache(store.join("manifests")),
             tmp: store.join("tmp"),
         }
@@ -94,6 +94,6 @@ impl Pulls {
     }
 
     pub(crate) async fn remote(&self, image: &Reference) -> Result<Remote, Failure> {
-        Remote::open(image, &self.registries(), &self.holds).await
+        Remote::open(image, &self.registries(), &self.backoffs).await
     }
 }

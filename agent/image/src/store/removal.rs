@@ -98,7 +98,7 @@ impl Images {
 
     /// Moves aside all images without a name and without a user. Their names were removed, or given to other images.
     pub fn sweep(&self, used: &BTreeMap<String, String>) -> Result<Swept, Error> {
-        let holds = lock(&self.0.writing);
+        let pins = lock(&self.0.writing);
         self.use_spare();
         let swept = Swept { files: self.tmp()?, _spare: Spare(self.0.dir.join(SPARE)) };
         let tags = self.tags();
@@ -130,7 +130,7 @@ impl Images {
             for dir in [self.0.dir.join("configs")].iter().chain(&self.0.provenance.dirs()) {
                 aside(dir, &|id| ImageId::parse(id).is_some() && !ids.contains(id))?;
             }
-            aside(&self.layers_dir(), &|layer| is_layer_name(layer) && !layers.contains(layer) && !holds.has(layer))?;
+            aside(&self.layers_dir(), &|layer| is_layer_name(layer) && !layers.contains(layer) && !pins.has(layer))?;
             lock(&self.0.layer_bytes).retain(|layer, _| layers.contains(layer));
         }
         Ok(swept)

@@ -37,14 +37,14 @@ impl Images {
                 images.entry(image.id.clone()).or_insert((image, Vec::new())).1.extend(named);
             }
             let tmp = this.tmp()?;
-            let mut saved = Saved { store: &this, tmp: &tmp, archive: Builder::new(to), layers: BTreeMap::new() };
-            saved.all(images.into_values()).map_err(Error::file("save an image by way of", tmp.path()))
+            let mut exporter = Exporter { store: &this, tmp: &tmp, archive: Builder::new(to), layers: BTreeMap::new() };
+            exporter.all(images.into_values()).map_err(Error::file("save an image by way of", tmp.path()))
         })
         .await
     }
 }
 
-struct Saved<'a, W: Write> {
+struct Exporter<'a, W: Write> {
     store: &'a Images,
     tmp: &'a tempfile::TempDir,
     archive: Builder<W>,
@@ -52,7 +52,7 @@ struct Saved<'a, W: Write> {
     layers: BTreeMap<String, String>,
 }
 
-impl<W: Write> Saved<'_, W> {
+impl<W: Write> Exporter<'_, W> {
     fn all(&mut self, images: impl Iterator<Item = (Image, Vec<String>)>) -> io::Result<()> {
         let mut manifests = Vec::new();
         for (image, names) in images {

@@ -49,7 +49,7 @@ impl ImageId {
 pub(crate) struct Tags(BTreeMap<String, ImageId>);
 
 /// The content of the file.
-struct Read {
+struct TagsFile {
     tags: Tags,
     /// What is wrong with the entries that were left out.
     wrong: Vec<String>,
@@ -70,7 +70,8 @@ impl Tags {
             Err(e) if e.kind() == io::ErrorKind::NotFound => None,
             Err(e) => return Err(Error::file("read", path)(e)),
         };
-        let Read { mut tags, mut wrong } = text.as_deref().map_or(Read { tags: Tags::default(), wrong: vec![] }, read);
+        let TagsFile { mut tags, mut wrong } =
+            text.as_deref().map_or(TagsFile { tags: Tags::default(), wrong: vec![] }, read);
         tags.0.retain(|name, id| {
             is_whole(id).map_err(|why| wrong.push(format!("image {name} ({}): {why}", id.as_str()))).is_ok()
         });
@@ -146,12 +147,12 @@ fn file(dir: &Path) -> PathBuf {
     dir.join("tags.json")
 }
 
-fn read(text: &[u8]) -> Read {
+fn read(text: &[u8]) -> TagsFile {
     let lines: BTreeMap<String, serde_json::Value> = match serde_json::from_slice(text) {
         Ok(lines) => lines,
-        Err(e) => return Read { tags: Tags::default(), wrong: vec![format!("it is damaged: {e}")] },
+        Err(e) => return TagsFile { tags: Tags::default(), wrong: vec![format!("it is damaged: {e}")] },
     };
-    let mut read = Read { tags: Tags::default(), wrong: vec![] };
+    let mut read = TagsFile { tags: Tags::default(), wrong: vec![] };
     for (name, id) in lines {
         let known = id.as_str().and_then(ImageId::parse);
         match (name.parse::<Reference>(), known) {

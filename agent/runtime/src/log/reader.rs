@@ -11,7 +11,7 @@ use std::{
 };
 use tokio::sync::{mpsc, watch};
 
-use super::{Before, FILES, LogLine, file, join::Joiner, lost};
+use super::{FILES, FileHeader, LogLine, file, join::Joiner, lost};
 use crate::Error;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -275,7 +275,7 @@ impl Reader {
 
     /// Counts a line. If lines are missing before it, returns a notice about them.
     fn note(&mut self, line: &[u8], is_first: bool) -> Option<LogLine> {
-        let Some(Before { lines_before }) = Before::read(line).filter(|_| is_first) else {
+        let Some(FileHeader { lines_before }) = FileHeader::read(line).filter(|_| is_first) else {
             if is_first && self.lines == u64::MAX {
                 self.lines = 0;
             }

@@ -8,11 +8,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{Before, FILES, LINE_MAX_BYTES, LogLine, LogStream, file, forward::Forwarder, lines, lost};
+use super::{FILES, FileHeader, LINE_MAX_BYTES, LogLine, LogStream, file, forward::Forwarder, lines, lost};
 
 /// The size at which a file is rotated, unless the user has set another one.
 const FILE_MAX_BYTES: u64 = 10 << 20;
-/// Room for [`Before`].
+/// Room for [`FileHeader`].
 const HEAD_BYTES: u64 = 40;
 
 /// The size of a file, and the number of files.
@@ -70,7 +70,7 @@ impl Log {
         let mut text = Vec::new();
         self.file.read_to_end(&mut text)?;
         let whole = text.iter().rposition(|b| *b == b'\n').map_or(0, |last| last + 1);
-        let before = text.split_inclusive(|b| *b == b'\n').next().and_then(Before::read);
+        let before = text.split_inclusive(|b| *b == b'\n').next().and_then(FileHeader::read);
         self.lines = lines(&text[..whole]) - u64::from(before.is_some()) + before.map_or(0, |b| b.lines_before);
         self.bytes = whole as u64;
         self.ragged = whole < text.len();
@@ -124,7 +124,7 @@ impl Log {
         }
         if self.bytes == 0 && self.lines > 0 {
             let mut first = Vec::new();
-            encode(&Before { lines_before: self.lines }, &mut first);
+            encode(&FileHeader { lines_before: self.lines }, &mut first);
             out.splice(..0, first);
         }
         out.extend_from_slice(encoded);
@@ -265,7 +265,7 @@ mod tests {
         for text in &files {
             assert!(text.len() <= 130, "{text}");
             let lines: Vec<&str> = text.lines().collect();
-            let before = Before::read(lines[0].as_bytes()).unwrap();
+            let before = FileHeader::read(lines[0].as_bytes()).unwrap();
             assert_eq!(lines[1].trim().parse::<u64>().ok(), Some(before.lines_before), "{text}");
         }
         assert!(files[0].trim_end().ends_with("49"), "the newest line is in the file being written");

@@ -29,7 +29,7 @@ pub(crate) struct Ends {
 
 /// The other ends, for the process.
 #[derive(Debug)]
-pub(crate) struct Theirs {
+pub(crate) struct ChildEnds {
     pub(crate) stdin: OwnedFd,
     pub(crate) stdout: OwnedFd,
     pub(crate) stderr: OwnedFd,
@@ -38,7 +38,7 @@ pub(crate) struct Theirs {
 impl Ends {
     /// Creates pipes that belong to `uid`, so that the process may open `/dev/stdout`. Without `stdin`, its input is
     /// empty.
-    pub(crate) fn pipes(stdin: bool, uid: u32) -> io::Result<(Ends, Theirs)> {
+    pub(crate) fn pipes(stdin: bool, uid: u32) -> io::Result<(Ends, ChildEnds)> {
         let (stdout, their_stdout) = pipe_with(PipeFlags::CLOEXEC)?;
         let (stderr, their_stderr) = pipe_with(PipeFlags::CLOEXEC)?;
         let (our_stdin, their_stdin) = if stdin {
@@ -53,7 +53,7 @@ impl Ends {
         }
         let outputs = [Some(unblocking(stdout)?), Some(unblocking(stderr)?)];
         let ends = Ends { stdin: our_stdin, outputs, is_terminal: false };
-        Ok((ends, Theirs { stdin: their_stdin, stdout: their_stdout, stderr: their_stderr }))
+        Ok((ends, ChildEnds { stdin: their_stdin, stdout: their_stdout, stderr: their_stderr }))
     }
 
     /// Takes a terminal's master, and makes `uid` the owner of the terminal. The process must not have been started

@@ -4,7 +4,7 @@ use rustix::{
     fs::{CWD, FileType, FlockOperation, Mode, OFlags, SeekFrom, flock, mknodat, seek},
     io::Errno,
 };
-use shoal_image::attributes::{Attributes, Kept};
+use shoal_image::attributes::{Attributes, Xattrs};
 use std::{
     collections::BTreeMap,
     fs::{self, File},
@@ -52,7 +52,7 @@ pub(crate) fn fill(dir: &Path, name: &str, rootfs: &Path, target: &Path, mounted
     }
     // Removing it may change the volume's time.
     drop(new);
-    Attributes::read(&image, &fs::metadata(&image)?, Kept::ByImages)?.give(&volume, Kept::ByImages)
+    Attributes::read(&image, &fs::metadata(&image)?, Xattrs::OfImages)?.apply(&volume, Xattrs::OfImages)
 }
 
 fn copy_below(from: &Path, to: &Path, linked: &mut Linked) -> io::Result<()> {
@@ -87,7 +87,7 @@ fn copy(from: &Path, to: &Path, linked: &mut Linked) -> io::Result<()> {
     if !metadata.is_dir() && metadata.nlink() > 1 {
         linked.insert(inode, to.to_owned());
     }
-    Attributes::read(from, &metadata, Kept::ByImages)?.give(to, Kept::ByImages)
+    Attributes::read(from, &metadata, Xattrs::OfImages)?.apply(to, Xattrs::OfImages)
 }
 
 /// Holes stay holes. Otherwise a small image could fill the disk.

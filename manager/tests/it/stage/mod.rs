@@ -68,7 +68,7 @@ impl Stage {
             .add_service(api::users::service(handles.clone(), dir.path().join("audit")))
             .serve_with_incoming_shutdown(users, shutdown.clone().cancelled_owned());
         tokio::spawn(server);
-        let known = access::Known::new(handles.clone(), Arc::new(|_| false));
+        let known = access::Members::new(handles.clone(), Arc::new(|_| false));
         tokio::spawn(access::close_departed(known.clone(), connections.clone()));
         let server = incoming::server()
             .layer(access::Guard::layer(known))

@@ -15,43 +15,43 @@ use crate::membership::Cluster;
 
 /// A proxy makes a call for each service, so they share a connection. After this time the next call chooses a manager again:
 /// this one may have been demoted.
-const LINE_AGE: Duration = Duration::from_secs(5);
+const CHANNEL_MAX_AGE: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
-pub(super) struct Relay {
+pub(super) struct ManagerForwarder {
     cluster: Arc<Cluster>,
     task: WorkloadId,
-    line: Arc<Mutex<Option<(Channel, Instant)>>>,
+    channel: Arc<Mutex<Option<(Channel, Instant)>>>,
 }
 
-impl Relay {
+impl ManagerForwarder {
     pub(super) fn new(cluster: Arc<Cluster>, task: WorkloadId) -> Self {
-        Self { cluster, task, line: Arc::default() }
+        Self { cluster, task, channel: Arc::default() }
     }
 
-    async fn pass_on(&self, mut request: Request) -> Result<Response, Status> {
-        let line = {
-            let mut kept = self.line.lock().await;
-            match kept.as_ref().filter(|(_, since)| since.elapsed() < LINE_AGE) {
-                Some((line, _)) => line.clone(),
+    async fn forward(&self, mut request: Request) -> Result<Response, Status> {
+        let channel = {
+            let mut kept = self.channel.lock().await;
+            match kept.as_ref().filter(|(_, since)| since.elapsed() < CHANNEL_MAX_AGE) {
+                Some((channel, _)) => channel.clone(),
                 None => kept.insert((self.cluster.to_a_manager().await?, Instant::now())).0.clone(),
             }
         };
         request.headers_mut().insert(FOR_TASK, self.task.0.into());
-        let answer = line.oneshot(request).await;
+        let answer = channel.oneshot(request).await;
         if answer.is_err() {
-            self.line.lock().await.take();
+            self.channel.lock().await.take();
         }
         answer.map_err(|e| Status::unavailable(format!("lost the connection to the manager: {}", root_cause(&e))))
     }
 }
 
-impl Middleware for Relay {
+impl Middleware for ManagerForwarder {
     async fn handle(self, request: Request, local: Next) -> Result<Response, Status> {
         let is_of_cluster = Call::of_path(request.uri().path()).is_some_and(|call| call.who() == Who::Forwarder);
         if !is_of_cluster || self.cluster.handle().manager_once_known().await.is_ok() {
             return Ok(local.run(request).await);
         }
-        self.pass_on(request).await
+        self.forward(request).await
     }
 }
