@@ -69,7 +69,7 @@ impl<R: Read> Read for Hashing<R> {
     }
 }
 
-/// `sha256:…`
+/// Returns the digest in the form `sha256:…`.
 pub(crate) fn digest(bytes: &[u8]) -> String {
     name(Sha256::new_with_prefix(bytes))
 }
@@ -97,7 +97,7 @@ pub(crate) fn unpack(archive: impl Read, root: &Path, layer: &str, ids: &Ids) ->
 }
 
 /// Unpacks the content of a volume into `root`, which must be empty. Only the free space limits it, and no name has a
-/// special meaning. Unlike a layer, it has no digest, so the archive must have its end.
+/// special meaning. No digest proves that the archive is complete, so it must have its end marker.
 pub fn unpack_volume(archive: impl Read, root: &Path, ids: &Ids) -> io::Result<()> {
     check_disk(root)?;
     let bounds = RefCell::new(Bounds::of_disk(root));

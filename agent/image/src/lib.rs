@@ -1,5 +1,5 @@
-//! Images: where they come from, and the store of those that are on this host. Also what unpacking a layer needs, and
-//! the container runtime too: archives, the attributes of files, and paths inside a root.
+//! Pulls, loads and stores the images of this host. The container runtime also uses this crate's tools for files: the
+//! archives of volumes, attributes, and paths inside a root.
 //!
 //! **An image is listed only when all its layers are complete and on disk.** Compressed layers are deleted after
 //! unpacking, so an image cannot be pushed from here.

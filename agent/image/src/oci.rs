@@ -5,5 +5,5 @@ pub(crate) mod config;
 pub(crate) mod manifest;
 pub mod platform;
 
-/// Manifests and configurations are read into memory. No real one is larger.
+/// The limit of a manifest or a configuration, which is read into memory. Real ones are far smaller.
 pub(crate) const JSON_MAX_BYTES: u64 = 8 << 20;

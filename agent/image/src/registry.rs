@@ -21,14 +21,14 @@ use crate::{
 };
 use catalog::{Catalog, Chosen};
 
-/// How long a deploy waits for the platforms of an image whose digest it has. It can go on without them.
+/// How long a deploy waits for the platforms of an image once it has the digest. The deploy can continue without them.
 const PLATFORM_LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
 
-/// An image as all hosts will see it.
+/// A reference that means the same image on all hosts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pinned {
     pub reference: String,
-    /// What it was built for, sorted. Empty if that is unknown.
+    /// The platforms that the image was built for, sorted. Empty if they are unknown.
     pub platforms: Vec<Platform>,
 }
 
@@ -46,13 +46,13 @@ impl Images {
         }
     }
 
-    /// Pulls what the registry currently has under this name. Callers that overlap share one pull and its result. It is
-    /// cancelled when the last of them is.
+    /// Pulls what the registry currently has under this name. Callers that overlap share one pull and its result. The
+    /// pull is cancelled when its last caller is.
     pub async fn pull(&self, reference: &str) -> Result<Image, Error> {
         self.pull_for(reference, None).await
     }
 
-    /// The same for a platform, whether or not this host runs it.
+    /// Like [`Self::pull`], for a given platform, even one that this host cannot run.
     pub async fn pull_for(&self, reference: &str, platform: Option<Platform>) -> Result<Image, Error> {
         let image: Reference = reference.parse()?;
         let flight = flight(&image, platform.as_ref());
@@ -66,7 +66,7 @@ impl Images {
         self.provenance().digest(&image.id)
     }
 
-    /// `None` unless this image is being pulled.
+    /// The progress of the pull of this image, or `None` if it is not being pulled.
     pub fn progress(&self, reference: &str) -> Option<Progress> {
         let name = reference.parse::<Reference>().ok()?.canonical();
         self.pulls().flights.state(&name).map(|meter| meter.read())
@@ -79,8 +79,9 @@ impl Images {
         checked.map_err(|failure| Error::Login { registry: registry.to_owned(), reason: failure.to_string() })
     }
 
-    /// The image with the digest that its registry has now, so that all hosts run the same. An image that was loaded into
-    /// this host has none. A reference that has a digest stays as it is, also if the registry is away.
+    /// Adds to a reference the digest that its registry has now, so that all hosts run the same image. An image that
+    /// was loaded into this host gets no digest. A reference that has a digest stays as it is, even if the registry is
+    /// unreachable.
     pub async fn pinned(&self, reference: &str) -> Result<Pinned, Error> {
         let image: Reference = reference.parse()?;
         if let Some(loaded) = self.resolve(reference)?.filter(|image| !self.pulled_mark(&image.id).exists()) {

@@ -1,7 +1,7 @@
 //! One repository of a registry, over HTTP (the OCI distribution specification).
 //!
-//! Each request goes to the registry's mirrors in their order and then to the registry, until one of them serves it.
-//! If none does, it is repeated at those whose failure may pass. Content is returned only after its digest was checked.
+//! Each request goes to the registry's mirrors in their order and then to the registry, until one of them serves it. If
+//! none does, it is retried at those whose failure is transient. Content is returned only after its digest was checked.
 //!
 //! The crate `oci-client` (0.17) is not used because it repeats no request, takes no client certificate, and reads
 //! manifests, tokens and errors into memory without a limit.
@@ -40,7 +40,7 @@ const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, applicati
                               application/vnd.docker.distribution.manifest.list.v2+json, \
                               application/vnd.docker.distribution.manifest.v2+json";
 
-/// Fails if hosts could not use these settings. Asks no server.
+/// Fails if these settings are invalid. It contacts no server.
 pub fn check_settings(settings: &RegistrySettings) -> Result<(), Error> {
     tls::Certificates::of(settings).map_err(Error::RegistrySettings)?;
     let mut mirrors = settings.mirrors.iter();
@@ -88,10 +88,10 @@ impl Remote {
         Ok(())
     }
 
-    /// The digest that a tag stands for, and the manifest if it had to be fetched for that.
+    /// Returns the digest that a tag stands for, and the manifest if that had to be fetched.
     ///
-    /// It asks with HEAD, which Docker Hub does not count as a pull. GET is for registries that do not answer HEAD with
-    /// a digest, and gets the reason of a refusal, because an answer to HEAD has no body.
+    /// It asks with HEAD, which Docker Hub does not count as a pull. It falls back to GET if the answer has no digest,
+    /// or to learn the reason of a refusal, because an answer to HEAD has no body.
     pub(super) async fn resolve(&self, tag: &str) -> Result<(String, Option<Vec<u8>>), Failure> {
         let (path, mut attempts) = (format!("manifests/{tag}"), self.attempts());
         let head = loop {
@@ -113,17 +113,17 @@ impl Remote {
         Ok((layer::digest(&bytes), Some(bytes)))
     }
 
-    /// A manifest or an index.
+    /// Fetches a manifest or an index.
     pub(super) async fn manifest(&self, digest: &str) -> Result<Vec<u8>, Failure> {
         fetch(self.attempts(), &format!("manifests/{digest}"), JSON_MAX_BYTES, Some(digest)).await
     }
 
-    /// A blob that fits into memory.
+    /// Fetches a blob that fits into memory.
     pub(super) async fn small_blob(&self, digest: &str, size: u64) -> Result<Vec<u8>, Failure> {
         fetch(self.attempts(), &format!("blobs/{digest}"), size, Some(digest)).await
     }
 
-    /// Completes a blob, from where the spool ends.
+    /// Downloads the part of a blob that the spool lacks.
     pub(super) async fn blob(&self, digest: &str, size: u64, spool: &mut Spool) -> Result<(), Failure> {
         let (mut attempts, mut furthest) = (self.attempts(), spool.len());
         while let Err(failure) = download(attempts.endpoint(), digest, size, spool).await {
@@ -147,7 +147,7 @@ async fn fetch(mut attempts: Attempts<'_>, path: &str, max: u64, digest: Option<
         let endpoint = attempts.endpoint();
         let attempt = async {
             let answer = endpoint.request(Method::GET, path, headers.clone()).await?;
-            // Without a length, a body that was cut looks complete.
+            // If the answer has no length, the body may have been cut off, so a retry may help.
             let kind = if answer.content_length().is_some() { Kind::Permanent } else { Kind::Transient };
             let bytes = whole(answer, max).await?;
             match (digest, layer::digest(&bytes)) {
@@ -162,7 +162,8 @@ async fn fetch(mut attempts: Attempts<'_>, path: &str, max: u64, digest: Option<
     }
 }
 
-/// One attempt at a blob. If the server cannot continue the spool, or that was wrong, it starts over.
+/// Makes one attempt to download a blob. It starts over if the server cannot resume, or if the resumed blob has the
+/// wrong digest.
 async fn download(endpoint: &Endpoint, digest: &str, size: u64, spool: &mut Spool) -> Result<(), Failure> {
     loop {
         let is_resumed = spool.len() > 0;
@@ -191,7 +192,7 @@ async fn append(endpoint: &Endpoint, digest: &str, size: u64, spool: &mut Spool)
         else {
             return Ok(spool.digest().await?);
         };
-        // A server that ignores `Range` sends again what is here.
+        // A server that ignores `Range` sends the bytes that the spool already has.
         let (mut body, mut known) = (Body::new(answer, size - start), had - start);
         while let Some(piece) = body.next().await? {
             let skipped = usize::try_from(known).unwrap_or(usize::MAX).min(piece.len());

@@ -53,10 +53,10 @@ use tags::{ImageId, Tags, set_aside};
 /// A complete image on this host.
 #[derive(Debug, Clone)]
 pub struct Image {
-    /// `sha256:…` of the configuration.
+    /// The digest of the configuration: `sha256:…`.
     pub id: String,
     pub config: ImageConfig,
-    /// The names of their directories, lowest first.
+    /// The names of the layers' directories, lowest first.
     pub layers: Vec<String>,
 }
 
@@ -77,7 +77,7 @@ struct Inner {
     space_queue: SpaceRequests,
     /// The sizes of layers that were measured. A layer never changes.
     layer_bytes: Mutex<BTreeMap<String, u64>>,
-    /// Locked while files are moved into or out of their places.
+    /// This is locked while files are moved into or out of the store.
     writing: Mutex<Pins>,
 }
 
@@ -97,7 +97,7 @@ impl Images {
             let path = dir.join(part);
             fs::create_dir_all(&path).map_err(Error::file("create the directory", &path))?;
         }
-        // Files that an earlier daemon was writing when it ended.
+        // An earlier daemon may have left files that it was writing when it ended.
         let tmp = dir.join("tmp");
         match fs::remove_dir_all(&tmp) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
@@ -120,7 +120,7 @@ impl Images {
         })))
     }
 
-    /// The image with this name, or with an ID that starts with these digits, if there are at least 12.
+    /// Finds the image with this name, or with an ID that starts with these digits (at least 12).
     pub fn resolve(&self, reference: &str) -> Result<Option<Image>, Error> {
         let id = self.tags().resolve(reference).cloned();
         if id.is_none() && !reference.starts_with("sha256:") {
@@ -138,7 +138,7 @@ impl Images {
         &self.0.pulls
     }
 
-    /// The file that says that a registry has this image.
+    /// The path of the file that marks an image as pulled from a registry.
     pub(super) fn pulled_mark(&self, id: &str) -> PathBuf {
         self.0.provenance.pulled_mark(id)
     }
@@ -178,7 +178,8 @@ impl Images {
         .await
     }
 
-    /// Gives an image a further name, which another image loses. No registry has that name, so the image is no longer collected.
+    /// Gives an image another name. An image that had this name loses it. No registry has the name, so the image is no
+    /// longer garbage collected.
     pub async fn tag(&self, image: &str, name: &str) -> Result<(), Error> {
         let (this, image, name) = (self.clone(), image.to_owned(), name.parse::<Reference>()?);
         if name.digest().is_some() {
@@ -206,7 +207,8 @@ impl Images {
         config_path(&self.0.dir, id)
     }
 
-    /// Must be held from before the first layer of a new image is looked up, until the image has its name.
+    /// Begins the addition of an image. The caller must keep the result from before it looks up the first layer until
+    /// the image has its name.
     pub(crate) fn incoming(&self) -> Incoming {
         Incoming(self.clone(), lock(&self.0.writing).begin())
     }
@@ -225,7 +227,7 @@ impl Images {
         tempfile::tempdir_in(&dir).map_err(Error::file("create a directory in", dir))
     }
 
-    /// For an [`Incoming`] image, the layer then stays.
+    /// Whether the store has a layer. This pins the layer for all [`Incoming`] images.
     pub(crate) fn has_layer(&self, diff_id: &str) -> bool {
         let Some(name) = layer_name(diff_id) else { return false };
         lock(&self.0.writing).pin(&name);
@@ -266,7 +268,7 @@ impl Images {
         self.add(names, config, Source::Registry)
     }
 
-    /// The same for an image that was loaded or imported.
+    /// Gives names to a loaded or imported image whose layers are here.
     pub(crate) fn add_loaded(&self, names: &[Reference], config: &[u8]) -> Result<Image, Error> {
         self.add(names, config, Source::Archive)
     }
@@ -306,14 +308,14 @@ impl Images {
         let dir = self.layers_dir().join(layer);
         let bytes = usage::content_bytes(&dir);
         let mut known = lock(&self.0.layer_bytes);
-        // Otherwise it was removed meanwhile, and a part of it was measured.
+        // If the layer was removed meanwhile, only a part of it was measured.
         if dir.is_dir() {
             known.insert(layer.to_owned(), bytes);
         }
         bytes
     }
 
-    /// Notes that a container of the image was there until now.
+    /// Records that a container has used the image until now.
     pub fn note_used(&self, id: &str) {
         self.0.provenance.note_used(id);
     }

@@ -1,5 +1,5 @@
-//! What a file has besides its name, type and content. Layers, root file systems and volumes all set it here, because
-//! only one order of the calls keeps all of it.
+//! The owner, mode, time and extended attributes of a file. Layers, root file systems and volumes all set them here,
+//! because the system calls must come in one order, or some attributes are lost.
 
 use rustix::{
     fs::{AtFlags, CWD, Timespec, Timestamps, XattrFlags, lgetxattr, llistxattr, lsetxattr, utimensat},
@@ -18,7 +18,7 @@ const XATTR_MAX_BYTES: usize = 64 << 10;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attributes {
-    /// User and group. `None` leaves them as they are.
+    /// The user and the group. `None` leaves them unchanged.
     pub owner: Option<(u32, u32)>,
     /// `None` for a symbolic link, which has no mode: chmod(2) would change the file that it leads to.
     pub mode: Option<u32>,
@@ -27,7 +27,7 @@ pub struct Attributes {
 }
 
 impl Attributes {
-    /// Those of the file at `path`, which has this metadata. Does not follow a symbolic link.
+    /// Reads the attributes of the file at `path`, which has this metadata. Does not follow a symbolic link.
     pub fn read(path: &Path, metadata: &Metadata, xattrs: Xattrs) -> io::Result<Self> {
         let mut buffer = vec![0; XATTR_MAX_BYTES];
         let names = match llistxattr(path, &mut buffer[..]) {
@@ -57,7 +57,8 @@ impl Attributes {
         for (name, value) in self.extended.iter().filter(|(name, _)| xattrs.has(name)) {
             match lsetxattr(path, name.as_slice(), value, XattrFlags::empty()) {
                 Ok(()) => {}
-                // The file system or this type of file has none, or a user namespace may not set this one.
+                // The file system or this type of file has no extended attributes, or a user namespace may not set this
+                // one.
                 Err(Errno::OPNOTSUPP | Errno::PERM) if xattrs == Xattrs::OfImages || self.mode.is_none() => {}
                 Err(e) => {
                     let name = String::from_utf8_lossy(name);
@@ -72,7 +73,7 @@ impl Attributes {
     }
 }
 
-/// Does not follow a symbolic link.
+/// Sets the access and modification times. Does not follow a symbolic link.
 pub fn set_time(path: &Path, time: Timespec) -> io::Result<()> {
     let times = Timestamps { last_access: time, last_modification: time };
     Ok(utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
@@ -85,8 +86,7 @@ pub enum Xattrs {
     /// For example, `trusted.overlay.redirect` or `user.overlay.metacopy` would make overlayfs show files that are not in the
     /// image's layers.
     OfImages,
-    /// All that programs can store. A volume is never a layer, and what it has is somebody's data: if an attribute cannot
-    /// be set, that is an error.
+    /// All attributes that programs can store. They are the user's data, so it is an error if one cannot be set.
     OfVolumes,
 }
 
@@ -99,7 +99,7 @@ impl Xattrs {
                 true
             }
             Self::OfImages => is_any(&["user."]) && !is_any(&["user.overlay."]),
-            // The kernel's security modules write these for their own host.
+            // The attributes of security modules are left out, because they are valid only on the host that wrote them.
             Self::OfVolumes => {
                 is_any(&["user.", "trusted.", "security."])
                     && !is_any(&["security.selinux", "security.SMACK64", "security.evm", "security.ima"])

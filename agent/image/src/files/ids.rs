@@ -3,7 +3,7 @@
 
 use std::{fs, io, ops::RangeInclusive};
 
-/// The extent with all IDs. 4,294,967,295 is not a valid ID.
+/// The range of all IDs. 4,294,967,295 is not a valid ID.
 const ALL: RangeInclusive<u32> = 0..=u32::MAX - 1;
 
 /// The highest group ID that the kernel accepts in `net.ipv4.ping_group_range`.
@@ -17,7 +17,7 @@ pub struct Ids {
 }
 
 impl Ids {
-    /// Those of the calling process.
+    /// Reads the IDs that exist for the calling process.
     pub fn read() -> io::Result<Self> {
         let read = |name: &str| fs::read_to_string(format!("/proc/self/{name}"));
         let garbled = || io::Error::new(io::ErrorKind::InvalidData, "cannot parse /proc/self/uid_map");

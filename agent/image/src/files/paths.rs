@@ -8,7 +8,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-/// Symbolic links in one path, as in the kernel.
+/// The limit of symbolic links in one path, as in the kernel.
 const LINKS_MAX: usize = 40;
 
 /// Creates a directory and its parents inside `root`, unless they exist, and returns where it is. See [`resolve`].
@@ -37,8 +37,8 @@ pub fn remove(place: &Path) -> io::Result<()> {
     if fs::symlink_metadata(place)?.is_dir() { fs::remove_dir_all(place) } else { fs::remove_file(place) }
 }
 
-/// Where a path leads for a process with this root: a relative path without symbolic links, which need not exist. Only for
-/// trees that no other process changes meanwhile. In others, use openat2(2) with `RESOLVE_IN_ROOT`.
+/// Resolves a path as a process with this root would. The result is relative, has no symbolic links, and need not
+/// exist. This is safe only if no other process changes the tree. Otherwise, use openat2(2) with `RESOLVE_IN_ROOT`.
 pub fn resolve(root: &Path, path: &Path) -> io::Result<PathBuf> {
     let (mut done, mut todo, mut links) = (PathBuf::new(), path.to_owned(), 0);
     loop {

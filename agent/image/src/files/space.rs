@@ -2,20 +2,20 @@
 
 use std::{io, path::Path};
 
-/// Disk space that stays free for other data: the managers' log, and the records of containers. On a small disk, it is
-/// one part in [`RESERVE_PART`].
+/// Disk space that stays free for other data: the managers' log, and the records of containers. On a small disk, the
+/// reserve is its size divided by [`RESERVE_PART`].
 const RESERVE_BYTES: u64 = 512 << 20;
 const RESERVE_PART: u64 = 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Space {
-    /// Used and free, as `df` counts. Blocks that the file system reserves are neither.
+    /// The sum of used and free space, as `df` counts them. It excludes the blocks that the file system reserves.
     pub total_bytes: u64,
     pub free_bytes: u64,
 }
 
 impl Space {
-    /// Of the file system that has this path. It costs one system call.
+    /// Measures the file system that has this path. It costs one system call.
     pub(crate) fn of(path: &Path) -> io::Result<Self> {
         let disk = rustix::fs::statvfs(path)?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
@@ -23,13 +23,13 @@ impl Space {
         Ok(Self { total_bytes: bytes(usable), free_bytes: bytes(disk.f_bavail) })
     }
 
-    /// What images must leave free.
+    /// The space that images must leave free.
     pub fn reserve_bytes(self) -> u64 {
         RESERVE_BYTES.min(self.total_bytes / RESERVE_PART)
     }
 
-    /// Whether the reserve is touched. Then no layer is pulled, loaded or imported. A container whose image is here is
-    /// not refused, but fails once nothing is free.
+    /// Whether less than the reserve is free. Then no layer is pulled, loaded or imported. A container whose image is
+    /// here can still start, until the disk is completely full.
     pub fn is_exhausted(self) -> bool {
         self.free_bytes < self.reserve_bytes()
     }

@@ -10,12 +10,12 @@ use std::{
 /// The unit of `st_blocks` (stat(2)).
 const BLOCK_BYTES: u64 = 512;
 
-/// The lengths of all files below a directory.
+/// Sums the lengths of all files below a directory.
 pub fn content_bytes(dir: &Path) -> u64 {
     sum(dir, Metadata::len)
 }
 
-/// The disk space of all files below a directory. Holes take none.
+/// Sums the disk space of all files below a directory. Holes take none.
 pub fn disk_bytes(dir: &Path) -> u64 {
     sum(dir, allocated)
 }

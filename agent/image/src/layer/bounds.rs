@@ -10,13 +10,15 @@ use std::{
 
 use crate::files::space::Space;
 
-/// The uncompressed size of one archive. The largest layers in use contain machine learning models of tens of GiB.
+/// The limit of the uncompressed size of one archive. The largest layers in use contain machine learning models of tens
+/// of GiB.
 const UNPACKED_MAX_BYTES: u64 = 128 << 30;
 
-/// Entries in one archive. A whole distribution with its sources has several hundred thousand.
+/// The limit of entries in one archive. A whole distribution with its sources has several hundred thousand.
 const FILES_MAX: u64 = 2_000_000;
 
-/// Uncompressed bytes per compressed byte. Programs and text reach about 10, gzip can reach 1,032, and zstd far more.
+/// The limit of uncompressed bytes per compressed byte. Programs and text reach about 10, gzip can reach 1,032, and
+/// zstd far more.
 const RATIO_MAX: u64 = 100;
 
 /// Up to this size any ratio is accepted: an empty file system image is harmless. Tests use a smaller value, because
@@ -66,16 +68,16 @@ pub(crate) fn check_disk(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// What one archive has unpacked to so far.
+/// Counts the bytes and files that one archive has unpacked so far.
 #[derive(Debug)]
 pub(crate) struct Bounds {
-    /// The directory into which it is unpacked.
+    /// The directory into which the archive is unpacked.
     path: PathBuf,
     packed: Rc<Cell<u64>>,
     unpacked: u64,
     files: u64,
     checked_at: u64,
-    /// `false`: only the free space limits it.
+    /// If this is false, only the free space limits the archive.
     is_image: bool,
 }
 
@@ -84,7 +86,7 @@ impl Bounds {
         Self { path: path.to_owned(), packed: Rc::default(), unpacked: 0, files: 0, checked_at: 0, is_image: true }
     }
 
-    /// For the user's own data.
+    /// Limits only by the free space. This is for the user's own data, such as a volume.
     pub(crate) fn of_disk(path: &Path) -> Self {
         Self { is_image: false, ..Self::new(path) }
     }

@@ -1,7 +1,7 @@
-//! Any bytes as a layer, and as the archive of a volume. Needs root, as unpacking does.
+//! Fuzzes the unpacking of layers and volumes. It needs root, as unpacking does.
 //!
-//! Each input is unpacked by a thread whose root is a new temporary directory. So a fault cannot reach this machine's
-//! files, and it shows in that directory.
+//! Each input is unpacked by a thread whose root is a new temporary directory. So an escape cannot reach this machine's
+//! files, and the test sees it in that directory.
 
 use nix::{
     sched::{CloneFlags, unshare},
@@ -18,8 +18,8 @@ use tar::{EntryType, Header};
 
 use super::*;
 
-/// Archives in short, so that a changed byte changes a name and not the padding. A line is an entry: the letter of its
-/// type, its name, and its link or content. In the content of `x`, commas separate the records.
+/// Archives in a short notation, so that a changed byte changes a name and not the padding. A line is an entry: the
+/// letter of its type, its name, and its link or content. In the content of `x`, commas separate the records.
 const SCRIPTS: [&str; 9] = [
     "5 a\n0 a/f text\n1 a/g a/f\n2 l a\n0 l/h text\n6 pipe\n3 null\n0 a",
     "2 l /\n0 l/victim text\n2 m ../victim\n0 m text\n2 n /victim\n1 o n",
@@ -75,7 +75,7 @@ fn with_checksums(archive: &[u8]) -> Vec<u8> {
     archive
 }
 
-/// All that an archive could change beside its directory.
+/// Records all that an archive could change outside of its directory.
 fn outside(jail: &Path) -> impl PartialEq + std::fmt::Debug + use<> {
     let files = [jail.to_owned(), jail.join("victim")].map(|path| {
         let file = fs::symlink_metadata(&path).unwrap();
@@ -85,7 +85,8 @@ fn outside(jail: &Path) -> impl PartialEq + std::fmt::Debug + use<> {
     (files, fs::read_dir(jail).unwrap().count())
 }
 
-/// The first byte of an input says what follows: bit 0 an archive and no script, bit 1 a volume, bit 2 a user namespace.
+/// The first byte of an input has flags: 1 for a raw archive instead of a script, 2 for a volume, 4 for a user
+/// namespace.
 #[test]
 fn layer() {
     let mut seeds = Vec::new();

@@ -23,17 +23,17 @@ use crate::files::{
 
 /// The name of the mark among the attributes of overlayfs, which images cannot set and containers do not see.
 const MARK: &str = "shoal.implied";
-/// Its values: the directory is implied, or one inside it is.
+/// The values of the mark: the directory itself is implied, or one inside it is.
 const ITSELF: u8 = b'y';
 const INSIDE: u8 = b'i';
 
-/// Marks the implied directories of a layer, and the way to them.
+/// Marks the implied directories of a layer, and their parents.
 pub(crate) fn mark(layer: &Path, implied: &BTreeSet<PathBuf>, ids: &Ids) -> io::Result<()> {
     let name = ids.overlay_attribute(MARK);
     for path in implied.iter().flat_map(|path| path.ancestors()).collect::<BTreeSet<_>>() {
         let value = if implied.contains(path) { ITSELF } else { INSIDE };
         match lsetxattr(layer.join(path), &name, &[value], XattrFlags::empty()) {
-            // Without extended attributes, the directory stays root's.
+            // If the file system has no extended attributes, the directory belongs to root.
             Ok(()) | Err(Errno::OPNOTSUPP) => {}
             Err(e) => return Err(e.into()),
         }
@@ -100,7 +100,7 @@ impl Stack<'_> {
         Ok(())
     }
 
-    /// The directory that has the attributes for this one.
+    /// Finds the directory, in this layer or a lower one, whose attributes this directory inherits.
     fn source(&self, mut layer: usize, path: &Path) -> PathBuf {
         let mut path = path.to_owned();
         while self.mark(layer, &path) == Some(ITSELF) {
@@ -113,7 +113,7 @@ impl Stack<'_> {
         self.layers[layer].join(path)
     }
 
-    /// Where the path leads in one layer, and whether that is a directory.
+    /// Resolves the path in one layer. Also returns whether the result is a directory.
     fn look_up(&self, layer: usize, path: &Path) -> Option<(PathBuf, bool)> {
         let path = resolve(&self.layers[layer], path).ok()?;
         match fs::symlink_metadata(self.layers[layer].join(&path)) {

@@ -26,11 +26,11 @@ use crate::files::{
     ids::Ids,
 };
 
-/// `PATH_MAX`, less room for the directory of the volume. It also limits the depth of the walk.
+/// `PATH_MAX`, less an allowance for the path of the volume. It also limits the depth of the walk.
 const PATH_MAX_BYTES: usize = 3_500;
 
-/// An archive that is cut short by an error lacks its end, so nobody takes it for a whole one. The same holds unless it
-/// `is_consistent` after its last file.
+/// Writes a volume. After the last file it asks `is_consistent`. If that is false, or after any error, the archive gets
+/// no end marker, so no reader takes it for complete.
 pub fn pack_volume(volume: &Path, to: impl Write, is_consistent: impl FnOnce() -> bool) -> io::Result<()> {
     let mut archive = Packer { to: Writer::new(to), linked: BTreeMap::new(), of_layer: None };
     archive.add(&volume.join("."), Path::new("."))?;
@@ -40,7 +40,8 @@ pub fn pack_volume(volume: &Path, to: impl Write, is_consistent: impl FnOnce() -
     archive.to.finish()
 }
 
-/// Writes an unpacked layer with the whiteouts of an archive. It has the same files as the one that was unpacked, but other bytes.
+/// Writes an unpacked layer, with its whiteouts as `.wh.` files. The archive has the same files as the original, but
+/// other bytes.
 pub(crate) fn pack_layer(layer: &Path, to: impl Write, ids: &Ids) -> io::Result<()> {
     let mut archive = Packer { to: Writer::new(to), linked: BTreeMap::new(), of_layer: Some(ids.clone()) };
     archive.add(&layer.join("."), Path::new(""))?;
@@ -59,7 +60,8 @@ impl<W: Write> Packer<W> {
     fn add(&mut self, place: &Path, name: &Path) -> io::Result<()> {
         let named = |e: io::Error| io::Error::new(e.kind(), format!("{name:?}: {e}"));
         let Some(directory) = self.entry(place, name).map_err(named)? else { return Ok(()) };
-        // A path through the descriptor. A container may replace a directory with a link to the host's files meanwhile.
+        // The walk goes through the descriptor, because a container may replace the directory with a link to the host's
+        // files.
         let inside = PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd()));
         let below = fs::read_dir(&inside).and_then(|all| all.map(|entry| Ok(entry?.file_name())).collect());
         let mut below: Vec<_> = below.map_err(named)?;
@@ -67,7 +69,7 @@ impl<W: Write> Packer<W> {
         below.iter().try_for_each(|one| self.add(&inside.join(one), &name.join(one)))
     }
 
-    /// Returns the open directory, if it is one.
+    /// Writes the entry of one file. If the file is a directory, this returns it open.
     fn entry(&mut self, place: &Path, name: &Path) -> io::Result<Option<File>> {
         if name.as_os_str().len() > PATH_MAX_BYTES {
             return Err(io::Error::other(format!("the path has more than {PATH_MAX_BYTES} bytes")));
@@ -116,7 +118,7 @@ impl<W: Write> Packer<W> {
         Ok(metadata.is_dir().then(|| open(OFlags::DIRECTORY)).transpose()?)
     }
 
-    /// An empty file whose name says that files of lower layers are hidden.
+    /// Writes an empty file whose name says that files of lower layers are hidden.
     fn marker(&mut self, name: &Path, of: &Metadata) -> io::Result<()> {
         self.to.append(&entry(name, Kind::File(Content::default()), of))
     }
@@ -150,7 +152,7 @@ mod tests {
         done.stdout
     }
 
-    /// GNU tar is the witness: it writes the same archive of equal trees.
+    /// GNU tar is the independent check: with these options, it writes equal archives for equal trees.
     const WITNESS: &str = "tar -cf- --format=pax --sort=name --sparse --sparse-version=0.0 --xattrs \
         --xattrs-include='*' --pax-option=delete=atime,delete=ctime,exthdr.name=pax,exthdr.mtime=0 .";
 
@@ -169,7 +171,7 @@ mod tests {
              touch -hd @1000000000.5 * .; touch -d @-1000.25 empty",
             &from,
         );
-        // CAP_NET_RAW, and a list that new files would inherit.
+        // The values are CAP_NET_RAW, and an access control list that new files would inherit.
         let capability = [[1, 0, 0, 2], [0, 0x20, 0, 0], [0; 4], [0; 4], [0; 4]].concat();
         let entry = |tag: u8, id: u32| [[tag, 0, 4, 0], id.to_le_bytes()].concat();
         let acl =
@@ -179,7 +181,8 @@ mod tests {
         };
         set("ping", "security.capability", &capability);
         set(".", "user.note", b"two\nlines");
-        // Of Docker in a container, and of Samba. Sorted, because ext4 lists them in an order that depends on that.
+        // Nested Docker and Samba set such attributes. They are sorted, because the order in which ext4 lists them
+        // depends on it.
         for name in
             ["security.NTACL", "trusted.overlay.opaque", "user.%3D", "user.a", "user.a=b", "user.overlay.opaque"]
         {

@@ -118,7 +118,7 @@ fn an_image_cannot_set_attributes_of_overlayfs() {
 
 #[test]
 fn a_bomb_is_refused_before_it_fills_the_disk() {
-    // 64 MiB of zeros in 64 KiB. Unpacking fails at the first bytes above the free amount.
+    // The archive has 64 MiB of zeros in 64 KiB. Unpacking fails soon after the size up to which any ratio is accepted.
     let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::new(2));
     let mut header = Header::new_gnu();
     header.set_size(64 << 20);
@@ -163,7 +163,7 @@ fn sparse_files_of_gnu_tar_keep_their_holes_in_every_format() {
     let source = tempfile::tempdir().unwrap();
     let name = "long".repeat(40);
     let file = fs::File::create(source.path().join(&name)).unwrap();
-    // More parts than a header or a block of the map has room for.
+    // The file has more extents than fit into a header or into one block of the map.
     (1..100).for_each(|n| file.write_all_at(&[n; 100], u64::from(n) << 16).unwrap());
     file.set_len(8 << 20).unwrap();
     let content = fs::read(source.path().join(&name)).unwrap();

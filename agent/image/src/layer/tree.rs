@@ -28,7 +28,7 @@ use crate::files::{
 };
 
 pub(super) const WHITEOUT: &[u8] = b".wh.";
-/// Other files of aufs, where this format comes from. They have no meaning here.
+/// The prefix of other metadata files of aufs, where this format comes from. They are ignored.
 const AUFS: &[u8] = b".wh..wh.";
 pub(super) const OPAQUE: &[u8] = b".wh..wh..opq";
 
@@ -37,14 +37,16 @@ pub(super) const OPAQUE: &[u8] = b".wh..wh..opq";
 pub(super) struct Tree<'a> {
     root: &'a Path,
     ids: &'a Ids,
-    /// Directories with an entry. They get their times at the end, because each new file in one changes its time.
+    /// The times of the directories that have an entry. They are set at the end, because each new file changes the time
+    /// of its directory.
     times: BTreeMap<PathBuf, Timespec>,
     /// Directories without an entry.
     implied: BTreeSet<PathBuf>,
-    /// The parent of the last entry as the archive names it, and where that is. The next entry mostly has the same.
+    /// The parent of the last entry, as named in the archive and as resolved. The next entry usually has the same
+    /// parent.
     last_parent: Option<(PathBuf, PathBuf)>,
-    /// Only of a volume: the attributes of its directories. They come last, because new files would inherit a default access
-    /// control list.
+    /// The attributes of a volume's directories, or `None` for a layer. They are set last, because new files would
+    /// inherit a default access control list.
     of_volume: Option<BTreeMap<PathBuf, Attributes>>,
 }
 
@@ -80,7 +82,7 @@ impl<'a> Tree<'a> {
             directories.insert(path, attributes);
             return Ok(());
         }
-        // The root of every container has the same owner and mode, as with containerd.
+        // An entry for the root is ignored: all containers get the same owner and mode there, as with containerd.
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
         let parent = self.directory(parent, count)?;
         match name.as_bytes() {
@@ -137,7 +139,7 @@ impl<'a> Tree<'a> {
         self.times.iter().try_for_each(|(path, time)| set_time(&self.root.join(path), *time))
     }
 
-    /// Where a directory is. Creates it and its parents if the archive has had no entries for them.
+    /// Resolves a directory. Creates it and its parents if the archive has had no entries for them.
     fn directory(&mut self, named: &Path, count: &mut impl FnMut() -> io::Result<()>) -> io::Result<PathBuf> {
         if let Some((_, path)) = self.last_parent.as_ref().filter(|(last, _)| last == named) {
             return Ok(path.clone());
@@ -198,7 +200,7 @@ impl<'a> Tree<'a> {
         if target == path { Ok(()) } else { self.create(path, |new| fs::hard_link(&place, new)) }
     }
 
-    /// Hides a file of the lower layers. What this layer has under the name stays (image-spec, layer.md).
+    /// Hides a file of the lower layers. A file of this layer with the same name stays (image-spec, layer.md).
     fn white_out(&mut self, parent: &Path, name: &[u8]) -> io::Result<()> {
         if matches!(name, b"" | b"." | b"..") {
             return Err(invalid("a whiteout without a name"));

@@ -1,4 +1,4 @@
-//! How an image wants to be run. For the fields that are read here, the formats of Docker and OCI are the same.
+//! The configuration of an image, which says how to run it. Docker and OCI agree on the fields that are read here.
 
 use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 use shoal_common::{
@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, time::Duration};
 pub struct ImageConfig {
     #[serde(default)]
     pub architecture: String,
-    /// Of the architecture, such as `v7`.
+    /// The variant of the architecture, such as `v7`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub variant: Option<String>,
     #[serde(default)]

@@ -60,7 +60,7 @@ fn or_null<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) ->
 }
 
 impl Document {
-    /// Goes by the fields, because `mediaType` is optional.
+    /// Tells a manifest from an index by the fields, because `mediaType` is optional.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
         let damaged = |e| format!("cannot parse its manifest: {e}");
         let fields: BTreeMap<String, serde::de::IgnoredAny> = serde_json::from_slice(bytes).map_err(damaged)?;
@@ -94,8 +94,8 @@ impl Index {
 }
 
 impl Descriptor {
-    /// The digest, if it is a sha256 digest. No other kind can be verified here, and another text could change a URL's
-    /// path.
+    /// Returns the digest if it is a valid sha256 digest. No other kind can be verified here, and arbitrary text could
+    /// change the path of a URL.
     pub(crate) fn sha256(&self) -> Result<&str, String> {
         if is_sha256(&self.digest) { Ok(&self.digest) } else { Err(format!("{:?} is no sha256 digest", self.digest)) }
     }

@@ -70,7 +70,7 @@ impl Processor {
         Self(runs)
     }
 
-    /// Lower is better. `None` if this processor cannot run it.
+    /// Ranks a platform; lower is better. Returns `None` if this processor cannot run it.
     pub(crate) fn rank(&self, platform: &Platform) -> Option<usize> {
         let architecture = Some(platform.architecture()).filter(|_| platform.os() == "linux")?;
         let variant = match (architecture, platform.variant().unwrap_or_default()) {

@@ -1,4 +1,4 @@
-//! From the name of an image to its platforms, and to the manifest for this host.
+//! Resolves the name of an image to its platforms, and to the manifest for this host.
 
 use shoal_common::{Platform, Reference};
 use std::collections::BTreeSet;
@@ -15,9 +15,10 @@ use crate::{
     store::cache::Cache,
 };
 
-/// Manifests and indexes that are read for one image. Nested indexes could otherwise cause requests without end.
+/// The limit of manifests and indexes that are read for one image. Nested indexes could otherwise cause endless
+/// requests.
 const DOCUMENTS_MAX: usize = 64;
-/// Platforms that are reported for one image. The widest images in use have about 15.
+/// The limit of platforms that are reported for one image. Real images have up to about 15.
 const PLATFORMS_MAX: usize = 64;
 
 /// The documents of one repository, from the cache or the registry.
@@ -42,7 +43,7 @@ struct Walk {
 struct Step {
     digest: String,
     depth: usize,
-    /// An index has said that it is for this host.
+    /// Whether an index has listed this document for this host's platform.
     is_ours: bool,
 }
 
@@ -54,14 +55,14 @@ impl Catalog<'_> {
         }
         let (digest, fetched) = self.remote.resolve(image.tag_or_digest()).await?;
         if let Some(bytes) = fetched {
-            // A portal's page has a digest too.
+            // The page of a captive portal has a digest too, so check that this is a manifest or an index.
             Document::parse(&bytes).map_err(Failure::permanent)?;
             self.cache.put(&bytes).await;
         }
         Ok(digest)
     }
 
-    /// Sorted. Empty if one of the images does not say what it is for.
+    /// Returns the platforms, sorted. The list is empty if one of the images names no platform.
     pub(super) async fn platforms(&self, digest: &str) -> Result<Vec<Platform>, Failure> {
         let (mut walk, mut found) = (Walk::from(digest), BTreeSet::new());
         while let Some(step) = walk.next()? {
@@ -83,7 +84,7 @@ impl Catalog<'_> {
         Ok(if found.len() > PLATFORMS_MAX { Vec::new() } else { found.into_iter().collect() })
     }
 
-    /// The image that this host runs best.
+    /// Chooses the image for the wanted platform, or else the one that this host runs best.
     pub(super) async fn choose(&self, digest: &str, wanted: Option<&Platform>) -> Result<Chosen, Failure> {
         let processor = Processor::of_this_host();
         let rank = |own: &Platform| match wanted {
@@ -99,7 +100,8 @@ impl Catalog<'_> {
                 }
                 Document::Manifest(manifest) => {
                     let config = self.config(&manifest).await?;
-                    // Cross-built images often have the builder's platform in their configuration, so the index counts.
+                    // Cross-built images often have the builder's platform in their configuration, so the index takes
+                    // precedence.
                     let own = platform_of(&config).filter(|_| !step.is_ours);
                     match own.filter(|own| rank(own).is_none() && (wanted.is_some() || !is_emulated(own))) {
                         Some(foreign) => drop(others.insert(foreign)),

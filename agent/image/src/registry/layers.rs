@@ -27,9 +27,10 @@ use crate::{
 
 /// The largest layer that is downloaded, in bytes as sent, compressed or not.
 const BLOB_MAX_BYTES: u64 = 64 << 30;
-/// Layers of one image that are being downloaded or unpacked. It bounds a pull's connections, memory and spooled files.
+/// How many layers of one image are downloaded or unpacked at once. This bounds a pull's connections, memory and
+/// temporary files.
 const LAYERS_AT_ONCE: usize = 6;
-/// How long the beginning of a layer waits for the next pull, and how many do.
+/// How long a partial download is kept for the next pull, and how many are kept.
 const PARTIAL_LIFE: Duration = Duration::from_secs(600);
 const PARTIALS_MAX: usize = 16;
 
@@ -48,7 +49,7 @@ pub(super) async fn fetch(
     }
     *lock(&meter.0) = missing.iter().map(|(diff_id, blob)| (diff_id.clone(), (blob.size, Arc::default()))).collect();
     images.request_space(missing.values().map(|blob| blob.size).sum()).await;
-    // The largest first, so that it is not left to run alone at the end.
+    // The largest layer starts first, so that it does not run alone at the end.
     let mut missing: Vec<_> = missing.into_iter().collect();
     missing.sort_by_key(|(_, blob)| std::cmp::Reverse(blob.size));
     let one = |(diff_id, blob): (String, Descriptor)| async move {
@@ -66,7 +67,7 @@ pub(super) async fn fetch(
         }
     };
     let fetched = stream::iter(missing.clone()).map(Ok).try_for_each_concurrent(LAYERS_AT_ONCE, one).await;
-    // After a lasting failure, such as a full disk, unfinished downloads would only take up space.
+    // After a permanent failure, such as a full disk, unfinished downloads would only take up space.
     if fetched.as_ref().is_err_and(|failure| !failure.is_transient()) {
         lock(&images.pulls().layers.partials).retain(|digest, _| missing.iter().all(|(_, own)| own.digest != *digest));
     }

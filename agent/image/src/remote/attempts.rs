@@ -1,4 +1,4 @@
-//! The way of one request through the mirrors and the registry.
+//! Chooses the server for each attempt of one request, among the mirrors and the registry.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::time::{Instant, sleep};
@@ -11,17 +11,18 @@ use super::{
 
 pub(super) struct Server {
     endpoint: Endpoint,
-    /// It could not be reached. Later requests ask it last, so that they do not all wait for its timeout.
+    /// Whether the server could not be reached. Later requests ask it last, so that they do not all wait for its
+    /// timeout.
     is_unreachable: AtomicBool,
 }
 
 /// The attempts at one request: which server is next, and when to give up.
 pub(super) struct Attempts<'a> {
-    /// In the order in which they are asked, each with its last failure.
+    /// The servers in the order in which they are asked, each with its last failure.
     servers: Vec<(&'a Server, Option<Failure>)>,
     registry: &'a Server,
     at: usize,
-    /// Rounds through all servers that have failed in a row, and when the first failure was.
+    /// How many rounds through all servers have failed in a row, and when the first failure was.
     rounds: u32,
     failing_since: Option<Instant>,
     repeats: bool,
@@ -34,7 +35,7 @@ impl Server {
 }
 
 impl<'a> Attempts<'a> {
-    /// The last of `servers` is the registry. Those that are away or have asked for a pause come after the others.
+    /// The last of `servers` is the registry. Servers that are unreachable or have asked for a pause are tried last.
     pub(super) fn new(servers: &'a [Server]) -> Self {
         let registry = servers.last().expect("the registry is among the servers");
         let (away, near): (Vec<_>, Vec<_>) =
@@ -52,7 +53,7 @@ impl<'a> Attempts<'a> {
         &self.servers[self.at].0.endpoint
     }
 
-    /// A download that advances is never given up.
+    /// Resets the count of failures, so that a download that advances is never given up.
     pub(super) fn progressed(&mut self) {
         (self.rounds, self.failing_since) = (0, None);
     }

@@ -27,7 +27,8 @@ impl Bearer {
         Some(Self(parameters))
     }
 
-    /// Where to get the token. The challenge's scope counts, because a registry may know a repository by another name.
+    /// The URL that issues the token. The challenge's scope takes precedence, because a registry may know a repository
+    /// by another name.
     pub(super) fn token_url(&self, repository: Option<&str>) -> Option<Url> {
         let own = repository.map(|repository| format!("repository:{repository}:pull"));
         let scopes = self.0.get("scope").filter(|scope| !scope.is_empty()).or(own.as_ref());

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::error::blocking;
 
-/// Tokens travel in headers, and servers refuse far smaller ones.
+/// The limit of an answer with a token. Real tokens are far smaller, because they must fit into a header.
 const TOKEN_MAX_BYTES: u64 = 1 << 20;
 
 /// Where a server's API is.
@@ -34,7 +34,7 @@ const TOKEN_MAX_BYTES: u64 = 1 << 20;
 pub(super) struct Address {
     /// `HOST[:PORT]`, under which its login and settings are kept.
     pub(super) name: String,
-    /// Ends with `/`.
+    /// The base URL of the API. It ends with `/`.
     api: Url,
     /// Plain HTTP is used if the server turns out not to speak TLS.
     may_be_plain: bool,
@@ -70,7 +70,8 @@ pub(super) struct Endpoint {
     transport: Transport,
     backoffs: Arc<Backoffs>,
     is_plain: OnceCell<bool>,
-    /// What requests carry to be accepted. Locked while a token is fetched, so that parallel requests fetch one.
+    /// The `Authorization` header of requests. It is locked while a token is fetched, so that parallel requests fetch
+    /// only one.
     authorization: Mutex<Option<HeaderValue>>,
     has_answered: AtomicBool,
 }
@@ -123,7 +124,8 @@ impl Endpoint {
         self.backoffs.is_backing_off(&self.account())
     }
 
-    /// One attempt at a request for a path in the repository. Answers a challenge. Only a success is returned.
+    /// Makes one attempt at a request for a path in the repository, and answers a challenge. Any status but a success
+    /// is an error.
     pub(super) async fn request(&self, method: Method, path: &str, headers: HeaderMap) -> Result<Response, Failure> {
         self.backoffs.wait(&self.account()).await?;
         let url = self.url(path).await;
@@ -135,9 +137,10 @@ impl Endpoint {
         let sent = self.authorization.lock().await.clone();
         let mut answer = send(sent.clone()).await?;
         self.has_answered.store(true, Ordering::Relaxed);
-        // The login is not for a server that a redirect has led to.
+        // The login must not be sent to a server that a redirect has led to.
         let is_own = |answer: &Response| answer.url().origin() == url.origin();
-        // This also happens later: a token lasts some minutes, and the layers of a large image can take longer.
+        // A challenge may also come in the middle of a pull: a token lasts some minutes, and a large image can take
+        // longer.
         if answer.status() == StatusCode::UNAUTHORIZED
             && is_own(&answer)
             && let Some(renewed) = self.authorize(Bearer::find(answer.headers()), sent).await?
@@ -159,7 +162,7 @@ impl Endpoint {
         if self.address.may_be_plain {
             let probe =
                 self.is_plain.get_or_try_init(|| async { self.transport.speaks_tls(&url).await.map(|tls| !tls) });
-            // If nothing listens, port 80 may. The next attempt probes again.
+            // If the probe cannot connect, plain HTTP on port 80 may still work. The next attempt probes again.
             if probe.await.copied().unwrap_or(true) {
                 let plain = Address::of_registry(self.name(), true).expect("the name has parsed before").api;
                 return plain.join(url.path()).expect("a URL's path is a valid reference");
@@ -168,7 +171,8 @@ impl Endpoint {
         url
     }
 
-    /// What to send instead of `refused`. `None` if the registry wants a login and there is none.
+    /// Returns the `Authorization` header that replaces `refused`, or `None` if the registry wants a login and there is
+    /// none.
     async fn authorize(
         &self,
         challenge: Option<Bearer>,
@@ -200,7 +204,7 @@ impl Endpoint {
         }
         let token = serde_json::from_slice::<Token>(&whole(answer, TOKEN_MAX_BYTES).await?).ok();
         let token = token.and_then(|token| token.token.filter(|token| !token.is_empty()).or(token.access_token));
-        // A body without a length may have been cut.
+        // A body without a length may have been cut off.
         token
             .and_then(|token| secret(&format!("Bearer {token}")))
             .ok_or_else(|| Failure::transient(format!("{} answers without a token", server(&url))))

@@ -1,7 +1,7 @@
 //! Why a pull failed, in words for the user: what happened, and what to do about it.
 //!
-//! These messages end up in task states, which many can read. Much of their text comes from servers. So each is cut to
-//! a limit, and has neither control characters nor the query of a URL, which may be a signature.
+//! These messages end up in task states, which many users can read. Much of their text comes from servers. So each is
+//! cut to a limit, and has neither control characters nor the query of a URL, which may be a signature.
 
 use hyper_util::client::legacy::connect::{HttpConnector, proxy::Tunnel};
 use reqwest::{StatusCode, Url};
@@ -10,17 +10,17 @@ use serde::Deserialize;
 use shoal_common::{chain, text::cut};
 use std::{error::Error as StdError, fmt, io};
 
-/// The most that is shown of one reason, and of a server's own words in it.
+/// The limits of one reason, and of a server's own text within it.
 const REASON_MAX_BYTES: usize = 1000;
 const QUOTE_MAX_BYTES: usize = 300;
 
-/// Shorter values in a URL's query are no secrets, and could be any word.
+/// A shorter value in a URL's query is no secret. Hiding it would also hide ordinary words.
 const SECRET_MIN_BYTES: usize = 8;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Failure {
     pub(super) kind: Kind,
-    /// Of the answer, if there was one.
+    /// The HTTP status of the answer, if there was one.
     pub(crate) status: Option<StatusCode>,
     reason: String,
     remedy: Option<String>,
@@ -55,17 +55,17 @@ impl Failure {
         Self { remedy: Some(remedy.into()), ..self }
     }
 
-    /// Whether a later pull may succeed although nobody changes anything.
+    /// Whether a later pull may succeed without any change by the user.
     pub(crate) fn is_transient(&self) -> bool {
         self.kind != Kind::Permanent
     }
 
-    /// Adds how a mirror failed before this.
+    /// Appends the failure of a mirror that was asked before.
     pub(super) fn after_mirror(self, mirror: &Failure) -> Self {
         Self { reason: cut(format!("{} (mirror: {mirror})", self.reason), 2 * REASON_MAX_BYTES), ..self }
     }
 
-    /// An answer of `server` to a request for `url` that is no success.
+    /// Describes an error status with which `server` answered a request for `url`.
     pub(super) fn refused(server: &str, url: &Url, status: StatusCode, body: &[u8]) -> Self {
         let mut words = explanation(body);
         for (name, value) in url.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('=')) {
@@ -81,7 +81,7 @@ impl Failure {
         Self { status: Some(status), ..Self::new(if passes { Kind::Transient } else { Kind::Permanent }, reason) }
     }
 
-    /// A request to `server` that got no answer. `registry` is the name under which its settings are kept.
+    /// Describes a request to `server` that got no answer. `registry` is the name under which its settings are kept.
     pub(super) fn unanswered(server: &str, registry: &str, proxy: Option<&str>, error: reqwest::Error) -> Self {
         let error = error.without_url();
         let way = proxy.map(|proxy| format!(" through the proxy {proxy}")).unwrap_or_default();
@@ -134,7 +134,7 @@ fn kind_of(error: &reqwest::Error) -> Kind {
 
 /// Finds the first error of a type in the chain of causes.
 fn cause<'a, T: StdError + 'static>(error: &'a (dyn StdError + 'static)) -> Option<&'a T> {
-    // The source of an `io::Error` is not the error that it wraps, but that one's source.
+    // `io::Error::source` skips the error that it wraps, so `get_ref` is used for that step.
     let below = |error: &&'a (dyn StdError + 'static)| match error.downcast_ref::<io::Error>() {
         Some(io) => io.get_ref().map(|inner| inner as &(dyn StdError + 'static)),
         None => (*error).source(),
@@ -142,7 +142,7 @@ fn cause<'a, T: StdError + 'static>(error: &'a (dyn StdError + 'static)) -> Opti
     std::iter::successors(Some(error), below).find_map(|error| error.downcast_ref())
 }
 
-/// What the server did, and the remedy. `None` for errors that may pass.
+/// Describes a TLS error and its remedy. Returns `None` for errors that may be transient.
 fn of_tls(error: &rustls::Error, registry: &str) -> Option<(String, String)> {
     use AlertDescription as Alert;
     use CertificateError as Certificate;
@@ -189,7 +189,7 @@ fn of_tls(error: &rustls::Error, registry: &str) -> Option<(String, String)> {
     })
 }
 
-/// The sentence in the body of an error: from a registry's JSON, a web server's page, a store's XML, or plain text.
+/// Extracts the message from the body of an error: a registry's JSON, a web page, an object store's XML, or plain text.
 fn explanation(body: &[u8]) -> String {
     #[derive(Default, Deserialize)]
     #[serde(default)]
@@ -212,9 +212,9 @@ fn explanation(body: &[u8]) -> String {
     inside("<Code>").or_else(|| inside("<title>")).unwrap_or_default().to_owned()
 }
 
-/// One line, without control characters and without the queries of URLs.
+/// Reduces a text to one line, without control characters and without the queries of URLs.
 fn safe(text: &str) -> String {
-    // The ranges change the direction of text.
+    // The characters in these ranges change the direction of text.
     let parts =
         |c: char| c.is_whitespace() || c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     let words = text.split(parts).filter(|word| !word.is_empty()).map(|word| match word.split_once('?') {

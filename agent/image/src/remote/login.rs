@@ -7,7 +7,7 @@ use shoal_common::registry::RegistrySettings;
 use std::{fmt, process::Stdio, sync::Arc, time::Duration};
 use tokio::{io::AsyncWriteExt as _, process::Command, time::timeout};
 
-/// Helpers ask servers of their own.
+/// How long a credential helper may take. It may have to ask a server.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -17,7 +17,7 @@ pub struct Login {
 }
 
 impl fmt::Debug for Login {
-    /// Without the password: this may get into a log.
+    /// Leaves out the password, because the output may get into a log.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Login").field("username", &self.username).finish_non_exhaustive()
     }
@@ -28,7 +28,7 @@ impl fmt::Debug for Login {
 #[serde(untagged)]
 pub enum Credentials {
     Login(Login),
-    /// The login ends soon, so each host asks its program `docker-credential-HELPER` for a new one.
+    /// The login is short-lived, so each host asks its program `docker-credential-HELPER` for a new one.
     Helper {
         helper: String,
     },
@@ -64,13 +64,13 @@ async fn ask(program: &str, registry: &str) -> Result<Login, String> {
     if let Some(mut input) = asked.stdin.take() {
         // Helpers know Docker Hub by this name only.
         let server = if registry == "docker.io" { "https://index.docker.io/v1/" } else { registry };
-        // A program that does not read it says why below.
+        // If the helper does not read its input, its exit status and output say why.
         let _ = input.write_all(server.as_bytes()).await;
     }
     let done = timeout(ANSWER_TIMEOUT, asked.wait_with_output()).await;
     let done = done.map_err(|_| format!("no answer within {ANSWER_TIMEOUT:?}"))?.map_err(|error| error.to_string())?;
     if !done.status.success() {
-        // That is where these programs say it.
+        // Credential helpers write their errors to standard output.
         return Err(String::from_utf8_lossy(&done.stdout).trim().to_owned());
     }
     let answer: Answer = serde_json::from_slice(&done.stdout).map_err(|_| "it gave no login".to_owned())?;
@@ -87,11 +87,11 @@ pub struct Access {
     pub settings: RegistrySettings,
 }
 
-/// Finds the [`Access`] to a registry or a mirror, by its name and port. Called for each pull, so a new password has an
+/// Finds the [`Access`] to a registry or a mirror, by its name and port. Called for each pull, so a new password takes
 /// effect at once.
 ///
-/// An error means that it is unknown at the moment, and fails the pull. Going on without it would bypass the mirrors,
-/// and report a missing login that the user has given.
+/// An error means that the settings are unknown at the moment, and fails the pull. Continuing without them would bypass
+/// the mirrors, and report a missing login that the user has given.
 #[derive(Clone)]
 pub struct Registries(Arc<Find>);
 

@@ -1,4 +1,4 @@
-//! When a request is repeated.
+//! Decides when a request is retried.
 
 use shoal_rt::mutex::lock;
 use std::{
@@ -10,13 +10,13 @@ use tokio::time::{Instant, sleep_until};
 
 use super::failure::{Failure, Kind};
 
-/// Attempts in a row that bring no byte. With a fifth of all requests failing, one in 15,000 fails six times.
+/// The limit of attempts in a row that bring no data. If a fifth of all requests fail, one in 15,000 fails six times.
 const ATTEMPTS: u32 = 6;
-/// For a server that has never answered. Its name is probably wrong, and the user should hear of it soon.
+/// The limit for a server that has never answered. Its name is probably wrong, and the user should learn that soon.
 const ATTEMPTS_UNREACHABLE: u32 = 2;
-/// Doubles with each failure, so that all pauses together are about six seconds.
+/// The pause doubles with each failure, so that all pauses together take about six seconds.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
-/// No attempt begins this long after the first failure. It bounds attempts that each run into a timeout.
+/// No attempt begins later than this after the first failure. This bounds a series of attempts that each time out.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
 
 /// The longest `Retry-After` that a pull waits for. With a longer one it fails, so that the user sees the reason.
@@ -34,7 +34,7 @@ pub(super) fn is_worth_repeating(kind: Kind, has_answered: bool, failures: u32, 
     failures < attempts && elapsed < GIVE_UP_AFTER
 }
 
-/// The pause after `failures` in a row. `chance`, from 0 to 1, keeps hosts that failed together from returning together.
+/// The pause after `failures` in a row. `chance`, from 0 to 1, adds jitter, so that hosts do not all retry at once.
 pub(super) fn pause(failures: u32, chance: f64) -> Duration {
     (FIRST_PAUSE * 2_u32.pow(failures.clamp(1, ATTEMPTS) - 1)).mul_f64(0.75 + chance / 4.0)
 }
@@ -45,7 +45,7 @@ pub(super) fn retry_after(value: &str, now: SystemTime) -> Option<Duration> {
     value.trim().parse().ok().map(Duration::from_secs).or_else(date).map(|asked| asked.min(BACKOFF_MAX))
 }
 
-/// The pauses that registries have asked for. They hold for all pulls of this host.
+/// The pauses that registries have asked for. They apply to all pulls of this host.
 #[derive(Debug, Default)]
 pub(crate) struct Backoffs(Mutex<BTreeMap<Account, (Instant, Failure)>>);
 
@@ -65,7 +65,7 @@ impl Backoffs {
         lock(&self.0).get(account).is_some_and(|(until, _)| *until > Instant::now())
     }
 
-    /// Waits until the registry may be asked. Fails with its last refusal if that is too far away.
+    /// Waits until the registry may be asked again. Fails with its last refusal if the wait would be too long.
     pub(super) async fn wait(&self, account: &Account) -> Result<(), Failure> {
         let Some((until, why)) = lock(&self.0).get(account).cloned() else { return Ok(()) };
         let left = until.saturating_duration_since(Instant::now());

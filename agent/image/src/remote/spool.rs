@@ -1,4 +1,4 @@
-//! A layer on its way from a registry: in a file without a name, and hashed as it arrives.
+//! A layer that is being downloaded. It is stored in an unnamed file, and hashed as it arrives.
 
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
@@ -15,17 +15,17 @@ use std::{
 
 use crate::{Error, error::blocking, layer::bounds::check_disk};
 
-/// The beginning of a blob. A call that is cancelled leaves it as it was, so another pull can continue it.
+/// The downloaded part of a blob. A cancelled call leaves it consistent, so another pull can resume it.
 #[derive(Debug)]
 pub(crate) struct Spool {
     file: Arc<File>,
-    /// Where the file is, for errors.
+    /// The directory of the file, for error messages.
     dir: PathBuf,
-    /// Of the bytes in the file.
+    /// The hash of the bytes in the file.
     sha256: Sha256,
     written: u64,
     batch: Vec<u8>,
-    /// Shows [`Self::len`] to others.
+    /// Publishes [`Self::len`] for progress reports.
     meter: Arc<AtomicU64>,
 }
 
@@ -56,7 +56,7 @@ impl Spool {
         Ok(format!("sha256:{}", data_encoding::HEXLOWER.encode(&self.sha256.clone().finalize())))
     }
 
-    /// Forgets the content. It takes a new file, which no write of a cancelled call can reach.
+    /// Discards the content. It creates a new file, because a write of a cancelled call may still reach the old one.
     pub(super) fn clear(&mut self) -> Result<(), Error> {
         let meter = Arc::clone(&self.meter);
         *self = Self::new(&self.dir)?;
@@ -64,7 +64,7 @@ impl Spool {
         Ok(())
     }
 
-    /// For reading from the start.
+    /// Returns the file, positioned at its start.
     pub(crate) fn into_file(self) -> Arc<File> {
         self.file
     }

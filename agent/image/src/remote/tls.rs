@@ -1,6 +1,6 @@
-//! Which certificates of a registry this host trusts, and which one it shows.
+//! Which certificates of a registry this host trusts, and which client certificate it presents.
 //!
-//! Three sources add up: the system's trust store, the registry's settings, and Docker's `certs.d`.
+//! Three sources are combined: the system's trust store, the registry's settings, and Docker's `certs.d`.
 
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
@@ -17,7 +17,7 @@ use shoal_common::registry::RegistrySettings;
 use std::{fs, io, path::Path, sync::Arc};
 use x509_parser::{certificate::X509Certificate, parse_x509_certificate};
 
-/// Has a directory for each registry, named `HOST[:PORT]`.
+/// This directory has a subdirectory for each registry, named `HOST[:PORT]`.
 pub(super) const CERTS_D: &str = "/etc/docker/certs.d";
 
 /// The certificates that were configured for one registry.
@@ -42,7 +42,7 @@ impl Certificates {
         let read = |path: &Path| fs::read(path).map_err(|e| format!("cannot read {}: {e}", path.display()));
         let mut paths: Vec<_> = match fs::read_dir(dir) {
             Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
-            // Without root, the directories of Docker may be closed.
+            // Without root, Docker's directories may be unreadable.
             Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => return Ok(()),
             Err(e) => return Err(format!("cannot read {}: {e}", dir.display())),
         };
@@ -95,7 +95,7 @@ fn authorities(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     usable.map(|()| all).map_err(|e| format!("has a certificate that cannot be used: {e}"))
 }
 
-/// Takes the name of each file, for errors, and its content.
+/// Parses a client certificate and its key. Each argument has a file's name, for errors, and its content.
 fn identity((cert_name, cert): (&str, &[u8]), (key_name, key): (&str, &[u8])) -> Result<CertifiedKey, String> {
     let chain = certificates(cert).map_err(|e| format!("{cert_name} {e}"))?;
     let key = PrivateKeyDer::from_pem_slice(key)
@@ -111,8 +111,8 @@ fn identity((cert_name, cert): (&str, &[u8]), (key_name, key): (&str, &[u8])) ->
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// The usual verification, and one addition that OpenSSL and Go have too: a server may show a certificate that is itself
-/// trusted. webpki refuses that if it says `CA:TRUE`, as those of `openssl req -x509` do.
+/// The usual verification, and one addition that OpenSSL and Go have too: a server may present a certificate that is
+/// itself trusted. webpki refuses that if it says `CA:TRUE`, as those of `openssl req -x509` do.
 #[derive(Debug)]
 struct Verifier {
     trusted: Vec<CertificateDer<'static>>,
@@ -145,7 +145,8 @@ impl ServerCertVerifier for Verifier {
                 verify_server_name(&parsed, name)?;
             }
         } else if fields.is_ca() {
-            // Otherwise the error is `CaUsedAsEndEntity`, which hides that trusting it would help.
+            // Without this, the error would be `CaUsedAsEndEntity`, which does not tell the user that trusting the
+            // certificate helps.
             return Err(CertificateError::UnknownIssuer.into());
         } else {
             verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, self.algorithms.all)?;
@@ -199,7 +200,7 @@ mod tests {
     use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, date_time_ymd};
     use std::time::Duration;
 
-    /// Says `CA:TRUE`, and is valid from 2020 to 2030.
+    /// Creates a certificate with `CA:TRUE` that is valid from 2020 to 2030.
     fn self_signed(alternative_names: &[&str]) -> (rcgen::Certificate, KeyPair) {
         let names: Vec<String> = alternative_names.iter().map(|name| (*name).to_owned()).collect();
         let (mut params, key) = (CertificateParams::new(names).unwrap(), KeyPair::generate().unwrap());

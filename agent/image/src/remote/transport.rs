@@ -25,9 +25,10 @@ use super::failure::Failure;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest pause between two pieces of an answer.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a server on loopback may be silent before it may be one that waits for the end of an HTTP request.
+/// How long the probe for TLS waits for a first byte. A server that is silent for longer may be an HTTP server that
+/// waits for the end of a request.
 const HELLO_TIMEOUT: Duration = Duration::from_millis(100);
-/// The most that is read of an error's body. The reason is a sentence.
+/// The limit of an error's body. A reason needs only a sentence.
 const REASON_MAX_BYTES: u64 = 16 << 10;
 const REDIRECTS_MAX: usize = 10;
 
@@ -36,7 +37,7 @@ pub(super) struct Transport {
     registry: String,
     tls: Arc<ClientConfig>,
     direct: Client,
-    /// Follows `HTTPS_PROXY` and its relatives, as `proxies` does.
+    /// This client obeys `HTTPS_PROXY` and the related variables, as `proxies` does.
     proxied: Client,
     proxies: Matcher,
 }
@@ -78,13 +79,14 @@ impl Transport {
         Err(Failure::permanent(format!("{} redirects more than {REDIRECTS_MAX} times", server(&first))))
     }
 
-    /// The proxy's address, without its password. A proxy's loopback is not this host's, so that never has one.
+    /// The address of the proxy for a URL, without its password. Loopback is never proxied, because it would be the
+    /// proxy's own.
     fn proxy(&self, url: &Url) -> Option<String> {
         let proxy = self.proxies.intercept(&url.as_str().parse().ok()?).filter(|_| !is_loopback(url))?;
         Some(server(&proxy.uri().to_string().parse().ok()?))
     }
 
-    /// What an answer that is no success says.
+    /// Turns an answer with an error status into a failure.
     pub(super) async fn refusal(&self, answer: Response) -> Failure {
         let (url, status) = (answer.url().clone(), answer.status());
         let server = match self.proxy(&url) {
@@ -94,7 +96,7 @@ impl Transport {
         Failure::refused(&server, &url, status, &whole(answer, REASON_MAX_BYTES).await.unwrap_or_default())
     }
 
-    /// Whether the server of this `https` URL answers the first message of a TLS handshake in kind.
+    /// Whether the server of this `https` URL answers a TLS ClientHello with a TLS record.
     pub(super) async fn speaks_tls(&self, url: &Url) -> io::Result<bool> {
         let (host, mut hello) = (host(url), Vec::new());
         let name = host.to_owned().try_into().map_err(io::Error::other)?;
@@ -109,7 +111,7 @@ impl Transport {
             stream.shutdown().await?;
             Ok(stream.read_u8().await.ok())
         };
-        // The record types alert and handshake (RFC 8446 §5.1).
+        // 21 and 22 are the record types alert and handshake (RFC 8446 §5.1).
         Ok(matches!(timeout(CONNECT_TIMEOUT, first_byte).await??, Some(21 | 22)))
     }
 }

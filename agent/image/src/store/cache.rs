@@ -12,7 +12,7 @@ use std::{
 
 use crate::layer;
 
-/// Beyond these, the files that were not read for longest are deleted. A usual file has 1 to 20 KiB.
+/// The limits of the cache. Beyond them, the least recently read files are deleted. A typical file has 1 to 20 KiB.
 const FILES_MAX: usize = 1024;
 const TOTAL_MAX_BYTES: u64 = 16 << 20;
 

@@ -1,6 +1,6 @@
-//! Work that several callers want at the same time runs once, and all get its result, a failure too.
+//! Runs work only once if several callers want it at the same time (single flight). All get its result, even a failure.
 //!
-//! The callers drive the work together. It goes on while any of them waits, and is cancelled with the last.
+//! The callers poll the work together. It continues while any of them waits, and is cancelled when the last one leaves.
 
 use futures::{
     FutureExt as _,
@@ -13,7 +13,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-/// Work that is running, by its name. `S` is what the work shows of itself meanwhile, and `T` is its result.
+/// The running work, by name. `S` is the state that a piece of work shows while it runs, and `T` is its result.
 pub(crate) struct Flights<S, T>(Mutex<BTreeMap<String, Flight<S, T>>>);
 
 struct Flight<S, T> {

@@ -1,4 +1,5 @@
-//! Pulls ask for disk space. The store does not know which images its cluster needs, so somebody else frees it.
+//! Lets pulls ask for disk space. The store does not know which images the cluster needs, so the agent's garbage
+//! collector frees the space.
 
 use shoal_rt::mutex::lock;
 use std::sync::Mutex;
@@ -6,16 +7,16 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Images;
 
-/// Requests that wait for the collector. Further pulls wait to send theirs.
+/// The limit of requests that wait for the collector. Further pulls wait until they can send theirs.
 const REQUESTS: usize = 16;
 
-/// Disk space for each byte that is downloaded: the byte itself, and the three that it usually unpacks to.
+/// The disk space that each downloaded byte needs: the byte itself, and the three that it usually unpacks to.
 const BYTES_PER_PACKED: u64 = 4;
 
-/// Dropping it lets the pull go on.
+/// A pull's request for disk space. The pull continues when this is dropped.
 #[derive(Debug)]
 pub struct SpaceRequest {
-    /// What should be free beside the reserve.
+    /// The space that should be free in addition to the reserve.
     pub bytes: u64,
     _done: oneshot::Sender<()>,
 }
@@ -31,7 +32,7 @@ impl SpaceRequests {
     /// Tells the collector that the disk is fuller than it was.
     pub(crate) fn note_taken(&self) {
         if let Some(collector) = self.collector() {
-            // If its queue is full, it looks at the disk soon anyway.
+            // If the collector's queue is full, it will check the disk soon anyway.
             let _ = collector.try_send(SpaceRequest { bytes: 0, _done: oneshot::channel().0 });
         }
     }
@@ -45,14 +46,14 @@ impl Images {
         requests
     }
 
-    /// Lets the collector free space for layers with this size in their registry, if there is too little. Look the
-    /// image's other layers up first, so that they stay.
+    /// If space is short, asks the collector to free enough for layers of this compressed size. The caller must look up
+    /// the image's other layers first, so that they are pinned.
     pub(crate) async fn request_space(&self, packed_bytes: u64) {
         let bytes = packed_bytes.saturating_mul(BYTES_PER_PACKED);
         let fits = self.space().is_ok_and(|space| space.free_bytes >= space.reserve_bytes().saturating_add(bytes));
         let Some(collector) = self.space_queue().collector().filter(|_| !fits) else { return };
         let (_done, dropped) = oneshot::channel();
-        // Whatever the collector achieves, the pull tries: the estimate may be too high.
+        // The pull continues even if the collector frees too little, because the estimate may be too high.
         let _ = collector.send(SpaceRequest { bytes, _done }).await;
         let _ = dropped.await;
     }

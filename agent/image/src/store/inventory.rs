@@ -1,4 +1,4 @@
-//! All that a decision to remove images has to know about them.
+//! The facts about images that the garbage collector needs.
 
 use shoal_common::name::Labels;
 use std::collections::BTreeMap;
@@ -10,20 +10,20 @@ use crate::Error;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoredImage {
     pub id: String,
-    /// Canonical. None if they were given to other images.
+    /// The canonical names. The list is empty if they were all given to other images.
     pub references: Vec<String>,
     /// The unpacked size of each layer, by a name that is the same in all images that have the layer.
     pub layer_bytes: BTreeMap<String, u64>,
-    /// RFC 3339.
+    /// The time of creation, in the format of RFC 3339.
     pub created: Option<String>,
     pub labels: Labels,
-    /// It was loaded or imported, whether or not it was pulled too.
+    /// Whether the image was loaded or imported. It may have been pulled too.
     pub is_loaded: bool,
-    /// It was only just pulled, and waits for its first container.
+    /// Whether the image was just pulled, and waits for its first container.
     pub is_fresh: bool,
-    /// When it was last pulled, or lost a container.
+    /// When the image was last pulled, or last used by a container.
     pub used_at_ms: u64,
-    /// How many there are of it, running or not.
+    /// The number of its containers, running or not.
     pub containers: usize,
 }
 
@@ -33,7 +33,8 @@ impl Images {
         self.provenance().is_loaded(&image.id)
     }
 
-    /// Sorted by ID. `containers`: how many each image has. Reads the files of each layer whose size is not known yet.
+    /// Lists the images, sorted by ID. `containers` has the number of containers of each image. This measures each
+    /// layer whose size is not known yet.
     pub fn inventory(&self, containers: &BTreeMap<String, usize>) -> Result<Vec<StoredImage>, Error> {
         let tags = self.tags().clone();
         let mut references: BTreeMap<_, _> = nameless(self.dir(), &tags)?.into_iter().map(|id| (id, vec![])).collect();
@@ -44,7 +45,7 @@ impl Images {
         for (id, references) in references {
             let image = match self.image(id.as_str()) {
                 Ok(image) => image,
-                // It was just removed, or it is damaged and has to stay as it is.
+                // The image was just removed, or it is damaged and must be left alone.
                 Err(
                     Error::NoSuchImage(_) | Error::Json(shoal_rt::json::Error::Garbled { .. }) | Error::NotAnImage(_),
                 ) => continue,

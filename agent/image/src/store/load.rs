@@ -54,7 +54,7 @@ fn load(images: &Images, archive: impl Read) -> Result<Vec<(Reference, Image)>, 
     let tmp = images.tmp()?;
     let root = tmp.path();
     spool(archive, root).map_err(|e| match e.kind() {
-        // The archive may still be a valid image.
+        // A full disk does not mean that the archive is invalid.
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::file("unpack an image in", root)(e),
         _ => Error::NotAnImage(chain(&e)),
     })?;

@@ -1,12 +1,12 @@
-//! Layers of images that are being added. No name refers to them yet, and they must not be deleted.
+//! Pins the layers of images that are being added. No name refers to them yet, but they must not be deleted.
 //!
-//! Whoever looks a layer up does not say for which image. So the layer is held until all images that were being added at
-//! that moment have their names, or have failed. Other layers can be deleted meanwhile: on a busy host, some pull is
-//! always under way.
+//! A lookup of a layer does not say for which image it is. So the layer is pinned until all images that were being
+//! added at that moment have their names, or have failed. Other layers can be deleted meanwhile, which matters on a
+//! busy host, where some pull is always under way.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Counts the additions of images, in the order in which they began.
+/// The serial number of one addition of an image.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Addition(u64);
 

@@ -1,4 +1,4 @@
-//! Where each image came from, and when it was last used. Only an image that a registry can give back is collected.
+//! Where each image came from, and when it was last used. Only an image that can be pulled again is garbage collected.
 //!
 //! On disk: the files `pulled/ID` and `loaded/ID`. An image may have both. The time of `pulled/ID` is that of the
 //! image's last use. It holds `REPOSITORY@DIGEST` of the last pull, or nothing.
@@ -25,14 +25,14 @@ const FRESH_FOR: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Source {
     Registry,
-    /// Loaded or imported. This host may have the only copy.
+    /// The image was loaded or imported. This host may have the only copy.
     Archive,
 }
 
 #[derive(Debug)]
 pub(crate) struct Provenance {
     dir: PathBuf,
-    /// When images were pulled that no container has used since.
+    /// The time of the pull, for each image that no container has used since.
     fresh: Mutex<BTreeMap<String, Instant>>,
 }
 
@@ -55,14 +55,14 @@ impl Provenance {
         [PULLED, LOADED].map(|part| self.dir.join(part))
     }
 
-    /// Must be called before the image gets its name. `is_known`: it has a name already.
+    /// Records the source of an image, before the image gets its name. `is_known` says that it has a name already.
     pub(crate) fn note(&self, id: &str, source: Source, is_known: bool) -> Result<(), Error> {
         match source {
             Source::Archive => self.mark_loaded(id),
             Source::Registry => {
                 let mark = self.pulled_mark(id);
                 if is_known && !mark.exists() {
-                    // An earlier release has loaded it.
+                    // An earlier release has loaded the image without marking it.
                     self.mark_loaded(id)?;
                 }
                 let mut fresh = lock(&self.fresh);
@@ -73,14 +73,14 @@ impl Provenance {
         }
     }
 
-    /// Notes that a container of the image was there until now.
+    /// Records that a container has used the image until now.
     pub(crate) fn note_used(&self, id: &str) {
         lock(&self.fresh).remove(id);
         // A loaded image has no such file. Any other failure only lets the image be collected earlier than others.
         let _ = File::open(self.pulled_mark(id)).and_then(|mark| mark.set_modified(SystemTime::now()));
     }
 
-    /// After [`Self::note`]. A failure only loses a detail of `image inspect`.
+    /// Records the digest of a pull, after [`Self::note`]. A failure only loses a detail of `image inspect`.
     pub(crate) fn note_digest(&self, id: &str, name: &str) {
         let _ = fs::write(self.pulled_mark(id), name);
     }
@@ -89,12 +89,12 @@ impl Provenance {
         fs::read_to_string(self.pulled_mark(id)).ok()?.parse().ok().filter(|name: &Reference| name.digest().is_some())
     }
 
-    /// The file that says that a registry has this image.
+    /// The path of the file that marks an image as pulled from a registry.
     pub(crate) fn pulled_mark(&self, id: &str) -> PathBuf {
         self.dir.join(PULLED).join(id)
     }
 
-    /// Also true if the disk does not say.
+    /// Whether the image was loaded or imported. If the mark cannot be read, the answer is yes.
     pub(crate) fn is_loaded(&self, id: &str) -> bool {
         !self.pulled_mark(id).exists() || self.dir.join(LOADED).join(id).try_exists().unwrap_or(true)
     }
@@ -103,7 +103,7 @@ impl Provenance {
         lock(&self.fresh).get(id).is_some_and(|since| since.elapsed() < FRESH_FOR)
     }
 
-    /// When a pulled image was last pulled, or lost a container. 0 for others.
+    /// When a pulled image was last pulled or used. For other images, this is 0.
     pub(crate) fn used_at_ms(&self, id: &str) -> u64 {
         let at = fs::metadata(self.pulled_mark(id)).and_then(|mark| mark.modified()).unwrap_or(UNIX_EPOCH);
         u64::try_from(at.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).unwrap_or(u64::MAX)

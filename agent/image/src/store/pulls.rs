@@ -15,7 +15,7 @@ use tokio::{sync::Semaphore, time::Instant};
 use super::{Image, cache::Cache, flights::Flights};
 use crate::remote::{Backoffs, Failure, Remote, Spool, login::Registries};
 
-/// Layers that this host unpacks at a time. Each takes a thread, and cores that containers would like to have.
+/// How many layers this host unpacks at once. Each takes a thread, and CPU time that containers could use.
 const UNPACKS_AT_ONCE: usize = 4;
 
 /// How far a pull has come, in bytes as the registry sends them. Layers that were on this host do not count. Both are
@@ -26,7 +26,7 @@ pub struct Progress {
     pub total_bytes: u64,
 }
 
-/// The size of each layer that a pull needs, and how much of it has arrived. By diff ID.
+/// The size of each layer that a pull needs, and how much of it has arrived, by diff ID.
 #[derive(Debug, Default)]
 pub(crate) struct Meter(pub(crate) Mutex<BTreeMap<String, (u64, Arc<AtomicU64>)>>);
 
@@ -39,10 +39,10 @@ impl Meter {
     }
 }
 
-/// The layers that are on their way to this host.
+/// The layers that are being downloaded or unpacked.
 #[derive(Debug)]
 pub(crate) struct Layers {
-    /// By diff ID.
+    /// The running downloads, by diff ID.
     pub(crate) flights: Flights<Download, Result<(), Failure>>,
     pub(crate) unpacking: Arc<Semaphore>,
     pub(crate) partials: Partials,
@@ -69,7 +69,7 @@ impl Default for Layers {
 #[derive(Debug)]
 pub(crate) struct Pulls {
     pub(crate) registries: Mutex<Registries>,
-    /// By the canonical name of the image.
+    /// The running pulls, by the canonical name of the image.
     pub(crate) flights: Flights<Meter, Result<Image, Failure>>,
     pub(crate) layers: Layers,
     backoffs: Arc<Backoffs>,

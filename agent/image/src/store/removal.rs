@@ -11,16 +11,17 @@ use super::{Images, is_layer_name, tags::ImageId};
 use crate::{Error, Space, StoredImage};
 use shoal_common::Reference;
 
-/// A file that only takes space. A removal has to write the table of names before it frees anything, also on a full disk.
+/// A file that reserves disk space. A removal must write the table of names before it frees anything, even on a full
+/// disk.
 const SPARE: &str = "spare";
-/// Enough for about a thousand names.
+/// This is enough for a table of about a thousand names.
 const SPARE_BYTES: u64 = 256 << 10;
 
 /// Files of removed images. Dropping this deletes them from disk, which can take a while.
 #[derive(Debug)]
 pub struct Swept {
     files: tempfile::TempDir,
-    /// Dropped after the files, when there is space again.
+    /// This field is dropped after the files, when there is space again.
     _spare: Spare,
 }
 
@@ -64,8 +65,8 @@ impl Images {
         self.sweep(used)
     }
 
-    /// Removes all names of these images, except of those that are used, `needed`, or not what they were. Returns the
-    /// IDs of the others. The rest is as in [`Self::remove`].
+    /// Removes all names of these images, but skips those that are used, are `needed`, or have changed since they were
+    /// listed. Returns the IDs of the removed images. Otherwise it works like [`Self::remove`].
     pub fn remove_unused(
         &self,
         images: &[StoredImage],
@@ -96,7 +97,7 @@ impl Images {
         Ok((removed, self.sweep(used)?))
     }
 
-    /// Moves aside all images without a name and without a user. Their names were removed, or given to other images.
+    /// Moves aside all images that have no name and no container. Their names were removed, or given to other images.
     pub fn sweep(&self, used: &BTreeMap<String, String>) -> Result<Swept, Error> {
         let pins = lock(&self.0.writing);
         self.use_spare();
@@ -118,7 +119,7 @@ impl Images {
             for entry in fs::read_dir(dir).map_err(Error::file("read", dir))?.flatten() {
                 let path = entry.path();
                 if entry.file_name().to_str().is_some_and(goes) {
-                    // Moved, not deleted in place, so that an existing layer is always complete.
+                    // The directory is moved before it is deleted, so that a layer in the store is always complete.
                     fs::rename(&path, swept.files.path().join(entry.file_name()))
                         .map_err(Error::file("remove", path))?;
                 }
@@ -126,7 +127,7 @@ impl Images {
             Ok(())
         };
         if !self.is_missing_a_configuration() {
-            // Leave files alone that do not have one of our names.
+            // Files whose names this store did not choose are left alone.
             for dir in [self.0.dir.join("configs")].iter().chain(&self.0.provenance.dirs()) {
                 aside(dir, &|id| ImageId::parse(id).is_some() && !ids.contains(id))?;
             }
@@ -136,7 +137,7 @@ impl Images {
         Ok(swept)
     }
 
-    /// Whether the configuration of an image was set aside. It refers to layers, and nobody knows which.
+    /// Whether the configuration of an image was set aside. Then it is unknown which layers that image needs.
     fn is_missing_a_configuration(&self) -> bool {
         let is_one = |entry: fs::DirEntry| entry.file_name().to_string_lossy().starts_with("sha256:");
         let found = fs::read_dir(&self.0.aside).into_iter().flatten().flatten().any(is_one);

@@ -20,11 +20,12 @@ use crate::{
 };
 
 impl Images {
-    /// `names`: references or IDs. An image that is named by its ID is saved without a name.
+    /// Writes the images that `names` refer to, by reference or by ID. An image that is given by its ID is saved
+    /// without a name.
     pub async fn save(&self, names: Vec<String>, to: impl Write + Send + 'static) -> Result<(), Error> {
         let this = self.clone();
         blocking("save an image", move || {
-            // No layer is removed meanwhile.
+            // This pins the layers while they are saved.
             let _incoming = this.incoming();
             let mut images: BTreeMap<String, (Image, Vec<String>)> = BTreeMap::new();
             for name in &names {
@@ -48,7 +49,7 @@ struct Exporter<'a, W: Write> {
     store: &'a Images,
     tmp: &'a tempfile::TempDir,
     archive: Builder<W>,
-    /// The digests of those that the archive has, by their directories.
+    /// The digests of the layers that the archive already has, by the names of their directories.
     layers: BTreeMap<String, String>,
 }
 
@@ -71,7 +72,7 @@ impl<W: Write> Exporter<'_, W> {
         self.archive.get_mut().flush()
     }
 
-    /// Its size and digest come before it, so it is written to a file first.
+    /// Adds a layer. The archive needs its size and digest before its data, so the layer is written to a file first.
     fn layer(&mut self, name: &str) -> io::Result<String> {
         if let Some(digest) = self.layers.get(name) {
             return Ok(digest.clone());

@@ -9,7 +9,7 @@ use crate::{Error, error::blocking};
 /// A row of `shoal image ls`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageSummary {
-    /// In the short form: `nginx:latest`.
+    /// The name in its short form: `nginx:latest`.
     pub reference: String,
     pub id: String,
     pub created: Option<String>,

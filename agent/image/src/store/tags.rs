@@ -1,4 +1,4 @@
-//! The table of image names and IDs. Its content is checked when it is read, so that nothing can fail because of it
+//! The table of image names and IDs. It is validated when it is read, so that a damaged entry cannot cause a failure
 //! later.
 
 use shoal_rt::json;
@@ -11,7 +11,7 @@ use std::{
 use crate::{Error, layer};
 use shoal_common::Reference;
 
-/// The name for images whose names were lost. Their digest follows.
+/// The repository name for images whose names were lost. Each gets its digest appended.
 const RECOVERED: &str = "recovered";
 
 /// The fewest digits of an ID that can stand for an image.
@@ -112,7 +112,7 @@ impl Tags {
         self.0.iter().filter(move |(_, own)| own.as_str() == id).map(|(name, _)| name)
     }
 
-    /// Finds an image by what a user has written.
+    /// Finds an image by a name or an ID as a user writes it.
     pub(crate) fn resolve(&self, reference: &str) -> Option<&ImageId> {
         let name = reference.parse::<Reference>().ok().map(|r| r.canonical());
         self.find(name.as_deref(), reference.strip_prefix(ImageId::PREFIX).unwrap_or(reference))
@@ -219,7 +219,7 @@ mod tests {
                 assert_eq!(tags.find(Some(&name.canonical()), "").map(ImageId::as_str), Some(id(n).as_str()), "{bad}");
             }
             assert_eq!(Tags::open(&dir, &aside, is_whole).unwrap(), tags, "what was written can be read");
-            // The original content.
+            // The original file is kept.
             let kept: Vec<PathBuf> = fs::read_dir(&aside).unwrap().map(|e| e.unwrap().path()).collect();
             assert_eq!(fs::read_to_string(&kept[0]).unwrap(), text);
             fs::remove_dir_all(&aside).unwrap();
