@@ -1,4 +1,5 @@
-//! The `NodeDisk` service: the images of this host, the files of its volumes and containers, and what else takes its disk, for its users and for managers.
+//! The `NodeDisk` service. It gives users and managers this host's images, the files of its volumes and containers, and
+//! its disk usage.
 
 use futures::{
     Stream, StreamExt as _, TryFutureExt as _, TryStreamExt as _,

@@ -238,7 +238,7 @@ impl LocalNode for Local {
 
     async fn pin_image(&self, request: Request<pb::PinImageRequest>) -> Result<Response<pb::PinImageReply>, Status> {
         let pinned = self.images().pinned(&request.into_inner().reference).await.map_err(refused)?;
-        // Without a digest it was loaded, and other hosts may have loaded it for their own platforms.
+        // An image without a digest was loaded, not pulled. Other hosts may have loaded it for their own platforms.
         let platforms = pinned.platforms.iter().filter(|_| pinned.reference.contains('@'));
         let platforms = platforms.take(Placement::MAX_PLATFORMS).map(ToString::to_string).collect();
         Ok(Response::new(pb::PinImageReply { reference: pinned.reference, platforms }))

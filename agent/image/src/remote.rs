@@ -222,7 +222,7 @@ fn start(answer: &Response) -> Option<u64> {
 fn mismatch(kind: Kind, endpoint: &Endpoint, expected: &str, got: &str) -> Failure {
     Failure::new(
         kind,
-        format!("what {} sent does not match its digest: expected {expected}, got {got}", endpoint.name()),
+        format!("the data from {} does not match its digest: expected {expected}, got {got}", endpoint.name()),
     )
 }
 

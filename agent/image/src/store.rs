@@ -251,7 +251,8 @@ impl Images {
         fs::set_permissions(&root, mode).map_err(Error::file("set the mode of", &root))?;
         let dir = fs::File::open(&root).map_err(Error::file("open", &root))?;
         rustix::fs::syncfs(&dir).map_err(|e| Error::file("sync", &root)(e.into()))?;
-        let name = layer_name(&diff_id).ok_or_else(|| Error::NotAnImage(format!("{diff_id} is no digest")))?;
+        let name =
+            layer_name(&diff_id).ok_or_else(|| Error::NotAnImage(format!("{diff_id} is not a sha256 digest")))?;
         let place = self.layers_dir().join(&name);
         let mut pins = lock(&self.0.writing);
         pins.pin(&name);
@@ -280,7 +281,7 @@ impl Images {
             .map_err(|e| Error::NotAnImage(format!("its configuration is damaged: {e}")))?;
         let image = whole(id.as_str().to_owned(), parsed)?;
         if let Some(layer) = image.layers.iter().find(|layer| !self.layers_dir().join(layer).is_dir()) {
-            return Err(Error::NotAnImage(format!("layer {layer} of {} was not in it", id.as_str())));
+            return Err(Error::NotAnImage(format!("it lacks layer {layer} of image {}", id.as_str())));
         }
         let path = config_path(&self.0.dir, id.as_str());
         durable::replace(&path, config).map_err(Error::Durable)?;
@@ -367,7 +368,7 @@ fn is_whole(dir: &Path, to: &Path, id: &ImageId) -> Result<(), String> {
 }
 
 fn whole(id: String, config: ImageConfig) -> Result<Image, Error> {
-    let name = |d: &String| layer_name(d).ok_or_else(|| Error::NotAnImage(format!("{d} is no digest")));
+    let name = |d: &String| layer_name(d).ok_or_else(|| Error::NotAnImage(format!("{d} is not a sha256 digest")));
     let layers = config.rootfs.diff_ids.iter().map(name).collect::<Result<_, _>>()?;
     Ok(Image { id, config, layers })
 }

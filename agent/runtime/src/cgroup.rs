@@ -1,5 +1,5 @@
-//! The cgroup of a container, which libcontainer creates, in v1 and v2: prepares its parents, finds out-of-memory kills,
-//! and removes the cgroup.
+//! Prepares the parents of a container's cgroup, finds out-of-memory kills, and removes the cgroup, on v1 and v2.
+//! libcontainer creates the cgroup itself.
 
 mod devices;
 pub(crate) mod stats;
@@ -16,14 +16,15 @@ pub(crate) use devices::Filter;
 
 const ROOT: &str = "/sys/fs/cgroup";
 
-/// A cgroup becomes empty only when the kernel has finished with its killed processes. This is how long to wait.
+/// How often a cgroup is checked before its removal fails. It becomes empty only when the kernel has finished with its
+/// killed processes.
 const EMPTY_TRIES: u32 = 200;
 const EMPTY_PAUSE: Duration = Duration::from_millis(5);
 
 /// The cgroup versions that a host has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cgroups {
-    /// Nothing can be limited.
+    /// The host has no cgroups, so nothing can be limited.
     None,
     /// Version 1, perhaps with a version 2 hierarchy without controllers beside it.
     V1,
@@ -55,7 +56,7 @@ fn hierarchies() -> Vec<PathBuf> {
     }
 }
 
-/// The paths at which a container sees the hierarchies of version 1, after their common directory. Each hierarchy is a
+/// The paths at which a container sees the hierarchies of version 1, and their common directory. Each hierarchy is a
 /// separate mount that must be made read-only by itself: libcontainer 0.7 ignores the `ro` option of these mounts, so a
 /// container could lift its own `-m 64m`.
 pub(crate) fn read_only_paths(cgroups: Cgroups) -> Vec<PathBuf> {
@@ -83,7 +84,8 @@ pub(crate) fn limits_pids() -> bool {
 /// it, so it fails with EEXIST if two containers start at once. On version 1 it does not.
 pub(crate) fn create_parents(cgroup: &str, cgroups: Cgroups) {
     if let (Cgroups::Unified, Some(parent)) = (cgroups, Path::new(cgroup.trim_start_matches('/')).parent()) {
-        // libcontainer meets the same error. It reports it, or goes on without a cgroup in a user namespace.
+        // If this fails, libcontainer meets the same error. It reports it, or continues without a cgroup in a user
+        // namespace.
         let _ = fs::create_dir_all(Path::new(ROOT).join(parent));
     }
 }
@@ -104,7 +106,7 @@ pub(crate) fn limit_swap(cgroup: &str, memory_bytes: u64, both: Option<u64>) -> 
     if memory_bytes == 0 || both == u64::MAX {
         return Ok(());
     }
-    // Version 1 limits the sum of both.
+    // Version 1 limits the sum of memory and swap, and version 2 the swap alone.
     let (hierarchy, file, bytes) = match is_unified() {
         true => ("", "memory.swap.max", both.saturating_sub(memory_bytes)),
         false => ("memory", "memory.memsw.limit_in_bytes", both),
@@ -113,7 +115,7 @@ pub(crate) fn limit_swap(cgroup: &str, memory_bytes: u64, both: Option<u64>) -> 
     if path.exists() { fs::write(path, bytes.to_string()) } else { Ok(()) }
 }
 
-/// The file of a cgroup's freezer, and what it says if that is on, and off.
+/// The file of a cgroup's freezer, with its values for frozen and for thawed.
 fn freezer(cgroup: &str) -> (PathBuf, &'static str, &'static str) {
     let (hierarchy, file, on, off) =
         if is_unified() { ("", "cgroup.freeze", "1", "0") } else { ("freezer", "freezer.state", "FROZEN", "THAWED") };
@@ -133,7 +135,7 @@ pub(crate) fn is_frozen(cgroup: &str) -> bool {
     fs::read_to_string(file).is_ok_and(|state| state.trim() != off)
 }
 
-/// A frozen process handles no signal; on version 1, not even SIGKILL.
+/// Thaws a cgroup. A frozen process handles no signal; on version 1, not even SIGKILL.
 pub(crate) fn thaw(cgroup: &str) {
     if is_frozen(cgroup) {
         // If this fails, the processes do not end, and the caller reports that.

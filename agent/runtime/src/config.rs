@@ -11,11 +11,11 @@ use std::path::PathBuf;
 /// The directories and cgroups of a runtime. Two runtimes on one host must not share them.
 #[derive(Debug, Clone)]
 pub struct RuntimeConfig {
-    /// Images, and the directories and logs of containers. Survives a reboot.
+    /// The directory of the images, and of the files and logs of containers. It survives a reboot.
     pub data_dir: PathBuf,
-    /// Locks of running supervisors. May be on a tmpfs.
+    /// The directory of the locks of running supervisors. It may be on a tmpfs.
     pub run_dir: PathBuf,
-    /// The cgroup that contains those of the containers, as a path in each hierarchy: `/shoal/m1`.
+    /// The parent of the containers' cgroups, as a path in each hierarchy: `/shoal/m1`.
     pub cgroup_parent: String,
     /// The program that calls [`crate::supervise()`] when started as `PROGRAM supervise DIR`.
     pub supervisor: PathBuf,
@@ -24,7 +24,7 @@ pub struct RuntimeConfig {
 /// A container to start. Its network namespace must exist and be set up.
 #[derive(Debug, Clone)]
 pub struct ContainerConfig {
-    /// Unique among the containers on this host: `task-12`.
+    /// An ID that is unique among the containers on this host: `task-12`.
     pub id: String,
     pub spec: ContainerSpec,
     pub resources: Resources,
@@ -45,28 +45,29 @@ pub struct ContainerConfig {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Options {
-    /// A terminal as standard streams. The output is then a single stream.
+    /// Whether the standard streams are a terminal. The output is then a single stream.
     pub tty: bool,
     /// The terminal's size at the start. If `None`, the client that attaches sets it.
     pub size: Option<Size>,
     /// Keeps standard input open for clients that attach. Otherwise it is empty.
     pub stdin: bool,
     pub mounts: Vec<Mount>,
-    /// Paths with a directory of their own, which is deleted with the container. Like those that the image declares.
+    /// The paths of anonymous volumes, which are deleted with the container. They work like the volumes that the image
+    /// declares.
     pub own_volumes: Vec<PathBuf>,
-    /// `NET_ADMIN`, `CAP_NET_ADMIN` or `ALL`: in addition to those that every container has.
+    /// Capabilities in addition to the default ones: `NET_ADMIN`, `CAP_NET_ADMIN` or `ALL`.
     pub cap_add: Vec<String>,
     pub cap_drop: Vec<String>,
-    /// All capabilities and devices, no seccomp filter, and no hidden parts of `/proc` and `/sys`.
+    /// Gives the container all capabilities and devices, no seccomp filter, and no hidden parts of `/proc` and `/sys`.
     pub privileged: bool,
-    /// Only mounts are writable.
+    /// Makes the root file system read-only. Mounts can still be writable.
     pub read_only: bool,
     /// `SIGQUIT`, `QUIT` or `3`. Default: that of the image, else SIGTERM.
     pub stop_signal: Option<String>,
     /// Uses the supervisor's network namespace, which is the host's, instead of `netns`.
     pub host_network: bool,
     /// Whatever the container syncs to its root file system survives a power cut. Otherwise syncs are ignored, which is
-    /// faster: for containers that are replaced, not restarted.
+    /// faster and suits containers that are replaced instead of restarted.
     pub durable: bool,
     pub tuning: Tuning,
 }
@@ -107,16 +108,16 @@ pub enum MountSource {
     Bind(PathBuf),
     /// A named volume, created on demand. An empty one is filled with the image's content at the target.
     Volume(String),
-    /// Memory. The braces are there because earlier releases wrote a field.
+    /// A file system in memory. The variant has braces because earlier releases stored a field in it.
     Tmpfs {},
-    /// A socket of the container's own. The caller serves it: see [`crate::Runtime::sockets`].
+    /// A socket that only this container has. The caller serves it: see [`crate::Runtime::sockets`].
     Socket(shoal_common::user::Access),
 }
 
 /// How a container ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exit {
-    /// As a shell reports it. For a killed container, 128 plus the signal.
+    /// The exit code as a shell reports it. For a killed container, it is 128 plus the signal.
     pub code: i32,
     /// The kernel killed a process of the container because of its memory limit.
     pub oom: bool,
@@ -172,6 +173,6 @@ pub struct ContainerStatus {
     pub created_at_ms: u64,
     /// The time of the last start, even if the container has ended since. `None` if it never ran.
     pub started_at_ms: Option<u64>,
-    /// How to check its health.
+    /// The container's health check.
     pub probe: Option<Probe>,
 }

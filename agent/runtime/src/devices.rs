@@ -10,9 +10,9 @@ use std::{
 
 use crate::Error;
 
-/// Directories of `/dev` that a container has of its own.
+/// The directories of `/dev` that a container does not share with the host.
 const OWN: &[&str] = &["/dev/pts", "/dev/shm", "/dev/mqueue", "/dev/fd", "/dev/.udev", "/dev/lxc"];
-/// Nodes that a container has of its own.
+/// The device nodes that a container does not share with the host.
 const OWN_NODES: &[&str] = &["/dev/console", "/dev/ptmx"];
 
 /// How deep to search `/dev`. `/dev/bus/usb/001/002` is the deepest path there is.
@@ -21,7 +21,7 @@ const DEPTH: usize = 4;
 /// A device node of the host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Node {
-    /// In the container.
+    /// The path in the container.
     path: PathBuf,
     pub(crate) is_block: bool,
     pub(crate) major: u32,
@@ -34,7 +34,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// In the format of the OCI specification.
+    /// Describes the device in the format of the OCI specification.
     pub(crate) fn specified(&self) -> Value {
         json!({
             "path": self.path,
@@ -57,7 +57,7 @@ impl Node {
     }
 }
 
-/// All devices. Unreadable ones are left out.
+/// Lists all devices of the host. Unreadable ones are left out.
 pub(crate) fn of_host() -> Vec<Value> {
     let mut found = Vec::new();
     collect(Path::new("/dev"), DEPTH, &mut found);
@@ -69,7 +69,7 @@ pub(crate) fn chosen(wanted: &[Device]) -> Result<Vec<Node>, Error> {
     let mut all = Vec::new();
     for device in wanted {
         let source = Path::new(&device.source);
-        // As with Docker, a link leads to its device.
+        // A symbolic link stands for the device that it points to, as with Docker.
         let real = fs::canonicalize(source).map_err(|_| Error::NoDevice(device.source.clone()))?;
         let mut found = Vec::new();
         if real.is_dir() {

@@ -23,7 +23,7 @@ pub enum Error {
     #[error(transparent)]
     Durable(shoal_rt::durable::Error),
     #[error(
-        "{0:?} cannot be the id of a container: 1 to 63 of a-z, A-Z, 0-9, '-', '_' and '.', not beginning with '.'"
+        "{0:?} cannot be the id of a container: expected 1 to 63 of a-z, A-Z, 0-9, '-', '_' and '.', not beginning with '.'"
     )]
     Id(String),
     #[error("container {0} exists already and has not ended; stop or remove it first")]
@@ -49,9 +49,9 @@ pub enum Error {
     Start { container: String, reason: String, fault: Fault },
     #[error("container {0} does not run")]
     NotRunning(String),
-    #[error("container {0} is paused: 'shoal unpause' lets it go on")]
+    #[error("container {0} is paused: resume it with 'shoal unpause'")]
     Paused(String),
-    #[error("cannot pause container {container}, or let it go on")]
+    #[error("cannot pause or unpause container {container}")]
     Pause { container: String, source: std::io::Error },
     #[error("cannot copy the files of container {container}")]
     Copy { container: String, source: std::io::Error },
@@ -72,7 +72,7 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    #[error("container {0} is still there after SIGKILL")]
+    #[error("container {0} has not ended after SIGKILL")]
     WontDie(String),
     #[error("{0:?} is not a stop signal: expected a name such as SIGQUIT or QUIT, or a number such as 3")]
     StopSignal(String),
@@ -91,16 +91,16 @@ pub enum Error {
     NoDevice(String),
     #[error("{} does not exist on this host: {}", .0.display(), instead_of(.0))]
     NoMountSource(PathBuf),
-    // Without #[source], because a supervisor reports only this text.
+    // The cause is not a `#[source]`, because a supervisor reports only this text.
     #[error("cannot mount {kind} {device} for volume {volume}: {why}")]
     MountVolume { volume: String, kind: String, device: String, why: io::Error },
     #[error(
-        "volume {volume} exists on this host with other options: it has {has}, wanted is {wanted}; remove it (shoal volume \
+        "volume {volume} exists on this host with other options: it has {has}, but {wanted} was requested; remove it (shoal volume \
          rm {volume}), or use another name"
     )]
     VolumeDiffers { volume: String, has: String, wanted: String },
     #[error(
-        "{0:?} cannot be the name of a volume: 1 to 200 of a-z, A-Z, 0-9, '-', '_' and '.', beginning with a letter or \
+        "{0:?} cannot be the name of a volume: expected 1 to 200 of a-z, A-Z, 0-9, '-', '_' and '.', beginning with a letter or \
          digit"
     )]
     VolumeName(String),
@@ -110,11 +110,11 @@ pub enum Error {
     VolumeInUse { volume: String, users: Vec<String> },
     #[error("there is a volume {0} on this host already: remove it first, or choose another name")]
     VolumeExists(String),
-    #[error("{} may write to volume {volume} meanwhile: stop that first, or pass --force", .users.join(", "))]
+    #[error("{} may write to volume {volume} during the export: stop the containers first, or pass --force", .users.join(", "))]
     VolumeWritten { volume: String, users: Vec<String> },
     #[error("a container may have written to volume {0} since it was copied")]
     VolumeChanged(String),
-    #[error("volume {0} is a file system of its own (--opt); copy that with its own tools")]
+    #[error("volume {0} is a separate file system (--opt); copy it with the tools of that file system")]
     VolumeBacked(String),
     #[error("cannot export volume {volume}")]
     Export { volume: String, source: io::Error },

@@ -12,8 +12,8 @@ pub(crate) mod writer;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// Files kept, including the current one, unless the user has set another number. A container with much output needs this
-/// many times the disk space.
+/// The default number of files of a log, including the current one. A log takes at most this many times the size of one
+/// file.
 pub(crate) const FILES: usize = 3;
 /// A longer line is stored in pieces, so that an endless line does not need endless memory. Readers join them.
 pub(crate) const LINE_MAX_BYTES: usize = 16 << 10;
@@ -30,9 +30,9 @@ pub struct LogLine {
     #[serde(rename = "time")]
     pub time_ms: u64,
     pub stream: LogStream,
-    /// Without the newline. Invalid UTF-8 is replaced.
+    /// The line without its newline. Invalid UTF-8 is replaced.
     pub text: String,
-    /// No newline followed: the line goes on, or the output has ended. Earlier releases did not record this.
+    /// Whether no newline followed: the line continues, or the output has ended. Earlier releases did not record this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,
 }

@@ -26,8 +26,7 @@ pub(crate) fn open(started: &Started) -> io::Result<Option<OwnedFd>> {
     Ok(same.then_some(fd))
 }
 
-/// Changes with every boot.
-/// Identifies the present boot of this host (random(4)).
+/// Returns the ID of this host's current boot (random(4)).
 pub fn boot_id() -> io::Result<String> {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").map(|id| id.trim().to_owned())
 }
@@ -52,8 +51,9 @@ pub(crate) fn send(process: &OwnedFd, signal: i32) -> rustix::io::Result<()> {
     pidfd_send_signal(process, unsafe { Signal::from_raw_nonzero_unchecked(signal) })
 }
 
-/// A child that has ended, and its exit code as a shell reports it. `None` if all children still run, and ECHILD if there
-/// are none. nix would lose the status of a child that a real-time signal has ended.
+/// Reaps a child that has ended, and returns its pid and its exit code as a shell reports it. Returns `None` if all
+/// children still run, and ECHILD if there are none. nix is not used, because it loses the status of a child that a
+/// real-time signal has ended.
 pub(crate) fn reap() -> rustix::io::Result<Option<(i32, i32)>> {
     let code = |status: WaitStatus| status.exit_status().unwrap_or(128 + status.terminating_signal().unwrap_or(0));
     Ok(wait(WaitOptions::NOHANG)?.map(|(pid, status)| (pid.as_raw_pid(), code(status))))

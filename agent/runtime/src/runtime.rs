@@ -72,11 +72,11 @@ struct Inner {
     set_aside: Mutex<BTreeMap<String, SetAside>>,
     /// What is recorded about each volume. Locked while volumes are created or removed.
     volumes: Mutex<watch::Sender<Arc<Volumes>>>,
-    /// The copies that users have removed lately. It changes before `volumes`.
+    /// The volume instances that users have removed recently. This is updated before `volumes`.
     removed_copies: watch::Sender<Vec<VolumeInstanceId>>,
-    /// How many starts each volume was mounted for, by this process.
+    /// For each volume, the number of container starts for which this process has mounted it.
     mounted: Mutex<BTreeMap<String, u64>>,
-    /// That number, as it was when a volume was last exported for a move.
+    /// For each volume, the value of `mounted` when it was last exported for a move.
     moving: Mutex<BTreeMap<String, u64>>,
     /// Counts changes. Subscribers check the containers again when it changes.
     changes: watch::Sender<u64>,
@@ -87,7 +87,7 @@ struct Inner {
 #[derive(Debug)]
 struct Entry {
     record: Arc<Record>,
-    /// Why the disk does not return the record at the moment. Until it does, `record` has only what follows from the
+    /// Why the record cannot be read from the disk at the moment. Until it can, `record` has only what follows from the
     /// ID.
     unread: Option<String>,
     state: ContainerState,
@@ -101,7 +101,7 @@ struct Entry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Busy {
     No,
-    /// Until the supervisor reports for the first time.
+    /// The supervisor has not reported the start yet.
     Starting,
     /// Its files are being deleted.
     Removing,
@@ -119,7 +119,7 @@ impl Runtime {
     /// Opens the store, and adopts the containers of an earlier daemon: running ones, and those that have ended since.
     /// Must be called inside a tokio runtime.
     pub async fn open(config: RuntimeConfig) -> Result<Runtime, Error> {
-        // The supervisor runs in other directories.
+        // The paths must be absolute, because the supervisor has another working directory.
         let absolute = |path: &PathBuf| std::path::absolute(path).map_err(Error::file("resolve", path));
         let config =
             RuntimeConfig { data_dir: absolute(&config.data_dir)?, run_dir: absolute(&config.run_dir)?, ..config };
@@ -176,7 +176,7 @@ impl Runtime {
         Ok(runtime)
     }
 
-    /// Resolves with a reason when the runtime no longer notices that containers end. This process must then end.
+    /// Returns the reason once the runtime can no longer detect that containers end. The daemon must then exit.
     pub async fn failed(&self) -> String {
         self.0.fatal.reported().await
     }
@@ -360,7 +360,7 @@ impl Runtime {
         self.0.config.data_dir.join("removing")
     }
 
-    /// Where the files of this container are, if they could not be read.
+    /// Where the files of this container were moved, if they were unreadable.
     pub fn set_aside(&self, id: &str) -> Option<SetAside> {
         lock(&self.0.set_aside).get(id).cloned()
     }
@@ -444,7 +444,7 @@ impl Entry {
     }
 }
 
-/// The IDs of images that containers were created from, each with one such container.
+/// Maps the ID of each image that has containers to one of those containers.
 fn used(containers: &BTreeMap<String, Entry>) -> BTreeMap<String, String> {
     containers.values().map(|e| (e.record.image_id.clone(), e.record.id.clone())).collect()
 }

@@ -26,19 +26,19 @@ use tokio::{
 use crate::{Error, LogStream};
 use frame::{Frame, PAYLOAD_MAX_BYTES};
 
-/// Input on its way to the process.
+/// The size of the buffer for input to the process.
 const INPUT_BYTES: usize = PAYLOAD_MAX_BYTES;
-/// Pieces of output buffered for a consumer that is slower than the process.
+/// How many pieces of output are buffered for a consumer that is slower than the process.
 const OUTPUT_PIECES: usize = 16;
-/// Changes of size on their way. Only the last one matters.
+/// How many changes of the terminal's size can be queued. Only the last one matters.
 const SIZES: usize = 4;
 
-/// A connection to a process in a container. Its parts can be moved apart. It lasts while `output` or `exit` is held.
-/// The process continues without it, except for an exec process with a terminal, which hangs up.
+/// A connection to a process in a container. Its fields can be used separately. It lasts while `output` or `exit` is
+/// held. The process continues without it, except for an exec process with a terminal, which hangs up.
 pub struct Session {
     pub stdin: Stdin,
-    /// In pieces, as they arrive. A terminal has only standard output. Read this or drop it, because the exit code
-    /// comes after it.
+    /// The output, in pieces as they arrive. A terminal has only standard output. Read this or drop it, because the
+    /// exit code comes after it.
     pub output: BoxStream<'static, (LogStream, Bytes)>,
     pub terminal: Terminal,
     /// The exit code, once the process has ended.

@@ -1,7 +1,8 @@
-//! A container's own socket, at which the daemon answers.
+//! The API socket that is mounted into a container, and that the daemon serves.
 //!
-//! The container has the socket's file mounted, and a new socket would be another file. So the supervisor listens, for as
-//! long as the container runs, and lends its listener to each daemon that asks. While there is none, clients wait.
+//! The mount refers to one socket file, so the socket cannot be created again after a restart of the daemon. The
+//! supervisor therefore listens for as long as the container runs, and passes a copy of its listener to each daemon
+//! that asks. While no daemon runs, clients wait.
 
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
@@ -31,7 +32,7 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failed `accept`, such as for lack of descriptors.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// `None` if the container has no socket.
+/// The access that the container's socket grants, or `None` if it has no socket.
 pub(crate) fn access(record: &Record) -> Option<Access> {
     record.options.mounts.iter().find_map(|mount| match mount.source {
         MountSource::Socket(access) => Some(access),
@@ -39,12 +40,13 @@ pub(crate) fn access(record: &Record) -> Option<Access> {
     })
 }
 
-/// The socket, and the one at which it is lent. Only root can enter their directory.
+/// The path of the API socket, and the path at which the daemon can ask for a copy of its listener. Only root can enter
+/// their directory.
 pub(crate) fn paths(record: &Record) -> [PathBuf; 2] {
     ["api", "lend"].map(|extension| record.attach.with_extension(extension))
 }
 
-/// What the supervisor holds.
+/// The two sockets on which the supervisor listens: see [`paths`].
 pub(crate) struct Listeners {
     listener: UnixListener,
     lender: UnixListener,
@@ -57,16 +59,17 @@ impl Listeners {
         }
         let [socket, lend] = paths(record);
         let listeners = Self { listener: ends::listen(&socket)?, lender: ends::listen(&lend)? };
-        // For every user of the container.
+        // Every user in the container may connect.
         fs::set_permissions(socket, Permissions::from_mode(0o666))?;
         Ok(Some(listeners))
     }
 
-    /// Starts a thread, so the supervisor must not fork afterwards.
+    /// Passes the listener to each daemon that connects. This starts a thread, so the supervisor must not fork
+    /// afterwards.
     pub(crate) fn lend(self) -> io::Result<()> {
         let lending = move || {
             for daemon in self.lender.incoming() {
-                // A daemon that has got nothing asks again.
+                // After a failure, the daemon asks again.
                 if daemon.and_then(|daemon| self.send(&daemon)).is_err() {
                     thread::sleep(RETRY);
                 }

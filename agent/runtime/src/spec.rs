@@ -57,17 +57,17 @@ const MASKED: &[&str] = &[
 
 const READONLY: &[&str] = &["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
-/// POSIX shared memory is files here, so it does not follow the IPC namespace by itself.
+/// POSIX shared memory consists of files in this directory, so sharing an IPC namespace does not share it.
 const SHM: &str = "/dev/shm";
 
 /// The group that owns terminals. It has this ID on every distribution.
 const TTY: u32 = 5;
 
-/// Processes and threads of a container without a limit of its own. Docker sets no limit, so a fork bomb can use up all
-/// pids of the host; Podman's is 2,048. Programs with one thread per connection need several hundred.
+/// The default limit of a container's processes and threads. Docker sets no limit, so a fork bomb can use up all pids
+/// of the host; Podman's is 2,048. Programs with one thread per connection need several hundred.
 pub const PIDS_LIMIT_DEFAULT: u64 = 4096;
 
-/// The kernel's default, in microseconds.
+/// The kernel's default period of CPU quotas, in microseconds.
 const CPU_PERIOD: u64 = 100_000;
 /// The smallest quota that the kernel accepts, in microseconds.
 const CPU_QUOTA_MIN: u64 = 1_000;
@@ -81,14 +81,14 @@ pub(crate) struct HostSupport {
     pub(crate) cgroup_namespaces: bool,
     pub(crate) cgroups: Cgroups,
     pub(crate) ids: Ids,
-    /// That of the supervisor.
+    /// The OOM score adjustment of the supervisor.
     pub(crate) oom_score_adj: i32,
     /// All capabilities that this process has, as a bit mask, for `--privileged`.
     pub(crate) capabilities: u64,
     /// Whether the container's devices are filtered, so that device nodes that it creates are of no use.
     pub(crate) filters_devices: bool,
     pub(crate) limits_pids: bool,
-    /// Those that the user has chosen.
+    /// The devices that the user has chosen.
     pub(crate) devices: Vec<Node>,
 }
 
@@ -113,7 +113,8 @@ pub(crate) fn bounding(record: &Record, host: &HostSupport) -> Result<Vec<&'stat
     capabilities::chosen(&usual, &record.options, host.capabilities)
 }
 
-/// The same for a container that has a `config.json`. In those of older builds, the names are where OCI has them.
+/// Reads those capabilities from a container's `config.json`. Older releases wrote them into the OCI field, not the
+/// annotation.
 pub(crate) fn bounding_in(config: &Value) -> Vec<&str> {
     match (&config["annotations"][BOUNDING], &config["process"]["capabilities"]["bounding"]) {
         (Value::String(names), _) => names.split_whitespace().collect(),
@@ -122,8 +123,8 @@ pub(crate) fn bounding_in(config: &Value) -> Vec<&str> {
     }
 }
 
-/// The whole of `config.json`. The payload sets the capabilities and the seccomp filter, so libcontainer gets neither.
-/// `bounding` is there for exec processes.
+/// Builds `config.json`. The payload sets the capabilities and the seccomp filter, so libcontainer gets neither.
+/// `bounding` is stored for later exec processes.
 pub(crate) fn spec(record: &Record, dir: &Dir, user: &User, host: &HostSupport, bounding: &[&str]) -> Value {
     let options = &record.options;
     let shared = options.tuning.host;
@@ -153,7 +154,8 @@ pub(crate) fn spec(record: &Record, dir: &Dir, user: &User, host: &HostSupport, 
         "linux": {
             "cgroupsPath": record.cgroup,
             "namespaces": namespaces,
-            // Left out without cgroups. Otherwise libcontainer would try at least to filter devices, and fail.
+            // A host without cgroups gets no resources. Otherwise libcontainer would try at least to filter devices,
+            // and fail.
             "resources": (host.cgroups != Cgroups::None).then(|| resources(&record.resources, &options.tuning, host)),
             "devices": host.devices.iter().map(Node::specified).collect::<Vec<_>>(),
             "maskedPaths": MASKED,
@@ -175,8 +177,8 @@ pub(crate) fn spec(record: &Record, dir: &Dir, user: &User, host: &HostSupport, 
     spec
 }
 
-/// Without the user's own settings, programs of any user can use all ports and ping. The network namespace is the
-/// container's own, so this does not affect others.
+/// The container's sysctls. By default, programs of any user can bind all ports and ping. The container has its own
+/// network namespace, so this does not affect others.
 fn sysctls(record: &Record, host: &HostSupport) -> BTreeMap<String, String> {
     let usual = [
         ("net.ipv4.ip_unprivileged_port_start", "0".to_owned()),

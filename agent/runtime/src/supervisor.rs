@@ -62,7 +62,7 @@ use stop::{Stop, Terminations};
 /// The exit code of a container that never ran. Docker uses the same one.
 const CODE_NOT_STARTED: i32 = 128;
 
-/// How often to try to write the exit status if the disk has no room for it.
+/// How often to try to write the exit status if the disk is full.
 const EXIT_TRIES: u32 = 60;
 const EXIT_PAUSE: Duration = Duration::from_secs(1);
 
@@ -99,13 +99,13 @@ fn supervise_container(dir: &Path) -> ExitCode {
             record.netns = format!("/proc/self/fd/{}", netns.insert(file).as_raw_fd()).into();
         }
         let container = start(&record, &dir, io.client, terminations)?;
-        // The container holds it from now on.
+        // From now on, the container keeps the namespace alive.
         drop(netns);
         // The container runs even if the daemon is gone.
         let _ = say(report, &Report::Running(container.started.clone()));
         output = None;
         let end = container.wait(&record, &dir);
-        // Held until everything is written.
+        // The lock is released only after everything is written.
         drop(io.lock);
         Ok(end)
     });
@@ -156,7 +156,7 @@ fn stand_apart() -> Result<Stdio, Failure> {
     let io = Stdio { lock: keep(&io::stdin())?, report: File::from(keep(&io::stdout())?), client };
     silence()?;
     match nix::unistd::setsid() {
-        // We already lead a group, because somebody ran this program from a shell.
+        // EPERM means that this process already leads a group, because it was run from a shell.
         Ok(_) | Err(Errno::EPERM) => {}
         Err(e) => return Err(Failure::Os("start a session", e.into())),
     }
@@ -179,7 +179,7 @@ struct Running {
 }
 
 fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Terminations) -> Result<Running, Failure> {
-    // Left by an earlier start.
+    // An earlier start may have left this directory.
     match fs::remove_dir_all(dir.at("oci")) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(os("remove the state of an earlier start")(e)),
         Ok(()) | Err(_) => {}
@@ -260,10 +260,11 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
         .map_err(os("watch the first process"))?;
     let start_ticks = process::start_ticks(pid).map_err(os("check the first process"))?.unwrap_or_default();
     let boot_id = process::boot_id().map_err(os("read the boot ID"))?;
-    socket.map(socket::Listeners::lend).transpose().map_err(os("lend the container's socket"))?;
+    socket.map(socket::Listeners::lend).transpose().map_err(os("share the container's socket with the daemon"))?;
     let started = Started { pid, start_ticks, boot_id, started_at_ms: now_ms() };
     dir.reserve_exit().map_err(os("reserve disk space for the exit status"))?;
-    // In this order: if there is no exit status, the recorded start is the current one.
+    // The start is recorded before the old exit status is removed. So if there is no exit status, the recorded start is
+    // the current one.
     dir.write_started(&started)?;
     dir.remove_exit()?;
     container.start()?;

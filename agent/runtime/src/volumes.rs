@@ -1,8 +1,8 @@
 //! Named volumes: directories that outlive containers, and file systems that are mounted for them.
 //!
-//! The volume `data` is the directory `data`. `.about/data` has what its user said when it was created. It counts only
-//! together with the directory. Releases before level 3 did not write it. `.removed` lists the copies that users have
-//! removed lately, so that the managers can tell them from lost ones.
+//! The volume `data` is the directory `data`. `.about/data` has the options with which it was created, and is valid
+//! only while the directory exists. Releases before level 3 did not write it. `.removed` lists the volume instances
+//! that users have removed recently, so that the managers can tell them from lost ones.
 
 mod backing;
 mod fill;
@@ -45,11 +45,11 @@ pub struct Volume {
 /// What is recorded about a volume when it is created.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AboutVolume {
-    /// `None`: it is a directory of this host.
+    /// The file system behind the volume, or `None` for a plain directory of this host.
     pub backing: Option<Backing>,
     pub labels: Labels,
     pub created_at_ms: u64,
-    /// `None` only while the record cannot be read or written.
+    /// The id of this instance of the volume. It is `None` only while the record cannot be read or written.
     #[serde(default)]
     pub copy: Option<VolumeInstanceId>,
 }
@@ -60,7 +60,7 @@ impl AboutVolume {
     }
 }
 
-/// A volume's name is also the name of its directory.
+/// Checks the name of a volume, which is also the name of its directory.
 pub(crate) fn check(name: &str) -> Result<(), Error> {
     name.parse::<VolumeName>().map(drop).map_err(|_| Error::VolumeName(name.to_owned()))
 }
@@ -103,7 +103,8 @@ fn with_id(dir: &Path, name: &str, about: AboutVolume) -> AboutVolume {
     }
 }
 
-/// The copies that users have removed, oldest first. If the list is lost, slots wait for data that is gone, and say so.
+/// Reads the volume instances that users have removed, oldest first. If the list is lost, their slots wait for data
+/// that is gone, and their status says so.
 pub(crate) fn removed(dir: &Path) -> Vec<VolumeInstanceId> {
     json::read(&dir.join(REMOVED), "the removed volumes").ok().flatten().unwrap_or_default()
 }
@@ -111,7 +112,8 @@ pub(crate) fn removed(dir: &Path) -> Vec<VolumeInstanceId> {
 pub(crate) fn note_removed(dir: &Path, removed: &mut Vec<VolumeInstanceId>, copy: VolumeInstanceId) {
     removed.push(copy);
     removed.drain(..removed.len().saturating_sub(Inventory::REMOVED_MAX));
-    // Users remove volumes when the disk is full. The list in memory still reaches the managers.
+    // The write may fail, because users remove volumes when the disk is full. The list in memory still reaches the
+    // managers.
     if let Err(error) = json::write(&dir.join(REMOVED), removed) {
         tracing::warn!(%error, "cannot record the removal of a volume");
     }
@@ -123,7 +125,7 @@ pub(crate) fn copy_of(dir: &Path, name: &str) -> Result<Option<VolumeInstanceId>
     if dir.join(name).is_dir() { Ok(about(dir, name)?.copy) } else { Ok(None) }
 }
 
-/// Unpacks an archive aside, and writes it to the disk.
+/// Unpacks an archive into a temporary directory, and syncs it.
 pub(crate) fn unpack(dir: &Path, name: &str, archive: impl io::Read, ids: &Ids) -> Result<tempfile::TempDir, Error> {
     check_absent(dir, name)?;
     let aside = aside(dir).map_err(Error::file("create a directory in", dir))?;
@@ -134,7 +136,7 @@ pub(crate) fn unpack(dir: &Path, name: &str, archive: impl io::Read, ids: &Ids) 
     Ok(aside)
 }
 
-/// Makes a volume of what [`unpack`] has returned. The caller prevents that it is created twice at the same time.
+/// Turns the result of [`unpack`] into a volume. The caller must prevent concurrent creations.
 pub(crate) fn adopt(dir: &Path, name: &str, unpacked: &Path, labels: Labels) -> Result<AboutVolume, Error> {
     check_absent(dir, name)?;
     let (about, path) = (AboutVolume::new(None, labels), dir.join(name));
@@ -149,7 +151,7 @@ fn check_absent(dir: &Path, name: &str) -> Result<(), Error> {
     if dir.join(name).exists() { Err(Error::VolumeExists(name.to_owned())) } else { Ok(()) }
 }
 
-/// What was recorded about a volume. Nothing, if an older release has created it.
+/// Reads the record of a volume. It is empty if an older release created the volume.
 pub(crate) fn about(dir: &Path, name: &str) -> Result<AboutVolume, Error> {
     Ok(json::read(&dir.join(ABOUT).join(name), "a volume")?.unwrap_or_default())
 }
@@ -169,13 +171,12 @@ pub(crate) fn check_options(dir: &Path, name: &str, wanted: &VolumeOptions) -> R
     Err(Error::VolumeDiffers { volume: name.to_owned(), has, wanted })
 }
 
-/// The options without `o`, which may contain a password.
+/// Formats the options without `o`, which may contain a password.
 fn written(backing: &Backing) -> String {
     format!("type={}, device={}", backing.kind, backing.device)
 }
 
-/// Creates a volume, unless it exists. Returns its record if it is new. The caller prevents that it is created twice at the
-/// same time.
+/// Creates a volume, unless it exists. Returns its record if it is new. The caller must prevent concurrent creations.
 pub(crate) fn make(dir: &Path, name: &str, options: &VolumeOptions) -> Result<Option<AboutVolume>, Error> {
     check_options(dir, name, options)?;
     let mut new = None;
@@ -183,7 +184,8 @@ pub(crate) fn make(dir: &Path, name: &str, options: &VolumeOptions) -> Result<Op
         let VolumeOptions { backing, labels, .. } = options.clone();
         let about = AboutVolume::new(backing, labels);
         json::write(&dir.join(ABOUT).join(name), &about)?;
-        // Durable before the managers hear of it: they would wait for a directory that a power cut has taken back.
+        // The directory must be durable before the managers learn of it. After a power cut, they would otherwise wait
+        // for a volume that no longer exists.
         durable::create_dir(&dir.join(name)).map_err(Error::Durable)?;
         new = Some(about);
     }
@@ -209,7 +211,7 @@ pub(crate) fn names(dir: &Path) -> Result<Vec<String>, Error> {
     Ok(names)
 }
 
-/// Moves a volume aside. Dropping the result deletes it from disk. What is in a file system of its own stays there.
+/// Moves a volume aside. Dropping the result deletes it from disk. The data of a separate file system is not deleted.
 pub(crate) fn remove(dir: &Path, name: &str) -> Result<tempfile::TempDir, Error> {
     check(name)?;
     let path = dir.join(name);
@@ -280,7 +282,7 @@ mod tests {
         }
         let error = check_options(&dir, "v", &backed("nfs", ":/b")).unwrap_err().to_string();
         assert!(error.contains("device=:/a") && error.contains("device=:/b"), "{error}");
-        // Another one of this name may have other options.
+        // A new volume of the same name may have other options.
         drop(remove(&dir, "v").unwrap());
         make(&dir, "v", &backed("nfs", ":/b")).unwrap();
         assert_eq!(names(&dir).unwrap(), ["plain", "v"]);

@@ -25,7 +25,7 @@ use envelope as format;
 #[cfg(feature = "host")]
 use state as format;
 
-/// It is held in memory, as the state is.
+/// The limit of a backup, which is read into memory as the cluster's state is.
 const BACKUP_MAX_BYTES: usize = 2 << 30;
 
 pub(super) async fn take(client: &Client, a: &cluster::Backup) -> Result<(), Failure> {
@@ -46,7 +46,7 @@ pub(super) async fn take(client: &Client, a: &cluster::Backup) -> Result<(), Fai
             out::line(format!("Keep {} secret: it contains the key of the cluster's CA.", path.display()))
         }
         Err(failure) => {
-            // The file was created here, and is no whole backup.
+            // This command created the file, and it is not a complete backup.
             let _ = fs::remove_file(path);
             Err(failure)
         }
@@ -67,7 +67,7 @@ fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     read.map_err(|e| Failure::usage(format!("cannot read {}: {e}", path.display())))
 }
 
-/// Only the beginning, if that shows that it is no backup.
+/// Reads a backup. If the beginning shows that this is not a backup, only the beginning is read.
 fn whole(mut from: impl io::Read) -> io::Result<Vec<u8>> {
     let mut head = Vec::new();
     from.by_ref().take(format::HEAD_BYTES).read_to_end(&mut head)?;
@@ -88,7 +88,7 @@ pub(super) async fn restore(daemon: &Connection, a: &cluster::Restore) -> Result
     let bytes = read(&a.file)?;
     out::line(summary(&a.file, &bytes)?)?;
     if a.dry_run {
-        return out::line("The file is whole. Nothing was changed.");
+        return out::line("The backup is intact. Nothing was changed.");
     }
     let client = daemon.client_of_one_host().await?;
     let first = pb::RestoreRequest {
@@ -101,9 +101,9 @@ pub(super) async fn restore(daemon: &Connection, a: &cluster::Restore) -> Result
     let r = chunks::upload(all, |rest| local.restore(stream::iter([first]).chain(rest.map(message)))).await?;
     out::line(format!("Cluster restored: this host ({}) is its only manager.", shoal_common::NodeId(r.node)))?;
     out::line(
-        "The hosts of the backup are removed. On each that is left, run 'shoal leave --force', and join it again.",
+        "The hosts in the backup are no longer members. On each one that still exists, run 'shoal leave --force', and join it again.",
     )?;
-    // The cluster is restored, whether or not this is answered.
+    // The cluster is restored even if this query fails.
     super::volume::claims::note_waiting(&super::volume::claims::held_by(&client, "").await.unwrap_or_default());
     invite(&r)
 }

@@ -1,5 +1,5 @@
-//! Runtimes with threads of their own. A runtime runs its tasks in the order in which they became ready. So on a common
-//! one, each step of a vote or of a user's command would wait for the work for thousands of hosts.
+//! Tokio runtimes with their own threads. A runtime runs its tasks in the order in which they became ready. On a shared
+//! one, each step of an election or of a user's command would wait behind the work for thousands of hosts.
 
 use std::{future::pending, io, panic::resume_unwind};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -9,13 +9,14 @@ use tokio_util::task::AbortOnDropHandle;
 #[derive(Debug, Clone)]
 pub struct Threads {
     pub raft: Handle,
-    /// For the calls of other hosts, and their streams of assignments.
+    /// The runtime for the calls of other hosts, and their streams of assignments.
     pub hosts: Handle,
     pub heartbeats: Handle,
 }
 
-/// A runtime with one thread, which the kernel calls `name`. Its tasks must leave long steps to other threads. With two,
-/// the tasks of one write wake each other across threads, which costs more than their work (`docs/performance.md`).
+/// Creates a runtime with one thread, named `name`. Its tasks must leave long steps to other threads. With two threads,
+/// the tasks of one write would wake each other across threads, which costs more than their work
+/// (`docs/performance.md`).
 pub fn runtime(name: &str) -> io::Result<Runtime> {
     Builder::new_multi_thread().thread_name(name).worker_threads(1).enable_all().build()
 }

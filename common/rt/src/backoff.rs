@@ -15,7 +15,7 @@ impl Backoff {
         Self { first, limit, next: first }
     }
 
-    /// Between half of the current delay and the whole of it.
+    /// Returns a random pause between half of the current delay and all of it.
     pub fn delay(&mut self) -> Duration {
         self.delay_by(rand::random())
     }
@@ -27,7 +27,7 @@ impl Backoff {
         delay
     }
 
-    /// It worked: the next failure starts from the first delay.
+    /// Call this after a success, so that the next failure starts from the first delay.
     pub fn reset(&mut self) {
         self.next = self.first;
     }

@@ -3,11 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
-/// How many keys are remembered. Beyond this, the key whose bucket is full first is forgotten, and starts again with a
-/// full bucket.
+/// How many keys are remembered. Beyond this, the key whose bucket will be full soonest is forgotten, and starts again
+/// with a full bucket.
 const KEYS: usize = 8192;
 
-/// A burst of `at_once`, then one in each period.
+/// Allows a burst of `at_once` calls, and then one per period.
 #[derive(Debug, Clone, Copy)]
 pub struct Rate {
     pub at_once: u32,
@@ -42,12 +42,12 @@ impl<K: Ord + Clone> Buckets<K> {
         full.duration_since(now).saturating_sub(self.rate.period * self.rate.at_once)
     }
 
-    /// Takes a token only if there is one, so that a caller who is refused runs up no debt.
+    /// Takes a token only if there is one, so that a refused call does not delay later ones.
     pub fn allows(&mut self, key: K) -> bool {
         self.wait(&key).is_zero() && self.take(key).is_zero()
     }
 
-    /// How long until there is a token. Takes none.
+    /// How long it is until there is a token. This takes none.
     pub fn wait(&self, key: &K) -> Duration {
         let now = Instant::now();
         let Some(full) = self.full.get(key) else { return Duration::ZERO };

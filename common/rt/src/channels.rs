@@ -23,8 +23,9 @@ pub type Connecting = Shared<BoxFuture<'static, Result<Channel, String>>>;
 pub struct Channels(Mutex<BTreeMap<(NodeId, SocketAddr), Connecting>>);
 
 impl Channels {
-    /// The connection to a node, or a new one by `connect` if the last attempt failed. That continues even if the caller
-    /// stops waiting; otherwise a short deadline could prevent a connection for ever.
+    /// Returns the connection to a node. If there is none, or the last attempt failed, `connect` creates one.
+    /// Connecting continues even if the caller stops waiting; otherwise a short deadline could prevent a connection for
+    /// ever.
     pub fn get<F>(&self, node: NodeId, addr: SocketAddr, connect: impl FnOnce() -> F) -> Connecting
     where
         F: Future<Output = Result<Channel, String>> + Send + 'static,
@@ -39,7 +40,7 @@ impl Channels {
         connecting
     }
 
-    /// After a call failed: the certificate or the address may have changed.
+    /// Drops a connection after a call has failed, because the certificate or the address may have changed.
     pub fn forget(&self, node: NodeId, addr: SocketAddr) {
         self.lock().remove(&(node, addr));
     }

@@ -15,7 +15,7 @@ use crate::{
     turns::Turns,
 };
 
-/// When a channel gives up.
+/// The timeouts of a channel.
 #[derive(Debug, Clone, Copy)]
 struct Limits {
     connect: Duration,
@@ -24,8 +24,8 @@ struct Limits {
 }
 
 const USUAL: Limits = Limits { connect: Duration::from_secs(3), keepalive: Duration::from_secs(2) };
-/// A session notices a lost manager by its heartbeats, at the [`crate::Tempo`] of its cluster. Frequent pings of 10,000
-/// hosts would cost the managers more than all heartbeats.
+/// The keepalive of a session is long, because its heartbeats already detect a lost manager (see [`crate::Tempo`]).
+/// Frequent pings of 10,000 hosts would cost the managers more than all heartbeats.
 pub const SESSION_KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// The expected peer. Other certificates are refused.
@@ -118,13 +118,13 @@ where
             stream.set_nodelay(true)?;
             let stream = tls.connect(name, stream).await?;
             if turn.is_some() {
-                // The server's handshake ends later than ours. Then it sends something.
+                // The server finishes its handshake after this client does. Its first data shows that it has.
                 stream.get_ref().0.readable().await?;
             }
             Ok::<_, io::Error>(TokioIo::new(stream))
         }
     });
-    // The scheme is tonic's business only; the connector above always speaks TLS.
+    // The scheme matters only to tonic. The connector above always speaks TLS.
     let endpoint = Endpoint::from_shared(format!("http://{addr}")).map_err(|source| Error::Connect { addr, source })?;
     endpoint
         .connect_timeout(limits.connect)

@@ -16,17 +16,18 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{Peer, PeerIdentity, clock};
 
-/// TLS handshakes under way from one address. A host begins a few at once: its agent, its manager, its users.
+/// The limit of concurrent TLS handshakes from one address. A host begins a few at once: for its agent, its manager and
+/// its users.
 pub const HANDSHAKES_PER_ADDRESS: usize = 16;
-/// TLS handshakes under way, each with a socket and some 20 KiB.
+/// The limit of concurrent TLS handshakes. Each takes a socket and some 20 KiB.
 pub const HANDSHAKES: usize = 512;
-/// Connections without a certificate from one address: hosts that join.
+/// The limit of connections without a certificate from one address. Joining hosts make such connections.
 pub const STRANGERS_PER_ADDRESS: usize = 8;
-/// Connections without a certificate, each with up to 2 MiB of what was received.
+/// The limit of connections without a certificate. Each may buffer up to 2 MiB.
 pub const STRANGERS: usize = 128;
-/// A connection without a certificate is closed after this. A join is given 15 s.
+/// A connection without a certificate is closed after this time. A join may take 15 s.
 pub const STRANGER_LIFE: Duration = Duration::from_secs(30);
-/// Connections with the certificate of one node. A manager opens one for each call of its users.
+/// The limit of connections with the certificate of one node. A manager opens one for each call of its users.
 pub const CONNECTIONS_PER_NODE: usize = 1024;
 
 /// Clones share the data.
@@ -84,7 +85,7 @@ impl Connections {
         Handshake { id, all: self.clone(), cancelled }
     }
 
-    /// Counts a connection after its handshake. `None`: the node has too many.
+    /// Counts a connection after its handshake. Returns `None` if the node has too many.
     pub(crate) fn open(&self, peer: Peer, expires: Option<Timestamp>, issuer: Option<Vec<u8>>) -> Option<Counted> {
         let closed = CancellationToken::new();
         let mut table = self.table();
@@ -117,7 +118,7 @@ impl Connections {
         self.table().open.iter().map(|(id, open)| (*id, open.peer.clone())).collect()
     }
 
-    /// The connections of users that were admitted, oldest first: number, key, and the entry at which they were.
+    /// Lists the connections of admitted users, oldest first: the number, the key, and the log index at the admission.
     pub fn users(&self) -> Vec<(u64, KeyDigest, LogIndex)> {
         let of = |(id, open): (&u64, &Open)| {
             let user = open.peer.user.as_ref()?;
@@ -126,7 +127,7 @@ impl Connections {
         self.table().open.iter().filter_map(of).collect()
     }
 
-    /// Their server does not end with the listener.
+    /// Closes the connections of all users. Their server outlives the listener, so they would otherwise stay open.
     pub fn close_users(&self) {
         self.table().open.values().filter(|open| open.peer.user.is_some()).for_each(|open| open.close.cancel());
     }
@@ -194,7 +195,7 @@ impl Drop for Counted {
     }
 }
 
-/// Counts the whole /64 of an IPv6 address as one, because a host can use all of it.
+/// Maps an IPv6 address to its /64, because one host can use all addresses in it.
 fn source(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => Ipv6Addr::from_bits(v6.to_bits() & !(u128::MAX >> 64)).into(),

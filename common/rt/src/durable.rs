@@ -22,7 +22,7 @@ use tokio::sync::watch;
 
 /// These files hold keys, and the environment of containers with passwords in it: no other user reads any of them.
 const MODE: u32 = 0o600;
-/// Two things of one name can be set aside in one second; more than this is a loop.
+/// How many files of one name can be set aside within one second. More would mean that the caller is in a loop.
 const SAME_SECOND: u32 = 1_000;
 
 #[derive(Debug, thiserror::Error)]
@@ -35,7 +35,7 @@ pub struct Error {
 }
 
 impl Error {
-    /// The kernel's error. `StorageFull` can pass; see [`failed`] for errors that cannot.
+    /// The kind of the kernel's error. `StorageFull` may be transient; see [`failed`] for errors that are final.
     pub fn kind(&self) -> io::ErrorKind {
         self.source.kind()
     }
@@ -140,7 +140,7 @@ pub async fn failed() -> String {
     let mut failure = FAILURE.subscribe();
     match failure.wait_for(Option::is_some).await {
         Ok(why) => why.clone().unwrap_or_default(),
-        // The sender is static.
+        // This cannot happen, because the sender is static.
         Err(_) => std::future::pending().await,
     }
 }
@@ -202,7 +202,7 @@ fn parent(path: &Path) -> &Path {
     }
 }
 
-/// `path` with `suffix` behind its whole name.
+/// Appends `suffix` to the whole file name of `path`.
 fn beside(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(suffix);

@@ -21,7 +21,7 @@ pub struct Identity {
     pub certificate: CertificateDer<'static>,
     pub ca: CertificateDer<'static>,
     pub trust: Trust,
-    /// The CA that this host has entered its cluster with. The store of a manager names its cluster by it.
+    /// The CA of the cluster when this host joined it. A manager's store identifies its cluster by this digest.
     pub first_ca: CaDigest,
     key: PrivatePkcs8KeyDer<'static>,
 }
@@ -46,7 +46,7 @@ pub enum Error {
 
 /// Sections of the file: a tag, a length (big endian), the bytes.
 const SECTIONS: [&[u8; 4]; 5] = [b"key ", b"cert", b"ca  ", b"1st ", b"trst"];
-/// The others follow only after a rotation of the CA.
+/// The number of sections that every file has. The others exist only after a rotation of the CA.
 const REQUIRED: usize = 3;
 
 impl Identity {
@@ -65,7 +65,7 @@ impl Identity {
         })
     }
 
-    /// The same, with this trust unless its own is newer.
+    /// Returns this identity with the given trusted CAs, unless its own are newer.
     #[must_use]
     pub fn trusting(&self, trust: &Trust) -> Self {
         let trust = if trust.step > self.trust.step { trust } else { &self.trust };
@@ -73,7 +73,7 @@ impl Identity {
         Self { certificate, ca, key, trust: trust.clone(), ..*self }
     }
 
-    /// This new identity, with what the host knew before.
+    /// Returns this new identity, with the first CA and the trusted CAs carried over from `before`.
     #[must_use]
     pub fn after(&self, before: &Self) -> Self {
         Self { first_ca: before.first_ca, ..self.trusting(&before.trust) }
@@ -87,7 +87,7 @@ impl Identity {
         }
     }
 
-    /// Whether its certificate is from the CA that issues now.
+    /// Whether the certificate is from the CA that currently issues certificates.
     pub fn has_present_issuer(&self) -> bool {
         self.trust.roots.first().is_none_or(|issuer| issuer.0 == *self.ca)
     }
@@ -100,7 +100,7 @@ impl Identity {
         self.key.secret_pkcs8_der()
     }
 
-    /// `None` if there is no file: the host is in no cluster.
+    /// Returns `None` if there is no file, which means that the host is in no cluster.
     pub fn load(path: &Path) -> Result<Option<Self>, Error> {
         let Some(bytes) = durable::read(path).map_err(Error::File)? else { return Ok(None) };
         let damaged = |what: &str| Error::Damaged { path: path.display().to_string(), what: what.to_owned() };
@@ -129,7 +129,7 @@ impl Identity {
         Ok(Some(identity))
     }
 
-    /// Durable when this returns. Readers see the old file or the new one.
+    /// Writes the identity durably. Readers see the old file or the new one.
     pub fn store(&self, path: &Path) -> Result<(), Error> {
         let mut bytes = Vec::new();
         let trust = serde_json::to_vec(&self.trust).expect("it has only numbers and lists");
@@ -149,7 +149,7 @@ impl Identity {
 pub struct Credentials {
     identity: watch::Sender<Arc<Identity>>,
     pub(crate) turns: Turns,
-    /// Where this host connects to itself, if not at the address that the others use.
+    /// The address at which this host connects to itself, if that differs from the one that other hosts use.
     pub(crate) itself: watch::Sender<Option<SocketAddr>>,
 }
 
@@ -162,7 +162,7 @@ impl Credentials {
         }
     }
 
-    /// For a host with a translated address: many routers do not send its own packets back to it.
+    /// Sets that address for a host behind NAT. Many routers do not send a host's own packets back to it (hairpin NAT).
     pub fn reach_itself_at(&self, local: Option<SocketAddr>) {
         self.itself.send_replace(local);
     }

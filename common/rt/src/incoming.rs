@@ -34,16 +34,17 @@ use crate::{
     tls::{self, Purpose},
 };
 
-/// A handshake that takes longer is cut off (slowloris). A whole one is two round trips and some 2 ms of work.
+/// A handshake that takes longer is aborted, which stops slowloris attacks. A normal one takes two round trips and some
+/// 2 ms of work.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Handshakes at a time, for each core. When a thousand hosts come at once, those that have a turn are served before
-/// they lose patience. If all were served side by side, all of them would give up and come again.
+/// How many handshakes run at once on each core. When a thousand hosts connect at once, those that have a turn finish
+/// before they time out. If all ran side by side, all would time out and try again.
 const TURNS_PER_CORE: usize = 16;
-/// A slower handshake continues without its turn, so that a slow host delays no others.
+/// How long a turn lasts. A slower handshake continues without its turn, so that a slow host delays no others.
 const TURN: Duration = Duration::from_millis(250);
-/// Connections that are ready and not yet taken.
+/// The limit of connections that have finished their handshake and wait for the server.
 const READY: usize = 64;
-/// Connections that the kernel accepts in advance.
+/// The listen backlog: how many connections the kernel accepts in advance.
 const BACKLOG: i32 = 1024;
 /// How often expired certificates are looked for.
 const EXPIRY_CHECK: Duration = Duration::from_secs(1);
@@ -51,15 +52,15 @@ const EXPIRY_CHECK: Duration = Duration::from_secs(1);
 /// After this time a connection accepts no new calls. So the next call begins with a handshake and with current
 /// certificates. Running calls continue.
 pub const CONNECTION_AGE: Duration = Duration::from_secs(3600);
-/// Calls at once on one connection; HTTP/2 makes further ones wait. A manager follows the logs of all tasks of a host
-/// on one connection.
+/// The limit of concurrent calls on one connection; HTTP/2 makes further ones wait. A manager follows the logs of all
+/// tasks of a host on one connection.
 const STREAMS: u32 = 1024;
 /// Limit for the headers of one call. Ours are below 1 KiB.
 const HEADER_BYTES: u32 = 16 << 10;
 /// A connection gets a ping after this silence. It is longer than the heartbeat period of 10,000 hosts, or a ping would
 /// follow each heartbeat.
 const PING_AFTER: Duration = Duration::from_secs(8);
-/// Without an answer in this time, the other end counts as vanished.
+/// If a ping gets no answer in this time, the connection is closed.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The server for other hosts, with limits for each connection.
@@ -79,7 +80,7 @@ pub struct Incoming {
     connections: Connections,
 }
 
-/// The connections for four servers. Those for hosts have threads of their own.
+/// The incoming connections, divided among four servers. The servers for hosts have their own threads.
 #[derive(Debug)]
 pub struct Divided {
     pub calls: Incoming,
@@ -98,7 +99,7 @@ enum Servers {
 }
 
 impl Servers {
-    /// This fails if the server has ended. The connection is then closed.
+    /// Passes a connection to its server. If the server has ended, the connection is closed.
     async fn pass(&self, connection: Connection) {
         let _ = match self {
             Self::One(server) => server.send(Ok(connection)).await,
@@ -181,7 +182,8 @@ async fn accept(listener: TcpListener, credentials: Credentials, connections: Co
         let (stream, addr) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                // Out of descriptors, or a connection that was reset in the backlog: the listener itself is fine.
+                // This process is out of descriptors, or a connection was reset in the backlog. The listener itself is
+                // fine.
                 tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
@@ -220,7 +222,7 @@ async fn accept(listener: TcpListener, credentials: Credentials, connections: Co
     }
 }
 
-/// Hosts and users share a port.
+/// The TLS configurations for hosts and for users, which share a port.
 #[derive(Clone)]
 struct Configs {
     hosts: Arc<ServerConfig>,
@@ -239,7 +241,7 @@ impl Configs {
     }
 }
 
-/// Finds out who the peer is. `None`: the connection is refused.
+/// Identifies the peer and counts its connection. Returns `None` if the connection is refused.
 fn count(connections: &Connections, addr: SocketAddr, stream: &TlsStream<TcpStream>) -> Option<(Peer, Counted)> {
     let session = stream.get_ref().1;
     let certificate = session.peer_certificates().and_then(<[_]>::first);
@@ -257,16 +259,16 @@ fn count(connections: &Connections, addr: SocketAddr, stream: &TlsStream<TcpStre
     Some((peer.clone(), connections.open(peer, expires.filter(|_| !is_expired), issuer)?))
 }
 
-/// The handshake, once it has a turn. The time limit begins then.
+/// Waits for a turn, and then runs the handshake. The timeout starts with the turn.
 async fn shake(
     acceptor: &Configs,
     stream: TcpStream,
     turns: &Semaphore,
 ) -> Result<io::Result<TlsStream<TcpStream>>, Elapsed> {
-    // Whoever says nothing gets no turn.
+    // A client that sends nothing gets no turn.
     timeout(HANDSHAKE_TIMEOUT, stream.readable()).await?.ok();
     let turn = turns.acquire().await;
-    // It may have left while it waited.
+    // The client may have disconnected while it waited for its turn.
     if stream.ready(Interest::READABLE).await.is_ok_and(|ready| ready.is_read_closed()) {
         return Ok(Err(io::ErrorKind::UnexpectedEof.into()));
     }
@@ -312,7 +314,8 @@ impl Connection {
         Self { stream, peer, closed, _counted: counted }
     }
 
-    /// Only managers have anything to say to the server for Raft, and only members send heartbeats.
+    /// Chooses the server for this connection. Only managers may reach the one for Raft, and only members the one for
+    /// heartbeats.
     fn purpose(&self) -> Purpose {
         match (Purpose::agreed(self.stream.get_ref().1.alpn_protocol()), self.peer.identity.map(|peer| peer.role)) {
             (Some(Purpose::Raft), Some(Role::Manager)) => Purpose::Raft,
@@ -321,7 +324,7 @@ impl Connection {
         }
     }
 
-    /// The same connection, but the runtime of `threads` waits for its data.
+    /// Moves the connection to the runtime of `threads`, which then waits for its data.
     fn moved_to(mut self, threads: &Handle) -> io::Result<Self> {
         let socket = self.stream.get_mut().0;
         let copy = socket.as_fd().try_clone_to_owned()?;
@@ -340,7 +343,7 @@ impl Connected for Connection {
 
 impl AsyncRead for Connection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        // An HTTP/2 connection always waits to read, so it notices this at once, and ends every call with it.
+        // An HTTP/2 connection always waits to read, so it notices the closing at once, and ends all its calls.
         if self.closed.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
@@ -352,7 +355,7 @@ impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, buf)
     }
-    /// Without it, HTTP/2 writes the head of a frame and its data with a system call each.
+    /// Without vectored writes, HTTP/2 would need separate system calls for the head of a frame and for its data.
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -375,7 +378,7 @@ impl AsyncWrite for Connection {
 /// address.
 pub fn listen(addr: SocketAddr) -> Result<TcpListener, ListenError> {
     let bound = bind(addr).or_else(|error| match addr {
-        // `ipv6.disable=1` in the kernel's command line.
+        // The kernel has no IPv6 if it was booted with `ipv6.disable=1`.
         SocketAddr::V6(v6) if v6.ip().is_unspecified() && Errno::from_io_error(&error) == Some(Errno::AFNOSUPPORT) => {
             bind((Ipv4Addr::UNSPECIFIED, v6.port()).into())
         }

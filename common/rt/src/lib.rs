@@ -1,5 +1,5 @@
-//! The tokio side of the vocabulary: clocks, backoff, owned tasks, telemetry, durable files, and mutual TLS between
-//! hosts.
+//! The building blocks that need tokio or I/O: clocks, backoff, owned tasks, byte streams, telemetry, durable files,
+//! and mutual TLS between hosts.
 
 pub mod apart;
 pub mod backoff;

@@ -1,7 +1,7 @@
 //! Locks a mutex even if an earlier holder panicked.
 //!
-//! For data whose every change replaces whole values. After a panic, it is in its old or its new state. If later callers
-//! panicked too, one bug would end all their calls.
+//! This suits data in which every change replaces whole values, so that a panic leaves either the old or the new state.
+//! If later callers panicked too, one bug would fail all their calls.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

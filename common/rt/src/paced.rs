@@ -20,7 +20,7 @@ impl<T> Paced<T> {
         Self { values, pause, next: Instant::now() }
     }
 
-    /// Waits for a value that [`Self::borrow_and_update`] has not shown. Fails if there will be no more.
+    /// Waits for a value that [`Self::borrow_and_update`] has not returned yet. Fails if the sender is gone.
     pub async fn changed(&mut self) -> Result<(), RecvError> {
         if self.next > Instant::now() {
             sleep_until(self.next).await;

@@ -33,15 +33,15 @@ pub struct PeerIdentity {
 #[derive(Debug, Clone)]
 pub struct Peer {
     pub addr: SocketAddr,
-    /// `None`: the peer has sent no valid certificate. It can only call `Join` and, with an expired one, `Renew`.
+    /// `None` if the peer has sent no valid certificate. Then it can only call `Join`, or `Renew` with an expired one.
     pub identity: Option<PeerIdentity>,
     pub expired: Option<PeerIdentity>,
-    /// Set if it has come as a user. It then has no identity.
+    /// Set if the peer has connected as a user. It then has no node identity.
     pub user: Option<UserPeer>,
 }
 
 impl Peer {
-    /// Whether nobody knows who it is.
+    /// Whether the peer is unauthenticated.
     pub(crate) fn is_stranger(&self) -> bool {
         self.identity.is_none() && self.user.as_ref().is_none_or(|user| user.admitted.get().is_none())
     }
@@ -50,7 +50,8 @@ impl Peer {
 #[derive(Debug, Clone)]
 pub struct UserPeer {
     pub key: KeyDigest,
-    /// The entry of the log at which its first call was admitted. Until then it has the limits of a stranger.
+    /// The log index at which the first call of this connection was admitted. Until then, the limits for
+    /// unauthenticated peers apply.
     pub admitted: Arc<OnceLock<LogIndex>>,
 }
 
@@ -77,7 +78,7 @@ impl PeerIdentity {
     }
 }
 
-/// The name of the CA that has signed the certificate, as DER. Each CA of a cluster has another one.
+/// The name of the CA that has signed the certificate, as DER. Each CA of a cluster has a different name.
 pub(crate) fn issuer(der: &[u8]) -> Option<Vec<u8>> {
     X509Certificate::from_der(der).ok().map(|(_, certificate)| certificate.issuer().as_raw().to_vec())
 }

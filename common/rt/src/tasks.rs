@@ -22,7 +22,7 @@ use tokio_util::{
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
 
-/// Why this process cannot go on. The first report counts; clones share it.
+/// Records why this process cannot continue. The first report counts. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct Fatal(watch::Sender<Option<String>>);
 
@@ -70,7 +70,7 @@ impl<E: fmt::Display> Outcome for Result<(), E> {
 pub struct Tasks {
     fatal: Fatal,
     running: Arc<Running>,
-    /// The owners that this one is a part of.
+    /// The parent owners, which list this owner's tasks too.
     wholes: Vec<Arc<Running>>,
     shutdown: CancellationToken,
     /// Aborts tasks that did not end in time.
@@ -107,7 +107,7 @@ impl Tasks {
         }
     }
 
-    /// An owner whose tasks can be ended separately. They also end with the present owner.
+    /// Creates a child owner. Its tasks can be ended separately, and also end with this owner.
     #[must_use]
     pub fn part(&self) -> Self {
         Self {
@@ -128,7 +128,7 @@ impl Tasks {
         &self.fatal
     }
 
-    /// Runs a loop. Its end before `shutdown`, and a panic at any time, ends the process.
+    /// Runs a loop. If it ends before `shutdown`, or panics at any time, the process ends.
     pub fn forever<T: Outcome>(&self, name: &'static str, task: impl Future<Output = T> + Send + 'static) {
         self.run(name, Policy::Forever, task);
     }

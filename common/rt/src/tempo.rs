@@ -1,13 +1,13 @@
 //! How long a host waits for its managers, and how soon it tries again.
 //!
 //! The managers of a large cluster set a longer heartbeat period, and all other times grow with it. Otherwise one busy
-//! moment would end thousands of sessions, and their handshakes would keep the managers busy for good.
+//! moment would end thousands of sessions, and their handshakes would keep the managers busy indefinitely.
 
 use std::time::Duration;
 
 use crate::Backoff;
 
-/// The heartbeat period of a small cluster, which all times below are for.
+/// The heartbeat period of a small cluster. All times below apply at this period, and scale with a longer one.
 const PERIOD: Duration = Duration::from_secs(1);
 /// The shortest and the longest period that a manager may set.
 const PERIODS: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(60));
@@ -16,10 +16,10 @@ const PERIODS: (Duration, Duration) = (Duration::from_millis(50), Duration::from
 const TIMEOUT_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
 /// The first and the longest pause after a round in which no manager could be used.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
-/// A shorter session does not reset the pauses.
+/// A session must last this long to reset the backoff.
 const SETTLED: Duration = Duration::from_secs(2);
 
-/// It lasts from one session to the next.
+/// The current timeouts and backoff of a host. They carry over from one session to the next.
 #[derive(Debug)]
 pub struct Tempo {
     period: Duration,
@@ -39,7 +39,7 @@ impl Tempo {
         self.period
     }
 
-    /// A manager has asked for this period. Zero means that of a small cluster.
+    /// Adopts the heartbeat period that a manager has asked for. Zero means the period of a small cluster.
     pub fn follow(&mut self, asked: Duration) {
         self.period = if asked.is_zero() { PERIOD } else { asked.clamp(PERIODS.0, PERIODS.1) };
     }
@@ -49,8 +49,8 @@ impl Tempo {
         self.scaled(self.patience)
     }
 
-    /// A manager has served a session for so long. Returns whether a new round begins at once. An attempt that only took
-    /// long is no session.
+    /// Records how long a session lasted. Returns whether a new round through the managers begins at once. A slow
+    /// attempt to connect does not count as a session.
     pub fn served(&mut self, lasted: Duration) -> bool {
         self.patience = TIMEOUT_RANGE.0;
         let is_settled = lasted > self.scaled(SETTLED);

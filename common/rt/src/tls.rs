@@ -35,7 +35,7 @@ impl Purpose {
     /// A server takes the first of these that the client offers.
     const ALL: [Self; 3] = [Self::Heartbeats, Self::Calls, Self::Raft];
 
-    /// All are HTTP/2.
+    /// The ALPN name of this purpose. All of them speak HTTP/2.
     fn protocol(self) -> Vec<u8> {
         match self {
             Self::Calls => b"h2".to_vec(),
@@ -68,7 +68,8 @@ fn roots(cas: Vec<CertificateDer<'static>>) -> Result<Arc<RootCertStore>, TlsErr
     Ok(Arc::new(store))
 }
 
-/// What a server sends. Joining hosts and users know only the digest of a CA, and perhaps of an earlier one.
+/// The certificate chain that a server sends. Joining hosts and users know only the digest of a CA, which may be an
+/// earlier one.
 fn chain(identity: &Identity) -> Vec<CertificateDer<'static>> {
     let lineage = identity.trust.lineage.iter().map(|certificate| certificate.0.clone().into());
     [identity.certificate.clone()].into_iter().chain(identity.roots()).chain(lineage).collect()
@@ -149,7 +150,7 @@ impl ClientCertVerifier for AlsoExpired {
     }
 }
 
-/// For a node of the cluster.
+/// The configuration with which a node of the cluster connects to another.
 pub fn client(identity: &Identity, purpose: Purpose) -> Result<Arc<ClientConfig>, SetupError> {
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])

@@ -1,7 +1,7 @@
 //! Join tokens: `SHOAL-1-<digest of the CA>-<secret>`, both base32 (RFC 4648 §6), lower case, unpadded.
 //!
-//! By the digest, the joining host recognises the cluster before it sends anything. By the secret, the cluster
-//! recognises the host and its role.
+//! The digest lets the joining host recognise the cluster before it sends anything. The secret lets the cluster
+//! recognise the host and its role.
 
 use data_encoding::BASE32_NOPAD;
 use sha2::{Digest, Sha256};
@@ -66,7 +66,7 @@ impl fmt::Debug for JoinToken {
 impl FromStr for JoinToken {
     type Err = Invalid;
     fn from_str(s: &str) -> Result<Self, Invalid> {
-        // Do not repeat the value: it may be almost right, and many people read logs.
+        // The error does not quote the token: it may be almost right, and many people read logs.
         let bad =
             || Invalid::new("token", "(not shown)", "SHOAL-1-…-… as printed by 'shoal join-token worker|manager'");
         let rest = s.trim().strip_prefix("SHOAL-1-").ok_or_else(bad)?;

@@ -10,7 +10,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::connections::HANDSHAKES_PER_ADDRESS;
 
-/// Leaves some for Raft, which does not wait for a turn, and for other processes with this host's address.
+/// Half of the peer's limit is left for Raft, which does not wait for a turn, and for other processes with this host's
+/// address.
 const AT_ONCE: usize = HANDSHAKES_PER_ADDRESS / 2;
 
 /// Clones share the data.
@@ -22,11 +23,11 @@ impl Turns {
     pub(crate) async fn next(&self, addr: SocketAddr) -> Option<OwnedSemaphorePermit> {
         let turns = {
             let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            // Whoever has a turn or waits for one holds the semaphore too.
+            // Unused semaphores are dropped. Every caller that has a turn or waits for one holds a reference.
             all.retain(|_, turns| Arc::strong_count(turns) > 1);
             Arc::clone(all.entry(addr).or_insert_with(|| Arc::new(Semaphore::new(AT_ONCE))))
         };
-        // Nobody closes the semaphore.
+        // This cannot fail, because the semaphore is never closed.
         turns.acquire_owned().await.ok()
     }
 }

@@ -23,13 +23,14 @@ use crate::{
 const PKCS8: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
 
-/// Managers ping an idle connection more often. After this silence, the kernel finds out whether the manager has vanished.
+/// After this silence, TCP keepalive checks whether the manager has vanished. A live manager pings an idle connection
+/// more often.
 const SILENCE: Duration = Duration::from_secs(20);
 
 #[derive(Clone, PartialEq, Eq)]
 pub struct UserKey {
     pub kind: KeyKind,
-    /// By it, the holder recognizes the cluster.
+    /// The digest by which the key's holder recognises the cluster.
     pub ca: CaDigest,
     seed: [u8; 32],
 }
@@ -43,7 +44,7 @@ impl UserKey {
         KeyDigest(Sha256::digest(self.pair().subject_public_key_info()).into())
     }
 
-    /// Shakes hands with a manager of the key's cluster. The result carries HTTP/2.
+    /// Runs the TLS handshake with a manager of the key's cluster. The resulting stream carries HTTP/2.
     pub async fn connect(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         stream.set_nodelay(true)?;
         SockRef::from(&stream)
@@ -85,7 +86,7 @@ impl FromStr for UserKey {
             let (ca, seed) = s.trim().strip_prefix(prefix(kind))?.split_once('-')?;
             Some(Self { kind, ca: CaDigest(from_base32(ca)?), seed: from_base32(seed)? })
         };
-        // Do not repeat the value: it may be almost right, and many people read the logs of a pipeline.
+        // The error does not quote the key: it may be almost right, and many people read the logs of a pipeline.
         let expected = "the whole text that 'shoal token create' or 'shoal user create' printed";
         let found = [KeyKind::Invitation, KeyKind::Certificate, KeyKind::Token].into_iter().find_map(read);
         found.ok_or_else(|| Invalid::new("key", "(not shown)", expected))

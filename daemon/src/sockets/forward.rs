@@ -1,4 +1,4 @@
-//! On a host that is no manager, passes a task's reads of the cluster on to one. The manager checks that the task runs here.
+//! On a worker, forwards a task's reads of the cluster to a manager. The manager checks that the task runs here.
 
 use shoal_common::WorkloadId;
 use shoal_proto::{Call, FOR_TASK, Who};
@@ -13,8 +13,8 @@ use tower::ServiceExt as _;
 
 use crate::membership::Cluster;
 
-/// A proxy makes a call for each service, so they share a connection. After this time the next call chooses a manager again:
-/// this one may have been demoted.
+/// Calls share a connection, because a reverse proxy makes one for each service. After this time, the next call chooses a
+/// manager again, in case this one was demoted.
 const CHANNEL_MAX_AGE: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]

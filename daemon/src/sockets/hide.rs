@@ -1,4 +1,5 @@
-//! Takes what may hold passwords out of the answers to a container that only reads. Such containers often face the internet.
+//! Removes fields that may hold passwords from the answers to a container with read-only access. Such containers often
+//! face the internet.
 
 use axum::{
     body::{Body, HttpBody as _, to_bytes},
@@ -7,7 +8,8 @@ use axum::{
 };
 use serde_json::Value;
 
-/// Works on the JSON, so that it also covers routes and fields that come later. Streams have no such fields.
+/// Filters the JSON instead of the types, so that future routes and fields are covered too. Streams have no such
+/// fields.
 pub(super) async fn contents(response: Response) -> Response {
     let is_json = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/json");
     if !is_json || response.body().size_hint().exact().is_none_or(|bytes| bytes == 0) {

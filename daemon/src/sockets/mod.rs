@@ -1,4 +1,4 @@
-//! Serves Docker's API at the socket of each container that has one. The socket says who calls.
+//! Serves Docker's API at the socket of each container that has one. The socket identifies the caller.
 
 mod forward;
 mod hide;
@@ -22,7 +22,7 @@ use crate::{access, http, membership::Cluster};
 
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Never ends.
+/// Runs until the daemon ends.
 pub(crate) async fn serve(cluster: Arc<Cluster>, routes: Routes) {
     let runtime = cluster.host().runtime();
     let (mut changes, mut servers) = (runtime.changes(), FuturesUnordered::new());

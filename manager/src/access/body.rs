@@ -1,4 +1,5 @@
-//! Request bodies that end at a limit or were begun, and response bodies that hold their permit.
+//! Wrappers of HTTP bodies: requests with a size limit or a first message that was read ahead, and responses that hold
+//! their call's permit.
 
 use http_body::{Body as _, Frame, SizeHint};
 use std::{
@@ -38,14 +39,14 @@ pub(super) async fn first_message(body: &mut Body) -> Result<Bytes, Status> {
     Ok(read.slice(MESSAGE_HEAD..end))
 }
 
-/// For a body with one message.
+/// Replaces the message of a body that has only one.
 pub(super) async fn replace_first_message(
     body: &mut Body,
     replace: impl FnOnce(Bytes) -> Result<Vec<u8>, Status>,
 ) -> Result<(), Status> {
     let message = replace(first_message(body).await?)?;
     let length = u32::try_from(message.len()).map_err(|e| Status::internal(e.to_string()))?;
-    // The first frame is all that was read.
+    // The first frame holds all that was read ahead.
     std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await;
     let read = [&[0][..], &length.to_be_bytes(), &message].concat();
     *body = Body::new(Begun { read: Some(read.into()), rest: std::mem::take(body) });

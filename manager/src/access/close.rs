@@ -11,7 +11,7 @@ use super::{Members, Standing};
 /// the removal before it loses its connection.
 const CHECK: Duration = Duration::from_secs(1);
 
-/// Never ends.
+/// Runs until the daemon ends.
 pub async fn close_departed(members: Members, connections: Connections) {
     let mut check = interval(CHECK);
     check.set_missed_tick_behavior(MissedTickBehavior::Delay);

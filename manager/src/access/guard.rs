@@ -30,7 +30,7 @@ impl Guard {
     }
 
     async fn admit(&self, path: &str, peer: Option<&Peer>) -> Result<(Call, Permit), Status> {
-        // Tonic answers this itself, but only to callers that are admitted.
+        // Tonic would refuse an unknown path too, but only after the caller is admitted.
         let call = Call::of_path(path).ok_or_else(|| Status::unimplemented(format!("there is no call {path:?}")))?;
         let peer = peer.ok_or_else(|| Status::internal("the server does not know who is connected"))?;
         let permit = self.in_flight.begin(peer)?;

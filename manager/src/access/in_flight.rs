@@ -9,11 +9,12 @@ use std::{
 };
 use tonic::Status;
 
-/// Calls from one address without a certificate, as a host makes to join. Each may hold 64 KiB.
+/// The limit of calls from one address without a certificate, such as those of a joining host. Each may hold 64 KiB.
 const STRANGER: usize = 4;
-/// Calls of one worker, whose users may wait for this many containers. Each may hold 1 MiB while it is received.
+/// The limit of calls of one worker, whose users may wait for this many containers. Each may hold 1 MiB while it is
+/// received.
 const WORKER: usize = 256;
-/// Calls of one manager: proposals of all its users, and the logs that they follow.
+/// The limit of calls of one manager, which makes the proposals of all its users and follows logs for them.
 const MANAGER: usize = 4096;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,9 +48,7 @@ impl InFlight {
         let mut calls = self.calls();
         let count = calls.entry(caller).or_default();
         if *count >= limit {
-            return Err(Status::resource_exhausted(format!(
-                "{name} has {limit} calls under way, and may have no more"
-            )));
+            return Err(Status::resource_exhausted(format!("{name} has {limit} calls under way, which is the limit")));
         }
         *count += 1;
         Ok(Permit { caller, all: self.clone() })
@@ -91,7 +90,7 @@ mod tests {
         assert_eq!((strangers.len(), workers.len()), (STRANGER, WORKER));
         assert!(all.begin(&peer(2, None)).is_ok() && all.begin(&peer(1, Some(2))).is_ok());
         let refused = all.begin(&peer(1, Some(1))).unwrap_err();
-        assert_eq!(refused.message(), "node-1 has 256 calls under way, and may have no more");
+        assert_eq!(refused.message(), "node-1 has 256 calls under way, which is the limit");
         drop((strangers, workers));
         assert!(all.calls().is_empty());
     }

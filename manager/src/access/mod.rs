@@ -50,7 +50,8 @@ impl fmt::Debug for Members {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Standing {
     Manager,
-    /// Not a manager. To a host that is itself not a manager, every node outside of its list of managers is a worker.
+    /// The node is not a manager. A host that is itself a worker counts every node outside its list of managers as a
+    /// worker.
     Worker,
     Removed,
     /// This manager may be behind, and not know the node yet.

@@ -1,4 +1,5 @@
-//! What a call to a host is about. Hosts know no users, so the manager reads the first message before it passes it on.
+//! Finds the objects that a call to a host refers to. Hosts know no users, so the manager reads the first message and
+//! checks the rights before it forwards the call.
 
 use prost::Message;
 use shoal_common::{NetworkId, WorkloadId, user::Right};
@@ -10,19 +11,19 @@ use super::body::{first_message, replace_first_message};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Named {
-    /// The call is decided without its request.
+    /// The rights do not depend on the request.
     Nothing,
-    /// Images, for the audit.
+    /// The call names these images. They matter only for the audit.
     Images(Vec<String>),
     /// The caller looks at these containers.
     Inspected(Vec<u64>),
-    /// The caller needs this right for one container, and stays outside of it.
+    /// The caller needs this right for one container, and does not enter it.
     One(Right, u64),
     /// The caller runs a program in the container, or reads or changes its files.
     Entered { container: u64, detail: String, privileged: bool },
     /// The caller looks at this network.
     Network(u64),
-    /// None: all that the caller may see.
+    /// The call names these volumes. No name means all that the caller may see.
     Volumes { right: Right, names: Vec<String>, has_options: bool },
 }
 
@@ -68,7 +69,7 @@ impl Named {
 
             Call::NodeContainersExec => {
                 let start = read::<pb::ExecInput>(bytes)?.start.unwrap_or_default();
-                // Only the program: its arguments may be secret.
+                // The audit records only the program, because its arguments may be secret.
                 let detail = start.args.into_iter().next().unwrap_or_default();
                 Self::Entered { container: start.container, detail, privileged: start.privileged }
             }
@@ -94,14 +95,19 @@ impl Named {
             Call::NodeContainersRemoveVolume => volume(read::<pb::RemoveVolumeRequest>(bytes)?.name, false),
             Call::NodeDiskExportVolume => volume(read::<pb::ExportVolumeRequest>(bytes)?.name, false),
             Call::NodeDiskImportVolume => volume(read::<pb::VolumeChunk>(bytes)?.name, false),
-            _ => return Err(Status::internal(format!("this daemon cannot tell what {} is about", call.path()))),
+            _ => {
+                return Err(Status::internal(format!(
+                    "this daemon cannot tell which objects {} refers to",
+                    call.path()
+                )));
+            }
         })
     }
 
     pub(super) fn permit(&self, state: &State, rights: Rights<'_>) -> Result<(), Rejection> {
         match self {
             Self::Nothing | Self::Images(_) => Ok(()),
-            // One that has just been removed belongs to no stack any more, and shows nothing.
+            // A container that has just been removed belongs to no stack any more, and reveals nothing.
             Self::Inspected(containers) => containers
                 .iter()
                 .map(|id| WorkloadId(*id))
@@ -126,7 +132,7 @@ impl Named {
         }
     }
 
-    /// For the audit.
+    /// Names the object of the call for the audit.
     pub(super) fn target(&self, state: &State) -> String {
         let name = |id: &u64| state.workload_name(WorkloadId(*id));
         match self {
@@ -140,7 +146,7 @@ impl Named {
     }
 }
 
-/// Takes the volumes and containers of other stacks out of a host's answer to `ListVolumes`.
+/// Removes the volumes and containers of other stacks from a host's answer to `ListVolumes`.
 pub(super) async fn hide_volumes(answer: &mut Body, rights: Rights<'_>) -> Result<(), Status> {
     replace_first_message(answer, |bytes| {
         let mut reply = pb::ListVolumesReply::decode(bytes).map_err(|e| Status::internal(e.to_string()))?;

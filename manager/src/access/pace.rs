@@ -7,8 +7,8 @@ use std::{
     time::Duration,
 };
 
-/// A burst, for example from a script that runs containers, and then a hundred a second: several times what one host
-/// can start.
+/// A worker gets a burst, for example for a script that runs containers, and then a hundred calls a second. That is
+/// several times what one host can start.
 const CALLS: Rate = Rate { at_once: 300, period: Duration::from_millis(10) };
 
 #[derive(Debug, Clone)]
@@ -27,7 +27,7 @@ impl Pace {
     }
 }
 
-/// The node whose calls are limited. Managers are not, because they pass on the calls of others.
+/// The node whose rate limit applies to this peer. Managers have none, because they forward the calls of others.
 pub(super) fn is_paced(peer: &Peer) -> Option<NodeId> {
     peer.identity.filter(|i| i.role == Role::Worker).map(|i| i.node)
 }

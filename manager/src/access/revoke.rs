@@ -1,4 +1,4 @@
-//! Closes the connections of users who may no longer do what they could when they came, with all streams on them.
+//! Closes the connections of users who have lost rights since they connected, with all streams on them.
 
 use shoal_common::{LogIndex, Timestamp, user::KeyDigest};
 use shoal_rt::{Connections, clock};
@@ -11,14 +11,16 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::ManagerHandle;
 
-/// A connection is closed at the second check that finds a reason, so that the call that was the reason gets its answer.
+/// The time between two checks. A connection is closed only at the second check that finds a reason, so that a call
+/// that revokes its own caller still gets its answer.
 const CHECK: Duration = Duration::from_millis(400);
-/// A manager without a leader does not learn that a user was removed. An election takes less than this.
+/// Without a leader for this long, a manager closes the connections of its users, because it would not learn that one
+/// was removed. An election takes less time.
 const LEADERLESS: Duration = Duration::from_secs(10);
-/// Connections with one key. Each command has one.
+/// The limit of connections with one key. Each command opens one.
 const CONNECTIONS_PER_KEY: usize = 256;
 
-/// Never ends.
+/// Runs until the daemon ends.
 pub async fn close_revoked(handle: ManagerHandle, connections: Connections) {
     let mut check = interval(CHECK);
     check.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -45,7 +47,7 @@ pub async fn close_revoked(handle: ManagerHandle, connections: Connections) {
     }
 }
 
-/// Whether the key still has all that it had at that entry.
+/// Whether the key still has all rights that it had at the log index `admitted`.
 fn is_valid(state: &State, key: &KeyDigest, admitted: LogIndex, now: Timestamp) -> bool {
     let user = state.keys.get(key).filter(|key| !key.has_expired(now)).and_then(|key| state.users.get(&key.user));
     user.is_some_and(|user| user.narrowed <= admitted)

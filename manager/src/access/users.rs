@@ -24,14 +24,16 @@ use tonic::{Status, transport::server::UdsConnectInfo};
 use super::named::{Named, hide_volumes};
 use crate::{Manager, ManagerHandle, audit, refused};
 
-/// Refusals of one address that are recorded. Each is an entry of the log, and anybody who reaches the port can cause one.
+/// The rate at which refusals of one address are recorded. Each record is an entry of the log, and anybody who reaches
+/// the port can cause one.
 const REFUSALS: Rate = Rate { at_once: 100, period: Duration::from_secs(10) };
-/// The same for all addresses together, if the key is unknown.
+/// The rate at which refusals of unknown keys are recorded, for all addresses together.
 const STRANGERS: Rate = Rate { at_once: 20, period: Duration::from_secs(10) };
-/// A key that this manager does not know may be a new one. So it asks the leader, but not for each guess of an address.
+/// The rate at which one address may try unknown keys. Each try makes this manager ask the leader, because the key may
+/// be new.
 const GUESSES: Rate = Rate { at_once: 20, period: Duration::from_secs(1) };
 
-/// Each admitted request carries this as an extension.
+/// The caller of a request. Each admitted request carries it as an extension.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Calling {
     pub principal: Principal,
@@ -44,11 +46,11 @@ impl Calling {
     }
 }
 
-/// Adds the check to a server.
+/// The middleware that checks the rights of users.
 #[derive(Debug, Clone)]
 pub struct Gate {
     handle: ManagerHandle,
-    /// Whose socket it is. `None`: the key of each connection says who calls.
+    /// The owner of the socket. If this is `None`, the key of each connection identifies the caller.
     socket: Option<Principal>,
     limits: Arc<Mutex<Limits>>,
 }
@@ -61,12 +63,12 @@ struct Limits {
 }
 
 impl Gate {
-    /// For a listener that only this principal can reach.
+    /// The check for a listener that only this principal can reach.
     pub fn of_socket(handle: ManagerHandle, principal: Principal) -> Layer<Self> {
         Layer(Self { socket: Some(principal), ..Self::of_keys(handle).0 })
     }
 
-    /// For the connections of users.
+    /// The check for the TLS connections of users.
     pub fn of_keys(handle: ManagerHandle) -> Layer<Self> {
         let limits = Limits {
             refusals: Buckets::new(REFUSALS),
@@ -76,7 +78,7 @@ impl Gate {
         Layer(Self { handle, socket: None, limits: Arc::new(Mutex::new(limits)) })
     }
 
-    /// A host lists all that it has.
+    /// Removes from an answer what the user may not see, because a host lists all that it has.
     async fn narrow(&self, call: Call, principal: Principal, mut response: Response) -> Result<Response, Status> {
         let is_refusal = Status::from_header_map(response.headers()).is_some();
         if call == Call::NodeContainersListVolumes && self.socket.is_none() && !is_refusal {
@@ -125,7 +127,7 @@ impl Gate {
         };
         let refusal = checked.await.err();
         match refusal {
-            // What is not on record does not happen.
+            // If the call cannot be recorded in the audit, it is refused.
             None if call.is_noted() => audit::note(&manager, calling.at(&manager), call, target, None).await?,
             None => {}
             Some(refusal) => {
@@ -182,7 +184,7 @@ fn unknown_key() -> Status {
     )
 }
 
-/// All that can be said before the request is read.
+/// Checks the rights that do not depend on the request.
 fn permit(rights: Rights<'_>, call: Call) -> Result<(), Rejection> {
     match call.needs() {
         Needs::Host => Err(Invalid::because("call", call.path(), "only hosts make this call").into()),

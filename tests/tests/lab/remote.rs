@@ -151,7 +151,7 @@ fn files_travel_both_ways(lab: &Lab, laptop: &Laptop<'_>) -> anyhow::Result<()> 
     }
 
     has(once(laptop, "shoal backup -o saved")?.success()?, "Services: 1")?;
-    has(laptop.sh("shoal restore --dry-run saved")?.success()?, "The file is whole")
+    has(laptop.sh("shoal restore --dry-run saved")?.success()?, "The backup is intact")
 }
 
 fn dockers_client_needs_no_docker_on_the_host(lab: &Lab, laptop: &Laptop<'_>) -> anyhow::Result<()> {

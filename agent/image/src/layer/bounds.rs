@@ -31,9 +31,9 @@ const DISK_CHECK_BYTES: u64 = 16 << 20;
 /// The limit that an archive exceeds.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Excess {
-    #[error("it is larger than {} GiB uncompressed, the most that is unpacked", UNPACKED_MAX_BYTES >> 30)]
+    #[error("it is larger than {} GiB uncompressed, which is the limit", UNPACKED_MAX_BYTES >> 30)]
     Bytes,
-    #[error("it has more than {FILES_MAX} entries, the most that are unpacked")]
+    #[error("it has more than {FILES_MAX} entries, which is the limit")]
     Files,
     #[error(
         "it unpacks to more than {RATIO_MAX} times its size, like an archive that is made to fill a disk (any ratio is \

@@ -35,7 +35,7 @@ pub fn pack_volume(volume: &Path, to: impl Write, is_consistent: impl FnOnce() -
     let mut archive = Packer { to: Writer::new(to), linked: BTreeMap::new(), of_layer: None };
     archive.add(&volume.join("."), Path::new("."))?;
     if !is_consistent() {
-        return Err(io::Error::other("a container was started with it meanwhile"));
+        return Err(io::Error::other("a container that mounts the volume was started during the export"));
     }
     archive.to.finish()
 }

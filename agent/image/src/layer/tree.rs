@@ -203,7 +203,7 @@ impl<'a> Tree<'a> {
     /// Hides a file of the lower layers. A file of this layer with the same name stays (image-spec, layer.md).
     fn white_out(&mut self, parent: &Path, name: &[u8]) -> io::Result<()> {
         if matches!(name, b"" | b"." | b"..") {
-            return Err(invalid("a whiteout without a name"));
+            return Err(invalid("the whiteout names no file"));
         }
         let path = parent.join(OsStr::from_bytes(name));
         let place = self.root.join(&path);

@@ -97,7 +97,11 @@ impl Descriptor {
     /// Returns the digest if it is a valid sha256 digest. No other kind can be verified here, and arbitrary text could
     /// change the path of a URL.
     pub(crate) fn sha256(&self) -> Result<&str, String> {
-        if is_sha256(&self.digest) { Ok(&self.digest) } else { Err(format!("{:?} is no sha256 digest", self.digest)) }
+        if is_sha256(&self.digest) {
+            Ok(&self.digest)
+        } else {
+            Err(format!("{:?} is not a sha256 digest", self.digest))
+        }
     }
 
     pub(crate) fn platform(&self) -> Option<Platform> {

@@ -152,7 +152,7 @@ impl Chosen {
         let kind = &manifest.config.media_type;
         let parsed: ImageConfig = serde_json::from_slice(&config).map_err(|e| match is_image_config(kind) {
             true => Failure::permanent(format!("its configuration is damaged: {e}")),
-            false => Failure::permanent(format!("it is no container image, but an artifact of type {kind:?}")),
+            false => Failure::permanent(format!("it is not a container image, but an artifact of type {kind:?}")),
         })?;
         if parsed.rootfs.diff_ids.len() != manifest.layers.len() {
             return Err(Failure::permanent("its configuration and its manifest differ in the number of layers"));

@@ -53,7 +53,9 @@ impl Address {
         let expected = "expected a URL such as https://mirror.example.com:5000";
         let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
         if text.contains(['@', '?', '#']) {
-            return Err(format!("a mirror has a login or a query in its URL: {expected}, and shoal login for it"));
+            return Err(format!(
+                "the URL of a mirror must have no login and no query: {expected}; log in to the mirror with shoal login"
+            ));
         }
         let mut api = url.ok_or_else(|| format!("mirror {:?}: {expected}", cut(text.to_owned(), 100)))?;
         let path = format!("{}/", api.path().trim_end_matches('/'));

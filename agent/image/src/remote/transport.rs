@@ -72,9 +72,9 @@ impl Transport {
             let location = answer.headers().get(LOCATION).filter(|_| answer.status().is_redirection());
             let Some(location) = location else { return Ok(answer) };
             let next = location.to_str().ok().and_then(|location| url.join(location).ok());
-            url = next
-                .filter(|next| matches!(next.scheme(), "http" | "https"))
-                .ok_or_else(|| Failure::permanent(format!("{} redirects to no HTTP address", server(&url))))?;
+            url = next.filter(|next| matches!(next.scheme(), "http" | "https")).ok_or_else(|| {
+                Failure::permanent(format!("{} redirects to an address that is not an HTTP URL", server(&url)))
+            })?;
         }
         Err(Failure::permanent(format!("{} redirects more than {REDIRECTS_MAX} times", server(&first))))
     }

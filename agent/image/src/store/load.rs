@@ -154,7 +154,7 @@ fn pick(root: &Path, index: Index, above: Option<&str>, depth: usize) -> Result<
 fn blob_path(digest: &str) -> Result<String, Error> {
     let hex = digest.strip_prefix("sha256:").filter(|hex| hex.bytes().all(|b| b.is_ascii_hexdigit()));
     hex.map(|hex| format!("blobs/sha256/{hex}"))
-        .ok_or_else(|| Error::NotAnImage(format!("{digest} is no sha256 digest")))
+        .ok_or_else(|| Error::NotAnImage(format!("{digest} is not a sha256 digest")))
 }
 
 fn verify(root: &Path, digest: &str) -> Result<(), Error> {
@@ -189,7 +189,7 @@ fn bytes(root: &Path, name: &str) -> Result<Vec<u8>, Error> {
 
 /// Opens a file of the archive. Its links may lead to other files of the archive, but not outside.
 fn open(root: &Path, name: &str) -> Result<File, Error> {
-    let missing = || Error::NotAnImage(format!("it names {name}, which is not in it"));
+    let missing = || Error::NotAnImage(format!("it refers to the file {name}, but does not contain it"));
     let path = PathBuf::from(name);
     if !path.components().all(|c| matches!(c, Component::Normal(_) | Component::CurDir)) {
         return Err(missing());

@@ -39,7 +39,9 @@ impl Images {
             }
             let tmp = this.tmp()?;
             let mut exporter = Exporter { store: &this, tmp: &tmp, archive: Builder::new(to), layers: BTreeMap::new() };
-            exporter.all(images.into_values()).map_err(Error::file("save an image by way of", tmp.path()))
+            exporter
+                .all(images.into_values())
+                .map_err(Error::file("save an image through the temporary directory", tmp.path()))
         })
         .await
     }

@@ -157,7 +157,7 @@ fn read(text: &[u8]) -> TagsFile {
         let known = id.as_str().and_then(ImageId::parse);
         match (name.parse::<Reference>(), known) {
             (Ok(reference), Some(id)) if reference.canonical() == name => drop(read.tags.0.insert(name, id)),
-            (Ok(_), Some(_)) => read.wrong.push(format!("{name:?} is not the whole name of an image")),
+            (Ok(_), Some(_)) => read.wrong.push(format!("{name:?} is not the canonical name of an image")),
             (Ok(_), None) => read.wrong.push(format!("{name}: {id} is not sha256: and 64 hexadecimal digits")),
             (Err(e), _) => read.wrong.push(e.to_string()),
         }

@@ -26,7 +26,7 @@ const ALLOWED: &[(u32, Option<u32>)] = &[
     (136, None),
 ];
 
-/// linux/bpf.h
+/// These constants are from linux/bpf.h.
 const BPF_PROG_LOAD: i32 = 5;
 const BPF_PROG_ATTACH: i32 = 8;
 const BPF_PROG_TYPE_CGROUP_DEVICE: u32 = 15;
@@ -124,8 +124,8 @@ const ACCESS: u8 = 3;
 const MAJOR: u8 = 4;
 const MINOR: u8 = 5;
 
-/// The program. It allows creating a node for any device, as with Docker, because only opening matters. Apart from
-/// that, it allows only these character devices, and the chosen devices with their access.
+/// Builds the BPF program. It allows creating a node for any device, as Docker does, because only opening one matters.
+/// It allows opening only the `allowed` character devices, and the `chosen` devices with their access.
 fn program(allowed: &[(u32, Option<u32>)], chosen: &[Node]) -> Vec<u64> {
     let answer = |yes: bool| [instruction(SET, ANSWER, 0, 0, i32::from(yes)), instruction(EXIT, 0, 0, 0, 0)];
     let constant = |number: u32| i32::from_ne_bytes(number.to_ne_bytes());
@@ -147,7 +147,7 @@ fn program(allowed: &[(u32, Option<u32>)], chosen: &[Node]) -> Vec<u64> {
             instruction(JUMP_IF_NOT, KIND, 0, 7, kind),
             instruction(JUMP_IF_NOT, MAJOR, 0, 6, constant(device.major)),
             instruction(JUMP_IF_NOT, MINOR, 0, 5, constant(device.minor)),
-            // The answer's register is free until the end.
+            // The register of the answer serves as scratch space until the end.
             instruction(COPY, ANSWER, ACCESS, 0, 0),
             instruction(AND, ANSWER, 0, 0, refused),
             instruction(JUMP_IF_NOT, ANSWER, 0, 2, 0),
@@ -194,7 +194,8 @@ mod tests {
         }
     }
 
-    /// The devices that a process of a cgroup can read with this filter, and whether it can write to the log of the kernel.
+    /// Lists the devices that a process in a cgroup with this filter can read, and whether it can write to the kernel's
+    /// log.
     fn opened(chosen: &[Node], name: &str) -> Vec<String> {
         let group = Group(unified().join(format!("shdev{}{name}", std::process::id())));
         fs::create_dir(&group.0).unwrap();

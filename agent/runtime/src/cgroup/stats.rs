@@ -12,11 +12,11 @@ use crate::cgroup;
 pub struct Stats {
     /// CPU time since the container's start, over all CPUs.
     pub cpu_nanos: u64,
-    /// Without file cache that can be freed at once. Docker counts the same way.
+    /// The memory in use, without file cache that can be freed at once. Docker counts the same way.
     pub memory_bytes: u64,
     /// `None` if there is no limit.
     pub memory_limit_bytes: Option<u64>,
-    /// Processes and threads.
+    /// The number of processes and threads.
     pub pids: u64,
 }
 
@@ -58,7 +58,7 @@ fn collect(dir: &Path, pids: &mut BTreeSet<i32>) {
     }
 }
 
-/// The number in a file, from the first hierarchy that has the file. `None` also for `max`.
+/// Reads the number in a file, from the first hierarchy that has the file. The value `max` gives `None`.
 fn number(dirs: &[PathBuf], file: &str) -> Option<u64> {
     text(dirs, file)?.trim().parse().ok()
 }

@@ -23,7 +23,7 @@ const WHY: &str = "why";
 /// The files of a container that could not be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SetAside {
-    /// Where they are now.
+    /// Where the files are now.
     pub path: PathBuf,
     pub why: String,
 }
@@ -51,7 +51,7 @@ pub(crate) fn in_place(file: &Path, why: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// The containers in `dir`, by ID. If there are several with one ID, the latest.
+/// Lists the containers in `dir`, by ID. Of several with one ID, the latest counts.
 pub(crate) fn containers(dir: &Path) -> Result<BTreeMap<String, SetAside>, Error> {
     let entries = match fs::read_dir(dir) {
         Ok(entries) => entries,
@@ -65,7 +65,8 @@ pub(crate) fn containers(dir: &Path) -> Result<BTreeMap<String, SetAside>, Error
     paths.sort();
     let one = |path: PathBuf| {
         let (id, _) = path.file_name()?.to_str()?.rsplit_once(MARK)?;
-        let why = fs::read_to_string(path.join(WHY)).unwrap_or_else(|_| "see the log of that time".to_owned());
+        let why = fs::read_to_string(path.join(WHY))
+            .unwrap_or_else(|_| "see the daemon's log from when they were set aside".to_owned());
         Some((id.to_owned(), SetAside { path, why }))
     };
     Ok(paths.into_iter().filter_map(one).collect())

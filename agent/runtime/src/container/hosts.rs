@@ -13,14 +13,14 @@ use std::{
 
 use super::record::Dir;
 
-/// In the container's directory.
+/// The name of the file in the container's directory.
 pub(crate) const FILE: &str = "hosts";
-/// Lists all lines in the file that may be ours. It exists only if they have changed since the start.
+/// The file that lists all lines that may be ours. It exists only if they have changed since the container started.
 const OURS: &str = "hosts.ours";
 
 const LOCALHOST: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n";
 
-/// The content at the start.
+/// The content of the file when the container starts.
 pub(crate) fn first(lines: &[String]) -> String {
     with(LOCALHOST, &[], lines)
 }
@@ -48,7 +48,7 @@ pub(crate) fn forget(dir: &Dir) -> io::Result<()> {
     }
 }
 
-/// Replaces our lines in the file with `wanted`. `at_start`: our lines at the start.
+/// Replaces our lines in the file with `wanted`. `at_start` are the lines with which the container started.
 pub(crate) fn set(at_start: &[String], dir: &Dir, wanted: &[String]) -> io::Result<()> {
     let mut ours = match fs::read_to_string(dir.at(OURS)) {
         Ok(text) => text.lines().map(str::to_owned).collect(),

@@ -20,21 +20,21 @@ use crate::{
 /// The record of a container, in its directory.
 pub(crate) const RECORD: &str = "container.json";
 
-/// In the directory of a running container: disk space reserved for its `exit.json`.
+/// A file in the directory of a running container that reserves disk space for its `exit.json`.
 const EXIT_RESERVE: &str = "exit.reserve";
-/// One block. The reason of an exit is a sentence.
+/// The reserve is one block, which is enough for an exit status and a sentence of reason.
 const EXIT_MAX_BYTES: u64 = 4096;
 
 /// `container.json`: everything that the supervisor needs to know. Written before each start.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) id: String,
-    /// As the user wrote it.
+    /// The image's name, as the user wrote it.
     pub(crate) image: String,
     pub(crate) image_id: String,
-    /// The directory of `layers`, which are relative to it to keep the mount options short.
+    /// The directory that the paths in `layers` are relative to. Relative paths keep the mount options short.
     pub(crate) layers_dir: PathBuf,
-    /// Lowest first.
+    /// The image's layers, lowest first.
     pub(crate) layers: Vec<String>,
     pub(crate) args: Vec<String>,
     pub(crate) env: Vec<String>,
@@ -42,7 +42,7 @@ pub(crate) struct Record {
     /// `uid[:gid]` or names; empty means root.
     pub(crate) user: String,
     pub(crate) stop_signal: i32,
-    /// Between the stop signal and SIGKILL, if the supervisor stops the container by itself.
+    /// The time between the stop signal and SIGKILL, if the supervisor stops the container by itself.
     #[serde(default)]
     pub(crate) stop_grace: Option<Duration>,
     /// The AppArmor profile of all its processes.
@@ -62,8 +62,8 @@ pub(crate) struct Record {
     /// The directory of the named volumes.
     #[serde(default)]
     pub(crate) volumes_dir: PathBuf,
-    /// Where the image declares a volume and the user mounts nothing. The n-th one is `volumes/N` in the container's
-    /// directory.
+    /// The paths at which the image declares a volume and the user mounts nothing. The n-th one is backed by
+    /// `volumes/N` in the container's directory.
     #[serde(default)]
     pub(crate) image_volumes: Vec<PathBuf>,
     /// The socket for clients that attach.
@@ -127,7 +127,8 @@ impl Dir {
         Ok(true)
     }
 
-    /// `None` also if the file is unreadable: without the pid, nothing can be done to the process.
+    /// Reads the first process. An unreadable file counts as none, because nothing can be done to a process without its
+    /// pid.
     pub(crate) fn started(&self) -> Result<Option<Started>, Error> {
         readable(json::read(&self.at("state.json"), "a container's state"))
     }
@@ -136,7 +137,7 @@ impl Dir {
         Ok(json::write(&self.at("state.json"), started)?)
     }
 
-    /// `None` also if the file is unreadable: the container has still ended.
+    /// Reads the exit status. An unreadable file counts as none; the container has ended all the same.
     pub(crate) fn exit(&self) -> Result<Option<Exit>, Error> {
         readable(json::read(&self.at("exit.json"), "a container's exit status"))
     }
@@ -154,7 +155,7 @@ impl Dir {
     pub(crate) fn reserve_exit(&self) -> io::Result<()> {
         let reserve = fs::File::create(self.at(EXIT_RESERVE))?;
         match rustix::fs::fallocate(&reserve, FallocateFlags::empty(), 0, EXIT_MAX_BYTES) {
-            // The file system cannot reserve space. It may or may not have room later.
+            // Some file systems cannot reserve space. Then the exit status needs free space later.
             Ok(()) | Err(Errno::OPNOTSUPP) => Ok(()),
             Err(e) => Err(e.into()),
         }

@@ -25,17 +25,18 @@ use std::{
 
 use super::record::{Dir, Record};
 
-/// `/etc/passwd` of a normal image is much smaller. This protects our memory from other images.
+/// The limit of a file such as `/etc/passwd` that is read from an image into memory. Normal ones are much smaller.
 const SMALL_FILE_MAX_BYTES: u64 = 1 << 20;
 
 /// Our own lowest layer, relative to the directory of layers. See [`make_mount_points`].
 const MOUNT_POINTS: &str = "../mount-points";
 
-/// What every container has, whatever its image has there. Programs know by `/.dockerenv` that they are in a container.
+/// The directories and files that every container has, whatever its image has at these paths. Programs use
+/// `/.dockerenv` to detect that they are in a container.
 const OWN_DIRECTORIES: [&str; 3] = ["proc", "dev", "sys"];
 const OWN_FILES: [&str; 4] = ["etc/hosts", "etc/hostname", "etc/resolv.conf", ".dockerenv"];
 
-/// The kernel reads one page of mount options, with the final NUL, and stacks this many lower layers (`OVL_MAX_STACK`).
+/// The kernel's limits: one page of mount options including the final NUL, and `OVL_MAX_STACK` lower layers.
 const OPTIONS_MAX_BYTES: usize = 4095;
 const LOWER_MAX: usize = 500;
 
@@ -45,7 +46,7 @@ pub(crate) fn make_mount_points(images: &Path) -> io::Result<()> {
     let root = images.join("mount-points");
     fs::create_dir_all(&root)?;
     make_own_files(&root)?;
-    // As with Docker. `df` and `umount` of some images read this file.
+    // Docker creates this link too. `df` and `umount` of some images read it.
     match std::os::unix::fs::symlink("/proc/mounts", root.join("etc/mtab")) {
         Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(e),
         Ok(()) | Err(_) => {}
@@ -53,7 +54,8 @@ pub(crate) fn make_mount_points(images: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Replaces what is in the way. For example, systemd-resolved leaves a link at `/etc/resolv.conf` that leads nowhere.
+/// Creates the files and directories that every container has, in place of whatever the image has there. For example,
+/// systemd-resolved leaves a dangling link at `/etc/resolv.conf`.
 fn make_own_files(root: &Path) -> io::Result<()> {
     for path in OWN_DIRECTORIES.into_iter().chain(OWN_FILES) {
         let is_directory = OWN_DIRECTORIES.contains(&path);
@@ -88,7 +90,8 @@ pub(crate) fn take_netns(path: &Path) -> io::Result<File> {
     let namespace = File::open(path)?;
     if let Some(directory) = path.parent().filter(|directory| directory.parent().is_some()) {
         match rustix::mount::unmount(directory, UnmountFlags::DETACH) {
-            // Not a mount, for example because somebody else created the namespace.
+            // EINVAL means that the directory is not a mount point, for example because another program created the
+            // namespace.
             Err(e) if e != Errno::INVAL => return Err(e.into()),
             Ok(()) | Err(_) => {}
         }
@@ -112,7 +115,7 @@ pub(crate) fn mount_overlay(record: &Record, dir: &Dir, ids: &Ids) -> io::Result
         // See `Ids::overlay_attribute`.
         others.push_str(",userxattr");
     }
-    // With short relative names, 128 layers fit into the options. More are named by descriptors.
+    // With short relative names, 128 layers fit into the options. Any further layers are named by descriptors.
     env::set_current_dir(&record.layers_dir)?;
     let mut options = format!("lowerdir={},{others}", lower.join(":"));
     let opened: Vec<File>;
@@ -151,15 +154,15 @@ fn lower(layers: &[String]) -> io::Result<Vec<&str>> {
     Ok(lower)
 }
 
-/// Adds what stacking the layers does not give. Only once: later, the files are the container's.
+/// Adds what the layers alone do not provide. This happens only once, because later the files belong to the container.
 pub(crate) fn complete(record: &Record, dir: &Dir, ids: &Ids) -> io::Result<()> {
     let layers: Vec<PathBuf> = record.layers.iter().map(|layer| record.layers_dir.join(layer)).collect();
     implied::inherit(&layers, &dir.at("rootfs"), ids)?;
     make_own_files(&dir.at("rootfs"))
 }
 
-/// Must happen before anyone learns of the end. Otherwise the next start could mount the same directories a second
-/// time.
+/// Unmounts the root file system. This must happen before the container's end is reported, or the next start could
+/// mount the same directories a second time.
 pub(crate) fn unmount(dir: &Dir) -> io::Result<()> {
     Ok(rustix::mount::unmount(dir.at("rootfs"), UnmountFlags::DETACH)?)
 }
@@ -172,7 +175,7 @@ fn mount_with(dir: &Dir, flags: MountFlags, options: &str) -> io::Result<()> {
 
 /// Escapes the characters that separate overlayfs options: `,`, `:` and `\`.
 fn escape(path: &Path) -> io::Result<String> {
-    let text = path.to_str().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "a path that is not UTF-8"))?;
+    let text = path.to_str().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "a path is not UTF-8"))?;
     Ok(text.chars().fold(String::new(), |mut out, c| {
         if matches!(c, ',' | ':' | '\\') {
             out.push('\\');

@@ -23,12 +23,12 @@ use crate::{container::record::Record, log};
 
 const JOURNAL: &str = "/run/systemd/journal/socket";
 const SYSLOG: &str = "/dev/log";
-/// Pieces of output that wait for the receiver, and their size together. A piece is often a single line.
+/// The limits of the queue to the receiver, in pieces of output and in bytes. A piece is often a single line.
 const WAITING: usize = 8192;
 const WAITING_BYTES: usize = 8 << 20;
-/// For a connection, for one write, and for the last lines after the container has ended.
+/// The timeout of a connect, of one write, and of sending the last lines after the container has ended.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Between attempts to connect. Lines are lost meanwhile.
+/// The pause between two attempts to connect. Lines are lost meanwhile.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// What each message says about its container.
@@ -42,17 +42,17 @@ struct Origin {
     host: String,
 }
 
-/// Encoded lines, after the number of those that were lost before them.
+/// The number of lines that were lost just before, and some encoded lines.
 type Piece = (u64, Vec<u8>);
 
 #[derive(Debug)]
 pub(crate) struct Forwarder {
     origin: Origin,
-    /// The queue, and a channel that closes when the thread ends. The thread begins with the first line: a supervisor forks
-    /// before that.
+    /// The queue, and a channel that closes when the thread ends. The thread starts only with the first line, because a
+    /// supervisor must have no threads when it forks.
     running: Option<(SyncSender<Piece>, Receiver<()>)>,
     waiting_bytes: Arc<AtomicUsize>,
-    /// Lines for which the queue had no room.
+    /// The number of lines that were dropped because the queue was full.
     lost: u64,
 }
 
@@ -67,7 +67,7 @@ impl Forwarder {
         Self { origin, running: None, waiting_bytes: Arc::default(), lost: 0 }
     }
 
-    /// `encoded`: whole lines, as in the log.
+    /// Queues complete lines, encoded as in the log.
     pub(crate) fn send(&mut self, encoded: &[u8]) {
         let (queue, _) = self.running.get_or_insert_with(|| {
             let ((queue, pieces), (alive, ended), origin) =
@@ -108,7 +108,7 @@ fn deliver(origin: &Origin, pieces: impl Iterator<Item = Piece>) {
     let (mut connection, mut next_attempt, mut lost) = (None::<Connection>, Instant::now(), 0);
     let mut send = |line: &LogLine| {
         let message = origin.message(line);
-        // A receiver that has restarted shows only at a write.
+        // Only a failed write shows that the receiver has restarted.
         if connection.as_mut().is_some_and(|open| open.send(&message).is_ok()) {
             return true;
         }
@@ -186,12 +186,12 @@ impl Origin {
         }
         match &syslog.server {
             Some(_) => {
-                // Sun, 06 Nov 1994 08:49:37 GMT
+                // The date has the form `Sun, 06 Nov 1994 08:49:37 GMT`.
                 let date = httpdate::fmt_http_date(time);
                 let (day, month, clock) = (date[5..7].trim_start_matches('0'), &date[8..11], &date[17..25]);
                 format!("<{priority}>{month} {day:>2} {clock} {host} {tag}: {text}\n")
             }
-            // The host's own daemon adds its time and its name.
+            // The host's syslog daemon adds the time and the host name itself.
             None => format!("<{priority}>{tag}: {text}\n"),
         }
     }

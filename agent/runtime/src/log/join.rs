@@ -1,11 +1,11 @@
-//! Joins the pieces in which a log has a long line.
+//! Joins the pieces into which the log has cut a long line.
 
 use super::{LogLine, LogStream};
 
 /// The longest line that a reader gets whole. A longer one comes in several parts of about this size.
 const JOINED_MAX_BYTES: usize = 1 << 20;
 
-/// The beginning of a line of each stream. Lines of the other stream may be between its pieces.
+/// Keeps the unfinished line of each stream. Lines of the other stream may come between its pieces.
 #[derive(Debug, Default)]
 pub(super) struct Joiner {
     stdout: Option<LogLine>,
@@ -13,7 +13,8 @@ pub(super) struct Joiner {
 }
 
 impl Joiner {
-    /// The line that this piece completes. It has the time of its last piece, so times never go back.
+    /// Returns the line that this piece completes, if any. The line has the time of its last piece, so times never go
+    /// back.
     pub(super) fn push(&mut self, mut piece: LogLine) -> Option<LogLine> {
         let begun = match piece.stream {
             LogStream::Stdout => &mut self.stdout,
@@ -29,7 +30,7 @@ impl Joiner {
         Some(piece)
     }
 
-    /// The older of the lines that have no end.
+    /// Takes the oldest unfinished line.
     pub(super) fn rest(&mut self) -> Option<LogLine> {
         let begun = [&mut self.stdout, &mut self.stderr].into_iter().filter(|line| line.is_some());
         begun.min_by_key(|line| line.as_ref().map(|line| line.time_ms))?.take()

@@ -24,20 +24,21 @@ pub struct LogOptions {
     pub since_ms: Option<u64>,
 }
 
-/// Lines read ahead of a consumer that is slower than the disk.
+/// How many lines are read ahead of a consumer that is slower than the disk.
 const AHEAD: usize = 32;
 
-/// Lines read from disk in one batch, and the size at which a batch ends earlier.
+/// The limits of one batch that is read from disk, in lines and in bytes.
 const BATCH: usize = 1024;
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Names of files that a rotation may leave free for a moment. After more of them, the log has no further file.
+/// How many file numbers in a row a rotation may leave unused for a moment. A longer gap means that the log has no
+/// further file.
 const GAP: usize = 2;
 
 /// How often to check a followed log for new lines.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// The lines, oldest first. `ended` becomes true when nothing more will be written.
+/// Streams the lines, oldest first. `ended` becomes true when nothing more will be written.
 pub(crate) fn read(
     dir: PathBuf,
     options: LogOptions,
@@ -55,7 +56,7 @@ async fn feed(
     mut ended: watch::Receiver<bool>,
     to: mpsc::Sender<Result<LogLine, Error>>,
 ) {
-    // Checked before reading, so that everything written before the end is read.
+    // The end is checked before reading, so that everything written before the end is read.
     let mut last = !options.follow || *ended.borrow() || ended.has_changed().is_err();
     let mut opening = Some((dir, LogOptions { follow: !last, ..options }));
     let mut reader = None;
@@ -117,17 +118,17 @@ struct Reader {
     dir: PathBuf,
     since_ms: u64,
     follow: bool,
-    /// Nothing is read after the present end, so a line that lacks its end does not wait for it.
+    /// Whether this is the last pass over the log. Then an unfinished line is returned without waiting for its end.
     is_last: bool,
     joiner: Joiner,
-    /// A notice of lost lines, which comes after the lines that had begun before them.
+    /// A pending notice of lost lines. It is returned after the unfinished lines that began before the loss.
     notice: Option<LogLine>,
     /// The files to read, in order; the first one is being read. They stay open, so that a rotation cannot remove them.
     /// Empty if the container has not written anything yet.
     files: VecDeque<Open>,
-    /// How many of them it keeps open.
+    /// The limit of open files.
     most: usize,
-    /// Lines since the container was created, up to this position.
+    /// The number of lines from the container's creation up to this position.
     lines: u64,
     /// The last lines, if `tail` was requested.
     tail: VecDeque<LogLine>,
@@ -174,7 +175,7 @@ impl Reader {
         Ok(reader)
     }
 
-    /// The lines written since the last batch, as many as fit into one.
+    /// Reads the lines written since the last batch, up to the limits of a batch.
     fn batch(&mut self) -> Result<Batch, Error> {
         if self.follow {
             self.open_newer()?;
@@ -212,8 +213,8 @@ impl Reader {
             }
         }
         self.files.extend(newer);
-        // A slow reader keeps only this many files from being deleted: all files of a log, and as many again that have been
-        // rotated away since. The file that it is reading is one of them.
+        // This limits the disk space that a slow reader keeps from being freed: it keeps open all files of a log, and
+        // as many again that have been rotated away. The file that it is reading is one of them.
         if self.most == 0 {
             self.most = 2 * self.files.len().max(FILES);
         }
@@ -223,7 +224,7 @@ impl Reader {
         Ok(())
     }
 
-    /// The next line that is wanted, with all of its pieces.
+    /// Returns the next line that the options select, joined from its pieces.
     fn next(&mut self) -> Result<Option<LogLine>, Error> {
         loop {
             let line = if self.notice.is_some() {
@@ -244,7 +245,7 @@ impl Reader {
         }
     }
 
-    /// The next complete line of the files. `None` at their end, or if it has set `notice`.
+    /// Reads the next stored line. Returns `None` at the end of the files, or after it has set `notice`.
     fn next_piece(&mut self) -> Result<Option<LogLine>, Error> {
         let mut line = Vec::new();
         while let Some(open) = self.files.front_mut() {
@@ -284,7 +285,7 @@ impl Reader {
         };
         let missed = lines_before.saturating_sub(self.lines);
         self.lines = lines_before;
-        let why = "the container wrote more than its log keeps before they were read";
+        let why = "the log was rotated before they were read";
         (missed > 0).then(|| lost(missed, why))
     }
 }
@@ -349,7 +350,7 @@ mod tests {
 
     #[test]
     fn a_follower_gets_all_kept_lines_and_the_number_of_lost_ones() {
-        // The number of rotations between two reads. It determines how many files are gone.
+        // The number of rotations between two reads determines how many files are gone.
         for rotations in 0..=12 {
             let dir = tempfile::tempdir().unwrap();
             let mut log = Log::open(dir.path(), (200, FILES)).unwrap();
@@ -382,7 +383,7 @@ mod tests {
         let mut reader = Reader::open(dir.path(), LogOptions { follow: true, ..LogOptions::default() }).unwrap();
         let path = file(dir.path(), 0);
         let whole = std::fs::metadata(&path).unwrap().len();
-        // As a full disk leaves it, before the incomplete line is removed.
+        // A full disk leaves an incomplete line like this one, until the writer removes it.
         let mut text = std::fs::read(&path).unwrap();
         text.extend_from_slice(b"{\"time\":5,\"stream\":\"stdout\",\"te");
         std::fs::write(&path, &text).unwrap();

@@ -12,10 +12,10 @@ use super::{FILES, FileHeader, LINE_MAX_BYTES, LogLine, LogStream, file, forward
 
 /// The size at which a file is rotated, unless the user has set another one.
 const FILE_MAX_BYTES: u64 = 10 << 20;
-/// Room for [`FileHeader`].
+/// The space that a file reserves for its [`FileHeader`].
 const HEAD_BYTES: u64 = 40;
 
-/// The size of a file, and the number of files.
+/// The limits of a log: the size of a file, and the number of files.
 pub(crate) fn limits(policy: &LogPolicy) -> (u64, usize) {
     let bytes = if policy.file_bytes == 0 { FILE_MAX_BYTES } else { policy.file_bytes };
     (bytes, usize::try_from(policy.files).ok().filter(|n| *n > 0).unwrap_or(FILES))
@@ -41,7 +41,7 @@ pub(crate) struct Log {
 
 impl Log {
     pub(crate) fn open(dir: &Path, (max_bytes, files): (u64, usize)) -> io::Result<Self> {
-        // An earlier start may have kept more.
+        // An earlier start may have had a higher limit of files.
         for surplus in (files..).map(|n| self::file(dir, n)).take_while(|path| path.exists()) {
             fs::remove_file(surplus)?;
         }
@@ -77,7 +77,7 @@ impl Log {
         Ok(())
     }
 
-    /// Appends complete, encoded lines. If there is no room for them, they count as lost.
+    /// Appends complete, encoded lines. If the disk has no space for them, they count as lost.
     pub(crate) fn append(&mut self, mut encoded: &[u8]) {
         if let Some(forwarder) = self.forwarder.as_mut().filter(|_| !encoded.is_empty()) {
             forwarder.send(encoded);
@@ -89,7 +89,8 @@ impl Log {
         }
     }
 
-    /// The length of the first lines that fit into one file: the present one, or the next if it is full. At least one line.
+    /// The length of the leading lines that fit into the current file, or into the next one if that is full. It covers
+    /// at least one line.
     fn fitting(&self, encoded: &[u8]) -> usize {
         let end = |at| at + 1;
         let first = encoded.iter().position(|b| *b == b'\n').map_or(encoded.len(), end);
@@ -146,7 +147,7 @@ impl Log {
 
     fn rotate(&mut self) -> io::Result<()> {
         if self.files == 1 {
-            // A reader that has it open still reads it to its end.
+            // A reader that has the file open can still read it to its end.
             fs::remove_file(file(&self.dir, 0))?;
         }
         for n in (1..self.files).rev() {

@@ -18,7 +18,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// None of them blocks. `None` stands for a stream that has ended or never existed.
+/// The supervisor's ends, which are all non-blocking. `None` stands for a stream that has ended or never existed.
 #[derive(Debug)]
 pub(crate) struct Ends {
     pub(crate) stdin: Option<File>,
@@ -66,7 +66,7 @@ impl Ends {
         Ok(Ends { stdin, outputs: [Some(master), None], is_terminal: true })
     }
 
-    /// Does nothing without a terminal.
+    /// Sets the size of the terminal, if there is one.
     pub(crate) fn resize(&self, rows: u16, columns: u16) {
         if self.is_terminal
             && let [Some(master), _] = &self.outputs
@@ -95,7 +95,7 @@ impl Console {
         Ok(Self { listener: listen(&path)?, path })
     }
 
-    /// Must be called after the process was created, because the master has arrived by then.
+    /// Receives the master. The process must have been created before, so that the master has arrived.
     pub(crate) fn receive(self) -> io::Result<OwnedFd> {
         let (socket, _) = self.listener.accept()?;
         fs::remove_file(&self.path)?;
@@ -107,7 +107,7 @@ impl Console {
             RecvAncillaryMessage::ScmRights(mut fds) => fds.next(),
             _ => None,
         });
-        master.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no terminal came out of the container"))
+        master.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the container did not send its terminal"))
     }
 }
 
@@ -124,8 +124,8 @@ pub(crate) fn connect(path: &Path) -> io::Result<UnixStream> {
     short(path, |short| UnixStream::connect(short))
 }
 
-/// A socket address has room for about a hundred bytes, but a directory's path may be longer. So this goes through a
-/// descriptor of the directory.
+/// Calls `then` with a short path to a socket, through a descriptor of its directory. A socket address is limited to
+/// about a hundred bytes, and the real path may be longer.
 fn short<T>(path: &Path, then: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
     let (Some(dir), Some(name)) = (path.parent(), path.file_name()) else {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "not the path of a socket"));

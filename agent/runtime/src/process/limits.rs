@@ -4,7 +4,7 @@ use rustix::process::{Resource, Rlimit, setrlimit};
 use shoal_common::service::Ulimit;
 use std::io;
 
-/// For this process, and those that it starts.
+/// Sets a limit for this process and those that it starts.
 pub(crate) fn set(limit: &Ulimit) -> io::Result<()> {
     let number = |n: u64| (n != Ulimit::UNLIMITED).then_some(n);
     let resource = resource(&limit.name).ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;

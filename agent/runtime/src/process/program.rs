@@ -14,7 +14,7 @@ use crate::Fault;
 /// Docker's default when the image sets no PATH.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// How files begin that the kernel can run.
+/// The first bytes of the files that the kernel can run.
 const MAGIC: [&[u8]; 2] = [b"\x7fELF", b"#!"];
 
 /// Why a program cannot be run.

@@ -9,7 +9,7 @@ pub(crate) struct User {
     pub(crate) gid: u32,
     /// The user's main group, as with Docker, and the groups of which it is a member in `/etc/group`.
     pub(crate) groups: Vec<u32>,
-    /// From `/etc/passwd`. Empty if the user is not in there.
+    /// The home directory from `/etc/passwd`. It is empty if the user is not listed there.
     pub(crate) home: String,
 }
 
@@ -21,7 +21,7 @@ pub(crate) enum UnknownUser {
     Group(String),
 }
 
-/// IDs of the image that do not exist on this host.
+/// The image needs IDs that do not exist on this host.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "it must run as user {uid} and group {gid}, which this host does not have, because it is in a user namespace (for \
@@ -41,7 +41,7 @@ impl User {
         env
     }
 
-    /// The same user, in these groups too: numbers, or names from the image's `/etc/group`.
+    /// Adds the user to these groups, which are numbers or names from the image's `/etc/group`.
     pub(crate) fn also_in(mut self, groups: &[String], group: &str) -> Result<Self, UnknownUser> {
         for wanted in groups {
             let mut entries = group.lines().map(|line| line.split(':').collect::<Vec<_>>()).filter(|f| f.len() >= 3);
@@ -54,7 +54,7 @@ impl User {
         Ok(self)
     }
 
-    /// The same user, without groups that this host does not allow.
+    /// Removes the groups that this host does not allow. Fails if the user or its main group does not exist here.
     pub(crate) fn on(self, ids: &Ids) -> Result<Self, Absent> {
         if !ids.have_user(self.uid) || !ids.have_group(self.gid) {
             return Err(Absent { uid: self.uid, gid: self.gid });
@@ -71,7 +71,7 @@ pub(crate) fn resolve(wanted: &str, passwd: &str, group: &str) -> Result<User, U
     };
     let user = if user.is_empty() { "0" } else { user };
 
-    // name:password:uid:gid:comment:home:…  A name wins over a number, as with Docker.
+    // A line is `name:password:uid:gid:comment:home:…`. A name takes precedence over a number, as with Docker.
     let entries = || passwd.lines().map(|line| line.split(':').collect::<Vec<_>>()).filter(|f| f.len() >= 4);
     let number = user.parse::<u32>().ok();
     let entry = entries()
@@ -87,7 +87,7 @@ pub(crate) fn resolve(wanted: &str, passwd: &str, group: &str) -> Result<User, U
         (None, None) => return Err(UnknownUser::User(user.to_owned())),
     };
 
-    // name:password:gid:member,member
+    // A line is `name:password:gid:member,member`.
     let groups = || group.lines().map(|line| line.split(':').collect::<Vec<_>>()).filter(|f| f.len() >= 3);
     let Some(wanted_group) = wanted_group else {
         let member = |f: &Vec<&str>| f.get(3).is_some_and(|m| m.split(',').any(|m| Some(m) == name));

@@ -45,8 +45,8 @@ impl Runtime {
         }
     }
 
-    /// Adopts a container whose record the disk does not return. Its files may be intact, so it continues to run, and
-    /// can be stopped and removed.
+    /// Adopts a container whose record cannot be read because of a disk error. Its files may be intact, so it continues
+    /// to run, and can be stopped and removed.
     fn adopt_unread(&self, id: String, why: String) {
         tracing::error!(container = id, why, "cannot read a container's record from disk; will try again");
         let record =
@@ -54,7 +54,7 @@ impl Runtime {
         self.adopt_as(id, Entry { unread: Some(why), ..Entry::new(Arc::new(record)) });
     }
 
-    /// Tries again to read a record that the disk did not return.
+    /// Tries again to read a record after a disk error.
     pub(super) fn read_again(&self, id: &str) {
         if self.unread(id).is_none() {
             return;
@@ -76,14 +76,15 @@ impl Runtime {
         }
     }
 
-    /// Why the disk does not return the record of this container at the moment. The container keeps its state, but
-    /// cannot be started.
+    /// Why the record of this container cannot be read at the moment. The container keeps its state, but cannot be
+    /// started.
     pub fn unread(&self, id: &str) -> Option<String> {
         self.containers().get(id)?.unread.clone()
     }
 
     fn put_aside(&self, dir: &Dir, id: String, why: &str) -> Result<(), Error> {
-        // Without its record, nobody could stop the container. And its supervisor would write to where its files were.
+        // A running container is killed first. Without its record nothing could stop it later, and its supervisor would
+        // write to the old path of its files.
         if self.0.locks.is_held(&id).map_err(Error::file("check", self.0.locks.path(&id)))? {
             tracing::error!(container = id, why, "a running container has a damaged record; killing it");
         }
@@ -112,7 +113,7 @@ impl Entry {
 enum Unreadable {
     /// The file was read, but its content is wrong.
     Damaged(String),
-    /// The disk did not return the file.
+    /// The disk reported an error, which may be transient.
     ForNow(String),
 }
 

@@ -1,4 +1,4 @@
-//! What takes the disk of this host, and the removal of images that nothing needs.
+//! Measures the disk usage of images, containers and volumes, and removes unused images.
 
 use shoal_image::{StoredImage, usage};
 use std::{collections::BTreeMap, fs};
@@ -10,7 +10,7 @@ use crate::{ContainerStatus, Error, Volume, log};
 #[derive(Debug, Clone)]
 pub struct ContainerUsage {
     pub status: ContainerStatus,
-    /// What it has written, also into the volumes that its image declares.
+    /// The size of what the container has written, including the volumes that its image declares.
     pub written_bytes: u64,
     pub log_bytes: u64,
 }
@@ -32,8 +32,9 @@ impl Runtime {
     /// Removes these images with all of their names, and all unused images without a name. Returns the IDs of those
     /// among `images` that are gone.
     ///
-    /// The decision may be out of date. So an image stays if it has got a container since, was pulled or loaded, or is
-    /// among the references of `needed`. That is called while no image can be looked up, and must not call this runtime.
+    /// The caller's choice may be out of date. So an image stays if it has since got a container, was pulled or loaded
+    /// again, or is among the references that `needed` returns. `needed` runs under the store's lock, and must not call
+    /// this runtime.
     pub async fn remove_unused_images(
         &self,
         images: Vec<StoredImage>,
@@ -44,7 +45,7 @@ impl Runtime {
             let (removed, swept) = {
                 // While the lock is held, no container can be started.
                 let containers = this.containers();
-                // The image of a container with an unread record could be any.
+                // A container whose record cannot be read may use any image, so none is removed.
                 containers.values().try_for_each(|entry| entry.whole().map(drop))?;
                 this.0.images.remove_unused(&images, &used(&containers), needed)?
             };
@@ -72,7 +73,7 @@ impl Runtime {
         .await
     }
 
-    /// The disk space of each volume, by its name. A volume with a file system of its own takes none.
+    /// The disk space of each volume, by name. A volume that is a separate file system counts as 0.
     pub async fn volume_usage(&self) -> Result<BTreeMap<String, u64>, Error> {
         let volumes = self.volumes().await?;
         let measure = |volume: Volume| (volume.name, usage::disk_bytes(&volume.path));

@@ -14,7 +14,7 @@ use std::{
 };
 use tokio::io::unix::AsyncFd;
 
-/// Room for several hundred file names.
+/// The buffer holds several hundred events.
 const BUFFER_BYTES: usize = 16 << 10;
 
 /// The directory of the lock files.

@@ -32,7 +32,7 @@ const LOCK_ATTEMPTS: usize = 250;
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 impl Runtime {
-    /// Runs `work` among the files of a container. One that has ended cannot be started meanwhile.
+    /// Runs `work` on a thread whose root is the container's. A container that has ended cannot be started meanwhile.
     pub async fn among_files(
         &self,
         id: &str,
@@ -52,7 +52,8 @@ impl Runtime {
         .await
     }
 
-    /// `docker cp` asks about a path and then writes to it at once, while the first copy may still be ending.
+    /// Waits for the lock of a container that does not run. `docker cp` reads a path and then writes to it at once,
+    /// while the first copy may still hold the lock.
     fn lock_for_copy(&self, id: &str) -> Result<File, Error> {
         for _ in 0..LOCK_ATTEMPTS {
             if let Some(lock) = self.0.locks.take(id).map_err(Error::file("lock", self.0.locks.path(id)))? {
@@ -65,7 +66,7 @@ impl Runtime {
 }
 
 impl Exit {
-    /// The reason of a container that has only been created. It is stored, so it must not change.
+    /// The exit reason of a container that has only been created. It is stored, so it must not change.
     pub const UNSTARTED: &str = "it has never been started";
 
     pub fn is_unstarted(&self) -> bool {
@@ -73,7 +74,7 @@ impl Exit {
     }
 }
 
-/// The files of a container before its first start.
+/// Creates the files of a container before its first start.
 pub(super) fn make_files(record: &Record, dir: &Dir) -> Result<(), Error> {
     let complete = || {
         let ids = Ids::read()?;
@@ -85,7 +86,7 @@ pub(super) fn make_files(record: &Record, dir: &Dir) -> Result<(), Error> {
     dir.write_exit(&Exit { code: 0, oom: false, finished_at_ms: now_ms(), reason: Some(Exit::UNSTARTED.to_owned()) })
 }
 
-/// The thread ends afterwards, and its mounts with it.
+/// Runs `enter` and then `work` on a new thread. The thread's mounts disappear when it ends.
 fn inside(
     enter: impl FnOnce() -> io::Result<()> + Send,
     work: impl FnOnce() -> io::Result<()> + Send,
@@ -104,12 +105,12 @@ fn enter(pid: i32) -> io::Result<()> {
     setns(File::open(format!("/proc/{pid}/ns/mnt"))?, CloneFlags::CLONE_NEWNS)?;
     rootfs::leave_host_mounts()?;
     unmount("/proc", UnmountFlags::DETACH)?;
-    // Some of its files cannot be read, which would end a copy of the whole container.
+    // Some files in `/sys` cannot be read, which would abort a copy of the whole container.
     let _ = unmount("/sys", UnmountFlags::DETACH);
     Ok(())
 }
 
-/// Mounts what a container has while it runs, except what was in memory.
+/// Mounts the file systems that a container has while it runs, except those in memory.
 fn assemble(record: &Record, dir: &Dir) -> io::Result<()> {
     rootfs::leave_host_mounts()?;
     rootfs::mount_overlay(record, dir, &Ids::read()?)?;
@@ -130,7 +131,8 @@ fn assemble(record: &Record, dir: &Dir) -> io::Result<()> {
     change_root(&root)
 }
 
-/// Before the first start, the mount point exists only if the image has it.
+/// Bind-mounts `source` inside `root`. It creates the mount point, which before the first start exists only if the
+/// image has it.
 fn bind(source: &Path, root: &Path, target: &Path) -> io::Result<PathBuf> {
     let target = resolve(root, target)?;
     let place = root.join(&target);

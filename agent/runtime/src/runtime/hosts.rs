@@ -10,7 +10,8 @@ impl Runtime {
         let record = self.running(id)?;
         let dir = self.dir(&record.id);
         blocking("write a container's hosts", move || {
-            hosts::set(&record.hosts, &dir, &lines).map_err(Error::file("write our lines to", dir.at(hosts::FILE)))
+            hosts::set(&record.hosts, &dir, &lines)
+                .map_err(Error::file("update the host names in", dir.at(hosts::FILE)))
         })
         .await
     }

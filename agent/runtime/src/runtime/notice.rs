@@ -1,4 +1,4 @@
-//! Notices what became of containers: starts, and ends of their supervisors.
+//! Detects that containers have started, and that their supervisors have ended.
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,7 +27,7 @@ const AFTER_AN_ERROR: Duration = Duration::from_secs(1);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Runtime {
-    /// Waits for a start that an earlier daemon began. Nothing reports it to us, because inotify only reports ends.
+    /// Polls for the end of a start that an earlier daemon began. inotify reports only that supervisors end.
     pub(super) async fn see_it_run(self, id: String) {
         let deadline = tokio::time::Instant::now() + START_TIMEOUT;
         while tokio::time::Instant::now() < deadline {
@@ -55,14 +55,14 @@ impl Runtime {
         }
     }
 
-    /// True also if the container no longer exists.
+    /// Whether the container has ended, or no longer exists.
     fn has_ended(&self, id: &str) -> bool {
         self.containers().get(id).is_none_or(|entry| *entry.ended.borrow())
     }
 
     pub(super) async fn refresh(&self, id: String) -> Result<(), Error> {
         let this = self.clone();
-        blocking("look at a container", move || this.look(&id)).await
+        blocking("check the state of a container", move || this.look(&id)).await
     }
 
     /// Updates the state of one container from its files.
@@ -79,7 +79,7 @@ impl Runtime {
         let dir = self.dir(id);
         // Check the lock first. If it is free, everything that the supervisor had to write is on disk.
         let alive = self.0.locks.is_held(id).map_err(Error::file("check", self.0.locks.path(id)))?;
-        // Then the exit status, which is deleted only after a new start was recorded.
+        // Read the exit status next. It is deleted only after a new start was recorded.
         let exit = dir.exit()?;
         let started = dir.started()?;
         let started_at_ms = started.as_ref().map(|s| s.started_at_ms);
@@ -136,8 +136,7 @@ pub(super) async fn notice(runtime: std::sync::Weak<Inner>, mut exits: Exits) {
                 }
             }
             Err(e) => {
-                // Continue with checks of all containers. If nobody noticed an end, the task would count as running for
-                // ever.
+                // The periodic check takes over. If an end went unnoticed, the task would count as running for ever.
                 tracing::error!(error = %e, "cannot read inotify events; checking all containers");
                 looks.extend(runtime.containers().keys().map(|id| (id.clone(), false)));
                 tokio::time::sleep(AFTER_AN_ERROR).await;

@@ -30,7 +30,7 @@ impl Runtime {
     pub async fn attach(&self, id: &str) -> Result<Session, Error> {
         let record = self.running(id)?;
         let socket = blocking("attach to a container", move || match ends::connect(&record.attach) {
-            // It has just ended.
+            // The container has just ended.
             Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => {
                 Err(Error::NotRunning(record.id.clone()))
             }
@@ -42,7 +42,8 @@ impl Runtime {
 
     fn session(&self, id: String, socket: UnixStream) -> Session {
         let this = self.clone();
-        // The end of this start. The container may have been started again by the time the session ends.
+        // Subscribe now to the end of this run, because the container may have been restarted by the time the session
+        // ends.
         let ended = self.containers().get(&id).map(|entry| entry.ended.subscribe());
         Session::over(socket, BytesMut::new(), async move |told| {
             // Wait for the container's end first, because the caller may start it again at once.
@@ -63,7 +64,7 @@ impl Runtime {
         Ok(Session::over(socket, read, async move |told| told.ok_or(lost)))
     }
 
-    /// The same, but without a session.
+    /// Like [`Self::exec`], but without a session.
     pub async fn exec_detached(&self, id: &str, config: ExecConfig) -> Result<(), Error> {
         let config = ExecConfig { stdin: false, ..config };
         self.add_process(id, config, true).await.map(drop)

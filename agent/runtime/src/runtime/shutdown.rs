@@ -1,5 +1,5 @@
-//! Containers that end because their host shuts down. Their exit code does not tell: a job that exits with 0 on its stop
-//! signal has not done its work.
+//! Marks containers that end because their host shuts down. The exit code cannot show that: a job that exits with 0 on
+//! its stop signal has not done its work.
 
 use shoal_common::chain;
 use shoal_rt::json;
@@ -12,21 +12,21 @@ use crate::{
     container::record::{Dir, Started},
 };
 
-/// In the directory of a container: the time of the start that a shutdown has ended. The supervisor writes the exit
-/// status, and may be of an earlier release, so this is a file of its own.
+/// The file in a container's directory with the start time of the run that a shutdown has ended. It is separate from
+/// the exit status, because that is written by the supervisor, which may be of an earlier release.
 const MARK: &str = "shutdown.json";
 
 impl Exit {
-    /// The reason of a container that was stopped because its host shut down. It is stored, so it must not change.
+    /// The exit reason of a container that was stopped because its host shut down. It is stored, so it must not change.
     pub const SHUTDOWN: &str = "its host was shut down";
-    /// The same for one whose end nobody has seen.
+    /// The exit reason of a container whose end no supervisor has recorded. It is stored too.
     pub const LOST: &str = "its supervisor died, or the host was restarted";
 
     pub fn is_by_shutdown(&self) -> bool {
         self.reason.as_deref() == Some(Self::SHUTDOWN)
     }
 
-    /// Whether its host has ended it, by a shutdown or a power cut, and not its program.
+    /// Whether the container was ended by its host (a shutdown or a power cut), and not by its own program.
     pub fn is_by_host(&self) -> bool {
         self.is_by_shutdown() || self.reason.as_deref() == Some(Self::LOST)
     }

@@ -1,4 +1,4 @@
-//! The sockets of containers, for the daemon that answers at them.
+//! Gives the daemon the API sockets of containers, so that it can serve them.
 
 use shoal_common::user::Access;
 use std::os::unix::net::UnixListener;
@@ -15,7 +15,7 @@ pub struct Socket {
 }
 
 impl Runtime {
-    /// Those of the containers that run. The list changes with [`Self::changes`].
+    /// Lists the sockets of the running containers. [`Self::changes`] announces when the list changes.
     pub fn sockets(&self) -> Vec<Socket> {
         let containers = self.containers();
         let sockets = containers.values().filter_map(|entry| match entry.state {

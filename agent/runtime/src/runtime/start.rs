@@ -29,7 +29,7 @@ impl Runtime {
     /// files that it wrote and with its log. Everything else follows `config`. Until it runs, it keeps its last exit
     /// status.
     pub async fn start(&self, config: ContainerConfig) -> Result<ContainerStatus, Error> {
-        // On a separate task, so that a caller that goes away does not leave a start half done.
+        // The start runs on a separate task, so that a cancelled caller does not leave it half done.
         let this = self.clone();
         tokio::spawn(async move { this.start_whole(config, Stdio::null()).await })
             .await
@@ -49,7 +49,7 @@ impl Runtime {
                     wanted: config.spec.image,
                 });
             }
-            // The name may belong to another image by now.
+            // A restart uses the image's ID, because the name may belong to another image by now.
             Some(earlier) => self.0.images.image(&earlier.image_id)?,
         };
         let id = config.id.clone();
@@ -87,7 +87,7 @@ impl Runtime {
             return Ok(());
         }
         let (this, image) = (self.clone(), self.0.images.inspect(&config.spec.image)?);
-        // On a separate task, so that a caller that goes away does not leave it half done.
+        // The work runs on a separate task, so that a cancelled caller does not leave it half done.
         let whole = tokio::spawn(async move {
             let (id, runtime) = (config.id.clone(), this.clone());
             let (dir, lock) = blocking("prepare a container", move || runtime.prepare(config, &image, None)).await?;
@@ -105,11 +105,12 @@ impl Runtime {
 
     fn check_new(&self, id: &str) -> Result<(), Error> {
         check_id(id)?;
-        // It would get an empty writable layer, and nobody would look for the old one.
+        // A container whose files were set aside must not start: it would get an empty writable layer, and the loss
+        // would go unnoticed.
         self.set_aside(id).map_or(Ok(()), |files| Err(Error::SetAside { container: id.to_owned(), files }))
     }
 
-    /// Must follow [`Self::prepare`].
+    /// Clears the busy mark that [`Self::prepare`] has set, and updates the container's state.
     async fn end_start(&self, id: &str) -> Result<(), Error> {
         if let Some(entry) = self.containers().get_mut(id) {
             entry.busy = Busy::No;
@@ -212,7 +213,7 @@ impl Runtime {
         self.with_volumes(|known| mounts::make_sources(record, known))?;
         durable::create_dir(dir.path()).map_err(Error::Durable)?;
         mounts::make_image_volumes(record, dir)?;
-        // A supervisor that died during an earlier start may have left this.
+        // A supervisor that died during an earlier start may have left the cgroup behind.
         cgroup::remove(&record.cgroup)?;
         dir.write_record(record)
     }
@@ -269,7 +270,7 @@ fn limits(wanted: &Resources, tuning: &Tuning) -> Option<String> {
     (!wanted.is_empty()).then(|| wanted.join(" and "))
 }
 
-/// An ID is part of file names and of a cgroup's name.
+/// Checks an ID, which becomes part of file names and of a cgroup's name.
 fn check_id(id: &str) -> Result<(), Error> {
     let fits = (1..=63).contains(&id.len())
         && !id.starts_with('.')

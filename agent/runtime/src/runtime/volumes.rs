@@ -16,11 +16,11 @@ use crate::{ContainerState, Error, MountSource, Volume, Volumes, container::reco
 /// What an export of a volume is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Export {
-    /// It fails if a container may have written meanwhile.
+    /// The export fails if a container may have written to the volume meanwhile.
     Consistent,
-    /// Also while containers run with the volume.
+    /// The export is made even while containers use the volume.
     Forced,
-    /// A consistent one, after which [`Runtime::remove_moved_volume`] may follow.
+    /// Like `Consistent`, and [`Runtime::remove_moved_volume`] may follow.
     Move,
 }
 
@@ -30,12 +30,12 @@ impl Runtime {
         lock(&self.0.volumes).subscribe()
     }
 
-    /// The copies that users have removed lately.
+    /// The volume instances that users have removed recently.
     pub fn removed_copies(&self) -> watch::Receiver<Vec<VolumeInstanceId>> {
         self.0.removed_copies.subscribe()
     }
 
-    /// The id of the volume, read from the disk. `None` if there is no such volume.
+    /// Reads the id of the volume's instance from the disk. Returns `None` if there is no such volume.
     pub async fn copy_of(&self, name: &str) -> Result<Option<VolumeInstanceId>, Error> {
         let (dir, name) = (self.volumes_dir(), name.to_owned());
         blocking("read the id of a volume", move || volumes::copy_of(&dir, &name)).await
@@ -57,7 +57,7 @@ impl Runtime {
                 Some(_) if path.is_dir() => {}
                 Some(_) | None => return Err(Error::NoSuchVolume(volume)),
             }
-            // In this order, no start goes unnoticed.
+            // The mounts are counted before the users are listed, so that no start goes unnoticed.
             let (mounts, users) = (this.mounts_of(&volume), this.users_now(&volume));
             if export != Export::Forced && !users.is_empty() {
                 return Err(Error::VolumeWritten { volume, users });
@@ -127,8 +127,9 @@ impl Runtime {
         self.delete_volume(name, false).await
     }
 
-    /// The same for the old copy of a move. It does not count as removed by a user: a backup from before the move still
-    /// claims it, and its slot must not start empty. Refused if the new copy may lack something.
+    /// Removes the old instance of a volume that was moved. It does not count as removed by a user: a backup from
+    /// before the move still claims it, and its slot must not start empty. This is refused if a container may have
+    /// written to it since the export.
     pub async fn remove_moved_volume(&self, name: &str) -> Result<(), Error> {
         self.delete_volume(name, true).await
     }
@@ -179,8 +180,9 @@ impl Runtime {
         mounts::volumes(record).into_iter().for_each(|volume| *mounted.entry(volume).or_default() += 1);
     }
 
-    /// Removes volumes that were created for a container that did not start, unless another one has mounted them. No program
-    /// has written to them. The task may be tried on another host, and would have to return here if its volumes stayed.
+    /// Removes the volumes that were created for a container that did not start, unless another container has mounted
+    /// them. No program has written to them. If they stayed, they would tie the task to this host, and it could not be
+    /// tried on another.
     pub(super) async fn remove_unwritten(&self, volumes: impl Iterator<Item = &String>) {
         for volume in volumes {
             if self.mounts_of(volume) > 1 {

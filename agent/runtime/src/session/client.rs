@@ -10,7 +10,7 @@ use std::{
 
 use super::frame::Frame;
 
-/// Output buffered for one client. With more than this, the client is slow.
+/// The limit of output that is buffered for one client. Beyond it, the client counts as slow.
 pub(crate) const BUFFER_BYTES: usize = 256 << 10;
 
 const READ_BYTES: usize = 16 << 10;

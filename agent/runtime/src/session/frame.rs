@@ -13,7 +13,7 @@ const HEADER_BYTES: usize = 5;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Frame {
-    /// To the process: for its standard input.
+    /// To the process: data for its standard input.
     Input(Bytes),
     /// To the process: its standard input has ended.
     EndOfInput,
@@ -21,7 +21,7 @@ pub(crate) enum Frame {
     Resize { rows: u16, columns: u16 },
     /// To the supervisor of an exec process: the client detaches, and the process continues without it.
     Leave,
-    /// From the process.
+    /// From the process: a piece of its output.
     Output(LogStream, Bytes),
     /// From the supervisor: the process runs.
     Running,
@@ -69,7 +69,7 @@ impl Frame {
         };
         let (kind, length) = (header.get_u8(), header.get_u32() as usize);
         if length > PAYLOAD_MAX_BYTES {
-            return Err(garbled("a frame above the size limit"));
+            return Err(garbled("a frame exceeds the size limit"));
         }
         if bytes.len() < HEADER_BYTES + length {
             return Ok(None);
@@ -88,8 +88,7 @@ impl Frame {
             b'2' => Frame::Output(LogStream::Stderr, payload),
             b'r' => Frame::Running,
             b'f' => {
-                let (kind, reason) =
-                    payload.split_first().ok_or_else(|| garbled("a failure frame without its kind"))?;
+                let (kind, reason) = payload.split_first().ok_or_else(|| garbled("a failure frame lacks its kind"))?;
                 let fault = match kind {
                     b'n' => Fault::NotFound,
                     b'x' => Fault::NotExecutable,
@@ -98,14 +97,14 @@ impl Frame {
                 Frame::Failed(fault, String::from_utf8_lossy(reason).into_owned())
             }
             b'x' => Frame::Exit(i32::from_be_bytes(four(&payload)?)),
-            _ => return Err(garbled("an unknown kind of frame")),
+            _ => return Err(garbled("a frame has an unknown kind")),
         };
         Ok(Some(frame))
     }
 }
 
 fn four(payload: &[u8]) -> io::Result<[u8; 4]> {
-    payload.try_into().map_err(|_| garbled("a frame of the wrong length"))
+    payload.try_into().map_err(|_| garbled("a frame has the wrong length"))
 }
 
 fn garbled(what: &'static str) -> io::Error {

@@ -21,13 +21,15 @@ const ENABLED: &str = "/sys/module/apparmor/parameters/enabled";
 const LOADED: &str = "/sys/kernel/security/apparmor/profiles";
 const PARSERS: [&str; 2] = ["/usr/sbin/apparmor_parser", "/sbin/apparmor_parser"];
 
-/// With this feature set, later versions of AppArmor do not forbid what the profile cannot name. Version 2 has no sets.
+/// The feature set of the profile. It keeps later versions of AppArmor from forbidding what the profile does not
+/// mention. AppArmor 2 has no feature sets.
 const ABI: &str = "abi/3.0";
 
-/// Whether this process could load the profile, the last time that it tried. The kernel may have that of another release.
+/// Whether this process's last attempt to load the profile succeeded. The kernel may have the profile of another
+/// release.
 static COULD_LOAD: Mutex<Option<bool>> = Mutex::new(None);
 
-/// The profile for a container, or why it cannot have the one that its user wants. Blocks.
+/// Chooses the profile for a container, or says why it cannot have the one that its user wants. This call blocks.
 pub(crate) fn choose(wanted: Option<&str>, privileged: bool) -> Result<Option<String>, String> {
     let is_enabled = fs::read_to_string(ENABLED).is_ok_and(|text| text.starts_with('Y'));
     match wanted {
@@ -66,7 +68,7 @@ fn load() -> io::Result<()> {
     let parser = PARSERS.into_iter().find(|parser| Path::new(parser).exists());
     let parser = parser.ok_or_else(|| io::Error::other("apparmor_parser is missing: install the package apparmor"))?;
     let abi = if Path::new("/etc/apparmor.d").join(ABI).exists() { format!("abi <{ABI}>,\n") } else { String::new() };
-    // The text fits into the pipe.
+    // The profile is smaller than a pipe's buffer, so writing it does not block.
     let (input, mut text) = io::pipe()?;
     text.write_all((abi + PROFILE).as_bytes())?;
     drop(text);

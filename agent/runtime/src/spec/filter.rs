@@ -28,7 +28,7 @@ impl Filter {
     /// The filter of a container with these capabilities. Compiled ones are kept in `dir`.
     pub(crate) fn of(capabilities: &[impl AsRef<str>], dir: &Path) -> io::Result<Self> {
         let profile = seccomp::profile(capabilities);
-        // Another version may know more calls.
+        // The version is part of the cache key, because another version of libseccomp may know more system calls.
         let version = ScmpVersion::current().map_err(io::Error::other)?;
         let key = HEXLOWER.encode(&Sha256::digest(format!("{version} {profile:?}")));
         let path = dir.join(key);
@@ -95,10 +95,10 @@ mod tests {
         let kept = || fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().path()).collect::<Vec<_>>();
         let first = Filter::of(&["CAP_CHOWN"], dir.path()).unwrap();
         let [file] = &kept()[..] else { panic!("one file") };
-        // A shorter one in its place shows that the file is read.
+        // Replacing the file with a shorter filter shows that the file is read.
         fs::write(file, &fs::read(file).unwrap()[..2 * INSTRUCTION]).unwrap();
         assert_eq!(Filter::of(&["CAP_CHOWN"], dir.path()).unwrap().0.len(), 2);
-        // A damaged one is replaced.
+        // A damaged file is replaced.
         fs::write(file, [0; INSTRUCTION + 1]).unwrap();
         assert_eq!(Filter::of(&["CAP_CHOWN"], dir.path()).unwrap().0.len(), first.0.len());
         Filter::of(&["CAP_SYS_ADMIN"], dir.path()).unwrap();

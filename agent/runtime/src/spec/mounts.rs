@@ -117,19 +117,21 @@ pub(crate) fn attach(record: &Record, dir: &Dir) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Where the part of a volume is mounted that the n-th mount shows, or a path of the host that has to be private.
+/// The staging directory of the n-th mount, if that mounts a subpath of a volume, or a path of the host that must be
+/// private.
 fn part(dir: &Dir, n: usize) -> PathBuf {
     dir.at("parts").join(n.to_string())
 }
 
-/// The container can write to the volume, and symbolic links in it must not lead to other files of the host. So the part is
-/// mounted from a descriptor, and no other process looks up its path again.
+/// Mounts a subpath of a volume. The container can write to the volume, and its symbolic links must not lead to other
+/// files of the host. So the subpath is mounted from a descriptor, and no other process looks it up again.
 fn mount_part(volume: &Path, subpath: &str, at: &Path) -> io::Result<()> {
     let found = rootfs::open_inside(volume, Path::new(subpath), OFlags::PATH)?;
     mount_beside(Path::new(&format!("/proc/self/fd/{}", found.as_raw_fd())), at)
 }
 
-/// libcontainer leaves the propagation of a bind mount as it is. Our own mounts follow the host's.
+/// Bind-mounts a path with private propagation. libcontainer leaves the propagation of a bind mount unchanged, and the
+/// supervisor's mounts receive the host's mount events.
 fn mount_private(path: &Path, at: &Path) -> io::Result<()> {
     mount_beside(path, at)?;
     Ok(mount_change(at, MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?)
@@ -145,7 +147,7 @@ fn mount_beside(path: &Path, at: &Path) -> io::Result<()> {
     Ok(mount_bind_recursive(path, at)?)
 }
 
-/// The volumes whose data another host may have.
+/// The volumes whose data may be on another machine.
 pub(crate) fn remote(record: &Record) -> Vec<String> {
     let is_remote = |name: &str| {
         let about = volumes::about(&record.volumes_dir, name);
@@ -198,12 +200,12 @@ fn one(mount: &Mount, source: PathBuf, privileged: bool) -> Value {
     let (kind, mut options) = match &mount.source {
         MountSource::Bind(_) => {
             let scope = if mount.bind.not_recursive { "bind" } else { "rbind" };
-            // The user may mount a device.
+            // A bind mount gets no `nodev`, because the user may mount a device.
             ("bind", vec![scope.to_owned()])
         }
         MountSource::Volume(_) => {
             let mut options = vec!["rbind".to_owned()];
-            // As for the root file system: the container could create a device node in it.
+            // The container could create a device node here, so this gets `nodev` like the root file system.
             options.extend((!privileged).then(|| "nodev".to_owned()));
             ("bind", options)
         }

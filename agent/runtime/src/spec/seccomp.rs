@@ -12,7 +12,7 @@
 use libseccomp::{ScmpAction, ScmpArch, ScmpArgCompare, ScmpCompareOp};
 use nix::libc::{ENOSYS, EPERM};
 
-/// Allowed in every container, whatever its capabilities.
+/// The calls that every container may make, whatever its capabilities.
 const ALLOWED: &str = "\
     _llseek _newselect accept accept4 access adjtimex alarm bind brk cachestat capget capset chdir chmod chown \
     chown32 clock_adjtime clock_adjtime64 clock_getres clock_getres_time64 clock_gettime clock_gettime64 \
@@ -146,14 +146,15 @@ const AF_ALG: u64 = 38;
 /// `AF_VSOCK` reaches the hypervisor and bypasses all network rules. The only family between these two is 39.
 const AF_VSOCK: u64 = 40;
 
-/// Linux, `UNAME26`, both for 32-bit programs, and the query of the current value.
+/// The allowed arguments of `personality`: Linux, `UNAME26`, each also for 32-bit programs, and the query of the
+/// current value.
 const PERSONALITIES: [u64; 5] = [0, 0x0008, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
 /// The profile of a container: what it may call, on which architectures.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Profile {
     pub(crate) architectures: &'static [ScmpArch],
-    /// For calls that no rule names.
+    /// The action for calls that no rule names.
     pub(crate) otherwise: ScmpAction,
     pub(crate) rules: Vec<Rule>,
 }

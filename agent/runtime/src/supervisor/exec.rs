@@ -54,18 +54,18 @@ pub(crate) const REQUEST: &str = "exec.json";
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExecConfig {
     pub args: Vec<String>,
-    /// In addition to the container's.
+    /// Variables in addition to the container's.
     pub env: BTreeMap<String, String>,
-    /// Default: the container's.
+    /// The working directory. The default is the container's.
     pub workdir: Option<String>,
-    /// `uid[:gid]` or names. Default: the container's.
+    /// The user, as `uid[:gid]` or names. The default is the container's.
     pub user: Option<String>,
     pub tty: bool,
     /// The initial size of its terminal.
     pub size: Option<Size>,
     /// Reads standard input from the session. Otherwise it is empty.
     pub stdin: bool,
-    /// All capabilities, and no seccomp filter.
+    /// Gives the process all capabilities, and no seccomp filter.
     pub privileged: bool,
     /// After this time, the process and all that it has started are killed.
     #[serde(default)]
@@ -117,8 +117,8 @@ pub(crate) fn supervise(dir: &Path) -> ExitCode {
     }
 }
 
-/// Whether a process of ours will stay in the container, and the container can look into it. `start` reports files that
-/// cannot be read.
+/// Whether a process of this program will stay in the container, where the container can inspect it. `start` reports
+/// files that cannot be read.
 fn is_parent_exposed(dir: &Path) -> bool {
     let Ok(Request { config: ExecConfig { time_limit: Some(_), .. }, container, .. }) = request(dir) else {
         return false;
@@ -156,7 +156,7 @@ fn client() -> Result<Client, Failure> {
     let client = Client::new(UnixStream::from(socket)).map_err(os("keep standard input"))?;
     silence()?;
     match nix::unistd::setsid() {
-        // We already lead a group, because somebody ran this program from a shell.
+        // EPERM means that this process already leads a group, because it was run from a shell.
         Ok(_) | Err(Errno::EPERM) => Ok(client),
         Err(e) => Err(Failure::Os("start a session", e.into())),
     }
@@ -228,7 +228,8 @@ fn start(dir: &Path) -> Result<Running, Failure> {
     Ok(Running { pid: pid.as_raw(), pump, detached: request.detached })
 }
 
-/// The same restrictions as for the container's first process, except for the user; or none, if privileged.
+/// An exec process gets the same restrictions as the container's first process, except for the user. A privileged one
+/// gets none.
 fn confined(container: &Dir, uid: u32, privileged: bool, unconfined: bool) -> Result<Confined, Failure> {
     if privileged {
         let options = crate::Options { privileged, ..crate::Options::default() };

@@ -36,15 +36,15 @@ use crate::{
 /// Tells a [`Parent::Check`] that the time is up.
 pub(crate) const TIME_IS_UP: i32 = libc::SIGALRM;
 
-/// A supervisor opens a few dozen descriptors.
+/// The limit up to which descriptors are closed one by one. A supervisor opens only a few dozen.
 const DESCRIPTORS_MAX: u32 = 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Parent {
     /// The first process, with `--init`. It passes signals on. For `is_open`, see [`mod@open`].
     Init { is_open: bool },
-    /// The parent of a health check. When the time is up, it kills and collects all processes of the check. They would
-    /// otherwise fall to the first process, and stay zombies until the container cannot fork.
+    /// The parent of a health check. When the time is up, it kills and collects all processes of the check. The first
+    /// process would otherwise inherit them, and stay zombies until the container cannot fork.
     Check,
 }
 
@@ -60,13 +60,14 @@ pub(crate) fn from_read_only(dir: &Path) -> Result<(), Failure> {
     };
     let program = dir.join("init");
     if is_read_only(Path::new(OWN)).map_err(os("check our own program"))? {
-        // The mount lives on without a name, and no longer keeps `dir` from being deleted.
+        // The mount stays alive while it is open. Detached, it no longer keeps `dir` from being deleted.
         let _ = unmount(&program, UnmountFlags::DETACH);
         return Ok(());
     }
     rootfs::leave_host_mounts().map_err(os("create a mount namespace"))?;
     let mounted = fs::File::create(&program).and_then(|_| {
-        // The link itself leads to a mount of the namespace that we have just left.
+        // The link's target is mounted, because the link itself leads into the mount namespace that this process has
+        // just left.
         mount_bind(fs::read_link(OWN)?, &program)?;
         mount_remount(&program, MountFlags::BIND | MountFlags::RDONLY, c"")?;
         is_read_only(&program)
@@ -78,8 +79,8 @@ pub(crate) fn from_read_only(dir: &Path) -> Result<(), Failure> {
 }
 
 impl Parent {
-    /// Returns in a new process, which becomes the user's program and must unblock its signals. The present one stays, and
-    /// ends as the program ends. Must be called while there is one thread.
+    /// Forks, and returns only in the child, which becomes the user's program and must unblock its signals. The parent
+    /// stays, and exits with the program's status. The process must have only one thread.
     pub(crate) fn stay_behind(self) -> io::Result<()> {
         // A signal that comes before the program exists waits until it does.
         SigSet::all().thread_set_mask()?;
@@ -87,7 +88,8 @@ impl Parent {
         let (mut is_ready, ready) = io::pipe()?;
         // SAFETY: there is only one thread, so the child can go on like any other process.
         if let ForkResult::Parent { child } = unsafe { fork() }? {
-            // Descriptors that the program closes when it starts. Others wait for their end.
+            // The parent closes the descriptors that the program closes when it starts, because other processes wait
+            // for them to be closed.
             let kept = ready.as_raw_fd().cast_unsigned();
             close(3, kept - 1);
             close(kept + 1, u32::MAX);
@@ -103,7 +105,7 @@ impl Parent {
         if self != Self::Check {
             // A terminal sends its signals to the program's group, and not to the first process as well.
             setpgid(Pid::from_raw(0), Pid::from_raw(0))?;
-            // Fails without a terminal.
+            // This fails harmlessly if there is no terminal.
             let _ = tcsetpgrp(io::stdin(), getpid());
         }
         Ok(())
@@ -132,7 +134,7 @@ impl Parent {
     }
 }
 
-/// The children of a killed process become ours, even those that have left its group.
+/// Kills all descendants. This process inherits the children of each killed one, even those that have left its group.
 fn kill_descendants() -> ! {
     while let Ok(children) = fs::read_to_string("/proc/thread-self/children") {
         for child in children.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()) {

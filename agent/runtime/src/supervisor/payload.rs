@@ -45,9 +45,9 @@ pub(crate) struct Payload {
     confined: Confined,
     /// The size of its terminal, if it has one.
     size: Option<Size>,
-    /// A process of ours that comes before it.
+    /// The process that stays in the container as the program's parent, if any.
     parent: Option<Parent>,
-    /// The pipe on which it reports why its program cannot be run. libcontainer would only pass on a text.
+    /// The pipe on which the process reports why its program cannot be run. libcontainer would pass on only a text.
     fault: Option<Arc<OwnedFd>>,
 }
 
@@ -69,11 +69,11 @@ pub(crate) struct Confined {
 }
 
 impl Confined {
-    /// `bounding`: the capabilities that the process, and all that it starts, can have. `filter`: `None` if it may make
+    /// `bounding` lists the capabilities that the process and its children can have. Without a `filter`, it may make
     /// all system calls.
     pub(crate) fn new(uid: u32, bounding: &[impl AsRef<str>], filter: Option<Filter>) -> Result<Self, Failure> {
         let bounding: Vec<&str> = bounding.iter().map(AsRef::as_ref).collect();
-        // execve leaves the same result: only root keeps the capabilities of the bounding set.
+        // Only root keeps the capabilities of the bounding set, as after execve.
         let held = if uid == 0 { &bounding[..] } else { &[] };
         let capabilities = json!({
             "bounding": bounding, "permitted": held, "effective": held, "inheritable": [], "ambient": [],
@@ -84,7 +84,7 @@ impl Confined {
         Ok(Self { filter, capabilities, limits, no_new_privileges, apparmor, terminal_of: None, first: None })
     }
 
-    /// Adds what holds for every process of this container.
+    /// Adds the restrictions that apply to every process of this container.
     pub(crate) fn within(mut self, container: &Record) -> Self {
         let tuning = &container.options.tuning;
         self.apparmor.clone_from(&container.apparmor);
@@ -109,7 +109,7 @@ impl Payload {
 }
 
 impl Executor for Payload {
-    /// Starts with all capabilities, because loading a seccomp filter needs one.
+    /// libcontainer calls this while the process still has all capabilities. Loading a seccomp filter needs one.
     fn validate(&self, spec: &Spec) -> Result<(), ExecutorValidationError> {
         let Confined { filter, capabilities, limits, no_new_privileges, apparmor, terminal_of, first } = &self.confined;
         let refused = |what: &str| ExecutorValidationError::ArgValidationError(what.to_owned());
@@ -215,7 +215,7 @@ impl Streams {
 /// The reason that the new process reported, or else libcontainer's error.
 fn unrunnable(fault: OwnedFd, error: LibcontainerError) -> Failure {
     let mut said = Vec::new();
-    // The other end may still be open somewhere, so do not wait for more than what is there.
+    // The other end may still be open somewhere, so read only what is already there.
     let _ = File::from(fault).read_to_end(&mut said);
     serde_json::from_slice(&said).map_or(Failure::Container(error), Failure::Program)
 }

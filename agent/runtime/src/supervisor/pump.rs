@@ -29,14 +29,14 @@ use crate::{
 /// The most that is read from a process's output at once. Also the largest piece sent to a client.
 const READ_BYTES: usize = 64 << 10;
 
-/// The most that is read from each output after a process has ended. If there is more, it comes from another process
-/// that it left behind.
+/// The limit of what is read from each output after a process has ended. Anything beyond it comes from a process that
+/// it left behind.
 const LEFT_MAX_BYTES: usize = 1 << 20;
 
-/// Input that waits for the process to read it. Above this, no more is read from clients.
+/// The limit of input that waits for the process. Above it, no more is read from clients.
 const INPUT_MAX_BYTES: usize = 64 << 10;
 
-/// Clients attached to one process. Further ones are rejected.
+/// The limit of clients that are attached to one process. Further ones are rejected.
 const CLIENTS_MAX: usize = 64;
 
 /// How long a slow client may block output before it is disconnected.
@@ -132,7 +132,7 @@ impl Pump {
             let ended = reap(pid)?;
             for (who, flags) in ready {
                 match who {
-                    // Handled above.
+                    // These events were handled above.
                     Who::Process | Who::Stop => {}
                     Who::Listener => self.accept(),
                     Who::Output(n) => drop(self.copy(n, &mut buffer)),
@@ -316,7 +316,7 @@ impl Pump {
         let too_slow = |c: &Client| c.slow_since.is_some_and(|since| since.elapsed() >= CLIENT_TIMEOUT);
         self.clients.retain(|c| !(c.gone || self.on_slow == Slow::Drop && too_slow(c)));
         if self.on_slow == Slow::Wait && self.clients.len() < before {
-            // Nobody can write any more, and a terminal without a client hangs up.
+            // No client is left to write input. A terminal without a client hangs up.
             self.ends.stdin = None;
             self.input.clear();
             if self.ends.is_terminal {

@@ -15,12 +15,13 @@ use std::{
 
 use crate::process;
 
-/// SIGTERMs to this process. At the end of a shutdown, systemd sends one to every process, and a SIGHUP too.
+/// Receives the SIGTERMs to this process. At the end of a shutdown, systemd sends one to every process, and a SIGHUP
+/// too.
 #[derive(Debug)]
 pub(crate) struct Terminations(SignalFd);
 
 impl Terminations {
-    /// From now on, neither signal ends this process. Its children inherit that.
+    /// Blocks SIGTERM and SIGHUP, so that neither ends this process. Its children inherit the block.
     pub(crate) fn catch() -> io::Result<Self> {
         (Signal::SIGTERM | Signal::SIGHUP).thread_block()?;
         Ok(Self(SignalFd::with_flags(&SigSet::from(Signal::SIGTERM), SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?))
@@ -38,7 +39,7 @@ pub(crate) struct Stop {
 enum State {
     UntilTerminated(Terminations),
     Until(Instant),
-    /// `None` once SIGKILL is sent, or if the grace period never ends.
+    /// The stop signal was sent. The deadline is `None` once SIGKILL is sent, or if the grace period never ends.
     Signalled {
         kill_at: Option<Instant>,
     },
@@ -49,7 +50,7 @@ impl Stop {
         Self { signal, grace, state: State::UntilTerminated(terminations) }
     }
 
-    /// `None` if the time never comes.
+    /// Schedules the stop after `limit`. Returns `None` if that time is too far away to represent.
     pub(crate) fn after(limit: Duration, signal: i32, grace: Duration) -> Option<Self> {
         Some(Self { signal, grace, state: State::Until(Instant::now().checked_add(limit)?) })
     }
@@ -82,7 +83,7 @@ impl Stop {
             return;
         }
         let kill_at = if self.has_begun() {
-            // With its group, if it leads one.
+            // If the process leads a group, the whole group is killed.
             let _ = killpg(Pid::from_raw(pid), Signal::SIGKILL).or_else(|_| kill(Pid::from_raw(pid), Signal::SIGKILL));
             None
         } else {

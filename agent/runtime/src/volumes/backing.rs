@@ -19,7 +19,7 @@ use crate::Error;
 
 const MEMORY: &str = "tmpfs";
 
-/// Mounts the volume at its directory, if it is a file system of its own. Returns whether it is.
+/// Mounts the volume at its directory, if it is a separate file system. Returns whether it is one.
 pub(crate) fn attach(dir: &Path, name: &str) -> Result<bool, Error> {
     match about(dir, name)?.backing {
         None => Ok(false),
@@ -74,11 +74,11 @@ fn mount_at(path: &Path, name: &str, backing: &Backing) -> Result<(), Error> {
 #[derive(Debug, PartialEq, Eq)]
 struct Parsed {
     flags: MountFlags,
-    /// What the file system itself reads.
+    /// The options that are passed on to the file system.
     data: Vec<String>,
 }
 
-/// The options of mount(8), as mount(2) wants them.
+/// Converts the options of mount(8) to the arguments of mount(2).
 fn parse(options: &str) -> Parsed {
     let mut parsed = Parsed { flags: MountFlags::empty(), data: Vec::new() };
     for option in options.split(',').filter(|option| !option.is_empty()) {
@@ -105,8 +105,8 @@ fn parse(options: &str) -> Parsed {
     parsed
 }
 
-/// The kernel does not resolve names, which mount.nfs and mount.cifs do elsewhere. The server of an NFS device `nas:/data`
-/// or a CIFS device `//nas/data` is enough; an option names another one.
+/// Resolves the server's name, as mount.nfs and mount.cifs would, because the kernel does not. The server comes from an
+/// option, or else from the device: `nas:/data` for NFS, `//nas/data` for CIFS.
 fn address(backing: &Backing, data: &[String]) -> io::Result<Option<String>> {
     let (key, server) = match backing.kind.as_str() {
         "nfs" | "nfs4" => ("addr", backing.device.rsplit_once(":/").map(|(server, _)| server)),
@@ -126,7 +126,7 @@ fn address(backing: &Backing, data: &[String]) -> io::Result<Option<String>> {
     }
     let found = (server, 0).to_socket_addrs()?.next();
     let found = found.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("{server} has no address")))?;
-    // The last one counts.
+    // Of several such options, the kernel uses the last.
     Ok(Some(format!("{key}={}", found.ip())))
 }
 

@@ -1,4 +1,4 @@
-//! Fills new volumes with the files that the image has at their place.
+//! Fills a new volume with the files that the image has at its mount point.
 
 use rustix::{
     fs::{CWD, FileType, FlockOperation, Mode, OFlags, SeekFrom, flock, mknodat, seek},
@@ -22,8 +22,8 @@ use crate::container::rootfs;
 /// The copies of files with several names, by the device and inode of the original.
 type Linked = BTreeMap<(u64, u64), PathBuf>;
 
-/// Copies the image's content at `target` into an empty volume, with all attributes. `mounted`: the volume is a file
-/// system of its own, or a part of one.
+/// Copies the image's content at `target` into an empty volume, with all attributes. `mounted` says that the volume is
+/// a separate file system, or a part of one.
 pub(crate) fn fill(dir: &Path, name: &str, rootfs: &Path, target: &Path, mounted: bool) -> io::Result<()> {
     let volume = dir.join(name);
     // If two containers start with the same new volume, it is filled only once.
@@ -37,7 +37,7 @@ pub(crate) fn fill(dir: &Path, name: &str, rootfs: &Path, target: &Path, mounted
         Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => return Ok(()),
         Err(e) => return Err(e),
     };
-    // A path through the descriptor, so that no symbolic link in the image leads elsewhere.
+    // The path goes through the descriptor, so that no symbolic link in the image leads elsewhere.
     let image = PathBuf::from(format!("/proc/self/fd/{}/.", image.as_raw_fd()));
     // A file can be moved only within one mount.
     let new = match if mounted { tempfile::tempdir_in(&volume) } else { aside(dir) } {
@@ -45,12 +45,12 @@ pub(crate) fn fill(dir: &Path, name: &str, rootfs: &Path, target: &Path, mounted
         new => new?,
     };
     copy_below(&image, new.path(), &mut Linked::new())?;
-    // All or nothing, except after a power cut between two renames.
+    // The volume gets all files or none, unless the power fails between two renames.
     for entry in fs::read_dir(new.path())? {
         let entry = entry?;
         fs::rename(entry.path(), volume.join(entry.file_name()))?;
     }
-    // Removing it may change the volume's time.
+    // The temporary directory is removed first, because that may change the volume's time.
     drop(new);
     Attributes::read(&image, &fs::metadata(&image)?, Xattrs::OfImages)?.apply(&volume, Xattrs::OfImages)
 }
@@ -79,7 +79,7 @@ fn copy(from: &Path, to: &Path, linked: &mut Linked) -> io::Result<()> {
         FileType::Symlink => symlink(fs::read_link(from)?, to)?,
         FileType::RegularFile => copy_content(from, to, metadata.len())?,
         kind => match mknodat(CWD, to, kind, Mode::empty(), metadata.rdev()) {
-            // The volume's file system has no such files, or only root on the host may create it.
+            // The volume's file system does not support this type of file, or only root on the host may create it.
             Err(Errno::PERM | Errno::OPNOTSUPP) => return Ok(()),
             created => created?,
         },
@@ -144,7 +144,7 @@ mod tests {
         assert_eq!(names(&volumes).unwrap(), ["other"]);
     }
 
-    /// GNU tar is the witness: it writes the same archive of both trees.
+    /// GNU tar is the independent check: it must write the same archive for both trees.
     #[test]
     fn a_new_volume_is_a_faithful_copy() {
         let host = tempfile::tempdir().unwrap();
@@ -163,7 +163,7 @@ mod tests {
              chown -hR 1000:1001 .; chmod 4750 ping; chmod 3770 shared .; touch -hd @1000000000.5 * .",
             &app,
         );
-        // CAP_NET_RAW, and a list that lets user 7 read.
+        // The values are CAP_NET_RAW, and an access control list that lets user 7 read.
         let capability = [[1, 0, 0, 2], [0, 0x20, 0, 0], [0; 4], [0; 4], [0; 4]].concat();
         let entry = |tag: u8, id: u32| [[tag, 0, 4, 0], id.to_le_bytes()].concat();
         let acl =

@@ -210,7 +210,7 @@ async fn a_move_never_deletes_what_a_container_has_written_meanwhile() {
         assert_eq!(run(&runtime, with(host.container("t1", script), options)).await.1, 0);
         within(runtime.remove("t1")).await.unwrap();
     };
-    // More than a pipe holds, so the export waits for its reader.
+    // The file is larger than a pipe's buffer, so the export waits for its reader.
     write("head -c 1000000 /dev/urandom >/d/large").await;
     let (mut reader, writer) = std::io::pipe().unwrap();
     let exporter = runtime.clone();

@@ -149,7 +149,7 @@ async fn a_failed_start_reports_the_reason() {
     assert!(told.contains("stranger"), "{told}");
 
     let mut config = host.container("t1", "true");
-    // Bound, so that no server has the port, and not listening.
+    // The port is bound, so that no other server takes it, but nothing listens on it.
     let closed = tokio::net::TcpSocket::new_v4().unwrap();
     closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let image = format!("{}/none", closed.local_addr().unwrap());

@@ -93,7 +93,7 @@ async fn what_the_host_mounts_later_is_seen_unless_the_mount_is_private() {
     let runtime = host.open_with_busybox().await;
     let dir = host.dir.path().join("outer");
     fs::create_dir_all(dir.join("inner")).unwrap();
-    // A mount of its own, as on hosts whose root is shared.
+    // The directory is a separate mount, as on hosts whose root has shared propagation.
     let (outer, inner) = (dir.to_str().unwrap(), dir.join("inner"));
     run("mount", &["--bind", outer, outer]);
     run("mount", &["--make-shared", outer]);

@@ -70,7 +70,7 @@ async fn a_container_opens_the_devices_that_were_chosen() {
         "(: < /dev/log) && echo read; (: >> /dev/log) 2>/dev/null && echo written; ls /dev/kmsg 2>/dev/null; true";
     let config = |script: &str, device: &str| {
         let mut config = with(&host, script, Tuning { devices: vec![device.parse().unwrap()], ..Tuning::default() });
-        // The log of the kernel needs it besides.
+        // Reading the kernel's log also needs this capability.
         config.options.cap_add = vec!["SYSLOG".into()];
         config
     };
@@ -105,7 +105,7 @@ async fn an_init_passes_signals_on_and_collects_orphans() {
     let init = || Tuning { init: true, ..Tuning::default() };
     let script = "cat /proc/1/comm; echo $$ | grep -c '^1$'; exit 7";
     assert_eq!(ran(&runtime, with(&host, script, init())).await, (vec!["init".into(), "0".into()], 7));
-    // The first process belongs to the host's program, which must stay as it is.
+    // The first process runs the host's `shoal` program, which the container must not be able to change.
     let script = "touch /proc/1/exe 2>&1; (sleep 0.1 &) ; sleep 0.5; \
                   ps | grep -c '\\[sleep\\]'; kill -9 $$";
     let mut config = with(&host, script, init());
@@ -141,7 +141,7 @@ async fn an_init_shows_the_containers_streams_and_environment_and_nothing_of_the
         config.spec.user = Some(user.into());
         assert_eq!(ran(&runtime, config).await.0, ["logged", "1", "0 1 2", "kept", "0"], "{user}");
     }
-    // It could open the libraries of the host.
+    // With this capability, the container could open the host's libraries.
     let mut config = with(&host, "ls /proc/1/root/ >/dev/null 2>&1 || echo closed", init());
     config.options.cap_add = vec!["SYS_ADMIN".into()];
     assert_eq!(ran(&runtime, config).await.0, ["closed"]);
@@ -177,7 +177,7 @@ async fn a_check_that_takes_too_long_leaves_no_process() {
         let others = "for p in /proc/[0-9]*; do [ $p = /proc/$$ ] || echo $p; done";
         assert_eq!(exec(&runtime, others).await, "/proc/1\n", "{script}");
     }
-    // Its parent belongs to the host's program, which must stay as it is.
+    // The check's parent runs the host's `shoal` program, which the container must not be able to change.
     let touch = "touch /proc/$PPID/exe 2>&1 | grep -q Read-only && exit 7";
     assert_eq!(check(touch, Duration::from_secs(60)).await, 7);
 }

@@ -30,7 +30,7 @@ pub(super) async fn run(daemon: &Connection, a: &Cp) -> Result<(), Failure> {
     done.map_err(|failure| failure.calling(found.id, name))
 }
 
-/// A path of this machine with a colon has a slash before it: `./a:b`.
+/// Splits `CONTAINER:PATH`. A local path that contains a colon needs a slash before it: `./a:b`.
 fn in_container(text: &str) -> Option<(&str, &str)> {
     text.split_once(':').filter(|(name, _)| !name.is_empty() && !name.contains('/') && !name.starts_with('.'))
 }

@@ -44,7 +44,8 @@ impl WrongPeer {
     }
 }
 
-/// A server sends its own certificate, two roots and the lineage. Checking a longer chain would only cost time.
+/// The limit of a server's chain: its own certificate, two roots, and the links from earlier CAs. Checking a longer
+/// chain would only cost time.
 const CHAIN: usize = 2 + 2 * Trust::ROTATIONS;
 
 /// A CA names its successor by a certificate for this name. It cannot sign the successor itself, because its path length
@@ -53,7 +54,7 @@ pub fn successor_name(successor: CaDigest) -> String {
     format!("{successor}.ca.shoal")
 }
 
-/// For a joining host, which has no certificate. It sends nothing before the digest has matched.
+/// The configuration for a joining host, which has no certificate. It sends nothing before the CA's digest has matched.
 pub fn joiner(ca: CaDigest) -> Result<Arc<ClientConfig>, SetupError> {
     let mut config = pinned(ca)?.with_no_client_auth();
     config.alpn_protocols = vec![Purpose::Calls.protocol()];

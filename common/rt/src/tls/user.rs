@@ -16,7 +16,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 use super::{SetupError, chain, pinned::pinned, provider, setup};
 use crate::{Identity, UserKey};
 
-/// By this protocol (ALPN), a user's connection shares the port of the hosts. It is HTTP/2.
+/// The ALPN name that marks a user's connection on the port of the hosts. The protocol is HTTP/2.
 pub(crate) const PROTOCOL: &[u8] = b"shoal-user";
 
 pub(crate) fn server(identity: &Identity) -> Result<Arc<ServerConfig>, SetupError> {

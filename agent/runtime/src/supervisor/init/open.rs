@@ -1,13 +1,14 @@
-//! Opens the first process to its container. Jobs of cron write to `/proc/1/fd/1`, and read `/proc/1/environ`.
+//! Makes the init process readable for its container. Cron jobs write to `/proc/1/fd/1`, and read `/proc/1/environ`.
 //!
-//! The process is a copy of its supervisor, and so it is not *dumpable*: the kernel keeps the container away from its
-//! descriptors, its memory and its program, which were the host's. By now it has only the container's streams, rights and
-//! filters, its memory has only the container's record, and its program is on a read-only mount.
+//! The process is a fork of its supervisor, and so it is not *dumpable*: the kernel keeps the container away from its
+//! descriptors, its memory and its program, which were the host's. Lifting that is safe once the process has only the
+//! container's streams, rights and filters, its memory has only the container's record, and its program is on a
+//! read-only mount.
 
 use nix::{libc, sys::prctl::set_dumpable};
 use std::{env, fs, io, os::unix::ffi::OsStrExt as _};
 
-/// With one of these, a container could write to the host's libraries through `/proc/1/map_files`.
+/// With one of these capabilities, a container could write to the host's libraries through `/proc/1/map_files`.
 const OPEN_MAPPED_FILES: [&str; 2] = ["CAP_SYS_ADMIN", "CAP_CHECKPOINT_RESTORE"];
 
 /// Whether the first process may be opened to a container with these capabilities.
@@ -15,7 +16,8 @@ pub(crate) fn is_safe(bounding: &[&str]) -> bool {
     !OPEN_MAPPED_FILES.iter().any(|capability| bounding.contains(capability))
 }
 
-/// The descriptors of the supervisor must be closed. If something fails, the program runs all the same.
+/// Makes this process readable. The supervisor's descriptors must be closed before. If this fails, the program still
+/// runs.
 pub(super) fn open() {
     let _ = show_environment();
     let _ = set_dumpable(true);
@@ -32,12 +34,12 @@ struct MemoryMap {
     exe_fd: i32,
 }
 
-/// `/proc/1/environ` shows the environment of the last execve(2), which was the supervisor's. `PR_SET_MM_MAP` is the one
-/// way to change that without `CAP_SYS_RESOURCE`, and it wants all other addresses too.
+/// `/proc/1/environ` shows the environment of the last execve(2), which was the supervisor's. `PR_SET_MM_MAP` is the
+/// one way to change that without `CAP_SYS_RESOURCE`, and it requires all other addresses too.
 fn show_environment() -> io::Result<()> {
     let stat = fs::read_to_string("/proc/self/stat")?;
     let fields: Vec<&str> = stat.rsplit_once(')').unwrap_or_default().1.split_ascii_whitespace().collect();
-    // As proc_pid_stat(5) counts them. The kernel refuses an address of 0.
+    // The fields are numbered as in proc_pid_stat(5). The kernel refuses an address of 0.
     let field = |number: usize| fields.get(number - 3).and_then(|field| field.parse().ok()).unwrap_or(0);
     let variables = env::vars_os().flat_map(|(name, value)| [name.as_bytes(), b"=", value.as_bytes(), b"\0"].concat());
     let environment = variables.collect::<Vec<u8>>().leak().as_ptr_range();

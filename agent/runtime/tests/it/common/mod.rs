@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-/// Longer than any step takes, so that a hang fails the test.
+/// This is longer than any step takes, so that only a hang reaches it.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) struct Host {

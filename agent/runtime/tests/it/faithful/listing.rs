@@ -20,14 +20,14 @@ pub(crate) struct Listing {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct File {
-    /// With the type, in octal.
+    /// The mode, including the file type, in octal.
     mode: String,
     owner: (u32, u32),
     device: u64,
     modified: (i64, i64),
-    /// Or the target of a symbolic link.
+    /// The content of a file, or the target of a symbolic link.
     content: String,
-    /// The first of its names.
+    /// The first name of the same file, which shows hard links.
     same_as: PathBuf,
     pub(crate) extended: BTreeMap<String, Vec<u8>>,
 }

@@ -58,7 +58,8 @@ async fn generated_stacks_of_layers_give_the_files_of_containerd_and_podman() {
             assert_same(&ours, &containerd, &what("containerd"));
             assert_same(&ours, &peers.podman(&name, &archive), &what("Podman"));
         } else {
-            // Podman does not look into lower layers for a directory without an entry. Nobody gives it a time.
+            // Podman does not look into lower layers for a directory without an entry. No runtime gives such a
+            // directory a defined time.
             assert_same(
                 &ours.without_times_of_directories(),
                 &containerd.without_times_of_directories(),
@@ -108,7 +109,7 @@ async fn an_image_that_podman_has_built_gives_the_files_of_containerd_and_podman
     assert_same(&ours, &peers.podman(name, &archive), "Podman");
 }
 
-/// What a script says in a container of busybox with these layers on top.
+/// Returns the output of a script in a container of busybox with these layers on top.
 async fn says(host: &Host, runtime: &Runtime, layers: &[&[Entry]], script: &str) -> Vec<String> {
     let layers: Vec<Vec<u8>> = [busybox()].into_iter().chain(layers.iter().map(|entries| layer(entries))).collect();
     runtime.images().load(Cursor::new(archive("busybox:latest", &layers))).await.unwrap();

@@ -56,7 +56,7 @@ impl Peers {
         this
     }
 
-    /// Or why containerd cannot unpack the image.
+    /// Lists the files that containerd makes of the image, or says why it cannot unpack it.
     pub(crate) fn containerd(&self, name: &str, archive: &[u8]) -> Result<Listing, String> {
         let mounted = self.at("mounted");
         self.ctr(&["images", "import", "--no-unpack", &self.write(archive)]).unwrap();

@@ -31,7 +31,7 @@ impl Entry {
     }
 }
 
-/// `cap_dac_override,cap_fowner+ep`, whose bits are a newline.
+/// The capabilities `cap_dac_override,cap_fowner+ep`. Their encoding contains a newline byte.
 pub(crate) fn capability() -> (&'static str, Vec<u8>) {
     ("security.capability", [[1, 0, 0, 2], [b'\n', 0, 0, 0], [0; 4], [0; 4], [0; 4]].concat())
 }

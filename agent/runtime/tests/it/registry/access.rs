@@ -10,7 +10,7 @@ use super::{
 };
 use crate::common::within;
 
-/// me:pw
+/// The login `me:pw`.
 const BASIC: &str = "Basic bWU6cHc=";
 
 fn private(content: &Content, request: &Request, accepted: &str) -> Answer {
@@ -102,7 +102,7 @@ async fn mirrors_are_asked_in_order_with_their_own_logins_and_then_the_registry(
     let registry = Mock::start(move |r| private(&own, r, BASIC)).await;
     let empty = Mock::start(|_| Answer::new(404, "")).await;
     let damaged = Mock::start(move |r| {
-        // me:other
+        // The header has the login `me:other`.
         let mut answer = private(&content, r, "Basic bWU6b3RoZXI=");
         if answer.body.len() > 1024 {
             answer.body.fill(0);

@@ -25,7 +25,7 @@ pub(crate) const OURS: &str = if cfg!(target_arch = "aarch64") { "arm64" } else 
 #[derive(Debug, Clone)]
 pub(crate) struct Request {
     pub(crate) method: String,
-    /// With the query.
+    /// The path, including the query.
     pub(crate) path: String,
     pub(crate) headers: BTreeMap<String, String>,
     /// How many requests with this method and path came before.
@@ -98,7 +98,7 @@ impl Content {
         self.blob(document.to_string().as_bytes())
     }
 
-    /// Its tag is also its user, by which a test tells which image it got.
+    /// Adds an image. Its tag is also its user, by which a test tells which image it got.
     pub(crate) fn image(&mut self, tag: &str, architecture: &str, layers: &[&[u8]]) -> Value {
         let diff_ids: Vec<String> = layers.iter().map(|layer| digest(layer)).collect();
         let config = json!({
@@ -160,7 +160,7 @@ impl Mock {
         format!("{}/{name}", self.host)
     }
 
-    /// Those whose method and path, as in `GET /v2/…`, have all these parts.
+    /// The requests whose method and path, as in `GET /v2/…`, contain all these parts.
     pub(crate) fn requests(&self, parts: &[&str]) -> Vec<Request> {
         let fits = |r: &&Request| parts.iter().all(|part| format!("{} {}", r.method, r.path).contains(part));
         self.seen.requests.lock().unwrap().iter().filter(fits).cloned().collect()

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use crate::common::{Host, within};
 
-/// The image store of a new host, which must be kept as long.
+/// Opens the image store of a new host. The caller must keep the host for as long as it uses the store.
 async fn store() -> (Host, Images) {
     let host = Host::new();
     let images = host.open().await.images().clone();
@@ -31,7 +31,7 @@ fn configure<const N: usize>(images: &Images, all: [(&str, Access); N]) {
     }));
 }
 
-/// Checks that the pull fails with all these words. Returns whether the failure may pass.
+/// Checks that the pull fails with all these words. Returns whether the failure is transient.
 async fn fails(images: &Images, image: &str, words: &[&str]) -> bool {
     let error = within(images.pull(image)).await.unwrap_err();
     assert!(words.iter().all(|word| error.to_string().contains(word)), "expected {words:?} in: {error}");

@@ -16,7 +16,7 @@ use tonic::{Code, Status, Streaming};
 use super::transfer::{download, upload};
 use crate::http::docker::{Answer, Engine, query::Query, refusal::Refusal};
 
-/// Holds the first header of an archive, with a long name and a long link before it.
+/// This many bytes contain the first header of an archive, even with a long name and a long link before it.
 const BEGINNING_BYTES: usize = 16 << 10;
 /// How many links are followed, as in Linux.
 const LINKS_MAX: usize = 40;
@@ -55,13 +55,13 @@ impl Engine {
     async fn open_path(&self, name: &str, query: &Query) -> Answer<Opened> {
         let (path, found) = (path(query)?, self.one_container(name).await?);
         let mut opened = self.open(&found, &path).await.map_err(|status| match status.code() {
-            // Clients look for Docker's sentence.
+            // Docker's clients look for this exact sentence.
             Code::NotFound => {
                 Refusal::new(StatusCode::NOT_FOUND, format!("Could not find the file {path} in container {name}"))
             }
             _ => status.into(),
         })?;
-        // Clients expect the end of a chain of links.
+        // Docker's clients expect the final target of a chain of links.
         let (mut at, mut next) = (path, opened.stat.link_target.clone());
         for _ in 0..LINKS_MAX {
             if next.is_empty() {

@@ -1,4 +1,4 @@
-//! Archives on their way between a client and a host. None is ever in memory as a whole.
+//! Streams archives between a client of Docker's API and a host, without holding one in memory.
 
 use axum::{
     body::{Body, Bytes},
