@@ -128,7 +128,7 @@ impl Agent {
         let names =
             GuestNames::new(tasks.names().clone(), host.clone(), assignment_rx.clone(), converged_rx.clone(), served);
         let (store, volumes) = (host.store().clone(), host.runtime().known_volumes());
-        let removed_copies = host.runtime().removed_copies();
+        let removed_instances = host.runtime().removed_instances();
         let images = host.runtime().images().clone();
         owner.forever("agent: pulls", pulls::run(images, assignment_rx.clone(), reports.clone(), owner.shutdown()));
         host.health_report().send_replace(HealthReport::default());
@@ -175,7 +175,7 @@ impl Agent {
             departures,
             manager,
             volumes,
-            removed_copies,
+            removed_instances,
         };
         owner.forever("agent: reconcile", reconciler.run(owner.shutdown()));
         owner.forever("agent: resolver", tasks.supervise_resolver(owner.shutdown()));

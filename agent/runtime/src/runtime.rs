@@ -73,7 +73,7 @@ struct Inner {
     /// What is recorded about each volume. Locked while volumes are created or removed.
     volumes: Mutex<watch::Sender<Arc<Volumes>>>,
     /// The volume instances that users have removed recently. This is updated before `volumes`.
-    removed_copies: watch::Sender<Vec<VolumeInstanceId>>,
+    removed_instances: watch::Sender<Vec<VolumeInstanceId>>,
     /// For each volume, the number of container starts for which this process has mounted it.
     mounted: Mutex<BTreeMap<String, u64>>,
     /// For each volume, the value of `mounted` when it was last exported for a move.
@@ -137,7 +137,7 @@ impl Runtime {
         crate::container::rootfs::make_mount_points(&store).map_err(Error::file("create mount points in", &store))?;
         let images = Images::open(store, &aside, ids)?;
         let volumes = crate::volumes::open(&config.data_dir.join("volumes"))?;
-        let removed_copies = watch::Sender::new(crate::volumes::removed(&config.data_dir.join("volumes")));
+        let removed_instances = watch::Sender::new(crate::volumes::removed(&config.data_dir.join("volumes")));
         let cgroups = Cgroups::of_host();
         if cgroups == Cgroups::None {
             tracing::warn!("this host has no cgroups: containers with limits are refused");
@@ -151,7 +151,7 @@ impl Runtime {
             locks,
             containers: Mutex::default(),
             set_aside: Mutex::default(),
-            removed_copies,
+            removed_instances,
             volumes: Mutex::new(watch::Sender::new(Arc::new(volumes))),
             mounted: Mutex::default(),
             moving: Mutex::default(),

@@ -120,7 +120,7 @@ pub(crate) fn note_removed(dir: &Path, removed: &mut Vec<VolumeInstanceId>, copy
 }
 
 /// The id of a volume, as the disk has it now. `None` if there is no such volume.
-pub(crate) fn copy_of(dir: &Path, name: &str) -> Result<Option<VolumeInstanceId>, Error> {
+pub(crate) fn instance_of(dir: &Path, name: &str) -> Result<Option<VolumeInstanceId>, Error> {
     check(name)?;
     if dir.join(name).is_dir() { Ok(about(dir, name)?.copy) } else { Ok(None) }
 }
@@ -258,7 +258,7 @@ mod tests {
         assert_eq!((first["described"].created_at_ms, first["described"].labels.len()), (7, 1));
         assert_eq!(open(dir).unwrap(), first);
         fs::remove_dir(dir.join("bare")).unwrap();
-        assert_eq!(copy_of(dir, "bare").unwrap(), None);
+        assert_eq!(instance_of(dir, "bare").unwrap(), None);
         assert_ne!(make(dir, "bare", &VolumeOptions::default()).unwrap().unwrap().copy, first["bare"].copy);
     }
 

@@ -90,7 +90,7 @@ pub(crate) struct Session {
     /// The client of this session's manager, for other parts of the agent that need to call it.
     pub(crate) manager: watch::Sender<ManagerClient>,
     pub(crate) volumes: watch::Receiver<Arc<Volumes>>,
-    pub(crate) removed_copies: watch::Receiver<Vec<shoal_common::data::VolumeInstanceId>>,
+    pub(crate) removed_instances: watch::Receiver<Vec<shoal_common::data::VolumeInstanceId>>,
 }
 
 /// Why a session ended.
@@ -212,7 +212,7 @@ impl Session {
         found.mark_unchanged();
         surroundings.mark_unchanged();
         let session = async {
-            let patience = tempo.patience();
+            let patience = tempo.connect_timeout();
             // Heartbeats get their own connection. Otherwise they would queue behind megabytes of assignments.
             let connect = |purpose| connect_session(purpose, addr, node, &self.credentials);
             let connecting = futures::future::try_join(connect(Purpose::Calls), connect(Purpose::Heartbeats));
@@ -431,7 +431,7 @@ impl Session {
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         let mut failures = 0;
         let mut volumes =
-            InventoryReporter::new(self.volumes.clone(), self.removed_copies.clone(), self.assignment.subscribe());
+            InventoryReporter::new(self.volumes.clone(), self.removed_instances.clone(), self.assignment.subscribe());
         loop {
             tokio::select! {
                 _ = self.reports.batch() => {}

@@ -16,8 +16,8 @@ const RECHECK_EVERY: Duration = Duration::from_secs(1);
 /// Fails if a volume is missing, or is not the instance that the slot used before. The managers may not know that yet.
 pub(super) async fn check_instances(runtime: &Runtime, copies: &VolumeInstances) -> Result<(), String> {
     for (volume, copy) in copies {
-        let found = runtime.copy_of(volume.as_str()).await.map_err(|e| chain(&e))?;
-        if found != Some(*copy) && !runtime.removed_copies().borrow().contains(copy) {
+        let found = runtime.instance_of(volume.as_str()).await.map_err(|e| chain(&e))?;
+        if found != Some(*copy) && !runtime.removed_instances().borrow().contains(copy) {
             let has = if found.is_some() { "has another volume of this name" } else { "no longer has it" };
             return Err(format!("its data was in volume {volume}, and this host {has}; see 'shoal volume abandon'"));
         }

@@ -45,7 +45,7 @@ impl Tempo {
     }
 
     /// How long to wait for a connection before trying the next manager.
-    pub fn patience(&self) -> Duration {
+    pub fn connect_timeout(&self) -> Duration {
         self.scaled(self.patience)
     }
 
@@ -81,10 +81,10 @@ mod tests {
         for factor in [1, 5] {
             let mut tempo = Tempo::default();
             tempo.follow(PERIOD * factor);
-            assert_eq!(tempo.patience(), TIMEOUT_RANGE.0 * factor);
+            assert_eq!(tempo.connect_timeout(), TIMEOUT_RANGE.0 * factor);
             let pause = (0..8).map(|_| tempo.round_failed()).max().unwrap();
             assert!(pause >= PAUSES.1 * factor / 2, "{pause:?}");
-            assert_eq!(tempo.patience(), TIMEOUT_RANGE.1 * factor);
+            assert_eq!(tempo.connect_timeout(), TIMEOUT_RANGE.1 * factor);
             assert!(!tempo.served(SETTLED * factor));
             assert!(tempo.round_failed() >= PAUSES.1 * factor / 2);
             assert!(tempo.served(SETTLED * factor * 2));

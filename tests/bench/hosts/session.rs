@@ -123,7 +123,7 @@ impl Host {
 
     /// Returns why the session has ended.
     async fn session(self: &Arc<Self>, manager: NodeId, addr: SocketAddr, tempo: &Arc<Mutex<Tempo>>) -> String {
-        let (threads, patience) = (&self.common.heartbeats, lock(tempo).patience());
+        let (threads, patience) = (&self.common.heartbeats, lock(tempo).connect_timeout());
         let connecting = async {
             let for_heartbeats = apart::on(threads, Arc::clone(self).connect(Purpose::Heartbeats, manager, addr));
             tokio::try_join!(Arc::clone(self).connect(Purpose::Calls, manager, addr), for_heartbeats)

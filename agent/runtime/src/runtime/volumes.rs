@@ -31,14 +31,14 @@ impl Runtime {
     }
 
     /// The volume instances that users have removed recently.
-    pub fn removed_copies(&self) -> watch::Receiver<Vec<VolumeInstanceId>> {
-        self.0.removed_copies.subscribe()
+    pub fn removed_instances(&self) -> watch::Receiver<Vec<VolumeInstanceId>> {
+        self.0.removed_instances.subscribe()
     }
 
     /// Reads the id of the volume's instance from the disk. Returns `None` if there is no such volume.
-    pub async fn copy_of(&self, name: &str) -> Result<Option<VolumeInstanceId>, Error> {
+    pub async fn instance_of(&self, name: &str) -> Result<Option<VolumeInstanceId>, Error> {
         let (dir, name) = (self.volumes_dir(), name.to_owned());
-        blocking("read the id of a volume", move || volumes::copy_of(&dir, &name)).await
+        blocking("read the id of a volume", move || volumes::instance_of(&dir, &name)).await
     }
 
     /// Writes the content of a volume as a tar archive.
@@ -151,7 +151,9 @@ impl Runtime {
                 this.with_volumes(|known| {
                     let aside = volumes::remove(&this.volumes_dir(), &name)?;
                     if let Some(copy) = known.remove(&name).and_then(|about| about.copy).filter(|_| !is_moved) {
-                        this.0.removed_copies.send_modify(|all| volumes::note_removed(&this.volumes_dir(), all, copy));
+                        this.0
+                            .removed_instances
+                            .send_modify(|all| volumes::note_removed(&this.volumes_dir(), all, copy));
                     }
                     lock(&this.0.mounted).remove(&name);
                     lock(&this.0.moving).remove(&name);

@@ -227,5 +227,5 @@ async fn a_move_never_deletes_what_a_container_has_written_meanwhile() {
 
     runtime.export_volume("data", Export::Move, std::io::sink()).await.unwrap();
     runtime.remove_moved_volume("data").await.unwrap();
-    assert!(runtime.volumes().await.unwrap().is_empty() && runtime.removed_copies().borrow().is_empty());
+    assert!(runtime.volumes().await.unwrap().is_empty() && runtime.removed_instances().borrow().is_empty());
 }
