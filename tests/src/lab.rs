@@ -64,42 +64,6 @@ struct Host {
     data: PathBuf,
 }
 
-/// Runs a test in a lab, and removes the lab. After a failure, prints the end of the daemons' logs first. With
-/// `SHOAL_TEST_KEEP` in the environment, a failed lab is kept for inspection.
-pub fn story(shape: Shape, story: impl FnOnce(&Lab) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    told(Lab::up(shape, None)?, story)
-}
-
-/// Like [`story`], but in a lab of a user who is not root. Prints SKIPPED if the kernel does not allow that.
-pub fn story_without_root(shape: Shape, story: impl FnOnce(&Lab) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    let nobody = Nobody::new(&built()?)?;
-    if let Some(why) = nobody.is_forbidden_namespaces()? {
-        eprintln!("SKIPPED: this kernel allows only root to create namespaces: {why}");
-        return Ok(());
-    }
-    told(Lab::up(shape, Some(nobody))?, story)
-}
-
-/// Like [`story`], with hosts that have IPv6 addresses only.
-pub fn story_with_ipv6_only(shape: Shape, story: impl FnOnce(&Lab) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    told(Lab::up_with(shape, None, &["--ipv6-only"])?, story)
-}
-
-/// Like [`story`], but the hosts are in no cluster yet.
-pub fn story_without_cluster(shape: Shape, story: impl FnOnce(&Lab) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    told(Lab::up_with(shape, None, &["--no-cluster"])?, story)
-}
-
-fn told(lab: Lab, story: impl FnOnce(&Lab) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    match story(&lab) {
-        Ok(()) => lab.down(),
-        Err(e) => {
-            lab.gone_wrong();
-            Err(e)
-        }
-    }
-}
-
 impl Lab {
     pub fn up(shape: Shape, nobody: Option<Nobody>) -> anyhow::Result<Self> {
         Self::up_with(shape, nobody, &[])
@@ -295,8 +259,8 @@ impl Lab {
         self.lab(["ls", "--format", "json"])?.json()
     }
 
-    /// Prints what helps to find the cause of a failure.
-    pub fn gone_wrong(&self) {
+    /// Prints the end of each daemon's log, which helps to find the cause of a failure.
+    pub fn print_logs(&self) {
         for host in &self.hosts {
             let log = host.data.parent().map(|dir| dir.join("daemon.log")).unwrap_or_default();
             match fs::read(&log) {
@@ -321,7 +285,7 @@ impl Drop for Lab {
             return;
         }
         if thread::panicking() {
-            self.gone_wrong();
+            self.print_logs();
         }
         if keep() {
             return;

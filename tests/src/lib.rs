@@ -3,9 +3,9 @@
 //!
 //! ```no_run
 //! # use std::time::Duration;
-//! use shoal_tests::{Shape, eventually, story};
+//! use shoal_tests::{Shape, eventually, in_lab};
 //!
-//! story(Shape { managers: 1, workers: 2 }, |lab| {
+//! in_lab(Shape { managers: 1, workers: 2 }, |lab| {
 //!     lab.shoal("m1", ["network", "create", "blue"])?.success()?;
 //!     eventually("the network is listed on w1's manager", Duration::from_secs(5), || {
 //!         let networks = lab.shoal("m1", ["network", "ls"])?.success()?;
@@ -24,14 +24,16 @@ mod nobody;
 mod output;
 pub mod release;
 pub mod runtimes;
+mod scenario;
 mod terminal;
 mod upgrade;
 mod wait;
 
 pub use control::control;
-pub use lab::{Lab, Shape, built, story, story_with_ipv6_only, story_without_cluster, story_without_root};
+pub use lab::{Lab, Shape, built};
 pub use nobody::Nobody;
 pub use output::Output;
+pub use scenario::{Scenario, in_ipv6_lab, in_lab, in_lab_without_cluster, in_rootless_lab, in_shared_lab};
 pub use terminal::{Mode, Terminal};
 pub use upgrade::{Check, Report, Upgrade};
 pub use wait::eventually;

@@ -273,7 +273,7 @@ pub fn carry_over(old: &Path, new: &Path) -> anyhow::Result<()> {
         ensure!(Path::new(&format!("/proc/{process}")).exists(), "the standalone container was restarted");
         after.run("m1", "service update --env-add A=2 each")?.success().map(drop)
     };
-    upgraded().inspect_err(|_| lab.gone_wrong())?;
+    upgraded().inspect_err(|_| lab.print_logs())?;
     lab.down()
 }
 

@@ -7,7 +7,7 @@ mod tasks;
 use std::{fs, path::Path, time::Duration};
 
 use anyhow::ensure;
-use shoal_tests::{Lab, Output, Shape, eventually, runtimes::newer, story};
+use shoal_tests::{Lab, Output, Shape, eventually, in_lab, runtimes::newer};
 
 const SOCKET: &str = "/run/shoal/api/docker.sock";
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -54,7 +54,7 @@ impl Docker<'_> {
 }
 
 fn with(programs: Option<&Path>) -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         for (host, writes) in [("m1", true), ("w1", false)] {
             let settings = format!("docker-api = \"unix://{SOCKET}\"\ndocker-api-write = {writes}\n");

@@ -2,14 +2,14 @@
 //! domain. With the host name `web.1`, a task would look up `db.1` instead of `db`.
 
 use anyhow::ensure;
-use shoal_tests::{Shape, eventually, story};
+use shoal_tests::{Shape, eventually, in_lab};
 use std::time::Duration;
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
 fn busybox_finds_a_neighbour_by_its_bare_name() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let said = |args: &[&str]| lab.shoal("m1", args)?.success();
         said(&["network", "create", "-d", "overlay", "--attachable", "blue"])?;

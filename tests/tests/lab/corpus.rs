@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context as _, ensure};
 use regex::Regex;
 use serde_json::Value;
-use shoal_tests::{Lab, Output, Shape, eventually, image, story};
+use shoal_tests::{Lab, Output, Shape, eventually, image, in_lab};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/compose/testdata/stacks");
 const RUN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -144,7 +144,7 @@ pub(super) fn runs(lab: &Lab, ps: &[&str]) -> anyhow::Result<()> {
 
 #[test]
 fn every_stack_file_runs_or_is_refused_with_the_place() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         let dir: PathBuf = lab.dir("m1")?.join("stacks");
         copy(&dir)?;
         import(lab, &dir)?;

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, ensure};
 use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
 use serde_json::Value;
-use shoal_tests::{Lab, Shape, eventually, faults::Disk, image, story};
+use shoal_tests::{Lab, Shape, eventually, faults::Disk, image, in_lab};
 use std::{env, fs, path::Path, time::Duration};
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -90,7 +90,7 @@ fn kept(lab: &Lab) -> anyhow::Result<Vec<String>> {
 fn more_images_are_deployed_than_the_disk_holds_and_a_rollback_needs_no_registry() -> anyhow::Result<()> {
     let deploys: u64 = env::var("SHOAL_TEST_DEPLOYS").map_or(Ok(7), |n| n.parse())?;
     let holds = if deploys < 20 { 5 } else { 10 };
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         let dir = tempfile::tempdir()?;
         lab.lab(["power-off", "w1"])?.success()?;
         let _disk = Disk::new(lab, "w1", 32, dir.path())?;

@@ -4,7 +4,7 @@
 
 use anyhow::{Context as _, ensure};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
-use shoal_tests::{Lab, Shape, eventually, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab};
 use std::{fs, time::Duration};
 
 use super::random::of_env;
@@ -21,7 +21,7 @@ const OPTIONS: &str = "--pull never --stop-timeout 1 --label door=@";
 #[test]
 fn commands_and_dockers_api_have_the_same_results() -> anyhow::Result<()> {
     let (seed, operations) = (of_env("SHOAL_SEED", 1)?, of_env("SHOAL_OPERATIONS", OPERATIONS)?);
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         lab.import_with("kept", &["LABEL keep=yes"])?;
         fs::write(lab.dir("m1")?.join("daemon.toml"), format!("docker-api = \"{SOCKET}\"\ndocker-api-write = true\n"))?;

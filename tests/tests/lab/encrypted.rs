@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Shape, eventually, story_without_cluster};
+use shoal_tests::{Lab, Shape, eventually, in_lab_without_cluster};
 use std::{thread, time::Duration};
 
 const HOSTS: [&str; 3] = ["m1", "m2", "m3"];
@@ -21,7 +21,7 @@ const COUNTERS: &str = "table inet witness {
 
 #[test]
 fn what_hosts_send_one_another_is_encrypted_and_outlives_their_keys() -> anyhow::Result<()> {
-    story_without_cluster(Shape { managers: 3, workers: 0 }, |lab| {
+    in_lab_without_cluster(Shape { managers: 3, workers: 0 }, |lab| {
         lab.shoal("m1", ["init", "--encrypted", "--key-life", "30s"])?.success()?;
         let token = lab.shoal("m1", ["join-token", "-q", "worker"])?.success()?;
         for host in ["m2", "m3"] {

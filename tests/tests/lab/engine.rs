@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fs, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
-use shoal_tests::{Lab, Output, Shape, eventually, runtimes::newer, story};
+use shoal_tests::{Lab, Output, Shape, eventually, in_lab, runtimes::newer};
 
 /// Alone in its directory, which containers can mount.
 const SOCKET: &str = "/run/shoal/api/docker.sock";
@@ -90,7 +90,7 @@ fn a_task_that_waits_for_its_health_check_is_a_running_container(lab: &Lab) -> a
 
 #[test]
 fn dockers_command_and_python_sdk_read_the_cluster_and_change_nothing() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         prepare(lab)?;
         for (line, words) in [
             ("node ls", &["m1", "w1", "Leader", "Ready"][..]),
@@ -159,7 +159,7 @@ except docker.errors.APIError as refused:
 /// `pkg/provider/docker/pswarm.go` of Traefik 3, and `pkg/snapshot/docker.go` of Portainer.
 #[test]
 fn the_calls_that_traefik_and_portainer_make_in_their_sources_are_answered() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         prepare(lab)?;
         // Traefik before 3.6 always speaks 1.24. It connects a VIP and the addresses of tasks with networks by id.
         ensure!(get(lab, "/v1.24/version", None)?["ApiVersion"].is_string());
@@ -217,7 +217,7 @@ const LOADER: &str = "/lib64/ld-linux-x86-64.so.2:/lib64/ld-linux-x86-64.so.2:ro
 #[test]
 #[ignore = "needs Traefik: tests/scripts/newer.sh"]
 fn traefik_finds_services_by_their_labels() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         prepare(lab)?;
         let program = format!("{}:/bin/traefik", newer("traefik")?.display());
         let run = ["run", "-d", "--name", "edge", "--network", "blue", "-p", "7000:80", "-v", &program, "-v", LOADER];
@@ -255,7 +255,7 @@ fn events(lab: &Lab, host: &str, from: [&str; 2]) -> anyhow::Result<Vec<Value>> 
 
 #[test]
 fn events_continue_at_any_manager_without_a_gap() -> anyhow::Result<()> {
-    story(Shape { managers: 3, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 3, workers: 0 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["service", "create", "--name", "web", "--replicas", "2", "page", "serve"])?.success()?;
         let first = events(lab, "m1", ["--since", "10m"])?;

@@ -3,7 +3,7 @@
 use std::{fs, path::Path, process::Command};
 
 use anyhow::ensure;
-use shoal_tests::{Lab, Shape, eventually, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab};
 
 const CANARY: &str = "canary-7c1d0f";
 const SHAPE: Shape = Shape { managers: 1, workers: 1 };
@@ -34,7 +34,7 @@ fn is_on_no_disk(lab: &Lab, text: &str) -> anyhow::Result<()> {
 
 #[test]
 fn a_service_gets_its_secrets_and_the_new_version_of_one() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         lab.import("page")?;
         put(lab, &["secret", "create", "db.password"], CANARY)?;
         put(lab, &["config", "create", "motd"], "hello")?;
@@ -86,7 +86,7 @@ const WATCH: &str = "trap 'cat /run/secrets/key; echo' HUP; echo ready; while :;
 
 #[test]
 fn a_running_container_gets_a_new_secret_and_then_a_signal() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         lab.import("page")?;
         put(lab, &["secret", "create", "key"], "one")?;
         let template = "{{.Node.Hostname}} {{env \"SIZE\"}} {{secret \"key\"}}";

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use serde::Deserialize;
-use shoal_tests::{Lab, Shape, eventually, story, story_without_root};
+use shoal_tests::{Lab, Shape, eventually, in_lab, in_rootless_lab};
 
 /// How long a change may take to reach all hosts.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,13 +31,13 @@ struct Address {
 
 #[test]
 fn a_service_answers_by_name_from_a_container_on_another_host() -> anyhow::Result<()> {
-    story(SHAPE, tell)
+    in_lab(SHAPE, tell)
 }
 
 /// Without root, if the kernel allows it.
 #[test]
 fn a_service_answers_by_name_in_a_lab_without_root() -> anyhow::Result<()> {
-    story_without_root(SHAPE, tell)
+    in_rootless_lab(SHAPE, tell)
 }
 
 pub(crate) fn tell(lab: &Lab) -> anyhow::Result<()> {

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Shape, eventually, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab};
 use std::{collections::BTreeSet, time::Duration};
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -14,7 +14,7 @@ const ON_WORKERS: &str = "--constraint node.role==worker";
 
 #[test]
 fn an_address_stays_without_daemons_and_moves_when_its_host_is_lost_or_drained() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         lab.import("page")?;
         shoal(lab, "service create --name web --constraint node.hostname==w2 -p 80:80 page serve")?;
         shoal(lab, "service create --name door --constraint node.hostname==m1 -p 81:80 page serve")?;

@@ -14,7 +14,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use serde_json::json;
-use shoal_tests::{Lab, Output, Shape, eventually, image, runtimes::newer, story};
+use shoal_tests::{Lab, Output, Shape, eventually, image, in_lab, runtimes::newer};
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 const SHAPE: Shape = Shape { managers: 1, workers: 1 };
@@ -70,7 +70,7 @@ impl<'l> Guide<'l> {
 
 #[test]
 fn a_pipeline_deploys_with_a_token_and_a_registry_runs_as_a_service() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         let mut guide = Guide::open(lab, "registry")?;
         let settings = json!({"version": "0.1", "storage": {"filesystem": {"rootdirectory": "/var/lib/registry"}}, "http": {"addr": ":5000"}});
         fs::create_dir(guide.dir.join("root"))?;
@@ -105,7 +105,7 @@ fn a_pipeline_deploys_with_a_token_and_a_registry_runs_as_a_service() -> anyhow:
 #[test]
 #[ignore = "needs Traefik: tests/scripts/newer.sh"]
 fn traefik_gets_a_certificate_by_acme_and_an_update_loses_no_request() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         let mut guide = Guide::open(lab, "https")?;
         let pebble = json!({"pebble": {
             "listenAddress": ":14000", "managementListenAddress": "127.0.0.1:15000", "httpPort": 80, "tlsPort": 443,

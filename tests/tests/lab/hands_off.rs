@@ -2,14 +2,14 @@
 
 use anyhow::ensure;
 use serde_json::Value;
-use shoal_tests::{Lab, Shape, eventually, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab};
 use std::time::Duration;
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
 fn a_container_keeps_its_routes_and_a_host_its_firewall() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let vpn = ["run", "-d", "--name", "vpn", "--cap-add", "NET_ADMIN", "--restart", "always", "page", "idle"];
         lab.shoal("m1", vpn)?.success()?;

@@ -3,7 +3,7 @@
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Shape, eventually, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab};
 use std::{
     sync::atomic::{AtomicBool, Ordering},
     thread,
@@ -27,7 +27,7 @@ fn becomes(lab: &Lab, container: &str, status: &str) -> anyhow::Result<Value> {
 
 #[test]
 fn health_checks_set_a_containers_status() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let run = |args: &[&str]| lab.shoal("m1", [&["run", "-d", "--name"], args].concat())?.success();
         let every = ["--health-interval", "200ms", "--health-retries", "2"];
@@ -80,7 +80,7 @@ fn tasks(lab: &Lab, service: &str) -> anyhow::Result<Vec<Value>> {
 
 #[test]
 fn a_task_gets_traffic_while_it_is_healthy_and_is_replaced_otherwise() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "--attachable", "net1"])?.success()?;
         lab.shoal("m1", ["run", "-d", "--name", "client", "--network", "net1", "page", "idle"])?.success()?;

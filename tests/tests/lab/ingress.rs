@@ -4,7 +4,7 @@ mod clients;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Shape, eventually, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab};
 use std::{collections::BTreeSet, time::Duration};
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -54,7 +54,7 @@ fn set<const N: usize>(names: [&str; N]) -> BTreeSet<String> {
 
 #[test]
 fn a_services_port_answers_on_every_host_and_local_tasks_see_the_client() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "--ipv6", "blue"])?.success()?;
         let create = ["service", "create", "--name", "web", "--replicas", "2", "--network", "blue", "-p", "8080:80"];
@@ -150,7 +150,7 @@ fn query(lab: &Lab, from: &str, ip: &str, port: u16) -> anyhow::Result<(String, 
 
 #[test]
 fn udp_clients_of_a_removed_task_move_to_another_one() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "blue"])?.success()?;
         let create = ["service", "create", "--name", "names", "--replicas", "2", "--network", "blue"];
@@ -194,7 +194,7 @@ fn udp_clients_of_a_removed_task_move_to_another_one() -> anyhow::Result<()> {
 
 #[test]
 fn a_service_without_a_network_reaches_the_outside_and_publishes_ports() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let create = ["service", "create", "--name", "plain", "-p", "80", "--constraint", "node.hostname==w1"];
         lab.shoal("m1", [&create[..], &["page", "serve"]].concat())?.success()?;
@@ -228,7 +228,7 @@ fn a_service_without_a_network_reaches_the_outside_and_publishes_ports() -> anyh
 
 #[test]
 fn a_port_in_host_mode_leads_to_the_hosts_only_task() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         lab.import("page")?;
         let publish = "published=8090,target=80,mode=host";
         let create = ["service", "create", "--name", "own", "--replicas", "4", "--detach", "--publish", publish];
@@ -275,7 +275,7 @@ print "asked $n\n";"#;
 
 #[test]
 fn no_connection_is_refused_during_an_update_or_scaling() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "blue"])?.success()?;
         let create = ["service", "create", "--name", "web", "--network", "blue", "-p", "8080:80"];
@@ -310,7 +310,7 @@ fn no_connection_is_refused_during_an_update_or_scaling() -> anyhow::Result<()> 
 
 #[test]
 fn a_port_at_one_address_answers_there_on_every_host_and_nowhere_else() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         lab.import("page")?;
         let run = |host, line: &str| lab.shoal(host, line.split_whitespace())?.success();
         run("m1", "network create -d overlay blue")?;

@@ -1,7 +1,7 @@
 //! A cluster whose hosts reach each other over IPv6 only. Its containers still have IPv4.
 
 use anyhow::{Context as _, ensure};
-use shoal_tests::{Lab, Shape, eventually, story_with_ipv6_only};
+use shoal_tests::{Lab, Shape, eventually, in_ipv6_lab};
 use std::time::Duration;
 
 const M1: &str = "fd5a:10ab::b";
@@ -9,7 +9,7 @@ const W1: &str = "fd5a:10ab::65";
 
 #[test]
 fn hosts_without_ipv4_are_a_cluster_with_overlays_and_published_ports() -> anyhow::Result<()> {
-    story_with_ipv6_only(Shape { managers: 1, workers: 2 }, |lab| {
+    in_ipv6_lab(Shape { managers: 1, workers: 2 }, |lab| {
         super::first::tell(lab)?;
         publishes(lab)?;
         encrypts(lab)?;

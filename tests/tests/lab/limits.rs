@@ -3,7 +3,7 @@
 use std::{fs, time::Duration};
 
 use anyhow::ensure;
-use shoal_tests::{Lab, Output, Shape, eventually, story};
+use shoal_tests::{Lab, Output, Shape, eventually, in_lab};
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -28,7 +28,7 @@ fn has_status(lab: &Lab, host: &str, status: &str) -> anyhow::Result<()> {
 
 #[test]
 fn what_is_too_large_is_refused_and_a_large_service_cuts_no_host_off() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let stack = lab.dir("m1")?.join("many.yml");
         let services = (0..5).map(|n| format!("  s{n}: {{image: page, deploy: {{replicas: 50000}}}}\n"));
@@ -55,7 +55,7 @@ fn what_is_too_large_is_refused_and_a_large_service_cuts_no_host_off() -> anyhow
 
 #[test]
 fn a_host_that_cannot_use_its_assignments_is_not_ready_and_its_tasks_say_why() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         // Without this file, a host must not act on any assignment.
         let mark = &*format!("{}/generation", lab.data("w1")?.display());

@@ -1,7 +1,7 @@
 //! Tasks that need each other to become healthy. `tests/scripts/members.sh` shows the same with etcd.
 
 use anyhow::ensure;
-use shoal_tests::{Lab, Shape, eventually, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab};
 use std::time::Duration;
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -12,7 +12,7 @@ fn shoal(lab: &Lab, line: &str) -> anyhow::Result<String> {
 
 #[test]
 fn members_find_each_other_before_they_are_healthy_and_their_vip_waits() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         shoal(lab, "network create -d overlay --attachable ring")?;
         shoal(lab, "run -d --name client --network ring page idle")?;

@@ -1,7 +1,7 @@
 //! Less common options: the same for containers and for services.
 
 use anyhow::ensure;
-use shoal_tests::{Shape, eventually, story};
+use shoal_tests::{Shape, eventually, in_lab};
 use std::time::Duration;
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -21,7 +21,7 @@ const SEEN: &str = "init\n100\n77\n/dev/film\n1\n1\n300\n0 99\n";
 
 #[test]
 fn services_have_the_options_of_run() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let look = ["page", "sh", "-c", LOOK];
         let seen = lab.shoal("m1", [&["run", "--rm", "--group-add=99"], OPTIONS, &look].concat())?.success()?;
@@ -44,7 +44,7 @@ fn services_have_the_options_of_run() -> anyhow::Result<()> {
 
 #[test]
 fn a_task_gets_the_device_that_its_host_offers() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let offer = "node-generic-resource = \"gpu=/dev/fuse,licence=2\"\n";
         std::fs::write(lab.dir("m1")?.join("daemon.toml"), offer)?;

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Shape, eventually, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab};
 use std::time::Duration;
 
 const SHAPE: Shape = Shape { managers: 1, workers: 1 };
@@ -20,7 +20,7 @@ fn page(lab: &Lab, host: &str, container: &[&str], url: &str) -> anyhow::Result<
 
 #[test]
 fn the_containers_of_a_pod_share_an_address_that_outlives_them() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "--attachable", "blue"])?.success()?;
         lab.shoal("w1", ["pod", "create", "--network", "blue", "-p", "8080:80", "shop"])?.success()?;
@@ -83,7 +83,7 @@ fn the_containers_of_a_pod_share_an_address_that_outlives_them() -> anyhow::Resu
 
 #[test]
 fn a_container_may_share_the_network_of_another_one() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         lab.import("page")?;
         let at = "w1";
         lab.shoal(at, ["run", "-d", "--name", "vpn", "-p", "8080:80", "page", "idle"])?.success()?;
@@ -122,7 +122,7 @@ fn a_container_may_share_the_network_of_another_one() -> anyhow::Result<()> {
 
 #[test]
 fn each_task_of_a_service_has_its_sidecars() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "--attachable", "blue"])?.success()?;
         let sidecar = "--name side --health-cmd 'test -e /tmp/well' --health-interval 500ms page \

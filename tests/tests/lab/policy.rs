@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Shape, eventually, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab};
 use std::{collections::BTreeSet, fs, time::Duration};
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -139,7 +139,7 @@ fn traces(lab: &Lab, ends: &str, code: &str) -> anyhow::Result<String> {
 
 #[test]
 fn connections_equal_the_rules_also_after_updates_and_for_a_reused_address() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         // So few addresses that new tasks get those of old ones.
         shoal(lab, "network create -d overlay --ipv6 --attachable --subnet 10.9.0.0/28 back")?;
@@ -233,7 +233,7 @@ networks:
 
 #[test]
 fn a_network_learns_its_rules_and_a_trace_names_the_one_that_is_missing() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let [file, rules] = ["stack.yml", "rules.yml"].map(|name| lab.dir("m1").map(|dir| dir.join(name)));
         let (file, rules) = (file?, rules?);

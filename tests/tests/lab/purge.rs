@@ -1,14 +1,14 @@
 //! How the package's purge takes a host apart: `shoal daemon --clear`, when there is no daemon any more.
 
 use anyhow::ensure;
-use shoal_tests::{Shape, story};
+use shoal_tests::{Shape, in_lab};
 use std::fs;
 
 use super::survive::nothing_is_left;
 
 #[test]
 fn a_host_is_cleared_without_its_daemon_and_without_any_manager() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "blue"])?.success()?;
         lab.shoal("m1", ["service", "create", "-p", "80", "--network", "blue", "page", "idle"])?.success()?;

@@ -5,7 +5,7 @@
 use anyhow::{Context as _, ensure};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use serde_json::Value;
-use shoal_tests::{Lab, Shape, eventually, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab};
 use std::{collections::BTreeSet, env, time::Duration};
 
 const OPERATIONS: u64 = 250;
@@ -47,7 +47,7 @@ fn seed_4() -> anyhow::Result<()> {
 
 fn nothing_differs_and_nothing_is_left(seed: u64) -> anyhow::Result<()> {
     let operations = of_env("SHOAL_OPERATIONS", OPERATIONS)?;
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let bare = || HOSTS.iter().map(|host| remains(lab, host)).collect::<anyhow::Result<Vec<_>>>();
         // The default bridge appears a moment after the start.

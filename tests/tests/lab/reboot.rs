@@ -3,13 +3,13 @@
 use std::{fs, time::Duration};
 
 use anyhow::ensure;
-use shoal_tests::{Shape, eventually, story};
+use shoal_tests::{Shape, eventually, in_lab};
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn safe_tasks_resume_without_a_manager_and_the_others_say_why_they_wait() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let run = |host: &str, line: &str| lab.shoal(host, line.split_whitespace())?.success();
         let key = lab.dir("m1")?.join("key");

@@ -1,7 +1,7 @@
 //! Bad input on the command line gets a clear error and the documented exit status, and changes nothing.
 
 use anyhow::ensure;
-use shoal_tests::{Lab, Shape, eventually, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab};
 use std::time::Duration;
 
 const USAGE: i32 = 2;
@@ -23,7 +23,7 @@ fn everything(lab: &Lab) -> anyhow::Result<String> {
 
 #[test]
 fn each_mistake_gives_a_clear_error_and_changes_nothing() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "--subnet", "10.5.0.0/24", "blue"])?.success()?;
         let web = ["service", "create", "--name", "web", "--network", "blue", "page", "serve"];
@@ -99,7 +99,7 @@ fn each_mistake_gives_a_clear_error_and_changes_nothing() -> anyhow::Result<()> 
 
 #[test]
 fn a_join_with_a_wrong_token_or_address_is_refused() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         let before = everything(lab)?;
         lab.shoal("w1", ["leave"])?.success()?;
         let token = lab.shoal("m1", ["join-token", "-q", "worker"])?.success()?.trim().to_owned();
@@ -132,7 +132,7 @@ fn a_join_with_a_wrong_token_or_address_is_refused() -> anyhow::Result<()> {
 
 #[test]
 fn a_manager_that_the_others_cannot_reach_does_not_join() -> anyhow::Result<()> {
-    story(Shape { managers: 2, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 2, workers: 1 }, |lab| {
         lab.shoal("w1", ["leave"])?.success()?;
         lab.shoal("m1", ["node", "rm", "--force", "w1"])?.success()?;
         let before = everything(lab)?;
@@ -177,7 +177,7 @@ fn a_manager_that_the_others_cannot_reach_does_not_join() -> anyhow::Result<()> 
 
 #[test]
 fn a_network_that_is_full_says_so_and_the_next_task_starts_by_itself_when_there_is_room() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         // Six addresses, one of which is the gateway's.
         lab.shoal("m1", ["network", "create", "-d", "overlay", "--subnet", "10.5.0.0/29", "small"])?.success()?;

@@ -4,7 +4,7 @@ mod proxy;
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
-use shoal_tests::{Lab, Shape, eventually, faults::Disk, image, story};
+use shoal_tests::{Lab, Shape, eventually, faults::Disk, image, in_lab};
 use std::{
     env, fs,
     net::IpAddr,
@@ -28,7 +28,7 @@ struct Stage<'a> {
 #[test]
 fn a_registry_that_fails_costs_no_replica() -> anyhow::Result<()> {
     let updates: u32 = env::var("SHOAL_TEST_UPDATES").map_or(Ok(3), |n| n.parse())?;
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         let dir = tempfile::tempdir()?;
         lab.lab(["power-off", "w1"])?.success()?;
         let disk = Disk::new(lab, "w1", 32, dir.path())?;

@@ -5,7 +5,7 @@ pub(super) mod laptop;
 use std::{fs, time::Duration};
 
 use anyhow::{Context as _, ensure};
-use shoal_tests::{Lab, Output, Shape, eventually, story};
+use shoal_tests::{Lab, Output, Shape, eventually, in_lab};
 
 use laptop::{GROUP, LAPTOP, Laptop};
 
@@ -29,7 +29,7 @@ configs:
 
 #[test]
 fn a_user_works_from_another_machine() -> anyhow::Result<()> {
-    story(Shape { managers: 3, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 3, workers: 1 }, |lab| {
         lab.import("page")?;
         for host in ["m1", "m2"] {
             let settings = format!("socket-group = {GROUP}\ndocker-api = \"{DOCKER_API}\"\n");

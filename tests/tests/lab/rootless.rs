@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-use shoal_tests::{Nobody, Output, Shape, built, eventually, story_without_root};
+use shoal_tests::{Nobody, Output, Shape, built, eventually, in_rootless_lab};
 
 const CONFLICT: i32 = 4;
 const NOT_CONVERGED: i32 = 5;
@@ -19,7 +19,7 @@ const DETECTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
 fn options_that_need_root_are_refused_with_the_reason() -> anyhow::Result<()> {
-    story_without_root(Shape { managers: 1, workers: 0 }, |lab| {
+    in_rootless_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let create = |rest: &[&'static str]| {
             let once = ["service", "create", "--timeout", "30s", "--restart-condition", "none"];
@@ -46,7 +46,7 @@ fn options_that_need_root_are_refused_with_the_reason() -> anyhow::Result<()> {
 
 #[test]
 fn hosts_without_root_can_be_killed_cut_off_and_restarted() -> anyhow::Result<()> {
-    story_without_root(Shape { managers: 1, workers: 1 }, |lab| {
+    in_rootless_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let web = ["service", "create", "--name", "web", "--mode", "global", "--timeout", "60s", "page", "idle"];
         lab.shoal("m1", web)?.success()?;

@@ -1,7 +1,7 @@
 //! Commands, flags and stack files as people write them for Docker.
 
 use anyhow::ensure;
-use shoal_tests::{Lab, Shape, built, eventually, story};
+use shoal_tests::{Lab, Shape, built, eventually, in_lab};
 use std::{fs, time::Duration};
 
 const ONE: Shape = Shape { managers: 1, workers: 0 };
@@ -19,7 +19,7 @@ fn prints(lab: &Lab, script: &str, expected: &str) -> anyhow::Result<()> {
 
 #[test]
 fn files_are_copied_to_and_from_containers_that_run_have_ended_or_never_ran() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let copies = "mkdir -p site/css; echo $0 >site/css/a; rm -rf back
             shoal cp --node w1 site box:/data; shoal cp --node w1 site/css/a box:/renamed
@@ -54,7 +54,7 @@ fn files_are_copied_to_and_from_containers_that_run_have_ended_or_never_ran() ->
 
 #[test]
 fn a_container_starts_with_what_was_copied_into_it() -> anyhow::Result<()> {
-    story(ONE, |lab| {
+    in_lab(ONE, |lab| {
         lab.import("page")?;
         let script = "printf '#!/bin/sh\\ncat /data/a\\n' >job; chmod +x job; echo filled >a
             shoal create --name job -v data:/data page /job >/dev/null; shoal cp job job:/; shoal cp a job:/data";
@@ -85,7 +85,7 @@ fn a_container_starts_with_what_was_copied_into_it() -> anyhow::Result<()> {
 
 #[test]
 fn a_created_container_keeps_its_image_until_it_is_pruned() -> anyhow::Result<()> {
-    story(ONE, |lab| {
+    in_lab(ONE, |lab| {
         lab.import_with("app", &["ENV AGE=old"])?;
         let created = "shoal create --name kept -w /new/dir app sh -c 'echo $AGE; ls' >/dev/null
             shoal rmi app || echo $?; touch a; shoal cp a kept:/new/dir/";
@@ -103,7 +103,7 @@ fn a_created_container_keeps_its_image_until_it_is_pruned() -> anyhow::Result<()
 
 #[test]
 fn filters_with_one_key_are_alternatives_except_labels() -> anyhow::Result<()> {
-    story(ONE, |lab| {
+    in_lab(ONE, |lab| {
         lab.import("page")?;
         let made = "for name in aa aa2 bb cc; do
                 shoal create --name $name --label $name page idle; shoal volume create $name; shoal network create $name
@@ -124,7 +124,7 @@ fn filters_with_one_key_are_alternatives_except_labels() -> anyhow::Result<()> {
 
 #[test]
 fn a_paused_container_does_nothing_and_can_be_stopped() -> anyhow::Result<()> {
-    story(ONE, |lab| {
+    in_lab(ONE, |lab| {
         lab.import("page")?;
         let state = "shoal ps --format '{{.State}}'";
         prints(
@@ -145,7 +145,7 @@ fn a_paused_container_does_nothing_and_can_be_stopped() -> anyhow::Result<()> {
 
 #[test]
 fn an_image_is_tagged_saved_and_loaded_again() -> anyhow::Result<()> {
-    story(ONE, |lab| {
+    in_lab(ONE, |lab| {
         lab.import_with("page", &["ENV A=b"])?;
         prints(
             lab,
@@ -171,7 +171,7 @@ fn an_image_is_tagged_saved_and_loaded_again() -> anyhow::Result<()> {
 
 #[test]
 fn run_shares_cores_namespaces_and_volumes() -> anyhow::Result<()> {
-    story(ONE, |lab| {
+    in_lab(ONE, |lab| {
         lab.import("page")?;
         let first =
             "echo a=b >labels; shoal run -d --name box --cidfile id --label-file labels -v /data page idle >printed
@@ -200,7 +200,7 @@ fn run_shares_cores_namespaces_and_volumes() -> anyhow::Result<()> {
 
 #[test]
 fn names_are_completed_and_suggested_and_histories_are_limited() -> anyhow::Result<()> {
-    story(ONE, |lab| {
+    in_lab(ONE, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["service", "create", "--name", "web", "page", "idle"])?.success()?;
         prints(
@@ -245,7 +245,7 @@ networks:
 
 #[test]
 fn a_stack_has_the_network_of_its_host_and_aliases_with_dots() -> anyhow::Result<()> {
-    story(ONE, |lab| {
+    in_lab(ONE, |lab| {
         lab.import("page")?;
         fs::write(lab.dir("m1")?.join("stack.yml"), STACK)?;
         prints(lab, "shoal stack deploy -q -c ../stack.yml s >/dev/null; shoal stack diff -c ../stack.yml s", "")?;

@@ -1,7 +1,7 @@
 //! What systemd has a host do before a reboot: `shoal daemon --shutdown`.
 
 use anyhow::ensure;
-use shoal_tests::{Lab, Shape, eventually, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab};
 use std::{fs, time::Duration};
 
 const RETURN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -25,7 +25,7 @@ fn says(lab: &Lab, line: &str, expected: &str) -> anyhow::Result<()> {
 
 #[test]
 fn a_shutdown_stops_containers_in_order_and_they_come_back_after_the_boot() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         let shell =
             |line: &str, script| lab.shoal("m1", line.split(' ').chain(["page", "sh", "-c", script]))?.success();
         lab.import("page")?;

@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Shape, eventually, runtimes::newer, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab, runtimes::newer};
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 const CANARY: &str = "canary-90ac";
@@ -44,7 +44,7 @@ fn service(name: &str, host: &str, more: &str) -> String {
 
 #[test]
 fn a_task_reads_the_cluster_on_any_host_and_writes_only_if_its_file_says_so() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         lab.import("page")?;
         let services = [("near", "m1", ""), ("far", "w1", ""), ("admin", "m1", "x-shoal-docker-api: write")];
         let services = services.map(|(name, host, more)| service(name, host, more)).concat();
@@ -86,7 +86,7 @@ const LOADER: &str = "/lib64/ld-linux-x86-64.so.2";
 #[test]
 #[ignore = "needs Traefik: tests/scripts/newer.sh"]
 fn traefik_on_a_worker_follows_a_deploy_after_its_daemon_was_killed() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "proxy"])?.success()?;
         let edge = format!(

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ffi::OsString, fs, thread, time::Duration};
 
 use anyhow::ensure;
-use shoal_tests::{Lab, Output, Shape, built, eventually, story};
+use shoal_tests::{Lab, Output, Shape, built, eventually, in_lab};
 
 use super::survive::leader;
 
@@ -70,7 +70,7 @@ fn left(lab: &Lab) -> anyhow::Result<BTreeMap<String, Vec<usize>>> {
 
 #[test]
 fn a_stack_is_deployed_again_and_again_and_leaves_nothing() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let dir = lab.dir("m1")?;
         fs::write(dir.join("stack.yml"), FILE)?;
@@ -114,7 +114,7 @@ fn a_stack_is_deployed_again_and_again_and_leaves_nothing() -> anyhow::Result<()
 
 #[test]
 fn a_deploy_that_cannot_work_leaves_the_old_stack() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let dir = lab.dir("m1")?;
         fs::write(dir.join("stack.yml"), FILE)?;
@@ -148,7 +148,7 @@ fn a_deploy_that_cannot_work_leaves_the_old_stack() -> anyhow::Result<()> {
 
 #[test]
 fn a_plan_says_what_will_be_chosen_and_is_refused_once_the_stack_has_changed() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let dir = lab.dir("m1")?;
         fs::write(dir.join("stack.yml"), FILE)?;
@@ -190,7 +190,7 @@ const KILLS: [(&str, u64); 6] =
 
 #[test]
 fn a_killed_client_or_leader_leaves_the_old_stack_or_the_new_one() -> anyhow::Result<()> {
-    story(Shape { managers: 3, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 3, workers: 0 }, |lab| {
         lab.import("page")?;
         let shoal = built()?;
         let dir = lab.dir("m1")?;
@@ -271,7 +271,7 @@ volumes:
 
 #[test]
 fn a_service_starts_after_what_it_depends_on() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let dir = lab.dir("m1")?;
         for version in ["v1", "v2"] {
@@ -303,7 +303,7 @@ secrets:
 
 #[test]
 fn a_start_that_would_fail_stops_no_task_and_a_broken_stack_is_rolled_back() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let deploy = |command: &str, size: &str, key: &str| {
             fs::write(lab.dir("m1")?.join("stack.yml"), VERSIONS.replace("$COMMAND", command).replace("$SIZE", size))?;

@@ -10,7 +10,7 @@ mod unreadable;
 
 use anyhow::{Context as _, ensure};
 use serde::Deserialize;
-use shoal_tests::{Lab, Shape, eventually, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, thread,
@@ -108,7 +108,7 @@ pub(crate) fn nothing_is_left(lab: &Lab, host: &str) -> anyhow::Result<()> {
 
 #[test]
 fn services_keep_running_when_every_daemon_is_killed() -> anyhow::Result<()> {
-    story(Shape { managers: 3, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 3, workers: 1 }, |lab| {
         stage(lab)?;
         let (web, clients) = (running(lab, "m1", "web")?, running(lab, "m1", "client")?);
         let pids: Vec<Option<u32>> = web.iter().chain(&clients).map(|t| pid(lab, t)).collect();
@@ -143,7 +143,7 @@ fn services_keep_running_when_every_daemon_is_killed() -> anyhow::Result<()> {
 
 #[test]
 fn tasks_of_a_host_without_a_daemon_are_replaced_and_stopped_when_it_is_back() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         stage(lab)?;
         let before = running(lab, "m1", "web")?;
         let lost = before.iter().find(|t| t.node == "w1").context("one replica is on w1")?.clone();
@@ -181,7 +181,7 @@ fn tasks_of_a_host_without_a_daemon_are_replaced_and_stopped_when_it_is_back() -
 
 #[test]
 fn no_acknowledged_write_is_lost_and_without_a_quorum_writes_fail() -> anyhow::Result<()> {
-    story(Shape { managers: 3, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 3, workers: 0 }, |lab| {
         let mut acknowledged = BTreeSet::new();
         let mut create = |at: &str, name: &str| -> anyhow::Result<()> {
             let created = lab.shoal(at, ["network", "create", "-d", "overlay", name])?;
@@ -231,7 +231,7 @@ fn no_acknowledged_write_is_lost_and_without_a_quorum_writes_fail() -> anyhow::R
 
 #[test]
 fn nodes_are_promoted_demoted_drained_removed_and_leave() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 3 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 3 }, |lab| {
         stage(lab)?;
         let voters = |at: &str| -> anyhow::Result<BTreeSet<String>> {
             let nodes = nodes(lab, at)?;
@@ -291,7 +291,7 @@ fn nodes_are_promoted_demoted_drained_removed_and_leave() -> anyhow::Result<()> 
 
 #[test]
 fn one_of_two_managers_can_leave_and_the_other_still_works() -> anyhow::Result<()> {
-    story(Shape { managers: 2, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 2, workers: 1 }, |lab| {
         let said = lab.shoal("m1", ["info"])?.success()?;
         ensure!(said.contains("with two managers, neither may fail"), "{said}");
         let leader = leader(lab, "m1")?;
@@ -322,7 +322,7 @@ fn answered_to(lab: &Lab, asker: &Task) -> anyhow::Result<BTreeSet<String>> {
 
 #[test]
 fn a_host_that_leaves_stops_its_tasks_only_after_their_traffic_has_moved() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         stage(lab)?;
         let before = running(lab, "m1", "web")?;
         ensure!(before.iter().any(|t| t.node == "w1"), "none to move: {before:?}");
@@ -338,7 +338,7 @@ fn a_host_that_leaves_stops_its_tasks_only_after_their_traffic_has_moved() -> an
 
 #[test]
 fn a_removed_host_stops_its_tasks_and_can_leave() -> anyhow::Result<()> {
-    story(Shape { managers: 3, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 3, workers: 1 }, |lab| {
         stage(lab)?;
         lab.shoal("m1", ["node", "rm", "--force", "w1"])?.success()?;
         eventually("w1 runs nothing", SETTLE_TIMEOUT, || {
@@ -377,7 +377,7 @@ fn a_removed_host_stops_its_tasks_and_can_leave() -> anyhow::Result<()> {
 
 #[test]
 fn an_interrupted_leave_or_demotion_is_completed_at_the_next_start() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         stage(lab)?;
         // Both start with the certificate: w1 has already deleted its own, and w2 has a worker's.
         lab.lab(["kill", "w1", "w2"])?.success()?;
@@ -404,7 +404,7 @@ fn an_interrupted_leave_or_demotion_is_completed_at_the_next_start() -> anyhow::
 
 #[test]
 fn a_host_that_lost_its_power_is_replaced_and_comes_back_empty() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         stage(lab)?;
         let asker = running(lab, "m1", "client")?.into_iter().find(|t| t.node == "m1").context("on m1")?;
         let answered = || answered_to(lab, &asker);

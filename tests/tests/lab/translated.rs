@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Shape, eventually, story_without_cluster};
+use shoal_tests::{Lab, Shape, eventually, in_lab_without_cluster};
 use std::{fs, time::Duration};
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,7 +32,7 @@ const PUBLIC_HOST: &str = "ip -4 address flush dev eth0; ip address add 203.0.11
 
 #[test]
 fn hosts_behind_a_translating_router_form_a_cluster_and_keep_it_when_an_address_changes() -> anyhow::Result<()> {
-    story_without_cluster(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab_without_cluster(Shape { managers: 1, workers: 2 }, |lab| {
         lab.at_switch(["sh", "-ec", ROUTER])?.success()?;
         lab.exec("w2", ["sh", "-ec", PUBLIC_HOST])?.success()?;
         let refused = lab.shoal("m1", ["init", "--advertise-addr", "172.31.0.111"])?;

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Output, Shape, eventually, story};
+use shoal_tests::{Lab, Output, Shape, eventually, in_lab};
 use std::{
     collections::BTreeSet,
     sync::atomic::{AtomicBool, Ordering},
@@ -37,7 +37,7 @@ fn inspected(lab: &Lab) -> anyhow::Result<Value> {
 
 #[test]
 fn a_broken_update_pauses_with_one_batch_down_and_says_why() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         web(lab, &["--replicas", "4"])?;
         let before = running(lab)?;
         let failed = update(lab, &BROKEN)?;
@@ -61,7 +61,7 @@ fn a_broken_update_pauses_with_one_batch_down_and_says_why() -> anyhow::Result<(
 
 #[test]
 fn a_failed_update_goes_back_by_itself_and_healthy_tasks_stay() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         web(lab, &["--replicas", "3", "--update-failure-action", "rollback", "--update-order", "start-first"])?;
         let before = running(lab)?;
         let failed = update(lab, &BROKEN)?;
@@ -85,7 +85,7 @@ const ASK: &str = r#"while [ ! -e "$0" ]; do curl -sS --fail --max-time 3 -o /de
 
 #[test]
 fn start_first_serves_without_a_gap_even_with_one_replica() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         web(lab, &["-p", "8080:80", "--update-order", "start-first", "-e", "LINGER=1"])?;
         let before = running(lab)?;
         let dir = tempfile::tempdir()?;
@@ -121,7 +121,7 @@ fn start_first_serves_without_a_gap_even_with_one_replica() -> anyhow::Result<()
 
 #[test]
 fn a_job_runs_until_it_is_complete_and_again_only_after_a_change() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let create = ["service", "create", "--name", "web", "--mode", "replicated-job", "--replicas", "3"];
         let script = ["--max-concurrent", "2", "page", "sh", "-c", "sleep 1; echo done"];
@@ -145,7 +145,7 @@ fn a_job_runs_until_it_is_complete_and_again_only_after_a_change() -> anyhow::Re
 
 #[test]
 fn a_job_with_a_schedule_runs_when_it_is_due() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let create = ["service", "create", "--name", "web", "--mode", "replicated-job", "--schedule"];
         let refused = lab.shoal("m1", [&create[..], &["0 3 30 2 *", "page", "true"]].concat())?;
@@ -163,7 +163,7 @@ fn a_job_with_a_schedule_runs_when_it_is_due() -> anyhow::Result<()> {
 
 #[test]
 fn no_request_fails_while_tasks_move_to_a_new_host_and_off_a_drained_one() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         lab.shoal("m1", ["node", "update", "--availability", "pause", "w2"])?.success()?;
         web(lab, &["-p", "8080:80", "--replicas", "4", "-e", "LINGER=1"])?;
         lab.shoal("m1", ["node", "update", "--availability", "active", "w2"])?.success()?;
@@ -196,7 +196,7 @@ fn no_request_fails_while_tasks_move_to_a_new_host_and_off_a_drained_one() -> an
 
 #[test]
 fn a_script_for_docker_runs_as_it_is() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let run = |line: &str| lab.shoal("m1", line.split(' '));
         ensure!(run("images")?.success()?.contains("page"));

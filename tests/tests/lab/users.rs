@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Output, Shape, eventually, story};
+use shoal_tests::{Lab, Output, Shape, eventually, in_lab};
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
 const MANAGERS: &str = "tls://172.31.0.11 tls://172.31.0.12 tls://172.31.0.13";
@@ -57,7 +57,7 @@ fn audit(lab: &Lab, host: &str) -> anyhow::Result<Vec<String>> {
 
 #[test]
 fn users_stay_in_their_stacks_and_work_on_through_a_rotation() -> anyhow::Result<()> {
-    story(Shape { managers: 3, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 3, workers: 2 }, |lab| {
         lab.import("page")?;
         let invitation = root(lab, "m1", "user create ana --grant deploy:shop")?;
         let create = |name| format!("shoal context create {name} {MANAGERS} --invitation {invitation}");

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Shape, eventually, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab};
 use std::time::Duration;
 
 const SHAPE: Shape = Shape { managers: 1, workers: 2 };
@@ -45,7 +45,7 @@ fn says(lab: &Lab, service: &str, part: &str) -> anyhow::Result<()> {
 
 #[test]
 fn a_task_finds_its_data_again_and_waits_for_it() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         lab.import("page")?;
         let create = ["service", "create", "--name", "db", "--mount", "source=Data.1,target=/data"];
         let create = [&create[..], &["--constraint", "node.role==worker", "page", "idle"]].concat();
@@ -92,7 +92,7 @@ fn a_task_finds_its_data_again_and_waits_for_it() -> anyhow::Result<()> {
 
 #[test]
 fn data_survives_a_prune_moves_a_host_that_leaves_and_a_restore() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         lab.import("page")?;
         let on = |host: &str, line: &str| lab.shoal(host, line.split(' '));
         let dir = tempfile::tempdir()?;
@@ -154,7 +154,7 @@ fn data_survives_a_prune_moves_a_host_that_leaves_and_a_restore() -> anyhow::Res
 
 #[test]
 fn after_the_restore_of_a_backup_from_before_a_move_the_task_waits_and_names_the_new_host() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let on = |host: &str, line: &str| lab.shoal(host, line.split(' '));
         let backup = lab.dir("m1")?.join("backup").display().to_string();
@@ -191,7 +191,7 @@ fn after_the_restore_of_a_backup_from_before_a_move_the_task_waits_and_names_the
 
 #[test]
 fn volumes_are_created_listed_and_removed_on_each_host() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         lab.import("page")?;
         let volume = |line: &[&str]| lab.shoal("m1", [&["volume"], line].concat());
         volume(&["create", "--label", "tier=db", "--node", "w1", "data"])?.success()?;
@@ -227,7 +227,7 @@ fn volumes_are_created_listed_and_removed_on_each_host() -> anyhow::Result<()> {
 
 #[test]
 fn a_missing_path_of_a_host_is_one_clear_error_and_may_be_created() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let path = lab.dir("m1")?.join("not/there");
         let mount = format!("type=bind,source={},target=/data", path.display());

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use serde::Deserialize;
-use shoal_tests::{Lab, Shape, eventually, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab};
 use std::{collections::BTreeSet, thread, time::Duration};
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -76,7 +76,7 @@ while [ ! -e "$0" ]; do curl -sS --fail --max-time 3 -o /dev/null "$1" || exit 1
 /// The service is reached by its VIP, by the names of its tasks, and by its published port on every host.
 #[test]
 fn a_command_runs_in_one_task_of_a_service_or_in_all_and_any_manager_takes_it() -> anyhow::Result<()> {
-    story(Shape { managers: 2, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 2, workers: 1 }, |lab| {
         lab.import("page")?;
         create(lab, &["--name", "web", "--mode", "global", "page", "idle"])?;
         let said = lab.shoal("m2", ["exec", "web", "hostname"])?;
@@ -104,7 +104,7 @@ fn a_command_runs_in_one_task_of_a_service_or_in_all_and_any_manager_takes_it() 
 
 #[test]
 fn an_image_without_a_known_digest_is_refused_unless_the_user_accepts_that() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         // Nothing listens there.
         let image = "127.0.0.1:1/web:2";
         let refused = lab.shoal("m1", ["service", "create", "--name", "web", image])?;
@@ -118,7 +118,7 @@ fn an_image_without_a_known_digest_is_refused_unless_the_user_accepts_that() -> 
 
 #[test]
 fn no_request_fails_during_a_rolling_update() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "blue"])?.success()?;
         create(lab, &["--name", "client", "--network", "blue", "--constraint", "node.hostname==w2", "page", "idle"])?;
@@ -172,7 +172,7 @@ fn no_request_fails_during_a_rolling_update() -> anyhow::Result<()> {
 
 #[test]
 fn a_container_resolves_only_names_on_its_own_networks() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "--ipv6", "blue"])?.success()?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "red"])?.success()?;
@@ -223,7 +223,7 @@ fn a_container_resolves_only_names_on_its_own_networks() -> anyhow::Result<()> {
 
 #[test]
 fn limits_exit_codes_and_logs_of_containers_are_reported() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let ended = |service: &str| {
             eventually(&format!("{service} has ended"), SETTLE_TIMEOUT, || {
@@ -266,7 +266,7 @@ fn limits_exit_codes_and_logs_of_containers_are_reported() -> anyhow::Result<()>
 
 #[test]
 fn changes_by_others_in_the_kernel_are_repaired() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "blue"])?.success()?;
         create(lab, &["--name", "web", "--network", "blue", "--constraint", "node.hostname==m1", "page", "serve"])?;

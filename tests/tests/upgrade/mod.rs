@@ -82,7 +82,7 @@ fn a_cluster_is_upgraded_under_load_and_back_until_its_level_rises() -> anyhow::
     let (stage, report) = upgrade.report()?;
     eprintln!("{report}");
     if !report.is_clean() {
-        stage.lab.gone_wrong();
+        stage.lab.print_logs();
     }
     ensure!(report.is_clean(), "{report}");
     Ok(())

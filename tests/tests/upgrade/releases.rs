@@ -9,12 +9,11 @@ use std::{
 use anyhow::ensure;
 use serde_json::Value;
 use shoal_tests::{
-    Shape, built,
+    Shape, built, in_lab_without_cluster,
     release::{
         cluster::{self, User},
         surface,
     },
-    story_without_cluster,
 };
 
 /// Messages between hosts that ba15643 has changed. So managers refuse the hosts of 65deef2.
@@ -58,7 +57,7 @@ fn no_command_or_flag_of_a_release_is_gone_or_has_changed() -> anyhow::Result<()
 #[test]
 fn the_hosts_of_each_release_start_with_every_object_and_show_every_field() -> anyhow::Result<()> {
     for release in releases()? {
-        story_without_cluster(cluster::RECORDED, |lab| {
+        in_lab_without_cluster(cluster::RECORDED, |lab| {
             let user = User { lab, program: &built()? };
             user.finds(&cluster::load(lab, &release)?)?;
             let plan = release.join("plan");
@@ -79,7 +78,7 @@ fn the_hosts_of_each_release_start_with_every_object_and_show_every_field() -> a
 #[test]
 fn the_backup_of_each_release_is_restored() -> anyhow::Result<()> {
     for release in releases()?.into_iter().filter(|release| release.join("backup").exists()) {
-        story_without_cluster(Shape { managers: 1, workers: 0 }, |lab| {
+        in_lab_without_cluster(Shape { managers: 1, workers: 0 }, |lab| {
             lab.shoal("m1", ["restore".as_ref(), release.join("backup").as_os_str()])?.success()?;
             let before: cluster::Outputs = serde_json::from_slice(&fs::read(release.join("outputs.json"))?)?;
             for kind in ["service", "stack", "secret"] {

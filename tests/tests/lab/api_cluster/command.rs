@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
-use shoal_tests::{Lab, Shape, eventually, image, runtimes::newer, story};
+use shoal_tests::{Lab, Shape, eventually, image, in_lab, runtimes::newer};
 
 use super::{SETTLE_TIMEOUT, call, debians_docker, is_empty, serve, sh};
 
@@ -23,7 +23,7 @@ fn a_new_docker_changes_the_cluster() -> anyhow::Result<()> {
 }
 
 fn changes_the_cluster(program: &str) -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         serve(lab)?;
         let docker = Docker { lab, program };
@@ -218,7 +218,7 @@ auth: { htpasswd: { realm: lab, path: htpasswd } }
 
 #[test]
 fn an_image_gets_its_digest_and_a_requests_login_never_replaces_the_clusters() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         serve(lab)?;
         let (dir, docker) = (lab.dir("m1")?, Docker { lab, program: &debians_docker()? });
         image::write(&dir.join("image.tar"))?;

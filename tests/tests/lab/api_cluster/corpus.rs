@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Output, Shape, eventually, runtimes::newer, story};
+use shoal_tests::{Lab, Output, Shape, eventually, in_lab, runtimes::newer};
 
 use super::{FILES, SETTLE_TIMEOUT, debians_docker, serve, sh};
 use crate::lab::{
@@ -32,7 +32,7 @@ fn a_new_docker_deploys_the_corpus() -> anyhow::Result<()> {
 fn deploys(docker: &str, others: &str) -> anyhow::Result<()> {
     let others = fs::read_to_string(format!("{FILES}/{others}"))?;
     let others: BTreeMap<&str, &str> = others.lines().filter_map(|line| line.split_once(": ")).collect();
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         let dir = lab.dir("m1")?.join("stacks");
         copy(&dir)?;
         import(lab, &dir)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Shape, eventually, runtimes::newer, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab, runtimes::newer};
 
 use super::{FILES, SETTLE_TIMEOUT, is_empty, serve, sh};
 
@@ -27,7 +27,7 @@ fn greets(lab: &Lab, greeting: &str) -> anyhow::Result<String> {
 #[test]
 #[ignore = "needs Ansible: tests/scripts/clients.sh"]
 fn the_second_run_of_a_playbook_changes_nothing() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         prepare(lab)?;
         let play = |variables: &str, changed: u32| {
             let line = format!(
@@ -51,7 +51,7 @@ fn the_second_run_of_a_playbook_changes_nothing() -> anyhow::Result<()> {
 #[test]
 #[ignore = "needs OpenTofu: tests/scripts/clients.sh"]
 fn the_plan_after_an_apply_is_empty() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         prepare(lab)?;
         let program = newer("tofu")?;
         let tofu = |line: &str| sh(lab, &format!("TF_CLI_ARGS=-no-color '{}' {line}", program.display()))?.success();
@@ -69,7 +69,7 @@ fn the_plan_after_an_apply_is_empty() -> anyhow::Result<()> {
 #[test]
 #[ignore = "needs Prometheus: tests/scripts/clients.sh"]
 fn prometheus_finds_nodes_services_and_tasks() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         prepare(lab)?;
         for line in [
             "network create -d overlay --subnet 10.80.0.0/24 blue",

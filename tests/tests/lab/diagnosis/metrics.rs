@@ -1,7 +1,7 @@
 //! Metrics with Prometheus itself, missing managers, and the page in a browser.
 
 use anyhow::{Context as _, ensure};
-use shoal_tests::{Lab, Shape, built, eventually, story};
+use shoal_tests::{Lab, Shape, built, eventually, in_lab};
 use std::{collections::BTreeSet, fs, process::Command};
 
 use super::{DETECTION_TIMEOUT, finds, says, serve, sh, shoal};
@@ -54,7 +54,7 @@ fn every_alert_fires_in_its_test() -> anyhow::Result<()> {
 /// SHOAL_UPDATES is the number of updates after which the series are compared.
 #[test]
 fn prometheus_scrapes_a_lab_and_doctor_names_missing_managers() -> anyhow::Result<()> {
-    story(Shape { managers: 3, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 3, workers: 1 }, |lab| {
         for host in ["m1", "w1"] {
             fs::write(lab.dir(host)?.join("daemon.toml"), "metrics-listen = \"0.0.0.0:9323\"\n")?;
             lab.lab(["stop", host])?.success()?;
@@ -129,7 +129,7 @@ fn prometheus_scrapes_a_lab_and_doctor_names_missing_managers() -> anyhow::Resul
 
 #[test]
 fn the_page_works_in_chromium() -> anyhow::Result<()> {
-    story(Shape { managers: 3, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 3, workers: 0 }, |lab| {
         lab.import("page")?;
         succeeds(
             Command::new("/usr/bin/python3")

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Shape, eventually, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab};
 
 use super::{BROKEN, DETECTION_TIMEOUT, finds, says, serve, sh, shoal, traces};
 
@@ -34,7 +34,7 @@ fn overview(lab: &Lab) -> anyhow::Result<Value> {
 
 #[test]
 fn a_trace_names_the_hop_and_the_host_at_which_a_packet_is_lost() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         begin(lab)?;
         let trace = traces(lab, "web api:80", "")?;
         let hops = trace["Hops"].as_array().context("hops")?;
@@ -126,7 +126,7 @@ fn a_trace_names_the_hop_and_the_host_at_which_a_packet_is_lost() -> anyhow::Res
 
 #[test]
 fn hosts_notice_a_broken_path_by_themselves_and_replace_no_task() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         begin(lab)?;
         // Its silence is its own business.
         serve(lab, "vpn", "m1", "--network app --sysctl net.ipv4.icmp_echo_ignore_all=1 page idle")?;

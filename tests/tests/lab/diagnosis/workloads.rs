@@ -1,7 +1,7 @@
 //! Faults of containers and of single hosts.
 
 use anyhow::ensure;
-use shoal_tests::{Shape, eventually, story};
+use shoal_tests::{Shape, eventually, in_lab};
 
 use super::{DETECTION_TIMEOUT, finds, says, serve, sh, shoal, traces};
 
@@ -9,7 +9,7 @@ const CANARY: &str = "canary-7c1f";
 
 #[test]
 fn faults_of_containers_have_their_own_codes() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         for network in ["app", "back", "--attachable --subnet 192.168.9.0/30 tiny"] {
             shoal(lab, &format!("network create -d overlay {network}"))?;
@@ -107,7 +107,7 @@ fn faults_of_containers_have_their_own_codes() -> anyhow::Result<()> {
 
 #[test]
 fn output_reaches_syslog_and_journald_and_stays_in_the_log() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let got = lab.dir("m1")?.join("received");
         let receiver = format!(

@@ -1,11 +1,11 @@
 //! Standalone containers: their life cycle, their input and output, and restarts.
 
 use super::*;
-use shoal_tests::{Shape, story};
+use shoal_tests::{Shape, in_lab};
 
 #[test]
 fn a_container_is_run_stopped_started_and_inspected() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         // On a worker.
         let at = "w1";
@@ -77,7 +77,7 @@ fn is_volume(entry: &std::fs::DirEntry) -> bool {
 
 #[test]
 fn a_container_can_be_restarted_right_after_it_ended() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let publish = ["-p", "8000-8005:80-85"];
         run(lab, "m1", "again", &publish, &["sh", "-c", "echo started; exec idle"])?;
@@ -108,7 +108,7 @@ fn a_container_can_be_restarted_right_after_it_ended() -> anyhow::Result<()> {
 
 #[test]
 fn the_exit_status_is_the_programs_or_says_why_it_did_not_start() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let fails = |line: &str, code: i32, part: &str| -> anyhow::Result<()> {
             let said = lab.shoal("m1", line.split(' '))?.failure(code)?;
@@ -171,7 +171,7 @@ fn the_exit_status_is_the_programs_or_says_why_it_did_not_start() -> anyhow::Res
 
 #[test]
 fn a_manager_forwards_commands_to_another_hosts_container() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let on_w1 = |verb: &[&'static str], rest: &[&'static str]| {
             lab.shoal("m1", [verb, &["--node", "w1"], rest].concat())?.success()
@@ -251,7 +251,7 @@ fn what_comes_late_is_waited_for(lab: &Lab) -> anyhow::Result<()> {
 
 #[test]
 fn a_host_restarts_its_containers_without_a_manager() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         run(lab, "w1", "phoenix", &["--restart", "always"], &["idle"])?;
         run(lab, "w1", "mortal", &["--restart", "on-failure:2"], &["sh", "-c", "exit 5"])?;

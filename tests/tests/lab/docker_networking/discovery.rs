@@ -1,11 +1,11 @@
 //! The section "Container discovery": names, host names and DNS servers.
 
 use super::*;
-use shoal_tests::{Shape, story};
+use shoal_tests::{Shape, in_lab};
 
 #[test]
 fn each_container_is_known_by_name_and_by_hostname_where_it_is_on_a_network() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         run(lab, "m1", "ada", &["--hostname", "alpha"], &["serve"])?;
         run(lab, "m1", "b", &["--add-host", "pinned:192.0.2.9"], &["idle"])?;
@@ -59,7 +59,7 @@ const SERVER: &str = r#"
 /// For example: `docker run --name test-container -it --hostname=test-con.example.com --dns=8.8.8.8 …`.
 #[test]
 fn a_container_asks_the_dns_server_that_it_was_given() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         // The server at 8.8.8.8 is a container with that address, on a network of the host.
         lab.shoal("m1", ["network", "create", "--subnet", "8.8.8.0/24", "--gateway", "8.8.8.1", "world"])?.success()?;

@@ -1,11 +1,11 @@
 //! The section "Directly linking containers".
 
 use super::*;
-use shoal_tests::{Shape, story};
+use shoal_tests::{Shape, in_lab};
 
 #[test]
 fn a_legacy_link_sets_a_name_and_variables_and_gives_a_warning() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         run(lab, "m1", "mydb", &["-e", "PGDATA=/data", "-p", "5432:80"], &["serve"])?;
         let line = ["run", "-d", "--name", "myweb", "--link", "mydb:db", "page", "idle"];
@@ -43,7 +43,7 @@ fn a_legacy_link_sets_a_name_and_variables_and_gives_a_warning() -> anyhow::Resu
 
 #[test]
 fn a_link_sets_variables_of_the_image_and_bad_links_are_refused() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         let changes = ["EXPOSE 80", "ENV FOO=bar", "ENV BOTH=image"];
         lab.import_with("mydb-image", &changes)?;
         lab.import("page")?;
@@ -89,7 +89,7 @@ fn a_link_sets_variables_of_the_image_and_bad_links_are_refused() -> anyhow::Res
 
 #[test]
 fn a_link_on_a_network_is_an_alias_for_one_container_only() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "net1"])?.success()?;
         run(lab, "m1", "other", &["--network", "net1"], &["idle"])?;

@@ -2,11 +2,11 @@
 //! Networking with Multiple Hosts".
 
 use super::*;
-use shoal_tests::{Shape, story};
+use shoal_tests::{Shape, in_lab};
 
 #[test]
 fn a_container_is_on_two_networks_at_once_and_joins_and_leaves_while_it_runs() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "net1"])?.success()?;
         lab.shoal("m1", ["network", "create", "net2"])?.success()?;
@@ -71,7 +71,7 @@ fn a_container_is_on_two_networks_at_once_and_joins_and_leaves_while_it_runs() -
 
 #[test]
 fn a_network_joined_while_the_daemon_was_down_is_in_the_hosts_file() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         for network in ["net1", "net2"] {
             lab.shoal("m1", ["network", "create", "-d", "overlay", "--attachable", network])?.success()?;
@@ -93,7 +93,7 @@ fn a_network_joined_while_the_daemon_was_down_is_in_the_hosts_file() -> anyhow::
 
 #[test]
 fn containers_of_two_hosts_meet_on_an_attachable_overlay() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let overlay =
             ["network", "create", "-d", "overlay", "--subnet=192.168.10.0/24", "--attachable", "my-overlay-net"];
@@ -140,7 +140,7 @@ fn containers_of_two_hosts_meet_on_an_attachable_overlay() -> anyhow::Result<()>
 
 #[test]
 fn macvlan_containers_are_neighbours_of_hosts_and_never_share_an_address() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let create = [
             "network",

@@ -1,11 +1,11 @@
 //! The sections "Docker Default Networking", "Network Types" and "Bridge Networks".
 
 use super::*;
-use shoal_tests::{Shape, story};
+use shoal_tests::{Shape, in_lab};
 
 #[test]
 fn a_container_uses_the_default_bridge_the_hosts_network_or_none() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         // The three networks that exist on every host.
         let listed = lab.shoal("m1", ["network", "ls"])?.success()?;
@@ -41,7 +41,7 @@ fn a_container_uses_the_default_bridge_the_hosts_network_or_none() -> anyhow::Re
 
 #[test]
 fn bridges_are_isolated_and_an_internal_one_has_no_way_out() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         // On a worker, which makes no difference.
         lab.shoal("w1", ["network", "create", "-d", "bridge", "my-bridge-net"])?.success()?;

@@ -1,11 +1,11 @@
 //! The section "Common Operations".
 
 use super::*;
-use shoal_tests::{Shape, story};
+use shoal_tests::{Shape, in_lab};
 
 #[test]
 fn networks_are_listed_inspected_created_and_removed_as_in_docker() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let create = ["network", "create", "--subnet", "192.0.2.0/24", "--label", "of=test", "my-network"];
         lab.shoal("m1", create)?.success()?;
@@ -78,7 +78,7 @@ fn networks_are_listed_inspected_created_and_removed_as_in_docker() -> anyhow::R
 
 #[test]
 fn each_mistake_gives_a_clear_error_and_changes_nothing() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "--subnet", "192.0.2.0/24", "net"])?.success()?;
         lab.shoal("w1", ["network", "create", "theirs"])?.success()?;

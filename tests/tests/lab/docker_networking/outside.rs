@@ -2,11 +2,11 @@
 //! IPv6 Works".
 
 use super::*;
-use shoal_tests::{Shape, story};
+use shoal_tests::{Shape, in_lab};
 
 #[test]
 fn a_published_port_is_reachable_from_everywhere_and_keeps_the_clients_address() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         run(lab, "m1", "web", &["-p", "8000:80", "-p", "127.0.0.1:8001:80", "-p", "9000-9001:80-81"], &["serve"])?;
         run(lab, "m1", "other", &[], &["idle"])?;
@@ -56,7 +56,7 @@ fn a_published_port_is_reachable_from_everywhere_and_keeps_the_clients_address()
 
 #[test]
 fn a_port_in_use_by_a_program_of_the_host_is_refused() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let theirs = "mkdir -p /tmp/theirs; echo theirs > /tmp/theirs/index.html; busybox httpd -p 8000 -h /tmp/theirs";
         lab.exec("m1", ["sh", "-c", theirs])?.success()?;
@@ -92,7 +92,7 @@ fn a_port_in_use_by_a_program_of_the_host_is_refused() -> anyhow::Result<()> {
 
 #[test]
 fn every_exposed_port_is_published_on_a_port_that_is_free() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         run(lab, "m1", "web", &["-P", "--expose", "80"], &["serve"])?;
         let port = lab.shoal("m1", ["port", "web", "80/tcp"])?.success()?;
@@ -105,7 +105,7 @@ fn every_exposed_port_is_published_on_a_port_that_is_free() -> anyhow::Result<()
 
 #[test]
 fn both_address_families_work_alike() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "--ipv6", "dual"])?.success()?;
         lab.shoal(
@@ -144,7 +144,7 @@ fn both_address_families_work_alike() -> anyhow::Result<()> {
 /// The daemon's settings `--ipv6` and `--fixed-cidr-v6`.
 #[test]
 fn a_daemon_with_ipv6_gives_global_addresses_on_the_default_bridge() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         for (host, settings) in [("m1", "ipv6 = true\nfixed-cidr-v6 = '2001:db8:1::/64'\n"), ("w1", "ipv6 = true\n")] {
             std::fs::write(lab.dir(host)?.join("daemon.toml"), settings)?;

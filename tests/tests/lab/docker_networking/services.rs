@@ -2,7 +2,7 @@
 //! the image's settings are shown.
 
 use super::*;
-use shoal_tests::{Shape, story};
+use shoal_tests::{Shape, in_lab};
 
 fn names(lab: &Lab, host: &str, args: &[&str]) -> anyhow::Result<Vec<String>> {
     let line = [&["ps", "--format", "{{.Names}} {{.State}}"], args].concat();
@@ -11,7 +11,7 @@ fn names(lab: &Lab, host: &str, args: &[&str]) -> anyhow::Result<Vec<String>> {
 
 #[test]
 fn tasks_of_services_are_containers_of_their_host() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let on_w1 = ["--constraint", "node.hostname==w1", "--restart-delay", "0s"];
         let create = [&["service", "create", "--name", "web"], &on_w1[..], &["page", "serve"]].concat();
@@ -60,7 +60,7 @@ fn tasks_of_services_are_containers_of_their_host() -> anyhow::Result<()> {
 
 #[test]
 fn inspect_merges_the_settings_of_image_and_user() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         let changes = [
             "ENTRYPOINT [\"/bin/sh\", \"-c\"]",
             "CMD [\"idle\"]",
@@ -104,7 +104,7 @@ fn inspect_merges_the_settings_of_image_and_user() -> anyhow::Result<()> {
 
 #[test]
 fn a_service_is_started_again_and_goes_back_to_an_earlier_version() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let flags = ["--add-host", "nas:192.0.2.9", "--dns-search", "example.org", "--read-only", "-e", "COLOUR=blue"];
         let create = [&["service", "create", "--name", "web"], &flags[..], &["page", "idle"]].concat();

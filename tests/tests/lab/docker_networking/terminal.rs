@@ -1,7 +1,7 @@
 //! `-it`: a user's terminal that is connected to a shell in a container.
 
 use super::*;
-use shoal_tests::{Shape, Terminal, story};
+use shoal_tests::{Shape, Terminal, in_lab};
 
 const HOST: &str = "m1";
 const CTRL_C: &str = "\x03";
@@ -36,7 +36,7 @@ fn has_size(terminal: &mut Terminal, size: &str) -> anyhow::Result<()> {
 
 #[test]
 fn a_shell_in_a_terminal_can_be_detached_and_attached_again() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let line = "run --name test-container -it --hostname=test-con.example.com --dns=8.8.8.8 page sh";
         let mut terminal = at_terminal(lab, &line.split(' ').collect::<Vec<_>>())?;
@@ -84,7 +84,7 @@ fn a_shell_in_a_terminal_can_be_detached_and_attached_again() -> anyhow::Result<
 
 #[test]
 fn exec_in_a_terminal_keeps_running_after_a_detach() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         run(lab, HOST, "box", &[], &["idle"])?;
         // The process has the right size from the start.
@@ -143,7 +143,7 @@ fn exec_in_a_terminal_keeps_running_after_a_detach() -> anyhow::Result<()> {
 
 #[test]
 fn the_third_interrupt_leaves_a_container_that_ignores_them() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let deaf = "trap 'echo no' INT; echo begun; while :; do sleep 0.1; done";
         let mut terminal = at_terminal(lab, &["run", "--name", "deaf", "page", "sh", "-c", deaf])?;
@@ -162,7 +162,7 @@ fn the_third_interrupt_leaves_a_container_that_ignores_them() -> anyhow::Result<
 
 #[test]
 fn a_terminal_is_restored_when_the_daemon_or_the_client_is_killed() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let mut terminal = at_terminal(lab, &["run", "-it", "--name", "kept", "page", "sh"])?;
         terminal.until("# ")?;

@@ -2,16 +2,15 @@
 
 use anyhow::{Context as _, ensure};
 use shoal_tests::{
-    Shape, eventually,
+    Shape, eventually, in_lab,
     runtimes::{Containerd, Pod},
-    story,
 };
 
 use super::{SETTLE_TIMEOUT, members, names, nothing_is_left, only, places};
 
 #[test]
 fn pods_of_containerd_and_containers_of_shoal_reach_each_other() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "--attachable", "blue"])?.success()?;
         let near = ["run", "-d", "--name", "near", "--hostname", "near", "--network", "blue", "page", "serve"];
@@ -52,7 +51,7 @@ fn pods_of_containerd_and_containers_of_shoal_reach_each_other() -> anyhow::Resu
 /// Kubernetes creates the pod again later, so the failed one must not keep anything.
 #[test]
 fn a_pod_that_cannot_have_its_port_says_why_and_leaves_nothing() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "--attachable", "blue"])?.success()?;
         lab.shoal("m1", ["service", "create", "--name", "front", "-p", "8080:80", "page", "serve"])?.success()?;
@@ -66,7 +65,7 @@ fn a_pod_that_cannot_have_its_port_says_why_and_leaves_nothing() -> anyhow::Resu
 
 #[test]
 fn pods_of_containerd_on_two_hosts_reach_each_other_and_services() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "--attachable", "--ipv6", "blue"])?.success()?;
         lab.shoal("m1", ["service", "create", "--name", "web", "--network", "blue", "page", "serve"])?.success()?;

@@ -1,7 +1,7 @@
 //! Docker Engine, which calls the daemon as a plugin.
 
 use anyhow::ensure;
-use shoal_tests::{Shape, eventually, runtimes::Docker, story};
+use shoal_tests::{Shape, eventually, in_lab, runtimes::Docker};
 
 use super::{SETTLE_TIMEOUT, members, nothing_is_left, only, places};
 
@@ -9,7 +9,7 @@ const FIXED: &str = "10.80.0.77";
 
 #[test]
 fn containers_of_docker_reach_shoals_and_leave_nothing() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let create =
             ["network", "create", "-d", "overlay", "--attachable", "--subnet", "10.80.0.0/24", "--ipv6", "blue"];
@@ -80,7 +80,7 @@ fn containers_of_docker_reach_shoals_and_leave_nothing() -> anyhow::Result<()> {
 
 #[test]
 fn containers_of_docker_on_two_hosts_reach_each_other_and_services() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "--attachable", "--ipv6", "blue"])?.success()?;
         lab.shoal("m1", ["service", "create", "--name", "web", "--network", "blue", "page", "serve"])?.success()?;

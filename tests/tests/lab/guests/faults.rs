@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use serde_json::json;
-use shoal_tests::{Lab, Shape, eventually, runtimes::Plugin, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab, runtimes::Plugin};
 use std::thread;
 
 use super::{SETTLE_TIMEOUT, members, names, nothing_is_left, only};
@@ -18,7 +18,7 @@ fn network(lab: &Lab) -> anyhow::Result<()> {
 
 #[test]
 fn a_container_that_is_deleted_without_a_word_is_released() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         network(lab)?;
         let w1 = Plugin::on(lab, "w1");
         let blue = w1.config("blue", &json!({}))?;
@@ -44,7 +44,7 @@ fn a_container_that_is_deleted_without_a_word_is_released() -> anyhow::Result<()
 
 #[test]
 fn containers_are_released_while_the_daemon_is_down() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         network(lab)?;
         let w1 = Plugin::on(lab, "w1");
         let blue = w1.config("blue", &json!({}))?;
@@ -71,7 +71,7 @@ fn containers_are_released_while_the_daemon_is_down() -> anyhow::Result<()> {
 
 #[test]
 fn a_power_cut_releases_all_containers_of_the_host() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         network(lab)?;
         let (m1, w1) = (Plugin::on(lab, "m1"), Plugin::on(lab, "w1"));
         m1.create("stays")?;
@@ -99,7 +99,7 @@ fn a_power_cut_releases_all_containers_of_the_host() -> anyhow::Result<()> {
 /// The runtime releases the old container, and connects the new one with the same ID, before a manager hears of either.
 #[test]
 fn a_container_that_restarts_while_no_manager_answers_stays_connected() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         network(lab)?;
         let w1 = Plugin::on(lab, "w1");
         let blue = w1.config("blue", &json!({}))?;

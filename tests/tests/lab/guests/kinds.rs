@@ -3,16 +3,15 @@
 use anyhow::ensure;
 use serde_json::json;
 use shoal_tests::{
-    Shape, eventually,
+    Shape, eventually, in_lab,
     runtimes::{Plugin, Podman, netns},
-    story,
 };
 
 use super::{SETTLE_TIMEOUT, members, nothing_is_left, only};
 
 #[test]
 fn containers_of_podman_have_ipv6() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         let create = [
             "network",
             "create",
@@ -46,7 +45,7 @@ fn containers_of_podman_have_ipv6() -> anyhow::Result<()> {
 
 #[test]
 fn containers_of_podman_are_on_a_bridge_of_their_host() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "--node", "w1", "--subnet", "10.80.0.0/24", "home"])?.success()?;
         let near = ["run", "-d", "--name", "near", "--hostname", "near", "--network", "home", "page", "serve"];
@@ -79,7 +78,7 @@ fn containers_of_podman_are_on_a_bridge_of_their_host() -> anyhow::Result<()> {
 
 #[test]
 fn another_plugin_connects_containers_with_addresses_of_shoal() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         let create = ["network", "create", "-d", "overlay", "--attachable", "--subnet", "10.80.0.0/24", "blue"];
         lab.shoal("m1", create)?.success()?;
         let podman = Podman::on(lab, "m1", &[])?;

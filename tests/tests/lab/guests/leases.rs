@@ -1,7 +1,7 @@
 //! Addresses for programs that are no containers, as clients of an IPAM server get them.
 
 use anyhow::{Context as _, ensure};
-use shoal_tests::{Shape, eventually, story};
+use shoal_tests::{Shape, eventually, in_lab};
 use std::time::Duration;
 
 /// The shortest lease takes 10 s.
@@ -9,7 +9,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(25);
 
 #[test]
 fn an_address_has_one_holder_until_its_lease_ends() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "--attachable", "--subnet", "10.80.0.0/24", "blue"])?
             .success()?;

@@ -2,13 +2,13 @@
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
-use shoal_tests::{Shape, eventually, runtimes::Plugin, story};
+use shoal_tests::{Shape, eventually, in_lab, runtimes::Plugin};
 
 use super::{SETTLE_TIMEOUT, members, nothing_is_left, only};
 
 #[test]
 fn containers_as_mesos_connects_them_reach_shoals() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "--attachable", "blue"])?.success()?;
         lab.shoal("m1", ["run", "-d", "--name", "near", "--network", "blue", "page", "serve"])?.success()?;

@@ -2,9 +2,8 @@
 
 use anyhow::{Context as _, ensure};
 use shoal_tests::{
-    Lab, Shape, eventually,
+    Lab, Shape, eventually, in_lab,
     runtimes::{Kubelet, Podman, newer},
-    story,
 };
 use std::{ffi::OsStr, fs};
 
@@ -29,7 +28,7 @@ fn seen_by_far(lab: &Lab, place: &str) -> anyhow::Result<String> {
 #[test]
 #[ignore = "needs Podman 5: tests/scripts/newer.sh"]
 fn containers_of_podman_5_and_of_shoal_reach_each_other() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         blue(lab)?;
         let podman = Podman::newer(lab, "w1")?;
         let create = lab.shoal("w1", ["network", "export", "podman", "blue"])?.success()?;
@@ -59,7 +58,7 @@ fn containers_of_podman_5_and_of_shoal_reach_each_other() -> anyhow::Result<()> 
 #[test]
 #[ignore = "needs a kubelet: tests/scripts/newer.sh"]
 fn pods_of_a_kubelet_and_containers_of_shoal_reach_each_other() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         blue(lab)?;
         let kubelet = Kubelet::on(lab, "w1", "172.31.0.101", "blue")?;
         // The tests' image also serves as the pod's sandbox, which has port 80.
@@ -83,7 +82,7 @@ fn pods_of_a_kubelet_and_containers_of_shoal_reach_each_other() -> anyhow::Resul
 #[test]
 #[ignore = "needs CoreDNS: tests/scripts/newer.sh"]
 fn coredns_finds_shoals_names() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         fs::write(lab.dir("m1")?.join("daemon.toml"), "dns-listen = \"172.31.0.11:53\"\n")?;
         lab.lab(["stop", "m1"])?.success()?;
         lab.lab(["start", "m1"])?.success()?;
@@ -108,7 +107,7 @@ fn coredns_finds_shoals_names() -> anyhow::Result<()> {
 #[test]
 #[ignore = "needs cnitool: tests/scripts/newer.sh"]
 fn cnis_own_tool_adds_checks_and_deletes() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         blue(lab)?;
         // Gives the host the plugin and the network.
         Podman::on(lab, "w1", &["blue"])?;

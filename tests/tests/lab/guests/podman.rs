@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use serde_json::json;
-use shoal_tests::{Lab, Shape, eventually, runtimes::Podman, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab, runtimes::Podman};
 
 use super::{SETTLE_TIMEOUT, members, names, nothing_is_left, only};
 
@@ -20,7 +20,7 @@ fn networks(lab: &Lab) -> anyhow::Result<()> {
 
 #[test]
 fn containers_of_podman_and_of_shoal_reach_each_other() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         lab.import("page")?;
         networks(lab)?;
         let web = ["service", "create", "--name", "web", "--network", "blue", "page", "serve"];
@@ -69,7 +69,7 @@ fn containers_of_podman_and_of_shoal_reach_each_other() -> anyhow::Result<()> {
 
 #[test]
 fn podman_moves_containers_between_networks_and_leaves_nothing() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         networks(lab)?;
         let (w1, w2) = (Podman::on(lab, "w1", &["blue", "red"])?, Podman::on(lab, "w2", &["red"])?);
         w1.start("left", &["--network", "blue", "--ip", LEFT, "-p", "8080:80"], "serve")?.success()?;
@@ -106,7 +106,7 @@ fn podman_moves_containers_between_networks_and_leaves_nothing() -> anyhow::Resu
 /// Podman thinks that its containers still run, until it notices that the host has booted.
 #[test]
 fn podman_starts_containers_again_after_a_power_cut() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         networks(lab)?;
         let podman = Podman::on(lab, "w1", &["blue"])?;
         podman.start("left", &["--network", "blue", "--ip", LEFT, "-p", "8080:80"], "serve")?.success()?;
@@ -125,7 +125,7 @@ fn podman_starts_containers_again_after_a_power_cut() -> anyhow::Result<()> {
 
 #[test]
 fn another_plugin_changes_containers_after_shoals() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         networks(lab)?;
         let podman = Podman::on(lab, "m1", &[])?;
         podman.chain("blue", &[json!({"type": "tuning", "sysctl": {"net.ipv4.conf.eth0.arp_notify": "1"}})])?;

@@ -3,16 +3,15 @@
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use shoal_tests::{
-    Shape,
+    Shape, in_lab,
     runtimes::{Plugin, netns},
-    story,
 };
 
 use super::{names, only};
 
 #[test]
 fn a_wrong_configuration_is_refused_and_leaves_nothing() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         for (name, subnet) in [("blue", "10.80.0.0/24"), ("tiny", "10.81.0.0/30")] {
             lab.shoal("m1", ["network", "create", "-d", "overlay", "--attachable", "--subnet", subnet, name])?

@@ -3,9 +3,8 @@
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use shoal_tests::{
-    Lab, Shape,
+    Lab, Shape, in_lab,
     runtimes::{Plugin, netns},
-    story,
 };
 use std::{collections::BTreeSet, thread};
 
@@ -21,7 +20,7 @@ fn network(lab: &Lab) -> anyhow::Result<()> {
 
 #[test]
 fn a_request_may_be_repeated_and_come_too_late() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         network(lab)?;
         let w1 = Plugin::on(lab, "w1");
         let blue = w1.config("blue", &json!({}))?;
@@ -54,7 +53,7 @@ fn a_request_may_be_repeated_and_come_too_late() -> anyhow::Result<()> {
 
 #[test]
 fn a_container_stays_connected_until_its_own_runtime_releases_it() -> anyhow::Result<()> {
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         network(lab)?;
         let w1 = Plugin::on(lab, "w1");
         let blue = w1.config("blue", &json!({}))?;
@@ -76,7 +75,7 @@ fn a_container_stays_connected_until_its_own_runtime_releases_it() -> anyhow::Re
 #[test]
 fn containers_that_start_at_once_get_different_addresses() -> anyhow::Result<()> {
     const ON_EACH: usize = 25;
-    story(SHAPE, |lab| {
+    in_lab(SHAPE, |lab| {
         network(lab)?;
         let add = |host: &'static str, number: usize| {
             let (plugin, container) = (Plugin::on(lab, host), format!("{host}-{number}"));

@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use serde_json::{Value, json};
-use shoal_tests::{Shape, eventually, story};
+use shoal_tests::{Shape, eventually, in_lab};
 use std::fs;
 
 use super::SETTLE_TIMEOUT;
@@ -11,7 +11,7 @@ const SETTINGS: &str = "dns-listen = \"172.31.0.101:53\"\nmesos-listen = \"172.3
 
 #[test]
 fn names_are_answered_in_other_schemas_once_they_are_on() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         fs::write(lab.dir("w1")?.join("daemon.toml"), SETTINGS)?;
         lab.lab(["stop", "w1"])?.success()?;

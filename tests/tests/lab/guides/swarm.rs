@@ -3,7 +3,7 @@
 use std::{env, fs};
 
 use anyhow::{Context as _, ensure};
-use shoal_tests::{Shape, eventually, runtimes::Docker, story};
+use shoal_tests::{Shape, eventually, in_lab, runtimes::Docker};
 
 use super::{Guide, M1, SETTLE_TIMEOUT};
 
@@ -44,7 +44,7 @@ configs:
 
 #[test]
 fn a_stack_moves_from_swarm_with_its_secret_its_data_and_its_port() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         let docker = Docker::on(lab, "m1", "")?;
         docker.run(["tag", "page", "busybox"])?.success()?;
         lab.import("page")?;
@@ -113,7 +113,7 @@ const SUM: &str = "select count(*), md5(string_agg(text, chr(10) order by n)) fr
 #[ignore = "needs an image of PostgreSQL: tests/scripts/from-swarm.sh"]
 fn postgres_moves_from_a_worker_of_swarm_with_its_rows_and_owners() -> anyhow::Result<()> {
     let archive = env::var("SHOAL_TEST_POSTGRES").context("run tests/scripts/from-swarm.sh")?;
-    story(Shape { managers: 1, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         let (manager, worker) = (Docker::on(lab, "m1", "")?, Docker::on(lab, "w2", "")?);
         worker.run(["load", "-i", &archive])?.success()?;
         lab.import("page")?;

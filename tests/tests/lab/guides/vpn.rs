@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{eventually, story_without_cluster};
+use shoal_tests::{eventually, in_lab_without_cluster};
 
 use super::{Guide, M1, SETTLE_TIMEOUT, SHAPE};
 
@@ -15,7 +15,7 @@ const TO_A_FILE: &str = "exec >>vpn.log 2>&1";
 
 #[test]
 fn hosts_that_are_joined_by_a_vpn_form_a_cluster() -> anyhow::Result<()> {
-    story_without_cluster(SHAPE, |lab| {
+    in_lab_without_cluster(SHAPE, |lab| {
         let mut guide = Guide::open(lab, "vpn")?;
         guide.blocks.push_front(guide.blocks[0].clone());
         let (manager, worker) = (guide.next("m1", PREPARE)?, guide.next("w1", PREPARE)?);

@@ -1,7 +1,7 @@
 //! A client outside of the cluster keeps its address through every host, in a network that is as strict as a cloud's.
 
 use anyhow::{Context as _, ensure};
-use shoal_tests::{Lab, Shape, eventually, story};
+use shoal_tests::{Lab, Shape, eventually, in_lab};
 
 use super::{SETTLE_TIMEOUT, tasks};
 
@@ -78,7 +78,7 @@ fn in_clear(lab: &Lab) -> anyhow::Result<u64> {
 
 #[test]
 fn a_client_keeps_its_address_through_every_host() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 5 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 5 }, |lab| {
         let shoal = |line: &str| lab.shoal("m1", line.split(' '))?.success();
         lab.shoal("w5", ["leave"])?.success()?;
         lab.exec("w5", ["sh", "-ec", ROUTER])?.success()?;

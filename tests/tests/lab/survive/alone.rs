@@ -86,7 +86,7 @@ fn asked_everything(lab: &Lab, at: &str, before: &Value) -> anyhow::Result<()> {
 
 #[test]
 fn ps_inspect_and_exec_work_while_no_manager_answers() -> anyhow::Result<()> {
-    story(Shape { managers: 3, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 3, workers: 1 }, |lab| {
         lab.import("page")?;
         let hosts = ["w1", "m1"];
         let mut before = Vec::new();

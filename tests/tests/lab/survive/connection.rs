@@ -24,7 +24,7 @@ fn all_ready(lab: &Lab, at: &str) -> anyhow::Result<()> {
 
 #[test]
 fn one_connection_outlives_killed_daemons_a_short_partition_and_the_quorum() -> anyhow::Result<()> {
-    story(Shape { managers: 3, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 3, workers: 1 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "blue"])?.success()?;
         let on = |host: &str, name: &str, command: &[&str]| {

@@ -51,7 +51,7 @@ fn swarm(lab: &Lab, host: &str) -> anyhow::Result<Value> {
 
 #[test]
 fn a_manager_whose_state_diverged_stops_but_its_containers_keep_running() -> anyhow::Result<()> {
-    story(Shape { managers: 3, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 3, workers: 0 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "bit-a"])?.success()?;
         let odd = if leader(lab, "m1")? == "m2" { "m3" } else { "m2" };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use shoal_tests::{Lab, Output, Shape, eventually, story};
+use shoal_tests::{Lab, Output, Shape, eventually, in_lab};
 
 const UNLOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -19,7 +19,7 @@ fn restart(lab: &Lab, hosts: &[&str]) -> anyhow::Result<()> {
 
 #[test]
 fn a_locked_manager_needs_the_key_after_a_start_and_gives_it_to_the_others() -> anyhow::Result<()> {
-    story(Shape { managers: 3, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 3, workers: 0 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["service", "create", "--name", "web", "-p", "8080:80", "page", "serve"])?.success()?;
         let said = lab.shoal("m1", ["cluster", "update", "--autolock"])?.success()?;

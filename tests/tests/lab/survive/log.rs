@@ -28,7 +28,7 @@ fn networks(lab: &Lab, at: &str) -> anyhow::Result<Vec<(String, String)>> {
 /// never had the write, and the cluster would assign the same id and subnet again.
 #[test]
 fn a_manager_that_lost_its_log_does_not_vote_until_it_is_demoted_and_promoted() -> anyhow::Result<()> {
-    story(Shape { managers: 3, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 3, workers: 0 }, |lab| {
         lab.lab(["kill", "m3"])?.success()?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "precious"])?.success()?;
         let before = networks(lab, "m1")?;
@@ -86,7 +86,7 @@ const IN_FIRST_PAYLOAD: usize = 64 + 48 + 8;
 /// A bit has flipped in an acknowledged entry.
 #[test]
 fn a_manager_whose_log_is_damaged_says_so_and_keeps_it() -> anyhow::Result<()> {
-    story(Shape { managers: 3, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 3, workers: 0 }, |lab| {
         for n in 0..5 {
             lab.shoal("m1", ["network", "create", "-d", "overlay", &format!("e3-{n}")])?.success()?;
         }
@@ -115,7 +115,7 @@ fn a_manager_whose_log_is_damaged_says_so_and_keeps_it() -> anyhow::Result<()> {
 /// As if a file system were not mounted or somebody had moved a file. The host is still in its cluster.
 #[test]
 fn a_host_that_lost_its_identity_changes_nothing_and_works_again_once_it_is_restored() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["run", "-d", "--name", "box", "page", "serve"])?.success()?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "precious"])?.success()?;
@@ -147,7 +147,7 @@ fn a_host_that_lost_its_identity_changes_nothing_and_works_again_once_it_is_rest
 /// A manager whose disk is full cannot open its log. Earlier it still appeared as `Reachable`, because its agent was.
 #[test]
 fn a_manager_whose_disk_is_full_is_unreachable_until_there_is_space() -> anyhow::Result<()> {
-    story(Shape { managers: 3, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 3, workers: 0 }, |lab| {
         lab.shoal("m1", ["network", "create", "-d", "overlay", "precious"])?.success()?;
         let before = networks(lab, "m1")?;
         let full = if leader(lab, "m1")? == "m2" { "m3" } else { "m2" };

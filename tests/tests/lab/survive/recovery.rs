@@ -50,7 +50,7 @@ fn is_refused(lab: &Lab, sender: &Credentials) -> anyhow::Result<bool> {
 
 #[test]
 fn the_last_manager_continues_the_cluster_and_the_lost_ones_cannot_disturb_it() -> anyhow::Result<()> {
-    story(Shape { managers: 3, workers: 2 }, |lab| {
+    in_lab(Shape { managers: 3, workers: 2 }, |lab| {
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "blue"])?.success()?;
         let web = ["service", "create", "--name", "web", "--network", "blue", "--replicas", "4", "-p", "8080:80"];
@@ -122,7 +122,7 @@ fn the_last_manager_continues_the_cluster_and_the_lost_ones_cannot_disturb_it() 
 
 #[test]
 fn a_lost_cluster_is_restored_from_a_backup_on_another_host() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 1 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         stage(lab)?;
         let dir = tempfile::tempdir()?;
         let file = dir.path().join("backup").display().to_string();
@@ -176,7 +176,7 @@ fn a_lost_cluster_is_restored_from_a_backup_on_another_host() -> anyhow::Result<
 
 #[test]
 fn a_change_that_would_lose_the_quorum_is_refused_with_the_way_out() -> anyhow::Result<()> {
-    story(Shape { managers: 3, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 3, workers: 0 }, |lab| {
         let lost = if leader(lab, "m1")? == "m2" { "m3" } else { "m2" };
         let other = if lost == "m3" { "m2" } else { "m3" };
         lab.lab(["power-off", lost])?.success()?;
@@ -212,7 +212,7 @@ fn a_change_that_would_lose_the_quorum_is_refused_with_the_way_out() -> anyhow::
 /// The leader keeps its connections to the other managers, so it has to learn the new address.
 #[test]
 fn a_manager_with_a_new_address_is_reached_again() -> anyhow::Result<()> {
-    story(Shape { managers: 3, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 3, workers: 0 }, |lab| {
         let moved = if leader(lab, "m1")? == "m2" { "m3" } else { "m2" };
         lab.lab(["stop", moved])?.success()?;
         let ip = "ip address flush dev eth0 && ip address add 172.31.0.23/24 dev eth0";

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 #[test]
 fn a_container_with_an_unreadable_record_says_where_its_files_are_and_does_not_start() -> anyhow::Result<()> {
-    story(Shape { managers: 1, workers: 0 }, |lab| {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let script = "echo precious >> /data; cat /data";
         lab.shoal("m1", ["run", "--name", "db", "page", "sh", "-c", script])?.success()?;
