@@ -13,10 +13,76 @@ mod terminal;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, eventually};
+use shoal_tests::{Lab, Shape, eventually, in_shared_lab, scenarios};
 use std::time::Duration;
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[test]
+fn discovery_and_links() -> anyhow::Result<()> {
+    in_shared_lab(
+        Shape { managers: 1, workers: 0 },
+        scenarios![
+            discovery::each_container_is_known_by_name_and_by_hostname_where_it_is_on_a_network,
+            discovery::a_container_asks_the_dns_server_that_it_was_given,
+            links::a_legacy_link_sets_a_name_and_variables_and_gives_a_warning,
+            links::a_link_sets_variables_of_the_image_and_bad_links_are_refused,
+            links::a_link_on_a_network_is_an_alias_for_one_container_only,
+        ],
+    )
+}
+
+#[test]
+fn networks_of_one_host() -> anyhow::Result<()> {
+    in_shared_lab(
+        Shape { managers: 1, workers: 0 },
+        scenarios![
+            one_host::a_container_uses_the_default_bridge_the_hosts_network_or_none,
+            operations::networks_are_listed_inspected_created_and_removed_as_in_docker,
+            many::a_container_is_on_two_networks_at_once_and_joins_and_leaves_while_it_runs,
+            outside::every_exposed_port_is_published_on_a_port_that_is_free,
+            services::inspect_merges_the_settings_of_image_and_user,
+        ],
+    )
+}
+
+#[test]
+fn terminals() -> anyhow::Result<()> {
+    in_shared_lab(
+        Shape { managers: 1, workers: 0 },
+        scenarios![
+            terminal::a_shell_in_a_terminal_can_be_detached_and_attached_again,
+            terminal::exec_in_a_terminal_keeps_running_after_a_detach,
+            terminal::the_third_interrupt_leaves_a_container_that_ignores_them,
+        ],
+    )
+}
+
+#[test]
+fn networks_of_two_hosts() -> anyhow::Result<()> {
+    in_shared_lab(
+        Shape { managers: 1, workers: 1 },
+        scenarios![
+            one_host::bridges_are_isolated_and_an_internal_one_has_no_way_out,
+            many::containers_of_two_hosts_meet_on_an_attachable_overlay,
+            outside::a_published_port_is_reachable_from_everywhere_and_keeps_the_clients_address,
+            outside::both_address_families_work_alike,
+        ],
+    )
+}
+
+#[test]
+fn containers_and_services_of_two_hosts() -> anyhow::Result<()> {
+    in_shared_lab(
+        Shape { managers: 1, workers: 1 },
+        scenarios![
+            containers::a_container_is_run_stopped_started_and_inspected,
+            operations::each_mistake_gives_a_clear_error_and_changes_nothing,
+            services::tasks_of_services_are_containers_of_their_host,
+            services::a_service_is_started_again_and_goes_back_to_an_earlier_version,
+        ],
+    )
+}
 
 /// Runs `shoal run -d` on a host, with the tests' image.
 fn run(lab: &Lab, host: &str, name: &str, args: &[&str], command: &[&str]) -> anyhow::Result<()> {

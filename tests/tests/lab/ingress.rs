@@ -4,7 +4,7 @@ mod clients;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Shape, eventually, in_lab};
+use shoal_tests::{Lab, Shape, eventually, in_lab, in_shared_lab, scenarios};
 use std::{collections::BTreeSet, time::Duration};
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -53,73 +53,83 @@ fn set<const N: usize>(names: [&str; N]) -> BTreeSet<String> {
 }
 
 #[test]
-fn a_services_port_answers_on_every_host_and_local_tasks_see_the_client() -> anyhow::Result<()> {
-    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
-        lab.import("page")?;
-        lab.shoal("m1", ["network", "create", "-d", "overlay", "--ipv6", "blue"])?.success()?;
-        let create = ["service", "create", "--name", "web", "--replicas", "2", "--network", "blue", "-p", "8080:80"];
-        let create = [&create[..], &["--constraint", "node.hostname!=m1", "page", "serve"]].concat();
-        lab.shoal("m1", create)?.success()?;
-        for (host, v4, v6) in HOSTS {
-            for (from, _, _) in HOSTS {
-                answers(lab, from, &format!("http://{v4}:8080/")).with_context(|| format!("{from} to {host}"))?;
-                answers(lab, from, &format!("http://{v6}:8080/")).with_context(|| format!("{from} to {host}"))?;
-            }
-        }
-        // m1 has no task and uses both. The other hosts use their own task, which sees the client's address.
-        for ip in [HOSTS[0].1, HOSTS[0].2] {
-            let met = everybody(lab, "w1", &format!("http://{ip}:8080/"))?;
-            ensure!(met == set(["web-1", "web-2"]), "by m1: {met:?}");
-        }
-        let met = everybody(lab, "m1", "http://172.31.0.101:8080/")?;
-        ensure!(met.len() == 1, "by w1: {met:?}");
-        let client = ask(lab, "m1", "http://172.31.0.101:8080/cgi-bin/client")?;
-        ensure!(client == "172.31.0.11", "{client}");
-        let client = ask(lab, "m1", "http://[fd5a:10ab::65]:8080/cgi-bin/client")?;
-        ensure!(client == "fd5a:10ab::b", "{client}");
-        for (host, _, _) in HOSTS {
-            // It works with and without a local task.
-            ask(lab, host, "http://127.0.0.1:8080/")?;
-            ask(lab, host, "http://[::1]:8080/")?;
-        }
-        // From a container, by its host's address.
-        lab.shoal("m1", ["run", "-d", "--name", "by-hand", "page", "idle"])?.success()?;
-        let fetched = lab.shoal("m1", ["exec", "by-hand", "wget", "-qO-", "http://172.31.0.11:8080/"])?.success()?;
-        ensure!(fetched.starts_with("web-"), "{fetched}");
-        let listed = lab.shoal("m1", ["service", "ls"])?.success()?;
-        ensure!(listed.contains("*:8080->80/tcp"), "{listed}");
+fn ports_of_services_on_three_hosts() -> anyhow::Result<()> {
+    in_shared_lab(
+        Shape { managers: 1, workers: 2 },
+        scenarios![
+            a_services_port_answers_on_every_host_and_local_tasks_see_the_client,
+            udp_clients_of_a_removed_task_move_to_another_one,
+            a_port_in_host_mode_leads_to_the_hosts_only_task,
+            a_port_at_one_address_answers_there_on_every_host_and_nowhere_else,
+        ],
+    )
+}
 
-        // A port has one owner, a service or a container.
-        let twin = ["service", "create", "--name", "twin", "-p", "8080:80", "page", "serve"];
-        let twin = lab.shoal("m1", twin)?.failure(4)?;
-        ensure!(twin.contains("service web"), "{twin}");
-        let taken = lab.shoal("w2", ["run", "-d", "--name", "t", "-p", "8080:80", "page", "serve"])?;
-        ensure!(!taken.status.success() && taken.stderr.contains("service web"), "{taken}");
-        lab.shoal("w2", ["rm", "-f", "t"])?.success()?;
+fn a_services_port_answers_on_every_host_and_local_tasks_see_the_client(lab: &Lab) -> anyhow::Result<()> {
+    lab.import("page")?;
+    lab.shoal("m1", ["network", "create", "-d", "overlay", "--ipv6", "blue"])?.success()?;
+    let create = ["service", "create", "--name", "web", "--replicas", "2", "--network", "blue", "-p", "8080:80"];
+    let create = [&create[..], &["--constraint", "node.hostname!=m1", "page", "serve"]].concat();
+    lab.shoal("m1", create)?.success()?;
+    for (host, v4, v6) in HOSTS {
+        for (from, _, _) in HOSTS {
+            answers(lab, from, &format!("http://{v4}:8080/")).with_context(|| format!("{from} to {host}"))?;
+            answers(lab, from, &format!("http://{v6}:8080/")).with_context(|| format!("{from} to {host}"))?;
+        }
+    }
+    // m1 has no task and uses both. The other hosts use their own task, which sees the client's address.
+    for ip in [HOSTS[0].1, HOSTS[0].2] {
+        let met = everybody(lab, "w1", &format!("http://{ip}:8080/"))?;
+        ensure!(met == set(["web-1", "web-2"]), "by m1: {met:?}");
+    }
+    let met = everybody(lab, "m1", "http://172.31.0.101:8080/")?;
+    ensure!(met.len() == 1, "by w1: {met:?}");
+    let client = ask(lab, "m1", "http://172.31.0.101:8080/cgi-bin/client")?;
+    ensure!(client == "172.31.0.11", "{client}");
+    let client = ask(lab, "m1", "http://[fd5a:10ab::65]:8080/cgi-bin/client")?;
+    ensure!(client == "fd5a:10ab::b", "{client}");
+    for (host, _, _) in HOSTS {
+        // It works with and without a local task.
+        ask(lab, host, "http://127.0.0.1:8080/")?;
+        ask(lab, host, "http://[::1]:8080/")?;
+    }
+    // From a container, by its host's address.
+    lab.shoal("m1", ["run", "-d", "--name", "by-hand", "page", "idle"])?.success()?;
+    let fetched = lab.shoal("m1", ["exec", "by-hand", "wget", "-qO-", "http://172.31.0.11:8080/"])?.success()?;
+    ensure!(fetched.starts_with("web-"), "{fetched}");
+    let listed = lab.shoal("m1", ["service", "ls"])?.success()?;
+    ensure!(listed.contains("*:8080->80/tcp"), "{listed}");
 
-        // Publishing another port creates no new tasks. A task that was removed gets no more requests.
-        let before = tasks(lab, "web")?;
-        lab.shoal("m1", ["service", "update", "--publish-add", "8081:80", "web"])?.success()?;
-        answers(lab, "w2", "http://172.31.0.11:8081/")?;
-        lab.shoal("m1", ["service", "update", "--publish-rm", "8080:80", "web"])?.success()?;
-        closed(lab, "w2", "http://172.31.0.11:8080/")?;
-        closed(lab, "m1", "http://172.31.0.101:8080/")?;
-        let after = tasks(lab, "web")?;
-        ensure!(before.iter().map(|t| &t["ID"]).eq(after.iter().map(|t| &t["ID"])), "{before:?}, then {after:?}");
-        lab.shoal("m1", ["service", "scale", "web=1"])?.success()?;
-        for (_, ip, _) in HOSTS {
-            eventually("web.1 alone answers", SETTLE_TIMEOUT, || {
-                let met = everybody(lab, "m1", &format!("http://{ip}:8081/"))?;
-                ensure!(met == set(["web-1"]), "{met:?}");
-                Ok(())
-            })?;
-        }
-        lab.shoal("m1", ["service", "rm", "web"])?.success()?;
-        for (_, ip, _) in HOSTS {
-            closed(lab, "w1", &format!("http://{ip}:8081/"))?;
-        }
-        lab.shoal("m1", ["network", "rm", "blue"])?.success().map(drop)
-    })
+    // A port has one owner, a service or a container.
+    let twin = ["service", "create", "--name", "twin", "-p", "8080:80", "page", "serve"];
+    let twin = lab.shoal("m1", twin)?.failure(4)?;
+    ensure!(twin.contains("service web"), "{twin}");
+    let taken = lab.shoal("w2", ["run", "-d", "--name", "t", "-p", "8080:80", "page", "serve"])?;
+    ensure!(!taken.status.success() && taken.stderr.contains("service web"), "{taken}");
+    lab.shoal("w2", ["rm", "-f", "t"])?.success()?;
+
+    // Publishing another port creates no new tasks. A task that was removed gets no more requests.
+    let before = tasks(lab, "web")?;
+    lab.shoal("m1", ["service", "update", "--publish-add", "8081:80", "web"])?.success()?;
+    answers(lab, "w2", "http://172.31.0.11:8081/")?;
+    lab.shoal("m1", ["service", "update", "--publish-rm", "8080:80", "web"])?.success()?;
+    closed(lab, "w2", "http://172.31.0.11:8080/")?;
+    closed(lab, "m1", "http://172.31.0.101:8080/")?;
+    let after = tasks(lab, "web")?;
+    ensure!(before.iter().map(|t| &t["ID"]).eq(after.iter().map(|t| &t["ID"])), "{before:?}, then {after:?}");
+    lab.shoal("m1", ["service", "scale", "web=1"])?.success()?;
+    for (_, ip, _) in HOSTS {
+        eventually("web.1 alone answers", SETTLE_TIMEOUT, || {
+            let met = everybody(lab, "m1", &format!("http://{ip}:8081/"))?;
+            ensure!(met == set(["web-1"]), "{met:?}");
+            Ok(())
+        })?;
+    }
+    lab.shoal("m1", ["service", "rm", "web"])?.success()?;
+    for (_, ip, _) in HOSTS {
+        closed(lab, "w1", &format!("http://{ip}:8081/"))?;
+    }
+    lab.shoal("m1", ["network", "rm", "blue"])?.success().map(drop)
 }
 
 /// Answers each datagram with its own name and the client's address.
@@ -148,47 +158,44 @@ fn query(lab: &Lab, from: &str, ip: &str, port: u16) -> anyhow::Result<(String, 
         .context("the task's name and the client's address")
 }
 
-#[test]
-fn udp_clients_of_a_removed_task_move_to_another_one() -> anyhow::Result<()> {
-    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
-        lab.import("page")?;
-        lab.shoal("m1", ["network", "create", "-d", "overlay", "blue"])?.success()?;
-        let create = ["service", "create", "--name", "names", "--replicas", "2", "--network", "blue"];
-        let place = ["--publish", "published=5300,target=53,protocol=udp", "--constraint", "node.hostname!=m1"];
-        let line = [&create[..], &place, &["-p", "8095:80", "page", "serve"]].concat();
-        lab.shoal("m1", line)?.success()?;
-        // Also over IPv6, although the network has none.
-        for ((host, _, v6), from) in HOSTS.into_iter().zip(["w2", "m1", "w2"]) {
-            for url in [format!("http://{v6}:8095/"), "http://[::1]:8095/".to_owned()] {
-                let from = if url.contains("::1]") { host } else { from };
-                answers(lab, from, &url).with_context(|| format!("{from} to {host}"))?;
-            }
+fn udp_clients_of_a_removed_task_move_to_another_one(lab: &Lab) -> anyhow::Result<()> {
+    lab.import("page")?;
+    lab.shoal("m1", ["network", "create", "-d", "overlay", "blue"])?.success()?;
+    let create = ["service", "create", "--name", "names", "--replicas", "2", "--network", "blue"];
+    let place = ["--publish", "published=5300,target=53,protocol=udp", "--constraint", "node.hostname!=m1"];
+    let line = [&create[..], &place, &["-p", "8095:80", "page", "serve"]].concat();
+    lab.shoal("m1", line)?.success()?;
+    // Also over IPv6, although the network has none.
+    for ((host, _, v6), from) in HOSTS.into_iter().zip(["w2", "m1", "w2"]) {
+        for url in [format!("http://{v6}:8095/"), "http://[::1]:8095/".to_owned()] {
+            let from = if url.contains("::1]") { host } else { from };
+            answers(lab, from, &url).with_context(|| format!("{from} to {host}"))?;
         }
-        for task in tasks(lab, "names")? {
-            let of = |key: &str| task[key].as_str().with_context(|| key.to_owned());
-            let line = format!("perl -e '{ANSWER}' {} >/dev/null 2>&1 &", of("Name")?);
-            lab.inside(of("Node")?, of("ID")?, ["sh", "-c", &line])?.success()?;
-        }
-        for (_, ip, _) in HOSTS {
-            eventually("it answers", SETTLE_TIMEOUT, || query(lab, "m1", ip, 19_999))?;
-        }
-        // On a host with its own task, which sees the client's address.
-        ensure!(query(lab, "w2", "172.31.0.101", 20_000)?.1 == "172.31.0.102", "w1's task sees w2");
-        // Each source port is a flow of its own; some of them reach the second task.
-        let mut flows = Vec::new();
-        for port in 20_001..20_041 {
-            flows.push((port, query(lab, "w1", "172.31.0.11", port)?.0));
-        }
-        let met: BTreeSet<_> = flows.iter().map(|(_, task)| task.clone()).collect();
-        ensure!(met == set(["names.1", "names.2"]), "{met:?}");
-        let again = flows.iter().find(|(_, task)| task == "names.2").map(|(port, _)| *port).context("a flow")?;
-        ensure!(query(lab, "w1", "172.31.0.11", again)?.0 == "names.2", "a flow stays where it is");
-        lab.shoal("m1", ["service", "scale", "names=1"])?.success()?;
-        eventually("the flow moves to the remaining task", SETTLE_TIMEOUT, || {
-            let met = query(lab, "w1", "172.31.0.11", again)?.0;
-            ensure!(met == "names.1", "{met}");
-            Ok(())
-        })
+    }
+    for task in tasks(lab, "names")? {
+        let of = |key: &str| task[key].as_str().with_context(|| key.to_owned());
+        let line = format!("perl -e '{ANSWER}' {} >/dev/null 2>&1 &", of("Name")?);
+        lab.inside(of("Node")?, of("ID")?, ["sh", "-c", &line])?.success()?;
+    }
+    for (_, ip, _) in HOSTS {
+        eventually("it answers", SETTLE_TIMEOUT, || query(lab, "m1", ip, 19_999))?;
+    }
+    // On a host with its own task, which sees the client's address.
+    ensure!(query(lab, "w2", "172.31.0.101", 20_000)?.1 == "172.31.0.102", "w1's task sees w2");
+    // Each source port is a flow of its own; some of them reach the second task.
+    let mut flows = Vec::new();
+    for port in 20_001..20_041 {
+        flows.push((port, query(lab, "w1", "172.31.0.11", port)?.0));
+    }
+    let met: BTreeSet<_> = flows.iter().map(|(_, task)| task.clone()).collect();
+    ensure!(met == set(["names.1", "names.2"]), "{met:?}");
+    let again = flows.iter().find(|(_, task)| task == "names.2").map(|(port, _)| *port).context("a flow")?;
+    ensure!(query(lab, "w1", "172.31.0.11", again)?.0 == "names.2", "a flow stays where it is");
+    lab.shoal("m1", ["service", "scale", "names=1"])?.success()?;
+    eventually("the flow moves to the remaining task", SETTLE_TIMEOUT, || {
+        let met = query(lab, "w1", "172.31.0.11", again)?.0;
+        ensure!(met == "names.1", "{met}");
+        Ok(())
     })
 }
 
@@ -226,33 +233,30 @@ fn a_service_without_a_network_reaches_the_outside_and_publishes_ports() -> anyh
     })
 }
 
-#[test]
-fn a_port_in_host_mode_leads_to_the_hosts_only_task() -> anyhow::Result<()> {
-    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
-        lab.import("page")?;
-        let publish = "published=8090,target=80,mode=host";
-        let create = ["service", "create", "--name", "own", "--replicas", "4", "--detach", "--publish", publish];
-        lab.shoal("m1", [&create[..], &["page", "serve"]].concat())?.success()?;
-        let mut met = BTreeSet::new();
-        for (host, v4, v6) in HOSTS {
-            let from = if host == "m1" { "w1" } else { "m1" };
-            let answer = answers(lab, from, &format!("http://{v4}:8090/"))?;
-            ensure!(everybody(lab, from, &format!("http://{v4}:8090/"))?.len() == 1, "one task at {host}");
-            // The host has IPv6, although the default bridge has none by default.
-            ensure!(ask(lab, from, &format!("http://{v6}:8090/"))? == answer, "{host} over IPv6");
-            met.insert(answer);
-        }
-        ensure!(met.len() == 3, "{met:?}");
-        let waiting: Vec<Value> = tasks(lab, "own")?.into_iter().filter(|t| t["State"] == "pending").collect();
-        ensure!(waiting.len() == 1 && waiting[0].to_string().contains("port 8090/tcp"), "{waiting:?}");
-        let shown = lab.shoal("m1", ["service", "ps", "own"])?.success()?;
-        ensure!(shown.contains("*:8090->80/tcp"), "{shown}");
-        // Neither a service nor a container can get a port that is in use.
-        let over = ["service", "create", "--name", "over", "-p", "8090:80", "page", "serve"];
-        let over = lab.shoal("m1", over)?.failure(4)?;
-        ensure!(over.contains("service own"), "{over}");
-        Ok(())
-    })
+fn a_port_in_host_mode_leads_to_the_hosts_only_task(lab: &Lab) -> anyhow::Result<()> {
+    lab.import("page")?;
+    let publish = "published=8090,target=80,mode=host";
+    let create = ["service", "create", "--name", "own", "--replicas", "4", "--detach", "--publish", publish];
+    lab.shoal("m1", [&create[..], &["page", "serve"]].concat())?.success()?;
+    let mut met = BTreeSet::new();
+    for (host, v4, v6) in HOSTS {
+        let from = if host == "m1" { "w1" } else { "m1" };
+        let answer = answers(lab, from, &format!("http://{v4}:8090/"))?;
+        ensure!(everybody(lab, from, &format!("http://{v4}:8090/"))?.len() == 1, "one task at {host}");
+        // The host has IPv6, although the default bridge has none by default.
+        ensure!(ask(lab, from, &format!("http://{v6}:8090/"))? == answer, "{host} over IPv6");
+        met.insert(answer);
+    }
+    ensure!(met.len() == 3, "{met:?}");
+    let waiting: Vec<Value> = tasks(lab, "own")?.into_iter().filter(|t| t["State"] == "pending").collect();
+    ensure!(waiting.len() == 1 && waiting[0].to_string().contains("port 8090/tcp"), "{waiting:?}");
+    let shown = lab.shoal("m1", ["service", "ps", "own"])?.success()?;
+    ensure!(shown.contains("*:8090->80/tcp"), "{shown}");
+    // Neither a service nor a container can get a port that is in use.
+    let over = ["service", "create", "--name", "over", "-p", "8090:80", "page", "serve"];
+    let over = lab.shoal("m1", over)?.failure(4)?;
+    ensure!(over.contains("service own"), "{over}");
+    Ok(())
 }
 
 /// Connects to all hosts in turn, with a new connection each time, and prints a line for each failure: time, host and
@@ -308,41 +312,34 @@ fn no_connection_is_refused_during_an_update_or_scaling() -> anyhow::Result<()> 
     })
 }
 
-#[test]
-fn a_port_at_one_address_answers_there_on_every_host_and_nowhere_else() -> anyhow::Result<()> {
-    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
-        lab.import("page")?;
-        let run = |host, line: &str| lab.shoal(host, line.split_whitespace())?.success();
-        run("m1", "network create -d overlay blue")?;
-        let ports =
-            "-p 127.0.0.1:8080:80 -p 172.31.0.102:8081:80 -p published=8082,target=80,mode=host,host_ip=127.0.0.1";
-        run(
-            "m1",
-            &format!("service create --name web --network blue {ports} --constraint node.hostname==w1 page serve"),
-        )?;
-        ensure!(run("m1", "service ls")?.contains("127.0.0.1:8080->80/tcp"));
-        for (host, ..) in HOSTS {
-            ensure!(answers(lab, host, "http://127.0.0.1:8080/")? == "web-1");
-            ensure!(answers(lab, host, "http://172.31.0.102:8081/")? == "web-1");
+fn a_port_at_one_address_answers_there_on_every_host_and_nowhere_else(lab: &Lab) -> anyhow::Result<()> {
+    lab.import("page")?;
+    let run = |host, line: &str| lab.shoal(host, line.split_whitespace())?.success();
+    run("m1", "network create -d overlay blue")?;
+    let ports = "-p 127.0.0.1:8080:80 -p 172.31.0.102:8081:80 -p published=8082,target=80,mode=host,host_ip=127.0.0.1";
+    run("m1", &format!("service create --name web --network blue {ports} --constraint node.hostname==w1 page serve"))?;
+    ensure!(run("m1", "service ls")?.contains("127.0.0.1:8080->80/tcp"));
+    for (host, ..) in HOSTS {
+        ensure!(answers(lab, host, "http://127.0.0.1:8080/")? == "web-1");
+        ensure!(answers(lab, host, "http://172.31.0.102:8081/")? == "web-1");
+    }
+    answers(lab, "w1", "http://127.0.0.1:8082/")?;
+    for (_, v4, v6) in HOSTS {
+        for (ip, port) in [(v4, 8080), (v6, 8080), (v4, 8082), (v6, 8081)] {
+            closed(lab, "m1", &format!("http://{ip}:{port}/"))?;
         }
-        answers(lab, "w1", "http://127.0.0.1:8082/")?;
-        for (_, v4, v6) in HOSTS {
-            for (ip, port) in [(v4, 8080), (v6, 8080), (v4, 8082), (v6, 8081)] {
-                closed(lab, "m1", &format!("http://{ip}:{port}/"))?;
-            }
-        }
-        closed(lab, "m1", "http://172.31.0.101:8081/")?;
+    }
+    closed(lab, "m1", "http://172.31.0.101:8081/")?;
 
-        // The port inside the routing mesh is open neither on the hosts, nor to their containers.
-        let port = "{{(index .Endpoint.Ports 0).RelayPort}}";
-        let port = lab.shoal("m1", ["service", "inspect", "-f", port, "web"])?.success()?;
-        closed(lab, "w2", &format!("http://172.31.0.101:{}/", port.trim()))?;
-        let others = lab.exec("w2", ["ip", "-4", "neighbour", "show", "dev", "shxfff"])?.success()?;
-        let url = format!("http://{}:{}/", others.split(' ').next().context("a serving host")?, port.trim());
-        answers(lab, "w2", &url)?;
-        // As the first process, wget would ignore the signal of `timeout`.
-        let inside = lab.shoal("w2", ["run", "--rm", "--init", "page", "timeout", "2", "wget", "-O-", &url])?;
-        ensure!(matches!(inside.status.code(), Some(1 | 143)) && !inside.stdout.contains("web-1"), "{inside}");
-        Ok(())
-    })
+    // The port inside the routing mesh is open neither on the hosts, nor to their containers.
+    let port = "{{(index .Endpoint.Ports 0).RelayPort}}";
+    let port = lab.shoal("m1", ["service", "inspect", "-f", port, "web"])?.success()?;
+    closed(lab, "w2", &format!("http://172.31.0.101:{}/", port.trim()))?;
+    let others = lab.exec("w2", ["ip", "-4", "neighbour", "show", "dev", "shxfff"])?.success()?;
+    let url = format!("http://{}:{}/", others.split(' ').next().context("a serving host")?, port.trim());
+    answers(lab, "w2", &url)?;
+    // As the first process, wget would ignore the signal of `timeout`.
+    let inside = lab.shoal("w2", ["run", "--rm", "--init", "page", "timeout", "2", "wget", "-O-", &url])?;
+    ensure!(matches!(inside.status.code(), Some(1 | 143)) && !inside.stdout.contains("web-1"), "{inside}");
+    Ok(())
 }

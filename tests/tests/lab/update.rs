@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Lab, Output, Shape, eventually, in_lab};
+use shoal_tests::{Lab, Output, Shape, eventually, in_lab, in_shared_lab, scenarios};
 use std::{
     collections::BTreeSet,
     sync::atomic::{AtomicBool, Ordering},
@@ -36,48 +36,51 @@ fn inspected(lab: &Lab) -> anyhow::Result<Value> {
 }
 
 #[test]
-fn a_broken_update_pauses_with_one_batch_down_and_says_why() -> anyhow::Result<()> {
-    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
-        web(lab, &["--replicas", "4"])?;
-        let before = running(lab)?;
-        let failed = update(lab, &BROKEN)?;
-        ensure!(failed.status.code() == Some(5), "{failed}");
-        for said in ["the update of service web is paused: web.1 failed", "exit code 3", "rollback web"] {
-            ensure!(failed.stderr.contains(said), "{said}: {failed}");
-        }
-        let left = running(lab)?;
-        ensure!(before.intersection(&left).count() == 3, "{before:?} {left:?}");
-        let status = &inspected(lab)?["UpdateStatus"];
-        ensure!(status["State"] == "paused" && status["Message"].as_str().is_some_and(|m| m.contains("exit code 3")));
-        let listed = lab.shoal("m1", ["service", "ps", "web"])?;
-        ensure!(listed.stderr.contains("the update of web is paused since"), "{listed}");
-
-        lab.shoal("m1", ["service", "rollback", "web"])?.success()?;
-        let after = running(lab)?;
-        ensure!(after.len() == 4 && before.intersection(&after).count() == 3, "{before:?} {after:?}");
-        Ok(())
-    })
+fn updates_and_jobs_on_two_hosts() -> anyhow::Result<()> {
+    in_shared_lab(
+        Shape { managers: 1, workers: 1 },
+        scenarios![
+            a_broken_update_pauses_with_one_batch_down_and_says_why,
+            a_failed_update_goes_back_by_itself_and_healthy_tasks_stay,
+            a_job_runs_until_it_is_complete_and_again_only_after_a_change,
+        ],
+    )
 }
 
-#[test]
-fn a_failed_update_goes_back_by_itself_and_healthy_tasks_stay() -> anyhow::Result<()> {
-    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
-        web(lab, &["--replicas", "3", "--update-failure-action", "rollback", "--update-order", "start-first"])?;
-        let before = running(lab)?;
-        let failed = update(lab, &BROKEN)?;
-        ensure!(failed.status.code() == Some(5), "{failed}");
-        ensure!(failed.stderr.contains("has failed and was rolled back: web.1 failed"), "{failed}");
-        ensure!(running(lab)? == before, "no task was replaced: {before:?} {:?}", running(lab)?);
-        let web = inspected(lab)?;
-        ensure!(web["UpdateStatus"]["State"] == "rollback_completed", "{web}");
-        ensure!(web["Spec"]["TaskTemplate"]["ContainerSpec"]["Args"][0] == "serve", "{web}");
-        let refused = update(lab, &["--publish-add", "published=8080,target=80,mode=host"])?;
-        ensure!(
-            refused.status.code() == Some(2) && refused.stderr.contains("the old task holds port 8080"),
-            "{refused}"
-        );
-        Ok(())
-    })
+fn a_broken_update_pauses_with_one_batch_down_and_says_why(lab: &Lab) -> anyhow::Result<()> {
+    web(lab, &["--replicas", "4"])?;
+    let before = running(lab)?;
+    let failed = update(lab, &BROKEN)?;
+    ensure!(failed.status.code() == Some(5), "{failed}");
+    for said in ["the update of service web is paused: web.1 failed", "exit code 3", "rollback web"] {
+        ensure!(failed.stderr.contains(said), "{said}: {failed}");
+    }
+    let left = running(lab)?;
+    ensure!(before.intersection(&left).count() == 3, "{before:?} {left:?}");
+    let status = &inspected(lab)?["UpdateStatus"];
+    ensure!(status["State"] == "paused" && status["Message"].as_str().is_some_and(|m| m.contains("exit code 3")));
+    let listed = lab.shoal("m1", ["service", "ps", "web"])?;
+    ensure!(listed.stderr.contains("the update of web is paused since"), "{listed}");
+
+    lab.shoal("m1", ["service", "rollback", "web"])?.success()?;
+    let after = running(lab)?;
+    ensure!(after.len() == 4 && before.intersection(&after).count() == 3, "{before:?} {after:?}");
+    Ok(())
+}
+
+fn a_failed_update_goes_back_by_itself_and_healthy_tasks_stay(lab: &Lab) -> anyhow::Result<()> {
+    web(lab, &["--replicas", "3", "--update-failure-action", "rollback", "--update-order", "start-first"])?;
+    let before = running(lab)?;
+    let failed = update(lab, &BROKEN)?;
+    ensure!(failed.status.code() == Some(5), "{failed}");
+    ensure!(failed.stderr.contains("has failed and was rolled back: web.1 failed"), "{failed}");
+    ensure!(running(lab)? == before, "no task was replaced: {before:?} {:?}", running(lab)?);
+    let web = inspected(lab)?;
+    ensure!(web["UpdateStatus"]["State"] == "rollback_completed", "{web}");
+    ensure!(web["Spec"]["TaskTemplate"]["ContainerSpec"]["Args"][0] == "serve", "{web}");
+    let refused = update(lab, &["--publish-add", "published=8080,target=80,mode=host"])?;
+    ensure!(refused.status.code() == Some(2) && refused.stderr.contains("the old task holds port 8080"), "{refused}");
+    Ok(())
 }
 
 /// Sends requests to the URL `$1` until the file `$0` exists. Ends at the first one that fails.
@@ -119,28 +122,25 @@ fn start_first_serves_without_a_gap_even_with_one_replica() -> anyhow::Result<()
     })
 }
 
-#[test]
-fn a_job_runs_until_it_is_complete_and_again_only_after_a_change() -> anyhow::Result<()> {
-    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
-        lab.import("page")?;
-        let create = ["service", "create", "--name", "web", "--mode", "replicated-job", "--replicas", "3"];
-        let script = ["--max-concurrent", "2", "page", "sh", "-c", "sleep 1; echo done"];
-        // The command returns once the job is complete.
-        lab.shoal("m1", [&create[..], &script].concat())?.success()?;
-        let listed = lab.shoal("m1", ["service", "ls"])?.success()?;
-        ensure!(listed.contains("replicated-job") && listed.contains("0/2 (3/3 completed)"), "{listed}");
-        let runs = || {
-            let tasks = lab.shoal("m1", ["service", "ps", "--format", "json", "web"])?.json::<Value>()?;
-            let complete = |task: &&Value| task["State"] == "complete" && task["ExitCode"] == 0;
-            Ok::<_, anyhow::Error>(tasks.iter().filter(complete).count())
-        };
-        ensure!(runs()? == 3, "{}", runs()?);
-        update(lab, &["--label-add", "a=b"])?.success()?;
-        ensure!(runs()? == 3, "{}", runs()?);
-        update(lab, &["--force"])?.success()?;
-        ensure!(runs()? == 6, "the earlier runs are on record: {}", runs()?);
-        update(lab, &["--args", "sh -c 'exit 7'", "--restart-condition", "none"])?.failure(5).map(drop)
-    })
+fn a_job_runs_until_it_is_complete_and_again_only_after_a_change(lab: &Lab) -> anyhow::Result<()> {
+    lab.import("page")?;
+    let create = ["service", "create", "--name", "web", "--mode", "replicated-job", "--replicas", "3"];
+    let script = ["--max-concurrent", "2", "page", "sh", "-c", "sleep 1; echo done"];
+    // The command returns once the job is complete.
+    lab.shoal("m1", [&create[..], &script].concat())?.success()?;
+    let listed = lab.shoal("m1", ["service", "ls"])?.success()?;
+    ensure!(listed.contains("replicated-job") && listed.contains("0/2 (3/3 completed)"), "{listed}");
+    let runs = || {
+        let tasks = lab.shoal("m1", ["service", "ps", "--format", "json", "web"])?.json::<Value>()?;
+        let complete = |task: &&Value| task["State"] == "complete" && task["ExitCode"] == 0;
+        Ok::<_, anyhow::Error>(tasks.iter().filter(complete).count())
+    };
+    ensure!(runs()? == 3, "{}", runs()?);
+    update(lab, &["--label-add", "a=b"])?.success()?;
+    ensure!(runs()? == 3, "{}", runs()?);
+    update(lab, &["--force"])?.success()?;
+    ensure!(runs()? == 6, "the earlier runs are on record: {}", runs()?);
+    update(lab, &["--args", "sh -c 'exit 7'", "--restart-condition", "none"])?.failure(5).map(drop)
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use serde::Deserialize;
-use shoal_tests::{Lab, Shape, eventually, in_lab};
+use shoal_tests::{Lab, Shape, eventually, in_lab, in_shared_lab, scenarios};
 use std::{collections::BTreeSet, thread, time::Duration};
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -171,96 +171,97 @@ fn no_request_fails_during_a_rolling_update() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_container_resolves_only_names_on_its_own_networks() -> anyhow::Result<()> {
-    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
-        lab.import("page")?;
-        lab.shoal("m1", ["network", "create", "-d", "overlay", "--ipv6", "blue"])?.success()?;
-        lab.shoal("m1", ["network", "create", "-d", "overlay", "red"])?.success()?;
-        let web =
-            ["--name", "web", "--network", "name=blue,alias=www", "--replicas", "2", "--service-port", "http=80/tcp"];
-        create(lab, &[&web[..], &["page", "serve"]].concat())?;
-        create(
-            lab,
-            &["--name", "rr", "--network", "blue", "--endpoint-mode", "dnsrr", "--replicas", "2", "page", "idle"],
-        )?;
-        create(lab, &["--name", "secret", "--network", "red", "page", "idle"])?;
-        create(lab, &["--name", "client", "--network", "blue", "page", "idle"])?;
-        let (client, web, rr) = (only(lab, "client")?, running(lab, "web")?, running(lab, "rr")?);
-        let of = |tasks: &[Task], v6: bool| -> BTreeSet<String> {
-            tasks.iter().map(|t| if v6 { &t.endpoints[0].v6 } else { &t.endpoints[0].v4 }.clone()).collect()
-        };
-
-        let vip = short(lab, &client, &["web", "A"])?;
-        ensure!(vip.len() == 1 && vip.is_disjoint(&of(&web, false)), "one VIP: {vip:?}");
-        ensure!(short(lab, &client, &["www", "A"])? == vip, "the alias is the VIP");
-        ensure!(short(lab, &client, &["+tcp", "web", "A"])? == vip, "by TCP too");
-        ensure!(short(lab, &client, &["web", "AAAA"])?.len() == 1, "a v6 VIP");
-        ensure!(short(lab, &client, &["tasks.web", "A"])? == of(&web, false), "its tasks");
-        ensure!(short(lab, &client, &["tasks.web", "AAAA"])? == of(&web, true), "its tasks, v6");
-        ensure!(short(lab, &client, &["rr", "A"])? == of(&rr, false), "without a VIP the name is the tasks");
-        ensure!(short(lab, &client, &["web.1", "A"])? == set(&[&web[0].endpoints[0].v4]), "a container by its name");
-        let back = short(lab, &client, &["-x", &web[0].endpoints[0].v4])?;
-        ensure!(back.iter().any(|n| n.starts_with("web.1.")), "an address has its container's name: {back:?}");
-        let srv = short(lab, &client, &["_http._tcp.web", "SRV"])?;
-        ensure!(!srv.is_empty() && srv.iter().all(|s| s.contains(" 80 ")), "{srv:?}");
-
-        // An unknown record type gets another answer than an unknown name. Names on other networks do not exist here.
-        let nodata = dig(lab, &client, &["web", "MX"])?;
-        ensure!(nodata.contains("status: NOERROR") && nodata.contains("ANSWER: 0"), "{nodata}");
-        for unknown in ["secret", "nope", "tasks.secret"] {
-            let answer = dig(lab, &client, &[unknown, "A"])?;
-            ensure!(answer.contains("status: NXDOMAIN"), "{unknown}: {answer}");
-        }
-        // Other names go to the host's resolvers, which a lab host cannot reach.
-        let answer = dig(lab, &client, &["+time=15", "example.com", "A"])?;
-        ensure!(answer.contains("status: SERVFAIL"), "{answer}");
-        let ttl = dig(lab, &client, &["+noall", "+answer", "web", "A"])?;
-        let ttl: u32 = ttl.split_whitespace().nth(1).context("a TTL")?.parse()?;
-        ensure!(ttl <= 5, "a TTL of {ttl} s outlives what it names");
-        Ok(())
-    })
+fn services_on_two_hosts() -> anyhow::Result<()> {
+    in_shared_lab(
+        Shape { managers: 1, workers: 1 },
+        scenarios![
+            a_container_resolves_only_names_on_its_own_networks,
+            limits_exit_codes_and_logs_of_containers_are_reported,
+        ],
+    )
 }
 
-#[test]
-fn limits_exit_codes_and_logs_of_containers_are_reported() -> anyhow::Result<()> {
-    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
-        lab.import("page")?;
-        let ended = |service: &str| {
-            eventually(&format!("{service} has ended"), SETTLE_TIMEOUT, || {
-                let task = tasks(lab, service)?.into_iter().next().context("a task")?;
-                ensure!(["failed", "complete", "rejected"].contains(&task.state.as_str()), "{task:?}");
-                Ok(task)
-            })
-        };
-        let once = |name: &'static str, more: &[&'static str]| {
-            let base = ["service", "create", "--detach", "--restart-condition", "none", "--name", name];
-            lab.shoal("m1", [&base[..], more].concat())?.success()
-        };
-        once("hungry", &["--limit-memory", "16m", "page", "sh", "-c", "x=$(yes | head -c 200m); echo $x | wc -c"])?;
-        once("seven", &["--env", "WORD=hello", "page", "sh", "-c", "echo $WORD from $(hostname); exit 7"])?;
-        once("fine", &["--hostname", "box", "page", "sh", "-c", "hostname; pwd", "--"])?;
-        once("lost", &["page", "no-such-program"])?;
+fn a_container_resolves_only_names_on_its_own_networks(lab: &Lab) -> anyhow::Result<()> {
+    lab.import("page")?;
+    lab.shoal("m1", ["network", "create", "-d", "overlay", "--ipv6", "blue"])?.success()?;
+    lab.shoal("m1", ["network", "create", "-d", "overlay", "red"])?.success()?;
+    let web = ["--name", "web", "--network", "name=blue,alias=www", "--replicas", "2", "--service-port", "http=80/tcp"];
+    create(lab, &[&web[..], &["page", "serve"]].concat())?;
+    create(lab, &["--name", "rr", "--network", "blue", "--endpoint-mode", "dnsrr", "--replicas", "2", "page", "idle"])?;
+    create(lab, &["--name", "secret", "--network", "red", "page", "idle"])?;
+    create(lab, &["--name", "client", "--network", "blue", "page", "idle"])?;
+    let (client, web, rr) = (only(lab, "client")?, running(lab, "web")?, running(lab, "rr")?);
+    let of = |tasks: &[Task], v6: bool| -> BTreeSet<String> {
+        tasks.iter().map(|t| if v6 { &t.endpoints[0].v6 } else { &t.endpoints[0].v4 }.clone()).collect()
+    };
 
-        let hungry = ended("hungry")?;
-        ensure!(hungry.state == "failed" && hungry.message.contains("memory"), "{hungry:?}");
-        let seven = ended("seven")?;
-        ensure!((seven.state.as_str(), seven.exit_code) == ("failed", Some(7)), "{seven:?}");
-        let words = lab.shoal("m1", ["service", "logs", "seven"])?.success()?;
-        ensure!(words.contains("hello from seven-1"), "{words}");
-        let fine = ended("fine")?;
-        ensure!((fine.state.as_str(), fine.exit_code) == ("complete", Some(0)), "{fine:?}");
-        ensure!(lab.shoal("m1", ["service", "logs", "fine"])?.success()?.contains("box"), "its hostname");
-        let lost = ended("lost")?;
-        ensure!(lost.state != "complete" && lost.message.contains("no-such-program"), "{lost:?}");
+    let vip = short(lab, &client, &["web", "A"])?;
+    ensure!(vip.len() == 1 && vip.is_disjoint(&of(&web, false)), "one VIP: {vip:?}");
+    ensure!(short(lab, &client, &["www", "A"])? == vip, "the alias is the VIP");
+    ensure!(short(lab, &client, &["+tcp", "web", "A"])? == vip, "by TCP too");
+    ensure!(short(lab, &client, &["web", "AAAA"])?.len() == 1, "a v6 VIP");
+    ensure!(short(lab, &client, &["tasks.web", "A"])? == of(&web, false), "its tasks");
+    ensure!(short(lab, &client, &["tasks.web", "AAAA"])? == of(&web, true), "its tasks, v6");
+    ensure!(short(lab, &client, &["rr", "A"])? == of(&rr, false), "without a VIP the name is the tasks");
+    ensure!(short(lab, &client, &["web.1", "A"])? == set(&[&web[0].endpoints[0].v4]), "a container by its name");
+    let back = short(lab, &client, &["-x", &web[0].endpoints[0].v4])?;
+    ensure!(back.iter().any(|n| n.starts_with("web.1.")), "an address has its container's name: {back:?}");
+    let srv = short(lab, &client, &["_http._tcp.web", "SRV"])?;
+    ensure!(!srv.is_empty() && srv.iter().all(|s| s.contains(" 80 ")), "{srv:?}");
 
-        // A task that keeps failing is restarted only after its delay.
-        let loops = ["service", "create", "--detach", "--name", "loop", "--restart-delay", "1s", "page", "false"];
-        lab.shoal("m1", loops)?.success()?;
-        eventually("it was tried a third time", Duration::from_secs(30), || {
-            let tries = tasks(lab, "loop")?;
-            ensure!(tries.iter().filter(|t| t.state == "failed").count() >= 2, "{tries:?}");
-            Ok(())
+    // An unknown record type gets another answer than an unknown name. Names on other networks do not exist here.
+    let nodata = dig(lab, &client, &["web", "MX"])?;
+    ensure!(nodata.contains("status: NOERROR") && nodata.contains("ANSWER: 0"), "{nodata}");
+    for unknown in ["secret", "nope", "tasks.secret"] {
+        let answer = dig(lab, &client, &[unknown, "A"])?;
+        ensure!(answer.contains("status: NXDOMAIN"), "{unknown}: {answer}");
+    }
+    // Other names go to the host's resolvers, which a lab host cannot reach.
+    let answer = dig(lab, &client, &["+time=15", "example.com", "A"])?;
+    ensure!(answer.contains("status: SERVFAIL"), "{answer}");
+    let ttl = dig(lab, &client, &["+noall", "+answer", "web", "A"])?;
+    let ttl: u32 = ttl.split_whitespace().nth(1).context("a TTL")?.parse()?;
+    ensure!(ttl <= 5, "a TTL of {ttl} s outlives what it names");
+    Ok(())
+}
+
+fn limits_exit_codes_and_logs_of_containers_are_reported(lab: &Lab) -> anyhow::Result<()> {
+    lab.import("page")?;
+    let ended = |service: &str| {
+        eventually(&format!("{service} has ended"), SETTLE_TIMEOUT, || {
+            let task = tasks(lab, service)?.into_iter().next().context("a task")?;
+            ensure!(["failed", "complete", "rejected"].contains(&task.state.as_str()), "{task:?}");
+            Ok(task)
         })
+    };
+    let once = |name: &'static str, more: &[&'static str]| {
+        let base = ["service", "create", "--detach", "--restart-condition", "none", "--name", name];
+        lab.shoal("m1", [&base[..], more].concat())?.success()
+    };
+    once("hungry", &["--limit-memory", "16m", "page", "sh", "-c", "x=$(yes | head -c 200m); echo $x | wc -c"])?;
+    once("seven", &["--env", "WORD=hello", "page", "sh", "-c", "echo $WORD from $(hostname); exit 7"])?;
+    once("fine", &["--hostname", "box", "page", "sh", "-c", "hostname; pwd", "--"])?;
+    once("lost", &["page", "no-such-program"])?;
+
+    let hungry = ended("hungry")?;
+    ensure!(hungry.state == "failed" && hungry.message.contains("memory"), "{hungry:?}");
+    let seven = ended("seven")?;
+    ensure!((seven.state.as_str(), seven.exit_code) == ("failed", Some(7)), "{seven:?}");
+    let words = lab.shoal("m1", ["service", "logs", "seven"])?.success()?;
+    ensure!(words.contains("hello from seven-1"), "{words}");
+    let fine = ended("fine")?;
+    ensure!((fine.state.as_str(), fine.exit_code) == ("complete", Some(0)), "{fine:?}");
+    ensure!(lab.shoal("m1", ["service", "logs", "fine"])?.success()?.contains("box"), "its hostname");
+    let lost = ended("lost")?;
+    ensure!(lost.state != "complete" && lost.message.contains("no-such-program"), "{lost:?}");
+
+    // A task that keeps failing is restarted only after its delay.
+    let loops = ["service", "create", "--detach", "--name", "loop", "--restart-delay", "1s", "page", "false"];
+    lab.shoal("m1", loops)?.success()?;
+    eventually("it was tried a third time", Duration::from_secs(30), || {
+        let tries = tasks(lab, "loop")?;
+        ensure!(tries.iter().filter(|t| t.state == "failed").count() >= 2, "{tries:?}");
+        Ok(())
     })
 }
 

@@ -3,71 +3,68 @@
 use super::*;
 use shoal_tests::{Shape, in_lab};
 
-#[test]
-fn a_container_is_run_stopped_started_and_inspected() -> anyhow::Result<()> {
-    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
-        lab.import("page")?;
-        // On a worker.
-        let at = "w1";
-        let said = lab.shoal(at, ["run", "--rm", "page", "sh", "-c", "echo out; echo err >&2; exit 7"])?;
-        ensure!(said.status.code() == Some(7) && said.stdout == "out\n" && said.stderr.contains("err"), "{said}");
-        run(lab, at, "box", &["-e", "COLOUR=blue", "--user", "0", "-w", "/tmp"], &["idle"])?;
-        let echoed = lab.shoal(at, ["exec", "-e", "SIZE=9", "box", "sh", "-c", "echo $COLOUR $SIZE $(pwd); exit 3"])?;
-        ensure!(echoed.status.code() == Some(3) && echoed.stdout == "blue 9 /tmp\n", "{echoed}");
-        // As an administrator would inspect it, with the pid and the namespace.
-        let asked = "{{.State.Pid}} {{.NetworkSettings.SandboxKey}} {{.NetworkSettings.IPAddress}}";
-        let said = lab.shoal(at, ["inspect", "-f", asked, "box"])?.success()?;
-        let [pid, key, ip] = said.split_whitespace().collect::<Vec<_>>()[..] else { anyhow::bail!("{said}") };
-        for by in [vec!["-t", pid, "-n"], vec![&format!("--net={key}")]] {
-            let seen = lab.exec(at, [vec!["nsenter"], by, vec!["ip", "-j", "addr"]].concat())?.success()?;
-            ensure!(seen.contains(&format!("\"local\":\"{ip}\"")), "{ip}: {seen}");
-        }
-        lab.shoal(at, ["exec", "box", "sh", "-c", "echo kept > /tmp/file"])?.success()?;
-        lab.shoal(at, ["stop", "-t", "2", "box"])?.success()?;
-        ensure!(status(lab, at, "box")? == "exited", "{}", status(lab, at, "box")?);
-        let listed = lab.shoal(at, ["ps"])?.success()?;
-        ensure!(!listed.contains("box") && lab.shoal(at, ["ps", "-a"])?.success()?.contains("box"), "{listed}");
-        lab.shoal(at, ["start", "box"])?.success()?;
-        ensure!(lab.shoal(at, ["exec", "box", "cat", "/tmp/file"])?.success()? == "kept\n", "its files stay");
-        lab.shoal(at, ["restart", "-t", "1", "box"])?.success()?;
-        ensure!(lab.shoal(at, ["exec", "box", "cat", "/tmp/file"])?.success()? == "kept\n", "its files stay");
-        ensure!(lab.shoal("m1", ["ps", "--all-nodes"])?.success()?.contains("box"), "seen from a manager");
-        lab.shoal(at, ["kill", "box"])?.success()?;
-        ensure!(lab.shoal(at, ["wait", "box"])?.success()?.trim() == "137", "killed");
+pub(super) fn a_container_is_run_stopped_started_and_inspected(lab: &Lab) -> anyhow::Result<()> {
+    lab.import("page")?;
+    // On a worker.
+    let at = "w1";
+    let said = lab.shoal(at, ["run", "--rm", "page", "sh", "-c", "echo out; echo err >&2; exit 7"])?;
+    ensure!(said.status.code() == Some(7) && said.stdout == "out\n" && said.stderr.contains("err"), "{said}");
+    run(lab, at, "box", &["-e", "COLOUR=blue", "--user", "0", "-w", "/tmp"], &["idle"])?;
+    let echoed = lab.shoal(at, ["exec", "-e", "SIZE=9", "box", "sh", "-c", "echo $COLOUR $SIZE $(pwd); exit 3"])?;
+    ensure!(echoed.status.code() == Some(3) && echoed.stdout == "blue 9 /tmp\n", "{echoed}");
+    // As an administrator would inspect it, with the pid and the namespace.
+    let asked = "{{.State.Pid}} {{.NetworkSettings.SandboxKey}} {{.NetworkSettings.IPAddress}}";
+    let said = lab.shoal(at, ["inspect", "-f", asked, "box"])?.success()?;
+    let [pid, key, ip] = said.split_whitespace().collect::<Vec<_>>()[..] else { anyhow::bail!("{said}") };
+    for by in [vec!["-t", pid, "-n"], vec![&format!("--net={key}")]] {
+        let seen = lab.exec(at, [vec!["nsenter"], by, vec!["ip", "-j", "addr"]].concat())?.success()?;
+        ensure!(seen.contains(&format!("\"local\":\"{ip}\"")), "{ip}: {seen}");
+    }
+    lab.shoal(at, ["exec", "box", "sh", "-c", "echo kept > /tmp/file"])?.success()?;
+    lab.shoal(at, ["stop", "-t", "2", "box"])?.success()?;
+    ensure!(status(lab, at, "box")? == "exited", "{}", status(lab, at, "box")?);
+    let listed = lab.shoal(at, ["ps"])?.success()?;
+    ensure!(!listed.contains("box") && lab.shoal(at, ["ps", "-a"])?.success()?.contains("box"), "{listed}");
+    lab.shoal(at, ["start", "box"])?.success()?;
+    ensure!(lab.shoal(at, ["exec", "box", "cat", "/tmp/file"])?.success()? == "kept\n", "its files stay");
+    lab.shoal(at, ["restart", "-t", "1", "box"])?.success()?;
+    ensure!(lab.shoal(at, ["exec", "box", "cat", "/tmp/file"])?.success()? == "kept\n", "its files stay");
+    ensure!(lab.shoal("m1", ["ps", "--all-nodes"])?.success()?.contains("box"), "seen from a manager");
+    lab.shoal(at, ["kill", "box"])?.success()?;
+    ensure!(lab.shoal(at, ["wait", "box"])?.success()?.trim() == "137", "killed");
 
-        run(lab, at, "talker", &[], &["sh", "-c", "for n in 1 2 3; do echo line $n; done; exec idle"])?;
-        eventually("the log is complete", SETTLE_TIMEOUT, || {
-            let log = lab.shoal(at, ["logs", "--tail", "2", "talker"])?.success()?;
-            ensure!(log == "line 2\nline 3\n", "{log}");
-            Ok(())
-        })?;
-        let stats = lab.shoal(at, ["stats", "--no-stream", "talker"])?.success()?;
-        ensure!(stats.contains("talker"), "{stats}");
-        lab.shoal(at, ["rm", "-f", "box", "talker"])?.success()?;
-        for _ in 0..2 {
-            lab.shoal(at, ["create", "--rm", "--name", "passing", "page", "true"])?.success()?;
-            lab.shoal(at, ["start", "-a", "passing"])?.success()?;
-        }
-        // Anonymous volumes are removed with --rm and by `rm -v`.
-        let volumes = lab.dir(at)?.join("data/volumes");
-        let volumes = || std::fs::read_dir(&volumes).map_or(0, |all| all.flatten().filter(is_volume).count());
-        // When the command returns, the container is gone and its name is free.
-        for _ in 0..3 {
-            let verb = ["run", "--rm", "--name", "passing", "-v", "/data", "page"];
-            lab.shoal(at, verb.into_iter().chain(["sh", "-c", "echo x > /data/file"]))?.success()?;
-            ensure!(volumes() == 0, "{}", volumes());
-        }
-        for (flag, left) in [("-fv", 0), ("-f", 1)] {
-            run(lab, at, "box", &["-v", "/data"], &["idle"])?;
-            lab.shoal(at, ["rm", flag, "box"])?.success()?;
-            ensure!(volumes() == left, "rm {flag}: {}", volumes());
-        }
-        let hosts = lab.shoal(at, ["run", "--rm", "--add-host", "up:host-gateway", "page", "cat", "/etc/hosts"])?;
-        ensure!(hosts.success()?.contains("172.17.0.1\tup\n"), "the host by its default bridge");
-        let left = lab.shoal(at, ["ps", "-a", "-q"])?.success()?;
-        ensure!(left.is_empty(), "{left}");
+    run(lab, at, "talker", &[], &["sh", "-c", "for n in 1 2 3; do echo line $n; done; exec idle"])?;
+    eventually("the log is complete", SETTLE_TIMEOUT, || {
+        let log = lab.shoal(at, ["logs", "--tail", "2", "talker"])?.success()?;
+        ensure!(log == "line 2\nline 3\n", "{log}");
         Ok(())
-    })
+    })?;
+    let stats = lab.shoal(at, ["stats", "--no-stream", "talker"])?.success()?;
+    ensure!(stats.contains("talker"), "{stats}");
+    lab.shoal(at, ["rm", "-f", "box", "talker"])?.success()?;
+    for _ in 0..2 {
+        lab.shoal(at, ["create", "--rm", "--name", "passing", "page", "true"])?.success()?;
+        lab.shoal(at, ["start", "-a", "passing"])?.success()?;
+    }
+    // Anonymous volumes are removed with --rm and by `rm -v`.
+    let volumes = lab.dir(at)?.join("data/volumes");
+    let volumes = || std::fs::read_dir(&volumes).map_or(0, |all| all.flatten().filter(is_volume).count());
+    // When the command returns, the container is gone and its name is free.
+    for _ in 0..3 {
+        let verb = ["run", "--rm", "--name", "passing", "-v", "/data", "page"];
+        lab.shoal(at, verb.into_iter().chain(["sh", "-c", "echo x > /data/file"]))?.success()?;
+        ensure!(volumes() == 0, "{}", volumes());
+    }
+    for (flag, left) in [("-fv", 0), ("-f", 1)] {
+        run(lab, at, "box", &["-v", "/data"], &["idle"])?;
+        lab.shoal(at, ["rm", flag, "box"])?.success()?;
+        ensure!(volumes() == left, "rm {flag}: {}", volumes());
+    }
+    let hosts = lab.shoal(at, ["run", "--rm", "--add-host", "up:host-gateway", "page", "cat", "/etc/hosts"])?;
+    ensure!(hosts.success()?.contains("172.17.0.1\tup\n"), "the host by its default bridge");
+    let left = lab.shoal(at, ["ps", "-a", "-q"])?.success()?;
+    ensure!(left.is_empty(), "{left}");
+    Ok(())
 }
 
 /// Removed volumes are first moved into a hidden directory beside the others.

@@ -4,69 +4,68 @@
 use super::*;
 use shoal_tests::{Shape, in_lab};
 
-#[test]
-fn a_container_is_on_two_networks_at_once_and_joins_and_leaves_while_it_runs() -> anyhow::Result<()> {
-    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
-        lab.import("page")?;
-        lab.shoal("m1", ["network", "create", "net1"])?.success()?;
-        lab.shoal("m1", ["network", "create", "net2"])?.success()?;
-        lab.shoal("m1", ["create", "-i", "--net", "net1", "--name", "cont1", "page", "sh"])?.success()?;
-        lab.shoal("m1", ["network", "connect", "net2", "cont1"])?.success()?;
-        ensure!(status(lab, "m1", "cont1")? == "created", "not started yet");
-        lab.shoal("m1", ["start", "cont1"])?.success()?;
-        run(lab, "m1", "one", &["--network", "net1"], &["serve"])?;
-        run(lab, "m1", "two", &["--network", "net2"], &["serve"])?;
-        for (name, network) in [("one", "net1"), ("two", "net2")] {
-            serves(lab, "m1", &format!("http://{}/", v4(lab, "m1", name, network)?))?;
-            ensure!(dig(lab, "m1", "cont1", &[name])? == v4(lab, "m1", name, network)?, "{name} is known");
-            ensure!(get(lab, "m1", "cont1", &format!("http://{}/", v4(lab, "m1", name, network)?))? == name, "{name}");
-        }
-        let names = |lab: &Lab| -> anyhow::Result<Vec<String>> {
-            let seen = links(lab, "m1", Some(&id(lab, "m1", "cont1")?))?;
-            Ok(seen.iter().filter_map(|l| l["ifname"].as_str().map(str::to_owned)).collect())
-        };
-        ensure!(names(lab)? == ["lo", "eth0", "eth1"], "{:?}", names(lab)?);
+pub(super) fn a_container_is_on_two_networks_at_once_and_joins_and_leaves_while_it_runs(
+    lab: &Lab,
+) -> anyhow::Result<()> {
+    lab.import("page")?;
+    lab.shoal("m1", ["network", "create", "net1"])?.success()?;
+    lab.shoal("m1", ["network", "create", "net2"])?.success()?;
+    lab.shoal("m1", ["create", "-i", "--net", "net1", "--name", "cont1", "page", "sh"])?.success()?;
+    lab.shoal("m1", ["network", "connect", "net2", "cont1"])?.success()?;
+    ensure!(status(lab, "m1", "cont1")? == "created", "not started yet");
+    lab.shoal("m1", ["start", "cont1"])?.success()?;
+    run(lab, "m1", "one", &["--network", "net1"], &["serve"])?;
+    run(lab, "m1", "two", &["--network", "net2"], &["serve"])?;
+    for (name, network) in [("one", "net1"), ("two", "net2")] {
+        serves(lab, "m1", &format!("http://{}/", v4(lab, "m1", name, network)?))?;
+        ensure!(dig(lab, "m1", "cont1", &[name])? == v4(lab, "m1", name, network)?, "{name} is known");
+        ensure!(get(lab, "m1", "cont1", &format!("http://{}/", v4(lab, "m1", name, network)?))? == name, "{name}");
+    }
+    let names = |lab: &Lab| -> anyhow::Result<Vec<String>> {
+        let seen = links(lab, "m1", Some(&id(lab, "m1", "cont1")?))?;
+        Ok(seen.iter().filter_map(|l| l["ifname"].as_str().map(str::to_owned)).collect())
+    };
+    ensure!(names(lab)? == ["lo", "eth0", "eth1"], "{:?}", names(lab)?);
 
-        let hosts = |what: &str, wanted: &[String]| {
-            eventually(what, SETTLE_TIMEOUT, || {
-                let text = lab.shoal("m1", ["exec", "cont1", "cat", "/etc/hosts"])?.success()?;
-                let seen: Vec<&str> = text.lines().filter(|line| !line.contains("localhost")).collect();
-                ensure!(seen == wanted, "{text}");
-                Ok(())
-            })
-        };
-        let line = |network| -> anyhow::Result<String> { Ok(format!("{}\tcont1", v4(lab, "m1", "cont1", network)?)) };
-        hosts("both of its addresses", &[line("net1")?, line("net2")?])?;
-        let mine = "192.0.2.1\tmine".to_owned();
-        lab.shoal("m1", ["exec", "cont1", "sh", "-c", &format!("echo '{mine}' >> /etc/hosts")])?.success()?;
+    let hosts = |what: &str, wanted: &[String]| {
+        eventually(what, SETTLE_TIMEOUT, || {
+            let text = lab.shoal("m1", ["exec", "cont1", "cat", "/etc/hosts"])?.success()?;
+            let seen: Vec<&str> = text.lines().filter(|line| !line.contains("localhost")).collect();
+            ensure!(seen == wanted, "{text}");
+            Ok(())
+        })
+    };
+    let line = |network| -> anyhow::Result<String> { Ok(format!("{}\tcont1", v4(lab, "m1", "cont1", network)?)) };
+    hosts("both of its addresses", &[line("net1")?, line("net2")?])?;
+    let mine = "192.0.2.1\tmine".to_owned();
+    lab.shoal("m1", ["exec", "cont1", "sh", "-c", &format!("echo '{mine}' >> /etc/hosts")])?.success()?;
 
-        // Networks change while the container runs, and the resolver follows at once.
-        lab.shoal("m1", ["network", "disconnect", "net1", "cont1"])?.success()?;
-        hosts("one address, and what it wrote itself", &[line("net2")?, mine.clone()])?;
-        eventually("eth0 has gone", SETTLE_TIMEOUT, || {
-            ensure!(names(lab)? == ["lo", "eth1"], "{:?}", names(lab)?);
-            ensure!(dig(lab, "m1", "cont1", &["one"])?.is_empty(), "one is still named");
-            Ok(())
-        })?;
-        let address = ["network", "connect", "--ip", "172.18.0.99", "--alias", "uno", "net1", "cont1"];
-        lab.shoal("m1", address)?.success()?;
-        eventually("eth0 is back", SETTLE_TIMEOUT, || {
-            ensure!(names(lab)?.contains(&"eth0".to_owned()), "{:?}", names(lab)?);
-            ensure!(get(lab, "m1", "cont1", &format!("http://{}/", v4(lab, "m1", "one", "net1")?))? == "one", "one");
-            ensure!(dig(lab, "m1", "one", &["uno"])? == "172.18.0.99", "the alias");
-            Ok(())
-        })?;
-        // The lines are in the order in which the container joined, with its name at the start.
-        lab.shoal("m1", ["rename", "cont1", "cont2"])?.success()?;
-        lab.shoal("m1", ["rename", "cont2", "cont1"])?.success()?;
-        hosts("both again", &[line("net2")?, line("net1")?, mine.clone()])?;
-        // As in Docker, a restart keeps only Shoal's own lines.
-        lab.shoal("m1", ["restart", "-t", "0", "cont1"])?.success()?;
-        hosts("only our own lines after a restart", &[line("net2")?, line("net1")?])?;
-        let refused = lab.shoal("m1", ["network", "rm", "net1"])?;
-        ensure!(!refused.status.success() && refused.stderr.contains("cont1"), "{refused}");
+    // Networks change while the container runs, and the resolver follows at once.
+    lab.shoal("m1", ["network", "disconnect", "net1", "cont1"])?.success()?;
+    hosts("one address, and what it wrote itself", &[line("net2")?, mine.clone()])?;
+    eventually("eth0 has gone", SETTLE_TIMEOUT, || {
+        ensure!(names(lab)? == ["lo", "eth1"], "{:?}", names(lab)?);
+        ensure!(dig(lab, "m1", "cont1", &["one"])?.is_empty(), "one is still named");
         Ok(())
-    })
+    })?;
+    let address = ["network", "connect", "--ip", "172.18.0.99", "--alias", "uno", "net1", "cont1"];
+    lab.shoal("m1", address)?.success()?;
+    eventually("eth0 is back", SETTLE_TIMEOUT, || {
+        ensure!(names(lab)?.contains(&"eth0".to_owned()), "{:?}", names(lab)?);
+        ensure!(get(lab, "m1", "cont1", &format!("http://{}/", v4(lab, "m1", "one", "net1")?))? == "one", "one");
+        ensure!(dig(lab, "m1", "one", &["uno"])? == "172.18.0.99", "the alias");
+        Ok(())
+    })?;
+    // The lines are in the order in which the container joined, with its name at the start.
+    lab.shoal("m1", ["rename", "cont1", "cont2"])?.success()?;
+    lab.shoal("m1", ["rename", "cont2", "cont1"])?.success()?;
+    hosts("both again", &[line("net2")?, line("net1")?, mine.clone()])?;
+    // As in Docker, a restart keeps only Shoal's own lines.
+    lab.shoal("m1", ["restart", "-t", "0", "cont1"])?.success()?;
+    hosts("only our own lines after a restart", &[line("net2")?, line("net1")?])?;
+    let refused = lab.shoal("m1", ["network", "rm", "net1"])?;
+    ensure!(!refused.status.success() && refused.stderr.contains("cont1"), "{refused}");
+    Ok(())
 }
 
 #[test]
@@ -91,51 +90,47 @@ fn a_network_joined_while_the_daemon_was_down_is_in_the_hosts_file() -> anyhow::
     })
 }
 
-#[test]
-fn containers_of_two_hosts_meet_on_an_attachable_overlay() -> anyhow::Result<()> {
-    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
-        lab.import("page")?;
-        let overlay =
-            ["network", "create", "-d", "overlay", "--subnet=192.168.10.0/24", "--attachable", "my-overlay-net"];
-        lab.shoal("m1", overlay)?.success()?;
-        lab.shoal("m1", ["network", "create", "-d", "overlay", "closed"])?.success()?;
-        run(lab, "m1", "a", &["--network", "my-overlay-net"], &["idle"])?;
-        run(lab, "w1", "b", &["--network", "my-overlay-net", "-p", "8000:80"], &["serve"])?;
-        let address = v4(lab, "w1", "b", "my-overlay-net")?;
-        ensure!(address.starts_with("192.168.10."), "{address}");
-        ensure!(dig(lab, "m1", "a", &["b"])? == address, "by name, from another host");
-        eventually("b answers a", SETTLE_TIMEOUT, || {
-            ensure!(get(lab, "m1", "a", &format!("http://{address}/"))? == "b", "b");
+pub(super) fn containers_of_two_hosts_meet_on_an_attachable_overlay(lab: &Lab) -> anyhow::Result<()> {
+    lab.import("page")?;
+    let overlay = ["network", "create", "-d", "overlay", "--subnet=192.168.10.0/24", "--attachable", "my-overlay-net"];
+    lab.shoal("m1", overlay)?.success()?;
+    lab.shoal("m1", ["network", "create", "-d", "overlay", "closed"])?.success()?;
+    run(lab, "m1", "a", &["--network", "my-overlay-net"], &["idle"])?;
+    run(lab, "w1", "b", &["--network", "my-overlay-net", "-p", "8000:80"], &["serve"])?;
+    let address = v4(lab, "w1", "b", "my-overlay-net")?;
+    ensure!(address.starts_with("192.168.10."), "{address}");
+    ensure!(dig(lab, "m1", "a", &["b"])? == address, "by name, from another host");
+    eventually("b answers a", SETTLE_TIMEOUT, || {
+        ensure!(get(lab, "m1", "a", &format!("http://{address}/"))? == "b", "b");
+        Ok(())
+    })?;
+    // Another network with the same addresses: containers of the two networks never reach each other.
+    let double = ["network", "create", "-d", "overlay", "--subnet=192.168.10.0/24", "--attachable"];
+    let refused = lab.shoal("m1", [&double[..], &["double"]].concat())?.failure(4)?;
+    ensure!(refused.contains("my-overlay-net"), "{refused}");
+    lab.shoal("m1", [&double[..], &["--allow-overlap", "double"]].concat())?.success()?;
+    run(lab, "m1", "a2", &["--network", "double"], &["idle"])?;
+    run(lab, "w1", "b2", &["--network", "double"], &["serve"])?;
+    ensure!(v4(lab, "w1", "b2", "double")? == address, "b2 has the address of b");
+    for (from, met) in [("a", "b"), ("a2", "b2")] {
+        eventually("the container on the same network answers", SETTLE_TIMEOUT, || {
+            let who = get(lab, "m1", from, &format!("http://{address}/"))?;
+            ensure!(who == met, "{from} meets {who}");
             Ok(())
         })?;
-        // Another network with the same addresses: containers of the two networks never reach each other.
-        let double = ["network", "create", "-d", "overlay", "--subnet=192.168.10.0/24", "--attachable"];
-        let refused = lab.shoal("m1", [&double[..], &["double"]].concat())?.failure(4)?;
-        ensure!(refused.contains("my-overlay-net"), "{refused}");
-        lab.shoal("m1", [&double[..], &["--allow-overlap", "double"]].concat())?.success()?;
-        run(lab, "m1", "a2", &["--network", "double"], &["idle"])?;
-        run(lab, "w1", "b2", &["--network", "double"], &["serve"])?;
-        ensure!(v4(lab, "w1", "b2", "double")? == address, "b2 has the address of b");
-        for (from, met) in [("a", "b"), ("a2", "b2")] {
-            eventually("the container on the same network answers", SETTLE_TIMEOUT, || {
-                let who = get(lab, "m1", from, &format!("http://{address}/"))?;
-                ensure!(who == met, "{from} meets {who}");
-                Ok(())
-            })?;
-        }
-        // A published port of a container that is only on an overlay.
-        let seen = host_get(lab, "m1", "http://172.31.0.101:8000/cgi-bin/client")?;
-        ensure!(seen == "172.31.0.11", "{seen}");
-        let twin = lab.shoal("m1", ["run", "-d", "--name", "b", "--network", "my-overlay-net", "page", "idle"])?;
-        ensure!(!twin.status.success() && twin.stderr.contains("taken"), "{twin}");
-        let closed = lab.shoal("m1", ["run", "-d", "--network", "closed", "page", "idle"])?;
-        ensure!(!closed.status.success() && closed.stderr.contains("--attachable"), "{closed}");
-        // A service on the same network can be resolved, too.
-        lab.shoal("m1", ["service", "create", "--name", "web", "--network", "my-overlay-net", "page", "serve"])?
-            .success()?;
-        ensure!(!dig(lab, "w1", "b", &["web"])?.is_empty(), "the service has a name");
-        Ok(())
-    })
+    }
+    // A published port of a container that is only on an overlay.
+    let seen = host_get(lab, "m1", "http://172.31.0.101:8000/cgi-bin/client")?;
+    ensure!(seen == "172.31.0.11", "{seen}");
+    let twin = lab.shoal("m1", ["run", "-d", "--name", "b", "--network", "my-overlay-net", "page", "idle"])?;
+    ensure!(!twin.status.success() && twin.stderr.contains("taken"), "{twin}");
+    let closed = lab.shoal("m1", ["run", "-d", "--network", "closed", "page", "idle"])?;
+    ensure!(!closed.status.success() && closed.stderr.contains("--attachable"), "{closed}");
+    // A service on the same network can be resolved, too.
+    lab.shoal("m1", ["service", "create", "--name", "web", "--network", "my-overlay-net", "page", "serve"])?
+        .success()?;
+    ensure!(!dig(lab, "w1", "b", &["web"])?.is_empty(), "the service has a name");
+    Ok(())
 }
 
 #[test]

@@ -4,54 +4,53 @@
 use super::*;
 use shoal_tests::{Shape, in_lab};
 
-#[test]
-fn a_published_port_is_reachable_from_everywhere_and_keeps_the_clients_address() -> anyhow::Result<()> {
-    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
-        lab.import("page")?;
-        run(lab, "m1", "web", &["-p", "8000:80", "-p", "127.0.0.1:8001:80", "-p", "9000-9001:80-81"], &["serve"])?;
-        run(lab, "m1", "other", &[], &["idle"])?;
-        let host = "172.31.0.11";
-        serves(lab, "m1", &format!("http://{}/", v4(lab, "m1", "web", "bridge")?))?;
+pub(super) fn a_published_port_is_reachable_from_everywhere_and_keeps_the_clients_address(
+    lab: &Lab,
+) -> anyhow::Result<()> {
+    lab.import("page")?;
+    run(lab, "m1", "web", &["-p", "8000:80", "-p", "127.0.0.1:8001:80", "-p", "9000-9001:80-81"], &["serve"])?;
+    run(lab, "m1", "other", &[], &["idle"])?;
+    let host = "172.31.0.11";
+    serves(lab, "m1", &format!("http://{}/", v4(lab, "m1", "web", "bridge")?))?;
 
-        // From another host. The container sees that host's address.
-        let client = |url: &str| format!("{url}cgi-bin/client");
-        let seen = host_get(lab, "w1", &client(&format!("http://{host}:8000/")))?;
-        ensure!(seen == "172.31.0.101", "{seen}");
-        host_get(lab, "w1", &format!("http://{host}:9000/"))?;
-        // From the host itself, by its address and by localhost.
-        host_get(lab, "m1", &format!("http://{host}:8000/"))?;
-        host_get(lab, "m1", "http://127.0.0.1:8000/")?;
-        host_get(lab, "m1", "http://localhost:8001/")?;
-        // A port that is bound to localhost is not reachable from other hosts.
-        let refused = lab.exec("w1", ["curl", "-sS", "--max-time", "2", &format!("http://{host}:8001/")])?;
-        ensure!(!refused.status.success(), "{refused}");
-        // From the container itself, and from containers on the same and on another bridge. Their own addresses are
-        // visible.
-        get(lab, "m1", "web", &format!("http://{host}:8000/"))?;
-        lab.shoal("m1", ["network", "create", "-d", "bridge", "apart"])?.success()?;
-        run(lab, "m1", "stranger", &["--network", "apart"], &["idle"])?;
-        for (name, network) in [("other", "bridge"), ("stranger", "apart")] {
-            let (seen, own) =
-                (get(lab, "m1", name, &client(&format!("http://{host}:8000/")))?, v4(lab, "m1", name, network)?);
-            ensure!(seen == own, "{name} at {own} is seen as {seen}");
-        }
+    // From another host. The container sees that host's address.
+    let client = |url: &str| format!("{url}cgi-bin/client");
+    let seen = host_get(lab, "w1", &client(&format!("http://{host}:8000/")))?;
+    ensure!(seen == "172.31.0.101", "{seen}");
+    host_get(lab, "w1", &format!("http://{host}:9000/"))?;
+    // From the host itself, by its address and by localhost.
+    host_get(lab, "m1", &format!("http://{host}:8000/"))?;
+    host_get(lab, "m1", "http://127.0.0.1:8000/")?;
+    host_get(lab, "m1", "http://localhost:8001/")?;
+    // A port that is bound to localhost is not reachable from other hosts.
+    let refused = lab.exec("w1", ["curl", "-sS", "--max-time", "2", &format!("http://{host}:8001/")])?;
+    ensure!(!refused.status.success(), "{refused}");
+    // From the container itself, and from containers on the same and on another bridge. Their own addresses are
+    // visible.
+    get(lab, "m1", "web", &format!("http://{host}:8000/"))?;
+    lab.shoal("m1", ["network", "create", "-d", "bridge", "apart"])?.success()?;
+    run(lab, "m1", "stranger", &["--network", "apart"], &["idle"])?;
+    for (name, network) in [("other", "bridge"), ("stranger", "apart")] {
+        let (seen, own) =
+            (get(lab, "m1", name, &client(&format!("http://{host}:8000/")))?, v4(lab, "m1", name, network)?);
+        ensure!(seen == own, "{name} at {own} is seen as {seen}");
+    }
 
-        let ports = lab.shoal("m1", ["port", "web"])?.success()?;
-        ensure!(ports.contains("80/tcp -> 0.0.0.0:8000") && ports.contains("80/tcp -> 127.0.0.1:8001"), "{ports}");
-        // From a range of host ports, the first free one is used.
-        run(lab, "m1", "ranged", &["-p", "9000-9002:80"], &["serve"])?;
-        let ranged = serves(lab, "w1", &format!("http://{host}:9002/"))?;
-        ensure!(ranged == "ranged", "{ranged}");
-        // A conflict is refused with the name of the owner, and leaves no container.
-        let clash = lab.shoal("m1", ["run", "-d", "--name", "twin", "-p", "8000:80", "page", "serve"])?;
-        ensure!(!clash.status.success() && clash.stderr.contains("container web"), "{clash}");
-        // The port is free once its container has ended.
-        lab.shoal("m1", ["stop", "-t", "1", "web"])?.success()?;
-        run(lab, "m1", "next", &["-p", "8000:80"], &["serve"])?;
-        let answer = serves(lab, "w1", &format!("http://{host}:8000/"))?;
-        ensure!(answer == "next", "{answer}");
-        Ok(())
-    })
+    let ports = lab.shoal("m1", ["port", "web"])?.success()?;
+    ensure!(ports.contains("80/tcp -> 0.0.0.0:8000") && ports.contains("80/tcp -> 127.0.0.1:8001"), "{ports}");
+    // From a range of host ports, the first free one is used.
+    run(lab, "m1", "ranged", &["-p", "9000-9002:80"], &["serve"])?;
+    let ranged = serves(lab, "w1", &format!("http://{host}:9002/"))?;
+    ensure!(ranged == "ranged", "{ranged}");
+    // A conflict is refused with the name of the owner, and leaves no container.
+    let clash = lab.shoal("m1", ["run", "-d", "--name", "twin", "-p", "8000:80", "page", "serve"])?;
+    ensure!(!clash.status.success() && clash.stderr.contains("container web"), "{clash}");
+    // The port is free once its container has ended.
+    lab.shoal("m1", ["stop", "-t", "1", "web"])?.success()?;
+    run(lab, "m1", "next", &["-p", "8000:80"], &["serve"])?;
+    let answer = serves(lab, "w1", &format!("http://{host}:8000/"))?;
+    ensure!(answer == "next", "{answer}");
+    Ok(())
 }
 
 #[test]
@@ -90,55 +89,46 @@ fn a_port_in_use_by_a_program_of_the_host_is_refused() -> anyhow::Result<()> {
     })
 }
 
-#[test]
-fn every_exposed_port_is_published_on_a_port_that_is_free() -> anyhow::Result<()> {
-    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
-        lab.import("page")?;
-        run(lab, "m1", "web", &["-P", "--expose", "80"], &["serve"])?;
-        let port = lab.shoal("m1", ["port", "web", "80/tcp"])?.success()?;
-        let port = port.lines().next().context("a port")?.trim().to_owned();
-        let number: u16 = port.rsplit_once(':').context("HOST:PORT")?.1.parse()?;
-        ensure!((32_768..=60_999).contains(&number), "{port}");
-        serves(lab, "m1", &format!("http://172.31.0.11:{number}/")).map(drop)
-    })
+pub(super) fn every_exposed_port_is_published_on_a_port_that_is_free(lab: &Lab) -> anyhow::Result<()> {
+    lab.import("page")?;
+    run(lab, "m1", "web", &["-P", "--expose", "80"], &["serve"])?;
+    let port = lab.shoal("m1", ["port", "web", "80/tcp"])?.success()?;
+    let port = port.lines().next().context("a port")?.trim().to_owned();
+    let number: u16 = port.rsplit_once(':').context("HOST:PORT")?.1.parse()?;
+    ensure!((32_768..=60_999).contains(&number), "{port}");
+    serves(lab, "m1", &format!("http://172.31.0.11:{number}/")).map(drop)
 }
 
-#[test]
-fn both_address_families_work_alike() -> anyhow::Result<()> {
-    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
-        lab.import("page")?;
-        lab.shoal("m1", ["network", "create", "--ipv6", "dual"])?.success()?;
-        lab.shoal(
-            "m1",
-            ["network", "create", "--ipv6", "--subnet", "192.0.2.0/24", "--subnet", "2001:db8:7::/64", "own"],
-        )?
+pub(super) fn both_address_families_work_alike(lab: &Lab) -> anyhow::Result<()> {
+    lab.import("page")?;
+    lab.shoal("m1", ["network", "create", "--ipv6", "dual"])?.success()?;
+    lab.shoal("m1", ["network", "create", "--ipv6", "--subnet", "192.0.2.0/24", "--subnet", "2001:db8:7::/64", "own"])?
         .success()?;
-        run(lab, "m1", "web", &["--network", "dual", "-p", "8000:80"], &["serve"])?;
-        run(lab, "m1", "b", &["--network", "dual"], &["idle"])?;
-        let v6 = on(lab, "m1", "web", "dual", "GlobalIPv6Address")?;
-        serves(lab, "m1", &format!("http://[{v6}]/"))?;
-        ensure!(get(lab, "m1", "b", &format!("http://[{v6}]/"))? == "web", "neighbours over IPv6");
-        ensure!(dig(lab, "m1", "b", &["web", "AAAA"])? == v6, "a name has both");
-        let host6 = "[fd5a:10ab::b]";
-        let seen = host_get(lab, "w1", &format!("http://{host6}:8000/cgi-bin/client"))?;
-        ensure!(seen == "fd5a:10ab::65", "{seen}");
-        host_get(lab, "m1", &format!("http://{host6}:8000/"))?;
-        // Over IPv6 localhost works too: with a port on all addresses, and with one on [::1] only.
-        host_get(lab, "m1", "http://[::1]:8000/")?;
-        run(lab, "m1", "near", &["--network", "dual", "-p", "[::1]:8001:80"], &["serve"])?;
-        ensure!(serves(lab, "m1", "http://[::1]:8001/")? == "near", "by [::1] alone");
-        let refused = lab.exec("w1", ["curl", "-gsS", "--max-time", "2", &format!("http://{host6}:8001/")])?;
-        ensure!(!refused.status.success(), "{refused}");
-        // A container without IPv6.
-        run(lab, "m1", "four", &["-p", "8004:80"], &["serve"])?;
-        for (from, url) in [("m1", "http://[::1]:8004/"), ("w1", &format!("http://{host6}:8004/"))] {
-            ensure!(serves(lab, from, url)? == "four", "{url} from {from}");
-        }
-        // With chosen addresses.
-        run(lab, "m1", "c", &["--network", "own", "--ip", "192.0.2.77", "--ip6", "2001:db8:7::77"], &["serve"])?;
-        serves(lab, "m1", "http://[2001:db8:7::77]/")?;
-        serves(lab, "m1", "http://192.0.2.77/").map(drop)
-    })
+    run(lab, "m1", "web", &["--network", "dual", "-p", "8000:80"], &["serve"])?;
+    run(lab, "m1", "b", &["--network", "dual"], &["idle"])?;
+    let v6 = on(lab, "m1", "web", "dual", "GlobalIPv6Address")?;
+    serves(lab, "m1", &format!("http://[{v6}]/"))?;
+    ensure!(get(lab, "m1", "b", &format!("http://[{v6}]/"))? == "web", "neighbours over IPv6");
+    ensure!(dig(lab, "m1", "b", &["web", "AAAA"])? == v6, "a name has both");
+    let host6 = "[fd5a:10ab::b]";
+    let seen = host_get(lab, "w1", &format!("http://{host6}:8000/cgi-bin/client"))?;
+    ensure!(seen == "fd5a:10ab::65", "{seen}");
+    host_get(lab, "m1", &format!("http://{host6}:8000/"))?;
+    // Over IPv6 localhost works too: with a port on all addresses, and with one on [::1] only.
+    host_get(lab, "m1", "http://[::1]:8000/")?;
+    run(lab, "m1", "near", &["--network", "dual", "-p", "[::1]:8001:80"], &["serve"])?;
+    ensure!(serves(lab, "m1", "http://[::1]:8001/")? == "near", "by [::1] alone");
+    let refused = lab.exec("w1", ["curl", "-gsS", "--max-time", "2", &format!("http://{host6}:8001/")])?;
+    ensure!(!refused.status.success(), "{refused}");
+    // A container without IPv6.
+    run(lab, "m1", "four", &["-p", "8004:80"], &["serve"])?;
+    for (from, url) in [("m1", "http://[::1]:8004/"), ("w1", &format!("http://{host6}:8004/"))] {
+        ensure!(serves(lab, from, url)? == "four", "{url} from {from}");
+    }
+    // With chosen addresses.
+    run(lab, "m1", "c", &["--network", "own", "--ip", "192.0.2.77", "--ip6", "2001:db8:7::77"], &["serve"])?;
+    serves(lab, "m1", "http://[2001:db8:7::77]/")?;
+    serves(lab, "m1", "http://192.0.2.77/").map(drop)
 }
 
 /// The daemon's settings `--ipv6` and `--fixed-cidr-v6`.
