@@ -22,11 +22,11 @@ fn managers_that_lose_their_power_lose_nothing_that_was_acknowledged() {
 }
 
 #[test]
-fn managers_that_are_killed_paused_or_cut_off_lose_nothing() {
+fn slow_managers_that_are_killed_paused_or_cut_off_lose_nothing() {
     harmless(&["leader-killed", "leader-paused", "partition"]);
 }
 
 #[test]
-fn full_and_failing_disks_lose_nothing_and_heal() {
+fn slow_full_and_failing_disks_lose_nothing_and_heal() {
     harmless(&["full-follower", "sync-fails"]);
 }

@@ -9,7 +9,7 @@ use super::assert_none;
 
 const TOP: [&str; 8] = ["agent/", "cli/", "common/", "daemon/", "deploy/", "manager/", "proto/", "tests/"];
 
-fn root() -> &'static Path {
+pub(super) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
 

@@ -1,6 +1,7 @@
 //! Which crate may import which: the column "May import" of ARCHITECTURE.md, checked with `cargo metadata`. A new
 //! dependency between crates is a design decision, which is made by changing these tables.
 
+mod affected;
 mod client;
 mod docs;
 mod workflows;

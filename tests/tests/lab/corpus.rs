@@ -143,7 +143,7 @@ pub(super) fn runs(lab: &Lab, ps: &[&str]) -> anyhow::Result<()> {
 }
 
 #[test]
-fn every_stack_file_runs_or_is_refused_with_the_place() -> anyhow::Result<()> {
+fn slow_every_stack_file_runs_or_is_refused_with_the_place() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         let dir: PathBuf = lab.dir("m1")?.join("stacks");
         copy(&dir)?;

@@ -31,17 +31,17 @@ fn seed_1() -> anyhow::Result<()> {
 }
 
 #[test]
-fn seed_2() -> anyhow::Result<()> {
+fn slow_seed_2() -> anyhow::Result<()> {
     nothing_differs_and_nothing_is_left(2)
 }
 
 #[test]
-fn seed_3() -> anyhow::Result<()> {
+fn slow_seed_3() -> anyhow::Result<()> {
     nothing_differs_and_nothing_is_left(3)
 }
 
 #[test]
-fn seed_4() -> anyhow::Result<()> {
+fn slow_seed_4() -> anyhow::Result<()> {
     nothing_differs_and_nothing_is_left(4)
 }
 

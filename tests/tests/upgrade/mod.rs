@@ -12,7 +12,7 @@ use shoal_tests::{Upgrade, built, eventually};
 const OBSERVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
-fn a_cluster_is_upgraded_under_load_and_back_until_its_level_rises() -> anyhow::Result<()> {
+fn slow_a_cluster_is_upgraded_under_load_and_back_until_its_level_rises() -> anyhow::Result<()> {
     let old = built()?;
     let new = old.with_file_name("shoal-next");
     ensure!(new.is_file(), "there is no {}: tests/scripts/upgrade.sh --build creates it", new.display());
