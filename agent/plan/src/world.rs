@@ -10,7 +10,7 @@ use std::{
 
 use crate::{
     link_record::LinkRecord,
-    nft::{Family, Protocol, Table},
+    nft::{Family, Flow, Protocol, Table},
     ns::Ns,
     routing::Routing,
     shared::{Set, Shared},
