@@ -50,10 +50,12 @@ pub fn byte_limit(s: &str) -> Result<u64, String> {
     if s == "-1" { Ok(u64::MAX) } else { bytes(s).map_err(|expected| expected + ", or -1 for no limit") }
 }
 
+pub(crate) const PIDS_UNLIMITED: u64 = u64::MAX;
+
 /// Parses a limit of processes. As in Docker, 0 and -1 mean no limit.
 pub fn pids(s: &str) -> Result<u64, String> {
     match s {
-        "0" | "-1" => Ok(crate::service::Resources::PIDS_UNLIMITED),
+        "0" | "-1" => Ok(PIDS_UNLIMITED),
         _ => s.parse().map_err(|_| "expected a number of processes such as 200, or -1 for no limit".to_owned()),
     }
 }

@@ -11,15 +11,18 @@ pub mod dispatcher;
 #[cfg(test)]
 #[path = "../diagnosis/src/fixture.rs"]
 mod fixture;
+mod handle;
+mod health_reports;
 pub mod leader;
 pub mod membership;
 mod others;
 mod peer;
 mod propose;
+mod refusal;
 mod schedule;
 
 pub use dispatcher::Heard;
-pub use membership::handle::{Fault, Manager, ManagerHandle, NO_CLUSTER, handle};
+pub use handle::{Fault, Manager, ManagerHandle, NO_CLUSTER, handle};
 pub use shoal_raft::{Heartbeat, OpenError, lock::unlock, space::Level};
 pub use shoal_state::Encryption;
 
@@ -28,6 +31,6 @@ fn removed(node: shoal_common::NodeId) -> tonic::Status {
 }
 
 /// The status of a refused call.
-fn refused<E: Into<api::status::Refusal>>(error: E) -> tonic::Status {
+fn refused<E: Into<refusal::Refusal>>(error: E) -> tonic::Status {
     tonic::Status::from(error.into())
 }

@@ -1,7 +1,7 @@
 //! Errors of the runtime. Each says what we were doing, and to what.
 
 use std::{
-    io,
+    fmt, io,
     path::{Path, PathBuf},
 };
 
@@ -33,7 +33,7 @@ pub enum Error {
     )]
     OtherImage { container: String, made_from: String, wanted: String },
     #[error("container {container} cannot be started: {files}; put them back, or remove the container (shoal rm)")]
-    SetAside { container: String, files: crate::SetAside },
+    SetAside { container: String, files: SetAside },
     #[error("cannot read the record of container {container} from disk at the moment, will try again: {why}")]
     Unread { container: String, why: String },
     #[error("there is no container {0} on this host")]
@@ -144,5 +144,20 @@ fn instead_of(path: &Path) -> &'static str {
     match path.ends_with("docker.sock") {
         true => "mount /var/run/docker.sock without the choice 'host', and the container gets a socket of its own",
         false => "create it, or add bind-create-src to the mount (in a stack file: bind.create_host_path)",
+    }
+}
+
+/// The files of a container that could not be read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SetAside {
+    /// Where the files are now.
+    pub path: PathBuf,
+    pub why: String,
+}
+
+impl fmt::Display for SetAside {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { path, why } = self;
+        write!(f, "its files on this host could not be read and were set aside in {}: {why}", path.display())
     }
 }

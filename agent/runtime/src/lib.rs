@@ -54,8 +54,7 @@ pub use cgroup::stats::Stats;
 pub use config::{
     ContainerConfig, ContainerState, ContainerStatus, Exit, Fault, Mount, MountSource, Options, RuntimeConfig, Size,
 };
-pub use container::aside::SetAside;
-pub use error::Error;
+pub use error::{Error, SetAside};
 pub use log::{LogLine, LogStream, reader::LogOptions};
 pub use process::boot_id;
 pub use runtime::{ContainerUsage, Export, Runtime, Socket};

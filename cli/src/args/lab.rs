@@ -2,9 +2,38 @@
 
 use clap::{Args, Subcommand};
 use shoal_flags::args::Format;
-use std::{ffi::OsString, path::PathBuf};
+use std::{ffi::OsString, fmt, path::PathBuf, str::FromStr};
 
-use crate::lab::name::{LabName, MAX_MANAGERS, MAX_WORKERS};
+/// A lab's name is part of paths and cgroup names.
+const MAX_NAME_BYTES: usize = 32;
+
+/// Managers get the addresses .11 to .60. More voters are not useful.
+pub(crate) const MAX_MANAGERS: i64 = 50;
+
+/// Workers get the addresses .101 to .250.
+pub(crate) const MAX_WORKERS: i64 = 150;
+
+/// Lower case letters, digits and hyphens.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LabName(String);
+
+impl FromStr for LabName {
+    type Err = String;
+
+    fn from_str(s: &str) -> Result<Self, String> {
+        let good = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+        if s.is_empty() || s.len() > MAX_NAME_BYTES || !s.chars().all(good) || s.starts_with('-') {
+            return Err(format!("a lab's name has up to {MAX_NAME_BYTES} lower case letters, digits and hyphens"));
+        }
+        Ok(Self(s.to_owned()))
+    }
+}
+
+impl fmt::Display for LabName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
 
 /// The lab's name if `--name` is not given.
 const DEFAULT_NAME: &str = "lab";

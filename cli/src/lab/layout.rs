@@ -8,7 +8,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::name::{HostName, LabName};
+use super::name::HostName;
+use crate::args::lab::LabName;
 use crate::failure::{Exit, Failure};
 
 const DEFAULT_ROOT: &str = "/var/lib/shoal-lab";

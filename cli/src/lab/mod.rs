@@ -22,7 +22,7 @@ mod host;
 pub(crate) mod init;
 mod layout;
 mod ls;
-pub(crate) mod name;
+mod name;
 mod network;
 mod prepare;
 mod privilege;

@@ -1,4 +1,4 @@
-//! Names of labs and of their hosts.
+//! Names of a lab's hosts.
 
 use serde::{Deserialize, Serialize};
 use shoal_common::node::Role;
@@ -9,38 +9,10 @@ use std::{
     str::FromStr,
 };
 
-/// A lab's name is part of paths and cgroup names.
-const MAX_NAME_BYTES: usize = 32;
-
-/// Managers get the addresses .11 to .60. More voters are not useful.
-pub(crate) const MAX_MANAGERS: i64 = 50;
-/// Workers get the addresses .101 to .250.
-pub(crate) const MAX_WORKERS: i64 = 150;
+use crate::args::lab::{MAX_MANAGERS, MAX_WORKERS};
 
 const FIRST_MANAGER: u8 = 11;
 const FIRST_WORKER: u8 = 101;
-
-/// Lower case letters, digits and hyphens.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct LabName(String);
-
-impl FromStr for LabName {
-    type Err = String;
-
-    fn from_str(s: &str) -> Result<Self, String> {
-        let good = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-        if s.is_empty() || s.len() > MAX_NAME_BYTES || !s.chars().all(good) || s.starts_with('-') {
-            return Err(format!("a lab's name has up to {MAX_NAME_BYTES} lower case letters, digits and hyphens"));
-        }
-        Ok(Self(s.to_owned()))
-    }
-}
-
-impl fmt::Display for LabName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 /// The name of a host: `m2` is the second host that starts as a manager. The host's addresses follow from its name.
 /// Every lab uses the same ones, because each lab's switch is a separate network.
@@ -140,6 +112,7 @@ impl TryFrom<String> for HostName {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::args::lab::LabName;
     use std::collections::BTreeSet;
 
     #[test]

@@ -49,11 +49,11 @@ impl UserKey {
         stream.set_nodelay(true)?;
         SockRef::from(&stream)
             .set_tcp_keepalive(&TcpKeepalive::new().with_time(SILENCE).with_interval(SILENCE / 10))?;
-        let connector = TlsConnector::from(tls::user::client(self).map_err(io::Error::other)?);
+        let connector = TlsConnector::from(tls::user::client(&self.pair(), self.ca).map_err(io::Error::other)?);
         connector.connect(peer::server_name(peer::MANAGER_NAME.to_owned()), stream).await
     }
 
-    pub(crate) fn pair(&self) -> KeyPair {
+    fn pair(&self) -> KeyPair {
         KeyPair::try_from([&PKCS8[..], &self.seed].concat()).expect("any 32 bytes are the seed of a key")
     }
 }

@@ -150,7 +150,7 @@ impl ContainerSpec {
 
     /// Whether the text is a template, which the task's host has to evaluate.
     pub fn is_template(text: &str) -> bool {
-        text.contains("{{")
+        text.contains(super::TEMPLATE_MARK)
     }
 
     /// The texts that may be templates.

@@ -39,6 +39,9 @@ pub use sidecar::Sidecar;
 pub use tuning::{Device, HostNamespaces, Tuning, Ulimit};
 pub use update::{FailureAction, FailureRatio, UpdateOrder, UpdatePolicy, UpdateState};
 
+/// A text that contains this is a template.
+const TEMPLATE_MARK: &str = "{{";
+
 /// A service, whether flags or a stack file describe it. `N` refers to a network: by its id in the state, and as the user
 /// has named it (`String`) until a manager resolves that.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

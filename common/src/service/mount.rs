@@ -44,7 +44,7 @@ pub enum MountSource {
 impl MountSource {
     /// A volume by its name, which may be a template.
     pub fn volume(name: &str) -> Result<Self, Invalid> {
-        match super::ContainerSpec::is_template(name) {
+        match name.contains(super::TEMPLATE_MARK) {
             true => Ok(Self::Template(name.to_owned())),
             false => name.parse().map(Self::Volume),
         }

@@ -25,7 +25,7 @@ pub struct Resources {
 
 impl Resources {
     /// The `pids_limit` that means no limit.
-    pub const PIDS_UNLIMITED: u64 = u64::MAX;
+    pub const PIDS_UNLIMITED: u64 = crate::parse::PIDS_UNLIMITED;
 
     /// With less memory, no process starts. Docker has the same minimum.
     pub const MIN_MEMORY_BYTES: u64 = 6 << 20;

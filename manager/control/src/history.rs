@@ -64,3 +64,10 @@ impl<'s, 'a> SlotHistory<'s, 'a> {
         self.tasks.iter().filter(|view| view.is_live()).copied()
     }
 }
+
+/// Whether an ended task counts as an attempt: it ended by itself, at the present version.
+pub(crate) fn is_attempt(service: &Service, view: &TaskView<'_>) -> bool {
+    view.ended_by_itself()
+        && view.task.status.state != TaskState::Orphaned
+        && view.task.spec_version == service.spec_version
+}

@@ -3,7 +3,11 @@
 use shoal_common::service::RestartPolicy;
 use shoal_state::{Service, TaskChange};
 
-use crate::{board::TaskView, draft::Draft, history::SlotHistory, orchestrator::restart::counts};
+use crate::{
+    board::TaskView,
+    draft::Draft,
+    history::{SlotHistory, is_attempt},
+};
 
 /// How many ended tasks are kept for each slot; the newest stay.
 pub const HISTORY_PER_SLOT: usize = 5;
@@ -31,7 +35,7 @@ pub(crate) fn clear<'s, 'a: 's>(
     for history in kept.filter(|history| history.tasks().len() > limit_per_slot) {
         let (mut ended, mut counted) = (0, 0);
         for view in history.tasks().iter().rev().filter(|view| view.task.status.state.is_terminal()) {
-            let an_attempt = counts(service, view);
+            let an_attempt = is_attempt(service, view);
             if ended >= limit_per_slot && !(an_attempt && counted < attempts) {
                 draft.forget(TaskChange::Forget { task: view.task.id });
             }

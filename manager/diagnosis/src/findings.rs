@@ -243,7 +243,7 @@ impl Findings<'_> {
 
     fn networks(&mut self) {
         for network in self.it.state.networks.values() {
-            let is_low = |pool: &&shoal_state::ipam::Pool| {
+            let is_low = |pool: &&shoal_state::pool::Pool| {
                 let used = u128::from(pool.used());
                 used > 0 && used * 100 >= pool.free().saturating_add(used).saturating_mul(ADDRESSES_PERCENT)
             };

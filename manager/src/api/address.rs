@@ -10,10 +10,9 @@ use shoal_state::Command;
 use super::{
     caller::Caller,
     find,
-    status::Refusal,
     write::{here, request, write, write_on},
 };
-use crate::Manager;
+use crate::{Manager, refusal::Refusal};
 
 /// The size limit for all constraints of one address. The leader checks each against every host.
 const CONSTRAINTS_MAX_BYTES: usize = 4096;

@@ -6,8 +6,7 @@ use shoal_rt::{chunks, clock};
 use tokio::task::spawn_blocking;
 use tonic::Status;
 
-use super::status::Refusal;
-use crate::{Manager, membership::backup};
+use crate::{Manager, membership::backup, refusal::Refusal};
 
 pub(super) type Pieces = BoxStream<'static, Result<pb::BackupReply, Status>>;
 

@@ -9,8 +9,8 @@ use shoal_rt::Peer;
 use shoal_state::{Rights, State};
 use tonic::Request;
 
-use super::{find, status::Refusal};
-use crate::{Manager, access::Calling};
+use super::find;
+use crate::{Manager, access::Calling, refusal::Refusal};
 
 /// Who makes a request: a user of this manager, or another host for its users.
 #[derive(Debug, Clone, Copy)]

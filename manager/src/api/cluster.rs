@@ -9,11 +9,10 @@ use shoal_state::{CaStep, ClusterSettings, Command, Rejection, State};
 use super::{
     caller::Caller,
     find,
-    status::Refusal,
     view::count,
     write::{new_request, write},
 };
-use crate::{Manager, ca};
+use crate::{Manager, ca, refusal::Refusal};
 
 pub(super) async fn get(manager: &Manager) -> Result<pb::GetClusterReply, Refusal> {
     let state = manager.consensus.read().await?;

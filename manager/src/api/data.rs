@@ -11,10 +11,9 @@ use std::collections::BTreeSet;
 use super::{
     caller::Caller,
     find,
-    status::Refusal,
     write::{request, write},
 };
-use crate::Manager;
+use crate::{Manager, refusal::Refusal};
 
 pub(super) async fn list(
     manager: &Manager,

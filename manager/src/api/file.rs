@@ -11,10 +11,9 @@ use shoal_state::{Command, File, Object, Reply, State};
 use super::{
     caller::Caller,
     find,
-    status::Refusal,
     write::{here, request, reused, write, write_on},
 };
-use crate::Manager;
+use crate::{Manager, refusal::Refusal};
 
 pub(super) async fn create(
     manager: &Manager,

@@ -3,7 +3,7 @@
 use shoal_common::{Invalid, NodeId};
 use shoal_state::{Network, Node, Rejection, Rights, Service, State};
 
-use super::status::Refusal;
+use crate::refusal::Refusal;
 
 pub(super) fn service<'a>(state: &'a State, name: &str) -> Result<&'a Service, Rejection> {
     state.find_service(name).ok_or_else(|| unknown("service", name))

@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tonic::Status;
 
 use self::{ask::Hosts, subject::Subject};
-use super::{caller::Caller, find, status::Refusal};
-use crate::Manager;
+use super::{caller::Caller, find};
+use crate::{Manager, refusal::Refusal};
 
 pub(super) type Lines = BoxStream<'static, Result<pb::ServiceLogsReply, Status>>;
 

@@ -1,5 +1,4 @@
-//! The `Control` service, for the users of managers. There is one file for each noun; `status` maps refusals to gRPC
-//! statuses.
+//! The `Control` service, for the users of managers. There is one file for each noun.
 
 mod address;
 mod backup;
@@ -20,7 +19,6 @@ mod policy;
 mod registry;
 mod service;
 mod stack;
-pub(crate) mod status;
 mod task;
 #[cfg(test)]
 mod tests;

@@ -13,12 +13,10 @@ use tokio::time::timeout;
 
 use super::{
     caller::Caller,
-    find,
-    status::Refusal,
-    view,
+    find, view,
     write::{here, new_request, request, reused, write, write_on},
 };
-use crate::Manager;
+use crate::{Manager, refusal::Refusal};
 
 /// How many local networks a worker may create itself. Every manager keeps each of them in memory.
 const NETWORKS: usize = 500;

@@ -9,12 +9,10 @@ use shoal_state::Command;
 
 use super::{
     caller::Caller,
-    find,
-    status::Refusal,
-    view,
+    find, view,
     write::{request, write},
 };
-use crate::{Manager, membership::quorum};
+use crate::{Manager, membership::quorum, refusal::Refusal};
 
 pub(super) async fn list(manager: &Manager, asked: pb::ListNodesRequest) -> Result<pb::ListNodesReply, Refusal> {
     let state = manager.consensus.read().await?;

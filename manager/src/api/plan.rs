@@ -9,7 +9,8 @@ use shoal_control::{BATCH_CHANGES, Survey};
 use shoal_proto::pb;
 use shoal_state::{Command, Proposal, Reply, StackChange, State, state::Service};
 
-use super::{status::Refusal, view};
+use super::view;
+use crate::refusal::Refusal;
 
 /// The most batches that a plan simulates, so that it always ends. They cover 100,000 tasks.
 const BATCHES: usize = 100_000 / BATCH_CHANGES;

@@ -15,10 +15,9 @@ use shoal_state::{Command, Network, Object, Rejection, Rights, Service, State};
 use super::{
     caller::Caller,
     find,
-    status::Refusal,
     write::{request, write},
 };
-use crate::Manager;
+use crate::{Manager, refusal::Refusal};
 
 pub(super) async fn set(
     manager: &Manager,

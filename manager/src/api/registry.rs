@@ -7,10 +7,9 @@ use std::collections::BTreeMap;
 
 use super::{
     caller::Caller,
-    status::Refusal,
     write::{request, write},
 };
-use crate::Manager;
+use crate::{Manager, refusal::Refusal};
 
 pub(super) async fn set(
     manager: &Manager,

@@ -7,12 +7,10 @@ use shoal_state::{Command, Rejection, Reply, Service, State};
 
 use super::{
     caller::Caller,
-    find, limits, placement,
-    status::Refusal,
-    view, volume,
+    find, limits, placement, view, volume,
     write::{here, request, reused, write, write_on},
 };
-use crate::{Manager, schedule};
+use crate::{Manager, refusal::Refusal, schedule};
 
 /// How often an update without a version is tried while others change the service.
 const ANY_VERSION_TRIES: u32 = 5;

@@ -20,12 +20,10 @@ use super::{
     caller::Caller,
     find, limits, placement,
     plan::{changes, plan},
-    service,
-    status::Refusal,
-    volume,
+    service, volume,
     write::{request, reused, write},
 };
-use crate::{Manager, audit};
+use crate::{Manager, audit, refusal::Refusal};
 
 /// Names of networks are resolved in the newest state, because the request may refer to networks that were just created.
 pub(super) async fn deploy(

@@ -4,8 +4,8 @@ use shoal_common::Invalid;
 use shoal_proto::pb;
 use shoal_state::Task;
 
-use super::{caller::Caller, find, status::Refusal, view};
-use crate::Manager;
+use super::{caller::Caller, find, view};
+use crate::{Manager, refusal::Refusal};
 
 pub(super) async fn list(
     manager: &Manager,

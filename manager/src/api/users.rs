@@ -21,10 +21,9 @@ use super::{
     caller::Caller,
     cluster::pinned_ca,
     find,
-    status::Refusal,
     write::{request, write},
 };
-use crate::{Manager, ManagerHandle, audit::Files, refused};
+use crate::{Manager, ManagerHandle, audit::Files, refusal::Refusal, refused};
 
 /// How many digits of a key's digest identify it.
 const KEY_DIGITS: usize = 12;

@@ -11,7 +11,7 @@ use shoal_common::{
 use shoal_control::{completed_slots, pulling, waits_for, wanted_slots};
 use shoal_proto::pb;
 use shoal_raft::Leadership;
-use shoal_state::{Container, Network, Node, Service, State, Task, ipam::Pool, network_mtu};
+use shoal_state::{Container, Network, Node, Service, State, Task, network_mtu, pool::Pool};
 use std::collections::BTreeSet;
 
 use crate::schedule;

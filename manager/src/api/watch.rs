@@ -8,8 +8,8 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tonic::Status;
 
-use super::{caller::Caller, find, status::Refusal, view};
-use crate::Manager;
+use super::{caller::Caller, find, view};
+use crate::{Manager, refusal::Refusal};
 
 pub(super) type Changes = BoxStream<'static, Result<pb::WatchServiceReply, Status>>;
 

@@ -8,8 +8,8 @@ use shoal_state::{Command, Proposal, Rejection, Reply, RequestId, State};
 
 use std::sync::Arc;
 
-use super::{caller::Caller, status::Refusal};
-use crate::Manager;
+use super::caller::Caller;
+use crate::{Manager, refusal::Refusal};
 
 /// Returns once the change is committed and applied.
 pub(super) async fn write(

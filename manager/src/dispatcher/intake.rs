@@ -98,7 +98,7 @@ pub(super) fn rows(state: &State, node: NodeId, asked: pb::ReportStatusRequest) 
     };
     let mut rows = Rows::default();
     match asked.volumes.map(Inventory::try_from) {
-        Some(Ok(inventory)) => rows.volumes.extend(VolumesReport::news(state, node, inventory)),
+        Some(Ok(inventory)) => rows.volumes.extend(state.volumes_report(node, inventory)),
         Some(Err(invalid)) => left_out("volumes", 0, &invalid),
         None => {}
     }

@@ -8,7 +8,6 @@ mod encoded;
 mod feed;
 mod files;
 pub(crate) mod flows;
-pub(crate) mod health_reports;
 mod heard;
 mod images;
 mod intake;

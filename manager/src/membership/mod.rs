@@ -4,6 +4,5 @@ pub mod backup;
 pub mod bootstrap;
 pub(crate) mod demotion;
 pub mod epoch;
-pub mod handle;
 pub mod lock;
 pub(crate) mod quorum;

@@ -5,7 +5,7 @@ use shoal_state::State;
 use std::collections::BTreeMap;
 
 use super::epoch;
-use crate::{Manager, api::status::Refusal};
+use crate::{Manager, refusal::Refusal};
 
 /// What is wrong with each manager that cannot be relied on now. `state` has just been read, so this manager knows which
 /// others the leader cannot reach. It also asks the rest, because the leader needs seconds to notice a loss.

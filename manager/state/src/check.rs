@@ -8,8 +8,8 @@ use std::{
 };
 
 use crate::{
-    apply::{guest, lease},
-    ipam::overlap,
+    ipam::addresses::{guest_holder, lease_holder},
+    pool::overlap,
     state::{Network, State, Task, derived::Visible},
 };
 
@@ -296,12 +296,12 @@ fn indexes(state: &State, found: &mut Vec<String>) {
         }
     }
     for (network, key) in state.leases.keys() {
-        *places.entry((*network, lease::holder(key))).or_default() += 1;
+        *places.entry((*network, lease_holder(key))).or_default() += 1;
     }
     let ends = state.leases.iter().map(|(row, lease)| (lease.until, row.clone())).collect();
     agree("ends of leases", &ends, state.lease_ends.iter(), found);
     for guest in guests() {
-        *places.entry((guest.assigned.endpoint.network, guest::holder(&guest.assigned.spec))).or_default() += 1;
+        *places.entry((guest.assigned.endpoint.network, guest_holder(&guest.assigned.spec))).or_default() += 1;
     }
     for task in tasks() {
         for endpoint in &task.endpoints {

@@ -24,8 +24,7 @@ use crate::{
     command::RequestId,
     reply::Outcome,
     rows::Rows,
-    specs::TaskSpec,
-    state::{Cluster, Container, Network, Node, Service, State, Task},
+    state::{Cluster, Container, Network, Node, Service, State, Task, TaskSpec},
     table::{Index, Table},
 };
 

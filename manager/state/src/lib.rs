@@ -16,12 +16,12 @@ pub mod checkpoint;
 pub mod command;
 pub mod digest;
 mod first_level;
-pub mod ipam;
+mod ipam;
 mod level;
+pub mod pool;
 pub mod reply;
 mod rights;
 pub mod rows;
-mod specs;
 pub mod state;
 pub mod table;
 mod view;
@@ -40,10 +40,9 @@ pub use digest::digest;
 pub use first_level::FirstState;
 pub use reply::{Did, Outcome, Rejection, Reply, StackChange};
 pub use rights::{Object, Rights};
-pub use specs::TaskSpec;
 pub use state::{
     Claim, Cluster, Container, Data, Event, File, FileVersion, Floating, Guest, Happened, Key, Network, Node, Policy,
-    Pull, Record, Rotation, Service, Stack, State, Subject, Task, UpdateStatus, User, Workload, called,
+    Pull, Record, Rotation, Service, Stack, State, Subject, Task, TaskSpec, UpdateStatus, User, Workload, called,
 };
 pub use table::Table;
 pub use view::{View, assignment, view, view_after};

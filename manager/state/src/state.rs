@@ -12,6 +12,7 @@ mod pull;
 mod reach;
 mod record;
 mod service;
+mod specs;
 mod task;
 mod user;
 
@@ -62,7 +63,7 @@ pub use pull::Pull;
 pub use reach::{Floating, Policy};
 pub use record::Record;
 pub use service::{Earlier, Run, Service, ServiceKey, UpdateStatus, Vip};
-pub use task::Task;
+pub use task::{Task, TaskSpec};
 pub use user::{Key, User};
 
 /// Everything that the managers agree on. Cloning it is cheap.
@@ -78,7 +79,7 @@ pub struct State {
     pub networks: Rows<Network>,
     pub services: Rows<Service>,
     /// Each task is behind an `Arc`, so that changing one of thousands does not copy its neighbours in the tree.
-    #[serde(with = "crate::specs")]
+    #[serde(with = "specs")]
     pub tasks: Table<TaskId, Arc<Task>>,
     /// Standalone containers. They and tasks share one sequence of ids.
     #[serde(default)]

@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use rand::seq::IndexedRandom as _;
 
 use super::{
-    rows::{LASTS, RECOVERY_TIMEOUT},
+    LASTS, RECOVERY_TIMEOUT,
     stage::Stage,
     tampering::{Tampering, signal},
 };

@@ -23,6 +23,11 @@ use anyhow::{Context as _, ensure};
 
 use crate::eventually;
 
+/// How long a temporary fault lasts.
+const LASTS: Duration = Duration::from_secs(4);
+/// How long a manager may take to recover once its disk has free space.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Writes to wait for before and after a fault: enough to have something to lose, and to show that writing works again.
 const WRITES_AROUND: usize = 100;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);

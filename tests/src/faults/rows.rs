@@ -13,16 +13,13 @@ use anyhow::{Context as _, ensure};
 use rand::{Rng as _, seq::IndexedRandom as _};
 
 use super::{
+    LASTS, RECOVERY_TIMEOUT,
     hosts::{agent_killed, exhaustion, kernel_refuses, kernel_slow, no_managers, notifications_lost, reboot, sabotage},
     stage::{MANAGERS, Stage},
     tampering::{Tampering, signal},
 };
 use crate::eventually;
 
-/// How long a temporary fault lasts.
-pub(super) const LASTS: Duration = Duration::from_secs(4);
-/// How long a manager may take to recover once its disk has free space.
-pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A new snapshot is written every 5,000 entries.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 
-use super::{rows::RECOVERY_TIMEOUT, stage::Stage};
+use super::{RECOVERY_TIMEOUT, stage::Stage};
 use crate::eventually;
 
 /// An strace process that changes the results of a daemon's system calls.

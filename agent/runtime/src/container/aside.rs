@@ -8,32 +8,17 @@
 use shoal_rt::durable;
 use std::{
     collections::BTreeMap,
-    fmt, fs, io,
+    fs, io,
     path::{Path, PathBuf},
 };
 
-use crate::Error;
+use crate::{Error, SetAside};
 
 /// The part that [`durable::set_aside_in`] adds to names.
 const MARK: &str = ".unreadable-";
 
 /// The file with the reason, in the directory of a container that was set aside.
 const WHY: &str = "why";
-
-/// The files of a container that could not be read.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SetAside {
-    /// Where the files are now.
-    pub path: PathBuf,
-    pub why: String,
-}
-
-impl fmt::Display for SetAside {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { path, why } = self;
-        write!(f, "its files on this host could not be read and were set aside in {}: {why}", path.display())
-    }
-}
 
 /// Moves the directory of a container to `dir`.
 pub(crate) fn container(dir: &Path, container: &Path, why: &str) -> Result<SetAside, Error> {

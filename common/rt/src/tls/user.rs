@@ -14,7 +14,7 @@ use std::sync::Arc;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::{SetupError, chain, pinned::pinned, provider, setup};
-use crate::{Identity, UserKey};
+use crate::{Identity, token::CaDigest};
 
 /// The ALPN name that marks a user's connection on the port of the hosts. The protocol is HTTP/2.
 pub(crate) const PROTOCOL: &[u8] = b"shoal-user";
@@ -30,11 +30,10 @@ pub(crate) fn server(identity: &Identity) -> Result<Arc<ServerConfig>, SetupErro
     Ok(Arc::new(config))
 }
 
-pub(crate) fn client(key: &UserKey) -> Result<Arc<ClientConfig>, SetupError> {
-    let pair = key.pair();
-    let certificate = rcgen::CertificateParams::default().self_signed(&pair).map_err(setup)?;
+pub(crate) fn client(pair: &rcgen::KeyPair, ca: CaDigest) -> Result<Arc<ClientConfig>, SetupError> {
+    let certificate = rcgen::CertificateParams::default().self_signed(pair).map_err(setup)?;
     let private = PrivateKeyDer::Pkcs8(pair.serialize_der().into());
-    let mut config = pinned(key.ca)?.with_client_auth_cert(vec![certificate.der().clone()], private).map_err(setup)?;
+    let mut config = pinned(ca)?.with_client_auth_cert(vec![certificate.der().clone()], private).map_err(setup)?;
     config.alpn_protocols = vec![PROTOCOL.to_vec()];
     Ok(Arc::new(config))
 }

@@ -11,7 +11,7 @@ use shoal_rt::clock::now;
 use std::{fs, thread};
 use tonic::Code;
 
-use super::{Answer, Engine, route::Version};
+use super::{Answer, Engine, version::Version};
 
 impl Engine {
     pub(super) async fn status(&self) -> Answer<pb::StatusReply> {

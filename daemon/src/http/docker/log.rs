@@ -8,7 +8,7 @@ use shoal_docker::{id, text::rfc3339};
 use shoal_proto::pb;
 use tonic::{Status, codegen::Bytes};
 
-use super::{Answer, Engine, query::Query, refusal::Refusal, route::Version};
+use super::{Answer, Engine, query::Query, refusal::Refusal, version::Version};
 use crate::http;
 
 /// Which lines a client wants, and how.

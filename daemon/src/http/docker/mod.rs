@@ -13,9 +13,11 @@ mod network;
 mod query;
 mod refusal;
 mod registry;
+mod response;
 mod route;
 mod service;
 mod task;
+mod version;
 
 use shoal_client::Client;
 use std::{

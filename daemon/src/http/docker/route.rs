@@ -1,49 +1,24 @@
-//! The paths of Docker's API that are served, and its versions.
+//! The paths of Docker's API that are served.
 
 use axum::{
     Extension, Router,
     body::Bytes,
     extract::{Path, Request, State},
-    http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header},
+    http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri},
     middleware::{self, Next},
     response::{IntoResponse as _, Response},
     routing::{MethodRouter, delete, get, post},
 };
-use serde::Serialize;
 use shoal_common::file::FileKind;
 use shoal_docker::id;
-use std::{fmt, str::FromStr};
 
-use super::{Answer, Engine, local, query::Query, refusal::Refusal};
-use crate::http;
-
-/// A version of the API: `1.44`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Version(pub(super) u16, pub(super) u16);
-
-impl Version {
-    /// Docker's own clients need 1.40 or later, and speak any version that the server names.
-    pub(super) const NEWEST: Self = Self(1, 44);
-    /// Older releases of Traefik always speak this version.
-    pub(super) const OLDEST: Self = Self(1, 24);
-    /// From this version on, the type of a log's body says whether its streams are multiplexed.
-    pub(super) const NAMES_STREAMS: Self = Self(1, 42);
-}
-
-impl fmt::Display for Version {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.0, self.1)
-    }
-}
-
-impl FromStr for Version {
-    type Err = ();
-
-    fn from_str(s: &str) -> Result<Self, ()> {
-        let (major, minor) = s.split_once('.').ok_or(())?;
-        Ok(Self(major.parse().map_err(|_| ())?, minor.parse().map_err(|_| ())?))
-    }
-}
+use super::{
+    Answer, Engine, local,
+    query::Query,
+    refusal::Refusal,
+    response::{created, done, json, read_only, unknown, unserved},
+    version::Version,
+};
 
 type Of = State<Engine>;
 type Name = Path<String>;
@@ -157,19 +132,6 @@ fn file(kind: FileKind) -> MethodRouter<Engine> {
     get(move |e: State<Engine>, name: Path<String>| async move { json(e.file(kind, &name).await) })
 }
 
-pub(super) fn json(answer: Answer<impl Serialize>) -> Response {
-    answer.map(|value| http::json(StatusCode::OK, &value)).into_response()
-}
-
-pub(super) fn created(answer: Answer<impl Serialize>) -> Response {
-    answer.map(|value| http::json(StatusCode::CREATED, &value)).into_response()
-}
-
-/// An answer without a body.
-pub(super) fn done(status: StatusCode, answer: Answer<()>) -> Response {
-    answer.map(|()| status).into_response()
-}
-
 /// Takes the version off the path, and gives every answer the headers that clients look for.
 async fn versioned(mut request: Request, next: Next) -> Response {
     let mut response = match split(request.uri()) {
@@ -205,42 +167,6 @@ fn split(uri: &Uri) -> Answer<(Version, Uri)> {
     let path = words.skip(named.is_some().into()).collect::<Vec<_>>().join("/");
     let rest = format!("/{path}?{}", uri.query().unwrap_or_default()).parse::<Uri>();
     Ok((version, rest.map_err(|wrong| Refusal::new(StatusCode::BAD_REQUEST, wrong.to_string()))?))
-}
-
-const READ_ONLY: &str = "this socket is read-only: change things with the command 'shoal'";
-
-pub(super) fn is_read(method: &Method) -> bool {
-    matches!(*method, Method::GET | Method::HEAD)
-}
-
-pub(super) fn read_only() -> Response {
-    ([(header::ALLOW, "GET, HEAD")], Refusal::new(StatusCode::METHOD_NOT_ALLOWED, READ_ONLY)).into_response()
-}
-
-/// Answers a request that a writable socket does not serve.
-pub(super) fn unserved(method: &Method, uri: &Uri) -> Response {
-    let why = match uri.path() {
-        "/build" | "/build/prune" | "/session" | "/grpc" | "/commit" => {
-            "Shoal builds no images: build them elsewhere, and push them to a registry or use 'shoal image load'".into()
-        }
-        path @ ("/swarm/init" | "/swarm/join" | "/swarm/leave") => {
-            format!(
-                "hosts do not enter or leave a cluster through this socket: use 'shoal {}'",
-                &path["/swarm/".len()..]
-            )
-        }
-        _ if is_read(method) => return unknown(method, uri),
-        path => format!("Shoal does not serve {method} {path} of Docker's API"),
-    };
-    Refusal::new(StatusCode::NOT_IMPLEMENTED, why).into_response()
-}
-
-pub(super) fn unknown(method: &Method, uri: &Uri) -> Response {
-    match is_read(method) {
-        true => Refusal::new(StatusCode::NOT_FOUND, format!("Shoal does not serve {} of Docker's API", uri.path())),
-        false => Refusal::new(StatusCode::FORBIDDEN, READ_ONLY),
-    }
-    .into_response()
 }
 
 #[cfg(test)]

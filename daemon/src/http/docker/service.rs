@@ -15,7 +15,7 @@ use shoal_docker::{
 use shoal_proto::pb;
 use tonic::Code;
 
-use super::{Answer, Engine, query::Query, refusal::Refusal, route::Version};
+use super::{Answer, Engine, query::Query, refusal::Refusal, version::Version};
 
 /// If a filter has more names than this, one call lists all objects. Otherwise there is a call for each name.
 pub(super) const MAX_LOOKUPS: usize = 32;

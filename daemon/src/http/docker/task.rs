@@ -14,7 +14,7 @@ use super::{
     Answer, Engine,
     query::Query,
     refusal::Refusal,
-    route::json,
+    response::json,
     service::{MAX_LOOKUPS, or_none},
 };
 

@@ -9,7 +9,7 @@ use shoal_common::{
 };
 use shoal_state::Service;
 
-use crate::history::SlotHistory;
+use crate::history::{SlotHistory, is_attempt};
 
 /// The longest backoff for a task whose image cannot be fetched, unless the service's own delay is longer. It is short
 /// because a registry may be back at any time.
@@ -104,7 +104,7 @@ fn exhausted(service: &Service, policy: &RestartPolicy, history: &SlotHistory<'_
     let restarts = history
         .tasks()
         .iter()
-        .filter(|view| view.task.id != last.id && counts(service, view))
+        .filter(|view| view.task.id != last.id && is_attempt(service, view))
         .filter(|view| {
             policy.window.is_zero()
                 || unstarted.contains(&view.task.id)
@@ -112,13 +112,6 @@ fn exhausted(service: &Service, policy: &RestartPolicy, history: &SlotHistory<'_
         })
         .count();
     restarts >= policy.max_attempts as usize
-}
-
-/// Whether an ended task counts as an attempt: it ended by itself, at the present version.
-pub(crate) fn counts(service: &Service, view: &crate::board::TaskView<'_>) -> bool {
-    view.ended_by_itself()
-        && view.task.status.state != TaskState::Orphaned
-        && view.task.spec_version == service.spec_version
 }
 
 /// The time at which `delay` after `since` ends, or `None` if it has ended. If `since` is later than `now + delay`, it

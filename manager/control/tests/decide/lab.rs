@@ -19,9 +19,7 @@ use shoal_common::{
     task::{DesiredState, Slot, TaskState},
 };
 use shoal_control::{Decision, Survey, decide};
-use shoal_state::{
-    ClusterSettings, Command, Outcome, Proposal, PullReport, Reply, Service, State, Task, TaskReport, VolumesReport,
-};
+use shoal_state::{ClusterSettings, Command, Outcome, Proposal, PullReport, Reply, Service, State, Task, TaskReport};
 
 pub struct Lab {
     pub state: State,
@@ -265,7 +263,7 @@ impl Lab {
     }
 
     pub fn has(&mut self, node: NodeId, inventory: Inventory) {
-        let volumes = VolumesReport::news(&self.state, node, inventory).into_iter().collect();
+        let volumes = self.state.volumes_report(node, inventory).into_iter().collect();
         self.propose(Command::ReportContainers { reports: vec![], volumes }).unwrap();
     }
 

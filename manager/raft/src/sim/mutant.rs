@@ -59,7 +59,7 @@ thread_local! {
 /// Activates this fault on the present thread. A run of the simulation has one thread.
 pub(super) fn begin(mutant: Option<Mutant>) {
     AT_WORK.set(mutant);
-    shoal_state::ipam::pool::REUSES_AT_ONCE.set(mutant == Some(Mutant::AddressReused));
+    shoal_state::pool::REUSES_AT_ONCE.set(mutant == Some(Mutant::AddressReused));
 }
 
 pub(crate) fn at_work(mutant: Mutant) -> bool {

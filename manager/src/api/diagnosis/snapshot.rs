@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::timeout;
 use tonic::{Code, Response};
 
-use crate::{Manager, dispatcher::health_reports::HealthReports, others::Others};
+use crate::{Manager, health_reports::HealthReports, others::Others};
 
 /// How long to wait for a quorum. It is longer than an election takes.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);

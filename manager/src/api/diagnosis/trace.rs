@@ -13,7 +13,8 @@ use tonic::{Response, Status, Streaming, transport::Channel};
 use super::snapshot::newest;
 use crate::{
     Manager,
-    api::{caller::Caller, find, status::Refusal},
+    api::{caller::Caller, find},
+    refusal::Refusal,
 };
 
 /// How long a host may take to accept a connection and answer, or to send its capture.

@@ -14,11 +14,10 @@ use crate::{
     Manager,
     api::{
         caller::Caller,
-        find,
-        status::Refusal,
-        view,
+        find, view,
         write::{request, reused, write},
     },
+    refusal::Refusal,
 };
 
 /// How many containers a worker may create itself. Every manager keeps each of them in memory.

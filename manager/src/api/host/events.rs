@@ -11,11 +11,7 @@ use tokio::{sync::watch, time::sleep};
 use tonic::Status;
 
 use super::task;
-use crate::{
-    Manager,
-    api::{caller::Caller, status::Refusal},
-    refused,
-};
+use crate::{Manager, api::caller::Caller, refusal::Refusal, refused};
 
 pub(super) type Events = BoxStream<'static, Result<pb::WatchEventsReply, Status>>;
 

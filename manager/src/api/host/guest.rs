@@ -10,9 +10,9 @@ use crate::{
     api::{
         caller::Caller,
         find,
-        status::Refusal,
         write::{here, new_request, reused, write, write_on},
     },
+    refusal::Refusal,
 };
 
 pub(super) async fn take(

@@ -11,9 +11,9 @@ use crate::{
     api::{
         caller::Caller,
         find,
-        status::Refusal,
         write::{new_request, write},
     },
+    refusal::Refusal,
 };
 
 const DEFAULT_LIFE: Duration = Duration::from_secs(60 * 60);

@@ -16,10 +16,10 @@ use crate::{
     Manager,
     api::{
         caller::Caller,
-        status::Refusal,
         view,
         write::{new_request, write},
     },
+    refusal::Refusal,
 };
 
 /// The name of a task's container, such as `web.1.task-12`. It has the id because a slot may have had several tasks.

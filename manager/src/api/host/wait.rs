@@ -12,7 +12,8 @@ use std::time::Duration;
 use super::task;
 use crate::{
     Manager,
-    api::{caller::Caller, status::Refusal, view},
+    api::{caller::Caller, view},
+    refusal::Refusal,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

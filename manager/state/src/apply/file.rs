@@ -15,8 +15,7 @@ use std::{
 use super::{Entry, not_found};
 use crate::{
     reply::{Outcome, Rejection, Reply},
-    specs::TaskSpec,
-    state::{File, FileVersion, Service, ServiceKey, State, Task},
+    state::{File, FileVersion, Service, ServiceKey, State, Task, TaskSpec},
 };
 
 type Key = (FileKind, FileName);

@@ -10,6 +10,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use super::{Entry, not_found};
 use crate::{
+    ipam::addresses::guest_holder,
     reply::{Outcome, Reply},
     state::{Guest, State},
 };
@@ -49,8 +50,8 @@ impl State {
             wish.v6 = wish.v6.or(before.assigned.endpoint.v6);
         }
         let id = WorkloadId(self.next_id());
-        let endpoint = self.take_endpoint(id, &holder(spec), 0, &wish)?;
-        let ports = self.guest_ports(node, &ports, &endpoint, &holder(spec))?;
+        let endpoint = self.take_endpoint(id, &guest_holder(spec), 0, &wish)?;
+        let ports = self.guest_ports(node, &ports, &endpoint, &guest_holder(spec))?;
         let assigned = Arc::new(GuestAssignment { spec: spec.clone(), endpoint, ports });
         self.guests_by_node.insert((node, id));
         self.guests.insert(id, Guest { id, node, created: entry.at, assigned });
@@ -68,7 +69,7 @@ impl State {
     pub(super) fn forget_guest(&mut self, id: WorkloadId) {
         let Some(guest) = self.guests.remove(&id) else { return };
         self.guests_by_node.remove(&(guest.node, id));
-        self.release_endpoint(id, &holder(&guest.assigned.spec), &guest.assigned.endpoint);
+        self.release_endpoint(id, &guest_holder(&guest.assigned.spec), &guest.assigned.endpoint);
         // The container may continue on other networks. Then one of those takes over its published ports.
         let is_heir = |other: &&Guest| {
             other.assigned.spec.key.container == guest.assigned.spec.key.container
@@ -102,12 +103,6 @@ impl State {
             .range((id, WorkloadId(0))..=(id, WorkloadId(u64::MAX)))
             .filter_map(|(_, guest)| self.guests.get(guest))
     }
-}
-
-/// The name under which `State::holders` counts a guest's addresses: `guest db (5c245c245c24)`.
-pub(crate) fn holder(spec: &GuestSpec) -> String {
-    let id = spec.key.container.short();
-    spec.attachment.aliases.first().map_or_else(|| format!("guest {id}"), |name| format!("guest {name} ({id})"))
 }
 
 impl Guest {

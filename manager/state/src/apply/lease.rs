@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use super::{Entry, not_found};
 use crate::{
     command::LeaseSpec,
+    ipam::addresses::lease_holder,
     reply::{Outcome, Reply},
     state::{Lease, State},
 };
@@ -35,7 +36,7 @@ impl State {
             }
             None if spec.renew_only => return Err(not_found("lease", &spec.key)),
             None => {
-                let (v4, v6) = self.take_addresses(network, &holder(&spec.key), spec.v4, spec.v6)?;
+                let (v4, v6) = self.take_addresses(network, &lease_holder(&spec.key), spec.v4, spec.v6)?;
                 Lease { v4, v6, since: entry.at, until }
             }
         };
@@ -49,7 +50,7 @@ impl State {
         let row = (network, key.to_owned());
         let Some(lease) = self.leases.remove(&row) else { return };
         self.lease_ends.remove(&(lease.until, row));
-        self.release_addresses(network, &holder(key), lease.addresses());
+        self.release_addresses(network, &lease_holder(key), lease.addresses());
     }
 
     /// Releases the leases that have expired.
@@ -63,11 +64,6 @@ impl State {
         let rows = self.leases.range((network, String::new())..).take_while(move |((on, _), _)| *on == network);
         rows.map(|((_, key), lease)| (key.as_str(), lease))
     }
-}
-
-/// The name under which `State::holders` counts a lease's addresses.
-pub(crate) fn holder(key: &str) -> String {
-    format!("lease {key}")
 }
 
 impl Lease {

@@ -11,8 +11,9 @@ use shoal_common::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Entry, guest, lease, not_found};
+use super::{Entry, not_found};
 use crate::{
+    ipam::addresses::{guest_holder, lease_holder},
     reply::{Outcome, Rejection, Reply},
     state::{KeyTurn, Network, State},
 };
@@ -109,8 +110,8 @@ impl State {
             self.containers_of_network(id).map(|c| format!("container {} of {}", c.spec.name, self.node_name(c.node)));
         let guests = self
             .guests_of_network(id)
-            .map(|g| format!("{} of {}", guest::holder(&g.assigned.spec), self.node_name(g.node)));
-        let leases = self.leases_of(id).map(|(key, _)| lease::holder(key));
+            .map(|g| format!("{} of {}", guest_holder(&g.assigned.spec), self.node_name(g.node)));
+        let leases = self.leases_of(id).map(|(key, _)| lease_holder(key));
         services.chain(leaving).chain(containers).chain(guests).chain(leases)
     }
 

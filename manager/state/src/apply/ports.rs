@@ -12,8 +12,8 @@ use std::{
     net::IpAddr,
 };
 
-use super::guest;
 use crate::{
+    ipam::addresses::guest_holder,
     reply::Rejection,
     state::{Container, Guest, Node, Service, State, Task},
 };
@@ -195,7 +195,7 @@ fn ports_of_container(container: &Container) -> impl Iterator<Item = (PublishedP
 }
 
 fn ports_of_guest(guest: &Guest) -> impl Iterator<Item = (PublishedPort, String)> {
-    guest.assigned.ports.iter().map(|port| (*port, guest::holder(&guest.assigned.spec)))
+    guest.assigned.ports.iter().map(|port| (*port, guest_holder(&guest.assigned.spec)))
 }
 
 fn ports_of_service(service: &Service) -> impl Iterator<Item = (PublishedPort, String)> {

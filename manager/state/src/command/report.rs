@@ -4,15 +4,13 @@ use serde::{Deserialize, Serialize};
 use shoal_common::{
     Level, NodeId, TaskId, WorkloadId,
     container::Phase,
-    data::{Inventory, VolumeInstanceId, VolumeInstances},
+    data::{VolumeInstanceId, VolumeInstances},
     health::Health,
     pull::PullStatus,
     service::HostVolumes,
     task::TaskState,
 };
 use std::collections::BTreeSet;
-
-use crate::state::State;
 
 /// An agent's report on one of its tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,20 +47,6 @@ pub struct VolumesReport {
 }
 
 impl VolumesReport {
-    /// What the log needs to know of a host's report. `None` if nothing in it is new.
-    pub fn news(state: &State, node: NodeId, inventory: Inventory) -> Option<Self> {
-        let Inventory { volumes, mut instances, mut removed } = inventory;
-        if state.level < Level::KEEPS_DATA {
-            // Nothing is lost by this, because the host repeats its report periodically.
-            instances.clear();
-        }
-        removed.retain(|instance| state.ended_by_removal(node, *instance).next().is_some());
-        let is_known = state.volumes.get(&node).map_or(volumes.is_empty(), |known| **known == volumes)
-            && state.instances.get(&node).map_or(instances.is_empty(), |known| **known == instances)
-            && removed.is_empty();
-        (!is_known && state.level >= Level::HAS_GUESTS).then_some(Self { node, volumes, instances, removed })
-    }
-
     pub(crate) fn level(&self) -> Level {
         if self.instances.is_empty() && self.removed.is_empty() { Level::HAS_GUESTS } else { Level::KEEPS_DATA }
     }

@@ -3,6 +3,7 @@
 use shoal_common::{
     Invalid, MacAddr, Name, NetworkId, WorkloadId,
     container::Attachment,
+    guest::GuestSpec,
     network::Driver,
     service::{EndpointMode, NetworkAttachment, ServiceSpec},
     task::Endpoint,
@@ -10,8 +11,7 @@ use shoal_common::{
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::{
-    apply::{guest, lease},
-    ipam::Pool,
+    pool::Pool,
     reply::Rejection,
     state::{Network, State, Task, Vip},
 };
@@ -184,9 +184,9 @@ impl State {
         let task = self.tasks_of_network(id).find(|t| on(&t.endpoints)).map(|t| format!("task {}", t.name()));
         let container =
             || self.containers_of_network(id).find(|c| on(&c.endpoints)).map(|c| format!("container {}", c.spec.name));
-        let guest = || self.guests_of_network(id).find(|guest| guest.has(ip)).map(|g| guest::holder(&g.assigned.spec));
+        let guest = || self.guests_of_network(id).find(|guest| guest.has(ip)).map(|g| guest_holder(&g.assigned.spec));
         let lease = || self.leases_of(id).find(|(_, lease)| lease.addresses().any(|a| a == ip)).map(|(key, _)| key);
-        let lease = || lease().map(lease::holder);
+        let lease = || lease().map(lease_holder);
         task.or_else(container).or_else(guest).or_else(lease).unwrap_or_else(|| "a service's VIP".to_owned())
     }
 
@@ -266,4 +266,15 @@ impl State {
 /// The name under which `State::holders` counts a service's addresses.
 fn holder(service: &Name) -> String {
     format!("service {service}")
+}
+
+/// The name under which `State::holders` counts a guest's addresses: `guest db (5c245c245c24)`.
+pub(crate) fn guest_holder(spec: &GuestSpec) -> String {
+    let id = spec.key.container.short();
+    spec.attachment.aliases.first().map_or_else(|| format!("guest {id}"), |name| format!("guest {name} ({id})"))
+}
+
+/// The name under which `State::holders` counts a lease's addresses.
+pub(crate) fn lease_holder(key: &str) -> String {
+    format!("lease {key}")
 }

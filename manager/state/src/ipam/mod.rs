@@ -2,9 +2,5 @@
 
 pub(crate) mod addresses;
 mod links;
-pub mod pool;
 pub(crate) mod subnets;
 pub(crate) mod vni;
-
-pub use pool::Pool;
-pub(crate) use pool::overlap;

@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, net::Ipv6Addr};
 
 use crate::{
     command::ClusterSettings,
-    ipam::{Pool, overlap},
+    pool::{Pool, overlap},
     reply::Rejection,
     state::{Cluster, State},
 };

@@ -4,14 +4,14 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    Name, NodeId, Timestamp,
-    data::{Claimed, SlotName, VolumeInstanceId, VolumeInstances},
+    Level, Name, NodeId, Timestamp,
+    data::{Claimed, Inventory, SlotName, VolumeInstanceId, VolumeInstances},
     service::{ServiceSpec, VolumeName},
 };
 use std::time::Duration;
 
 use super::State;
-use crate::rows::Row;
+use crate::{command::VolumesReport, rows::Row};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -79,6 +79,20 @@ impl Claim {
 }
 
 impl State {
+    /// What the log needs to know of a host's report. `None` if nothing in it is new.
+    pub fn volumes_report(&self, node: NodeId, inventory: Inventory) -> Option<VolumesReport> {
+        let Inventory { volumes, mut instances, mut removed } = inventory;
+        if self.level < Level::KEEPS_DATA {
+            // Nothing is lost by this, because the host repeats its report periodically.
+            instances.clear();
+        }
+        removed.retain(|instance| self.ended_by_removal(node, *instance).next().is_some());
+        let is_known = self.volumes.get(&node).map_or(volumes.is_empty(), |known| **known == volumes)
+            && self.instances.get(&node).map_or(instances.is_empty(), |known| **known == instances)
+            && removed.is_empty();
+        (!is_known && self.level >= Level::HAS_GUESTS).then_some(VolumesReport { node, volumes, instances, removed })
+    }
+
     pub fn claims_of_service(&self, service: &Name) -> impl Iterator<Item = &Claim> + use<'_> {
         self.claims.with(ClaimKey::Service(service.clone()))
     }

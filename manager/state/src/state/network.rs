@@ -6,7 +6,7 @@ use shoal_common::{Name, NetworkId, NodeId, Subnet, Timestamp, Vni, network::Net
 use std::{iter::successors, sync::Arc};
 
 use crate::{
-    ipam::{Pool, overlap},
+    pool::{Pool, overlap},
     rows::{Row, Rows},
 };
 

@@ -5,12 +5,14 @@ use shoal_common::{
     LogIndex, Name, NodeId, ServiceId, TaskId, Timestamp, WorkloadId,
     container::PublishedPort,
     data::{SlotName, VolumeInstances},
-    service::{NetworkAttachment, Sidecar, generic::Given},
+    name::Labels,
+    service::{
+        ContainerSpec, Mount, NetworkAttachment, Publish, PublishMode, Resources, ServiceSpec, Sidecar,
+        generic::{Given, Need},
+    },
     task::{DesiredState, Endpoint, Slot, TaskState, TaskStatus},
 };
 use std::sync::Arc;
-
-use crate::specs::TaskSpec;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -96,5 +98,47 @@ impl Task {
     pub(crate) fn ingress_backend(&self) -> Option<(NodeId, bool)> {
         let is_up = self.status.state >= TaskState::Running && !self.status.state.is_terminal();
         self.node.filter(|_| is_up).map(|node| (node, self.is_serving()))
+    }
+}
+
+/// An update that changes one of these fields gives the service a new `spec_version`. See
+/// [`ServiceSpec::needs_new_tasks`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TaskSpec {
+    pub container: Arc<ContainerSpec>,
+    pub resources: Resources,
+    /// Ports on the task's own host.
+    pub publish: Vec<Publish>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sidecars: Vec<Sidecar>,
+    /// The service's labels. Empty unless a template needs them.
+    #[serde(default, skip_serializing_if = "Labels::is_empty")]
+    pub labels: Labels,
+    #[serde(default, skip_serializing_if = "Need::is_empty")]
+    pub generic: Need,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub resolve_early: bool,
+}
+
+impl TaskSpec {
+    /// The mounts of all its containers.
+    pub fn mounts(&self) -> impl Iterator<Item = &Mount> {
+        self.container.mounts.iter().chain(self.sidecars.iter().flat_map(|sidecar| &sidecar.container.mounts))
+    }
+
+    pub(super) fn of(service: &ServiceSpec, has_templates: bool) -> Self {
+        Self {
+            container: service.container.clone().into(),
+            resources: service.resources,
+            publish: service.published(PublishMode::Host).copied().collect(),
+            sidecars: service.sidecars.clone(),
+            labels: match has_templates && service.container.texts().any(|text| text.contains(".Service.Labels")) {
+                true => service.labels.clone(),
+                false => Labels::new(),
+            },
+            generic: service.generic.clone(),
+            resolve_early: service.resolve_early,
+        }
     }
 }

@@ -28,7 +28,7 @@ use super::{
     Engine,
     query::Query,
     refusal::Refusal,
-    route::{created, done, is_read, json, read_only, unknown, unserved},
+    response::{created, done, is_read, json, read_only, unknown, unserved},
 };
 use exec::Execs;
 use stream::{Caller, Sessions};

@@ -13,7 +13,7 @@ use shoal_docker::{
 use shoal_proto::pb;
 use shoal_rt::clock::now;
 
-use crate::http::docker::{Answer, Engine, query::Query, route::Version};
+use crate::http::docker::{Answer, Engine, query::Query, version::Version};
 
 /// From this version on, a prune keeps volumes that have a name, unless its filter says `all`.
 const KEEPS_NAMED_VOLUMES: Version = Version(1, 42);

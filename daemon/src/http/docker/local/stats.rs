@@ -21,7 +21,7 @@ use super::{
 };
 use crate::http::{
     self,
-    docker::{Answer, Engine, query::Query, route::json},
+    docker::{Answer, Engine, query::Query, response::json},
 };
 
 /// The time between two measurements.

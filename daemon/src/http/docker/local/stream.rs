@@ -32,7 +32,7 @@ use crate::http::docker::{
     log::{content_type, frame},
     query::Query,
     refusal::Refusal,
-    route::Version,
+    version::Version,
 };
 
 type Source = Pin<Box<dyn AsyncRead + Send>>;

@@ -9,8 +9,11 @@ use shoal_common::{
 };
 use shoal_state::Service;
 
-use super::{Rules, restart};
-use crate::{board::TaskView, history::SlotHistory};
+use super::Rules;
+use crate::{
+    board::TaskView,
+    history::{SlotHistory, is_attempt},
+};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Progress {
@@ -80,7 +83,7 @@ pub(super) fn progress(service: &Service, history: &SlotHistory<'_, '_>, rules: 
 /// Whether a task of the new version has failed. Exit code 0 is not a failure if the policy counts it as complete.
 pub(super) fn has_failed(service: &Service, view: &TaskView<'_>) -> bool {
     let done = view.task.status.state == TaskState::Complete && service.spec.restart.condition != RestartCondition::Any;
-    view.task.status.state == TaskState::Unhealthy || restart::counts(service, view) && !done
+    view.task.status.state == TaskState::Unhealthy || is_attempt(service, view) && !done
 }
 
 fn why(view: &TaskView<'_>, ran: Option<Duration>) -> String {

@@ -2,59 +2,11 @@
 //! it once: a service may have 50,000 tasks that differ in little more than their addresses.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
-use shoal_common::{
-    LogIndex, ServiceId, TaskId,
-    name::Labels,
-    service::{ContainerSpec, Mount, Publish, PublishMode, Resources, ServiceSpec, Sidecar, generic::Need},
-};
+use shoal_common::{LogIndex, ServiceId, TaskId, service::ServiceSpec};
 use std::{collections::BTreeMap, sync::Arc};
 
-use crate::{
-    state::{State, Task},
-    table::Table,
-};
-
-/// An update that changes one of these fields gives the service a new `spec_version`. See
-/// [`ServiceSpec::needs_new_tasks`].
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct TaskSpec {
-    pub container: Arc<ContainerSpec>,
-    pub resources: Resources,
-    /// Ports on the task's own host.
-    pub publish: Vec<Publish>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub sidecars: Vec<Sidecar>,
-    /// The service's labels. Empty unless a template needs them.
-    #[serde(default, skip_serializing_if = "Labels::is_empty")]
-    pub labels: Labels,
-    #[serde(default, skip_serializing_if = "Need::is_empty")]
-    pub generic: Need,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub resolve_early: bool,
-}
-
-impl TaskSpec {
-    /// The mounts of all its containers.
-    pub fn mounts(&self) -> impl Iterator<Item = &Mount> {
-        self.container.mounts.iter().chain(self.sidecars.iter().flat_map(|sidecar| &sidecar.container.mounts))
-    }
-
-    fn of(service: &ServiceSpec, has_templates: bool) -> Self {
-        Self {
-            container: service.container.clone().into(),
-            resources: service.resources,
-            publish: service.published(PublishMode::Host).copied().collect(),
-            sidecars: service.sidecars.clone(),
-            labels: match has_templates && service.container.texts().any(|text| text.contains(".Service.Labels")) {
-                true => service.labels.clone(),
-                false => Labels::new(),
-            },
-            generic: service.generic.clone(),
-            resolve_early: service.resolve_early,
-        }
-    }
-}
+use super::{State, Task, TaskSpec};
+use crate::table::Table;
 
 impl State {
     /// The spec for a new task of this service. If the newest task has the same version, they share it.

@@ -14,7 +14,7 @@ use std::{
 use tokio::sync::watch;
 use tonic::Status;
 
-use crate::dispatcher::health_reports::HealthReports;
+use crate::health_reports::HealthReports;
 
 /// How long opening the log may take after a host gets a manager's certificate. 0.4 s were measured.
 const OPEN_LOG_TIMEOUT: Duration = Duration::from_secs(3);
