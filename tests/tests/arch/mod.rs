@@ -3,6 +3,7 @@
 
 mod affected;
 mod client;
+mod cycles;
 mod docs;
 mod workflows;
 
