@@ -31,7 +31,7 @@ impl Health {
     }
 
     pub(crate) fn answers(&self, node: NodeId) {
-        self.lock().retain(|fault, how| *fault != node || how.lost);
+        self.lock().retain(|other, fault| *other != node || fault.lost);
     }
 
     pub(crate) fn fails(&self, node: NodeId, why: String) {

@@ -9,7 +9,7 @@ use chacha20::{
 use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce, aead::Aead as _};
 use std::{borrow::Cow, fmt, io};
 
-use crate::refusal::damaged;
+use crate::refusal;
 
 /// The first byte of an encrypted payload. Payloads that an earlier release has written begin with their format
 /// (`codec.rs`).
@@ -76,7 +76,7 @@ impl Key {
 }
 
 fn damaged(how: &str) -> io::Error {
-    damaged(format!("the file key {how}"))
+    refusal::damaged(format!("the file key {how}"))
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ impl Consensus {
             end: rt::Instant::now() + self.0.settings.deadline,
             backoff: Backoff::new(Duration::from_millis(10), Duration::from_millis(200)),
             asked: None,
-            leader_report: None,
+            last_reason: None,
         })
     }
 }

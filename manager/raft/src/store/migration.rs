@@ -17,7 +17,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{DATABASE, Owner, is_sled, mark, segments::Pending, writer::Op};
+use super::{DATABASE, Owner, mark, segments::Pending, writer::Op};
 use crate::{
     codec,
     files::{Files, os::Os},

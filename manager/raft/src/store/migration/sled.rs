@@ -14,8 +14,7 @@ use shoal_state::{FirstState, State};
 use std::{collections::BTreeMap, fmt::Display, io, panic::catch_unwind, path::Path};
 
 use crate::{
-    codec,
-    refusal::damaged,
+    codec, refusal,
     types::{Entry, LogId, SnapshotMeta, Vote},
 };
 
@@ -110,5 +109,5 @@ fn unreadable(error: sled::Error) -> io::Error {
 }
 
 fn damaged(why: impl Display) -> io::Error {
-    damaged(format!("the log in sled cannot be migrated: {why}"))
+    refusal::damaged(format!("the log in sled cannot be migrated: {why}"))
 }
