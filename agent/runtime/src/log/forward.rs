@@ -19,7 +19,7 @@ use std::{
 };
 
 use super::{LogLine, LogStream};
-use crate::{container::record::Record, log};
+use crate::container::record::Record;
 
 const JOURNAL: &str = "/run/systemd/journal/socket";
 const SYSLOG: &str = "/dev/log";
