@@ -34,9 +34,8 @@ use crate::{
     open::{OpenError, files_in, on_disk},
     peers::Peers,
     rt::{self, watch},
-    snapshot::Snapshots,
     space,
-    store::{self, disk::Disk},
+    store::{self, disk::Disk, snapshot::Snapshots},
     transport::{Connections, Kind, Transport},
     types::{LogId, Logged, Metrics},
 };

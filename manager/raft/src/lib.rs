@@ -41,7 +41,6 @@ mod server;
 pub mod settings;
 #[cfg(feature = "sim")]
 pub mod sim;
-mod snapshot;
 pub mod space;
 pub mod store;
 #[cfg(test)]
@@ -57,5 +56,8 @@ pub use recover::continue_alone;
 pub use refusal::Refusal;
 pub use server::{Member, Server, service};
 pub use settings::{Connector, Heartbeat, Settings};
-pub use snapshot::{read_state, write_state};
-pub use store::{Owner, migration::is_due as needs_migration};
+pub use store::{
+    Owner,
+    migration::is_due as needs_migration,
+    snapshot::{read_state, write_state},
+};

@@ -21,8 +21,10 @@ use std::{
 use crate::{
     codec::newer_needed,
     rt::{self, watch},
-    snapshot::{Data, Snapshot, Snapshots},
-    store::disk::Disk,
+    store::{
+        disk::Disk,
+        snapshot::{Data, Snapshot, Snapshots},
+    },
     types::{Answer, Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig},
 };
 

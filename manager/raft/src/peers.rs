@@ -28,8 +28,10 @@ use crate::{
     codec,
     health::Health,
     rt,
-    snapshot::{Data, Snapshot},
-    store::disk::Disk,
+    store::{
+        disk::Disk,
+        snapshot::{Data, Snapshot},
+    },
     transport::{Kind, Pieces, SendError, Transport},
     types::{Announced, LogId, TypeConfig, Vote},
 };

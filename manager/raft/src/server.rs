@@ -20,7 +20,7 @@ use crate::{
     error::{LeaderError, fits},
     rt,
     sender::Sender,
-    snapshot::Snapshot,
+    store::snapshot::Snapshot,
     transport::{Kind, MAX_MESSAGE_BYTES},
     types::{Announced, Logged, TypeConfig},
 };

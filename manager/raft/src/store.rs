@@ -23,19 +23,17 @@ mod mark;
 pub(crate) mod migration;
 mod record;
 pub(crate) mod segments;
+pub(crate) mod snapshot;
 #[cfg(test)]
 mod tests;
 pub(crate) mod writer;
 
-use crate::{
-    files::Files,
-    refusal::refuse,
-    snapshot::{self, Snapshots},
-};
+use crate::{files::Files, refusal::refuse};
 use disk::Disk;
 use mark::MarkFile;
 pub use mark::Owner;
 use segments::{MarkedRange, Segments};
+use snapshot::Snapshots;
 use writer::Writer;
 
 /// sled's main file. In a migrated store it is a directory, so that the old program fails there. Otherwise it would begin

@@ -369,7 +369,7 @@ fn sources(dir: &str) -> BTreeMap<String, Vec<String>> {
                 dirs.push(entry);
             } else if name.ends_with(".rs") && name != "tests.rs" {
                 let text = fs::read_to_string(&entry).unwrap();
-                let code = text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
+                let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
                 let lines = code.lines().filter(|line| !line.trim_start().starts_with("//")).map(str::to_owned);
                 found.insert(entry.strip_prefix(root).unwrap().display().to_string(), lines.collect());
             }

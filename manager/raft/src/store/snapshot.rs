@@ -16,11 +16,11 @@ use std::{
     },
 };
 
+use super::disk::{Disk, Handle};
 use crate::{
     codec,
     refusal::damaged,
     seal::Nonce,
-    store::disk::{Disk, Handle},
     types::{LogId, SnapshotMeta, TypeConfig},
 };
 
