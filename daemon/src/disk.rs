@@ -168,3 +168,45 @@ pub(super) fn refused(error: impl Into<Error>) -> Status {
     }
     Status::with_metadata(code, format!("{:#}", anyhow::Error::new(error)), metadata)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access;
+    use shoal_rt::middleware;
+    use std::{convert::Infallible, future::pending};
+    use tokio::{sync::mpsc, task::spawn_blocking};
+    use tonic::codec::Codec as _;
+
+    /// This depends on how tonic and hyper treat a cancelled request, so it uses a real connection.
+    #[tokio::test]
+    async fn an_upload_that_fails_is_an_error_for_the_reader_on_the_host() {
+        let ((dial, incoming), (readers, mut started)) = (access::in_process(), mpsc::channel(1));
+        let handler = tower::service_fn(move |request: middleware::Request| {
+            let decoder = tonic_prost::ProstCodec::<(), pb::ImageChunk>::default().decoder();
+            let all = Streaming::new_request(decoder, request.into_body(), None, None).map_ok(|chunk| chunk.data);
+            let readers = readers.clone();
+            chunks::into_reader(all, move |reader| {
+                readers.try_send(reader).unwrap();
+                pending::<Result<middleware::Response, Status>>()
+            })
+            .or_else(|status| async { Ok::<_, Infallible>(status.into_http()) })
+        });
+        let client = async {
+            let (mut host, mut reader) = (shoal_client::Client::over(dial).await.unwrap().disk(None), None);
+            let failure = async {
+                reader = started.recv().await;
+                Err(Status::aborted("the file is unreadable"))
+            };
+            let half = stream::iter([Ok(vec![0_u8; 512])]).chain(stream::once(failure));
+            let message = |data| pb::ImageChunk { import: None, data };
+            assert!(chunks::upload(half, |all| host.load_image(all.map(message))).await.is_err());
+            let mut reader = reader.unwrap();
+            spawn_blocking(move || io::copy(&mut reader, &mut io::sink())).await.unwrap()
+        };
+        tokio::select! {
+            read = client => assert_eq!(read.unwrap_err().to_string(), "the transfer was interrupted"),
+            ended = access::server().serve_with_incoming(handler, incoming) => panic!("the server ended: {ended:?}"),
+        }
+    }
+}
