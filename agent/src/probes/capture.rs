@@ -3,7 +3,7 @@
 use nix::sys::socket::{LinkAddr, recvfrom};
 use shoal_common::{NetworkId, WorkloadId, finding::Code};
 use shoal_plan::{Ns, names};
-use shoal_proto::pb::{self, sighting::ListenAddress};
+use shoal_proto::pb::{self, sighting::Place};
 use socket2::{Domain, Socket, Type};
 use std::{collections::BTreeMap, io, net::SocketAddr, os::fd::AsRawFd as _, time::Duration};
 use tokio::time::timeout;
@@ -24,7 +24,7 @@ const MAX: usize = 1024;
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Tap {
-    place: ListenAddress,
+    place: Place,
     workload: u64,
     socket: Socket,
     links: BTreeMap<u32, String>,
@@ -45,12 +45,11 @@ impl PacketCapture {
     /// Starts capturing in the requested namespaces. It skips those that do not exist.
     pub(crate) async fn open(host: Host, asked: pb::WitnessRequest) -> io::Result<Self> {
         let first_port = u16::try_from(asked.first_port).map_err(io::Error::other)?;
-        let sandboxes = asked.networks.iter().map(|id| (ListenAddress::Sandbox, Ns::Sandbox(NetworkId(*id))));
-        let shared =
-            [(ListenAddress::Host, Ns::Host), (ListenAddress::Tunnel, Ns::Tunnel)].into_iter().chain(sandboxes);
+        let sandboxes = asked.networks.iter().map(|id| (Place::Sandbox, Ns::Sandbox(NetworkId(*id))));
+        let shared = [(Place::Host, Ns::Host), (Place::Tunnel, Ns::Tunnel)].into_iter().chain(sandboxes);
         let shared = shared.map(|(place, ns)| (place, 0, host.kernel().netns(ns)));
         let own = asked.workloads.iter().filter(|id| **id != 0);
-        let own = own.map(|id| (ListenAddress::Workload, *id, namespace(&host, workload(*id))));
+        let own = own.map(|id| (Place::Workload, *id, namespace(&host, workload(*id))));
         let existing: Vec<_> = shared.chain(own).filter_map(|(place, id, ns)| Some((place, id, ns.ok()?))).collect();
         let mut taps = Vec::new();
         for (place, workload, ns) in existing {
@@ -145,7 +144,7 @@ impl Tap {
                 is_encapsulated: traced.is_encapsulated,
                 to: traced.to.to_string(),
             };
-            if at.pkttype() == FOR_ANOTHER && self.place != ListenAddress::Sandbox && !sighting.is_shoals_link {
+            if at.pkttype() == FOR_ANOTHER && self.place != Place::Sandbox && !sighting.is_shoals_link {
                 continue;
             }
             if !found.contains(&sighting) {

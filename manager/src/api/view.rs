@@ -8,7 +8,7 @@ use shoal_common::{
     port::PublishMode,
     task::{DesiredState, Endpoint, TaskState},
 };
-use shoal_control::{completed_slots, pulling, waits_for, wanted_slots};
+use shoal_control::{completed_slots, meets_constraints, pulling, waits_for, wanted_slots};
 use shoal_proto::pb;
 use shoal_raft::Leadership;
 use shoal_state::{Container, Network, Node, Service, State, Task, network_mtu, pool::Pool};
