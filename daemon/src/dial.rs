@@ -43,7 +43,7 @@ pub(super) async fn line_to(credentials: &Credentials, node: NodeId, addr: Socke
     let connecting = shoal_rt::connect(addr, Expect::Node(node), credentials);
     match tokio::time::timeout(CONNECT_LIMIT, connecting).await {
         Ok(connected) => connected.map_err(|error| root_cause(&error)),
-        Err(_) => Err(format!("it does not answer")),
+        Err(_) => Err("it does not answer".to_owned()),
     }
 }
 
