@@ -104,7 +104,7 @@ pub(super) async fn restore(daemon: &Connection, a: &cluster::Restore) -> Result
         "The hosts in the backup are no longer members. On each one that still exists, run 'shoal leave --force', and join it again.",
     )?;
     // The cluster is restored even if this query fails.
-    super::volume::claims::note_waiting(&super::volume::claims::held_by(&client, "").await.unwrap_or_default());
+    super::volume::claims::note_waiting(&shoal_client::volumes::replica_claims(&client, "").await.unwrap_or_default());
     invite(&r)
 }
 
