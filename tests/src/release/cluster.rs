@@ -32,6 +32,15 @@ const FIRST: &[&str] = &[
     "run --name ended --network local tiny /busybox cat /hello",
 ];
 
+/// What the releases with feature level 5 can make too.
+const LEVEL_5: &[&str] = &[
+    "user create ana --grant deploy:shop --no-invitation",
+    "address create 172.31.0.250",
+    "network create -d overlay --policy enforce strict",
+    "service create --name guarded --network strict --allow-from guarded:80 --update-monitor 0s \
+     --stop-grace-period 1s tiny /busybox sleep 1d",
+];
+
 const STACK: &str = "
 services:
   db:
@@ -69,6 +78,11 @@ const SHOWN: &[(&str, &[&str])] = &[
     ("secret ls", &["/Name"]),
     ("secret inspect shop_key", &["/Spec"]),
     ("service inspect shop_db", &["/ID", "/Spec"]),
+    ("user ls", &["/Name", "/Grants"]),
+    ("audit --tail 1", &[]),
+    ("address ls", &["/Address"]),
+    ("network inspect strict", &["/Id", "/Policy"]),
+    ("service inspect guarded", &["/ID", "/Spec"]),
 ];
 
 /// By command. It lacks the commands that the release did not have.
@@ -103,14 +117,21 @@ impl User<'_> {
         if self.knows("stack deploy")? {
             self.run("m1", &format!("stack deploy -c {files}/stack.yml shop"))?.success()?;
         }
+        if self.knows("user create")? {
+            LEVEL_5.iter().try_for_each(|line| self.run("m1", line)?.success().map(drop))?;
+        }
         Ok(())
     }
 
     fn outputs(self) -> anyhow::Result<Outputs> {
-        let has_stacks = self.knows("stack deploy")?;
-        let known = SHOWN
-            .iter()
-            .filter(|(line, _)| has_stacks || !["volume", "stack", "secret", "shop"].iter().any(|w| line.contains(w)));
+        let mut unknown = Vec::new();
+        if !self.knows("stack deploy")? {
+            unknown.extend(["volume", "stack", "secret", "shop"]);
+        }
+        if !self.knows("user create")? {
+            unknown.extend(["user", "audit", "address", "strict", "guarded"]);
+        }
+        let known = SHOWN.iter().filter(|(line, _)| !unknown.iter().any(|word| line.contains(word)));
         known.map(|(line, _)| Ok(((*line).to_owned(), self.json(line)?))).collect()
     }
 

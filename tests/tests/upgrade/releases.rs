@@ -29,7 +29,7 @@ const GIVEN_UP: &[&str] = &[
 fn releases() -> anyhow::Result<Vec<PathBuf>> {
     let all = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/releases"))?;
     let all: Vec<PathBuf> = all.map(|entry| Ok(entry?.path())).collect::<anyhow::Result<_>>()?;
-    ensure!(all.len() >= 2, "{all:?}");
+    ensure!(all.len() >= 3, "{all:?}");
     Ok(all)
 }
 
