@@ -185,7 +185,7 @@ mod tests {
     #[test]
     fn a_certificate_alone_opens_nothing() {
         let yes = "yes";
-        let is_manager = |who, role: Option<Role>, standing| {
+        let outcome = |who, role: Option<Role>, standing| {
             let identity = role.map(|role| PeerIdentity { node: NodeId(7), role });
             match verdict(who, identity, |_| standing) {
                 Verdict::Admitted => yes,
@@ -215,7 +215,7 @@ mod tests {
             (Who::Member, worker, ["no"; 4]),
             (Who::Member, manager, [yes, yes, "no", yes]),
         ] {
-            let answers = [Manager, Worker, Removed, Unknown].map(|standing| is_manager(who, role, standing));
+            let answers = [Manager, Worker, Removed, Unknown].map(|standing| outcome(who, role, standing));
             assert_eq!(answers, [is_manager, is_worker, is_removed, is_unknown], "{who:?} {role:?}");
         }
     }
