@@ -129,6 +129,7 @@ macro_rules! answer {
 /// Drops the metadata of the other connection. If that connection broke, the manager has not answered.
 fn passed_on(status: Status) -> Status {
     match status.source() {
+        None if shoal_rt::not_a_manager::is_in(&status) => shoal_rt::not_a_manager::status(status.message()),
         None => Status::new(status.code(), status.message()),
         Some(cause) => Status::unavailable(format!("lost the connection to the manager: {}", root_cause(cause))),
     }
