@@ -192,7 +192,7 @@ mod tests {
         for (text, part) in [
             ("type=bind,source=/a", "target=PATH is missing"),
             ("target=/a,volume-driver=rexray", "volume plugins are not supported"),
-            ("target=/a,readonly=maybe", "readonly is true or false"),
+            ("target=/a,readonly=maybe", "readonly must be true or false"),
             ("target=/a,tmpfs-mode=9", "octal"),
             ("target=/a,colour=red", "it has no colour"),
             ("target=/a,\"volume-opt=o=a", "not closed"),

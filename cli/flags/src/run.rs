@@ -317,7 +317,7 @@ mod tests {
             ("-p x web", "publish"),
             ("--expose 80-x web", "expose"),
             ("--link db: web", "link"),
-            ("--link a:db --link b:db web", "db leads to a already"),
+            ("--link a:db --link b:db web", "db refers to a already"),
             ("--network host --link db web", "no links on the network host"),
             ("--network none --link db web", "no links on the network none"),
         ] {
