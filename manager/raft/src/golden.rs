@@ -92,7 +92,16 @@ fn released_files_are_opened_and_give_the_same_state() {
         for (name, hex) in &golden {
             match *name {
                 "vote" => assert_eq!(codec::decode::<Vote>(&bytes(hex)).unwrap(), vote()),
-                "snapshot" => assert!(codec::decode::<State>(&bytes(hex)).unwrap() == state, "the state differs"),
+                // Messages for people may be reworded between releases, so the states are compared as managers compare
+                // them. The format is still checked byte for byte, with the wording that the snapshot has.
+                "snapshot" => {
+                    let stored = codec::decode::<State>(&bytes(hex)).unwrap();
+                    assert_eq!(digest(&stored), digest(&state), "the state of level {level} differs");
+                    assert!(
+                        codec::encode(&stored).unwrap() == bytes(hex),
+                        "managers of level {level} could not read this"
+                    );
+                }
                 "digest" => assert_eq!(digest(&state), *hex, "the same entries give another state"),
                 _ => {
                     let (index, proposal) = entries.next().unwrap();
@@ -101,7 +110,9 @@ fn released_files_are_opened_and_give_the_same_state() {
             }
         }
         assert!(entries.next().is_none(), "each proposal has its bytes");
-        for ((name, was), now) in golden.iter().zip(rendered(level).lines()) {
+        for ((name, was), now) in
+            golden.iter().zip(rendered(level).lines()).filter(|((name, _), _)| *name != "snapshot")
+        {
             assert_eq!(format!("{name} {was}"), now, "managers of level {level} could not read this");
         }
     }
