@@ -424,7 +424,8 @@ impl Cluster {
         let manager = self.handle.manager()?;
         let addr = manager.consensus.state().borrow().nodes.get(&node).map(|n| n.description.control_addr);
         let addr = addr.ok_or_else(|| Status::not_found(format!("there is no {node}")))?;
-        let why = |why| Status::unavailable(format!("{node} cannot be reached: {why}"));
+        let name = manager.consensus.state().borrow().node_name(node);
+        let why = |why| Status::unavailable(format!("{name} cannot be reached at {addr}: {why}"));
         line_to(&manager.credentials, node, addr).await.map(Some).map_err(why)
     }
 
