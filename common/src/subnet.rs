@@ -106,8 +106,8 @@ mod tests {
         };
         assert!(with(&[("nas", "10.0.1.9"), ("tv", "10.0.1.8")]).settle().is_ok());
         for (aux, holder) in [
-            (&[("x", "10.0.1.1")][..], "the gateway's"),
-            (&[("nas", "10.0.1.9"), ("x", "10.0.1.9")], "aux-address nas's"),
+            (&[("x", "10.0.1.1")][..], "the gateway has"),
+            (&[("nas", "10.0.1.9"), ("x", "10.0.1.9")], "aux-address nas has"),
             (&[("x", "10.0.1.0")], "a host address"),
             (&[("x", "10.0.1.255")], "a host address"),
             (&[("x", "10.0.2.1")], "a host address"),

@@ -115,6 +115,6 @@ mod tests {
     #[test]
     fn a_file_without_an_end_is_no_backup() {
         let path = Path::new("/dev/zero");
-        assert!(summary(path, &read(path).unwrap()).unwrap_err().message.contains("it is no backup"));
+        assert!(summary(path, &read(path).unwrap()).unwrap_err().message.contains("it is not a backup"));
     }
 }

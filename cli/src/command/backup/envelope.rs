@@ -27,7 +27,7 @@ pub(super) fn begins_a_backup(bytes: &[u8]) -> bool {
 }
 
 pub(super) fn summary(bytes: &[u8]) -> Result<String, String> {
-    let (head, rest) = split(bytes).ok_or("it is no backup of a cluster: its first line does not say so")?;
+    let (head, rest) = split(bytes).ok_or("it is not a backup of a cluster: it lacks the header line")?;
     if head.format != 1 {
         return Err(format!("it has format {}: install a newer version of Shoal", head.format));
     }
@@ -48,6 +48,6 @@ mod tests {
         assert!(head.len() < HEAD_BYTES as usize && begins_a_backup(format!("{head}\nst").as_bytes()));
         assert!(summary(format!("{head}\nstate").as_bytes()).unwrap().starts_with("Cluster: c1\n"));
         assert!(summary(format!("{head}\nslate").as_bytes()).unwrap_err().contains("damaged"));
-        assert!(summary(b"state\n").unwrap_err().contains("no backup"));
+        assert!(summary(b"state\n").unwrap_err().contains("not a backup"));
     }
 }
