@@ -204,7 +204,7 @@ mod tests {
             (format!("\"docker.io/library/bad:latest\": \"sha256:\u{e9}{}\"", "0".repeat(62)), "is not sha256:"),
             ("\"docker.io/library/bad:latest\": 7".to_owned(), "is not sha256:"),
             (format!("\"../../x\": \"{}\"", id(2)), "../../x"),
-            (format!("\"bad\": \"{}\"", id(2)), "whole name"),
+            (format!("\"bad\": \"{}\"", id(2)), "canonical name"),
             (format!("\"docker.io/library/bad:latest\": \"{}\"", id(9)), "damaged"),
         ] {
             let text = format!("{{{good}, {bad}}}");
