@@ -426,14 +426,14 @@ mod tests {
     fn restart_pauses_grow_until_a_container_has_run_for_a_while() {
         let mut run = Run::new(1, 0);
         let mut now = Instant::now();
-        let mut is_steady = Vec::new();
+        let mut pauses = Vec::new();
         for _ in 0..12 {
             run.note_running(now);
-            is_steady.push(rest(&mut run, now));
+            pauses.push(rest(&mut run, now));
             now += Duration::from_secs(1);
         }
-        assert!(is_steady[0] <= RESTART.0 && is_steady[4] >= RESTART.0 * 8, "{is_steady:?}");
-        assert!(is_steady.iter().all(|rest| *rest <= RESTART.1) && is_steady[11] >= RESTART.1 / 2, "{is_steady:?}");
+        assert!(pauses[0] <= RESTART.0 && pauses[4] >= RESTART.0 * 8, "{pauses:?}");
+        assert!(pauses.iter().all(|rest| *rest <= RESTART.1) && pauses[11] >= RESTART.1 / 2, "{pauses:?}");
         assert_eq!(run.restarts, 12);
         run.note_running(now);
         assert!(rest(&mut run, now + STABLE_AFTER) <= RESTART.0);

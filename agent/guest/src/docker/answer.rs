@@ -11,7 +11,7 @@ use super::{Object, Pool};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     Activated,
-    /// The scopes are local, because Docker's `global` scope means its own Swarm, which refuses such plugins.
+    /// `Scope` is `local`, because Docker's `global` scope means its own Swarm, which refuses such plugins.
     Scopes,
     Needs,
     Spaces,
