@@ -112,7 +112,7 @@ pub(super) fn each_mistake_gives_a_clear_error_and_changes_nothing(lab: &Lab) ->
         ("network rm none", "network none is on every host and cannot be removed"),
         ("network connect host a", "network host cannot be joined after a container is created"),
         ("network disconnect none a", "network none cannot be left"),
-        ("network create --subnet 192.0.4.0/24 --aux-address x=192.0.4.1 x", "the gateway's"),
+        ("network create --subnet 192.0.4.0/24 --aux-address x=192.0.4.1 x", "the gateway has this address"),
         ("network create --subnet 192.0.4.1/24 x", "error: subnet: "),
         ("service create --name s --network host -p 80 page idle", "no published ports"),
         ("run -d --link nobody:x page idle", "nobody"),
