@@ -21,10 +21,9 @@ const RESET_HOST: &str = r#"
     names=$(shoal ps -aq) || exit
     [ -z "$names" ] || shoal rm -f $names || exit
     shoal network prune -f || exit
-    for kind in volume image; do
-        names=$(shoal $kind ls -q | sort -u)
-        [ -z "$names" ] || shoal $kind rm -f $names || exit
-    done"#;
+    shoal volume prune -af || exit
+    # A host keeps the containers of failed tasks for their logs, and with them their image.
+    shoal image ls -q | sort -u | xargs -r shoal image rm -f || true"#;
 
 /// A scenario and its name, as [`scenarios!`](crate::scenarios) lists them.
 pub type Scenario = (&'static str, fn(&Lab) -> anyhow::Result<()>);

@@ -13,7 +13,7 @@ use std::{
 };
 
 #[test]
-fn both_packages_install_upgrade_and_leave_nothing_behind() -> anyhow::Result<()> {
+fn slow_both_packages_install_upgrade_and_leave_nothing_behind() -> anyhow::Result<()> {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
     let dir = tempfile::tempdir().context("make a directory for the packages")?;
     let package = |version: &str, kind: &[&str]| -> anyhow::Result<PathBuf> {
