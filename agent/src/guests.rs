@@ -135,7 +135,7 @@ pub struct Guests {
 
 impl Guests {
     /// Waits until the guest's network and DNS work. If another program connects it, waits only for its addresses.
-    pub async fn connected(&mut self, guest: WorkloadId) -> Option<()> {
+    pub async fn wait_until_connected(&mut self, guest: WorkloadId) -> Option<()> {
         drop(self.assignment.wait_for(|assignment| assignment.guests.contains_key(&guest)).await.ok()?);
         let wiring = self.assignment.borrow().guests.get(&guest)?.spec.wiring;
         if wiring == Wiring::Theirs {
@@ -154,14 +154,14 @@ impl Guests {
     }
 
     /// Waits until the host has removed its links.
-    pub async fn disconnected(&mut self, guest: WorkloadId) {
+    pub async fn wait_until_disconnected(&mut self, guest: WorkloadId) {
         // This fails only if the agent has ended.
         let _ = self.assignment.wait_for(|assignment| !assignment.guests.contains_key(&guest)).await;
         let _ = self.converged.wait_for(|converged| !converged.wired.contains_key(&guest)).await;
     }
 
     /// Why a guest is not connected yet.
-    pub fn trouble(&self, guest: WorkloadId) -> Option<String> {
+    pub fn obstacle(&self, guest: WorkloadId) -> Option<String> {
         let converged = self.converged.borrow();
         let closed = converged.closed.get(&guest).cloned();
         closed.or_else(|| converged.failure(&self.assignment.borrow(), guest).map(|failure| failure.why))

@@ -76,7 +76,7 @@ impl GuestService {
             Ok(()) => {
                 if let Some(id) = id {
                     // The runtime may use the name of the link again at once.
-                    let _ = timeout(DETACH_LIMIT, guests.disconnected(id)).await;
+                    let _ = timeout(DETACH_LIMIT, guests.wait_until_disconnected(id)).await;
                 }
             }
             Err(status) if status.code() == Code::FailedPrecondition => {}
@@ -162,13 +162,13 @@ impl GuestService {
         let taken = timeout(ATTACH_LIMIT, self.managers.clone().take_guest(request)).await;
         let taken = taken.map_err(|_| Status::unavailable("no manager answers"))??.into_inner();
         let id = WorkloadId(taken.id);
-        if timeout(ATTACH_LIMIT, guests.connected(id)).await.ok().flatten().is_some()
+        if timeout(ATTACH_LIMIT, guests.wait_until_connected(id)).await.ok().flatten().is_some()
             && let Some(guest) = guests.describe(id)
         {
             return Ok(pb::AttachGuestReply { mtu: taken.mtu, ..guest });
         }
         let why =
-            guests.trouble(id).unwrap_or_else(|| "this host receives no assignments from the managers".to_owned());
+            guests.obstacle(id).unwrap_or_else(|| "this host receives no assignments from the managers".to_owned());
         // Not every runtime releases a container that it could not connect.
         let request = pb::ReleaseGuestsRequest { ids: vec![id.0], ..Default::default() };
         let _ = self.release(request).await;

@@ -248,7 +248,7 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
     let grace = record.stop_grace.unwrap_or(ContainerSpec::DEFAULT_STOP_GRACE);
     let stop = Stop::when_terminated(terminations, record.stop_signal, grace);
     let listener = ends::listen(&record.attach).map_err(os("listen for clients"))?;
-    let pump = Pump::new(ends, Slow::Drop).log_to(log).stop_by(Some(stop));
+    let pump = Pump::new(ends, Slow::Drop).log_to(log).with_stop(Some(stop));
     let mut pump = pump.listen(listener).map_err(os("listen for clients"))?;
     if let Some(client) = client {
         pump.add(client);

@@ -16,7 +16,7 @@ pub(crate) fn mended(text: &str) -> Cow<'_, str> {
     let blanks = " ".repeat(1 + text.lines().map(margin).max().unwrap_or_default());
     let (mut now, mut scanned, mut done) = (Cow::Borrowed(text), 0, 0);
     while let Some(wrong) = Parser::new_from_str(&now).find_map(Result::err) {
-        let lines = too_far_left(&now, &wrong).filter(|lines| lines.start >= done && !lines.is_empty());
+        let lines = underindented_lines(&now, &wrong).filter(|lines| lines.start >= done && !lines.is_empty());
         let Some(lines) = lines else { return Cow::Borrowed(text) };
         scanned += now.len() + lines.len() * blanks.len();
         if scanned > SCANNED_MAX_BYTES {
@@ -31,7 +31,7 @@ pub(crate) fn mended(text: &str) -> Cow<'_, str> {
 
 /// Returns the lines, counted from 0, that need more indentation. Returns `None` for any other error. The parser's
 /// errors have no kind, so only their text tells them apart.
-fn too_far_left(text: &str, wrong: &ScanError) -> Option<Range<usize>> {
+fn underindented_lines(text: &str, wrong: &ScanError) -> Option<Range<usize>> {
     let line = wrong.marker().line().checked_sub(1)?;
     match wrong.info() {
         "invalid indentation" | "invalid indentation in flow construct" => Some(line..line + 1),

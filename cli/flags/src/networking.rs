@@ -144,8 +144,8 @@ fn attachment(text: &str) -> Result<pb::Attachment, Usage> {
     if out.network.is_empty() { Err(bad("name=NETWORK is missing")) } else { Ok(out) }
 }
 
-/// Turns `network connect` into a spec.
-pub fn connected(c: &Connect) -> Result<pb::Attachment, Usage> {
+/// Turns the arguments of `network connect` into the attachment that it requests.
+pub fn connect_request(c: &Connect) -> Result<pb::Attachment, Usage> {
     let wish = pb::Attachment {
         network: c.network.clone(),
         aliases: c.alias.iter().map(ToString::to_string).collect(),

@@ -81,7 +81,7 @@ fn request(command: Command, existing: &service::Spec) -> Result<(), shoal_flags
         Command::Service(Service::Create(a)) => service::create(&a, 7).map(|spec| drop(service::longer_watch(&spec))),
         Command::Service(Service::Update(a)) => service::update(existing.clone(), &a, &[]).map(drop),
         Command::Network(Network::Create(a)) => network::spec(&a).map(drop),
-        Command::Network(Network::Connect(a)) => networking::connected(&a).map(drop),
+        Command::Network(Network::Connect(a)) => networking::connect_request(&a).map(drop),
         Command::Pod(Pod::Create(a)) => networking::pod(&a, 7).map(drop),
         _ => Ok(()),
     }

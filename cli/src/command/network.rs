@@ -32,7 +32,7 @@ pub(super) async fn run(daemon: &Connection, verb: &Network) -> Result<(), Failu
         _ => None,
     };
     let connected = match verb {
-        Network::Connect(c) => Some(shoal_flags::networking::connected(c)?),
+        Network::Connect(c) => Some(shoal_flags::networking::connect_request(c)?),
         _ => None,
     };
     let client = &daemon.client().await?;

@@ -224,7 +224,7 @@ fn start(dir: &Path) -> Result<Running, Failure> {
     let payload = Payload::new(confined, config.size, config.time_limit.map(|_| Parent::Check));
     let (pid, ends) = streams.give(dir, builder, payload, build)?;
     let stop = config.time_limit.and_then(|limit| Stop::after(limit, init::TIME_IS_UP, CHECK_GRACE));
-    let pump = Pump::new(ends, Slow::Wait).stop_by(stop);
+    let pump = Pump::new(ends, Slow::Wait).with_stop(stop);
     Ok(Running { pid: pid.as_raw(), pump, detached: request.detached })
 }
 

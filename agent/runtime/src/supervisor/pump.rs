@@ -98,7 +98,7 @@ impl Pump {
         self
     }
 
-    pub(crate) fn stop_by(mut self, stop: Option<Stop>) -> Self {
+    pub(crate) fn with_stop(mut self, stop: Option<Stop>) -> Self {
         self.stop = stop;
         self
     }

@@ -33,10 +33,10 @@ impl Rights<'_> {
         new.and_then(labelled_stack).map_or(Ok(()), |stack| self.may_change_stack(stack.as_str()))?;
         let admin = || self.need(Right::Admin, Object::All, &command.name());
         match command {
-            Command::CreateService { spec } => self.may_serve(Object::Named(spec.name.as_str()), spec),
+            Command::CreateService { spec } => self.may_deploy_service(Object::Named(spec.name.as_str()), spec),
             Command::UpdateService { service, spec, .. } => {
                 let present = self.state.services.get(service);
-                present.map_or(Ok(()), |present| self.may_serve(present.into(), spec))
+                present.map_or(Ok(()), |present| self.may_deploy_service(present.into(), spec))
             }
             Command::RemoveService { service } => self.may_change_service(*service),
             Command::RebalanceServices { services } => services.iter().try_for_each(|id| self.may_change_service(*id)),
@@ -127,7 +127,7 @@ impl Rights<'_> {
             self.may_lay(present.map_or(Object::Named(network.name.as_str()), Object::Network), network)?;
         }
         for service in &spec.services {
-            self.may_serve(self.state.object_of_service(service.spec.name.as_str()), &service.spec)?;
+            self.may_deploy_service(self.state.object_of_service(service.spec.name.as_str()), &service.spec)?;
             for (network, _) in &service.networks {
                 match network {
                     StackNetwork::Own(own) => {

@@ -53,7 +53,8 @@ impl State {
             let loses = |id: &WorkloadId| was.may_enter(*id).is_ok() && is.may_enter(*id).is_err();
             let mut services = before.services.values().filter(|service| was.has(Right::Deploy, (*service).into()));
             let service = services.find(|service| {
-                let [had, has] = [was, is].map(|rights| rights.may_serve((*service).into(), &service.spec).is_ok());
+                let [had, has] =
+                    [was, is].map(|rights| rights.may_deploy_service((*service).into(), &service.spec).is_ok());
                 let mut tasks = before.tasks_of_service(service.id).filter(|task| !task.status.state.is_terminal());
                 (had && !has) || tasks.any(|task| loses(&task.id))
             });

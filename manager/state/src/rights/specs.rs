@@ -45,7 +45,7 @@ impl Rights<'_> {
         }
     }
 
-    pub(super) fn may_serve(self, object: Object<'_>, spec: &ServiceSpec) -> Checked {
+    pub(super) fn may_deploy_service(self, object: Object<'_>, spec: &ServiceSpec) -> Checked {
         self.need(Right::Deploy, object, &format_args!("service {}", spec.name))?;
         spec.containers().try_for_each(|container| self.may_have(object, container, true))?;
         spec.networks.iter().try_for_each(|attachment| self.may_join(attachment.network))
