@@ -4,6 +4,10 @@
 # It selects the tests of each changed crate and of the crates that import it, and the end-to-end tests in tests/affected.txt.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+if [ $# -gt 0 ]; then
+    echo "usage: affected.sh <FILE, where each line is a path from the root of the repository" >&2
+    exit 2
+fi
 
 # Prints the name of the innermost crate that contains a path, if there is one.
 crate_of() {
@@ -44,6 +48,7 @@ filter_of() {
     # These check the imports of all crates, and the pages of the manual.
     echo "(package(=shoal-tests) & test(/^arch::/))"
     while read -r path; do
+        [[ $path != /* ]] || { echo "affected: $path: expected a path from the root of the repository" >&2; exit 2; }
         filter_of "$path"
         [[ $path != docs/* ]] || echo "(kind(lib) + kind(bin)) & test(/guide|page/)"
     done

@@ -20,11 +20,10 @@ impl Middleware for Forwarder {
         let node = node.ok_or_else(|| Status::invalid_argument(format!("{ON_NODE}: expected the number of a node")))?;
         match self.0.to_node(node).await? {
             None => Ok(local.run(request).await),
-            Some(channel) => channel.oneshot(request).await.map_err(|e| lost(node, &e)),
+            Some(channel) => channel.oneshot(request).await.map_err(|error| {
+                let (name, why) = (self.0.node_name(node), shoal_rt::connect::root_cause(&error));
+                Status::unavailable(format!("the connection to {name} broke: {why}"))
+            }),
         }
     }
-}
-
-fn lost(node: NodeId, error: &tonic::transport::Error) -> Status {
-    Status::unavailable(format!("{node} was lost: {}", shoal_rt::connect::root_cause(error)))
 }

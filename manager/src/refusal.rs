@@ -17,7 +17,7 @@ pub(crate) enum Refusal {
     #[error("{0}")]
     TooMuch(String),
     /// A worker's users asked about another host.
-    #[error("a worker's users can only access its own containers and networks: run the command on a manager")]
+    #[error("on a worker, you can access only that host's containers and networks: run the command on a manager")]
     NotYours,
     #[error("{0} belongs to the whole cluster: run the command on a manager")]
     ManagersOnly(String),

@@ -278,6 +278,6 @@ fn path(bytes: Vec<u8>) -> PathBuf {
 fn cut() -> io::Error {
     io::Error::new(
         io::ErrorKind::UnexpectedEof,
-        "the archive ends in the middle of an entry, or this is no tar archive",
+        "the archive ends in the middle of an entry: it is cut off, or it is no tar archive; create or copy it again",
     )
 }

@@ -40,7 +40,7 @@ pub enum Error {
         "the identity file {path} is damaged ({what}); leave the cluster with 'shoal leave --force' and join again"
     )]
     Damaged { path: String, what: String },
-    #[error("the certificate is not one of a Shoal node")]
+    #[error("the certificate does not belong to a Shoal node")]
     NotANode(#[source] peer::Unreadable),
 }
 

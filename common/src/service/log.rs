@@ -46,7 +46,13 @@ impl LogPolicy {
         for (key, value) in options {
             let wrong = |expected: &str| Invalid::new("log-opt", format!("{key}={value}"), expected);
             match key.as_str() {
-                _ if none => return Err(wrong("no options for the driver none")),
+                _ if none => {
+                    return Err(Invalid::because(
+                        "log-opt",
+                        format!("{key}={value}"),
+                        "the driver none takes no options",
+                    ));
+                }
                 "max-size" => {
                     let bytes = crate::parse::bytes(value).ok().filter(|bytes| *bytes >= Self::MIN_BYTES);
                     policy.file_bytes = bytes.ok_or_else(|| wrong("a size of at least 64k, such as 10m"))?;

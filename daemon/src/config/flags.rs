@@ -45,7 +45,7 @@ pub(crate) struct Settings {
     /// Directory for cluster state, images and containers [default: /var/lib/shoal]
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Directory for network namespaces and locks; a reboot may empty it [default: /run/shoal]
+    /// Directory for network namespaces and locks; a reboot must empty it [default: /run/shoal]
     #[arg(long, value_name = "DIR")]
     pub(crate) run_dir: Option<PathBuf>,
     /// Address at which the daemon listens for other hosts, once this host is in a cluster [default: every

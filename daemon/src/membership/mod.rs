@@ -424,9 +424,16 @@ impl Cluster {
         let manager = self.handle.manager()?;
         let addr = manager.consensus.state().borrow().nodes.get(&node).map(|n| n.description.control_addr);
         let addr = addr.ok_or_else(|| Status::not_found(format!("there is no {node}")))?;
-        let name = manager.consensus.state().borrow().node_name(node);
-        let why = |why| Status::unavailable(format!("{name} cannot be reached at {addr}: {why}"));
+        let why = |why| Status::unavailable(format!("{} cannot be reached at {addr}: {why}", self.node_name(node)));
         line_to(&manager.credentials, node, addr).await.map(Some).map_err(why)
+    }
+
+    /// The name of a node for a message. A host that is not a manager knows only its id.
+    pub(crate) fn node_name(&self, node: NodeId) -> String {
+        match self.handle.manager() {
+            Ok(manager) => manager.consensus.state().borrow().node_name(node),
+            Err(_) => node.to_string(),
+        }
     }
 
     /// Ends the membership's tasks for a stop of the daemon. Containers and their networks keep running.

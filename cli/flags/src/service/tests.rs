@@ -186,7 +186,7 @@ fn errors_name_the_wrong_flag() {
         ("-e =x", "env"),
         ("--sysctl kernel.panic=1", "sysctl: \"kernel.panic\""),
         ("--log-driver gelf", "log-driver: \"gelf\""),
-        ("--log-driver none --log-opt max-size=1m", "no options for the driver none"),
+        ("--log-driver none --log-opt max-size=1m", "the driver none takes no options"),
         ("--security-opt apparmor=", "the name of a profile"),
         ("--mount type=volume,source=a/b,target=/x", "mount source: \"a/b\""),
         ("--mount type=tmpfs,target=/x,volume-nocopy", "no volume-… options"),
