@@ -43,7 +43,7 @@ pub(crate) async fn note(
     manager.consensus.propose(proposal).await.map(drop).map_err(refused)
 }
 
-/// The files of one cluster. A host may have been a manager of another one before.
+/// The audit files of one cluster. This host may also have files from a cluster that it managed earlier.
 #[derive(Debug, Clone)]
 pub(crate) struct Files {
     present: PathBuf,
@@ -65,7 +65,7 @@ impl Files {
                 take(record);
             }
         };
-        // In this order, a file that is rotated meanwhile is opened twice rather than missed.
+        // Open the current file first: if it is rotated meanwhile, it is opened twice rather than missed.
         let (present, earlier) = (open(&self.present)?, open(&self.earlier)?);
         for file in earlier.into_iter().chain(present) {
             for line in BufReader::new(file).split(b'\n') {

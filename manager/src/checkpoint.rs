@@ -10,7 +10,7 @@ use crate::Manager;
 /// The pause between two checks of the state.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Returns only if this manager's state differs from that of the majority. The result says so, and what to do.
+/// Runs until this manager's state differs from the majority's. Then returns an error message with the remedy.
 pub async fn run(manager: Manager) -> String {
     let mut states = Paced::new(manager.consensus.state(), PAUSE);
     let mut own: Option<Checkpoint> = None;
@@ -65,7 +65,7 @@ async fn take(manager: &Manager, index: LogIndex, then: Arc<State>) -> Option<Ch
     };
     let checkpoint = Checkpoint { index, digest };
     let command = Command::Checkpoint { node: manager.node, checkpoint: checkpoint.clone() };
-    // No digest is logged at the first level, where the wording of rejections may differ between managers.
+    // Skip the digest at the first feature level, where managers may word rejections differently.
     if command.level() <= level {
         let proposal = Proposal { by: None, at: clock::now(), request: None, command };
         match manager.consensus.propose(proposal).await {

@@ -98,7 +98,7 @@ impl ManagerHandle {
         self.fault.borrow().clone()
     }
 
-    /// A user has unlocked this host. Other managers may ask for the key for a minute.
+    /// Records that a user has unlocked this host. Other managers may ask for the key for a minute.
     pub fn set_unlocked(&self, with: UnlockKey) {
         self.unlocked.send_replace(Some((with, Instant::now())));
     }

@@ -28,7 +28,7 @@ pub(crate) fn check(spec: &ServiceSpec) -> Result<(), Invalid> {
 /// When the job is due, or was due and has not run since. `None` if it has no schedule.
 pub(crate) fn due(service: &Service, now: Timestamp) -> Option<Timestamp> {
     let schedule = of(&service.spec)?;
-    // Times that passed before the job had this schedule are not made up for.
+    // Runs that would have been due before the job got this schedule are skipped.
     let changed =
         service.earlier.iter().find(|earlier| of(&earlier.spec) != Some(schedule)).map(|earlier| earlier.until);
     let last = service.last_run.map_or(service.created, |run| run.due);

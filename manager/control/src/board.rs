@@ -180,7 +180,7 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// A task that this decision ends no longer counts for spreading.
+    /// Stops counting a task for spreading, because this decision ends the task.
     pub(crate) fn leave(&mut self, view: &TaskView<'_>) {
         if let Some(node) = view.node {
             self.loads.remove(node.id, Load { live: 1, reserved: Amount::default() });

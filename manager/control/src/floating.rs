@@ -37,8 +37,8 @@ pub fn suitable<'s>(
 }
 
 fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
-    // For each host with a task of the service: whether one of its tasks serves. A move ends connections, so a holder
-    // keeps the address even while its task is only starting.
+    // Maps each host with a task of the service to whether one of its tasks serves. Moving the address breaks
+    // connections, so the holder keeps it even while its task is only starting.
     let mut tasks: BTreeMap<NodeId, bool> = BTreeMap::new();
     let service = floating.spec.service.as_ref().and_then(|name| state.find_service(name.as_str()));
     for task in service.into_iter().flat_map(|service| state.tasks_of_service(service.id)) {
@@ -60,11 +60,11 @@ fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
     // and keep the address.
     let is_free = |node: &Node| node.is_schedulable() && !node.description.floating.contains(&address);
     let mut all: Vec<&Node> = all.filter(|node| is_free(node) || has_it(node)).collect();
-    // If two hosts report the address, one may be lost and not count as down yet. Otherwise they settle it themselves.
     let is_better = |node: &&Node| is_free(node) && tasks.get(&node.id) == Some(&true);
     let has_better = all.iter().any(is_better);
-    // A holder gives the address up only when the log no longer names it.
+    // Drop a holder that has no task if a better host exists. It releases the address once the log no longer names it.
     all.retain(|node| !(has_it(node) && is_up(node) && has_better && !has_task(node)));
+    // If a host that is up reports the address, drop the hosts that are down.
     if all.iter().any(|node| has_it(node) && is_up(node)) {
         all.retain(|node| is_up(node));
     }

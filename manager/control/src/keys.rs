@@ -4,8 +4,8 @@ use shoal_common::{Level, Timestamp, node::Liveness, tunnel::Turn};
 use shoal_state::{Command, State};
 use std::time::Duration;
 
-/// How long after the last host has its new keys the old ones may be dropped. Each host sees within 10 s that others
-/// answer through its new links, and then sends through them.
+/// How long to keep the old keys after the last host has its new ones. Within 10 s each host sees that others answer
+/// through its new links, and then sends through them.
 pub const SETTLED: Duration = Duration::from_secs(20);
 
 /// Tracks the key rotation. It remembers since when all hosts have the current keys, by this leader's clock.
@@ -15,7 +15,7 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// The command that begins the next turn, or when to ask again if nothing changes until then.
+    /// The command that begins the next key rotation. An `Err` says when to ask again if nothing changes.
     pub fn decide(&mut self, state: &State, now: Timestamp) -> Result<Command, Option<Timestamp>> {
         let Some(cluster) = state.cluster.as_ref().filter(|cluster| cluster.keys.turn > Turn(0)) else {
             return Err(None);
@@ -35,8 +35,8 @@ impl Keys {
     }
 }
 
-/// Whether every host that has keys has those of this turn. Hosts that are down do not count: they get new keys when
-/// they return.
+/// Whether every host that has keys has those of this rotation. Hosts that are down do not count: they get new keys
+/// when they return.
 fn have_keys(state: &State, turn: Turn) -> bool {
     let is_late = |node: &shoal_state::Node| {
         let keys = &node.description.keys;

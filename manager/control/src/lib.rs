@@ -44,8 +44,8 @@ pub use survey::Survey;
 /// What the leader should propose now, and when to decide again if nothing changes until then.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Decision {
-    /// To be proposed in this order. They have at most [`BATCH_CHANGES`] changes together, and [`ENTRY_CHANGES`] each. If
-    /// there is more to do, the next call returns it.
+    /// The commands to propose, in this order. Each has at most [`ENTRY_CHANGES`] changes, and together they have at
+    /// most [`BATCH_CHANGES`]. If there is more to do, the next call returns it.
     pub commands: Vec<Command>,
     /// The end of a restart delay or an update delay. Nothing else depends on time.
     pub wake_at: Option<Timestamp>,

@@ -18,19 +18,19 @@ pub const PERIOD: Duration = Duration::from_secs(1);
 /// end the sessions of a busy cluster.
 const HEARTBEATS: usize = 2_000;
 
-/// How long a node that no leader has heard from yet has for its first heartbeat. Either it has just joined, or its
-/// cluster continues with one manager after losing the others. In that case it tries the lost ones first, each for up
-/// to 3 s.
+/// How long a node that no leader has heard yet may take for its first heartbeat. Such a node has just joined, or its
+/// cluster has lost all managers but one. In the second case the node tries the lost managers first, each for up to 3
+/// s.
 pub const FIRST_CONTACT: Duration = Duration::from_secs(30);
 
-/// If no more nodes than this fall silent at once, they count as down, however small the cluster is.
+/// Up to this many nodes that fall silent at once always count as down, however small the cluster is.
 const FEW: usize = 5;
-/// If more than [`FEW`] fall silent, and they are more than one in this many ready nodes, an overloaded leader or
-/// network is the likelier cause. They get a second timeout, once.
+/// If more than [`FEW`] nodes, and more than 1/`SHARE` of the ready nodes, fall silent at once, an overloaded leader or
+/// network is the likelier cause. These nodes get a second timeout, once.
 const SHARE: usize = 5;
 
-/// A leader that does not hear its own host is overloaded, and marks no node as down, because replacing tasks would add
-/// to the load. After this long, a fault of that host's agent is the likelier cause.
+/// How long a leader that hears no heartbeat from its own host assumes that it is overloaded. Meanwhile it marks no
+/// node as down, because replacing tasks would add load. After this long, a fault of that host's agent is more likely.
 pub const DEAF: Duration = Duration::from_secs(60);
 
 /// The factor by which [`PERIOD`] and [`TIMEOUT`] grow in a cluster with this many nodes.
@@ -143,8 +143,8 @@ impl Liveness {
         next.map_or(half, |(at, _)| (*at).min(half))
     }
 
-    /// Nodes that fall silent together do so within one heartbeat period. So half a timeout before a deadline, all of
-    /// them can already be counted.
+    /// Extends the timeouts if many nodes are silent at once, or if the leader does not hear its own host. Nodes that fall silent
+    /// together do so within one heartbeat period, so they can be counted half a timeout before their deadlines.
     fn doubt(&mut self, state: &State, now: Timestamp) {
         let is_ready = |node: &Node| node.liveness == node::Liveness::Ready;
         // The lower bound is longer than an agent needs to find another manager.

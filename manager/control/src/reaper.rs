@@ -14,7 +14,7 @@ pub const HISTORY_PER_SLOT: usize = 5;
 /// How many are kept for each slot of a job, whose users look at earlier runs.
 const RUNS_PER_SLOT: usize = 10;
 
-/// `kept` slots keep their history. `surplus` slots keep nothing.
+/// Forgets ended tasks. Slots in `kept` keep a short history, and slots in `surplus` keep none.
 pub(crate) fn clear<'s, 'a: 's>(
     service: &Service,
     limit: Option<u32>,

@@ -15,7 +15,7 @@ use crate::scheduler::filter::unmet;
 pub fn wanted_slots(state: &State, service: &Service) -> u32 {
     match service.spec.mode {
         _ if service.waits_for_its_time() => 0,
-        // The slots of its last run, whatever its scale is now.
+        // A job between runs counts the slots of its last run, whatever its scale is now.
         _ if service.rests() => {
             let of_run = state.tasks_of_service(service.id).filter(|task| task.spec_version == service.spec_version);
             of_run.filter(|t| t.desired == DesiredState::Running).map(|t| t.slot).collect::<BTreeSet<_>>().len() as u32

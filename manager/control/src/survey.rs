@@ -124,7 +124,7 @@ impl Survey {
         };
         self.delays.set(id, draft.take_wake());
         put(&mut self.waiting, id, waits);
-        // The state may refuse the changes, and some may not have fitted in the batch.
+        // Examine the service again if it needed changes: the state may refuse them, or they may not have fitted in the batch.
         let is_done = draft.asked == asked && !(waits && draft.is_full()) && !tasks.iter().any(|view| view.lost);
         put(&mut self.dirty, id, !is_done);
         let is_steady =
@@ -222,7 +222,7 @@ impl Survey {
     }
 }
 
-/// Whether the task had its node before the change too, and has only come closer to running.
+/// Whether the change is only a step in the start of a task that already had its node.
 fn is_start(old: Option<&Arc<Task>>, new: Option<&Arc<Task>>) -> bool {
     let starts =
         |task: &Arc<Task>| task.is_live() && (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);

@@ -100,8 +100,8 @@ pub fn failing_slots<'a>(state: &'a State, service: &Service, now: Timestamp) ->
     }
     let failing = |(failed, later): (Option<&'a Task>, Option<&'a Task>)| {
         let failed = failed?;
-        // A slot that is no longer restarted still counts. A slot that was scaled away has no wanted task, and is
-        // skipped.
+        // The task that holds the slot now: the replacement, or the failed task if it has none. Skip the slot if the
+        // replacement is no longer wanted, as after a scale-down.
         let holder =
             Some(later.unwrap_or(failed)).filter(|task| task.desired == DesiredState::Running || later.is_none())?;
         let is_recent = now.since(failed.status.since) < RECENT;

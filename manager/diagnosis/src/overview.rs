@@ -80,8 +80,8 @@ pub fn without_findings(it: &ClusterSnapshot, rights: Rights<'_>) -> pb::Overvie
             paths[kind].push((*network, node, path));
         }
         let mut row = host(it, node, own);
-        // The page finds the tasks of a host by its name. If a host has joined again, its former node is shown by its
-        // id.
+        // The web page finds a host's tasks by its hostname. If a host has joined again, its former node is shown by
+        // its id instead.
         if newest.get(&*row.name) != Some(&node.id) && !it.is_up(node.id) {
             row.name.clone_from(&row.id);
         }

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming, transport::Channel};
 
-/// An older stream is replaced. Otherwise it would keep its connection open beyond the server's age limit.
+/// A stream older than this is replaced. Otherwise it would keep its connection open beyond the server's age limit.
 const AGE: Duration = Duration::from_secs(600);
 
 type Idle = BTreeMap<(NodeId, SocketAddr), Vec<Exchange>>;

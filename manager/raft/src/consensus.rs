@@ -405,7 +405,7 @@ impl Consensus {
         }
     }
 
-    /// Time since the leader's last message. Zero while this member leads with a majority.
+    /// Time since the last message of a leader other than `sender`. Zero while this member leads with a majority.
     pub(crate) fn led_since(&self, sender: NodeId) -> Option<Duration> {
         if self.0.leadership.borrow().is_self {
             return Some(Duration::ZERO);
@@ -429,8 +429,8 @@ impl Consensus {
     }
 
     pub(crate) async fn propose_as_leader(&self, logged: Logged) -> Result<(LogIndex, Outcome), LeaderError> {
-        // An entry logged without a majority may be committed once there is one again, long after the caller has got an
-        // error.
+        // Refuse to log without a majority. The entry could be committed when the majority returns, long after the
+        // caller got an error.
         let leads = self.0.raft.metrics().borrow_watched().state == ServerState::Leader;
         if leads && !self.is_answered().await {
             return Err(LeaderError::Unsure("no majority of the managers has answered lately".to_owned()));

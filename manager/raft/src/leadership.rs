@@ -22,7 +22,6 @@ const QUORUM_CHECK: Duration = Duration::from_millis(200);
 /// writes are not refused only because the disks of a majority are slow for a moment.
 pub(crate) const QUORUM_TIMEOUT: Duration = Duration::from_millis(2500);
 
-/// Who leads, as far as this member knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leadership {
     pub term: u64,
@@ -48,8 +47,8 @@ pub(crate) fn follow(raft: &Raft, settings: &Settings, defect: &Failure) -> watc
     defect.own("leadership", async move {
         loop {
             let now = leadership(&roles.borrow_and_update(), &metrics.borrow_and_update(), &settings);
-            // The metrics change with each write, so only a new leader follows them closely: it waits for the first
-            // answers of a majority.
+            // Raft's metrics change with each write, so watch them only while a new leader waits for its first answers
+            // from a majority.
             let is_new = now.leader == Some(settings.node()) && !now.is_self;
             let changed = async { if is_new { metrics.changed().await } else { roles.changed().await } };
             tx.send_if_modified(|shown| {

@@ -53,12 +53,12 @@ pub(crate) struct Inner {
 #[derive(Debug)]
 struct Cached {
     entry: Entry,
-    /// Its size in the log.
+    /// The entry's size in the log.
     bytes: usize,
 }
 
 impl Inner {
-    /// Reads it from a store that was just opened. Blocks.
+    /// Reads the state of the log from a store that was just opened. Blocks.
     pub(crate) fn read(writer: &Writer) -> io::Result<Self> {
         let mark = writer.mark();
         let mut inner = Self {
@@ -77,7 +77,7 @@ impl Inner {
                 inner.cache.insert(index, Cached { entry, bytes: bytes.len() });
             }
         }
-        // The mark may be older than a truncation, so limit it to what the log has.
+        // The stored commit index may predate a truncation, so limit it to the end of the log.
         inner.committed = inner.committed.min(inner.last);
         Ok(inner)
     }
@@ -136,7 +136,7 @@ impl LogStore {
             let ((from, to), split, cached) = {
                 let inner = self.inner();
                 let (from, to) = inner.clip(wanted);
-                // An entry leaves the cache only when it is in a file, so the rest is there.
+                // An entry leaves the cache only when it is in a file, so all entries before `split` are in files.
                 let split = inner.cached_from.clamp(from, to);
                 let cached = inner.cache.range(split..to).map(|(_, c)| (c.entry.clone(), c.bytes));
                 ((from, to), split, cached.collect::<Vec<_>>())

@@ -120,7 +120,7 @@ impl Applied {
         self.published.applied.send_replace(self.last.map(|id| id.index));
     }
 
-    /// Publishes first, so that a proposer that is answered can see its change.
+    /// Publishes the state and then answers the proposers, so that each proposer can see its change.
     fn answer(&self, answers: &mut Vec<(ApplyResponder<TypeConfig>, Answer)>) {
         self.publish();
         for (responder, answer) in answers.drain(..) {
@@ -196,9 +196,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 }
 
-/// A broken invariant stops every manager at the same entry, again after each restart: the log is right, and this
-/// version's code is wrong. So the error names the entry and the remedy. Without `catch_unwind`, openraft's task would
-/// swallow the panic.
+/// Applies one entry, and turns a panic into an error that names the entry and the remedy. A broken invariant stops
+/// every manager at the same entry, again after each restart: the log is right, and this version's code is wrong.
+/// Without `catch_unwind`, openraft's task would swallow the panic.
 pub(crate) fn apply(state: &mut State, index: u64, proposal: &Proposal) -> io::Result<Outcome> {
     let applied = std::panic::AssertUnwindSafe(|| state.apply(LogIndex(index), proposal));
     let outcome = std::panic::catch_unwind(applied).map_err(|panic| {

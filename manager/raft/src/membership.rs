@@ -55,7 +55,7 @@ fn next_change(
         return None;
     }
     if membership.get_joint_config().len() > 1 {
-        // The leader that began this change may be gone. A change that adds no voter leaves the joint configuration.
+        // Finish a change whose leader may be gone: adding an empty set of voters exits the joint configuration.
         return Some((ChangeMembers::AddVoterIds(BTreeSet::new()), false));
     }
     let voters: BTreeSet<u64> = membership.voter_ids().collect();

@@ -62,8 +62,8 @@ pub(crate) struct Peer {
     transport: Arc<dyn Transport>,
     disk: Disk,
     health: Health,
-    /// The last entry that the member has acknowledged to this one. Not shared: a member that leaves and returns starts
-    /// again with an empty log.
+    /// The last entry that the peer has acknowledged. It is not shared between `Peer` values, because a member that
+    /// leaves and returns starts again with an empty log.
     matched: Option<LogId>,
 }
 
@@ -252,8 +252,8 @@ fn pieces(disk: Disk, data: Data, after: u64, taken: Arc<AtomicU64>) -> impl Str
     })
 }
 
-/// Resolves when the receiver has taken nothing for too long. The last piece has the same limit, in which the receiver
-/// also checks and syncs the snapshot.
+/// Resolves when the receiver has taken no piece for too long. After the last piece, the receiver must check and sync
+/// the snapshot within the same limit.
 async fn stuck(taken: &AtomicU64) {
     let mut before = None;
     loop {

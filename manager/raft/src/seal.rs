@@ -16,7 +16,7 @@ use crate::refusal;
 const SEALED: u8 = 0xC1;
 const NONCE_BYTES: usize = 24;
 
-/// Random, and never used twice with the same key.
+/// The nonce for encryption. It is random, and never used twice with the same key.
 pub(crate) type Nonce = [u8; NONCE_BYTES];
 
 /// The key of a store. If it is `None`, nothing is encrypted.

@@ -24,9 +24,9 @@ pub(crate) struct Sender {
     pub(crate) in_group: bool,
     /// Whether the cluster's state says that the sender is not a manager.
     pub(crate) is_worker: bool,
-    /// The time since this member last led with a majority or heard another leader, or `None` if it has done neither
-    /// since it was opened. The sender may be the current leader, promoted again in entries that this member does not
-    /// have yet.
+    /// The time since this member last led with a majority or heard a leader other than the sender. `None` if it has
+    /// done neither since it was opened. The sender's own messages do not count: it may be the current leader, promoted
+    /// again in entries that this member does not have yet.
     pub(crate) led_since: Option<Duration>,
 }
 

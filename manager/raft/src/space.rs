@@ -73,7 +73,7 @@ pub(crate) fn watch(raft: Raft, disk: Disk, short: Arc<AtomicBool>, defect: &Fai
                         )
                     }
                 }
-                // Counts pauses of one second.
+                // `handed_over` counts the seconds since the last attempt to hand leadership over.
                 handed_over = match (now, handed_over) {
                     (Level::Full, None) => hand_over(&raft).await.then_some(0),
                     (Level::Full, Some(waited)) if waited < HAND_OVER_PAUSE.as_secs() as u32 => Some(waited + 1),

@@ -10,7 +10,7 @@ use std::{fmt, sync::Arc};
 pub(crate) struct Logged(pub(crate) Arc<Proposal>);
 
 impl fmt::Display for Logged {
-    /// Leaves out what the command carries, which may be secret.
+    /// Leaves out the command's arguments, which may be secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "proposal of {}", self.0.at.0)
     }
@@ -26,7 +26,7 @@ pub(crate) struct Announced {
     pub(crate) vote: Vote,
     pub(crate) meta: SnapshotMeta,
     pub(crate) sha256: [u8; 32],
-    /// The pieces begin after so many bytes. `None`: there are none; the answer is how many bytes the receiver has.
+    /// The offset at which the pieces begin. `None`: no pieces follow, and the receiver answers how many bytes it has.
     pub(crate) after: Option<u64>,
 }
 

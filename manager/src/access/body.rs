@@ -46,14 +46,14 @@ pub(super) async fn replace_first_message(
 ) -> Result<(), Status> {
     let message = replace(first_message(body).await?)?;
     let length = u32::try_from(message.len()).map_err(|e| Status::internal(e.to_string()))?;
-    // The first frame holds all that was read ahead.
+    // The first frame of the body holds all bytes that were read ahead.
     std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await;
     let read = [&[0][..], &length.to_be_bytes(), &message].concat();
     *body = Body::new(Begun { read: Some(read.into()), rest: std::mem::take(body) });
     Ok(())
 }
 
-/// A body whose beginning was read already.
+/// A body whose first bytes were already read ahead.
 struct Begun {
     read: Option<Bytes>,
     rest: Body,

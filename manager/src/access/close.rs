@@ -7,8 +7,8 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::{Members, Standing};
 
-/// How long a stream may outlive its node's membership. A removed node gets this time once more, so that it learns of
-/// the removal before it loses its connection.
+/// How long a stream may outlive its node's membership. A removed node gets twice as long, so that it learns of the
+/// removal before it loses its connection.
 const CHECK: Duration = Duration::from_secs(1);
 
 /// Runs until the daemon ends.
@@ -37,13 +37,13 @@ struct NodeStatus {
     manages: bool,
 }
 
-/// The standing of the connected nodes at the last check.
+/// The membership status of each connected node at the last check.
 #[derive(Debug, Default)]
 struct LastCheck(BTreeMap<u64, NodeStatus>);
 
 impl LastCheck {
-    /// Returns the connections to close. A demoted manager connects again with its old certificate until it gets a new
-    /// one. That connection has no manager's rights from the beginning, so it stays.
+    /// Returns the connections to close. A demoted manager reconnects with its old certificate until it gets a new one.
+    /// The new connection never had a manager's rights, so it stays open.
     fn departed(&mut self, now: impl Iterator<Item = (u64, PeerIdentity, NodeStatus)>) -> Vec<(u64, PeerIdentity)> {
         let mut seen = BTreeMap::new();
         let mut departed = Vec::new();

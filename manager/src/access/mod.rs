@@ -46,7 +46,7 @@ impl fmt::Debug for Members {
     }
 }
 
-/// The standing of a node, as far as this host knows.
+/// Whether a node is a manager, a worker or removed, as far as this host knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Standing {
     Manager,
@@ -86,7 +86,7 @@ impl Members {
         }
     }
 
-    /// The standing in the leader's state. A host that is not a manager uses its last assignment.
+    /// Looks the node up in the leader's state. A host that is not a manager uses its last assignment instead.
     async fn confirmed(&self, node: NodeId) -> Result<Standing, Status> {
         let Ok(manager) = self.handle.manager() else { return Ok(self.standing(node)) };
         let state = manager.consensus.read().await.map_err(refused)?;
@@ -105,8 +105,8 @@ impl Members {
         leadership.voters.contains(&node) || leadership.learners.contains(&node)
     }
 
-    /// A host reads the cluster only for a task that runs there and mounts Docker's socket. A standalone container does not
-    /// count, because the host could create one itself.
+    /// Admits a call that a host forwards for a task. The task must run on that host and mount Docker's socket. A
+    /// standalone container does not count, because the host could create one itself.
     fn forwarded(&self, node: NodeId, task: Option<WorkloadId>) -> Result<Calling, Status> {
         let state = self.handle.manager()?.consensus.state().borrow().clone();
         let reads = |id: &WorkloadId| {
@@ -169,7 +169,7 @@ fn verdict(who: Who, identity: Option<PeerIdentity>, standing: impl Fn(NodeId) -
         (Who::Local | Who::Stranger | Who::Former | Who::Member, _) => Verdict::Admitted,
         (Who::Holder | Who::Node | Who::Forwarder | Who::Manager, Standing::Manager) => Verdict::Admitted,
         (Who::Holder | Who::Node | Who::Forwarder, Standing::Worker) => Verdict::Admitted,
-        // The node may have been promoted since.
+        // The node may have been promoted in log entries that this manager has not applied yet.
         (Who::Manager, Standing::Worker) => Verdict::Ask,
         (Who::Holder | Who::Node | Who::Forwarder | Who::Manager, Standing::Unknown) => Verdict::Ask,
     }

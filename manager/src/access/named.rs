@@ -23,7 +23,7 @@ pub(super) enum Named {
     Entered { container: u64, detail: String, privileged: bool },
     /// The caller looks at this network.
     Network(u64),
-    /// The call names these volumes. No name means all that the caller may see.
+    /// The call names these volumes. An empty list means all volumes that the caller may see.
     Volumes { right: Right, names: Vec<String>, has_options: bool },
 }
 

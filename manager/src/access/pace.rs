@@ -21,7 +21,7 @@ impl Default for Pace {
 }
 
 impl Pace {
-    /// How long the call has to wait.
+    /// Counts one call of the node, and returns how long that call has to wait.
     pub(super) fn take(&self, node: NodeId) -> Duration {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take(node)
     }

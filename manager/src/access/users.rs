@@ -88,7 +88,7 @@ impl Gate {
         Ok(response)
     }
 
-    /// This needs no state and waits for no quorum: root must be able to repair a cluster that has neither.
+    /// Admits a call on the local socket. It needs no quorum or state, so that root can repair a cluster that has neither.
     async fn at_socket(&self, call: Call, principal: Principal, request: &mut Request) -> Result<Calling, Status> {
         let uid = request.extensions().get::<UdsConnectInfo>().and_then(|peer| peer.peer_cred).map(|peer| peer.uid());
         let calling = Calling { principal, origin: uid.filter(|uid| *uid != 0).map_or(Origin::Host, Origin::Uid) };
@@ -133,7 +133,7 @@ impl Gate {
             Some(refusal) => {
                 if self.may_record(principal, address) {
                     let why = Some(refusal.message().to_owned());
-                    // The caller is refused either way.
+                    // The caller is refused even if the audit record cannot be written.
                     let _ = audit::note(&manager, calling.at(&manager), call, target, why).await;
                 }
                 tracing::info!(%address, user = state.name_of(principal), ?call, why = refusal.message(), "a user is refused");

@@ -22,7 +22,7 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// A request names no user only if the daemon makes it itself.
+    /// The caller of a request from a user of this manager. Only the daemon's own requests name no user.
     pub(crate) fn user<T>(manager: &Manager, request: &Request<T>) -> Self {
         let unnamed = if request.extensions().get::<Peer>().is_some() { Principal::Stranger } else { Principal::Root };
         let calling = request.extensions().get().copied();

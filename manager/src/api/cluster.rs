@@ -132,8 +132,8 @@ pub(super) async fn rotate_ca(
     Ok(pb::RotateCaReply {})
 }
 
-/// The CA by which tokens recognize the cluster. During a rotation it is the old one, which has signed the new one, and
-/// which some managers still have certificates from.
+/// The digest of the CA that join tokens contain. During a rotation this is the old CA: it has signed the new CA, and
+/// some managers still have certificates from it.
 pub(super) fn pinned_ca(state: &State) -> Result<CaDigest, Refusal> {
     let cluster = state.cluster.as_ref().ok_or(Rejection::NotInitialised)?;
     match (&cluster.rotation, cluster.trust.roots.last()) {

@@ -27,7 +27,7 @@ pub(super) fn network<'a>(state: &'a State, name: &str, on: NodeId) -> Result<&'
     })
 }
 
-/// `host` and `none` exist on every host, but are not networks of the state. `why` says what cannot be done with them.
+/// Refuses the names `host` and `none`, which exist on every host but are not networks in the state. `why` builds the error.
 pub(super) fn refuse_stack(name: &str, why: impl Fn(String) -> Refusal) -> Result<(), Refusal> {
     if matches!(name, "host" | "none") { Err(why(name.to_owned())) } else { Ok(()) }
 }
@@ -48,7 +48,7 @@ pub(super) fn node<'a>(state: &'a State, name: &str) -> Result<&'a Node, Rejecti
     })
 }
 
-/// Returns all, or those that were named, in that order.
+/// Returns the objects in `names`, in that order. If `names` is empty, returns all objects.
 pub(super) fn each_or_all<'a, T>(
     names: &[String],
     all: impl Iterator<Item = &'a T>,

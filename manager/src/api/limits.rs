@@ -33,7 +33,7 @@ pub(super) fn check_size(state: &State, spec: &ServiceSpec, before: Option<&Serv
     Ok(())
 }
 
-/// Refuses these specs if the cluster would have too many tasks with them. Each replaces the service with its name.
+/// Refuses these specs if the cluster would have too many tasks with them. A spec replaces the service of the same name.
 pub(super) fn check_count<'a>(state: &State, specs: impl Iterator<Item = &'a ServiceSpec>) -> Result<(), Invalid> {
     let (mut wanted, mut replaced) = (0, 0);
     for spec in specs {

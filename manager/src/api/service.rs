@@ -108,7 +108,7 @@ pub(super) async fn remove(
     Ok(pb::RemoveServiceReply { id: service.0 })
 }
 
-/// Answers which tasks move if nothing else happens meanwhile.
+/// Rebalances services. The reply lists the tasks that will move if nothing else changes meanwhile.
 pub(super) async fn rebalance(
     manager: &Manager,
     caller: Caller,
@@ -135,7 +135,7 @@ pub(super) async fn rebalance(
     Ok(pb::RebalanceServicesReply { moves })
 }
 
-/// The warnings for a spec, without those that already applied to the current one.
+/// The warnings for a spec, except those that already apply to the service's current spec.
 fn warnings(state: &State, caller: Caller, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Vec<String> {
     let of = |spec| {
         let others = state.services.values().map(|service| &service.spec);

@@ -46,7 +46,7 @@ pub(super) async fn deploy(
         // A plan reveals the current specs and never reaches `apply`, so the rights are checked here.
         if let Err(forbidden) = caller.rights(&state).permit(&command) {
             let (call, target) = (Call::ControlDeployStack, asked_name);
-            // The caller is refused either way.
+            // The caller is refused even if the audit record cannot be written.
             let _ = audit::note(manager, caller.actor, call, target, Some(forbidden.to_string())).await;
             return Err(forbidden.into());
         }
@@ -154,7 +154,7 @@ fn spec(state: &State, mut asked: pb::DeployStackRequest, on: NodeId) -> Result<
     let mut services = Vec::new();
     for service in asked.services {
         let name = service.name.clone();
-        // Each attachment gets a number here, and its network below.
+        // `resolve` gives each network a placeholder id. The real networks replace the placeholders below.
         let found = RefCell::new(Vec::new());
         let resolve = |name: &str| -> Result<NetworkId, Rejection> {
             let own = networks.iter().find(|own| own.name.as_str() == name).map(|own| own.name.clone());

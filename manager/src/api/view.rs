@@ -57,7 +57,7 @@ pub(super) fn node(
     }
 }
 
-/// The links of a node that networks may overlap.
+/// Selects this node's subnets from `links`, the host subnets that networks may overlap.
 pub(super) fn overlapped(links: &[(NodeId, IpNet)], node: u64) -> Vec<String> {
     links.iter().filter(|(of, _)| of.0 == node).map(|(_, link)| link.to_string()).collect()
 }
@@ -90,7 +90,7 @@ pub(super) fn network(state: &State, network: &Network, users: Vec<pb::NetworkUs
     }
 }
 
-/// Only overlays have one.
+/// The network's policy mode. Empty unless the network is an overlay.
 fn policy(state: &State, network: &Network) -> String {
     network.vni.map(|_| state.policy_of(network.id).to_string()).unwrap_or_default()
 }

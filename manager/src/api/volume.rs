@@ -17,7 +17,7 @@ pub(super) fn check(state: &State, spec: &ServiceSpec, before: Option<&ServiceSp
             let Some(reported) = volumes.get(name) else { continue };
             let node = state.nodes.get(id).filter(|node| shoal_control::meets_constraints(node, &spec.placement));
             let Some(host) = node.map(|node| &node.description.hostname) else { continue };
-            // Hosts do not report `o`, which may hold a password. A task that runs with the volume shows it.
+            // Hosts do not report the option `o`, which may hold a password. Take it from a task that has mounted the volume.
             let options = in_use(state, *id, name).unwrap_or(wanted).options.clone();
             let has = reported.clone().map(|reported| Backing { options, ..reported });
             if has.as_ref() != Some(wanted) {

@@ -27,7 +27,6 @@ pub(super) async fn service(
     Ok(changes(id, manager.consensus.state()).map(move |reply| reply.map(shown)).boxed())
 }
 
-/// The state of a watch.
 struct Watch {
     states: watch::Receiver<Arc<State>>,
     /// The last state that was sent.

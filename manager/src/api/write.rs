@@ -31,9 +31,9 @@ pub(super) fn here(manager: &Manager) -> Option<Arc<State>> {
 
 /// Writes the command that `make` derives from a state, and also returns what else `make` returned.
 ///
-/// The first attempt uses `first`. If `make` fails with it, or the command is rejected, the next attempt reads the
-/// newest state. So `make` may resolve names of networks and services in `first`, because these never change. It must
-/// not resolve hostnames there, because they can.
+/// The first attempt uses the state `first`, which may be stale. If `make` fails or the command is rejected, the next
+/// attempt reads the newest state. So `make` may resolve names of networks and services in `first`, because these never
+/// change. It must not resolve hostnames in `first`, because hostnames can change.
 pub(super) async fn write_on<T>(
     manager: &Manager,
     caller: Caller,
@@ -54,7 +54,7 @@ pub(super) async fn write_on<T>(
         tried += 1;
         match answer {
             Ok(reply) => return Ok((reply, also)),
-            // A second attempt would be a second refusal in the audit.
+            // Do not retry: a second attempt would add a second refusal to the audit log.
             Err(forbidden @ Refusal::Rejected(Rejection::Forbidden { .. })) => return Err(forbidden),
             Err(Refusal::Rejected(_)) if !is_newest => {}
             Err(Refusal::Rejected(Rejection::VersionConflict { .. })) if tried < tries => {}
@@ -63,8 +63,8 @@ pub(super) async fn write_on<T>(
     }
 }
 
-/// A rejection is remembered as the answer to its request id, so each attempt needs its own id. If the client repeats
-/// the call, it goes through the same ids up to the one with the final answer.
+/// The request id of attempt `n`. A rejection is remembered under its request id, so each attempt needs its own. A
+/// client that repeats the call goes through the same ids, and reaches the same final answer.
 fn nth_try(first: RequestId, n: u32) -> RequestId {
     RequestId(first.0.wrapping_add(n.into()))
 }
@@ -98,7 +98,7 @@ pub(super) fn request(
     }
     let id = u128::from_str_radix(text, 16).map_err(|_| bad())?;
     let mut sum = Sha256::new_with_prefix(id.to_be_bytes());
-    // The users of all managers share their ids, so that a retry may go to another manager.
+    // The hash leaves out which manager was called, so that a retry may go to another manager.
     sum.update(if caller.role == Role::Manager { 0 } else { caller.node.0 }.to_be_bytes());
     sum.update(call.path());
     if let Principal::User(user) = caller.actor.principal {
@@ -109,7 +109,7 @@ pub(super) fn request(
     Ok(RequestId(id))
 }
 
-/// The remembered answer for this id belongs to another kind of request.
+/// The error for a request id whose remembered answer belongs to another kind of request.
 pub(super) fn reused(request: RequestId) -> Refusal {
     let id = format!("{:032x}", request.0);
     Invalid::new("request_id", id, "an id that no other request has used").into()

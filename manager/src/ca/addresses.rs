@@ -8,8 +8,8 @@ use std::{collections::BTreeSet, net::IpAddr};
 /// Whether `node` (`None` if it is joining) may report this description over a connection from `from`.
 ///
 /// A host has several addresses and connects from one of them, so it may report any address that no other node has. It
-/// may report that of another node only if it also connects from an address of that node: then it is the same host,
-/// which is joining again.
+/// may report another node's address only if it also connects from an address of that node. In that case it is the same
+/// host, which is joining again.
 pub(crate) fn check(
     state: &State,
     node: Option<NodeId>,
@@ -20,7 +20,7 @@ pub(crate) fn check(
     let has = |other: &Node, address| claims(&other.description).any(|(_, a)| a == address);
     let others = state.nodes.values().filter(|other| Some(other.id) != node && !other.left && !has(other, from));
     let others: Vec<&Node> = others.collect();
-    // A VXLAN link has one family, and every host sends to every other one.
+    // A VXLAN link supports one address family, and every host sends to every other host.
     let wrong = |other: &&&Node| other.description.vtep.is_ipv4() != description.vtep.is_ipv4();
     if let Some(other) = others.iter().find(wrong) {
         let family = if description.vtep.is_ipv4() { "IPv6" } else { "IPv4" };
@@ -29,7 +29,7 @@ pub(crate) fn check(
             format!("an {family} address, because all hosts of a cluster use one family ({name} has {vtep})");
         return Err(Invalid::new("advertise-addr", description.vtep, expected));
     }
-    // Hosts know each other by their keys. With a stolen one, a host would take the traffic of its owner.
+    // Hosts identify each other by their tunnel keys. A host that reported another host's key would get that host's traffic.
     let taken = |key: &PublicKey| others.iter().any(|other| other.description.keys.values().any(|has| has == key));
     if let Some(key) = description.keys.values().find(|key| taken(key)) {
         return Err(Invalid::because("keys", key, "another host has this key already"));
@@ -48,11 +48,11 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// Whether neither the host's subnets nor its connection show that the advertised address leads to it. Then the address is
-/// translated, or mistyped.
+/// Whether the advertised address is neither in the host's subnets nor the source of its connection. Such an address is
+/// behind NAT, or mistyped.
 pub(crate) fn is_unproven(from: IpAddr, description: &NodeDescription) -> bool {
     let NodeDescription { vtep, underlay, own, .. } = description;
-    // Older versions report no addresses of their own, and accept no translated address either.
+    // Older versions report no `own` addresses. They also refuse addresses behind NAT, so they need no check.
     let is_elsewhere = !own.is_empty() && !underlay.iter().any(|subnet| subnet.contains(vtep));
     is_elsewhere && from.to_canonical() != *vtep
 }

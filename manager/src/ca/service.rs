@@ -29,8 +29,8 @@ use crate::{Manager, ManagerHandle, ca, peer, propose::propose_once, refused, re
 /// How many wrong secrets an address may send before it has to wait. A secret has 128 bits, so this only protects the
 /// log and the managers' time. A caller with the right secret never waits.
 const WRONG: Rate = Rate { at_once: 10, period: Duration::from_secs(6) };
-/// An unknown secret may be a new one that this manager does not have yet. So it asks the leader, but not for each
-/// guess.
+/// How often an unknown join secret makes this manager ask the leader. The secret may be new, but guesses must not each
+/// cost a read.
 const ASKED: Rate = Rate { at_once: 2, period: Duration::from_secs(1) };
 /// How long connecting back to a joining host may take.
 const REACH_LIMIT: Duration = Duration::from_secs(3);
@@ -135,7 +135,7 @@ impl CertificateAuthority for Authority {
         let expired = request.extensions().get::<Peer>().and_then(|peer| peer.expired);
         let node = expired.map_or_else(|| peer::node(&request), Ok)?.node;
         let state = manager.consensus.read().await.map_err(refused)?;
-        // A host that is up has a valid certificate. Somebody else may have found its old one.
+        // A host that is up has a valid certificate, so this expired one may have been stolen.
         if expired.is_some() && state.nodes.get(&node).is_some_and(|n| n.liveness == Liveness::Ready) {
             let node = state.node_name(node);
             return Err(Status::permission_denied(format!(

@@ -28,7 +28,7 @@ pub(super) struct DeltaEncoder {
 }
 
 impl DeltaEncoder {
-    /// The first state of the stream must not be older than `since`.
+    /// `held` is the assignment that the host has. The first state of the stream must not be older than `since`.
     pub(super) fn new(held: AssignmentVersion, since: LogIndex) -> Self {
         Self { held, last: None, examined: since }
     }
@@ -78,8 +78,8 @@ struct Message {
 #[derive(Debug)]
 pub(super) struct StreamAddress {
     vtep: IpAddr,
-    /// Whether the state has had this address yet. Until then, a different address may only mean that this manager
-    /// lags.
+    /// Whether the state has ever shown this address for the node. Until it has, a different address may only mean that
+    /// this manager lags.
     recorded: bool,
 }
 
@@ -88,7 +88,7 @@ impl StreamAddress {
         Self { vtep, recorded: false }
     }
 
-    /// Fails once the state has another address: then a host with this identity has connected to some manager since.
+    /// Fails once the state has another address for the node: a host with the same identity has connected from there.
     fn check(&mut self, state: &State, node: NodeId) -> Result<(), Status> {
         let Some(now) = state.nodes.get(&node).map(|n| n.description.vtep) else { return Ok(()) };
         if now == self.vtep {
@@ -105,8 +105,8 @@ impl StreamAddress {
     }
 }
 
-/// Sends until the agent disconnects, the node is removed or connects elsewhere, or the stream is ended. In the last
-/// cases the agent gets the reason.
+/// Sends assignments until the agent disconnects. If the node is removed, connects elsewhere, or this manager ends the
+/// stream, the agent gets the reason.
 pub(super) async fn send(
     mut stream: Stream,
     mut address: StreamAddress,

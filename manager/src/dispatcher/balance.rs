@@ -1,5 +1,5 @@
-//! Spreads hosts over the managers. While one manager is down, its hosts connect to the others; afterwards these
-//! disconnect their surplus, a few hosts at a time.
+//! Spreads hosts over the managers. While one manager is down, its hosts connect to the others. When it returns, the
+//! other managers disconnect their surplus hosts, a few at a time.
 
 use shoal_common::node::Liveness;
 use shoal_state::State;

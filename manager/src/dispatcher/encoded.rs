@@ -47,7 +47,7 @@ impl Encoded {
             let departs = ended.chain(&rows.remove).any(served);
             Rows { bytes: network_endpoints(network, rows), departs }
         };
-        // The first stream encodes it. The others wait, which takes no longer than encoding it themselves.
+        // The first stream encodes the change. The other streams wait, which takes no longer than encoding it themselves.
         self.change(network, old, new).get_or_init(encode).clone()
     }
 

@@ -38,7 +38,7 @@ pub(super) struct Feed {
     /// times.
     source: watch::Receiver<Arc<State>>,
     shown: watch::Sender<Arc<State>>,
-    /// The states that streams got, oldest first.
+    /// The recent states that were passed to streams, oldest first.
     kept: Mutex<VecDeque<Arc<State>>>,
     encoded: Encoded,
     /// Limits how many streams compute a message at once, to one less than there are cores. Raft, heartbeats and
@@ -74,7 +74,7 @@ impl Feed {
             let state = source.borrow_and_update().clone();
             self.keep(Arc::clone(&state));
             let touched = state.touched_since(&self.shown.borrow());
-            // This comes first, so that whoever sees the new state also sees which streams have not handled it.
+            // Mark the streams before publishing the state, so that a reader of the state also sees which streams lag behind it.
             streams.expect(touched.as_ref(), state.applied);
             self.shown.send_replace(state);
             let messages = streams.wake(touched.as_ref());
@@ -94,8 +94,8 @@ impl Feed {
         }
     }
 
-    /// Waits for a turn to create a message from a state that is at least this new. The state is the newest when the turn
-    /// begins: on a busy manager that takes seconds, and one message then carries all that has changed meanwhile.
+    /// Waits for a permit to build a message, and returns it with the newest state, which is no older than `at_least`.
+    /// On a busy manager the wait takes seconds, and one message then carries all changes of that time.
     pub(super) async fn turn(&self, at_least: LogIndex) -> Option<(Arc<State>, SemaphorePermit<'_>)> {
         self.state(at_least).await?;
         let turn = self.turns.acquire().await.ok()?;

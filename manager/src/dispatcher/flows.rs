@@ -1,4 +1,4 @@
-//! Checks the flows that a host has observed, and selects those that the log lacks. Pure.
+//! Checks the connections (flows) that a host has observed, and selects those that the log lacks. It does no I/O.
 
 use shoal_common::{
     Name, NetworkId, NodeId,

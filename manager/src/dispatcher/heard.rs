@@ -9,10 +9,9 @@ use std::{
 };
 use tokio::{sync::Notify, time::Instant};
 
-/// If no heartbeat has reached a leader for this long, new heartbeats are refused. The agent sends one each second and
-/// connects within 0.1 s, so it finds another manager before the node timeout of 5 s. The time is longer than an
-/// election, so that an election does not drive all agents away from a healthy manager. All these times grow with the
-/// cluster.
+/// If no heartbeat has reached a leader for this long, this manager refuses new heartbeats. An agent sends one each
+/// second and reconnects within 0.1 s, so it finds another manager before the node timeout of 5 s. An election takes
+/// less than this, so it does not drive all agents away from a healthy manager. All these times grow with the cluster.
 const STUCK: Duration = Duration::from_secs(3);
 
 /// The nodes whose heartbeats have not reached the leader yet. Clones share the data.
@@ -65,7 +64,7 @@ impl Heard {
         waiting.since = (!waiting.nodes.is_empty()).then(Instant::now);
     }
 
-    /// Forgets heartbeats that no leader has got. A later leader would take them for new ones.
+    /// Forgets heartbeats that reached no leader. A later leader would mistake them for new ones.
     pub fn clear(&self) {
         *self.waiting() = Waiting::default();
     }

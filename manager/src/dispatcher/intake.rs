@@ -37,7 +37,7 @@ impl Default for Pace {
     }
 }
 
-/// While this exists, a message of the node is being processed.
+/// A guard that exists while a report of the node is being processed.
 #[derive(Debug)]
 pub(super) struct Turn {
     node: NodeId,

@@ -5,7 +5,7 @@
 use std::time::Duration;
 use tokio::{sync::Semaphore, time::sleep};
 
-/// Messages may take one part in this many of all cores.
+/// Messages may use at most 1/`SHARE` of all cores.
 const SHARE: u32 = 4;
 /// The CPU time of one message, without the cost of its bytes. The measured value is 0.11 ms.
 const MESSAGE: Duration = Duration::from_micros(100);
@@ -33,8 +33,8 @@ impl Pace {
         Self { cores: u32::try_from(cores).unwrap_or(u32::MAX).max(1), large: Semaphore::new(1) }
     }
 
-    /// Whether to pause after a state that followed this much quiet time. A user's command usually causes no message,
-    /// and the leader's decision that follows it should not be delayed.
+    /// Whether to pause after a new state. There is no pause if the state caused no message and followed a `quiet`
+    /// period. That is typical of a user's command, and the leader's decision that follows it should not be delayed.
     pub(super) fn pauses(messages: usize, quiet: Duration) -> bool {
         messages > 0 || quiet < MIN_PAUSE
     }

@@ -16,8 +16,8 @@ use tonic::Status;
 /// The current stream of each node.
 type Newest = Arc<Mutex<BTreeMap<NodeId, Open>>>;
 
-/// A younger stream is not ended for balancing. So a host that reaches no other manager can return and stay for a
-/// while.
+/// A stream younger than this is not ended for balancing. So a host that reaches no other manager can reconnect and
+/// stay for a while.
 const SETTLED: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
@@ -47,7 +47,7 @@ impl Progress {
         Progress { due: LogIndex(1), dealt_with: LogIndex(0), sent: LogIndex(0), acknowledged: LogIndex(0) };
 }
 
-/// The streams that were lagging at one moment, and what each still has to do.
+/// The streams that were lagging at one moment, each with the step that it still has to take.
 #[derive(Debug, Default)]
 pub(super) struct Behind(BTreeMap<NodeId, Step>);
 

@@ -64,7 +64,7 @@ async fn watch<P: Future<Output = bool>>(
                     rest_until = Instant::now() + backoff.delay();
                 }
             }
-            // A new node gets its whole timeout from now on.
+            // Wake on a new state, so that the timeout of a new node starts now.
             changed = states.changed() => if changed.is_err() { return },
             () = sleep_until(wake_at) => {}
         }

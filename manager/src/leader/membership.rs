@@ -45,8 +45,8 @@ pub(super) async fn run(manager: Manager) {
     }
 }
 
-/// A manager that has never sent a heartbeat is not added yet: it could not catch up, and the quorum would count its
-/// missing vote.
+/// The managers that should be in the Raft group. A new manager is added only once it is ready: otherwise it could not
+/// catch up, and the quorum would count its missing vote.
 fn wanted(state: &State, present: &BTreeSet<NodeId>) -> BTreeMap<NodeId, SocketAddr> {
     state
         .managers()

@@ -52,7 +52,7 @@ pub async fn run(manager: Manager, heard: Heard, tasks: Tasks) {
         let turned = async {
             while leadership.changed().await.is_ok() {
                 let now = leadership.borrow();
-                // If this member leads in a new term, others may have led and received heartbeats in between.
+                // A new term also counts as a change: another member may have led, and received the heartbeats, in between.
                 if now.is_self != leads || (leads && now.term != term) {
                     return true;
                 }
@@ -83,8 +83,8 @@ fn retry() -> Backoff {
     Backoff::new(RETRY_FIRST, RETRY_LIMIT)
 }
 
-/// Returns whether the command was applied. A failure is logged, and the caller tries again later. Only this leader may
-/// log the proposal: the next one would decide differently, above all on which nodes are alive.
+/// Returns whether the command was applied. A failure is logged, and the caller tries again later. The proposal is
+/// never forwarded, because the next leader may decide differently, above all on which nodes are alive.
 async fn propose(manager: &Manager, command: Command) -> bool {
     let proposal = Proposal { by: None, at: clock::now(), request: None, command };
     match manager.consensus.propose_leading(proposal).await {

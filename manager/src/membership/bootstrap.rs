@@ -99,10 +99,10 @@ pub fn new_incarnation() -> String {
     data_encoding::HEXLOWER.encode(&rand::random::<[u8; 12]>())
 }
 
-/// Creates the store and returns its incarnation: the given one, or that of an existing store that was never used. The
-/// caller has to save the incarnation, durably, before it opens the store: from then on, the host may open no other.
+/// Creates the store and returns its incarnation (its unique name). An existing store that was never used keeps its own. The
+/// caller must save the incarnation durably before it opens the store. From then on, the host may open no other store.
 pub async fn create(raft_dir: &Path, credentials: &Credentials, incarnation: String) -> Result<String, Error> {
-    // A store of the first release has no incarnation yet. It gets this one when it is opened.
+    // A store of the first release has no incarnation yet. It gets `incarnation` when it is opened.
     if shoal_raft::needs_migration(raft_dir) {
         return Ok(incarnation);
     }
@@ -163,7 +163,7 @@ pub async fn found(raft_dir: &Path, founding: Founding, heartbeat: Heartbeat) ->
     }
 }
 
-/// A manager's certificate from the CA's key, which every manager has.
+/// Issues a manager's certificate for this node with the CA's key, which every manager has.
 fn own_identity(settings: &ClusterSettings, node: NodeId) -> Result<Identity, Error> {
     let authority = Ca::from_settings(settings)?;
     let (key, request) = ca::signing_request()?;
@@ -203,7 +203,7 @@ pub async fn continue_alone(
     Ok(tokens(credentials, &cluster.settings))
 }
 
-/// A backup as the state of a new first manager.
+/// A backup, converted to the state of a new first manager.
 #[derive(Debug)]
 pub struct Restoring {
     pub node: NodeId,

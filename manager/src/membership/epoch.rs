@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for managers that may be gone. It is longer, because the answer decides whether a manager is removed.
 const LAST_CHANCE: Duration = Duration::from_secs(2);
 
-/// Returns once another manager is in a later epoch. The result says so, and what to do.
+/// Waits until another manager is in a later epoch. Then returns an error message with the remedy.
 pub async fn replaced(manager: Manager) -> String {
     let others = Others::default();
     loop {
@@ -50,7 +50,7 @@ pub async fn replaced(manager: Manager) -> String {
     }
 }
 
-/// What is left of the other managers.
+/// Which of the other managers still answer, and which still have a log.
 #[derive(Debug, Default)]
 pub struct Survey {
     /// Hosts that answer, whether or not they can be managers at the moment.

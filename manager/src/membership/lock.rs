@@ -33,7 +33,7 @@ pub async fn run(manager: Manager, raft_dir: PathBuf) {
     }
 }
 
-/// `done` is the key that the store was last updated to, if it was.
+/// Locks the store with the cluster's unlock key if that key has changed. `done` is the key of the last successful call.
 async fn keep(manager: &Manager, raft_dir: &Path, done: &mut Option<Option<UnlockKey>>) -> Result<(), String> {
     let key = |state: &State| state.cluster.as_ref().map(|cluster| cluster.unlock_key.clone());
     if key(&manager.consensus.state().borrow()) == *done {

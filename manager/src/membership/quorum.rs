@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use super::epoch;
 use crate::{Manager, refusal::Refusal};
 
-/// What is wrong with each manager that cannot be relied on now. `state` has just been read, so this manager knows which
-/// others the leader cannot reach. It also asks the rest, because the leader needs seconds to notice a loss.
+/// The managers that are failing now, each with the reason. `state` must come from a fresh read, which also tells which
+/// managers the leader cannot reach. The rest are asked directly, because the leader needs seconds to notice a loss.
 pub(crate) async fn faults(manager: &Manager, state: &State) -> BTreeMap<NodeId, String> {
     let mut faults = manager.consensus.faults();
     let others = || state.managers().filter(|other| other.id != manager.node);
@@ -35,7 +35,7 @@ pub(crate) async fn keeps_without(manager: &Manager, state: &State, leaving: Nod
     }
 }
 
-/// The managers that do not answer, if those that do are not a majority.
+/// The managers that do not answer. `None` if a majority answers.
 fn silent_majority(managers: &[(NodeId, bool)]) -> Option<Vec<NodeId>> {
     let silent: Vec<NodeId> = managers.iter().filter(|(_, answers)| !answers).map(|(node, _)| *node).collect();
     (!silent.is_empty() && silent.len() * 2 >= managers.len()).then_some(silent)

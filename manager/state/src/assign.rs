@@ -267,7 +267,7 @@ pub(crate) fn ingress(state: &State, service: &Service) -> IngressAssignment {
             ingress_host(node)
         });
         host.tasks += u32::from(serves);
-        // The task may belong to an earlier version with other networks.
+        // Check the task's own networks too: it may belong to an earlier version of the service, which had other networks.
         row.encrypted |= encrypts_mesh(state, task.endpoints.iter().map(|endpoint| endpoint.network));
         if let Some(backend) = host.mesh.as_mut().filter(|_| serves) {
             let leads_out =

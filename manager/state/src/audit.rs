@@ -23,7 +23,7 @@ impl State {
             (Command::Note { refusal, .. }, _) => refusal.clone(),
             (_, Ok(_)) => None,
             (_, Err(forbidden @ Rejection::Forbidden { .. })) => Some(forbidden.to_string()),
-            // Other rejections changed nothing, and do not depend on who asked.
+            // Other rejections are not recorded: they changed nothing, and do not depend on who asked.
             (_, Err(_)) => return None,
         };
         let (action, target) = self.deed(command)?;
@@ -119,13 +119,13 @@ impl State {
             | Command::LimitHistory { .. }
             | Command::LockManagers { .. } => String::new(),
 
-            // Programs send these constantly, and their records would displace all others.
+            // Programs send these commands constantly, and their records would displace all others.
             Command::ChangeData { .. }
             | Command::ReserveAddress { .. }
             | Command::ReleaseAddress { .. }
             | Command::TakeGuest { .. }
             | Command::ReleaseGuests { .. }
-            // No user sends these.
+            // No user sends these commands.
             | Command::InitCluster { .. }
             | Command::RegisterNode { .. }
             | Command::DescribeNode { .. }

@@ -20,8 +20,8 @@ impl State {
             Command::ReportStatus { reports } => reports.len() <= CHANGED,
             Command::ReportPulls { reports } => reports.len() <= CHANGED,
             Command::ReportContainers { reports, .. } => reports.len() <= CHANGED,
-            // New content for a file changes all running tasks that use it, and another restart condition may do so
-            // too.
+            // An update is not brief if it may change all running tasks: through new content for a file, or a new
+            // restart condition.
             Command::UpdateService { service, spec, .. } => {
                 let before = self.services.get(service).map(|before| before.spec.restart.condition);
                 !spec.files().any(FileMount::is_live) && before == Some(spec.restart.condition)

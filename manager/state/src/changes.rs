@@ -37,8 +37,8 @@ struct Stale {
 }
 
 impl State {
-    /// The entry that last changed the node's assignment, if it contains these networks. If that is unknown, the last
-    /// entry.
+    /// The log entry that last changed the node's assignment. `networks` are the networks in that assignment. If the
+    /// entry is unknown, returns the newest one.
     pub fn changed_at(&self, node: NodeId, networks: impl Iterator<Item = NetworkId>) -> LogIndex {
         networks.map(|id| self.network_changed_at(id).any).fold(self.own_changed_at(node), LogIndex::max)
     }
@@ -187,7 +187,7 @@ impl State {
         touched
     }
 
-    /// The nodes whose part in the routing mesh has changed with these peers.
+    /// The nodes whose routing mesh configuration is affected by the changes to `mesh_peers`.
     fn with_other_mesh(&self, before: &Visible, now: &Visible, mesh_peers: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let mut nodes: BTreeSet<NodeId> =
             mesh_peers.iter().copied().filter(|node| before.mesh_config(*node) != now.mesh_config(*node)).collect();

@@ -18,7 +18,7 @@ use crate::{
 /// The number of log entries between two digests of a small state. If a digest is not finished when the next one is
 /// due, that one is skipped.
 pub const EVERY: u64 = 1_000;
-/// A digest reads the whole state. Averaged over the entries, it should read at most this many tasks for each.
+/// A digest reads the whole state. Digests are spaced so that they read at most this many tasks per log entry, on average.
 const TASKS_PER_ENTRY: u64 = 10;
 
 /// The number of entries between two digests. It grows by doubling, so that managers with different numbers of tasks

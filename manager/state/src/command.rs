@@ -408,7 +408,7 @@ pub struct ClusterSettings {
     /// The cluster's random id, in hexadecimal.
     pub id: String,
     pub ca_certificate_pem: String,
-    /// The CA's key in PKCS #8. Anyone who can read a manager's log can therefore issue certificates.
+    /// The CA's key in PKCS #8. Anyone who can read a manager's log can issue certificates with it.
     pub ca_key_pem: String,
     pub worker_join_secret: String,
     pub manager_join_secret: String,

@@ -18,10 +18,10 @@ pub fn digest(state: &State) -> String {
 }
 
 /// Leaves out the sentences that `apply` itself writes for people. Two versions of Shoal may word one reason
-/// differently, and must not take each other for diverged while a cluster is upgraded.
+/// differently, and must not appear to have diverged while a cluster is upgraded.
 ///
-/// The message of an update is the exception: releases digest it, so the wording of a refused rollback is fixed
-/// (`apply/update.rs`).
+/// The message of an update stays in, because earlier releases include it in their digests. So the wording of a refused
+/// rollback is fixed (`apply/update.rs`).
 fn without_wording(state: &State) -> State {
     let mut state = state.clone();
     let worded: Vec<_> = state.tasks.values().filter(|t| !t.status.message.is_empty()).cloned().collect();

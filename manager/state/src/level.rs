@@ -31,7 +31,7 @@ impl Command {
     /// The lowest level at which all managers understand this command.
     pub fn level(&self) -> Level {
         match self {
-            // These do not depend on the level. `apply` checks that every manager knows the one that they set.
+            // These commands do not depend on the level. `apply` checks that every manager knows the level that they set.
             Command::InitCluster { .. } | Command::RaiseLevel { .. } => Level(0),
             Command::SetRegistry { .. } | Command::RemoveRegistry { .. } | Command::ReportPulls { .. } => {
                 Level::PULLS_FIRST

@@ -29,7 +29,7 @@ pub struct Pool {
     runs: Table<u64, u64>,
     /// The offsets that were freed and not reused yet, oldest first. They are in `runs` too.
     resting: imbl::Vector<u64>,
-    /// How many are in use.
+    /// How many addresses are in use.
     used: u64,
     /// Where the next search begins.
     cursor: u64,
@@ -125,12 +125,12 @@ impl Pool {
             .is_some_and(|o| self.is_marked(o) && !self.resting.contains(&o) && !self.reserved().contains(&ip))
     }
 
-    /// How many can be taken now.
+    /// How many addresses can be taken now.
     pub fn free(&self) -> u128 {
         self.total() - u128::from(self.used)
     }
 
-    /// How many are in use, including those outside of the range.
+    /// How many addresses are in use, including those outside of the range.
     pub fn used(&self) -> u64 {
         self.used + self.outside.len() as u64
     }

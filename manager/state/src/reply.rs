@@ -30,7 +30,7 @@ pub enum Reply {
     Made(usize),
 }
 
-/// What became of a member of a stack.
+/// What a deploy or a removal did to one object of a stack.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StackChange {
     /// One of `service`, `network`, `secret` and `config`.
@@ -45,9 +45,9 @@ pub enum Did {
     Changed,
     Kept,
     Removed,
-    /// The member is removed once the rest of the stack runs.
+    /// The object is removed once the rest of the stack runs.
     Leaving,
-    /// The member is no longer in the stack file, but was not pruned.
+    /// The object is no longer in the stack file, but was not pruned.
     Left,
 }
 

@@ -111,7 +111,7 @@ impl<'a> Rights<'a> {
         self.has(Right::View, object.into())
     }
 
-    /// Whether the caller sees this network, secret or config in lists. Whoever may use one has to be able to find it.
+    /// Whether the caller sees this network, secret or config in lists. A caller who may use an object must be able to find it.
     pub fn knows_of(self, object: Object<'_>) -> bool {
         self.has(Right::View, object) || self.has(Right::Use, object)
     }
@@ -161,7 +161,7 @@ impl<'a> Rights<'a> {
     fn stacks_by_name(self, name: &str) -> Vec<&str> {
         let mut fitting: Vec<&str> = name.match_indices('_').map(|(at, _)| &name[..at]).chain([name]).collect();
         let exists = |stack: &&str| stack.parse().is_ok_and(|name: Name| self.state.owns_names(&name));
-        // The whole name does not count. Otherwise a stack `shop_db` would take the service `db` from the stack `shop`.
+        // Only proper prefixes count. Otherwise a stack `shop_db` would take the service `db` from the stack `shop`.
         let longest = fitting[..fitting.len() - 1].iter().rposition(exists);
         fitting.split_off(longest.unwrap_or(0))
     }

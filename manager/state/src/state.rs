@@ -146,7 +146,7 @@ pub struct State {
     /// Networks of former stacks, which are removed when nothing uses them any more.
     #[serde(default, skip_serializing_if = "Index::is_empty")]
     pub(crate) leaving: Index<NetworkId>,
-    /// The stacks with pruned members, which are removed once the rest of the stack runs.
+    /// The stacks with pruned objects, which are removed once the rest of the stack runs.
     #[serde(default, skip_serializing_if = "Index::is_empty")]
     pub(crate) pruned: Index<Name>,
     /// When each lease ends.
@@ -247,7 +247,7 @@ pub struct Guest {
     pub id: WorkloadId,
     pub node: NodeId,
     pub created: Timestamp,
-    /// Its row in the assignment of its host. Only its ports ever change.
+    /// The guest's row in the assignment of its host. Only its ports ever change.
     pub assigned: Arc<GuestAssignment>,
 }
 
@@ -258,7 +258,7 @@ pub struct Lease {
     pub v4: Option<Ipv4Addr>,
     pub v6: Option<Ipv6Addr>,
     pub since: Timestamp,
-    /// When it ends if it is not renewed.
+    /// When the lease ends if it is not renewed.
     pub until: Timestamp,
 }
 
@@ -271,7 +271,7 @@ pub struct Stack {
     pub files: BTreeSet<(FileKind, FileName)>,
     pub created: Timestamp,
     pub updated: Timestamp,
-    /// The members that are removed once the others run.
+    /// The pruned objects, which are removed once the rest of the stack runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leaving: Option<Arc<Stack>>,
 }

@@ -179,7 +179,7 @@ impl Visible {
         &self.encrypted
     }
 
-    /// The turn of the keys that every host has. `None` if no network is encrypted.
+    /// The key rotation whose keys every host has. `None` if no network is encrypted.
     pub(crate) fn key_turn(&self, state: &State) -> Option<Turn> {
         state.cluster.as_ref().map(|cluster| cluster.keys.turn).filter(|_| !self.encrypted.is_empty())
     }

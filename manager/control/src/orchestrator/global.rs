@@ -32,8 +32,8 @@ pub(super) fn slots<'s, 'a>(
         let history = histories.next_if(|history| history.slot() == slot);
         let unmet = filter::unmet(node, &service.spec.placement);
         let usable = node.liveness == Liveness::Ready && node.availability == Availability::Active;
-        // A task that already has its node stays. An update to an image for another platform fails there before it
-        // stops the task.
+        // The platform check skips a task that already has its node. An update to an image for another platform fails
+        // on that node before it stops the task.
         let is_placed = history.and_then(|history| history.current()).is_some_and(|view| !view.is_pending());
         if !is_placed && !node.description.runs_any(&service.spec.placement.platforms) {
             slots.vacated.extend(

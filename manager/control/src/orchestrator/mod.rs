@@ -125,7 +125,7 @@ fn adapt<'a>(
         let waiting = history.live().filter(TaskView::is_pending);
         wants.extend(waiting.map(|view| Want { pending: Some(view), ..Want::empty(history.slot()) }));
     }
-    // A new slot may replace one above the replica count, so it has to run before the update goes on.
+    // A new slot may replace a slot above the replica count, so the update waits until the new slot runs.
     let settled = slots.fresh.is_empty() || service.spec.update.parallelism == 0;
     let update = if service.spec.job.is_some() {
         job::all_old(service, &slots.filled)
@@ -209,7 +209,7 @@ fn adapt<'a>(
             .chunk_by(|a, b| a.task.slot == b.task.slot)
             .flat_map(|slot| SlotHistory::new(slot).unstarted(service))
             .filter_map(|view| Some(view.node?.id));
-        // A number that is used again continues its earlier history.
+        // A slot whose number is reused continues the history of that number.
         let again =
             slots.surplus.iter().map(|(history, _)| history).filter(|history| slots.fresh.contains(&history.slot()));
         let data = Data::of(service, slots.filled.iter().chain(&slots.pinned).chain(again), board.state);

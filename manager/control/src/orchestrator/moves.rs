@@ -26,8 +26,8 @@ use crate::{
 
 /// A new task that needs longer than this to start no longer holds up the others.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a new task with published ports runs before an old one ends. If the old host learnt of both changes before the new
-/// host knew of the first, each would pass connections on to the other.
+/// How long a new task with published ports runs before the old task ends. Without this overlap, the old host could
+/// learn of both changes before the new host learns of either. Each host would then forward connections to the other.
 const OVERLAP: Duration = Duration::from_secs(1);
 
 /// The tasks of one service that move now.
@@ -79,7 +79,7 @@ pub(super) fn next(
         let why = || reason(service, view).unwrap_or_default();
         let next = history.successor().filter(|next| next.task.spec_version == service.spec_version);
         match next {
-            // The task ends at once: nobody uses it, or its successor has taken over, or no node has capacity for one.
+            // The task ends at once if it serves nobody, if its successor has taken over, or if no node fits a successor.
             _ if !view.is_running() => drop(moves.end.insert(view.task.id, why())),
             Some(next) if has_taken_over(service, &next, now, draft) || next.is_pending() => {
                 drop(moves.end.insert(view.task.id, why()))
@@ -134,7 +134,7 @@ fn spread(
     let done = TaskChange::Rebalanced { service: service.id, version: service.version };
     let is_old = |view: &TaskView<'_>| view.task.spec_version != service.spec_version;
     if histories.iter().any(|(_, view)| is_old(view)) {
-        // An update comes first.
+        // An update takes precedence over a rebalance.
         return;
     }
     let followed = histories.iter().find_map(|(history, view)| Some((view, history.successor()?)));

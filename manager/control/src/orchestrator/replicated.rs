@@ -57,7 +57,7 @@ pub(super) fn slots<'s, 'a>(
     let mut slots = Slots::default();
     let wanted = replicas as usize;
     let mut ours: Vec<(Rank, SlotHistory<'s, 'a>)> = Vec::new();
-    // A scale-down before level 5 may have left data in a slot above the count, instead of in one within it.
+    // Whether a slot within the replica count lacks data. A scale-down before level 5 may have left that data in a higher slot.
     let has_gap = LazyCell::new(|| (1..=replicas).any(|n| !has_data(service, Slot::Replica(n), state)));
     for history in histories {
         let slot = history.slot();

@@ -68,8 +68,8 @@ pub(super) fn when_to_replace(service: &Service, history: &SlotHistory<'_, '_>, 
     let unstarted = history.unstarted(service).count();
     let pause = match (newest.task.status.state, newest.task.failures) {
         (TaskState::Rejected, _) => pause(policy.delay, unstarted, MAX_BACKOFF_WITHOUT_IMAGE),
-        // Back off only without a limit of attempts. With one, longer pauses could keep the count within its window
-        // below the limit for ever.
+        // Back off only if attempts are unlimited. With a limit, long pauses could spread the attempts so far that the
+        // limit is never reached within its window.
         (_, Some(failures)) if unstarted == 0 && policy.max_attempts == 0 => {
             pause(policy.delay, failures.saturating_sub(CRASHES_FREE - 1) as usize, MAX_BACKOFF_AFTER_CRASH)
         }
@@ -91,15 +91,15 @@ fn pause(delay: Duration, failures: usize, longest: Duration) -> Duration {
     }
 }
 
-/// Whether the task was restarted too often within the window before its last end. Each earlier end on record counts as
-/// a restart. The window ends at the last end and not at `now`, so that a task that was given up stays so until the
+/// Whether the task was restarted too often within the policy's window. Each earlier end on record counts as a restart.
+/// The window ends at the task's last end and not at `now`, so a slot that was given up stays given up until the
 /// service is updated.
 fn exhausted(service: &Service, policy: &RestartPolicy, history: &SlotHistory<'_, '_>) -> bool {
     if policy.max_attempts == 0 || policy.max_attempts > RestartPolicy::MAX_ATTEMPTS {
         return false;
     }
     let last = history.newest().task;
-    // The backoff of tasks that never started outgrows any window, so they always count.
+    // Tasks that never started always count, because their backoff grows longer than any window.
     let unstarted: BTreeSet<TaskId> = history.unstarted(service).map(|view| view.task.id).collect();
     let restarts = history
         .tasks()

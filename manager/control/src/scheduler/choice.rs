@@ -9,8 +9,8 @@ pub(super) struct Choice {
     pub(super) unstarted: u32,
     pub(super) of_service: u32,
     pub(super) of_all: u32,
-    /// The distance from this service's first node, so that the first tasks of different services go to different
-    /// nodes.
+    /// The round-robin tie-breaker. It starts at a different node for each service, so that the first tasks of
+    /// different services go to different nodes.
     pub(super) turn: u64,
     pub(super) node: NodeId,
     /// How many tasks of this service are here, including those that will soon be replaced. `max_replicas_per_node`

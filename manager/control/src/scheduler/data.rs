@@ -94,7 +94,7 @@ impl<'v> Data<'v> {
         let hosts: Option<BTreeSet<NodeId>> =
             most.map(|most| free().filter(|(_, n)| **n == most).map(|(node, _)| *node).collect());
         match &hosts {
-            // The user may have restored one of them, and the others may be outdated.
+            // Several hosts have a volume of this name. The user may have restored one, and the others may be outdated.
             Some(hosts) if has_abandoned && hosts.len() > 1 => {
                 let nodes = hosts.iter().filter_map(|node| self.state.nodes.get(node));
                 let names: Vec<&str> = nodes.map(|node| node.description.hostname.as_str()).collect();

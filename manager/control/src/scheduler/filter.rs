@@ -63,7 +63,7 @@ pub(crate) fn standing(state: &State, node: &Node, placement: &Placement) -> Res
     }
 }
 
-/// Checks the rules on what each placed task uses up.
+/// Checks the rules that depend on what tasks use up, such as ports and resources.
 pub(crate) fn check_capacity(board: &Board<'_>, node: &Node, spec: &ServiceSpec) -> Result<(), Refusal> {
     let (left, needs) = (board.left(node), spec.resources.reservations);
     // Of the networks that services can use, only a macvlan may be missing on a node.

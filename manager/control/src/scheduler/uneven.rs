@@ -92,7 +92,7 @@ fn step(spots: &[Spot]) -> Option<Step> {
     Some(Step { task: *from.tasks.iter().max()?, from: from.node, to: to.node })
 }
 
-/// The fullest and the emptiest spot, at the first level of preferences where that makes a difference.
+/// The fullest and the emptiest node, at the first level of placement preferences whose branches are uneven.
 fn differ<'s>(spots: &[&'s Spot], level: usize) -> Option<(&'s Spot, &'s Spot)> {
     let most = |spots: &[&'s Spot]| spots.iter().copied().max_by_key(|spot| (spot.tasks.len(), Reverse(spot.node)));
     let least = |spots: &[&'s Spot]| {

@@ -7,7 +7,7 @@ use shoal_common::{
 use shoal_state::{Network, Object, Rights, Service, State};
 use std::collections::BTreeMap;
 
-/// The flows that a network has observed between its current services, as far as the caller may see them.
+/// The connections that a network has observed between its current services, as far as the caller may see them.
 #[derive(Debug, Default)]
 pub struct Learned<'a> {
     pub services: BTreeMap<&'a Name, (&'a Service, Vec<&'a ObservedFlow>)>,
@@ -21,7 +21,7 @@ impl<'a> Learned<'a> {
         let Some(policy) = state.policies.get(&network.id).filter(|it| !it.flows.is_empty()) else { return learned };
         let members: BTreeMap<&Name, (&Service, bool)> =
             state.services_of_network(network.id).map(|it| (&it.spec.name, (it, rights.sees(it)))).collect();
-        // `network inspect` already shows all members to a caller who sees the network.
+        // A caller who sees the network may learn all names on it, because `network inspect` already shows them.
         let knows_all = rights.sees(Object::Network(network));
         for flow in &policy.flows {
             let Some(&(service, true)) = members.get(&flow.service) else { continue };

@@ -13,14 +13,14 @@ pub struct End {
     pub node: NodeId,
     pub(crate) host: String,
     pub(crate) vtep: String,
-    /// It is `None` for a host.
+    /// The id of the task or container. `None` for a host.
     pub(crate) id: Option<WorkloadId>,
     /// The service of the task whose network namespace this end uses.
     pub(crate) service: Option<Name>,
     /// The workload whose network namespace this end uses. It is `None` for the host's namespace.
     pub(crate) namespace: Option<WorkloadId>,
     pub(crate) endpoints: Vec<Endpoint>,
-    /// Whether it may have a firewall of its own.
+    /// Whether this end may have a firewall of its own.
     pub(crate) may_filter: bool,
     /// The servers that `--dns` has named.
     pub(crate) name_servers: Vec<IpAddr>,

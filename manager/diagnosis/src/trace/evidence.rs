@@ -4,7 +4,7 @@ use shoal_common::NodeId;
 use shoal_proto::pb;
 use std::collections::BTreeMap;
 
-/// An `Err` says why a host has not answered.
+/// The probe results and packet captures of one trace. An `Err` in a field says why a host has not answered.
 #[derive(Debug)]
 pub struct Evidence {
     /// The source port of the first probe. Each further probe uses the next port.

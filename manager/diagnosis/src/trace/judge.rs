@@ -70,7 +70,7 @@ impl<'a> Probe<'a> {
         all.filter(move |it| it.port == port && it.is_answer == is_answer)
     }
 
-    /// The backend that the packet has reached, or else one whose host it has reached, or else the first.
+    /// The backend that the packet reached. Failing that, a backend whose host it reached, or else the first backend.
     fn chosen(&self) -> Option<&'a Backend> {
         let progress = |backend: &&Backend| {
             let at_its_host = || self.sightings(backend.end.node, false).filter(|it| !it.is_outgoing);
@@ -155,8 +155,8 @@ impl<'a> Probe<'a> {
             (RouteKind::Outside, _) => hops.out(route, None),
             _ => {}
         }
-        // A host may change the source port on the way to a published port, which hides the packet from the captures. A
-        // refusal then proves that the packet has arrived.
+        // A host may change the source port on the way to a published port, which hides the packet from the captures.
+        // In that case a refused connection proves that the packet arrived.
         let is_deaf = backend.and_then(|to| self.sockets(to)).is_none_or(|(fitting, _)| !fitting);
         let has_refused = outcome == Outcome::Refused
             && is_deaf

@@ -22,10 +22,9 @@ use crate::{floating, show::network_names};
 
 /// How many backends of one service are probed. Backends on different hosts are preferred.
 const MAX_BACKENDS: usize = 16;
-/// A trace without a port uses this one. Nothing listens there, so a refusal proves that the packet has arrived.
+/// The port to probe if the user names none. Nothing listens there, so a refusal proves that the packet has arrived.
 const CLOSED_PORT: u16 = 1;
-/// Outside the cluster, a trace without a port uses this one, because most firewalls silently drop packets to closed
-/// ports.
+/// The port to probe outside the cluster if the user names none. Most firewalls silently drop packets to closed ports.
 const OUTSIDE_PORT: u16 = 443;
 
 #[derive(Debug, Clone)]
@@ -40,7 +39,7 @@ pub(crate) struct Backend {
 /// How an ingress node that has no task of the service forwards a published port.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Mesh {
-    /// The hosts that it reaches through the routing mesh. It reaches the others at the published port, with NAT.
+    /// The hosts that the ingress node reaches through the routing mesh. It reaches other hosts at the published port, with NAT.
     pub(crate) peers: BTreeSet<NodeId>,
     pub(crate) is_encrypted: bool,
 }
@@ -50,7 +49,7 @@ pub(crate) struct Mesh {
 pub(crate) struct SharedNetwork {
     pub(crate) id: NetworkId,
     pub(crate) name: String,
-    /// It is `None` unless the network is an overlay.
+    /// The network's VNI. `None` unless the network is an overlay.
     pub(crate) vni: Option<Vni>,
     pub(crate) is_encrypted: bool,
 }
@@ -65,7 +64,7 @@ pub(crate) enum RouteKind {
         ingress: End,
         service: Option<ServiceId>,
     },
-    /// The packet goes to a program of a host, or to the source's own loopback. That is the only backend.
+    /// The packet goes to a program on a host, or to the source's own loopback. The route has a single backend.
     Host,
     Outside,
 }

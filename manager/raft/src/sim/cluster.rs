@@ -138,7 +138,7 @@ impl Cluster {
         host.disk.start(Loss::All);
         host.owner.incarnation.push('1');
         (host.rotten, host.refused, host.back) = (false, false, None);
-        // Its agent has heard of the promotion and acts on it.
+        // The host's agent has received the assignment with the promotion.
         if let Some(served) = shoal_state::assignment(&state, node) {
             let _ = host.assignment.replace(served);
         }

@@ -66,7 +66,7 @@ struct Oracle {
     leaders: BTreeMap<u64, NodeId>,
     /// The log ids that each member claims to hold, by index.
     promised: BTreeMap<NodeId, BTreeMap<u64, LogId>>,
-    /// A member was taken out of the group, and starts again with an empty log.
+    /// Whether any member was taken out of the group, and started again with an empty log.
     has_let_go: bool,
     wrong: Option<String>,
     trace: Trace,

@@ -331,7 +331,7 @@ impl Scenario {
         })
     }
 
-    /// Whether the leader no longer has it as a member.
+    /// Whether the leader no longer has the node as a member.
     fn is_out(&self, node: NodeId) -> bool {
         self.cluster.net.members().iter().any(|(_, member)| {
             let now = member.leadership().borrow().clone();
@@ -410,7 +410,7 @@ impl Scenario {
         !is_wrong()
     }
 
-    /// Tries until it succeeds or the time is over.
+    /// Repeats an attempt until it succeeds or the time is over.
     async fn patiently<T>(
         &mut self,
         end: rt::Instant,

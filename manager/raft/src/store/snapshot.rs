@@ -54,7 +54,7 @@ struct Head {
     bytes: u64,
     /// The digest of the state before encryption.
     sha256: [u8; 32],
-    /// It is `None` if the snapshot is not encrypted.
+    /// The nonce of the encryption. `None` if the snapshot is not encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     nonce: Option<Nonce>,
 }
@@ -191,7 +191,7 @@ impl Snapshots {
         let mut held = self.lock_current();
         let before = held.as_ref().and_then(|current| current.meta.last_log_id);
         if held.is_some() && before >= meta.last_log_id {
-            // This is the current snapshot itself, as at a start, or an older one.
+            // The given snapshot is not newer than the current one. At a start, it is the current one.
             return Ok(());
         }
         // If the file already belongs to a snapshot, here or in another store, it is copied.
@@ -375,7 +375,7 @@ impl Write for Writing {
 /// A snapshot that another manager sends. All calls block.
 #[derive(Debug)]
 pub(crate) struct Receiving {
-    /// It is `None` after a failure, and at the end.
+    /// The unfinished snapshot. `None` after a failure, and after it is finished.
     writing: Option<Writing>,
     sha256: [u8; 32],
     interrupted: Arc<Mutex<Option<Interrupted>>>,

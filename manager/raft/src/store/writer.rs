@@ -29,8 +29,8 @@ use crate::{
 const WAITING_WRITES: usize = 4096;
 /// How much one sync covers at most. An entry never waits for more than this, which takes 160 ms on a disk of 50 MB/s.
 const GROUP_BYTES: usize = 8 << 20;
-/// How long the mark may lag behind what was acknowledged. Damage to younger records could be taken for a torn write. A
-/// shorter delay would cost more syncs.
+/// How long the mark may lag behind the acknowledged records. Damage to records that the mark does not cover yet looks
+/// like a torn write. A shorter delay would cost more syncs.
 const MARK_DELAY: Duration = Duration::from_millis(100);
 
 /// The time between attempts to prepare a segment on a full disk.
@@ -130,7 +130,6 @@ fn ended() -> io::Error {
     io::Error::other("the task that writes the log has ended")
 }
 
-/// The data of the writer task.
 #[derive(Debug)]
 pub(crate) struct Writer {
     mark: MarkFile,
@@ -190,8 +189,8 @@ impl Writer {
                     self.purge = true;
                     self.log.forget_before(upto.index + 1);
                     if mark.acked.is_none_or(|acked| acked.index < upto.index) {
-                        // An installed snapshot reaches beyond the log, which continues behind it. Only the mark
-                        // explains this gap.
+                        // An installed snapshot reaches beyond the end of the log, so the log will have a gap. Only the
+                        // mark explains the gap, so write it durably now.
                         mark.acked = Some(upto);
                         self.log.sync()?;
                         self.mark.mark.acked_seq = self.log.synced();

@@ -52,7 +52,7 @@ pub(super) async fn take(manager: &Manager, health_reports: &HealthReports, othe
             Err(why) => missing.extend((!is_confirmed).then_some((node, why))),
         }
     }
-    // A host that has changed its manager is known to both, and the newer report counts.
+    // A host that has switched managers has a report at both. The newer report wins.
     heard.sort_by_key(|heard| std::cmp::Reverse(heard.age_ms));
     let has_majority = missing.len() * 2 < state.managers().count();
     let leadership = manager.consensus.leadership().borrow().clone();

@@ -212,7 +212,7 @@ fn is_anywhere(caller: Caller, node: &str) -> bool {
     caller.role == Role::Manager && node.is_empty()
 }
 
-/// A container with its host, or a task with its service.
+/// What a request has named: a container with its host, or a task with its service.
 enum Named {
     Container(WorkloadId, NodeId),
     Task(WorkloadId, Name),

@@ -15,14 +15,14 @@ use crate::{Manager, api::caller::Caller, refusal::Refusal, refused};
 
 pub(super) type Events = BoxStream<'static, Result<pb::WatchEventsReply, Status>>;
 
-/// The attribute that says who has caused an event. Labels of containers are attributes too, so it has a prefix.
+/// The event attribute that names the user who caused the event. The prefix keeps it apart from container labels.
 const USER: &str = "shoal.user";
 
 struct Watch {
     caller: Caller,
     consensus: Consensus,
     states: watch::Receiver<Arc<State>>,
-    /// The events of all entries up to this one were sent.
+    /// The last log entry whose events were sent.
     last_sent: LogIndex,
     since: Timestamp,
     until: Option<Timestamp>,

@@ -126,7 +126,7 @@ macro_rules! answer {
     };
 }
 
-/// Drops the metadata of the other connection. If that connection broke, the manager has not answered.
+/// Prepares a manager's error for the local caller: drops its metadata, and reports a broken connection as no answer.
 fn passed_on(status: Status) -> Status {
     match status.source() {
         None if shoal_rt::not_a_manager::is_in(&status) => shoal_rt::not_a_manager::status(status.message()),

@@ -22,8 +22,8 @@ pub type LocalContainers = Arc<dyn Fn() -> BoxFuture<'static, Option<pb::ListCon
 /// How long managers may take to answer before the host lists its containers itself: about as long as an election.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The timeout after the managers did not answer in time, until they do again. It is several times what an answer
-/// takes.
+/// The timeout once the managers have missed an answer, until they answer again. A normal answer takes a fraction of
+/// it.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The managers' answer, or the host's own if they do not answer in time. Waits for the managers if the host cannot

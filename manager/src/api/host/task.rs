@@ -1,5 +1,5 @@
-//! Shows tasks among a host's containers, where users of Docker expect them. They can be listed and ended. Everything
-//! else is done through their service.
+//! Shows tasks among a host's containers, where users of Docker expect them. Users can list and stop tasks there. Every
+//! other change goes through the task's service.
 
 use shoal_common::{
     NodeId, WorkloadId,

@@ -18,7 +18,7 @@ use crate::{
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Goal {
-    /// The start with this number runs or has ended.
+    /// The container runs or has ended, after the user's start with this number.
     Running(u64),
     /// The container does not run, and its host does not restart it.
     Ended(u64),
@@ -32,7 +32,7 @@ enum Goal {
 }
 
 impl Goal {
-    /// Works for containers and tasks. If there is neither, the container is gone.
+    /// Whether the container or task with this id has reached the goal. An id that matches neither counts as gone.
     fn is_reached(self, state: &State, id: WorkloadId) -> bool {
         match (state.containers.get(&id), state.tasks.get(&id)) {
             (Some(container), _) => self.is_reached_by(container),
@@ -114,8 +114,8 @@ pub(super) async fn until(
     Ok(pb::AwaitContainerReply { container })
 }
 
-/// A removed container as it was at its last event. A `--rm` container may be gone before anybody has seen its exit
-/// code.
+/// Returns a removed container as its last event recorded it. A `--rm` container may be gone before anybody has seen
+/// its exit code.
 fn last_seen(state: &State, rights: Rights<'_>, id: WorkloadId) -> Option<pb::Container> {
     let history = state.happened_after(LogIndex(0));
     let mut events = history.iter().rev().flat_map(|happened| happened.events());

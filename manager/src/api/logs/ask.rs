@@ -16,9 +16,9 @@ use super::subject::Source;
 
 /// How long a connected host may take to begin its answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// A merge reads from one stream while the buffers of the others are full. Their windows (hyper: 2 MiB a stream) must
-/// not use up that of the connection (5 MiB), or the stream that is read would starve. Followed streams are all read at
-/// once.
+/// How many merged log streams share one connection. A merge reads one stream while the buffers of the others are full.
+/// Their HTTP/2 windows (hyper: 2 MiB each) must not use up the connection's window (5 MiB), or the stream that is read
+/// would starve. Followed streams need no such limit, because they are all read at once.
 const MERGED_PER_CONNECTION: usize = 2;
 
 /// A shared connection, established when it is first needed.

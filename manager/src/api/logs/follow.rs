@@ -23,7 +23,7 @@ use super::{
     subject::{Source, Subject},
 };
 
-/// After this time, a host that could not be reached or was lost is asked again, if it is ready.
+/// How long to wait before asking an unreachable or disconnected host again. Only hosts that are ready are asked.
 const RETRY: Duration = Duration::from_secs(1);
 
 struct Follow {

@@ -9,16 +9,15 @@ use std::{
 
 type Lines = BoxStream<'static, ServiceLogsReply>;
 
-/// The state of a merge.
 struct Merge {
     streams: Vec<Lines>,
     /// The next line of each stream that has one, by the index of the stream.
     heads: BTreeMap<usize, ServiceLogsReply>,
-    /// Time and stream index of these lines, earliest first.
+    /// The time and the stream index of each line in `heads`, earliest first.
     order: BinaryHeap<Reverse<(u64, usize)>>,
 }
 
-/// Lines with equal times keep the order of their streams. A gap has no time, so it comes at once.
+/// Merges the streams by time. Lines with equal times keep the order of their streams. A gap notice is sent at once.
 pub(super) fn in_order_of_time(streams: Vec<Lines>) -> Lines {
     stream::once(Merge::begin(streams))
         .flat_map(|merge| stream::unfold(merge, |mut merge| async move { Some((merge.next().await?, merge)) }))

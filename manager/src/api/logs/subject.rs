@@ -58,12 +58,12 @@ impl Subject {
         }
     }
 
-    /// The containers to read, ordered by id, so the oldest comes first. With `early`, this includes the sidecars of
-    /// tasks that have not started, although they may not have started either.
+    /// The containers whose logs to read, oldest first. With `early`, the list also has containers that may not exist
+    /// yet, such as the sidecars of a task that is still starting.
     pub(super) fn sources(&self, state: &State, early: bool) -> Vec<Source> {
         let begins = |task: &Task| matches!(task.status.state, TaskState::Preparing | TaskState::Starting);
-        // A task is starting until its first health check has passed. Hosts of earlier levels do not wait for the
-        // container of a followed task, so asking them too early would lose its log.
+        // A task counts as starting until its first health check passes, so it may already have a log. Below `PULLS_FIRST`, a
+        // host does not wait for the container of a followed task, so asking too early would lose the log.
         let may_start = early || (self.sidecar.is_empty() && state.level >= Level::PULLS_FIRST);
         let of_task = |task: &Task| {
             let is_there = has_started(task)

@@ -105,7 +105,7 @@ impl State {
         };
         let claimed = self.claims_of_slot(of.clone()).filter(|claim| is_meant(&claim.source, claim.data.as_ref()));
         let mut sources: BTreeSet<String> = claimed.map(|claim| claim.source.clone()).collect();
-        // A slot without a claim may be waiting too, for a volume instance that nobody has claimed.
+        // Include the service's mounts: a slot without a claim may be waiting for a volume instance that nobody has claimed.
         let mounts = service.filter(|_| live.is_some()).into_iter().flat_map(|service| service.spec.mounts());
         sources.extend(mounts.filter_map(|m| m.kept_source()).filter(|s| is_meant(s, None)).map(str::to_owned));
         if sources.is_empty() {

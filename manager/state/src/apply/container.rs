@@ -121,7 +121,7 @@ impl State {
         Ok(Reply::Container(id, start))
     }
 
-    /// The host removes the container and reports it. If the host is not ready, the container is forgotten at once.
+    /// Asks the host to remove the container. If the host is not ready, the container is forgotten at once.
     pub(super) fn remove_one(&mut self, id: WorkloadId, force: bool, volumes: bool) -> Outcome {
         let mut container = self.living_container(id)?;
         if !volumes && !container.spec.auto_remove {
@@ -151,7 +151,7 @@ impl State {
             for endpoint in &container.endpoints {
                 self.refuse_name_on(endpoint.network, name)?;
             }
-            // `State::holders` counts addresses by the holder's name, so that has to change too.
+            // `State::holders` counts addresses by the container's name, so rename its rows too.
             let holds = holder(&container.spec.name);
             for endpoint in &container.endpoints {
                 self.rename_holder(endpoint.network, &holds, &holder(name));
@@ -324,7 +324,7 @@ impl State {
         }
     }
 
-    /// Containers on one network find each other by name, so a name is unique on it.
+    /// Refuses a name that is already used on the network, because containers find each other by name.
     fn refuse_name_on(&self, network: NetworkId, name: &Name) -> Result<(), Rejection> {
         match self.containers_of_network(network).find(|c| c.spec.name == *name) {
             Some(other) => Err(Rejection::NameTaken {

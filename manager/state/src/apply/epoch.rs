@@ -52,7 +52,7 @@ impl State {
             self.change_node(id, |node| {
                 node.role = Role::Worker;
                 if !node.left {
-                    // The hosts are still looking for this manager.
+                    // The host has not found this manager yet, so its liveness is unknown.
                     (node.liveness, node.liveness_since) = (Liveness::Unknown, at);
                 }
             });

@@ -16,8 +16,8 @@ use crate::{
 };
 
 impl State {
-    /// A runtime may repeat its request, and gets the same guest. If it has created the container again, the new guest
-    /// keeps the address of the old one.
+    /// Registers a guest. A runtime that repeats its request gets the same guest. If the runtime has re-created the
+    /// container, the new guest keeps the old guest's address.
     pub(super) fn take_guest(&mut self, entry: Entry, node: NodeId, spec: &GuestSpec) -> Outcome {
         if !self.nodes.contains_key(&node) {
             return Err(not_found("node", node));
@@ -41,7 +41,7 @@ impl State {
         let mut ports = if self.leads_in(spec.attachment.network) { spec.ports.clone() } else { Vec::new() };
         for other in self.guests_of_node(node).filter(is_same) {
             self.refuse_overlapping(other.assigned.endpoint.network, spec.attachment.network)?;
-            // Podman sends the ports of a container with each of its networks.
+            // Podman sends a container's ports once for each of its networks, so skip those that are already published.
             ports.retain(|port| !other.assigned.ports.iter().any(|published| port.permits(published)));
         }
         let mut wish = spec.attachment.clone();
@@ -70,7 +70,7 @@ impl State {
         let Some(guest) = self.guests.remove(&id) else { return };
         self.guests_by_node.remove(&(guest.node, id));
         self.release_endpoint(id, &guest_holder(&guest.assigned.spec), &guest.assigned.endpoint);
-        // The container may continue on other networks. Then one of those takes over its published ports.
+        // If the container is still on other networks, its guest on one of them takes over the published ports.
         let is_heir = |other: &&Guest| {
             other.assigned.spec.key.container == guest.assigned.spec.key.container
                 && other.assigned.spec.wiring != Wiring::Theirs

@@ -1,5 +1,5 @@
-//! Docker's clients deploy a stack one object at a time, and name the stack only in a label. So an object that is created
-//! with this label becomes a member, and `shoal stack deploy` and `rm` can take over from there.
+//! Docker's clients deploy a stack one object at a time, and name the stack only in a label. So an object that is
+//! created with that label joins the stack, and `shoal stack deploy` and `shoal stack rm` can manage it.
 
 use shoal_common::{Level, Name, name::Labels};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub(crate) fn labelled_stack(labels: &Labels) -> Option<Name> {
 }
 
 impl State {
-    /// Updates the members of stacks after a command has succeeded.
+    /// Updates which objects belong to stacks after a command has succeeded.
     pub(super) fn follow_stack_labels(&mut self, entry: Entry, command: &Command, reply: &Reply) {
         if self.level < Level::HAS_OWNERS {
             return;
@@ -48,8 +48,8 @@ impl State {
         self.stacks.insert(name, Arc::new(stack));
     }
 
-    /// A stack that exists only through labels ends with its last member. A deployed stack stays, because it may still
-    /// be rolled back.
+    /// Forgets empty stacks that existed only through labels. A deployed stack stays, because it may still be rolled
+    /// back.
     fn forget_empty_stacks(&mut self) {
         let is_empty = |stack: &Stack| {
             !stack.services.iter().any(|id| self.services.contains_key(id))

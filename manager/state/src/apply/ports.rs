@@ -214,8 +214,8 @@ fn clash(port: String, holder: &str, who: &str) -> Rejection {
     Rejection::PortTaken { port, holder: holder.to_owned() }
 }
 
-/// Serves the spec with the fewest acceptable ports first, so that a range does not take a port that another spec
-/// needs. `None`: no port is free.
+/// Chooses a port for each spec. Specs with the fewest acceptable ports go first, so that a range does not take a port
+/// that another spec needs. `None`: no port is free.
 fn hand_out(mut wanted: Vec<PortSpec>, mut taken: Taken, who: &str) -> Option<Result<Vec<PublishedPort>, Rejection>> {
     let mut ports = Vec::new();
     // Where the search in each range continues. All lower ports are taken.

@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl State {
-    /// Replaces an earlier pull of the slot. Returns whether the pull was recorded.
+    /// Records a pull, which replaces any earlier pull of the slot. Returns false if it was skipped.
     pub(super) fn begin_pull(
         &mut self,
         entry: Entry,

@@ -18,8 +18,8 @@ impl State {
         Ok(Reply::Made(made))
     }
 
-    /// A new state has to be in the transition table. Within one state only the message may change (an image's
-    /// progress).
+    /// Applies a task report. A new task state must be allowed by the transition table. A report of the same state may
+    /// only change the message, such as the progress of a pull.
     fn note(&mut self, entry: Entry, report: &TaskReport) -> bool {
         let Some(task) = self.tasks.get(&report.task).filter(|t| t.node == Some(report.node)) else { return false };
         let status = &task.status;
@@ -32,8 +32,8 @@ impl State {
             return false;
         }
         self.change_task(report.task, |task| {
-            // Keep the reason for a shutdown: no empty message replaces it, and no message at all replaces that of
-            // `Unhealthy`.
+            // Keep the reason for a shutdown: an empty message does not replace it. The message of an `Unhealthy` task
+            // is never replaced.
             let explained = task.status.state == TaskState::Unhealthy;
             if !explained && (!report.message.is_empty() || task.desired == DesiredState::Running) {
                 task.status.message.clone_from(&report.message);

@@ -158,7 +158,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// A host has become available, so services that want this spread their tasks again.
+    /// Starts a rebalance of the services that ask for one whenever a host becomes available.
     pub(super) fn spread_again(&mut self) {
         let last = TaskId(self.last_id);
         let those =

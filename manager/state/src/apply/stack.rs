@@ -18,13 +18,13 @@ use crate::{
 };
 
 impl State {
-    /// Deploys a stack. With `prune`, members that the spec no longer has are removed. Otherwise they stay in the
+    /// Deploys a stack. With `prune`, the stack's objects that the spec omits are removed. Otherwise they stay in the
     /// stack.
     pub(super) fn deploy_stack(&mut self, entry: Entry, name: &Name, spec: &StackSpec, prune: bool) -> Outcome {
         self.deploy(entry, name, spec, prune.then(Stack::default).as_ref())
     }
 
-    /// If `prune` is given, members that the spec no longer has are removed, except for those in `prune`.
+    /// Deploys a stack. If `prune` is given, objects that the spec omits are removed. Objects listed in `prune` are spared.
     pub(super) fn deploy(&mut self, entry: Entry, name: &Name, spec: &StackSpec, prune: Option<&Stack>) -> Outcome {
         let has_failed = self.deploy_has_failed(name);
         let before = self.stacks.get(name).map(|stack| Stack::clone(stack));
@@ -69,7 +69,7 @@ impl State {
             self.named(&pruned).into_iter().for_each(|(kind, name)| note(&kind, name, did));
             self.named(&left).into_iter().for_each(|(kind, name)| note(&kind, name, Did::Left));
             if !pruned.is_empty() {
-                // A trial run, so that the deploy is refused now if something else needs these members.
+                // A trial run, so that the deploy is refused now if something else needs the pruned objects.
                 self.clone().remove_members(entry, &pruned)?;
                 self.pruned.insert(name.clone());
                 stack.leaving = Some(Arc::new(pruned));
@@ -161,7 +161,7 @@ impl State {
         Ok(Did::Changed)
     }
 
-    /// Without a `mode`, the network keeps its policy, even if it is created again.
+    /// Deploys one network of a stack. Without a `mode`, the network keeps its policy, even if it is re-created.
     fn deploy_network(
         &mut self,
         entry: Entry,
@@ -232,7 +232,7 @@ impl State {
         }
     }
 
-    /// The kind and name of each member that still exists.
+    /// The kind and name of each object of the stack that still exists.
     fn named(&self, stack: &Stack) -> Vec<(String, String)> {
         let services = stack.services.iter().filter_map(|id| self.services.get(id)).map(|s| &s.spec.name);
         let networks = stack.networks.iter().filter_map(|id| self.networks.get(id)).map(|n| n.name());
@@ -242,7 +242,7 @@ impl State {
         services.chain(files.map(|(kind, name)| (kind.to_string(), name.to_string()))).chain(networks).collect()
     }
 
-    /// Removes these members. A network is only removed once its last task has ended.
+    /// Removes the objects in `gone`. A network is only removed once its last task has ended.
     fn remove_members(&mut self, entry: Entry, gone: &Stack) -> Result<(), Rejection> {
         for id in &gone.services {
             if self.services.contains_key(id) {
@@ -262,8 +262,8 @@ impl State {
         Ok(())
     }
 
-    /// Removes what stacks no longer have: services, secrets and configs once the rest runs, and networks once nothing uses
-    /// them.
+    /// Removes the objects that have left their stacks. Services, secrets and configs go once the rest of the stack
+    /// runs. Networks go once nothing uses them.
     pub(super) fn remove_leaving(&mut self, entry: Entry) {
         for name in self.pruned.iter().cloned().collect::<Vec<_>>() {
             self.prune(entry, &name);
@@ -285,7 +285,7 @@ impl State {
                 return;
             }
             let mut after = self.clone();
-            // Something else may have begun to use one of them. In that case all of them stay members.
+            // If something else has begun to use one of the pruned objects, all of them stay in the stack.
             if after.remove_members(entry, &leaving).is_ok() {
                 *self = after;
                 self.stacks.insert(name.clone(), Arc::new(rest));
@@ -296,8 +296,8 @@ impl State {
 }
 
 impl Stack {
-    /// The objects that the services of a spec refer to. A member that the spec uses but no longer defines has become
-    /// external, and leaves the stack without being removed.
+    /// The objects that the services of a spec refer to. An object that the spec uses but no longer defines has become
+    /// external: it leaves the stack without being removed.
     fn used_by(spec: &StackSpec) -> Self {
         let files = spec.services.iter().flat_map(|service| service.spec.files());
         let networks =
@@ -312,7 +312,7 @@ impl Stack {
         }
     }
 
-    /// The members that this stack has and `other` lacks.
+    /// The objects that this stack has and `other` lacks.
     fn without(&self, other: &Self) -> Self {
         Self {
             services: self.services.difference(&other.services).copied().collect(),

@@ -83,7 +83,7 @@ impl State {
         let Some(of) = self.services.get(&service) else { return false };
         let fits = match (of.spec.mode, slot) {
             (Mode::Replicated { replicas }, Slot::Replica(n)) => {
-                // A slot with data keeps its number.
+                // A slot above the replica count is allowed only if it has data.
                 (1..=replicas).contains(&n)
                     || self.data_of(SlotName { service: of.spec.name.clone(), slot }, &of.spec).next().is_some()
             }
@@ -187,8 +187,8 @@ impl State {
         true
     }
 
-    /// The slot's data on the node. `None` unless the node takes new tasks, has all of that data and, for a slot that names
-    /// a node, is that node.
+    /// The volume instances that the slot's task would get on the node. `None` if the node takes no new tasks, lacks
+    /// some of the slot's data, or is not the node that a global slot names.
     fn may_place(&self, spec: &ServiceSpec, slot: Slot, node: NodeId) -> Option<VolumeInstances> {
         let fits = match slot {
             Slot::Replica(_) => true,

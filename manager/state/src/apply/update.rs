@@ -42,8 +42,8 @@ impl State {
     }
 
     /// The update status after a user's change, or after an automatic rollback. A change that replaces no tasks starts
-    /// no update. It does resume a paused one, unless it only changes the scale or the labels. A job has no updates: it
-    /// just runs again.
+    /// no update, but it resumes a paused one. A change of only the scale or the labels resumes nothing. A job has no
+    /// updates: it just runs again.
     pub(super) fn begun_update(
         &self,
         entry: Entry,
@@ -155,8 +155,8 @@ impl State {
     }
 }
 
-/// The words in which the refusal of an automatic rollback is stored. They are part of the digest, so managers of
-/// different releases would take each other for diverged if they wrote different ones.
+/// The stored text for a refused automatic rollback. It must never change: the text is part of the state's digest, so
+/// managers of different releases would otherwise appear to have diverged.
 fn stored_wording(refused: &Rejection) -> String {
     let Rejection::Invalid(Invalid { field, value, reason }) = refused else { return refused.to_string() };
     format!("{field}: {value:?} is not accepted: {}", reason.trim_start_matches("expected "))

@@ -7,7 +7,7 @@ use std::fmt;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum CaStep {
-    /// Hosts also trust the next CA. Refused unless the trust is still at `after`.
+    /// Hosts also trust the next CA. Refused if the trusted CAs have changed since the entry `after`.
     Begin {
         after: LogIndex,
         present: Certificate,
@@ -18,10 +18,10 @@ pub enum CaStep {
     },
     /// The rotation does not wait for hosts that are down.
     Force,
-    /// The host has stored the trusted CAs of that step, and has a certificate from the CA that issues in that step.
+    /// The host has stored the trusted CAs of `step`, and has a certificate from the CA that issues in that step.
     Confirm { node: NodeId, step: LogIndex },
-    /// The next CA begins to issue, or, if it already does, the old one is dropped. Skipped unless the trust is still
-    /// at `after` and all awaited hosts have confirmed it.
+    /// Takes the next step: the next CA begins to issue, and at the step after that the old CA is dropped. Skipped if
+    /// the trusted CAs have changed since the entry `after`, or if an awaited host has not confirmed them.
     Advance { after: LogIndex },
 }
 

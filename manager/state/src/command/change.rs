@@ -25,8 +25,8 @@ pub enum TaskChange {
     Pull { old: TaskId, spec_version: LogIndex, node: NodeId, has_images: bool },
     /// Records the value of the template in the task's hostname, so that other tasks can resolve it.
     NameTask { task: TaskId, hostname: String },
-    /// The task has run with these volumes, keyed by their sources in its spec. Its slot claims them, unless it has
-    /// claimed others.
+    /// The task has run with these volumes, keyed by their sources in its spec. Its slot claims those that are local to
+    /// the host.
     Claim { task: TaskId, volumes: BTreeMap<String, VolumeName> },
     /// The move lease of this claim has expired. Skipped if it was renewed beyond `until` in the meantime.
     #[serde(rename = "EndHold")]

@@ -27,7 +27,7 @@ impl State {
         networks.iter().try_for_each(|attachment| self.check_free_address(attachment.network, &[]))
     }
 
-    /// Checks that each subnet has a free address, except those that a `spared` address is in.
+    /// Checks that each subnet of the network has a free address. Subnets that contain a `spared` address are skipped.
     fn check_free_address(&self, id: NetworkId, spared: &[IpAddr]) -> Result<(), Rejection> {
         let network = self.network(id)?;
         let is_spared = |pool: &Pool| spared.iter().any(|ip| pool.subnet().net.contains(ip));
@@ -249,8 +249,8 @@ impl State {
 }
 
 impl State {
-    /// Whether a service of this spec has a VIP on this one of its networks. Only the sandbox of an overlay translates
-    /// VIPs. On other networks the name of a service leads to the addresses of its tasks.
+    /// Whether a service with this spec has a VIP on the network. Only the sandbox of an overlay translates VIPs. On
+    /// other networks, the name of a service resolves to the addresses of its tasks.
     pub(crate) fn wants_vip(&self, spec: &ServiceSpec, network: NetworkId) -> bool {
         let is_overlay = || match self.networks.get(&network).map(|n| &n.spec.driver) {
             Some(Driver::Overlay) => true,

@@ -29,7 +29,7 @@ impl Rights<'_> {
             Command::CreateFile { labels, .. } => Some(labels),
             _ => None,
         };
-        // This label makes a new object a member of a stack.
+        // The stack label adds a new object to that stack, so the caller must be allowed to change the stack.
         new.and_then(labelled_stack).map_or(Ok(()), |stack| self.may_change_stack(stack.as_str()))?;
         let admin = || self.need(Right::Admin, Object::All, &command.name());
         match command {
@@ -80,7 +80,7 @@ impl Rights<'_> {
                 self.may_join(attachment.network)
             }
 
-            // Having the invitation is all the authorisation that this needs.
+            // These commands need no grant. To accept an invitation, having it is enough.
             Command::ChangeUser { change: UserChange::Accept { .. } } | Command::Note { .. } => Ok(()),
 
             Command::ChangeUser { .. }
@@ -118,7 +118,7 @@ impl Rights<'_> {
 
     fn may_deploy(self, name: &str, spec: &StackSpec) -> Checked {
         self.may_change_stack(name)?;
-        // A new member may have any name, except one that belongs to another stack.
+        // A new object of the stack may have any name, except one that belongs to another stack.
         for file in &spec.files {
             self.may_change_file(file.kind, &file.name)?;
         }

@@ -21,7 +21,7 @@ type Checked = Result<(), Rejection>;
 const RANDOM_NAME_BYTES: usize = 20;
 
 impl Rights<'_> {
-    /// Whoever runs a program in a container, or changes its files, has all that the container has.
+    /// Checks the rights to run a program in a container or change its files. Either gives all the access that the container has.
     pub fn may_enter(self, id: WorkloadId) -> Checked {
         match (self.state.containers.get(&id), self.state.task_with(id)) {
             (Some(container), _) => self.may_run(&container.spec),
@@ -112,7 +112,7 @@ impl Rights<'_> {
         match (&mount.source, DockerSocket::of(spec).filter(|_| DockerSocket::is_mounted_by(mount))) {
             (_, Some(DockerSocket::Own(Access::Read))) => self.need(Right::DockerApi, object, &"Docker's API"),
             (_, Some(DockerSocket::Own(Access::Write))) => self.need(Right::Admin, object, &"writing to Docker's API"),
-            // Without the label, the container may get the socket of a real Docker.
+            // Without the label that selects Shoal's own socket, the mount may expose the socket of a real Docker daemon.
             (MountSource::Bind(_), _) if DockerSocket::is_mounted_by(mount) => {
                 self.need(Right::Mounts, object, &"a mount of Docker's socket without x-shoal-docker-api: read")
             }
@@ -141,11 +141,11 @@ fn privileges(spec: &ContainerSpec) -> impl Iterator<Item = (Right, &'static str
     let ContainerSpec {
         privileges: Privileges { privileged, cap_add, cap_drop: _, read_only: _ },
         tuning,
-        // `may_have` checks these.
+        // `may_have` checks these options.
         mounts: _,
         files: _,
         labels: _,
-        // These affect only the container itself.
+        // These options affect only the container itself.
         image: _,
         entrypoint: _,
         args: _,

@@ -20,7 +20,7 @@ pub struct Claim {
     pub of: SlotName,
     /// The volume as the spec names it, which may be a template. The claim applies while the spec has this mount.
     pub source: String,
-    /// `None` if the data was abandoned. Until the slot has run again, it then waits for no volume of this name.
+    /// `None` if the data was abandoned. In that case the slot waits for no volume of this name until it has run again.
     pub data: Option<Data>,
 }
 
@@ -28,7 +28,7 @@ pub struct Claim {
 #[serde(deny_unknown_fields)]
 pub struct Data {
     pub volume: VolumeName,
-    /// `None` means whichever instance is on `node`, which has not reported ids since the level was raised.
+    /// `None`: any instance on `node`, because that node has not reported instance ids since the level was raised.
     #[serde(rename = "copy")]
     pub instance: Option<VolumeInstanceId>,
     /// The node that reported the volume last. It may be gone.
@@ -83,7 +83,7 @@ impl State {
     pub fn volumes_report(&self, node: NodeId, inventory: Inventory) -> Option<VolumesReport> {
         let Inventory { volumes, mut instances, mut removed } = inventory;
         if self.level < Level::KEEPS_DATA {
-            // Nothing is lost by this, because the host repeats its report periodically.
+            // This level cannot log instance ids. Dropping them is safe, because the host repeats its report periodically.
             instances.clear();
         }
         removed.retain(|instance| self.ended_by_removal(node, *instance).next().is_some());

@@ -19,7 +19,7 @@ pub struct Deploys {
 #[serde(deny_unknown_fields)]
 pub struct Deploy {
     pub spec: StackSpec,
-    /// The members that the spec lacked, and that were not pruned. A rollback to this deploy keeps them too.
+    /// The stack's objects that this deploy's file omitted and that were not pruned. A rollback to this deploy keeps them.
     pub left: Stack,
     pub since: Timestamp,
 }

@@ -57,7 +57,7 @@ impl Happened {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct History {
-    /// All events after this entry are here. `None` stands for the state's current entry.
+    /// The history has all events after this log entry. `None` stands for the state's current entry.
     begins: Option<LogIndex>,
     entries: imbl::Vector<Arc<Happened>>,
     changes: usize,
@@ -71,7 +71,7 @@ impl PartialEq for History {
 }
 
 impl State {
-    /// The known events of later entries, oldest first.
+    /// The known events of the log entries after `entry`, oldest first.
     pub fn happened_after(&self, entry: LogIndex) -> Vec<Arc<Happened>> {
         let later = self.history.entries.iter().rev().take_while(|happened| happened.entry > entry);
         let mut later: Vec<_> = later.cloned().collect();
@@ -79,7 +79,7 @@ impl State {
         later
     }
 
-    /// All events after this entry are known.
+    /// The log entry after which all events are known.
     pub fn history_begins(&self) -> LogIndex {
         self.history.begins.unwrap_or(self.applied)
     }

@@ -33,13 +33,13 @@ pub struct Node {
 }
 
 impl Node {
-    /// Whether a machine on one of its links may have this address.
+    /// Whether the address is in the subnet of one of the node's links.
     pub fn is_on_link_of(&self, address: IpAddr) -> bool {
         let is_inside = |net: &IpNet| net.contains(&address) && ![net.network(), net.broadcast()].contains(&address);
         self.description.underlay.iter().any(is_inside)
     }
 
-    /// Whether it may get new tasks.
+    /// Whether the node may get new tasks.
     pub fn is_schedulable(&self) -> bool {
         self.availability == Availability::Active && self.liveness == Liveness::Ready
     }
@@ -50,7 +50,7 @@ pub enum NodeKey {
     Manager,
     PublicKey(Arc<str>),
     Hostname(Arc<str>),
-    /// The subnet of one of its links, with its prefix length: the smallest come first.
+    /// The subnet of one of the node's links. The prefix length sorts the smallest subnets first.
     Link(Reverse<u8>, IpNet),
     Index(NodeIndex),
 }

@@ -56,7 +56,7 @@ impl State {
         self.policies.get(&network).map(|policy| policy.mode).unwrap_or_default()
     }
 
-    /// The holder and the standby, as far as they last reported that they have the address.
+    /// Those of the address's two chosen hosts that last reported having it.
     pub fn holders(&self, address: IpAddr) -> impl Iterator<Item = &Node> {
         let hosts = self.floating.get(&address).into_iter().flat_map(|floating| &floating.hosts);
         hosts.filter_map(|id| self.nodes.get(id)).filter(move |node| node.description.floating.contains(&address))

@@ -54,7 +54,7 @@ pub struct Service {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ServiceKey {
     Name(Arc<str>),
-    /// A secret or a config of its spec.
+    /// A secret or a config that the service's spec uses.
     File(FileKind, FileName),
 }
 
@@ -86,7 +86,7 @@ pub struct Vip {
 pub struct Run {
     /// When this run was due. The next run is the first time in the schedule after it.
     pub due: Timestamp,
-    /// The version of its tasks.
+    /// The spec version of this run's tasks.
     pub spec_version: LogIndex,
     /// Whether each slot is complete or given up. A slot or a host that is added after that waits for the next run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -100,7 +100,7 @@ pub struct UpdateStatus {
     pub state: UpdateState,
     pub started: Timestamp,
     pub since: Timestamp,
-    /// Why it was paused or rolled back.
+    /// Why the update was paused or rolled back.
     pub message: String,
     /// Tasks with a higher id were created after the update started.
     pub after: TaskId,
@@ -136,7 +136,7 @@ impl Service {
         self.is_scheduled() && self.last_run.is_none_or(|run| run.spec_version != self.spec_version)
     }
 
-    /// Whether it is a job between two runs.
+    /// Whether the service is a job between two runs.
     pub fn rests(&self) -> bool {
         self.is_scheduled() && self.last_run.is_some_and(|run| run.is_over)
     }
@@ -145,8 +145,8 @@ impl Service {
         self.spec.job.as_ref().is_some_and(|job| job.schedule.is_some())
     }
 
-    /// The spec for a new task of this version. While a new version waits for other services, the earlier ones count too:
-    /// a task that fails meanwhile is replaced by one like it.
+    /// The spec for a new task of this version. While a new version waits for other services, earlier versions are
+    /// found too, so that a task that fails meanwhile is replaced by one of its own version.
     pub(crate) fn spec_at(&self, version: LogIndex) -> Option<&ServiceSpec> {
         if version == self.spec_version {
             return Some(&self.spec);

@@ -59,7 +59,7 @@ pub struct Task {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failures: Option<u32>,
     pub created: Timestamp,
-    /// When it was first reported running.
+    /// When the task was first reported running.
     pub started: Option<Timestamp>,
 }
 
@@ -73,12 +73,12 @@ impl Task {
         SlotName { service: self.service_name.clone(), slot: self.slot }
     }
 
-    /// Whether a process of it has run. An exit code shows that, even if it was never reported as running.
+    /// Whether the task's process has run. An exit code proves that, even if the task was never reported as running.
     pub fn has_run(&self) -> bool {
         self.started.is_some() || self.status.exit_code.is_some() || self.status.state == TaskState::Unhealthy
     }
 
-    /// Its sidecars, each with its id.
+    /// The task's sidecars, each with its id.
     pub fn sidecars(&self) -> impl Iterator<Item = (WorkloadId, &Sidecar)> {
         self.sidecars.iter().copied().zip(&self.spec.sidecars)
     }
@@ -88,13 +88,13 @@ impl Task {
         self.desired == DesiredState::Running && !self.status.state.is_terminal()
     }
 
-    /// Whether names and VIPs lead to it.
+    /// Whether DNS names and VIPs lead to the task.
     pub fn is_serving(&self) -> bool {
         self.desired == DesiredState::Running && self.status.state == TaskState::Running
     }
 
-    /// The host that connections to its published ports go to, and whether new ones do: a task that is shutting down
-    /// only finishes the connections that it has. An orphaned task has none.
+    /// The host that gets connections to the task's published ports, and whether it gets new ones. A task that is
+    /// shutting down only finishes its open connections. `None` if the task has not started or has ended.
     pub(crate) fn ingress_backend(&self) -> Option<(NodeId, bool)> {
         let is_up = self.status.state >= TaskState::Running && !self.status.state.is_terminal();
         self.node.filter(|_| is_up).map(|node| (node, self.is_serving()))
@@ -122,7 +122,7 @@ pub struct TaskSpec {
 }
 
 impl TaskSpec {
-    /// The mounts of all its containers.
+    /// The mounts of the task's container and of its sidecars.
     pub fn mounts(&self) -> impl Iterator<Item = &Mount> {
         self.container.mounts.iter().chain(self.sidecars.iter().flat_map(|sidecar| &sidecar.container.mounts))
     }

@@ -88,7 +88,7 @@ pub(super) fn next_batch<'a>(
         }
         return batch;
     }
-    // After an update is complete, nodes may return that still have old tasks.
+    // Only a paused update stops here. A complete one continues, because nodes with old tasks may return later.
     if status.is_some_and(|update| update.state.is_paused()) {
         return batch;
     }
@@ -176,7 +176,7 @@ impl Summary {
                 }
             }
         }
-        // With capacity for only some of the slots, a pending and a running slot may have swapped. That is no failure,
+        // If only some slots fit, one slot may have become pending while another began to run. That is not a failure,
         // because as many tasks run as before.
         displaced.sort_by_key(|(since, _)| *since);
         for (since, history) in displaced.into_iter().skip(gained) {

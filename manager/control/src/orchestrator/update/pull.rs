@@ -97,7 +97,7 @@ pub(super) fn are_done<'a>(
         }
     }
     let mut are_done = planned.iter().all(|(_, pull)| pull.status == PullStatus::Done);
-    // No pull of the batch has failed for good, so each failed one is tried on the node of the old task.
+    // No pull of the batch has failed finally, so retry each failed pull on the node of the old task.
     for (old, _) in planned.iter().filter(|(_, pull)| matches!(pull.status, PullStatus::Failed(_))) {
         let (node, spec_version) = (old.task.node.expect("a task that runs has a node"), service.spec_version);
         draft.push(TaskChange::Pull { old: old.task.id, spec_version, node, has_images: false });

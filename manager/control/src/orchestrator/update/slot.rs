@@ -31,8 +31,8 @@ pub(super) enum Progress {
     New,
 }
 
-/// Only a failure within the watched time counts: after it, the task has proved itself. Tasks that ended before this
-/// update began do not count.
+/// The progress of the update in one slot. A failure counts only while the new task is still being watched. Tasks that
+/// ended before this update began do not count.
 pub(super) fn progress(service: &Service, history: &SlotHistory<'_, '_>, rules: &Rules) -> Progress {
     let is_old = |view: &TaskView<'_>| view.task.spec_version != service.spec_version;
     let is_recent = |view: &TaskView<'_>| view.task.id > rules.after;

@@ -48,7 +48,7 @@ impl Content {
         let tree = |name: &str| db.open_tree(name).map_err(unreadable);
         let meta = tree("meta")?;
         let purged: Option<LogId> = value(&meta, "purged")?;
-        // An interrupted purge has left entries before its mark.
+        // An interrupted purge may have left entries up to `purged`. Skip them.
         let first = purged.map_or(0, |purged| purged.index + 1);
         let mut entries = Vec::new();
         for (expected, (index, bytes)) in (first..).zip(joined(&tree("log")?, first, u64::MAX)?) {
